@@ -22,7 +22,7 @@ from zraft import OrderedSet
 from zraft.errors import InvalidRequest, UnfitMachine
 from zraft.machines.digest import digest_of
 from zraft.machines.replicated.adapter import Adapter
-from zraft.machines.user.versions import OwnMachines, require_steady_defaults
+from zraft.machines.user.versions import OwnMachines, check_additions
 
 SEEDS = int(os.environ.get("ZRAFT_SEEDS", "150")) // 3
 Cat, Dog = (dataclasses.make_dataclass(name, [("name", str)]) for name in ("Cat", "Dog"))
@@ -240,6 +240,6 @@ def test_new_field_whose_validated_default_is_not_constant_is_refused(derive):
     slug = Annotated[str, pydantic.AfterValidator(derive)], pydantic.Field("", validate_default=True)
     old, new = (pydantic.create_model("Item", name=(str, ...), **more) for more in ({}, {"slug": slug}))
     with pytest.raises(UnfitMachine, match="slug"):
-        require_steady_defaults("own", holding(new), holding(old).schema)
+        check_additions("own", holding(new), holding(old).schema)
         OwnMachines({"own": holding(new)}).require({"own": holding(old).schema})
     assert call(holding(new), "echo", {"name": "a"}).slug

@@ -228,7 +228,7 @@ def endless_alias():
         (dataclasses.make_dataclass("A", [("b", dataclasses.InitVar[int])]), "Holder.held.b: .*make it a field"),
         (pydantic.BaseModel, "Holder.held: .*name your model"),
         (endless_alias(), "Holder.held: .*Tree contains itself"),
-        (pydantic.create_model("A", b=(pydantic.HttpUrl, ...)), "Holder.held.b: .*use a str"),
+        (pydantic.create_model("A", b=(pydantic.ByteSize, ...)), "Holder.held.b: .*ByteSize cannot be stored"),
     ],
 )
 def test_refused_hint_is_named_with_its_field_and_the_fix(hint, words):

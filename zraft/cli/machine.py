@@ -88,6 +88,6 @@ def _json_object(words: list[str]) -> str:
         try:
             msgspec.json.decode(text, type=msgspec.Raw)
         except (msgspec.MsgspecError, ValueError, RecursionError):
-            raise ConfigError(f"""{one_line(word)}: not JSON; text needs double quotes, as in {name}='"a"'""") from None
+            raise ConfigError(f"""{one_line(name)}: not JSON; text needs double quotes, as in {name}='"a"'""") from None
         found[name] = text
     return "{" + ",".join(f"{json.dumps(name)}:{text}" for name, text in found.items()) + "}"

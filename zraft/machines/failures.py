@@ -85,8 +85,10 @@ def answers_too_long(machine: str, size: int) -> ValueError:
 
 def describe_error(error: BaseException) -> str:
     """Return an exception as one line of limited length; never raises, even if the exception's own `__str__` does."""
+    from zraft.machines.replicated.models import without_inputs  # noqa: PLC0415 - most nodes have no class
+
     try:
-        text = text_of(error)
+        text = text_of(without_inputs(error))
     except BaseException as worse:  # noqa: BLE001 - an exception without a text must not stop a node
         reraise_ctrl_c(worse)
         text = f"its text is not available: {type(worse).__name__}"

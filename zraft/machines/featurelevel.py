@@ -21,7 +21,7 @@ level  version  data format  what begins with it
 5      0.9.0    6            users' machines are enabled; their failures have a code; str and None as results
 6      0.11.0   7            exact codec and `handover` of classes; moves; users of leases; TTLs; increment
 7      0.12.0   8            graphs and more types in classes; expired keys are missing for commands
-8      0.13.0   9            drained members
+8      0.13.0   9            drained members; URLs and secrets of pydantic in classes
 =====  =======  ===========  ===========================================================================
 
 Data format 8 also adds the commit index and the generation file (`zraft.storage`). They need no level.

@@ -1,6 +1,6 @@
 """Compares the members' schemas on the leader: what can be enabled, and which members hold up the rest."""
 
-from zraft.machines.schemas import AS, AS_DEFAULT, EXACT, GRAPHS, missing_from
+from zraft.machines.schemas import AS, AS_DEFAULT, EXACT, GRAPHS, URLS, missing_from
 from zraft.machines.user.versions import THE_MACHINE, OwnMachines, common, merged
 from zraft.raft.leader import Leader
 from zraft.raft.types import NodeId, Schema, Schemas
@@ -43,6 +43,8 @@ class Rollout:
         lagging = self.lagging(machine, name)
         silent, old = ([node for node in lagging if node in group] for group in (self.silent, self._old))
         fix = "upgrade zraft there" if name in (EXACT, GRAPHS) else "restart with the new class there"
+        if name == URLS:
+            fix = "upgrade zraft there, and install pydantic"
         if AS_DEFAULT in name:
             fix += ", or make the default a constant if it is computed at the import"
         groups = {

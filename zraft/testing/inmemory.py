@@ -20,7 +20,7 @@ from zraft.machines.replicated.base import Replicated
 from zraft.machines.replicated.interface import Method, interface_of
 from zraft.machines.user import chunks
 from zraft.machines.user.tracebacks import locate_error
-from zraft.machines.user.versions import require_steady_defaults
+from zraft.machines.user.versions import check_additions
 from zraft.raft.types import FEATURE_LEVEL, Membership, Schema
 
 Machine = TypeVar("Machine", bound=Replicated)
@@ -62,7 +62,7 @@ class _Node:
     def __init__(self, kind: type[Replicated], name: str) -> None:
         self._name, self._adapter = name, Adapter(kind)
         self._adapter.refuses_doubts = True
-        require_steady_defaults(name, self._adapter, Schema())
+        check_additions(name, self._adapter, Schema())
         self._at = Applied(1, 1, 0, 1, _NODE, Membership((_NODE,)), FEATURE_LEVEL, version=kind.version)
         self._time_ms = 0.0
         self._warned = ""

@@ -15,6 +15,7 @@ import reprlib
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager, suppress
 from copy import copy
+from functools import cache
 from itertools import chain
 from typing import Any
 from zoneinfo import ZoneInfoNotFoundError
@@ -36,7 +37,7 @@ from zraft.machines.replicated.codec.reader import read
 from zraft.machines.replicated.codec.scalars import missing_zones, zone_keys
 from zraft.machines.replicated.codec.shapes import shape_of
 from zraft.machines.replicated.codec.sharing import long_texts, require_size, size_of
-from zraft.machines.replicated.codec.table import CURRENT, Refused, Rules, encode
+from zraft.machines.replicated.codec.table import Refused, Rules, encode
 from zraft.machines.replicated.codec.writer import Writer
 from zraft.machines.replicated.flatwarning import DOUBTED, PLACES_MAX, FlatWarning, described
 from zraft.machines.replicated.interface import (
@@ -50,7 +51,7 @@ from zraft.machines.replicated.interface import (
 from zraft.machines.replicated.names import command_name, error_name, record_name
 from zraft.machines.replicated.offer import Offer
 from zraft.machines.replicated.querytime import QueryPlace
-from zraft.machines.schemas import EXACT, GRAPHS
+from zraft.machines.schemas import EXACT, GRAPHS, URLS
 from zraft.raft.types import Schema
 
 CHUNK_BYTES = 100 << 10
@@ -197,7 +198,8 @@ class Adapter:
     def _rules(self, method: Method, request: Request) -> Rules:
         if method.is_command and not self._has_graphs:
             return _OF_OLD_ANSWERS
-        return _FOR_OLD_CLIENTS if request.further_uses is None else _OF_COMMANDS if method.is_command else _OF_QUERIES
+        rules = _FOR_OLD_CLIENTS if request.further_uses is None else _OF_COMMANDS if method.is_command else _OF_QUERIES
+        return rules if URLS in self._names else _without_urls(rules)
 
     def _stops_for_zones(self, method: Method, request: Request) -> bool:
         """Return whether a missing time zone stops this node. The logs of zraft 0.11 replay with their refusals."""
@@ -283,7 +285,9 @@ class Adapter:
             return self.describe_sizes(command)
         else:
             arguments = method.decode_exact(request.exact)
-        return f"{request.method}({', '.join(f'{name}={_shown(value)}' for name, value in arguments.items())})"
+        secrets = () if method is None else method.secrets
+        shown = (f"{name}={'**********' if name in secrets else _shown(value)}" for name, value in arguments.items())
+        return f"{request.method}({', '.join(shown)})"
 
     def describe_sizes(self, command: bytes) -> str:
         """Format a command as a call, with the size of each argument in place of its value."""
@@ -311,7 +315,7 @@ class Adapter:
             roots,
             left_out=self._left_out,
             always_compares=True,
-            rules=CURRENT if self._has_graphs else _OF_OLD_SNAPSHOTS,
+            rules=Rules(has_urls=URLS in self._names) if self._has_graphs else _OF_OLD_SNAPSHOTS,
         )
         require_subclasses(writer.records, self._names)
         if writer.doubts and self.refuses_doubts:
@@ -371,6 +375,11 @@ class Adapter:
         self.is_exact, self._has_graphs = EXACT in self._names, GRAPHS in self._names
         self._commands = {each.name: each for each in self.interface.commands if command_name(each.name) in self._names}
         self._left_out = {(record, field.name) for record, field in self.offer.new_fields(schema)}
+
+
+@cache
+def _without_urls(rules: Rules) -> Rules:
+    return rules._replace(has_urls=False)
 
 
 def _is_flat(result: Any) -> bool:

@@ -14,7 +14,7 @@ import msgspec
 from msgspec import inspect as types
 
 from zraft.machines.replicated import models
-from zraft.machines.replicated.codec.scalars import TEXTUAL
+from zraft.machines.replicated.codec.scalars import is_textual
 from zraft.machines.replicated.typeinfo import COLLECTIONS, Unusable, inner_types, is_collection, parts_of, type_info
 from zraft.orderedset import OrderedSet
 
@@ -28,7 +28,8 @@ OR_ORDERED_SET = ", or zraft.OrderedSet"
 PLAIN = frozenset({int, float, bool, str, bytes, type(None)})
 """The primitive types, whose values MessagePack round-trips unchanged."""
 DEFAULT_SHOWN_MAX = 40
-_INSTEAD = dict.fromkeys(("HttpUrl", "AnyUrl", "AnyHttpUrl", "Url", "SecretStr"), "a str") | {
+_INSTEAD = {
+    "Url": "a str, or the AnyUrl of pydantic 2.10 or later",
     "PurePath": "PurePosixPath",
     "Self": "the name of the class",
     "Fraction": "a Decimal, or two ints",
@@ -57,7 +58,7 @@ def mistakes_in(annotation: Any, where: str, *, is_replicated: bool = True, is_s
             yield f"{place}: {NO_SET}{OR_ORDERED_SET}"
         elif isinstance(part, Unusable):
             yield f"{place}{part.field and '.'}{part.field}: the type annotation cannot be used: {part.why}"
-        elif isinstance(part, types.CustomType) and part.cls is not object and part.cls not in TEXTUAL:
+        elif isinstance(part, types.CustomType) and part.cls is not object and not is_textual(part.cls):
             name = getattr(part.cls, "__name__", str(part.cls))
             yield f"{place}: values of the type {name} cannot be stored; use {_INSTEAD.get(name, _STORABLE)}"
 
@@ -85,6 +86,11 @@ def records_in(annotation: Any) -> Records:
         for _, part in parts_of(type_info(annotation))
         if isinstance(part, types.DataclassType) or (isinstance(part, types.StructType) and not part.array_like)
     }
+
+
+def has_class(info: types.Type, test: Callable[[Any], bool]) -> bool:
+    """Return whether a type names a class that passes `test`, also within its records."""
+    return any(test(part.cls) for _, part in parts_of(info) if hasattr(part, "cls"))
 
 
 def kinds_in(info: types.Type, within: tuple[type, ...] = ()) -> set[str]:

@@ -16,16 +16,17 @@ from typing import Any
 import msgspec
 
 from zraft.machines.replicated import legacy, models
-from zraft.machines.replicated.annotations import mistakes_in
+from zraft.machines.replicated.annotations import has_class, mistakes_in
 from zraft.machines.replicated.codec import checked
 from zraft.machines.replicated.codec.reader import read
 from zraft.machines.replicated.codec.records import Attribute
+from zraft.machines.replicated.codec.scalars import is_url_or_secret
 from zraft.machines.replicated.codec.shapes import ANY, Shape, shape_of
 from zraft.machines.replicated.codec.sharing import require_size
-from zraft.machines.replicated.codec.table import Graph, Refused, Rules, encode
+from zraft.machines.replicated.codec.table import CURRENT, Graph, Refused, Rules, encode
 from zraft.machines.replicated.family import subclasses_of
 from zraft.machines.replicated.names import subclass_name
-from zraft.machines.replicated.typeinfo import ANNOTATION_ERRORS, fits_msgspec
+from zraft.machines.replicated.typeinfo import ANNOTATION_ERRORS, fits_msgspec, type_info
 
 decode_graph = msgspec.msgpack.Decoder(Graph).decode
 
@@ -73,7 +74,7 @@ class Errors:
     def __init__(self, owner: type, declared: Iterable[type[Exception]]) -> None:
         self.declared = {each.__name__: each for each in declared}
         self._package = _package_of(owner)
-        self._shapes: dict[tuple[type, bool], dict[str, Shape]] = {}
+        self._shapes: dict[tuple[type, Rules], dict[str, Shape]] = {}
         self._by_name: dict[str, type] = dict(self.declared)
 
     def own_subclasses(self) -> list[type]:
@@ -106,7 +107,7 @@ class Errors:
         family = [each for each in type(error).__mro__ if issubclass(each, tuple(declared))]
         kinds = [each for each in family if self._is_enabled(each, declared, enabled)]
         raised = Raised([self._name_of(each) for each in kinds], [], {}, [])
-        shapes, flattened = self._shapes_of(kinds[0], is_current=rules.is_current), dict[str, type]()
+        shapes, flattened = self._shapes_of(kinds[0], rules), dict[str, type]()
 
         def part(name: str, value: Any, annotated: Iterable[str]) -> Part:
             for annotation in (*annotated, ""):
@@ -139,13 +140,16 @@ class Errors:
         is_foreign = self._name_of(kind) != kind.__name__
         return enabled is None or kind in declared or is_foreign or subclass_name(kind) in enabled
 
-    def _shapes_of(self, kind: type, *, is_current: bool = True) -> dict[str, Shape]:
-        if (kind, is_current) not in self._shapes:
+    def _shapes_of(self, kind: type, rules: Rules = CURRENT) -> dict[str, Shape]:
+        if (kind, rules) not in self._shapes:
             shapes = {
-                name: shape_of(each) for name, each in annotations_in(kind).items() if is_current or fits_msgspec(each)
+                name: shape_of(each)
+                for name, each in annotations_in(kind).items()
+                if (rules.is_current or fits_msgspec(each))
+                and (rules.has_urls or not has_class(type_info(each), is_url_or_secret))
             }
-            self._shapes[kind, is_current] = {name: each for name, each in shapes.items() if not each.is_any}
-        return self._shapes[kind, is_current]
+            self._shapes[kind, rules] = {name: each for name, each in shapes.items() if not each.is_any}
+        return self._shapes[kind, rules]
 
     # -- in a client ---------------------------------------------------------------------------------------------------
 

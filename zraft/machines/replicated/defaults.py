@@ -6,6 +6,7 @@ A constant default belongs to the schema, since a replay uses it. With a varying
 import sys
 from collections import deque
 from collections.abc import Callable, Iterator
+from hashlib import sha256
 from math import isfinite
 from types import FrameType
 from typing import Any
@@ -13,10 +14,11 @@ from typing import Any
 import msgspec
 from msgspec import inspect as types
 
-from zraft.machines.replicated.annotations import SEQUENCE, default_of, shortened
+from zraft.machines.replicated import models
+from zraft.machines.replicated.annotations import SEQUENCE, default_of, has_class, shortened
 from zraft.machines.replicated.codec.compare import Comparer
 from zraft.machines.replicated.codec.records import layout_of
-from zraft.machines.replicated.codec.scalars import TEXTUAL
+from zraft.machines.replicated.codec.scalars import is_textual
 from zraft.machines.replicated.codec.table import Refused
 from zraft.machines.replicated.typeinfo import inner_types, type_info
 from zraft.machines.schemas import AS_DEFAULT, AS_FIELDS, AS_VARYING
@@ -65,10 +67,22 @@ def _kind_of(field: types.Field) -> str | None:
         if varies(field) or _calls_clock(field):
             return AS_VARYING
         records: list[Any] = []
-        text = msgspec.json.encode(_outline(default_of(field), records), order="deterministic").decode()
+        text = msgspec.json.encode(
+            _outline(masked(default_of(field), field.type), records), order="deterministic"
+        ).decode()
     except Exception:  # noqa: BLE001 - no default, a sentinel, or a factory that works only in the caller's program
         return None
     return (AS_FIELDS if records else f"{AS_DEFAULT} the default ") + shortened(text)
+
+
+def masked(default: Any, info: types.Type) -> Any:
+    """Return a default, with a mask for a plain str under `SecretStr`: errors and the status show a schema's names."""
+    return _mask(default) if isinstance(default, str) and has_class(info, models.is_secret) else default
+
+
+def _mask(secret: str) -> str:
+    """Return asterisks with a checksum that shows a change, but is too short to find the secret by."""
+    return f"********** {sha256(secret.encode(errors='surrogatepass')).hexdigest()[:4]}"
 
 
 def _outline(value: Any, records: list[Any]) -> Any:
@@ -77,8 +91,11 @@ def _outline(value: Any, records: list[Any]) -> Any:
     if layout_of(kind) is not None:
         records.append(value)
         fields = getattr(type_info(kind), "fields", ())
-        held = {each.name: _outline(getattr(value, each.name), records) for each in fields}
-        return {each.name: held[each.name] for each in fields if held[each.name] != _outline(default_of(each), [])}
+        held = {each.name: _outline(masked(getattr(value, each.name), each.type), records) for each in fields}
+        usual = {each.name: _outline(masked(default_of(each), each.type), []) for each in fields}
+        return {name: each for name, each in held.items() if each != usual[name]}
+    if models.is_secret(kind):
+        return _mask(value.get_secret_value())
     if isinstance(value, dict):
         items = {
             key if isinstance(key, str) else msgspec.json.encode(_outline(key, records)).decode().strip('"'): _outline(
@@ -94,7 +111,7 @@ def _outline(value: Any, records: list[Any]) -> Any:
     if isinstance(value, SEQUENCE):
         listed = [_outline(each, records) for each in value]
         return {"maxlen": value.maxlen, "items": listed} if isinstance(value, deque) else listed
-    return str(value) if kind in TEXTUAL or (kind is float and not isfinite(value)) else value
+    return str(value) if is_textual(kind) or (kind is float and not isfinite(value)) else value
 
 
 def _calls_clock(field: types.Field) -> bool:

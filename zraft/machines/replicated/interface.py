@@ -16,7 +16,7 @@ from msgspec.structs import asdict
 
 from zraft.errors import ConfigError, InvalidRequest, MachineFailed, OutcomeUnknown, Unavailable, WrongArgument
 from zraft.machines.replicated import legacy, models
-from zraft.machines.replicated.annotations import PLAIN, UNSTORABLE, Records, is_default, records_in
+from zraft.machines.replicated.annotations import PLAIN, UNSTORABLE, Records, has_class, is_default, records_in
 from zraft.machines.replicated.answers import Errors, Form, Raised, decode_graph, rebuilt
 from zraft.machines.replicated.base import Replicated
 from zraft.machines.replicated.checks import check
@@ -30,8 +30,8 @@ from zraft.machines.replicated.codec.sharing import size_of
 from zraft.machines.replicated.codec.table import Graph, Refused, Rules, Unreadable, encode
 from zraft.machines.replicated.names import argument_name, field_name, record_name, subclass_name, titles_of_namesakes
 from zraft.machines.replicated.reading import MARK, Mark, declared_in, marked_in, parameters_of, signature_annotations
-from zraft.machines.replicated.typeinfo import fits_msgspec
-from zraft.machines.schemas import EXACT, GRAPHS
+from zraft.machines.replicated.typeinfo import fits_msgspec, type_info
+from zraft.machines.schemas import EXACT, GRAPHS, URLS
 
 LEGACY_CODEC, EXACT_CODEC = 1, 2
 _decode_answer = msgspec.msgpack.Decoder(tuple[str | int, msgspec.Raw]).decode
@@ -94,6 +94,8 @@ class Method:
         self.annotations, self.result_annotation = signature_annotations(function)
         """The annotations of the arguments by name, and the return annotation; `Any` where there is none."""
         self._shapes = {each: shape_of(annotation) for each, annotation in self.annotations.items()}
+        self.secrets = {name for name, each in self.annotations.items() if has_class(type_info(each), models.is_secret)}
+        """The arguments with a `SecretStr`. Their `repr` is not safe, since a model may hold a plain str there."""
         self.result_place, self.result_shape = f"the result of {name}", shape_of(self.result_annotation)
         parameters = parameters_of(function)
         self.required = frozenset(each.name for each in parameters if each.default is each.empty)
@@ -165,7 +167,7 @@ class Method:
         doubts = [path for path, what in writer.doubts.items() if what != CACHE] if writer.doubts else []
         exact = list(values), table, _arguments_of(writer.flattened), _arguments_of(doubts)
         if data is None:
-            uses = [GRAPHS if needs_current else EXACT, *uses]
+            uses = [URLS if writer.has_urls else GRAPHS if needs_current else EXACT, *uses]
         return encode((self.name, data or _NO_LEGACY_ARGUMENTS, uses, EXACT_CODEC, exact, False, further))
 
     def _converted(self, given: dict[str, Any], converter: Converter) -> dict[str, Any]:

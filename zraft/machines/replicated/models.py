@@ -1,4 +1,4 @@
-"""What the codec knows of pydantic 2. This module imports pydantic only after the user's class has."""
+"""What the codec knows of pydantic 2. It imports pydantic only after the user's class has, or for a URL or secret."""
 
 import datetime
 import inspect
@@ -24,12 +24,44 @@ _MARKERS: dict[str, Any] = {
     "IPvAnyInterface": ipaddress.IPv4Interface | ipaddress.IPv6Interface,
 }
 """Maps pydantic's marker annotations to the real types of their values."""
+NO_TABLE = (
+    "a table of SQLModel belongs to a database session; use a model without table=True, such as its base class,"
+    " and convert with model_validate"
+)
 _CONSTRAINT_MODULES = ("annotated_types", "pydantic.types", "pydantic.functional_validators")
 
 
 def is_model(kind: Any) -> bool:
     """Return whether a class is a `BaseModel`."""
     return isinstance(kind, type) and issubclass(kind, getattr(sys.modules.get("pydantic.main"), "BaseModel", ()))
+
+
+def is_table(kind: Any) -> bool:
+    """Return whether a class is a model of SQLModel with ``table=True``."""
+    return is_model(kind) and bool(kind.model_config.get("table"))
+
+
+def is_secret(kind: Any) -> bool:
+    """Return whether a class is `SecretStr`."""
+    return kind is getattr(sys.modules.get("pydantic.types"), "SecretStr", ...)
+
+
+def as_text(value: Any) -> str:
+    """Return the text of a URL or secret; raise ValueError if a secret holds something else."""
+    text = value.get_secret_value() if is_secret(type(value)) else str(value)
+    if type(text) is not str:
+        raise ValueError(f"a SecretStr of the type {type(text).__name__}; give it a str")
+    return text
+
+
+def from_text(name: str, text: str) -> Any:
+    """Return the URL or secret with this text, given the name of its class."""
+    import pydantic  # noqa: PLC0415
+
+    value = getattr(pydantic, name)(text)
+    if as_text(value) == text:
+        return value
+    return pydantic.TypeAdapter(type(value), config={"url_preserve_empty_path": True}).validate_python(text)
 
 
 def validates(kind: Any) -> bool:
@@ -156,3 +188,8 @@ def validation_error(title: str = "the command", errors: Any = ()) -> Exception:
     ]
     made: Exception = core.ValidationError.from_exception_data(title, lines, hide_input=True)
     return made
+
+
+def without_inputs(error: BaseException) -> BaseException:
+    """Return a `ValidationError` without its inputs, which show secrets as plain text; other errors unchanged."""
+    return validation_error(*arguments_of(error)) if is_validation_error(type(error)) else error

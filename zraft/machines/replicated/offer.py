@@ -1,12 +1,13 @@
 """Derives a class's schema, and checks it against the enabled schema."""
 
 from collections.abc import Iterator
+from importlib.util import find_spec
 from typing import Any, get_origin
 
 import msgspec
 from msgspec import inspect as types
 
-from zraft.machines.replicated import defaults, narrowing
+from zraft.machines.replicated import defaults, models, narrowing
 from zraft.machines.replicated.annotations import Records, default_kinds, default_of, kinds_in, records_in
 from zraft.machines.replicated.answers import annotations_in
 from zraft.machines.replicated.base import Replicated
@@ -22,7 +23,7 @@ from zraft.machines.replicated.names import (
 )
 from zraft.machines.replicated.reading import parameters_of
 from zraft.machines.replicated.typeinfo import is_collection, parts_of, type_info, usable_info
-from zraft.machines.schemas import AS, AS_ANYTHING, EXACT, GRAPHS
+from zraft.machines.schemas import AS, AS_ANYTHING, EXACT, GRAPHS, URLS
 from zraft.raft.types import Schema
 
 _Slot = tuple[types.Type, Any]
@@ -80,6 +81,7 @@ class Offer:
 
     def _extras(self) -> Iterator[str]:
         yield GRAPHS
+        yield from [URLS] if find_spec("pydantic") else []
         for record, fields in self.records.items():
             yield from _with_kinds(_fields_of({record: fields})) if record in self._interface.namesakes else ()
             title = self._interface.namesakes.get(record)
@@ -141,6 +143,12 @@ class Offer:
         """Return the fields added since `schema` whose default differs from call to call."""
         return [field_name(record, field) for record, field in self.new_fields(schema) if defaults.varies(field)]
 
+    def tables(self, schema: Schema) -> list[str]:
+        """Return, with the fix, the tables of SQLModel in the annotations, except those that `schema` has already."""
+        known = {name.partition(".")[0] for name in schema.all_names}
+        found = [each.__name__ for each in self.annotated if models.is_table(each)]
+        return [f"{name}: {models.NO_TABLE}" for name in found if name not in known]
+
     def narrowed(self, schema: Schema) -> list[str]:
         """Return, in words, what the annotations of `schema` accept and those of this class do not."""
         classes = {each.__name__ for each in self.records}
@@ -159,7 +167,7 @@ def _fields_of(records: Records) -> dict[str, _Slot]:
 def _with_kinds(slots: dict[str, _Slot]) -> Iterator[str]:
     for name, (info, default) in slots.items():
         yield name
-        yield from (f"{name}{AS}{kind}" for kind in kinds_in(info) | default_kinds(default))
+        yield from (f"{name}{AS}{kind}" for kind in kinds_in(info) | default_kinds(defaults.masked(default, info)))
 
 
 def _subclasses_in(annotations: list[Any]) -> list[type]:

@@ -18,7 +18,7 @@ from zraft.machines.classes import SHELL_MARK
 from zraft.machines.errortext import text_of
 from zraft.machines.replicated import models
 from zraft.machines.replicated.codec.records import flattened
-from zraft.machines.replicated.codec.scalars import TEXTUAL
+from zraft.machines.replicated.codec.scalars import is_textual
 from zraft.machines.replicated.codec.shapes import ANY, Shape, shape_of
 from zraft.machines.replicated.codec.sharing import require_size
 from zraft.machines.replicated.interface import Interface, Method
@@ -171,7 +171,7 @@ def _outcome(method: Method, data: bytes) -> Outcome:
 
 
 def _for_json(value: Any) -> object:
-    if type(value) in TEXTUAL:
+    if is_textual(type(value)):
         return str(value)
     if models.is_model(type(value)):
         return value.root if value.__pydantic_root_model__ else flattened(value)

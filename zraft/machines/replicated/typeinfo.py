@@ -13,7 +13,7 @@ import msgspec
 from msgspec import inspect as types
 
 from zraft.machines.replicated import models
-from zraft.machines.replicated.codec.scalars import SCALARS, TEXTUAL, Real
+from zraft.machines.replicated.codec.scalars import SCALARS, Real, is_textual
 from zraft.orderedset import OrderedSet
 
 COLLECTIONS: dict[type, type] = {deque: list, OrderedSet: list, Counter: dict, OrderedDict: dict, defaultdict: dict}
@@ -137,7 +137,7 @@ class _Translator(types._Translator):
         if type(t).__name__ == "TypeAliasType" or models.meant_by(t) is not t:
             return self.translate(t[args] if args else t)
         kind: Any = PosixPath if t is Path else t.__base__ if getattr(t, "__module__", "") == "freezegun.api" else t
-        if kind is not t or kind is OrderedSet or kind in TEXTUAL or models.is_model(kind):
+        if kind is not t or kind is OrderedSet or is_textual(kind) or models.is_model(kind):
             self.fits_msgspec = False
         if limits:
             msgspec.msgpack.Decoder(

@@ -185,7 +185,7 @@ class OwnMachines:
             elif name and name not in self._mounted and level < featurelevel.OWN_MACHINES:
                 raise not_mounted(name, f"entry {entry.index} of the log is for")
         for name, machine in self.classes.items():  # A field that was enabled earlier is not judged again.
-            require_steady_defaults(name, machine, known.get(name, Schema()))
+            check_additions(name, machine, known.get(name, Schema()))
 
     def warnings(self) -> list[str]:
         """Return which classes hold values that do not come back the same."""
@@ -209,8 +209,10 @@ def _require_fit(name: str, machine: "Adapter", schema: Schema) -> None:
         )
 
 
-def require_steady_defaults(name: str, machine: "Adapter", schema: Schema) -> None:
-    """Raise `UnfitMachine` if a field that is new since a schema would begin with another value on each node."""
+def check_additions(name: str, machine: "Adapter", schema: Schema) -> None:
+    """Raise `UnfitMachine` for what is new since a schema: a table, or a field that would differ on each node."""
+    if tables := machine.offer.tables(schema):
+        raise UnfitMachine(*(f"the state machine {name} cannot store {each}" for each in tables))
     if varying := machine.offer.varying(schema):
         raise UnfitMachine(
             f"the class of the state machine {name} has a new field whose default differs from call to call, so nodes"

@@ -14,7 +14,7 @@ from msgspec import inspect as types
 
 from zraft.machines.replicated import models
 from zraft.machines.replicated.codec.records import layout_of
-from zraft.machines.replicated.codec.scalars import SCALARS, TEXTUAL
+from zraft.machines.replicated.codec.scalars import is_textual, scalar_of
 from zraft.orderedset import OrderedSet
 from zraft.simulation.own.patterns import matching
 from zraft.simulation.timeline import chance
@@ -146,8 +146,8 @@ def _plain(kind: Any, random: Random) -> Any:
     if isinstance(kind, types.DateTimeType | types.TimeType):
         moment = random.choice(_MOMENTS).replace(tzinfo=None if kind.tz is False else UTC)
         return moment if isinstance(kind, types.DateTimeType) else moment.timetz()
-    if isinstance(kind, types.EnumType) or getattr(kind, "cls", None) in TEXTUAL:
-        return random.choice(list(map(kind.cls, SCALARS[kind.cls].examples) if kind.cls in TEXTUAL else kind.cls))
+    if isinstance(kind, types.EnumType) or is_textual(getattr(kind, "cls", None)):
+        return random.choice(list(map(kind.cls, scalar_of(kind.cls).examples) if is_textual(kind.cls) else kind.cls))
     return random.choice(kind.values if isinstance(kind, types.LiteralType) else _POOLS[type(kind)])
 
 

@@ -15,7 +15,7 @@ import msgspec
 
 from zraft.machines.errortext import text_of
 from zraft.machines.replicated import models
-from zraft.machines.replicated.annotations import PLAIN, SEQUENCE, conversion_for, default_of, set_field
+from zraft.machines.replicated.annotations import PLAIN, SEQUENCE, conversion_for, default_of, has_class, set_field
 from zraft.machines.replicated.codec import table
 from zraft.machines.replicated.codec.records import flattened, layout_of
 from zraft.machines.replicated.codec.scalars import Real
@@ -259,7 +259,9 @@ class Converter:
         try:
             return models.validated(record.kind, value)
         except ValueError as error:
-            raise Misfit(text_of(error)) from error
+            has_secret = any(has_class(each.type, models.is_secret) for each in record.fields.values())
+            cause = models.without_inputs(error) if has_secret else error
+        raise Misfit(text_of(cause)) from cause
 
 
 def _member_for(value: Any, records: list[Record]) -> Record:

@@ -17,7 +17,7 @@ from msgspec import Raw
 from zraft.machines.replicated.annotations import PLAIN
 from zraft.machines.replicated.codec import table
 from zraft.machines.replicated.codec.records import layout_of
-from zraft.machines.replicated.codec.scalars import SCALARS
+from zraft.machines.replicated.codec.scalars import scalar_of
 from zraft.machines.replicated.codec.shapes import ANY, BUILT_IN, Record, Shape
 from zraft.machines.replicated.codec.sharing import SIZE_MAX
 from zraft.machines.replicated.codec.table import (
@@ -232,6 +232,6 @@ def _token_of(value: Any) -> object:
     if kind in PLAIN or isinstance(value, enum.Enum):
         return kind, encode(value) if kind is float else value
     try:
-        return kind, SCALARS[kind].write([value])
+        return kind, scalar_of(kind).write([value])
     except (KeyError, ValueError):
         return object()

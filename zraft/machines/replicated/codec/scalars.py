@@ -17,6 +17,7 @@ from msgspec import inspect as types
 from msgspec.msgpack import Decoder, Ext
 
 from zraft.machines.failures import MissingZone
+from zraft.machines.replicated import models
 from zraft.machines.replicated.codec.table import ABSENT, Absent, Column, Unreadable, encode
 
 PLAIN_KIND, LARGE_KIND = "plain", "large"
@@ -157,11 +158,11 @@ def _as_bytes(kind: Any, described_as: type) -> Scalar:
     )
 
 
-def _as_text(kind: Any, *examples: str) -> Scalar:
+def _as_text(kind: Any, *examples: str, name: str = "", text_of: Callable[[Any], str] = str) -> Scalar:
     read = Decoder(list[bytes]).decode
     return Scalar(
-        kind.__name__,
-        lambda values: encode([str(each).encode(errors="surrogatepass") for each in values]),
+        name or kind.__name__,
+        lambda values: encode([text_of(each).encode(errors="surrogatepass") for each in values]),
         lambda data: [kind(each.decode(errors="surrogatepass")) for each in read(data)],
         examples=examples,
     )
@@ -209,6 +210,30 @@ SCALARS: dict[type, Scalar] = {
     ),
 }
 """The encoder and decoder of each scalar type, except the primitives in `PLAIN`."""
-TEXTUAL = frozenset(kind for kind, each in SCALARS.items() if each.examples)
-READERS = {each.kind: each.read for each in SCALARS.values()} | {PLAIN_KIND: _read_plain, LARGE_KIND: _read_large}
+_URLS = ("https://example.com/", "http://example.org/a?b=c")
+_OF_PYDANTIC = {
+    name: _as_text(functools.partial(models.from_text, name), *examples, name=name, text_of=models.as_text)
+    for name, examples in {"AnyUrl": _URLS, "AnyHttpUrl": _URLS, "HttpUrl": _URLS, "SecretStr": ("a", "b" * 12)}.items()
+}
+"""The same for the types of pydantic, by name, since most programs do not import it."""
+READERS = {
+    PLAIN_KIND: _read_plain,
+    LARGE_KIND: _read_large,
+    **{each.kind: each.read for each in (*SCALARS.values(), *_OF_PYDANTIC.values())},
+}
 """The decoding function for each kind of scalar column."""
+
+
+def is_url_or_secret(kind: Any) -> bool:
+    """Return whether a class is one of pydantic's scalars, which zraft 0.12 lacks."""
+    return getattr(kind, "__name__", "") in _OF_PYDANTIC and kind.__module__ in ("pydantic.networks", "pydantic.types")
+
+
+def is_textual(kind: Any) -> bool:
+    """Return whether a class is a scalar that msgspec lacks, and that is stored as text."""
+    return bool(SCALARS[kind].examples) if kind in SCALARS else is_url_or_secret(kind)
+
+
+def scalar_of(kind: type) -> Scalar:
+    """Return the encoder and decoder of a type; raise KeyError if it is no scalar."""
+    return _OF_PYDANTIC[kind.__name__] if is_url_or_secret(kind) else SCALARS[kind]

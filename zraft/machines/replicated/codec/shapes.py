@@ -12,7 +12,7 @@ from msgspec import inspect as types
 from zraft.machines.replicated import models
 from zraft.machines.replicated.annotations import PLAIN
 from zraft.machines.replicated.codec.records import Layout, layout_of
-from zraft.machines.replicated.codec.scalars import SCALARS, TEXTUAL
+from zraft.machines.replicated.codec.scalars import SCALARS, is_textual
 from zraft.machines.replicated.codec.table import encode
 from zraft.machines.replicated.family import subclasses_of
 from zraft.machines.replicated.typeinfo import members_of, parts_of, type_info, usable_info
@@ -95,7 +95,7 @@ class Shape:
             raise ValueError(self.expected(values[0]) if is_other else str(error).partition(" - at `$")[0]) from None
 
     def _prepare(self) -> None:
-        if TEXTUAL.isdisjoint(self.scalars):
+        if not any(map(is_textual, self.scalars)):
             with suppress(TypeError):  # msgspec refuses this union.
                 item: Any = Union[tuple(self.scalar_annotations)]  # noqa: UP007
                 self._decoder = msgspec.msgpack.Decoder(list[item])
@@ -109,10 +109,10 @@ class Shape:
         found = []
         for member in self._members:
             with suppress(ValueError):
-                if (kind := member.scalar_annotations[0]) not in TEXTUAL:
+                if not is_textual(kind := member.scalar_annotations[0]):
                     found += member.converted([value])
                 elif isinstance(value, str | PurePath | kind):
-                    found.append(value if type(value) in TEXTUAL and isinstance(value, kind) else kind(str(value)))
+                    found.append(value if is_textual(type(value)) and isinstance(value, kind) else kind(str(value)))
         if not found:
             raise ValueError(self.expected(value))
         kind_of = wire_type if is_wire else lambda kind: kind
@@ -217,7 +217,7 @@ def limits_of(info: types.Type) -> dict[str, Any]:
 
 def scalar_type(info: types.Type) -> type | None:
     """Return the Python type for msgspec's description of a scalar; None for other descriptions."""
-    return info.cls if isinstance(info, types.CustomType) and info.cls in TEXTUAL else SCALAR_TYPES.get(type(info))
+    return info.cls if isinstance(info, types.CustomType) and is_textual(info.cls) else SCALAR_TYPES.get(type(info))
 
 
 def is_any(info: types.Type) -> bool:

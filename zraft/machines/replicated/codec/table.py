@@ -113,6 +113,8 @@ class Rules(NamedTuple):
     """Whether equal values must give equal bytes, as in the answer to a command."""
     names_members: bool = False
     """Whether to name the first member of a union too. A node without that union yet would write other bytes."""
+    has_urls: bool = True
+    """Whether pydantic's URLs and secrets are written. False gives the refusals of zraft 0.12."""
 
 
 CURRENT = Rules()

@@ -9,16 +9,19 @@ from typing import Any
 
 from msgspec import Raw, UnsetType
 
+from zraft.machines.replicated import models
 from zraft.machines.replicated.annotations import NO_SET, OR_ORDERED_SET, PLAIN, conversion_for
 from zraft.machines.replicated.codec import table
 from zraft.machines.replicated.codec.records import Attribute, Layout, flattened, layout_of, values_of
 from zraft.machines.replicated.codec.scalars import (
     SCALARS,
-    TEXTUAL,
     TIMES,
     Real,
     foreign_zone,
     is_pydantic_zone,
+    is_textual,
+    is_url_or_secret,
+    scalar_of,
     write_plain,
 )
 from zraft.machines.replicated.codec.shapes import ANY, BUILT_IN, Record, Shape, wire_type
@@ -29,7 +32,7 @@ from zraft.orderedset import OrderedSet
 Root = tuple[str, Any, Shape]
 """A value with its name, for messages, and its shape."""
 _FACTORY_NAMES = {id(factory): name for name, factory in table.FACTORIES.items()}
-_NEWER = TEXTUAL | {OrderedSet}
+_NEWER = frozenset({*filter(is_textual, SCALARS), OrderedSet})
 _LEAVES = PLAIN.union(SCALARS)
 _NO_VALUE = frozenset({UnsetType, table.Absent})
 
@@ -88,6 +91,8 @@ class Writer:
         """Counters: estimated values so far, duplicates among them, columns written, and signs of a cycle."""
         self.needs_current = False
         """Whether zraft 0.11 could not read the table."""
+        self.has_urls = False
+        """Whether the table has a URL or secret of pydantic, so that zraft 0.12 could not read it."""
         self.doubts: dict[str, str] = {}
         """The iterators, functions and caches whose round trip cannot be verified, by path; set by `checked`."""
         self._texts: set[int] = set()
@@ -147,9 +152,19 @@ class Writer:
             alike = [each for each in job.shape.enums if wire_type(each) is wire_type(kind)]
             is_named = len(alike) > 1 and (self._rules.names_members or kind is not alike[0])
             return Column(table.ENUM, info=Raw(encode(kind.__name__ if is_named else None)))
-        if (record := job.shape.record_of(kind)) is None:
-            raise Refused(job.path, _why_not(kind, job) + conversion_for(kind) * self._rules.is_current)
-        return self._records(job, record)
+        record = job.shape.record_of(kind)
+        return self._others(job, kind) if record is None else self._records(job, record)
+
+    def _others(self, job: Job, kind: type) -> Column:
+        """Write URLs and secrets; refuse any other class."""
+        if self._rules.is_current and self._rules.has_urls:
+            if is_url_or_secret(kind):
+                self.needs_current = self.has_urls = True
+                return self._scalars(job, kind)
+            for record, _, place in self.records:
+                if place is job.parent and models.is_table(record.kind):
+                    raise Refused(place.path, f"holds a {record.kind.__name__}, and {models.NO_TABLE}")
+        raise Refused(job.path, _why_not(kind, job) + conversion_for(kind) * self._rules.is_current)
 
     def _require_current(self, job: Job, kind: type) -> None:
         if not self._rules.is_current:
@@ -235,7 +250,7 @@ class Writer:
         if kind is bytearray:
             self._note_objects(job, bytearray, [len(each) // TEXT_PER_VALUE for each in job.values])
         try:
-            scalar = SCALARS[kind]
+            scalar = scalar_of(kind)
             if scalar.kind in TIMES and not self._rules.is_current:
                 for zone in filter(is_pydantic_zone, map(attrgetter("tzinfo"), job.values)):
                     raise foreign_zone(zone)
