@@ -189,6 +189,9 @@ CHECKS = {
     "callers": Check(
         _pytest(*(f"tests/patterns/test_patterns_{each}.py" for each in ("lifecycle", "model"))), _failed_test
     ),
+    "defaults": Check(
+        _pytest(*(f"tests/replicated/test_replicated_{each}.py" for each in ("defaults", "secrets"))), _failed_test
+    ),
     "graphs": Check(
         _pytest(
             *(f"tests/replicated/test_replicated_{each}.py" for each in ("values", "graphs", "types", "evolution"))

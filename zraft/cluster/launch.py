@@ -122,7 +122,7 @@ def prepare(options: UpOptions, environment: dict[str, str], confirm: Callable[[
         raise ConfigError(already_running(str(options.file)))
     warnings = check_scripts(settings)
     check_gateways(settings)
-    _check_machines(settings, options, environment)
+    warnings += _check_machines(settings, options, environment)
     notes = _notes(settings, options, warnings) + _pass_on_flags(options.file, options, environment)
     return Launch(settings, environment, lock_data(settings), ("--config", settings.path), notes)
 
@@ -132,8 +132,8 @@ def _prepare_directory(
 ) -> Launch:
     if options.fresh or options.nodes not in (None, 1):
         _refuse_one_of_several(directory, "--fresh" if options.fresh else "--nodes")
-    if options.fresh or not directory.file.exists():
-        _check_new_cluster(directory, options, environment)
+    is_new = options.fresh or not directory.file.exists()
+    warnings = _check_new_cluster(directory, options, environment) if is_new else []
     lock = directory.open()
     try:
         forgotten = _clear(directory, options, confirm) if options.fresh and directory.file.exists() else ()
@@ -142,8 +142,8 @@ def _prepare_directory(
             directory.create(options.nodes or NODES_DEFAULT, options.scripts)
         settings = load_supervised(directory.file, environment)
         if reused:
-            _check_machines(settings, options, environment)
-        warnings = check_scripts(settings)
+            warnings += _check_machines(settings, options, environment)
+        warnings += check_scripts(settings)
         if options.http is not None:
             settings = set_gateways(settings, options.http, environment, check_gateways)
         else:
@@ -330,15 +330,14 @@ def _refuse_one_of_several(directory: RunDirectory, flag: str) -> None:
         )
 
 
-def _check_new_cluster(directory: RunDirectory, options: UpOptions, environment: dict[str, str]) -> None:
-    """Raise `ConfigError` for an invalid new cluster, before any file is created or deleted."""
+def _check_new_cluster(directory: RunDirectory, options: UpOptions, environment: dict[str, str]) -> list[str]:
+    """Raise `ConfigError` for an invalid new cluster, before any file is created or deleted; return warnings."""
     text = directory.text(options.nodes or NODES_DEFAULT, options.scripts)
-    _check_machines(check_text(directory.file, environment, options.scripts, text), options, environment)
+    return _check_machines(check_text(directory.file, environment, options.scripts, text), options, environment)
 
 
-def _check_machines(settings: Config, options: UpOptions, environment: dict[str, str]) -> None:
-    if options.tries_machines:
-        check_machines(settings, options.machines, environment)
+def _check_machines(settings: Config, options: UpOptions, environment: dict[str, str]) -> list[str]:
+    return check_machines(settings, options.machines, environment) if options.tries_machines else []
 
 
 def check_text(file: Path, environment: dict[str, str], flags: Scripts, text: str) -> Config:

@@ -20,11 +20,11 @@ from zraft.errors import ConfigError
 _LOADING_S = 120
 
 
-def check_machines(settings: Config, choice: Choice, environment: Mapping[str, str]) -> None:
-    """Raise `ConfigError` if a node could not load the classes of the configuration and of `choice`."""
+def check_machines(settings: Config, choice: Choice, environment: Mapping[str, str]) -> list[str]:
+    """Return the warnings of the configured classes and those of `choice`; raise `ConfigError` if one does not load."""
     settings = as_supervised(choice.added_to(settings))
     if not settings.machines:
-        return
+        return []
     classes = ", ".join(settings.machines.values())
     try:
         done = subprocess.run(
@@ -45,6 +45,7 @@ def check_machines(settings: Config, choice: Choice, environment: Mapping[str, s
             f"{classes}: cannot be loaded: {describe_exit(done.returncode, '')}"
         ]
         raise ConfigError(*(_by_option(line, settings, choice) for line in lines))
+    return done.stdout.decode().splitlines()
 
 
 def _by_option(line: str, settings: Config, choice: Choice) -> str:

@@ -116,6 +116,7 @@ def configured_machines(
                 raise Unfit("zraft has a state machine of that name itself; choose another")
             machines[name] = _create(path)
             loadcheck.check_constraints(name, machines[name], warn)
+            loadcheck.check_defaults(name, machines[name], warn)
             if (spare := loadcheck.spare_of(machines[name])) is not None:
                 loadcheck.try_snapshot(name, spare, warn)
         except Unfit as why:

@@ -21,6 +21,7 @@ AS_DEFAULT = f"{AS}optional with"
 AS_FIELDS = f"{AS_DEFAULT} the fields "
 """In a `Schema`, precedes a default with records. Fields at their default are omitted, so records may gain fields."""
 AS_VARYING = f"{AS}optional, with another default each time"
+"""In a `Schema`, follows a field or argument whose default differs from call to call, or from import to import."""
 
 _WIDER = {"['\"].*": "str", r"-?\d+": "int", "True|False": "bool", "a tuple of .*": "list", r"\(.*": "dict"}
 """The kinds that include a literal, a tuple of fixed length, and a TypedDict."""
@@ -44,9 +45,9 @@ def missing_from(own: Schema, other: Schema) -> list[str]:
             return not is_kind
         if AS_DEFAULT not in name:  # If a wider kind is there, the `annotations` decide.
             return not name.endswith(AS_VARYING) and not (other.annotations and _may_cover(own, owner, kind, other))
-        if name in other.extras:
-            return owner + AS_VARYING not in names
-        return not any(each.startswith(owner + AS_FIELDS) for each in other.extras)
+        if owner + AS_VARYING in names:  # The node itself checks whether its replay needs the old default.
+            return False
+        return name in other.extras or not any(each.startswith(owner + AS_FIELDS) for each in other.extras)
 
     missing = [name for name in other.names + other.details + other.extras if name not in names and is_needed(name)]
     version = [f"version {other.version}"] if own.version < other.version else []

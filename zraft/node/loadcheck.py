@@ -1,4 +1,4 @@
-"""A program that loads the state machines of a configuration as a node would, and prints why that fails.
+"""A program that loads the configured state machines as a node would, and prints why that fails, or warnings.
 
 It reads the `Config` as JSON from standard input. `zraft cluster up` runs it, since the user's code must not run in the
 supervisor, and needs the environment of the nodes.
@@ -19,11 +19,12 @@ def main() -> None:
     """Try to load the configured state machines, print any error, and exit."""
     fields = json.load(sys.stdin.buffer)  # Unlike msgspec, json takes paths that are not UTF-8.
     config = msgspec.convert(fields, Config)
-    code = 0
+    code, warnings = 0, list[str]()
     with open(os.dup(1), "w", encoding="utf-8", errors="backslashreplace") as report:
         os.dup2(2, 1)  # What a module prints is no part of the report.
         try:
-            server.mount(config)  # type: ignore[attr-defined]  # With all modules loaded that a node has.
+            server.mount(config, warnings.append)  # type: ignore[attr-defined]  # With all modules that a node has.
+            report.write("\n".join(warnings))
         except ConfigError as error:
             report.write(str(error))
             code = error.exit_code

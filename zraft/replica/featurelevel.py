@@ -15,7 +15,7 @@ from zraft.machines.machine import NOT_ENABLED, SCHEMA_NOT_ENABLED
 from zraft.machines.registry import DESCRIBERS
 from zraft.machines.schemas import lacks_any
 from zraft.machines.state import OWN_SESSION, Machines, Result
-from zraft.machines.user.versions import THE_MACHINE, merged
+from zraft.machines.user.versions import THE_MACHINE, lasting, merged
 from zraft.raft.core import Raft
 from zraft.raft.leader import Leader
 from zraft.raft.types import FEATURE_LEVEL, EntryId, EntryKind, Schemas, Term
@@ -112,7 +112,8 @@ class LevelRaiser:
         """
         level, own = self._machines.feature_level, self._machines.own
         self._raft.required_level, self._raft.required_machines = level, own.enabled
-        self._ahead = {name for name, each in merged(own.enabled, own.offered).items() if each != own.enabled.get(name)}
+        offered = {name: lasting(each) for name, each in own.offered.items()}
+        self._ahead = {name for name, each in merged(own.enabled, offered).items() if each != own.enabled.get(name)}
         self.is_done = level >= FEATURE_LEVEL and not self._ahead
 
     def _rollout(self) -> Rollout | None:

@@ -18,6 +18,7 @@ from zraft.machines.replicated.adapter import Adapter
 from zraft.machines.replicated.answers import is_exception
 from zraft.machines.replicated.base import Replicated
 from zraft.machines.replicated.interface import Method, interface_of
+from zraft.machines.replicated.models import without_inputs
 from zraft.machines.user import chunks
 from zraft.machines.user.tracebacks import locate_error
 from zraft.machines.user.versions import check_additions
@@ -35,7 +36,7 @@ def machine(kind: type[Machine]) -> Machine:
     """Return an object with the methods of ``client.machine(kind)``, and a state of its own.
 
     Beside the errors of a client, its calls raise `StateChanged`, and a `StorageError` if a restart may change the
-    state. A record that comes back as a dict gets a `UserWarning`.
+    state. A record that comes back as a dict gets a `UserWarning`, and so does a default that varies.
 
     Raises
     ------
@@ -63,6 +64,8 @@ class _Node:
         self._name, self._adapter = name, Adapter(kind)
         self._adapter.refuses_doubts = True
         check_additions(name, self._adapter, Schema())
+        for text in self._adapter.offer.warnings:
+            warnings.warn(f"the machine {name} {text}", stacklevel=3)
         self._at = Applied(1, 1, 0, 1, _NODE, Membership((_NODE,)), FEATURE_LEVEL, version=kind.version)
         self._time_ms = 0.0
         self._warned = ""
@@ -91,7 +94,8 @@ class _Node:
             raise
         except Exception as error:
             self._restart(method)
-            raise MachineFailed(f"the machine {self._name} failed: {locate_error(error)}") from error
+            cause = without_inputs(error).with_traceback(error.__traceback__)
+            raise MachineFailed(f"the machine {self._name} failed: {locate_error(error)}") from cause
         if is_exception(answer):
             self._require_same(method)
         else:

@@ -8,7 +8,7 @@
 4. `interface`: the methods of a class, and how their arguments are encoded; `answers` encodes results and exceptions.
    Clients and nodes use both.
 5. `offer`: derives the schema of a class, in the words of `names`. With `narrowing` and `defaults` it checks whether a
-   changed class is compatible.
+   changed class is compatible. `unsteady` finds defaults that vary, in the `source` of the class.
 6. `adapter`: the `StateMachine` that a node makes of the class; with `snapshots`, `querytime` and `flatwarning`.
 7. `shell`: what a node does for ``zraft machine``.
 """

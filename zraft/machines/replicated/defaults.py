@@ -25,7 +25,7 @@ from zraft.machines.schemas import AS_DEFAULT, AS_FIELDS, AS_VARYING
 
 CALLS = 32
 """How often to call a default factory to see whether it varies. A coin toss is missed once in two billion times."""
-_CLOCKS = frozenset({"now", "utcnow", "today", "time_ns", "monotonic", "getpid", "gethostname"})
+CLOCKS = frozenset({"now", "utcnow", "today", "time_ns", "monotonic", "getpid", "gethostname"})
 """Functions that may well return the same a moment later, but not on another node or at a replay."""
 
 
@@ -41,6 +41,11 @@ def varies(field: types.Field) -> bool:
     except Refused:
         return True
     return _reads_clock(factory)
+
+
+def is_varying(field: types.Field) -> bool:
+    """Return whether a schema counts the factory of a field as varying. Unlike `varies`, this never raises."""
+    return _kind_of(field) == AS_VARYING
 
 
 def names_of(name: str, field: types.Field) -> Iterator[str]:
@@ -129,11 +134,11 @@ def _calls_clock(field: types.Field) -> bool:
         field.default_factory()
     finally:
         sys.setprofile(None)
-    return not called.isdisjoint({*_CLOCKS, "time", "strftime", "localtime", "gmtime", "environ", "getcwd", "uname"})
+    return not called.isdisjoint({*CLOCKS, "time", "strftime", "localtime", "gmtime", "environ", "getcwd", "uname"})
 
 
 def _reads_clock(factory: Callable[[], Any]) -> bool:
     code, names = getattr(factory, "__code__", None), getattr(factory, "__globals__", {})
     called = set(getattr(code, "co_names", ())) or {getattr(factory, "__name__", "")}
     is_time_module = "time" in called and getattr(names.get("time"), "__module__", "time") == "time" and "time" in names
-    return is_time_module or not _CLOCKS.isdisjoint(called)
+    return is_time_module or not CLOCKS.isdisjoint(called)

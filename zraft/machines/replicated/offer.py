@@ -7,8 +7,9 @@ from typing import Any, get_origin
 import msgspec
 from msgspec import inspect as types
 
+from zraft.machines.failures import describe_error
 from zraft.machines.replicated import defaults, models, narrowing
-from zraft.machines.replicated.annotations import Records, default_kinds, default_of, kinds_in, records_in
+from zraft.machines.replicated.annotations import Records, default_kinds, default_of, is_shortened, kinds_in, records_in
 from zraft.machines.replicated.answers import annotations_in
 from zraft.machines.replicated.base import Replicated
 from zraft.machines.replicated.family import subclasses_of
@@ -23,7 +24,8 @@ from zraft.machines.replicated.names import (
 )
 from zraft.machines.replicated.reading import parameters_of
 from zraft.machines.replicated.typeinfo import is_collection, parts_of, type_info, usable_info
-from zraft.machines.schemas import AS, AS_ANYTHING, EXACT, GRAPHS, URLS
+from zraft.machines.replicated.unsteady import Search
+from zraft.machines.schemas import AS, AS_ANYTHING, AS_VARYING, EXACT, GRAPHS, URLS, missing_from
 from zraft.raft.types import Schema
 
 _Slot = tuple[types.Type, Any]
@@ -32,6 +34,9 @@ _Slot = tuple[types.Type, Any]
 
 class Offer:
     """The schema that this node's version of a class supports, with the subclasses imported so far."""
+
+    warnings: list[str]
+    """A text for each default that varies and may do harm, with the fix."""
 
     def __init__(self, kind: type[Replicated]) -> None:
         self._kind, self._interface = kind, interface_of(kind)
@@ -63,7 +68,14 @@ class Offer:
         details.update(each.name + AS_ANYTHING for each in self._facts if each.kind == narrowing.ANYTHING)
         ordered = tuple(sorted(names)), tuple(sorted(details - names))
         self._facts.update(self._further_facts())
-        extras = tuple(sorted(set(self._extras()) - names - details))
+        further = set(self._extras())
+        try:
+            self._unsteady = list(Search(kind, self.records, further).findings())
+            self.warnings = [each.warning for each in self._unsteady]
+        except Exception as error:  # noqa: BLE001 - a lazy proxy may raise at any look; the class loads all the same
+            self._unsteady, self.warnings = [], [f"was not searched for defaults that vary: {describe_error(error)}"]
+        further.update(each.name + AS_VARYING for each in self._unsteady if each.call)
+        extras = tuple(sorted(further - names - details))
         self.schema = Schema(kind.version, *ordered, narrowing.packed(self._facts), extras)
 
     def _further_facts(self) -> Iterator[narrowing.Fact]:
@@ -142,6 +154,21 @@ class Offer:
     def varying(self, schema: Schema) -> list[str]:
         """Return the fields added since `schema` whose default differs from call to call."""
         return [field_name(record, field) for record, field in self.new_fields(schema) if defaults.varies(field)]
+
+    def lost_defaults(self, schema: Schema, before: Schema) -> list[str]:
+        """Return the defaults of `schema` that vary in this class, although a replay from `before` may use them.
+
+        One that the schema has only in part cannot be put back. A constant factory may become a varying one.
+        """
+        used = {each.name for each in self._unsteady if each.user}
+        used.update(field_name(record, field) for record, field in self.new_fields(before))
+        imported = {each.name for each in self._unsteady if each.call}
+        unmarked = tuple(each for each in self.schema.extras if not each.endswith(AS_VARYING))
+        return [
+            name
+            for name in missing_from(msgspec.structs.replace(self.schema, extras=unmarked), schema)
+            if name.partition(AS)[0] in (used & imported if name in schema.extras else used) and not is_shortened(name)
+        ]
 
     def tables(self, schema: Schema) -> list[str]:
         """Return, with the fix, the tables of SQLModel in the annotations, except those that `schema` has already."""

@@ -40,6 +40,12 @@ def check_constraints(name: str, machine: StateMachine, warn: Callable[[str], No
         )
 
 
+def check_defaults(name: str, machine: StateMachine, warn: Callable[[str], None]) -> None:
+    """Warn of defaults that vary. Here too, a refusal would stop clusters that run the class."""
+    for text in machine.offer.warnings if is_adapter(machine) else ():
+        warn(f"the state machine {name} {text}")
+
+
 def spare_of(machine: StateMachine) -> StateMachine | None:
     """Return a copy of a new machine; None if it holds something that cannot be had twice, such as a file or a lock.
 

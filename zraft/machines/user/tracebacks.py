@@ -29,7 +29,7 @@ def place_in(frames: Frames) -> str:
     """
     places = [(frame.f_code.co_filename, line) for frame, line in frames]
     installed = [place for place in places if _is_installed(place[0]) and not place[0].startswith(_ZRAFT)]
-    own = [place for place in places if not _is_installed(place[0]) and not place[0].startswith((_ZRAFT, *_STANDARD))]
+    own = [place for place in places if is_own_file(place[0])]
     return _place(*(own or installed)[-1]) if own or installed else ""
 
 
@@ -91,6 +91,16 @@ def _frame_lines(runs: list[tuple[tuple[str, int, str], int]]) -> list[str]:
         if count > 1:
             lines.append(f"  [{count - 1} more times]")
     return [one_line(line) for line in lines]
+
+
+def is_own_file(file: str) -> bool:
+    """Return whether a file is neither of zraft, nor of Python, nor of an installed package."""
+    return not _is_installed(file) and not file.startswith((_ZRAFT, *_STANDARD))
+
+
+def is_standard_file(file: str) -> bool:
+    """Return whether a file is of Python's standard library."""
+    return file.startswith(_STANDARD) and not _is_installed(file)
 
 
 def _is_installed(file: str) -> bool:

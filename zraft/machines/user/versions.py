@@ -4,7 +4,7 @@ A machine that is not enabled gets no commands, observes nothing, and is in no s
 the log and the snapshots may need it. A node that lacks any of it does not go on.
 """
 
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Container, Iterable, Mapping
 from typing import TYPE_CHECKING, Any
 
 import msgspec
@@ -15,7 +15,7 @@ from zraft.machines.classes import is_adapter
 from zraft.machines.failures import refusal_answer
 from zraft.machines.machine import Observer, StateMachine, schema_not_enabled
 from zraft.machines.registry import DESCRIBERS
-from zraft.machines.schemas import AS, AS_DEFAULT, missing_from
+from zraft.machines.schemas import AS, AS_DEFAULT, AS_VARYING, missing_from
 from zraft.machines.user.chunks import restore
 from zraft.raft.types import Entry, EntryKind, Schema, Schemas
 from zraft.text import one_line
@@ -29,6 +29,7 @@ THE_MACHINE = "the machine"
 WAITS = refusal_answer(schema_not_enabled(THE_MACHINE))
 """The answer to any call of a machine that is not enabled."""
 NAMES_SHOWN_MAX = 4
+_OLD_DEFAULT = "If that default was computed at the import, write this value as a constant. "
 _AFRESH = "If the data may go, start without it, as with zraft cluster up --fresh and your --machine"
 
 
@@ -51,18 +52,34 @@ def common(schemas: Iterable[Schema], enabled: Schema | None = None) -> Schema:
     """
     given = list(schemas)
     shared = _combined(given, min, set.intersection)
-    if enabled is None or shared is given[0]:
+    if enabled is None:
+        return lasting(shared)
+    if shared == enabled:
         return shared
     disputed = {
         name.partition(AS)[0] for each in given for name in each.all_names - shared.all_names if AS_DEFAULT in name
     }
     owners = {name.partition(AS)[0].rpartition(".")[0] for name in enabled.all_names}
-    held = {name for name in disputed - enabled.all_names if name.rpartition(".")[0] in owners}
+    new = {name for name in shared.all_names - enabled.all_names if name.rpartition(".")[0] in owners}
+    held = new & disputed
+    return lasting(_without(shared, {name for name in shared.all_names if name.partition(AS)[0] in held}), new)
+
+
+def lasting(schema: Schema, new: Container[str] = ()) -> Schema:
+    """Return a schema without the values of defaults that the next import changes, except for `new` fields.
+
+    A node offers them all the same: `common` compares them, and a leader of zraft 0.12 may ask for them.
+    """
+    varying = (each.removesuffix(AS_VARYING) for each in schema.extras if each.endswith(AS_VARYING))
+    marks = tuple(each + AS_DEFAULT for each in varying if each not in new)
+    return _without(schema, {name for name in schema.all_names if name.startswith(marks)}) if marks else schema
+
+
+def _without(schema: Schema, dropped: set[str]) -> Schema:
     names, details, extras = (
-        tuple(n for n in each if n.partition(AS)[0] not in held)
-        for each in (shared.names, shared.details, shared.extras)
+        tuple(name for name in each if name not in dropped) for each in (schema.names, schema.details, schema.extras)
     )
-    return msgspec.structs.replace(shared, names=names, details=details, extras=extras)
+    return msgspec.structs.replace(schema, names=names, details=details, extras=extras)
 
 
 def merged(known: Schemas, more: Schemas) -> Schemas:
@@ -153,8 +170,8 @@ class OwnMachines:
             if name not in self.enabled and isinstance(machine, Observer):
                 restore(name, machine, ())
 
-    def require(self, schemas: Schemas) -> None:
-        """Raise `UnfitMachine`, with the fix, unless this node can run these schemas."""
+    def require(self, schemas: Schemas, before: Schemas | None = None) -> None:
+        """Raise `UnfitMachine`, with the fix, unless this node can run these schemas, after the enabled or `before`."""
         for name, schema in schemas.items():
             if name not in self._machines:
                 raise not_mounted(name, "the cluster uses")
@@ -165,13 +182,14 @@ class OwnMachines:
                     f"{schema.version} is enabled; give this node the class that the others have"
                 )
             if lacking := missing_from(own, schema):
+                advice = _OLD_DEFAULT if any(AS_DEFAULT in each for each in lacking) else ""
                 raise UnfitMachine(
                     f"the class of the state machine {name} is too old, or has lost something: it lacks"
                     f" {listed(lacking)}, which the cluster's data may need;"
-                    f" put that back, even if you use it no more. {_AFRESH}"
+                    f" put that back, even if you use it no more. {advice}{_AFRESH}"
                 )
             if is_adapter(machine):
-                _require_fit(name, machine, schema)
+                _require_fit(name, machine, schema, (before or self.enabled).get(name, Schema()))
 
     def check_log(self, entries: Iterable[Entry], level: int) -> None:
         """Raise `UnfitMachine` now if it would be raised while entries are applied; they begin at a feature level."""
@@ -180,22 +198,28 @@ class OwnMachines:
             name = _machine_of(entry)
             if name == featurelevel.MACHINE:
                 raised, schemas = featurelevel.read_all(_decode_batch(entry.data).commands)
-                known, level = merged(known, schemas), max(level, raised)
-                self.require(known)
+                before, known, level = known, merged(known, schemas), max(level, raised)
+                self.require(known, before)
             elif name and name not in self._mounted and level < featurelevel.OWN_MACHINES:
                 raise not_mounted(name, f"entry {entry.index} of the log is for")
         for name, machine in self.classes.items():  # A field that was enabled earlier is not judged again.
             check_additions(name, machine, known.get(name, Schema()))
 
     def warnings(self) -> list[str]:
-        """Return which classes hold values that do not come back the same."""
+        """Return which classes hold values that do not come back the same, or have defaults that vary."""
         texts = [
             (name, each.text) for name, own in self.classes.items() for each in (own.flat_warning, own.doubt_warning)
         ]
+        texts += [(name, text) for name, own in self.classes.items() for text in own.offer.warnings]
         return [one_line(f"the state machine {name} {text}") for name, text in texts if text]
 
 
-def _require_fit(name: str, machine: "Adapter", schema: Schema) -> None:
+def _require_fit(name: str, machine: "Adapter", schema: Schema, before: Schema) -> None:
+    if lost := machine.offer.lost_defaults(schema, before):
+        raise UnfitMachine(
+            f"the class of the state machine {name} has a default that varies, and a replay of the log needs the first"
+            f" value: {listed(lost)}; write this value into the class as a constant of the annotated type. {_AFRESH}"
+        )
     if narrowed := machine.offer.narrowed(schema):
         raise UnfitMachine(
             f"the class of the state machine {name} has a narrower type annotation, or another type: it lacks"

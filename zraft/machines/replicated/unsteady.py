@@ -1,0 +1,300 @@
+"""Finds the defaults that make nodes or replays differ, in the source of a class.
+
+There are two kinds. ``created: datetime = datetime.now()`` is computed at each import. A factory such as `uuid4` is
+harmless in a caller, which sends the value, but not in a command that makes the record.
+
+A second import would repeat the module's side effects, and miss ``date.today()``. The source does not show everything
+either, so a finding is a warning.
+"""
+
+import ast
+import inspect
+import random
+import re
+import time
+from collections.abc import Container, Iterator
+from types import ModuleType
+from typing import Any, NamedTuple, TypeGuard, get_origin
+
+from msgspec import NODEFAULT
+from msgspec import inspect as types
+
+from zraft.machines.replicated import defaults, models
+from zraft.machines.replicated.annotations import Records
+from zraft.machines.replicated.base import Replicated
+from zraft.machines.replicated.codec.records import layout_of
+from zraft.machines.replicated.interface import interface_of
+from zraft.machines.replicated.names import argument_name, field_name
+from zraft.machines.replicated.source import Scope, scope_of, statements_of
+from zraft.machines.replicated.typeinfo import annotations_of, parts_of, type_info
+from zraft.machines.schemas import AS_VARYING
+from zraft.machines.user.tracebacks import is_own_file
+
+_VARYING = defaults.CLOCKS.union(
+    ("time", "monotonic_ns", "perf_counter", "perf_counter_ns", "getfqdn", "getnode", "mkdtemp"),
+    ("uuid1", "uuid4", "uuid6", "uuid7", "urandom", "token_bytes", "token_hex", "token_urlsafe", "randbelow"),
+)
+"""The functions of the standard library, beside those of `random`, whose result differs between processes."""
+_READS_CLOCK_WITH = {"localtime": 0, "gmtime": 0, "ctime": 0, "asctime": 0, "strftime": 1}
+"""The number of arguments with which these functions of `time` read the clock."""
+_DECLARES = ("Field", "field", "attrib")
+_CONSTRUCTS = ("model_validate", "model_validate_json", "model_construct", "parse_obj", "from_orm")
+_INSPECTS = ("isinstance", "issubclass", "cast", "fields", "super")
+_DUMPS = ("model_dump", "dict", "asdict", "vars")
+
+
+class Finding(NamedTuple):
+    """A field or argument whose default varies."""
+
+    name: str
+    call: str
+    """The call that computes the default at the import; empty for a factory."""
+    user: str
+    """What takes the default on a node; empty if only callers do."""
+
+    @property
+    def warning(self) -> str:
+        """The text for the user, with the fix."""
+        why = f"gets it from {self.call} at each import" if self.call else "gets it from a default_factory"
+        fix = "write a default_factory, which runs in the caller"
+        if self.user:
+            why += f", and {self.user} may use it, so nodes and restarts would differ"
+            fix = "write a constant default such as None" if self.call else "give the field explicitly there"
+            fix += ", and pass the value to a command as an argument"
+        return f"has a default that varies: {self.name} {why}; {fix}"
+
+
+class Search:
+    """The search in one class, given its records and the names of its schema."""
+
+    def __init__(self, kind: type[Replicated], records: Records, names: Container[str]) -> None:
+        self._kind, self._interface = kind, interface_of(kind)
+        self._records = dict(records)
+        for annotation in self._interface.annotations:
+            self._records = _records_in(type_info(annotation)) | self._records
+        self._packages = {each.__module__.partition(".")[0] for each in self._records}
+        self._factories = {
+            (record, field.name)
+            for record, fields in self._records.items()
+            for field in fields
+            if field.default_factory is not NODEFAULT
+            and (field_name(record, field) + AS_VARYING in names if record in records else defaults.is_varying(field))
+        }
+        self._users: dict[tuple[type, str], str] = {}
+        self._user = "the first state"
+        self._waiting: list[tuple[ast.AST, Scope]] = []
+
+    def findings(self) -> Iterator[Finding]:
+        """Yield the defaults that are computed at the import, and the varying factories that a node may call."""
+        optional = [(record, each) for record, fields in self._records.items() for each in fields if not each.required]
+        calls = {
+            (record, each.name): self._varying_call(_written_defaults(record, each.name))
+            for record, each in optional
+            if (record, each.name) not in self._factories
+        }
+        if self._factories or any(calls.values()):
+            self._find_users()
+        for record, field in optional:
+            call, user = calls.get((record, field.name), ""), self._users.get((record, field.name), "")
+            if call and getattr(getattr(record, "__struct_config__", None), "omit_defaults", False):
+                user = user or "a call, by omit_defaults,"
+            if call or (user and (record, field.name) in self._factories):
+                yield Finding(field_name(record, field), call, user)
+        for method in self._interface.commands:
+            for name, default, scope in _argument_defaults(method.function):
+                if call := self._varying_call([(default, scope)]):
+                    yield Finding(argument_name(method.name, name), call, "a call without it")
+
+    # -- what is computed at the import --------------------------------------------------------------------------------
+
+    def _varying_call(self, waiting: list[tuple[ast.AST, Scope]]) -> str:
+        """Return a call with a varying result from which some expressions get their value, or ""."""
+        for node, scope in _each_once(waiting):
+            if isinstance(node, ast.Call):
+                called = scope.object_of(node.func)
+                given = self._given(called, node, scope) if self._is_record(called) else {}
+                if _varies(called, node) or any(each is called and name not in given for each, name in self._factories):
+                    return f"{ast.unparse(node.func)}()"
+                if body := _body_of(called):
+                    waiting += [(each, body) for each in statements_of(body.nodes[0]) if isinstance(each, ast.Return)]
+            waiting += scope.origins(node)
+            # The other parts of a dict or of an object with settings say nothing about this one.
+            whole = scope.object_of(node.value) if isinstance(node, ast.Attribute | ast.Subscript) else None
+            if not (isinstance(whole, dict | list | tuple) or hasattr(whole, "__dict__") or layout_of(type(whole))):
+                waiting += [(each, scope) for each in ast.iter_child_nodes(node)]
+        return ""
+
+    # -- which records a node makes ------------------------------------------------------------------------------------
+
+    def _find_users(self) -> None:
+        self._note_made(self._kind, {})
+        self._visit_all()
+        for method in self._interface.commands:
+            self._user = f"the command {method.name}"
+            self._enter(method.function, self._kind)
+            self._visit_all()
+
+    def _visit_all(self) -> None:
+        for node, scope in _each_once(self._waiting):
+            self._waiting += [(each, scope) for each in self._visit(node, scope)]
+
+    def _visit(self, node: ast.AST, scope: Scope) -> list[ast.AST]:
+        """Note the record that a node of the source makes, or the code that it names; return its parts that may run."""
+        parts, named = list(ast.iter_child_nodes(node)), scope.object_of(node)
+        base = scope.object_of(node.value) if isinstance(node, ast.Attribute) else None
+        if isinstance(node, ast.Call):
+            word = _last_word(node.func)
+            made = scope.object_of(getattr(node.func, "value", None) if word in _CONSTRUCTS else node.func)
+            if self._is_record(made):
+                self._note_made(made, self._given(made, node, scope))
+                return parts[1:]
+        elif self._is_record(made := base if _last_word(node) in _CONSTRUCTS else named):
+            if _last_word(node) != "self":  # Something else calls the class, as in msgspec.convert(data, Order).
+                self._note_made(made, {"**": set()}, converts=True)
+            return []
+        self._enter(named, base)
+        if isinstance(node, ast.Attribute) and base is None:
+            for record in self._records:
+                self._enter(inspect.getattr_static(record, node.attr, None), record)
+        self._waiting += [each for each in scope.origins(node) if self._is_own(each[1].module)]
+        if isinstance(base, type):
+            return []
+        if isinstance(node, ast.Compare) or _last_word(getattr(node, "func", None)) in _INSPECTS:
+            return [each for part in parts for each in ast.walk(part) if isinstance(each, ast.Call)]
+        annotations = [getattr(node, name, None) for name in ("annotation", "returns", "pattern")]
+        return [each for each in parts if each not in annotations]
+
+    def _enter(self, function: Any, owner: Any) -> None:
+        """Have the body of a user's function or class visited; `owner` is the class of a method."""
+        function = function.fget if isinstance(function, property) else function
+        function = function.__func__ if isinstance(function, classmethod | staticmethod) else function
+        is_own = callable(function) and self._is_own(inspect.getmodule(function))
+        if is_own and (scope := scope_of(inspect.unwrap(function))):
+            scope.known.update(self=owner, cls=owner)
+            self._waiting.append((scope.nodes[0], scope))
+
+    def _note_made(self, record: type, given: dict[str, set[str] | None], *, converts: bool = False) -> None:
+        """Note the defaults that a new record takes, and those of the records that it makes of dicts."""
+        for name, member in (each for base in record.__mro__ for each in vars(base).items()):
+            if name in ("__post_init__", "__attrs_post_init__", "model_post_init", "__init__"):
+                self._enter(member, record)
+        for field in self._records[record]:
+            if field.name not in given:
+                self._users.setdefault((record, field.name), self._user)
+                self._waiting += _written_defaults(record, field.name)
+            keys = given.get(field.name, given.get("**"))
+            if keys is not None and (converts or models.validates(record)):
+                for inner, fields in _records_in(field.type).items():
+                    self._users = {(inner, e.name): self._user for e in fields if e.name not in keys} | self._users
+
+    def _given(self, record: type, call: ast.Call, scope: Scope) -> dict[str, set[str] | None]:
+        """Return the fields that a call gives to a record, as `_keys` does."""
+        given: dict[str, set[str] | None] = {}
+        takes_dicts = _last_word(call.func) in _CONSTRUCTS
+        positions = getattr(record, "__match_args__", [each.name for each in self._records[record]])
+        arguments = [(None, each) for each in call.args] if takes_dicts else zip(positions, call.args, strict=False)
+        for name, value in (*arguments, *((each.arg, each.value) for each in call.keywords)):
+            is_spread = name is None or (takes_dicts and name == "update")
+            given |= self._keys(value, scope) if is_spread else {str(name): self._inner_keys(value, scope)}
+        aliases = {each.name.lstrip("_"): each.name for each in self._records[record]} | models.aliases(record)
+        return {aliases.get(name, name): keys for name, keys in given.items()}
+
+    def _keys(self, node: ast.AST, scope: Scope) -> dict[str, set[str] | None]:
+        """Return the keys of a dict or dumped argument, each with its `_inner_keys`; "**" stands for unknown ones."""
+        match node:
+            case ast.Dict(keys, values):
+                found: dict[str, set[str] | None] = {}
+                for key, value in zip(keys, values, strict=True):
+                    name = str(getattr(key, "value", "**"))
+                    found |= {name: self._inner_keys(value, scope)} if key else self._keys(value, scope)
+                return found
+            case ast.BinOp(left, ast.BitOr(), right):
+                return self._keys(left, scope) | self._keys(right, scope)
+            case ast.Call(ast.Attribute(dumped), [], []) | ast.Call(_, [dumped], []) if _last_word(node.func) in _DUMPS:
+                return self._keys(dumped, scope)
+            case ast.Name(name):
+                binding, outer = scope.binding(name, node.lineno)
+                if isinstance(binding, ast.Assign):
+                    return self._keys(binding.value, outer)
+                if self._is_record(record := scope.object_of(getattr(binding, "annotation", node))):
+                    return {
+                        field.name: {each.name for inner in _records_in(field.type).values() for each in inner}
+                        for field in self._records[record]
+                    }
+        return {"**": set()}
+
+    def _inner_keys(self, node: ast.AST, scope: Scope) -> set[str] | None:
+        """Return the keys of the dicts within an expression; None if it shows no dict."""
+        if isinstance(node, ast.Dict) or _last_word(getattr(node, "func", None)) in _DUMPS:
+            return {each for key, inner in self._keys(node, scope).items() for each in (key, *(inner or ()))}
+        parts = [] if isinstance(node, ast.Call) else list(ast.iter_child_nodes(node))
+        if isinstance(node, ast.Name):
+            binding, scope = scope.binding(node.id, node.lineno)
+            if isinstance(binding, ast.arg):
+                return set() if re.search(r"\bdict(?!\[)|\bAny\b", ast.unparse(binding)) else None
+            parts = [binding.value] if isinstance(binding, ast.Assign) else []
+        return next((keys for each in parts if (keys := self._inner_keys(each, scope)) is not None), None)
+
+    def _is_record(self, value: Any) -> TypeGuard[type]:
+        return isinstance(value, type) and value in self._records
+
+    def _is_own(self, module: ModuleType | None) -> bool:
+        package = getattr(module, "__name__", "").partition(".")[0]
+        return package in self._packages or is_own_file(getattr(module, "__file__", None) or "")
+
+
+def _each_once(waiting: list[tuple[ast.AST, Scope]]) -> Iterator[tuple[ast.AST, Scope]]:
+    """Empty a list that grows meanwhile. An inherited method counts once for each class."""
+    seen = set()
+    while waiting:
+        node, scope = waiting.pop()
+        if (key := (node, id(scope.known.get("cls")))) not in seen:
+            seen.add(key)
+            yield node, scope
+
+
+def _records_in(info: types.Type) -> dict[type, tuple[types.Field, ...]]:
+    """Return the classes with fields within a type, also NamedTuples and array-like Structs."""
+    kinds = (types.StructType, types.DataclassType, types.NamedTupleType)
+    return {get_origin(part.cls) or part.cls: part.fields for _, part in parts_of(info) if isinstance(part, kinds)}
+
+
+def _written_defaults(record: type, name: str) -> list[tuple[ast.AST, Scope]]:
+    """Return the expression for a field's default or factory, without the other options of its declaration."""
+    scope = scope_of(next((each for each in record.__mro__ if name in annotations_of(each)), record))
+    statement, found_in = scope.binding(name) if scope else (None, None)
+    if scope is None or found_in != scope or not isinstance(statement, ast.Assign | ast.AnnAssign):
+        return []
+    for node in [statement.value] if statement.value else ast.walk(statement):
+        if isinstance(node, ast.Call) and getattr(scope.object_of(node.func), "__name__", "") in _DECLARES:
+            named = [each.value for each in node.keywords if each.arg in ("default", "default_factory", "factory")]
+            return [(each, scope) for each in node.args[:1] + named]
+    return [(statement.value, scope)] if statement.value else []
+
+
+def _argument_defaults(function: Any) -> Iterator[tuple[str, ast.AST, Scope]]:
+    if scope := _body_of(function):
+        written = scope.nodes[0].args
+        names, values = written.args + written.kwonlyargs, written.defaults + written.kw_defaults
+        for each, default in zip(reversed(names), reversed(values), strict=False):
+            if default is not None:
+                yield each.arg, default, scope._replace(nodes=scope.nodes[1:])
+
+
+def _body_of(function: Any) -> Scope | None:
+    function = inspect.unwrap(function) if callable(function) else None
+    return scope_of(function) if inspect.isfunction(function) else None
+
+
+def _varies(called: Any, call: ast.Call) -> bool:
+    """Return whether a call reads a clock, randomness or the identity of the process."""
+    if not inspect.isroutine(called) or _body_of(called):
+        return False
+    name, owner = getattr(called, "__name__", ""), getattr(called, "__self__", None)
+    if owner is time:
+        return name in _VARYING or _READS_CLOCK_WITH.get(name) == len(call.args)
+    return isinstance(owner, random.Random) or name in _VARYING - {"time"}
+
+
+def _last_word(node: ast.AST | None) -> str:
+    return getattr(node, "attr", "") or getattr(node, "id", "")
