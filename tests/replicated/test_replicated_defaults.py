@@ -48,6 +48,10 @@ class New(BaseModel):
         return Order(title=self.title)
 def build():
     return Order(title="a")
+def completed(new):
+    fields = new.model_dump()
+    fields["mark"] = 1
+    return Order(**fields)
 KINDS = dict(order=Order)
 """
 SHOP = """
@@ -150,6 +154,11 @@ def test_default_of_the_state_an_argument_and_a_subclass_is_found(shop):
     assert sorted(named(kind)) == ["Order.date", "Rush.date", "the argument tag of add", "the field began"]
 
 
+def test_default_that_a_call_omits_is_used_by_the_nodes(shop):
+    (warning,) = Adapter(shop("stamp()", "class Order(msgspec.Struct, omit_defaults=True):")).offer.warnings
+    assert "write a constant default" in warning
+
+
 def test_class_within_a_function_is_searched():
     from uuid import UUID, uuid4  # noqa: PLC0415
 
@@ -188,6 +197,7 @@ def test_factory_is_named_only_if_a_command_leaves_the_field_to_it(shop, style):
         "TypeAdapter(list[Order]).validate_python([{'title': 'a'}])[0]",
         "KINDS['order'](title='a')",
         "Order.of('a')",
+        "completed(new)",
         "new.stored()",
         "self.helper()",
         "order.model_copy(update={'title': Order.__name__})",

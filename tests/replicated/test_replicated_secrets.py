@@ -9,10 +9,11 @@ import pytest
 from pydantic import AnyHttpUrl, AnyUrl, HttpUrl, SecretStr
 
 import zraft
-from tests.replicated.holders import call, holder, holding, restarted
+from tests.replicated.holders import AT, call, holder, holding, restarted
 from zraft.errors import ConfigError, InvalidRequest, MachineFailed, WrongArgument
 from zraft.machines.digest import digest_of
 from zraft.machines.failures import describe_error
+from zraft.machines.replicated.adapter import Adapter
 from zraft.machines.schemas import URLS, missing_from
 from zraft.machines.user.versions import check_additions
 
@@ -81,6 +82,24 @@ def test_url_is_refused_while_a_node_of_the_last_release_would_refuse_it():
         call(node, "first")
     with pytest.raises(TypeError, match="cannot be stored"):
         node.snapshot()
+
+
+def test_annotation_of_an_error_with_a_url_is_ignored_as_by_the_last_release():
+    def answer(annotation):
+        error = type("Gone", (Exception,), {"__annotations__": {"where": annotation}})
+
+        class Pages(zraft.Replicated):
+            errors = (error,)
+
+            @zraft.command
+            def visit(self) -> None:
+                raise error("home")
+
+        node = Adapter(Pages)
+        node.follow(msgspec.structs.replace(node.schema, extras=tuple(set(node.schema.extras) - {URLS})))
+        return node.apply(node.interface.methods["visit"].encode((), {}), AT)
+
+    assert answer(str | HttpUrl) == answer(Any) != answer(str)
 
 
 def test_table_of_sqlmodel_is_refused_with_advice_that_works():

@@ -215,7 +215,7 @@ class Search:
             case ast.Name(name):
                 binding, outer = scope.binding(name, node.lineno)
                 if isinstance(binding, ast.Assign):
-                    return self._keys(binding.value, outer)
+                    return self._keys(binding.value, outer) | dict.fromkeys(_stored_keys(name, outer))
                 if self._is_record(record := scope.object_of(getattr(binding, "annotation", node))):
                     return {
                         field.name: {each.name for inner in _records_in(field.type).values() for each in inner}
@@ -279,6 +279,14 @@ def _argument_defaults(function: Any) -> Iterator[tuple[str, ast.AST, Scope]]:
         for each, default in zip(reversed(names), reversed(values), strict=False):
             if default is not None:
                 yield each.arg, default, scope._replace(nodes=scope.nodes[1:])
+
+
+def _stored_keys(name: str, scope: Scope) -> Iterator[str]:
+    """Yield the keys that statements such as ``name["key"] = value`` add to a dict."""
+    for each in statements_of(scope.nodes[0]):
+        match each:
+            case ast.Subscript(ast.Name(target), ast.Constant(str(key)), ast.Store()) if target == name:
+                yield key
 
 
 def _body_of(function: Any) -> Scope | None:
