@@ -64,7 +64,7 @@ def init(
     )
     if machine.floating_ip and not machine.directory.file.exists():
         floatingip.refuse_taken(machine.floating_ip)
-    settings, token = firstnode.create(machine, name)
+    settings, token = firstnode.create(machine._replace(warn=print_note), name)
     where = options.where(settings, directory)
     try:
         state = options.not_started(settings, directory) if no_start else machine.start(timeout, process_start_ms())

@@ -10,7 +10,7 @@ import os
 import re
 import secrets
 import socket
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Any, NamedTuple
@@ -70,6 +70,8 @@ class Machine(NamedTuple):
     priority: int | None = None
     """None if ``--priority`` was not given."""
     floating_ip: FloatingIp | None = None
+    warn: Callable[[str], None] = lambda line: None
+    """Gets the warnings about the classes of ``--machine``."""
 
     @classmethod
     def of(
@@ -145,7 +147,8 @@ class Machine(NamedTuple):
                 )
         _check_ports(settings, self.environment)
         if self.choice.machines:
-            check_machines(settings, self.choice, self.environment)
+            for line in check_machines(settings, self.choice, self.environment):
+                self.warn(line)
         return settings
 
     @contextmanager

@@ -92,7 +92,7 @@ class _Node:
         except (InvalidRequest, StoreFull):
             self._require_same(method)
             raise
-        except Exception as error:
+        except Exception as error:  # noqa: BLE001 - it is the cause, without any secret
             self._restart(method)
             cause = without_inputs(error).with_traceback(error.__traceback__)
             raise MachineFailed(f"the machine {self._name} failed: {locate_error(error)}") from cause
