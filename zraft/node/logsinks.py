@@ -87,7 +87,6 @@ def configure(
     if sys.stdout is not None and not quiet and not is_output:
         writers.insert(0, (for_output, LogWriter(sys.stdout.fileno())))
     _live.writers += [writer for _, writer in writers]
-    _skip_library_search()
     logger.remove()
     logger.configure(patcher=_live.patch)
     # One sink for both writers: loguru takes a while to add one, and a node should start fast. Publishing has its own
@@ -96,13 +95,6 @@ def configure(
     logger.add(_live.publish, level=level, format="{message}", filter=_live.may_publish)
     if context is not None:
         attach(context, publish)
-
-
-def _skip_library_search() -> None:
-    """Keep loguru from listing Python's directories for each sink: 3 % of the startup time, for unused colours."""
-    formatter = getattr(sys.modules.get("loguru._better_exceptions"), "ExceptionFormatter", None)
-    if formatter is not None:
-        formatter._get_lib_dirs = staticmethod(list)
 
 
 @atexit.register

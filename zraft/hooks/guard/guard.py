@@ -268,8 +268,6 @@ class Guard:
         sys.path += [place for place in order["path"] if os.path.isabs(place) and place not in sys.path]
         try:
             if self._notices is None:
-                modules: dict[str, Any] = sys.modules
-                modules.setdefault("typing_extensions", None)  # msgspec does without it, and starts sooner.
                 from zraft.hooks.guard.notices import Notices  # noqa: PLC0415 - slower to load than the whole guard
 
                 self._notices = Notices(self._secret)
