@@ -11,6 +11,7 @@ Read the modules in this order:
 * `inmemory`: the same for a configuration that a program has made.
 * `yamlreader`: reads YAML and keeps line numbers.
 * `environment`: reads environment variables.
+* `envfile`: the syntax of files with variables.
 * `settings`: merges the sources and checks each value.
 * `endpoints`: checks endpoints and makes paths absolute.
 * `validation`: checks values against each other.

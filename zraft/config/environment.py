@@ -10,12 +10,12 @@ then the first one in `_OTHER_NAMES`.
 
 import math
 import os
-import re
 from collections.abc import Iterable, Iterator, Mapping
 from pathlib import Path
 from typing import NamedTuple
 
 from zraft import namedfiles
+from zraft.config import envfile
 from zraft.config.schema import OPTIONS, PRIORITY_MAX
 from zraft.errors import ConfigError
 
@@ -135,32 +135,14 @@ def priority(env: Mapping[str, str]) -> int | None:
 
 
 def read_env_file(path: str | Path, *, once: bool = True) -> dict[str, str]:
-    r"""Read a file of ``KEY=VALUE`` lines. `once` is as for `read_text`.
-
-    Lines may have comments and start with ``export``. Values may have single quotes (no escapes) or double quotes (with
-    escapes such as ``\n``, ``\"`` and ``\\``).
+    """Read a file of ``KEY=VALUE`` lines, in the syntax of `envfile`. `once` is as for `read_text`.
 
     Raises
     ------
     ConfigError
         The file cannot be read, or some lines are not assignments; the error lists each one.
     """
-    values: dict[str, str] = {}
-    mistakes = []
-    content = read_text(Path(path), "the environment file", once=once)
-    content = content.removeprefix("\ufeff")  # Some editors write this mark.
-    for number, line in enumerate(content.splitlines(), 1):
-        text = line.strip()
-        if not text or text.startswith("#"):
-            continue
-        match = _ASSIGNMENT.fullmatch(text)
-        if match is None:
-            mistakes.append(f"{path}:{number}: not KEY=VALUE; correct the line, or start it with #")
-            continue
-        values[match["key"]] = _unquoted(match)
-    if mistakes:
-        raise ConfigError(*mistakes)
-    return values
+    return envfile.variables(read_text(Path(path), "the environment file", once=once), str(path))
 
 
 def read_text(path: Path, what: str, *, once: bool = False) -> str:
@@ -214,22 +196,6 @@ def closest(word: str, words: Iterable[str]) -> str | None:
     import difflib  # noqa: PLC0415 - needed only after a mistake
 
     return next(iter(difflib.get_close_matches(word, list(words), n=1)), None)
-
-
-_ASSIGNMENT = re.compile(
-    r"""(?:export\s+)?(?P<key>[A-Za-z_][A-Za-z0-9_]*)\s*=\s*
-    (?: '(?P<single>[^']*)'\s*(?:\#.*)?
-      | "(?P<double>(?:[^"\\]|\\.)*)"\s*(?:\#.*)?
-      | (?P<bare>(?!['"]).*?)(?:\s+\#.*)? )""",
-    re.VERBOSE,
-)
-_ESCAPES = {"n": "\n", "t": "\t", "r": "\r"}
-
-
-def _unquoted(match: re.Match[str]) -> str:
-    if match["double"] is not None:
-        return re.sub(r"\\(.)", lambda escape: _ESCAPES.get(escape[1], escape[1]), match["double"])
-    return match["single"] if match["single"] is not None else match["bare"]
 
 
 def _in_unit(name: str, text: str, factor: int, mistakes: list[str]) -> str | int | None:

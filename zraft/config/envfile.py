@@ -1,0 +1,44 @@
+r"""The syntax of files with ``KEY=VALUE`` lines, after those of systemd and Docker Compose.
+
+Where the two differ, ``\n``, ``\r``, ``\t``, ``export`` and values without quotes are as in Compose. As in systemd,
+nothing is expanded, ``;`` starts a comment line, and a backslash in double quotes can join two lines.
+"""
+
+import re
+
+from zraft.errors import ConfigError
+
+_STATEMENT = re.compile(
+    r"""[^\S\n]*+
+    (?: (?:[#;].*)?
+      | (?:export[^\S\n]+)? (?P<key>[A-Za-z_][A-Za-z0-9_]*) [^\S\n]* =
+        (?: [^\S\n]* (?: '(?P<single>[^']*)' | "(?P<double>(?:[^"\\]|\\[\s\S])*)" ) [^\S\n]* (?:\#.*)?
+          | (?!['"]) (?P<bare>.*) )
+      | (?P<mistake>.+) )
+    \n""",
+    re.VERBOSE,
+)
+_ESCAPES = {"n": "\n", "t": "\t", "r": "\r", "\n": "", '"': '"', "\\": "\\", "$": "$", "`": "`"}
+
+
+def variables(text: str, file: str) -> dict[str, str]:
+    """Return the variables in the text of a file; raise `ConfigError` with each line that is no assignment."""
+    text = re.sub(r"\r\n?", "\n", text.removeprefix("\ufeff"))  # Some editors write this mark.
+    values, mistakes, line = {}, [], 1
+    for statement in _STATEMENT.finditer(text + "\n"):
+        if statement["mistake"]:
+            mistakes.append(f"{file}:{line}: not KEY=VALUE; correct the line, or start it with #")
+        elif statement["key"]:
+            values[statement["key"]] = _value(statement)
+        line += statement[0].count("\n")
+    if mistakes:
+        raise ConfigError(*mistakes)
+    return values
+
+
+def _value(statement: re.Match[str]) -> str:
+    if statement["double"] is not None:
+        return re.sub(r"(?s)\\(.)", lambda escape: _ESCAPES.get(escape[1], escape[0]), statement["double"])
+    if statement["single"] is not None:
+        return statement["single"]
+    return re.sub(r"\s#.*", "", statement["bare"].lstrip()).rstrip()
