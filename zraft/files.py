@@ -105,7 +105,8 @@ class LockWatch:
 def replace_text(path: Path, text: str, mode: int, *, is_user_file: bool = False) -> None:
     """Create or replace a file atomically: readers find either the old text or the new one, even after a power failure.
 
-    The text is first written to a file next to it, with the suffix ``.draft``. A device or a pipe is refused.
+    The text is first written to a file next to it, with the suffix ``.draft``. A device, a pipe or a mount point is
+    refused.
 
     The file keeps its owner, if this user may set that. If not, `is_user_file` raises PermissionError. A new file that
     is no user file gets its owner by `inherit_owner`.
@@ -128,7 +129,13 @@ def replace_text(path: Path, text: str, mode: int, *, is_user_file: bool = False
             sync(file.fileno())
     except OSError as error:
         raise OSError(error.errno, error.strerror, str(draft)) from None  # Only some of these calls name the file.
-    os.replace(draft, path)
+    try:
+        os.replace(draft, path)
+    except OSError as error:
+        if error.errno != errno.EBUSY:
+            raise
+        draft.unlink()  # Writing in place would work, but a crash could then leave half a file.
+        raise OSError(errno.EBUSY, "it is a mount point, which cannot be replaced", str(path)) from None
     sync_directory(str(path.parent))
 
 
@@ -156,10 +163,20 @@ def inherit_owner(new: Path) -> None:
 
 def why_unwritable(error: OSError) -> str:
     """Return why a file could not be written, with the fix."""
-    if error.errno in (errno.ESPIPE, errno.ELOOP):
-        return f"{error.strerror}; name another file"
-    is_full = error.errno in (errno.ENOSPC, errno.EDQUOT)
-    return f"{error.strerror}; {'free some space there' if is_full else 'correct its permissions'}"
+    match error.errno:
+        case errno.ESPIPE | errno.ELOOP:
+            fix = "name another file"
+        case errno.ENOSPC | errno.EDQUOT:
+            fix = "free some space there"
+        case errno.EBUSY:
+            fix = "mount its directory instead"
+        case errno.EROFS:
+            fix = "mount its directory for writing"
+        case errno.EACCES if error.filename and not os.path.lexists(error.filename):
+            fix = "correct the permissions of its directory"
+        case _:
+            fix = "correct its permissions"
+    return f"{error.strerror}; {fix}"
 
 
 def make_directory(path: Path) -> None:

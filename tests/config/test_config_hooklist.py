@@ -3,6 +3,7 @@
 from pathlib import Path
 
 import pytest
+import yaml
 
 from zraft import config
 from zraft.config.edit import with_option
@@ -73,3 +74,12 @@ def test_file_from_windows_keeps_its_line_ends(tmp_path: Path) -> None:
 def test_many_comments_from_windows_after_the_heading_take_no_time() -> None:
     text = "# hooks:\r\n" + "# a comment\r\n" * 200 + "log: {}\r\n"
     assert with_option(text, "hooks", "leader", "/new") == f'{text}hooks:\r\n  leader: "/new"\r\n'
+
+
+@pytest.mark.parametrize("text", ["", "\n", "# later", "---\n", "\ufeff"])
+def test_empty_file_gets_the_program(tmp_path: Path, text: str) -> None:
+    file = tmp_path / "cluster.yaml"
+    file.write_text(text, encoding="utf-8")
+    assert set_programs(file, {"leader": Path("/new")}, "service")
+    assert yaml.safe_load(file.read_bytes()) == {"hooks": {"leader": {"run": "/new", "mode": "service"}}}
+    assert file.read_text(encoding="utf-8").startswith(text)

@@ -4,6 +4,8 @@ import errno
 import json
 import os
 import re
+import subprocess
+import sys
 from contextlib import nullcontext
 from itertools import count
 from pathlib import Path
@@ -12,6 +14,7 @@ from random import Random
 import pytest
 import yaml
 
+from tests.networktools import needs_root_and
 from zraft import config
 from zraft.cluster.ownmachines import keep
 from zraft.cluster.scriptflags import Scripts
@@ -191,3 +194,28 @@ def test_file_whose_owner_cannot_be_kept_is_not_replaced(tmp_path: Path, monkeyp
     with nullcontext() if text == "new" else pytest.raises(ConfigError, match="only its owner or root"):
         rewrite(file, "new")
     assert [each.read_text() for each in tmp_path.iterdir()] == [text]
+
+
+@pytest.mark.processes
+@needs_root_and("unshare", "mount", "setpriv", untested="mounted files are")
+@pytest.mark.parametrize(
+    ("setup", "cause"),
+    [
+        ("mount --bind d/c d/c &&", "it is a mount point, which cannot be replaced; mount its directory instead"),
+        ("mount --bind -o ro d d &&", "Read-only file system; mount its directory for writing"),
+        (
+            "mount --bind d/c d/c && chmod 555 d && setpriv --bounding-set=-dac_override --inh-caps=-all",
+            "Permission denied; correct the permissions of its directory",
+        ),
+    ],
+)
+def test_mounted_file_is_refused_with_the_cause_and_leaves_no_draft(tmp_path: Path, setup: str, cause: str) -> None:
+    (tmp_path / "d").mkdir()
+    (tmp_path / "d" / "c").write_text("old")
+    program = "import pathlib, zraft.config.edit as edit; edit.rewrite(pathlib.Path('d/c'), 'new')"
+    command = ["unshare", "--mount", "sh", "-c", f'{setup} "$@"', "sh", sys.executable, "-c", program]
+    said = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, check=False).stderr
+    if said.startswith(("unshare:", "mount:")):
+        pytest.skip(f"NO MOUNT CAN BE MADE HERE: {said}")
+    assert said.endswith(f"ConfigError: d/c: cannot be changed: {cause}\n")
+    assert [each.read_text() for each in (tmp_path / "d").iterdir()] == ["old"]

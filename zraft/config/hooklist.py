@@ -41,4 +41,4 @@ def set_programs(file: Path, programs: Mapping[str, Path], mode: str | None = No
 
 
 def _written(text: str, event: str) -> Any:
-    return (read(text).value.get("hooks") or {}).get(event)
+    return ((read(text).value or {}).get("hooks") or {}).get(event)
