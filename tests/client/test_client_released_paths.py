@@ -1,4 +1,4 @@
-"""The import paths and the pickles of zraft 0.11, whose `client/` had no folders."""
+"""The import paths, the names and the pickles of zraft 0.11, whose `client/` had no folders."""
 
 import pickle
 import pkgutil
@@ -10,6 +10,7 @@ import pytest
 from tests.compatibility.released_versions import SEVENTH, unpack
 from tests.ports import free_ports_in_a_row
 from tests.sandbox import clean_environment
+from zraft import config
 from zraft.client.history import Candidacy, ElectionRecord, LeaderPeriod
 from zraft.machines.machine import ScheduledCommand
 
@@ -60,3 +61,17 @@ def test_pickles_of_the_last_release_load_and_work(zraft_config, tmp_path):
     assert resolver.name == "localhost"
     election = ElectionRecord(3, "n1", (Candidacy("n1", "won"),))
     assert values == (election, LeaderPeriod(3, "n1", 1, 2, "crashed"), ScheduledCommand(5, b"a"))
+
+
+@pytest.mark.processes
+def test_released_members_work(zraft_client, zraft_config):
+    lock, election, semaphore = zraft_client.lock("l"), zraft_client.election("e"), zraft_client.semaphore("s", 1)
+    assert lock.acquire() and election.campaign(b"me") and semaphore.acquire()
+    for held in (lock, election):
+        assert held.turn.token == held.token
+        held.end(turn=held.turn)
+        assert held.turn is None
+    semaphore.give(semaphore.present)
+    assert zraft_client.lock("l").acquire(0) and zraft_client.semaphore("s", 1).acquire(0)
+    settings = config.load(zraft_config)
+    assert (settings.founders, settings.spans_machines) == ((settings.nodes[0].id,), False)

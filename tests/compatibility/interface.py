@@ -5,11 +5,15 @@
 writes the file of a version that is released. The test compares all of these files with the code as it is.
 """
 
+import ast
 import inspect
 import io
 import json
+import pkgutil
 import re
+import sys
 from contextlib import redirect_stdout, suppress
+from functools import cache
 from typing import Any
 
 import msgspec
@@ -30,6 +34,42 @@ except ImportError:  # Version 0.1.0.
 
 RECORDS = (Broker, Topic, Partition, Producer)
 NOUNS = ("kv", "members", "history", "escort", "catalog")
+CLASSES = {
+    "zraft": "Applied AsyncClient Client DistDict OrderedSet Replicated StateMachine",
+    "zraft.client": "Endpoints Event From Status",
+    "zraft.client.asynchronous": "AsyncElection AsyncKeyValueClient AsyncLease AsyncLock AsyncQueryWatch AsyncWatch",
+    "zraft.client.asyncparts": "AsyncBrokers AsyncCatalogClient AsyncEscortClient AsyncHistoryClient AsyncKeysClient"
+    " AsyncLeaseClient AsyncMembersClient AsyncPartitions AsyncProducers AsyncTopics",
+    "zraft.client.catalog": "Brokers CatalogClient Metadata Partitions Producers Topics",
+    "zraft.client.distdict": "DictWatch",
+    "zraft.client.escort": "EscortClient Formation March Position Step",
+    "zraft.client.history": "Candidacy Election HistoryClient HookRun LeaderPeriod",
+    "zraft.client.keys": "KeysClient",
+    "zraft.client.kv": "KeyValueClient",
+    "zraft.client.leaseclient": "LeaseClient",
+    "zraft.client.leases": "Lease LeaseView",
+    "zraft.client.locks": "Election Lock",
+    "zraft.client.members": "MembersClient",
+    "zraft.client.patterns.asynchronous": "AsyncOnce AsyncSemaphore AsyncSingleton AsyncSlot",
+    "zraft.client.patterns.once": "Once",
+    "zraft.client.patterns.semaphore": "Semaphore Slot",
+    "zraft.client.patterns.singleton": "Singleton",
+    "zraft.client.proxy": "BlockingMethod",
+    "zraft.client.querywatch": "QueryWatch",
+    "zraft.client.transactions": "Compare Delete Get Nested Put",
+    "zraft.client.watches": "Backlog Watch",
+    "zraft.cluster.embedded": "ChildNode",
+    "zraft.config": " ".join(name for name in config.__all__ if isinstance(getattr(config, name), type)),
+    "zraft.errors": " ".join(
+        name for name, kind in vars(errors).items() if isinstance(kind, type) and issubclass(kind, errors.ZraftError)
+    ),
+    "zraft.machines.catalog.records": "Broker Partition Producer Topic",
+    "zraft.machines.keys.commands": "Key",
+    "zraft.machines.kv.commands": "Change Field Found KeyValue Range TransactionResult",
+    "zraft.testing.node": "TestNode",
+    "zraft.wire.requests": "EntryView Member",
+}
+"""The classes that the manual hands to users, by module."""
 
 
 def command_line(command: Any) -> Any:
@@ -57,6 +97,42 @@ def methods(thing: Any) -> dict[str, list[str]]:
     return found
 
 
+def classes() -> dict[str, Any]:
+    """Return the members of each of the `CLASSES` that this version has."""
+    found = {}
+    for path in (f"{module}:{name}" for module, names in CLASSES.items() for name in names.split()):
+        try:
+            kind = pkgutil.resolve_name(path)
+        except (ImportError, AttributeError):
+            continue
+        found[path] = members(kind)
+    return found
+
+
+def members(kind: type) -> dict[str, list[str]]:
+    """Return each member without an underscore, also those that methods assign, with the parameters of a method."""
+    names: set[str] = set()
+    for base in kind.__mro__:
+        if base.__module__.partition(".")[0] not in sys.stdlib_module_names and "msgspec" not in base.__module__:
+            names |= {*vars(base), *inspect.get_annotations(base), *_assigned(base.__module__)[base.__name__]}
+    parameters = methods(kind)
+    return {name: parameters.get(name, []) for name in names if not name.startswith("_")}
+
+
+@cache
+def _assigned(module: str) -> dict[str, set[str]]:
+    """Return the attributes of ``self`` that each class of a module assigns."""
+    return {
+        kind.name: {
+            each.attr
+            for each in ast.walk(kind)
+            if isinstance(each, ast.Attribute) and isinstance(each.ctx, ast.Store) and ast.unparse(each.value) == "self"
+        }
+        for kind in ast.walk(ast.parse(inspect.getsource(sys.modules[module])))
+        if isinstance(kind, ast.ClassDef)
+    }
+
+
 def interface() -> dict[str, Any]:
     """Return everything that is promised to stay."""
     with Client(endpoints=["ipc:///nowhere/zraft"], timeout_s=0.1) as client:
@@ -73,6 +149,7 @@ def interface() -> dict[str, Any]:
         "commands": command_line(typer.main.get_command(commands.app)),
         "node run": node_options(),
         "python": python,
+        "classes": classes(),
         "names": sorted(zraft.__all__),
         "options": sorted(schema.OPTIONS),
         "variables": sorted({*config.VARIABLES, *config.HOOK_VARIABLES, *config.OTHER_VARIABLES}),

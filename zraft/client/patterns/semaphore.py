@@ -209,6 +209,11 @@ class Semaphore:
         self._held.pop(slot, None)
         return steps(slot.end)(slot.holder, is_unwinding=is_unwinding)
 
+    give = release_slot
+    """The released name of `release_slot`."""
+    present = own_slot
+    """The released name of `own_slot`."""
+
     def __enter__(self) -> Slot:
         slot = self.take(None)
         assert slot is not None, "it waits without a limit"
