@@ -2,13 +2,13 @@
 
 import importlib
 import pkgutil
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from pathlib import Path
-from typing import Any
 
 import pytest
 import typer.main
 
+from tests.cli.transcript import all_commands, answer
 from tests.cli.whole_command import run
 from zraft import cli
 from zraft.cli import commands
@@ -33,13 +33,6 @@ def says(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Says:
         return str(raised.value)
 
     return said
-
-
-def all_commands(command: Any, path: str) -> Iterator[tuple[str, Any]]:
-    for name in command.list_commands(None) if hasattr(command, "list_commands") else ():
-        inner = command.get_command(None, name)
-        yield f"{path} {name}", inner
-        yield from all_commands(inner, f"{path} {name}")
 
 
 def test_summaries_fit_without_being_cut() -> None:
@@ -142,6 +135,24 @@ def test_misplaced_option_is_shown_in_its_place(says: Says, typed: str, right: s
 def test_text_in_place_of_a_number_is_named(says: Says) -> None:
     assert says("kv get a --timeout abc").startswith("Invalid value for '--timeout': 'abc' is not a number; see")
     assert says("status n1 --log x").startswith("Invalid value for '--log': 'x' is not a whole number; see")
+
+
+def test_number_out_of_range_is_named_with_the_range(says: Says) -> None:
+    assert "'--timeout': 0 is not in the range x>=0.001; see" in says("kv get a --timeout 0")
+    assert ": 256 is not in the range 0<=x<=255; see" in says("lock -E 256 a true")
+
+
+@pytest.mark.parametrize(
+    ("command", "arguments"),
+    [("kv increment", "KEY [N]"), ("lock", "NAME [-- CMD]"), ("fence", "NAME TOKEN -- CMD")],
+)
+def test_usage_has_brackets_only_around_optional_arguments(command: str, arguments: str) -> None:
+    assert f"\nUsage: zraft {command} [OPTIONS] {arguments}\n" in answer(f"{command} --help")
+
+
+def test_every_argument_has_a_name_for_the_help() -> None:
+    for path, command in all_commands(typer.main.get_command(commands.app), ""):
+        assert all(each.metavar for each in command.params if each.param_type_name == "argument"), path
 
 
 def test_directory_names_the_cluster_in_it(says: Says) -> None:

@@ -52,7 +52,7 @@ def test_calls_of_a_put(counted):
 
 
 def test_modules_of_a_node():
-    program = "import sys, zraft.cli.commands, zraft.cli.node, zraft.node.server; print(*sys.modules)"
+    program = "import sys, zraft.cli.main, zraft.cli.nodeprocess, zraft.node.server; print(*sys.modules)"
     loaded = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, check=True).stdout.split()
     unused = ("zraft.machines.replicated", "zraft.gateway", "zraft.client.client", "pickletools")
     assert not [name for name in loaded if name.startswith(unused)]

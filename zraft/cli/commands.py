@@ -4,12 +4,11 @@ import importlib
 from typing import Annotated, Any
 
 import typer
-from typer.core import TyperGroup
 
 from zraft import __version__
-from zraft.cli import mistakes
-from zraft.cli.options import DIRECTORY
-from zraft.cli.requirements import check_libzmq, check_python
+from zraft.cli import mistakes, usage
+from zraft.cli.options import directory_option
+from zraft.cli.requirements import check_libzmq
 
 SECTIONS = {
     "Cluster": {
@@ -70,7 +69,7 @@ HTTP_PORT = "2379"
 _CommandLineError: type[Any] = next(kind for kind in typer.BadParameter.__mro__ if kind.__base__ is Exception)
 
 
-class _Commands(TyperGroup):
+class _Commands(usage.Group):
     """Imports the module of a command."""
 
     def list_commands(self, ctx: Any) -> list[str]:
@@ -79,9 +78,7 @@ class _Commands(TyperGroup):
     def get_command(self, ctx: Any, cmd_name: str) -> Any:
         if cmd_name not in NAMES:
             return None
-        app = importlib.import_module(f"zraft.cli.{cmd_name}").app
-        app.rich_markup_mode = None
-        command = typer.main.get_command(app)
+        command = usage.command_of(importlib.import_module(f"zraft.cli.{cmd_name}").app)
         _add_directory(command)
         return command
 
@@ -96,7 +93,7 @@ def _add_directory(command: Any) -> None:
     """Add ``--dir`` after each ``--config`` of a command and those in it, unless they have a ``--dir`` of their own."""
     options = [each.opts[0] for each in command.params]
     if "--config" in options and "--dir" not in options:
-        command.params.insert(options.index("--config") + 1, DIRECTORY)
+        command.params.insert(options.index("--config") + 1, directory_option())
     for inner in getattr(command, "commands", {}).values():
         _add_directory(inner)
 
@@ -145,14 +142,10 @@ def run(arguments: list[str]) -> int:
     BrokenPipeError
         The reader of the output has closed it.
     """
-    check_python()
     try:
         result = app(_with_port(arguments), prog_name="zraft", standalone_mode=False)
     except _CommandLineError as error:
-        if type(error).__name__ != "NoArgsIsHelpError":
-            raise mistakes.usage_error(error, arguments) from error
-        error.show()
-        return int(error.exit_code)
+        raise mistakes.usage_error(error, arguments) from error
     except typer.Abort:
         return INTERRUPTED
     except SystemExit as end:

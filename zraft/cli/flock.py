@@ -5,20 +5,32 @@ from itertools import takewhile
 from typing import Annotated, Any
 
 import typer
-from typer.core import TyperCommand, TyperOption
 
+from zraft.cli.usage import Command
 from zraft.errors import ConfigError
 from zraft.system.execute import SHELL
 
 CONFLICT = 1
 """The exit code of flock for a lock that is taken."""
 _OWN_OPTIONS = ("--ttl", "--grace", "--wait", "--config", "--dir")
-_REFUSED = {
-    ("-s", "--shared"): "there are no shared locks; leave it out to take the lock alone",
-    ("-u", "--unlock"): "a lock ends with its command; zraft locks shows who holds it",
-    ("-F", "--no-fork"): "zraft must stay to keep the lock; leave it out",
-}
 
+
+def _refused(*names: str, why: str) -> Any:
+    """Return a hidden option that raises `ConfigError` if it is given."""
+
+    def refuse(is_given: bool) -> None:
+        if is_given:
+            raise ConfigError(f"{', '.join(names)} of flock: {why}")
+
+    return typer.Option(*names, hidden=True, callback=refuse)
+
+
+Shared = Annotated[
+    bool, _refused("-s", "--shared", why="there are no shared locks; leave it out to take the lock alone")
+]
+Unlock = Annotated[bool, _refused("-u", "--unlock", why="a lock ends with its command; zraft locks shows who holds it")]
+NoFork = Annotated[bool, _refused("-F", "--no-fork", why="zraft must stay to keep the lock; leave it out")]
+Exclusive = Annotated[bool, typer.Option("-x", "-e", "--exclusive", hidden=True)]
 Nonblock = Annotated[
     bool, typer.Option("--nonblock", "--nonblocking", "--nb", "-n", help="As flock: exit with 1 if the lock is taken.")
 ]
@@ -36,15 +48,8 @@ Close = Annotated[bool, typer.Option("--close", "-o", help="Do not end the proce
 Verbose = Annotated[bool, typer.Option("--verbose", help="Say how long it has waited, and for which key.")]
 
 
-class FlockCommand(TyperCommand):
-    """A command that passes all words from CMD on to CMD, and accepts the options of flock that do nothing here."""
-
-    def __init__(self, *arguments: Any, **settings: Any) -> None:
-        super().__init__(*arguments, **settings)
-        for names in (("-x", "-e", "--exclusive"), *_REFUSED):
-            self.params.append(
-                TyperOption(param_decls=[*names], is_flag=True, hidden=True, expose_value=False, callback=_refuse)
-            )
+class FlockCommand(Command):
+    """A command that passes all words from CMD on to CMD."""
 
     def parse_args(self, ctx: Any, args: list[str]) -> list[str]:
         """Put ``--`` before CMD, unless the line has only options of zraft's own: these may also follow CMD."""
@@ -59,15 +64,10 @@ class FlockCommand(TyperCommand):
         """Return the position of the first word from `start` on that is neither an option nor the value of one."""
         if "--" in words[:start]:
             return start
-        options = [each for each in self.params if isinstance(each, TyperOption)]
-        parser = TyperCommand(self.name, params=[*options]).make_parser(ctx)
+        options = [each for each in self.params if each.param_type_name == "option"]
+        parser = Command(self.name, params=options).make_parser(ctx)
         parser.allow_interspersed_args = False
         return len(words) - len(parser.parse_args(words[start:])[1])
-
-
-def _refuse(_context: Any, option: Any, is_given: bool) -> None:
-    if is_given and (why := _REFUSED.get(tuple(option.opts))):
-        raise ConfigError(f"{', '.join(option.opts)} of flock: {why}")
 
 
 def command_of(name: str, words: list[str] | None, script: str | None) -> list[str]:

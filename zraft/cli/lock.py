@@ -62,6 +62,10 @@ def lock(
     spares_children: flock.Close = False,
     verbose: flock.Verbose = False,
     config_file: ConfigFile = None,
+    _exclusive: flock.Exclusive = False,
+    _shared: flock.Shared = False,
+    _unlock: flock.Unlock = False,
+    _no_fork: flock.NoFork = False,
 ) -> None:
     """Run CMD while no other host runs one for NAME.
 

@@ -62,9 +62,7 @@ def _discard(stream: TextIO) -> None:
 def _guarded(arguments: list[str], output: WholeOutput) -> int:
     """Run the command; print errors to stderr, and return the exit code."""
     try:
-        from zraft.cli import commands  # noqa: PLC0415 - here, Ctrl-C while it is loaded prints no traceback
-
-        return commands.run(arguments)
+        return _run_command(arguments)
     except ZraftError as error:
         streams.say(str(error))
         return error.exit_code
@@ -77,6 +75,21 @@ def _guarded(arguments: list[str], output: WholeOutput) -> int:
         return _unheard(error) if isinstance(error, BrokenPipeError) or stdout_is_full else _unexpected(error)
     except Exception as error:  # noqa: BLE001 - the outermost frame
         return _unexpected(error)
+
+
+def _run_command(arguments: list[str]) -> int:
+    """Import the command and run it. Ctrl-C during an import prints no traceback here."""
+    from zraft.cli import nodeline, requirements  # noqa: PLC0415
+
+    requirements.check_python()
+    if (options := nodeline.options_of(arguments)) is not None:
+        from zraft.cli import nodeprocess  # noqa: PLC0415
+
+        requirements.check_libzmq()
+        return nodeprocess.run(**options)
+    from zraft.cli import commands  # noqa: PLC0415
+
+    return commands.run(arguments)
 
 
 def _unheard(error: OSError) -> int:

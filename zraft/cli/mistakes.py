@@ -1,6 +1,7 @@
 """Mistakes in a command line, as one sentence that says what to type instead."""
 
 import difflib
+import re
 import shlex
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Any
@@ -31,15 +32,13 @@ _QUESTIONS = {"health": "status", "top": "monitor", "watch": "monitor"}
 """Commands of other tools that ask how the whole thing is."""
 _OFTEN_LEFT_OUT = ("cluster", "kv")
 """Groups whose commands people also type without the name of the group, such as ``zraft start``."""
-_NUMBERS = (
-    ("is not a valid float range", "is not a number"),
-    ("is not a valid float", "is not a number"),
-    ("is not a valid int range", "is not a whole number"),
-    ("is not a valid integer range", "is not a whole number"),
-    ("is not a valid int", "is not a whole number"),
-    ("is not a valid integer", "is not a whole number"),
+_WORDINGS = (
+    (r"is not a valid float( range)?$", "is not a number"),
+    (r"is not a valid int(eger)?( range)?$", "is not a whole number"),
+    (r"\.0 is not in the range", " is not in the range"),
+    (r"^Got unexpected extra arguments? ", "Got unexpected extra argument(s) "),
 )
-"""What typer says about numbers, in all its versions, and what it means."""
+"""What the versions of typer say, and what zraft says for it."""
 
 
 def _unknown_command(context: Any, arguments: Sequence[str]) -> ConfigError:
@@ -76,7 +75,7 @@ def usage_error(error: Any, arguments: Sequence[str]) -> ConfigError:
     context = getattr(error, "ctx", None)
     where = "zraft" if context is None else context.command_path
     option = str(getattr(error, "option_name", ""))
-    text = " ".join(error.format_message().split()).rstrip(".")
+    text = " ".join(_message(error).split()).rstrip(".")
     if text.startswith("No such command"):
         return _unknown_command(context, arguments)
     if context is not None and type(error).__name__ == "NoSuchOption":
@@ -85,9 +84,31 @@ def usage_error(error: Any, arguments: Sequence[str]) -> ConfigError:
         if not hint and error.possibilities:
             hint = f"did you mean {difflib.get_close_matches(option, error.possibilities, n=1, cutoff=0)[0]}"
         text += f"; {hint}" if hint else ""
-    for said, meant in _NUMBERS:
-        text = text.replace(said, meant)
+    for said, meant in _WORDINGS:
+        text = re.sub(said, meant, text)
     return ConfigError(f"{text}; see {where} --help")
+
+
+def _message(error: Any) -> str:
+    """Return typer's message. Since 0.29 pydantic checks the values, and its texts name neither value nor range."""
+    text = str(error.format_message())
+    if not hasattr(error.__cause__, "errors"):
+        return text
+    found, is_whole = error.__cause__.errors()[0], error.__cause__.title.endswith("int")
+    match found["type"]:
+        case "int_parsing" | "float_parsing" | "string_unicode":
+            why = f"{found['input']!r} is not a {'whole number' if is_whole else 'number'}"
+        case "greater_than_equal" | "less_than_equal":
+            why = f"{found['input']} is not in the range {_range(error.param.min, error.param.max)}"
+        case _:
+            why = error.message.removeprefix("Value error, ")
+    return text.replace(error.message, why)
+
+
+def _range(lowest: float | None, highest: float | None) -> str:
+    if lowest is None:
+        return f"x<={highest}"
+    return f"x>={lowest}" if highest is None else f"{lowest}<=x<={highest}"
 
 
 def _moved_option(context: Any, arguments: Sequence[str]) -> str:

@@ -1,28 +1,16 @@
 """``zraft node run``: runs one node in this process."""
 
-import os
-from collections.abc import Iterator
-from contextlib import contextmanager
 from pathlib import Path
 from typing import Annotated
 
 import typer
 
-from zraft import config
-from zraft.cli import streams
+from zraft.cli import nodeprocess
+from zraft.cli.nodeline import STATUS_EVERY_MIN_S
 from zraft.cli.options import ConfigFile
-from zraft.cli.requirements import check_file_limit, check_system
-from zraft.cli.target import listed_node, load_config, places
-from zraft.config.effective import Report, settings_of
-from zraft.config.machinelist import as_supervised
 from zraft.config.validation import LEVELS
-from zraft.errors import TRY_AGAIN, UNFIT_MACHINE, ConfigError, TemporaryStorageError, UnfitMachine
-from zraft.machines.user.chunks import RestoreFailed
-from zraft.system.parent import die_with_parent
 
 app = typer.Typer(add_completion=False, no_args_is_help=True)
-
-_STATUS_EVERY_MIN_S = 0.1
 
 
 @app.callback()
@@ -31,20 +19,9 @@ def _node() -> None:
 
 
 def _interval(seconds: float | None) -> float | None:
-    if seconds is not None and not _STATUS_EVERY_MIN_S <= seconds < float("inf"):
-        raise typer.BadParameter(f"must be at least {_STATUS_EVERY_MIN_S}, not {seconds:g}")
+    if seconds is not None and not STATUS_EVERY_MIN_S <= seconds < float("inf"):
+        raise typer.BadParameter(f"must be at least {STATUS_EVERY_MIN_S}, not {seconds:g}")
     return seconds
-
-
-@contextmanager
-def _telling_supervisor(is_supervised: bool) -> Iterator[None]:
-    """Give an error the exit code by which a supervisor knows whether to start the node again."""
-    try:
-        yield
-    except (TemporaryStorageError, UnfitMachine, RestoreFailed) as error:
-        if is_supervised:
-            error.exit_code = TRY_AGAIN if isinstance(error, TemporaryStorageError) else UNFIT_MACHINE
-        raise
 
 
 @app.command()
@@ -77,48 +54,16 @@ def run(
     A leader transfers leadership before it stops. With discovery.dns, the node finds the others by that name, and
     needs no id.
     """
-    streams.reader_wait_s = 1.0  # A node must exit to be started again. Its log has the reason too.
-    if supervised is not None:
-        die_with_parent(supervised)  # First, because the supervisor may be killed during the start.
-        os.environ.pop("NOTIFY_SOCKET", None)  # The service is the supervisor, and that goes on when a node stops.
-    check_system()
-    check_file_limit()
-    level = log_level or ("DEBUG" if verbose else None)
-    if node is None and not (
-        config_file or os.environ.get("ZRAFT_DISCOVERY_DNS") or any(map(Path.exists, places(None)))
-    ):
-        raise ConfigError(
-            "Missing option '--id', or ZRAFT_DISCOVERY_DNS for identical replicas; see zraft node run --help"
-        )
-    settings = load_config(config_file, overrides={"log.level": level, "log.json": log_json})
-    if node is not None or settings.discovery.dns is None:
-        node = listed_node(settings, config_file, node)
-        settings = config.apply_priority(config.apply_join(settings, node) if join else settings, node)
-    os.environ.setdefault("LOGURU_AUTOINIT", "False")  # Else loguru adds a sink that we would have to remove.
-    from zraft.node import server  # noqa: PLC0415 - only now, after the checks and that variable
-
-    directory = None
-    if node is None:
-        from zraft.node import identical  # noqa: PLC0415 - most clusters list their nodes
-
-        directory = identical.take_directory(settings)
-        node = directory.identity.node
-    report = Report(settings.path, settings_of(settings, node), supervised is not None)
-    # A supervisor logs the warnings once for all of its nodes.
-    process = server.node_process(settings, node, quiet=quiet, log_file=log_file, warns=supervised is None)
-    if supervised is not None:
-        settings = as_supervised(settings)
-    with _telling_supervisor(supervised is not None), process:
-        if directory is not None:
-            code = identical.run(settings, directory, join=join, status_every_s=status_every, report=report)
-        else:
-            listening = config.listening(settings, node)
-            code = server.run(
-                settings,
-                node,
-                listening=listening,
-                status_every_s=status_every,
-                watches_lock=supervised is None,
-                report=report,
-            )
+    code = nodeprocess.run(
+        node=node,
+        config_file=config_file,
+        join=join,
+        verbose=verbose,
+        quiet=quiet,
+        log_file=log_file,
+        log_json=log_json,
+        log_level=log_level,
+        status_every=status_every,
+        supervised=supervised,
+    )
     raise typer.Exit(code)

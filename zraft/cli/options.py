@@ -2,11 +2,11 @@
 
 import sys
 import time
+from functools import cache
 from pathlib import Path
 from typing import Annotated
 
 import typer
-from typer.core import TyperOption
 
 from zraft import text as times
 from zraft.config.places import FILE
@@ -17,15 +17,33 @@ NUMBER_MAX = (1 << 63) - 1
 
 TWO_CLUSTERS = "--dir and --config name two clusters; give one of them"
 
-DIRECTORY = TyperOption(
-    param_decls=["--dir"],
-    metavar="DIR",
-    help="Run directory of the cluster, instead of --config.",
-    is_eager=True,
-    expose_value=False,
-    callback=lambda context, _, directory: context.meta.update({"zraft.dir": directory}),
-)
-"""Each command with a `ConfigFile` has this option too, as it has ``--help``: without a parameter for it."""
+
+def _note_directory(context: typer.Context, directory: str | None) -> None:
+    context.meta["zraft.dir"] = directory
+
+
+def _with_directory(
+    directory: Annotated[
+        str | None,
+        typer.Option(
+            "--dir",
+            metavar="DIR",
+            help="Run directory of the cluster, instead of --config.",
+            is_eager=True,
+            expose_value=False,
+            callback=_note_directory,
+        ),
+    ] = None,
+) -> None:
+    """Declare ``--dir``: typer makes options only from the parameters of a function."""
+
+
+@cache
+def directory_option() -> object:
+    """Return ``--dir``. Each command with a `ConfigFile` has it, as it has ``--help``: without a parameter for it."""
+    app = typer.Typer(add_completion=False)
+    app.command()(_with_directory)
+    return typer.main.get_command(app).params[0]
 
 
 def _file_or_directory(context: typer.Context, file: Path | None) -> Path | None:
