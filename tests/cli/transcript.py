@@ -63,6 +63,8 @@ lock -F a true
 lock -E 256 a true
 lock --colour a true
 lock -w
+lock -w NaN a true
+kv put a b --ttl nan
 """
 ACCEPTED = """
 kv put \udcff '\udcfe é ' --ttl 1e3 --config \udcff.yaml

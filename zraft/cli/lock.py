@@ -9,7 +9,7 @@ import time
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, contextmanager
-from math import inf, isnan
+from math import inf
 from typing import Annotated, NamedTuple
 
 import typer
@@ -87,8 +87,6 @@ def lock(
         raise ConfigError("NAME: is empty; name what the lock is for")
     command = flock.command_of(name, words, script)
     waits = [each for each in (0.0 if nonblock else None, timeout, wait) if each is not None]
-    if any(map(isnan, waits)):
-        raise ConfigError("--wait and -w take seconds, not nan")
     if conflict_code is None and (nonblock or timeout is not None):
         conflict_code = flock.CONFLICT
     with (

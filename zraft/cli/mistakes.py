@@ -32,7 +32,9 @@ _QUESTIONS = {"health": "status", "top": "monitor", "watch": "monitor"}
 """Commands of other tools that ask how the whole thing is."""
 _OFTEN_LEFT_OUT = ("cluster", "kv")
 """Groups whose commands people also type without the name of the group, such as ``zraft start``."""
+NOT_NAN = "must be a number, not nan"
 _WORDINGS = (
+    (r"(?i)[-+]?nan is not in the range .*", NOT_NAN),
     (r"is not a valid float( range)?$", "is not a number"),
     (r"is not a valid int(eger)?( range)?$", "is not a whole number"),
     (r"\.0 is not in the range", " is not in the range"),

@@ -1,7 +1,6 @@
 """``zraft once``: runs a command until it has succeeded once for a name."""
 
 import os
-from math import isnan
 from typing import Annotated
 
 import typer
@@ -44,8 +43,6 @@ def once(
     if not name:
         raise ConfigError("NAME: is empty; name what is to be done once")
     milliseconds(keep, "--keep")
-    if wait is not None and isnan(wait):
-        raise ConfigError("--wait takes seconds, not nan")
     with guarded(command, client_config(config_file), ttl, grace) as guard:
         work = guard.client.once(os.fsencode(name), keep, ttl_s=ttl)
         if work.is_done():

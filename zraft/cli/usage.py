@@ -1,13 +1,24 @@
-"""Commands and groups whose help is the same with every version of typer."""
+"""Commands and groups whose help and usage errors are the same with every version of typer."""
 
+from math import isnan
 from typing import Any
 
 import typer
 from typer.core import TyperCommand, TyperGroup
 
+from zraft.cli.mistakes import NOT_NAN
+
 
 class Command(TyperCommand):
     """A command that shows each argument by its `metavar`, without the braces and types that typer may add."""
+
+    def parse_args(self, ctx: Any, args: list[str]) -> list[str]:
+        """Parse the words, and refuse nan, which is in every range for typer before 0.29."""
+        rest = super().parse_args(ctx, args)
+        for each in self.params:
+            if isinstance(value := ctx.params.get(each.name), float) and isnan(value):
+                raise typer.BadParameter(NOT_NAN, ctx, each)
+        return rest
 
     def collect_usage_pieces(self, ctx: Any) -> list[str]:
         """Return the words of the usage line that follow the command."""
