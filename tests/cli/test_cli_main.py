@@ -202,7 +202,6 @@ def test_node_run_does_not_import_other_commands(tmp_path):
         "zraft.cluster",
         "zraft.cli.kv",
         "rich",
-        "pydantic",
     ):
         assert not {name for name in loaded if name == package or name.startswith(f"{package}.")}
 

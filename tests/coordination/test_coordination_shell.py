@@ -160,7 +160,7 @@ def test_lock_runs_the_command(client: Client, app: Clusters) -> None:
         (["job", "--", "no-such-program"], 127, "no such command"),
         (["job", "--", "/dev/null"], 126, "cannot be run"),
         (["job", "--ttl", "4", "--", "true"], 2, "too short"),
-        (["job", "--ttl", "nan", "--", "true"], 2, "--ttl nan"),
+        (["job", "--ttl", "nan", "--", "true"], 2, "'--ttl': must be a number, not nan"),
         (["job", "--ttl", "1e12", "--", "true"], 2, "at most"),
         (["", "--", "true"], 2, "is empty"),
         (["job"], 2, "CMD"),

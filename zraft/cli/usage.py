@@ -15,7 +15,8 @@ class Command(TyperCommand):
     def parse_args(self, ctx: Any, args: list[str]) -> list[str]:
         """Parse the words, and refuse nan, which is in every range for typer before 0.29."""
         rest = super().parse_args(ctx, args)
-        for each in self.params:
+        parameters: list[Any] = self.params
+        for each in parameters:
             if isinstance(value := ctx.params.get(each.name), float) and isnan(value):
                 raise typer.BadParameter(NOT_NAN, ctx, each)
         return rest
