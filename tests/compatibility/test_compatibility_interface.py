@@ -14,13 +14,6 @@ from tests.compatibility.interface import CLASSES
 
 HERE = Path(__file__).parent
 RELEASED = sorted(HERE.glob("interface-*.json"))
-GONE_IN_0_12 = {
-    "/classes/zraft.client.leases:Lease/turn",
-    "/classes/zraft.client.patterns.asynchronous:AsyncSingleton/on_start",
-    "/classes/zraft.client.patterns.asynchronous:AsyncSingleton/on_stop",
-    "/classes/zraft.client.patterns.once:Once/record: ['turn'] became ['waiter']",
-}
-"""Members of 0.11 for zraft's own use, which 0.12 was released without."""
 
 
 @pytest.fixture(scope="module")
@@ -48,7 +41,7 @@ def missing(old: Any, new: Any, where: str = "") -> Iterator[str]:
 
 @pytest.mark.parametrize("released", RELEASED, ids=lambda path: path.stem)
 def test_released_interface_still_exists(released: Path, current: Any) -> None:
-    assert not set(missing(json.loads(released.read_text()), current)) - GONE_IN_0_12
+    assert not set(missing(json.loads(released.read_text()), current))
 
 
 def test_each_listed_class_is_recorded_with_every_kind_of_member(current: Any) -> None:

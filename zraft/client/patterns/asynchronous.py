@@ -183,7 +183,7 @@ class AsyncSingleton:
         *,
         fast_handover: bool = False,
     ) -> None:
-        self._callbacks = callbacks
+        self._callbacks, self.on_start, self.on_stop = callbacks, callbacks.on_start, callbacks.on_stop
         self.loop: asyncio.AbstractEventLoop | None = None
         self._make = partial(Singleton, caller, name, ttl_s, times, self._new_run, fast_handover=fast_handover)
         self._part, self._is_closed = self._make(), False
