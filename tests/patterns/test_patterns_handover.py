@@ -198,3 +198,23 @@ def test_clients_block_raises_the_error_of_a_singleton_unless_the_program_has_re
         eventually("the singleton is blocked", lambda: job.was_standby)
         zraft_client.kv.delete("job/count")
         eventually("the start", lambda: job.is_active)
+
+
+OVERDUE = """
+import asyncio, zraft
+async def main():
+    async def work():
+        try:
+            started.set(), await asyncio.Event().wait()
+        finally:
+            await asyncio.Event().wait()
+    started = asyncio.Event()
+    async with zraft.AsyncClient() as client, client.singleton("job", work, ttl_s=600, grace_s=0.1):
+        await started.wait()
+asyncio.run(main())
+"""
+
+
+def test_exit_releases_the_lock_of_an_overdue_task_that_has_ended_with_its_loop(zraft_client):
+    subprocess.run([sys.executable, "-c", OVERDUE], timeout=PATIENCE_S, check=True)
+    assert not zraft_client.kv.list()

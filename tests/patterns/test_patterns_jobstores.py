@@ -13,7 +13,7 @@ from types import SimpleNamespace
 import pytest
 from apscheduler import events
 from apscheduler.executors.debug import DebugExecutor
-from apscheduler.executors.pool import ProcessPoolExecutor
+from apscheduler.executors.pool import ProcessPoolExecutor, ThreadPoolExecutor
 from apscheduler.jobstores.memory import MemoryJobStore
 from apscheduler.jobstores.sqlalchemy import SQLAlchemyJobStore
 from apscheduler.schedulers.asyncio import AsyncIOScheduler
@@ -295,3 +295,48 @@ def test_restart_within_grace_runs_the_job_of_its_start(new, join):
         (scheduler := new()).add_job(work, args=["start"], jobstore="memory", misfire_grace_time=2)
         with join(scheduler, grace_s=3):
             eventually("it runs", lambda count=count: len(RUNS) == count)
+
+
+@processes
+def test_handover_returns_the_jobs_in_the_executors_queue_to_the_store(new, join):
+    first, go = new(executors={"default": ThreadPoolExecutor(1)}), threading.Event()
+    ACTIONS["running"] = lambda: go.wait(PATIENCE_S)
+    job = join(first)
+    first.add_job(work, args=["running"])
+    eventually("the only thread is busy", lambda: "running" not in ACTIONS)
+    first.add_job(work, args=["once"], id="once")
+    for name in ("daily", "removed"):
+        first.add_job(work, "interval", [name], id=name, days=1, next_run_time=after(hours=-1))
+    eventually("all are queued", lambda: all(each.next_run_time > after() for each in first.get_jobs()))
+    first.remove_job("removed")
+    job.close()
+    go.set()
+    first.shutdown()
+    assert RUNS == ["running"]
+    join(second := new(executors={"default": DebugExecutor()}))
+    settle(second)
+    assert sorted(RUNS) == ["daily", "once", "running"]
+
+
+@pytest.mark.parametrize(
+    ("given", "in_hours"),
+    [({}, 5), ({"start_date": 24}, 24), ({"next_run_time": 2}, 2), ({"next_run_time": None}, None)],
+)
+def test_running_standby_applies_a_next_run_that_the_program_names(new, given, in_hours):
+    standby = new()
+    standby._jobstores["default"] = SharedStore(standby._jobstores["default"], "default", None, Delay(), lambda: None)
+    standby.start(paused=True)
+    standby.add_job(work, "interval", ["j"], id="j", hours=1, next_run_time=after(hours=5))
+    times = {name: hours and after(hours=hours) for name, hours in given.items()}
+    standby.add_job(work, "interval", ["j"], id="j", hours=1, replace_existing=True, **times)
+    found = standby.get_job("j").next_run_time
+    assert (found and round((found - after()) / timedelta(hours=1))) == in_hours
+
+
+@processes
+def test_one_off_job_with_a_used_id_and_date_runs_if_its_arguments_differ(new, join):
+    join(scheduler := new(executors={"default": DebugExecutor()}))
+    for name in "aab":
+        scheduler.add_job(work, "date", [name], id="j", run_date=PAST)
+        settle(scheduler)
+    assert RUNS == ["a", "b"]

@@ -124,7 +124,9 @@ class _SharedScheduler:
         if self._scheduler.running:
             self._scheduler.pause()
         with self._scheduler._jobstores_lock:  # The scheduler holds this lock while it submits jobs.
-            return
+            for store in self._scheduler._jobstores.values():
+                if isinstance(store, SharedStore):
+                    store.take_back_queued()
 
     def _has_running_jobs(self) -> bool:
         return any(any(each._instances.copy().values()) for each in self._scheduler._executors.copy().values())

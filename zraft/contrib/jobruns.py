@@ -1,6 +1,7 @@
 """The last run of each job of APScheduler, as a record in the cluster."""
 
 import re
+import zlib
 from concurrent.futures import Future
 from datetime import UTC, datetime, timedelta
 from itertools import count
@@ -25,12 +26,13 @@ _AT_START = timedelta(seconds=10)
 
 
 class LastRun(msgspec.Struct):
-    """The record of a job. Version 0.12 writes no `store`."""
+    """The record of a job. Version 0.12 writes neither `store` nor `arguments`."""
 
     at: datetime
     trigger: str
     token: int
     store: str | None = None
+    arguments: int | None = None
 
 
 class Records:
@@ -99,6 +101,11 @@ class Records:
         ttl_s = min(until_next_s + (job.misfire_grace_time or UNLIMITED_GRACE_S) + KEPT_S, LEASE_S_MAX)
         revision = None if entry is None else entry.mod_revision
         return self._client.kv.submit_compare_and_set(key, revision, msgspec.json.encode(run), ttl_s=ttl_s)
+
+
+def arguments_checksum(job: Any) -> int:
+    """Return a number that tells a one-off job from an earlier one with the same id and date."""
+    return zlib.crc32(ADDRESS.sub("", ascii((job.args, job.kwargs))).encode())
 
 
 def last_run(entry: KeyValue | None, store: str) -> LastRun | None:

@@ -4,24 +4,29 @@ A job that is held back stays due in its store, so an outage loses none.
 """
 
 import logging
+import threading
 import time
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterator
+from concurrent.futures import Future
 from contextlib import contextmanager
-from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
 from typing import Any
+from weakref import WeakValueDictionary
 
-from apscheduler.job import Job
 from apscheduler.jobstores.base import ConflictingIdError
 from apscheduler.triggers.date import DateTrigger
+from apscheduler.triggers.interval import IntervalTrigger
 from apscheduler.util import datetime_repr
 
-from zraft.contrib.jobruns import ADDRESS, RANDOM_ID, LastRun, Records, last_run, run_after
+from zraft.contrib.duejobs import DueJob
+from zraft.contrib.jobruns import ADDRESS, RANDOM_ID, LastRun, Records, arguments_checksum, last_run, run_after
 from zraft.machines.kv.commands import KeyValue
 
 POLL_S = 0.5
 """How often the active scheduler looks for other processes' changes to a store, and retries after an error."""
+_ADDING_S = 1.0
+"""How long it may take from the creation of a trigger until its job reaches the store."""
 _log = logging.getLogger("zraft.singleton")
 
 
@@ -37,30 +42,6 @@ class Delay:
             self._began, self._previous_s = began, self._current_s
         self._current_s = max(0.0, time.time() - began)
         return self._previous_s + self._current_s
-
-
-@dataclass(eq=False, repr=False)
-class _DueJob(Job):  # type: ignore[misc]
-    """A job as its executor gets it: without the runs that are done, and with a `misfire_grace_time` of its own."""
-
-    job: Any
-    run_times: list[datetime]
-    key: bytes
-    entry: KeyValue | None
-    record: LastRun
-
-    def __getattr__(self, name: str) -> Any:
-        return getattr(self.job, name)
-
-    def __reduce__(self) -> tuple[Any, ...]:
-        return object.__new__, (Job,), self.__getstate__()  # A process pool gets a plain job.
-
-    def _get_run_times(self, now: datetime) -> list[datetime]:
-        return self.run_times
-
-    def excuse(self, delay_s: float) -> "_DueJob":
-        self.misfire_grace_time = self.job.misfire_grace_time and self.job.misfire_grace_time + delay_s
-        return self
 
 
 class GuardedStore(ABC):
@@ -89,14 +70,16 @@ class GuardedStore(ABC):
                 return self.store.get_next_run_time()
         return _next_poll()
 
-    def _find_due(self, now: datetime, token: int) -> list[_DueJob]:
+    def _find_due(self, now: datetime, token: int) -> list[DueJob]:
         jobs, found = self.store.get_due_jobs(now), []
         keys = [self._key(job) for job in jobs]
         for job, key, entry in zip(jobs, keys, self._records.read(keys), strict=True):
             last, due = self._last_run(job, entry), job._get_run_times(now)
             if times := [each for each in due if last is None or each.astimezone(UTC) > last.at]:
-                record = LastRun(times[-1].astimezone(UTC), self._records.trigger(job), token, self._alias)
-                found.append(_DueJob(job, times, key, entry, record))
+                record = LastRun(
+                    times[-1].astimezone(UTC), self._records.trigger(job), token, self._alias, arguments_checksum(job)
+                )
+                found.append(DueJob(job, times[-1:] if job.coalesce else times, key, entry, record))
             elif due:
                 _log.info('the run of "%s" at %s is skipped, since it is stored as done', job, due[-1])
                 with self._logging_errors():
@@ -122,7 +105,7 @@ class GuardedStore(ABC):
         """Return the run up to which a job is done."""
 
     @abstractmethod
-    def _admit(self, jobs: list[_DueJob], began: float) -> Iterator[_DueJob]:
+    def _admit(self, jobs: list[DueJob], began: float) -> Iterator[DueJob]:
         """Yield the jobs that may start, and write their records."""
 
 
@@ -147,7 +130,7 @@ class LocalStore(GuardedStore):
 
     def update_job(self, job: Any) -> None:
         """Store a changed job."""
-        if isinstance(job, _DueJob):
+        if isinstance(job, DueJob):
             job.job.next_run_time = job.next_run_time
             job = job.job
         self.store.update_job(job)
@@ -164,7 +147,7 @@ class LocalStore(GuardedStore):
         claim, before = self._unanswered.get(job.id, (None, None))
         return before if (last := last_run(entry, self._alias)) == claim else last
 
-    def _admit(self, jobs: list[_DueJob], began: float) -> Iterator[_DueJob]:
+    def _admit(self, jobs: list[DueJob], began: float) -> Iterator[DueJob]:
         if self._token() is None:
             return
         for due, claim in [(due, self._records.write(due.key, due.entry, due.job, due.record)) for due in jobs]:
@@ -177,7 +160,7 @@ class LocalStore(GuardedStore):
 
 
 class SharedStore(GuardedStore):
-    """Jobs in a database, which is the truth. A run is recorded after its start, so a record never loses one.
+    """Jobs in a database, which is the truth. A run is recorded at its start, so a record never loses one.
 
     The record keeps a run from repeating if its row could not be updated, or if a new process adds the job again.
     """
@@ -185,6 +168,51 @@ class SharedStore(GuardedStore):
     _submitted: Any = None
     """The job that the scheduler is submitting, as it was read."""
     _started_by: Any = None
+
+    def __init__(self, *arguments: Any) -> None:
+        super().__init__(*arguments)
+        self._queued: WeakValueDictionary[int, DueJob] = WeakValueDictionary()
+        """The jobs that wait in an executor's queue. One that APScheduler skips drops out by itself."""
+        self._queue_lock = threading.Lock()
+        self._unrecorded: dict[str, LastRun] = {}
+        """The runs that were queued when this round began."""
+        self._writes: list[Future[int | None]] = []
+
+    def take_back_queued(self) -> None:
+        """Make each job that waits in an executor's queue due again in the store, for the next process."""
+        with self._queue_lock:
+            for due in reversed([*self._queued.values()]):
+                with self._logging_errors():  # Then the job stays in the queue.
+                    if self._restore_row(due):
+                        due.run_times.clear()
+                        del self._queued[id(due)]
+
+    def _restore_row(self, due: DueJob) -> bool:
+        """Undo the submission of a job; return False if a new one-off job has taken its id since."""
+        was_last = _next_run_s(due) == _next_run_s(due.job)
+        if (current := self.store.lookup_job(due.id)) is None:
+            if was_last:
+                self.store.add_job(due.job)
+            return True
+        if current.next_run_time is None or _next_run_s(current) != _next_run_s(due):  # Paused or rescheduled.
+            return not was_last
+        current.next_run_time = due.job.next_run_time
+        self.store.update_job(current)
+        return True
+
+    def _begin(self, due: DueJob) -> bool:
+        with self._queue_lock, self._logging_errors():
+            if self._queued.pop(id(due), None) is not None:
+                self._writes.append(self._records.write(due.key, due.entry, due.job, due.record))
+        return bool(due.run_times)
+
+    def _find_due(self, now: datetime, token: int) -> list[DueJob]:
+        with self._queue_lock:
+            self._unrecorded = {each.id: each.record for each in self._queued.values()}
+            writes, self._writes = self._writes, []
+        for each in writes:
+            each.result()
+        return super()._find_due(now, token)
 
     def start(self, scheduler: Any, alias: str) -> None:
         """Start the store. The scheduler then adds the jobs that it was given before its start."""
@@ -198,10 +226,11 @@ class SharedStore(GuardedStore):
     def add_job(self, job: Any) -> None:
         """Add a job. If a standby is about to replace one of the same schedule, keep its next run, or its pause."""
         is_at_start = self._started_by is not None and not self._started_by.running
+        keeps_next_run = self._token() is None and (is_at_start or not _names_next_run(job))
         try:
             self.store.add_job(job)
         except ConflictingIdError:
-            if self._token() is None:
+            if keeps_next_run:
                 self._keep_next_run(job, ("start_date", "end_date", *(["run_date"] if is_at_start else [])))
             raise
         if is_at_start and RANDOM_ID.fullmatch(job.id) and not isinstance(job.trigger, DateTrigger):
@@ -209,7 +238,7 @@ class SharedStore(GuardedStore):
 
     def update_job(self, job: Any) -> None:
         """Store a changed job. After a run, keep what another process has changed meanwhile."""
-        if not isinstance(job, _DueJob):
+        if not isinstance(job, DueJob):
             self.store.update_job(job)
             return
         with self._logging_errors():
@@ -244,22 +273,28 @@ class SharedStore(GuardedStore):
         return self._records.key(job.id)
 
     def _last_run(self, job: Any, entry: KeyValue | None) -> LastRun | None:
-        last = last_run(entry, self._alias)
+        last = self._unrecorded.get(job.id) or last_run(entry, self._alias)
+        if (
+            last is not None
+            and isinstance(job.trigger, DateTrigger)
+            and last.arguments not in (None, arguments_checksum(job))
+        ):
+            return None
         return last if last is not None and last.trigger == self._records.trigger(job) else None
 
-    def _admit(self, jobs: list[_DueJob], began: float) -> Iterator[_DueJob]:
-        writes = []
+    def _admit(self, jobs: list[DueJob], began: float) -> Iterator[DueJob]:
         for due in jobs:
             if self._token() is None:
                 break
-            self._submitted = due.job
+            self._submitted, due.begin = due.job, self._begin
+            with self._queue_lock:
+                self._queued[id(due)] = due
             try:
                 yield due.excuse(self._delay.measure(began) + POLL_S)
             finally:
                 self._submitted = None
-                writes.append(self._records.write(due.key, due.entry, due.job, due.record))
-        for each in writes:
-            each.result()
+                if due.is_coroutine:
+                    self._begin(due)
 
 
 def _next_poll() -> datetime:
@@ -268,6 +303,16 @@ def _next_poll() -> datetime:
 
 def _next_run_s(job: Any) -> float:
     return float(job.next_run_time.timestamp())  # In a repeated hour, == of two times can be wrong either way.
+
+
+def _names_next_run(job: Any) -> bool:
+    """Return whether a new job was given a `next_run_time`, or an interval was given a `start_date` from ``now()``."""
+    trigger, now = job.trigger, datetime.now(UTC)
+    if job.next_run_time is None or (usual := trigger.get_next_fire_time(None, now)) is None:
+        return True
+    if isinstance(trigger, IntervalTrigger) and trigger.start_date.microsecond:
+        usual = now + trigger.interval
+    return bool(abs(_next_run_s(job) - usual.timestamp()) > _ADDING_S + (getattr(trigger, "jitter", 0) or 0))
 
 
 def _move(job: Any, following: datetime | None) -> None:

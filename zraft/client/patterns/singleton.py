@@ -88,6 +88,8 @@ class Singleton:
         self._life = Lifecycle(times.grace_ms)
         self._process = this_process()
         self._closing, self._woken, self._closed = threading.Event(), threading.Event(), threading.Event()
+        self._ended = threading.Event()
+        """Set when the lock is released. That is later than `_closed` only if a callback is overdue."""
         self._active: Lease | None = None
         self._holder: StandbyWaiter | None = None
         self._is_in_outage = self._has_named_holder = False
@@ -139,6 +141,8 @@ class Singleton:
         with waiting_for_close():
             self.begin_closing()
             wait_hearing_signals(self._closed.wait, None)
+            if not self._awaits_callbacks():  # An overdue callback has ended since an earlier call.
+                wait_hearing_signals(self._ended.wait, None)
 
     def _close_with_client(self) -> None:
         _close_all(self._caller)
@@ -179,13 +183,10 @@ class Singleton:
                     actions[life.state]()
         finally:
             self._release()
-            self._report_closed()
-
-    def _report_closed(self) -> None:
-        if not self._closed.is_set():
             self._caller.closing_first.remove(self._close_with_client)
             running.discard(self)
             self._closed.set()
+            self._ended.set()
 
     def _facts(self) -> Facts:
         if exits.has_program_ended() or not self._caller.is_open:
@@ -310,7 +311,7 @@ class Singleton:
         try:
             with closing(LateHandover(self._caller, waiter, outlives_client=outlives_client)) as handover:
                 while self._awaits_callbacks() and not handover.lease.lost.is_set():
-                    self._report_closed()
+                    self._closed.set()
                     self._nap(self._facts())
                 handover.release_at(self._life.keeps_key_until_ms)
         except (ZraftError, RuntimeError) as error:  # From 3.12 on, Python starts no thread during its exit.
