@@ -18,7 +18,7 @@ from datetime import UTC, date, datetime, timedelta
 from typing import Annotated, Any, NamedTuple
 from uuid import UUID, uuid4 as new_id
 import attrs, msgspec, zraft
-from pydantic import BaseModel, Field, TypeAdapter
+from pydantic import BaseModel, Field, PrivateAttr, SecretStr, TypeAdapter
 STARTED = time.time()
 SETTINGS = {"started": STARTED, "limit": 5}
 def stamp():
@@ -271,3 +271,32 @@ def test_default_that_was_recorded_only_in_part_is_not_asked_for(shop):
     cluster.run(1_000)
     cluster.change(shop("secrets.token_hex()", made="build()"), "n1")
     assert "Order.mark" in cluster.warnings()[-1]
+
+
+@pytest.mark.parametrize("was_unused", [False, True])
+def test_default_from_the_import_that_a_command_has_used_must_stay(shop, was_unused):
+    kind = shop("stamp()", made="build()")
+    cluster = Changing(shop("stamp()") if was_unused else kind)
+    cluster.run(1_000)
+    cluster.change(kind, "n1")
+    first = cluster.do(kind, "add", {"title": "a"})[0].mark
+    with pytest.raises(UnfitMachine, match=re.escape(f'{first}"; write this value')):
+        cluster.restart("n1", shop("stamp()", made="build()"))
+    cluster.change(fixed := shop(repr(first), made="build()"), "n1")
+    assert cluster.do(fixed, "add", {"title": "b"})[0].mark == first
+
+
+@pytest.mark.parametrize(("default", "nodes"), [("secrets.token_hex()", 1), ("SecretStr(stamp())", 1), ("stamp()", 3)])
+def test_default_that_cannot_be_put_back_is_not_recorded(shop, default, nodes):
+    cluster = Changing(*(shop(default, made="build()") for _ in range(nodes)))
+    cluster.run(1_000)
+    cluster.change(fixed := shop("None", made="build()"), *cluster.ids)
+    assert cluster.do(fixed, "add", {"title": "a"})[0].mark is None
+
+
+def test_changed_secret_default_is_not_asked_for_by_its_mask(shop):
+    cluster = Changing(shop("SecretStr('a')"))
+    cluster.run(1_000)
+    with pytest.raises(UnfitMachine, match="take it from the earlier class") as raised:
+        cluster.restart("n1", shop("SecretStr('b')"))
+    assert "write this value" not in str(raised.value)

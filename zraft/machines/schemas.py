@@ -22,6 +22,8 @@ AS_FIELDS = f"{AS_DEFAULT} the fields "
 """In a `Schema`, precedes a default with records. Fields at their default are omitted, so records may gain fields."""
 AS_VARYING = f"{AS}optional, with another default each time"
 """In a `Schema`, follows a field or argument whose default differs from call to call, or from import to import."""
+MASK = "**********"
+"""Stands for a secret. In a `Schema`, a checksum follows."""
 
 _WIDER = {"['\"].*": "str", r"-?\d+": "int", "True|False": "bool", "a tuple of .*": "list", r"\(.*": "dict"}
 """The kinds that include a literal, a tuple of fixed length, and a TypedDict."""
@@ -30,6 +32,11 @@ _WIDER = {"['\"].*": "str", r"-?\d+": "int", "True|False": "bool", "a tuple of .
 def wider_kind(kind: str) -> str:
     """Return the wider kind of value that includes `kind`, such as ``int`` for ``3``; empty if there is none."""
     return next((name for pattern, name in _WIDER.items() if re.fullmatch(pattern, kind)), "")
+
+
+def is_partial(name: str) -> bool:
+    """Return whether a name shows its default only in part: truncated, or with a masked secret."""
+    return re.search(rf'\.\.\. \([0-9a-f]+\)$|"{re.escape(MASK)} [0-9a-f]+"', name) is not None
 
 
 def missing_from(own: Schema, other: Schema) -> list[str]:

@@ -112,7 +112,7 @@ class LevelRaiser:
         """
         level, own = self._machines.feature_level, self._machines.own
         self._raft.required_level, self._raft.required_machines = level, own.enabled
-        offered = {name: lasting(each) for name, each in own.offered.items()}
+        offered = {name: lasting(each, own.replayed(name)) for name, each in own.offered.items()}
         self._ahead = {name for name, each in merged(own.enabled, offered).items() if each != own.enabled.get(name)}
         self.is_done = level >= FEATURE_LEVEL and not self._ahead
 

@@ -22,7 +22,9 @@ class Rollout:
         """Return the schemas that all members support, and that go beyond the enabled schemas."""
         offers, enabled = self._offers.values(), self._own.enabled
         names = [name for name in self._own.offered if all(name in each for each in offers)]
-        shared = {name: common((each[name] for each in offers), enabled.get(name)) for name in names}
+        shared = {
+            name: common((each[name] for each in offers), enabled.get(name), self._own.replayed(name)) for name in names
+        }
         return {name: shared[name] for name, each in merged(enabled, shared).items() if each != enabled.get(name)}
 
     def is_known(self, machine: str) -> bool:

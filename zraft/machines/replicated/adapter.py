@@ -51,7 +51,7 @@ from zraft.machines.replicated.interface import (
 from zraft.machines.replicated.names import command_name, error_name, record_name
 from zraft.machines.replicated.offer import Offer
 from zraft.machines.replicated.querytime import QueryPlace
-from zraft.machines.schemas import EXACT, GRAPHS, URLS
+from zraft.machines.schemas import EXACT, GRAPHS, MASK, URLS
 from zraft.raft.types import Schema
 
 CHUNK_BYTES = 100 << 10
@@ -286,7 +286,7 @@ class Adapter:
         else:
             arguments = method.decode_exact(request.exact)
         secrets = () if method is None else method.secrets
-        shown = (f"{name}={'**********' if name in secrets else _shown(value)}" for name, value in arguments.items())
+        shown = (f"{name}={MASK if name in secrets else _shown(value)}" for name, value in arguments.items())
         return f"{request.method}({', '.join(shown)})"
 
     def describe_sizes(self, command: bytes) -> str:

@@ -4,7 +4,6 @@ A record is a Struct or a dataclass. It is stored with the names of its fields, 
 """
 
 import enum
-import re
 import zlib
 from collections import deque
 from collections.abc import Callable, Container, Iterator, Mapping
@@ -132,11 +131,6 @@ def default_kinds(default: Any) -> set[str]:
 def shortened(text: str) -> str:
     """Truncate a long text and append its checksum; return a short text unchanged."""
     return text if len(text) <= DEFAULT_SHOWN_MAX else f"{text[:DEFAULT_SHOWN_MAX]}... ({zlib.crc32(text.encode()):x})"
-
-
-def is_shortened(name: str) -> bool:
-    """Return whether a name of a schema ends in a text that `shortened` has truncated."""
-    return re.search(r"\.\.\. \([0-9a-f]+\)$", name) is not None
 
 
 def default_of(field: types.Field) -> Any:

@@ -21,7 +21,7 @@ from zraft.machines.replicated.codec.records import layout_of
 from zraft.machines.replicated.codec.scalars import is_textual
 from zraft.machines.replicated.codec.table import Refused
 from zraft.machines.replicated.typeinfo import inner_types, type_info
-from zraft.machines.schemas import AS_DEFAULT, AS_FIELDS, AS_VARYING
+from zraft.machines.schemas import AS_DEFAULT, AS_FIELDS, AS_VARYING, MASK
 
 CALLS = 32
 """How often to call a default factory to see whether it varies. A coin toss is missed once in two billion times."""
@@ -87,7 +87,7 @@ def masked(default: Any, info: types.Type) -> Any:
 
 def _mask(secret: str) -> str:
     """Return asterisks with a checksum that shows a change, but is too short to find the secret by."""
-    return f"********** {sha256(secret.encode(errors='surrogatepass')).hexdigest()[:4]}"
+    return f"{MASK} {sha256(secret.encode(errors='surrogatepass')).hexdigest()[:4]}"
 
 
 def _outline(value: Any, records: list[Any]) -> Any:

@@ -9,7 +9,7 @@ from msgspec import inspect as types
 
 from zraft.machines.failures import describe_error
 from zraft.machines.replicated import defaults, models, narrowing
-from zraft.machines.replicated.annotations import Records, default_kinds, default_of, is_shortened, kinds_in, records_in
+from zraft.machines.replicated.annotations import Records, default_kinds, default_of, kinds_in, records_in
 from zraft.machines.replicated.answers import annotations_in
 from zraft.machines.replicated.base import Replicated
 from zraft.machines.replicated.family import subclasses_of
@@ -25,7 +25,7 @@ from zraft.machines.replicated.names import (
 from zraft.machines.replicated.reading import parameters_of
 from zraft.machines.replicated.typeinfo import is_collection, parts_of, type_info, usable_info
 from zraft.machines.replicated.unsteady import Search
-from zraft.machines.schemas import AS, AS_ANYTHING, AS_VARYING, EXACT, GRAPHS, URLS, missing_from
+from zraft.machines.schemas import AS, AS_ANYTHING, AS_VARYING, EXACT, GRAPHS, URLS, is_partial, missing_from
 from zraft.raft.types import Schema
 
 _Slot = tuple[types.Type, Any]
@@ -77,6 +77,9 @@ class Offer:
         further.update(each.name + AS_VARYING for each in self._unsteady if each.call)
         extras = tuple(sorted(further - names - details))
         self.schema = Schema(kind.version, *ordered, narrowing.packed(self._facts), extras)
+        partial = {name.partition(AS)[0] for name in self.schema.all_names if is_partial(name)}
+        self.replayed = {each.name for each in self._unsteady if each.call and each.user} - partial
+        """The fields and arguments with a default from the import that a replay may use, and a user can put back."""
 
     def _further_facts(self) -> Iterator[narrowing.Fact]:
         """Yield the accepted types of records that share a name, and of results with a union whose order matters."""
@@ -167,7 +170,7 @@ class Offer:
         return [
             name
             for name in missing_from(msgspec.structs.replace(self.schema, extras=unmarked), schema)
-            if name.partition(AS)[0] in (used & imported if name in schema.extras else used) and not is_shortened(name)
+            if name.partition(AS)[0] in (used & imported if name in schema.extras else used) and not is_partial(name)
         ]
 
     def tables(self, schema: Schema) -> list[str]:

@@ -15,7 +15,7 @@ from zraft.machines.classes import is_adapter
 from zraft.machines.failures import refusal_answer
 from zraft.machines.machine import Observer, StateMachine, schema_not_enabled
 from zraft.machines.registry import DESCRIBERS
-from zraft.machines.schemas import AS, AS_DEFAULT, AS_VARYING, missing_from
+from zraft.machines.schemas import AS, AS_DEFAULT, AS_VARYING, is_partial, missing_from
 from zraft.machines.user.chunks import restore
 from zraft.raft.types import Entry, EntryKind, Schema, Schemas
 from zraft.text import one_line
@@ -30,6 +30,7 @@ WAITS = refusal_answer(schema_not_enabled(THE_MACHINE))
 """The answer to any call of a machine that is not enabled."""
 NAMES_SHOWN_MAX = 4
 _OLD_DEFAULT = "If that default was computed at the import, write this value as a constant. "
+_PARTIAL_DEFAULT = "A secret or long default is not shown in full; take it from the earlier class. "
 _AFRESH = "If the data may go, start without it, as with zraft cluster up --fresh and your --machine"
 
 
@@ -45,15 +46,15 @@ def schema_of(machine: StateMachine) -> Schema:
     return Schema(version if type(version) is int and 1 <= version < 1 << 63 else 1)
 
 
-def common(schemas: Iterable[Schema], enabled: Schema | None = None) -> Schema:
-    """Return the schema that `schemas` have in common.
+def common(schemas: Iterable[Schema], enabled: Schema | None, replayed: set[str]) -> Schema:
+    """Return the schema that `schemas` have in common; for `replayed`, see `Offer.replayed`.
 
     A field that is new since `enabled` is left out while its defaults differ: stored records would begin with these.
     """
     given = list(schemas)
     shared = _combined(given, min, set.intersection)
     if enabled is None:
-        return lasting(shared)
+        return lasting(shared, replayed)
     if shared == enabled:
         return shared
     disputed = {
@@ -62,16 +63,18 @@ def common(schemas: Iterable[Schema], enabled: Schema | None = None) -> Schema:
     owners = {name.partition(AS)[0].rpartition(".")[0] for name in enabled.all_names}
     new = {name for name in shared.all_names - enabled.all_names if name.rpartition(".")[0] in owners}
     held = new & disputed
-    return lasting(_without(shared, {name for name in shared.all_names if name.partition(AS)[0] in held}), new)
+    return lasting(
+        _without(shared, {name for name in shared.all_names if name.partition(AS)[0] in held}), new | replayed
+    )
 
 
-def lasting(schema: Schema, new: Container[str] = ()) -> Schema:
-    """Return a schema without the values of defaults that the next import changes, except for `new` fields.
+def lasting(schema: Schema, needed: Container[str]) -> Schema:
+    """Return a schema without the values of defaults that the next import changes, except those `needed` by a replay.
 
     A node offers them all the same: `common` compares them, and a leader of zraft 0.12 may ask for them.
     """
     varying = (each.removesuffix(AS_VARYING) for each in schema.extras if each.endswith(AS_VARYING))
-    marks = tuple(each + AS_DEFAULT for each in varying if each not in new)
+    marks = tuple(each + AS_DEFAULT for each in varying if each not in needed)
     return _without(schema, {name for name in schema.all_names if name.startswith(marks)}) if marks else schema
 
 
@@ -136,6 +139,10 @@ class OwnMachines:
         schema = self.enabled.get(name)
         return 1 if schema is None else schema.version
 
+    def replayed(self, name: str) -> set[str]:
+        """Return the `Offer.replayed` of a machine."""
+        return self.classes[name].offer.replayed if name in self.classes else set()
+
     def waits(self, name: str, level: int) -> bool:
         """Return whether `name` is a user's machine that is not enabled at `level`, or is unknown on this node."""
         if name in self.enabled or (name in self._mounted and name not in self.offered):
@@ -183,6 +190,7 @@ class OwnMachines:
                 )
             if lacking := missing_from(own, schema):
                 advice = _OLD_DEFAULT if any(AS_DEFAULT in each for each in lacking) else ""
+                advice = _PARTIAL_DEFAULT if any(map(is_partial, lacking)) else advice
                 raise UnfitMachine(
                     f"the class of the state machine {name} is too old, or has lost something: it lacks"
                     f" {listed(lacking)}, which the cluster's data may need;"
