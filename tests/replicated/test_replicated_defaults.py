@@ -300,3 +300,11 @@ def test_changed_secret_default_is_not_asked_for_by_its_mask(shop):
     with pytest.raises(UnfitMachine, match="take it from the earlier class") as raised:
         cluster.restart("n1", shop("SecretStr('b')"))
     assert "write this value" not in str(raised.value)
+
+
+@pytest.mark.parametrize("made", ["order", "Order(**order.model_dump())"])
+@pytest.mark.parametrize("factory", ["new_id", "lambda: new_id().hex", "list"])
+def test_warning_of_a_private_attribute_agrees_with_two_runs_of_the_command(shop, factory, made):
+    kind = shop(field=f"_mark: Any = PrivateAttr(default_factory={factory})", made=made)
+    order = sys.modules[kind.__module__].Order(title="a")
+    assert named(kind) == ([] if kind().add(order) == kind().add(order) else ["Order._mark"])

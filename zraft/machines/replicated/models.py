@@ -80,6 +80,12 @@ def declared(kind: Any) -> dict[str, Any]:
     return dict(kind.model_fields if is_model(kind) else kind.__pydantic_fields__)
 
 
+def private_factories(kind: Any) -> list[str]:
+    """Return the names of a model's private attributes that have a `default_factory`."""
+    attributes = kind.__private_attributes__ if is_model(kind) else {}
+    return [name for name, each in attributes.items() if each.default_factory]
+
+
 def fields_of(kind: Any, describe: Callable[[Any], types.Type]) -> Iterator[types.Field]:
     """Yield the fields of a model. They are stored by their names, so an alias may change."""
     if kind is sys.modules["pydantic.main"].BaseModel:

@@ -37,7 +37,7 @@ _VARYING = defaults.CLOCKS.union(
 """The functions of the standard library, beside those of `random`, whose result differs between processes."""
 _READS_CLOCK_WITH = {"localtime": 0, "gmtime": 0, "ctime": 0, "asctime": 0, "strftime": 1}
 """The number of arguments with which these functions of `time` read the clock."""
-_DECLARES = ("Field", "field", "attrib")
+_DECLARES = ("Field", "field", "attrib", "PrivateAttr")
 _CONSTRUCTS = ("model_validate", "model_validate_json", "model_construct", "parse_obj", "from_orm")
 _INSPECTS = ("isinstance", "issubclass", "cast", "fields", "super")
 _DUMPS = ("model_dump", "dict", "asdict", "vars")
@@ -51,6 +51,8 @@ class Finding(NamedTuple):
     """The call that computes the default at the import; empty for a factory."""
     user: str
     """What takes the default on a node; empty if only callers do."""
+    is_private: bool = False
+    """Whether it is a private attribute of a model, which the constructor does not take."""
 
     @property
     def warning(self) -> str:
@@ -59,7 +61,8 @@ class Finding(NamedTuple):
         fix = "write a default_factory, which runs in the caller"
         if self.user:
             why += f", and {self.user} may use it, so nodes and restarts would differ"
-            fix = "write a constant default such as None" if self.call else "give the field explicitly there"
+            needs_constant = self.call or self.is_private
+            fix = "write a constant default such as None" if needs_constant else "give the field explicitly there"
             fix += ", and pass the value to a command as an argument"
         return f"has a default that varies: {self.name} {why}; {fix}"
 
@@ -92,8 +95,12 @@ class Search:
             for record, each in optional
             if (record, each.name) not in self._factories
         }
-        if self._factories or any(calls.values()):
+        private = list(self._varying_private())
+        if self._factories or private or any(calls.values()):
             self._find_users()
+        for record, name in private:
+            if user := self._users.get((record, name)):
+                yield Finding(f"{record.__name__}.{name}", "", user, is_private=True)
         for record, field in optional:
             call, user = calls.get((record, field.name), ""), self._users.get((record, field.name), "")
             if call and getattr(getattr(record, "__struct_config__", None), "omit_defaults", False):
@@ -104,6 +111,14 @@ class Search:
             for name, default, scope in _argument_defaults(method.function):
                 if call := self._varying_call([(default, scope)]):
                     yield Finding(argument_name(method.name, name), call, "a call without it")
+
+    def _varying_private(self) -> Iterator[tuple[type, str]]:
+        """Yield the private attributes with a varying factory. It is not called, since it may open a connection."""
+        for record in self._records:
+            for name in models.private_factories(record):
+                written = _written_defaults(record, name)
+                if self._varying_call([(ast.Call(each, [], []), scope) for each, scope in written]):
+                    yield record, name
 
     # -- what is computed at the import --------------------------------------------------------------------------------
 
@@ -178,6 +193,8 @@ class Search:
         for name, member in (each for base in record.__mro__ for each in vars(base).items()):
             if name in ("__post_init__", "__attrs_post_init__", "model_post_init", "__init__"):
                 self._enter(member, record)
+        for name in models.private_factories(record):
+            self._users.setdefault((record, name), self._user)
         for field in self._records[record]:
             if field.name not in given:
                 self._users.setdefault((record, field.name), self._user)
