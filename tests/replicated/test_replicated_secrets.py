@@ -38,6 +38,14 @@ def test_value_comes_back_the_same(kind, text):
     assert call(holding(dict[kind, model]), "echo", {text: {"value": text}}) == {value: model(value=value)}
 
 
+@pytest.mark.parametrize(
+    ("given", "why"), [("nope", "Invalid URL for `HttpUrl`"), ("ftp://a", "Invalid URL"), (1, "got `int`")]
+)
+def test_wrong_url_is_told_from_a_wrong_type(given, why):
+    with pytest.raises(WrongArgument, match=why):
+        call(holding(HttpUrl), "echo", given)
+
+
 def test_url_keeps_an_empty_path():
     value = pydantic.TypeAdapter(AnyUrl, config={"url_preserve_empty_path": True}).validate_python("http://a")
     assert str(restarted(holding(AnyUrl, value))) == str(value)

@@ -12,7 +12,7 @@ from msgspec import inspect as types
 from zraft.machines.replicated import models
 from zraft.machines.replicated.annotations import PLAIN
 from zraft.machines.replicated.codec.records import Layout, layout_of
-from zraft.machines.replicated.codec.scalars import SCALARS, is_textual
+from zraft.machines.replicated.codec.scalars import SCALARS, is_textual, is_url_or_secret
 from zraft.machines.replicated.codec.table import encode
 from zraft.machines.replicated.family import subclasses_of
 from zraft.machines.replicated.typeinfo import members_of, parts_of, type_info, usable_info
@@ -114,7 +114,8 @@ class Shape:
                 elif isinstance(value, str | PurePath | kind):
                     found.append(value if is_textual(type(value)) and isinstance(value, kind) else kind(str(value)))
         if not found:
-            raise ValueError(self.expected(value))
+            is_bad_url = isinstance(value, str) and any(map(is_url_or_secret, self.scalars))
+            raise ValueError(f"Invalid URL for `{' | '.join(self.names)}`" if is_bad_url else self.expected(value))
         kind_of = wire_type if is_wire else lambda kind: kind
         return next((each for each in found if kind_of(type(each)) is kind_of(type(value))), found[0])
 
