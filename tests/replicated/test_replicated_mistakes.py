@@ -8,6 +8,7 @@ import msgspec
 import pydantic
 import pytest
 from loguru import logger
+from pydantic import SecretStr
 
 import zraft
 from tests.awaiting import eventually
@@ -251,9 +252,27 @@ def logged():
     logger.remove(sink)
 
 
+@pytest.mark.parametrize(("field", "argument"), [(SecretStr, str), (str, SecretStr), (str, str)])
+def test_log_hides_the_text_of_exceptions_if_the_class_has_a_secret(logged, field, argument):
+    class Vault(zraft.Replicated):
+        keys: list[field] = []
+
+        @zraft.query
+        def parse(self, key: argument) -> int:
+            try:
+                return int(key)
+            except ValueError as error:
+                raise KeyError(key) from error
+
+    FailureLog(lambda: 0, {"own": Adapter(Vault)}).failed("own", raised(Vault().parse, "hunter2"))
+    text = logged[0]["message"] + logged[0]["extra"]["trace"]
+    assert "return int(key)" in text and "ValueError" in text
+    assert ("hunter2" in text) == (field is argument)
+
+
 def test_repeated_failures_are_counted(logged):
     now = [5.0]
-    log, error = FailureLog(lambda: now[0]), raised(Tags().query, b"raise")
+    log, error = FailureLog(lambda: now[0], {}), raised(Tags().query, b"raise")
     for _ in range(1_000):
         log.failed("own", error)
     for number in range(KINDS_MAX + 2):

@@ -1,9 +1,11 @@
 """Logs the exceptions of state machines with tracebacks, at a limited rate: a replay may have millions of them."""
 
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 
 from loguru import logger
 
+from zraft.machines.classes import is_adapter
+from zraft.machines.machine import StateMachine
 from zraft.machines.user.tracebacks import locate_error, place_of, traceback_text, with_place
 from zraft.node import logsinks
 from zraft.replica.confidential import Confidential
@@ -17,7 +19,8 @@ KINDS_MAX = 10
 class FailureLog:
     """Logs the exceptions of one node's state machines, and only counts their repetitions."""
 
-    def __init__(self, now_ms: Callable[[], float]) -> None:
+    def __init__(self, now_ms: Callable[[], float], machines: Mapping[str, StateMachine]) -> None:
+        self._with_secrets = {name for name, each in machines.items() if is_adapter(each) and each.offer.has_secrets()}
         self._now_ms = now_ms
         self._until_ms = 0.0
         """When to log the counts of repeated exceptions, and reset them."""
@@ -39,8 +42,11 @@ class FailureLog:
         else:
             self._repeated[kind] = 0
             head = f"the state machine {machine} failed: "
-            line = Confidential(head + locate_error(error), head + with_place(*kind[1:]))
-            logsinks.log("ERROR", line, traceback_text(error))
+            public = head + with_place(*kind[1:])
+            if machine in self._with_secrets:
+                logsinks.log("ERROR", public, traceback_text(error, _without_text))
+            else:
+                logsinks.log("ERROR", Confidential(head + locate_error(error), public), traceback_text(error))
 
     def log_rest(self) -> None:
         """Log and reset the counts of suppressed exceptions, once their interval is over."""
@@ -54,3 +60,8 @@ class FailureLog:
         if self._others:
             logger.error("state machines failed {:,} more times, in other ways", self._others)
         self._repeated, self._others = {}, 0
+
+
+def _without_text(error: BaseException) -> str:
+    """Describe an exception by its type. A search of its text would miss a secret that is escaped or truncated."""
+    return f"{type(error).__name__} (its text is hidden, since the class has a SecretStr)"

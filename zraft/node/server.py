@@ -221,7 +221,7 @@ class Node:
         bootstrap.check_scripts(config)
         self._secret = bootstrap.secret(config)
         self._mounted, self._describers = mount(config, logger.warning, resets=resets)
-        self._failure_log = FailureLog(self._clock.now_ms)
+        self._failure_log = FailureLog(self._clock.now_ms, self._mounted)
         self._slow_calls = SlowCalls(config, self._mounted, self._describers)
         self._rejected = Rejections(self._clock.now_ms)
         self._storage = bootstrap.open_storage(config, node_id)

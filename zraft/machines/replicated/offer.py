@@ -9,7 +9,7 @@ from msgspec import inspect as types
 
 from zraft.machines.failures import describe_error
 from zraft.machines.replicated import defaults, models, narrowing
-from zraft.machines.replicated.annotations import Records, default_kinds, default_of, kinds_in, records_in
+from zraft.machines.replicated.annotations import Records, default_kinds, default_of, has_class, kinds_in, records_in
 from zraft.machines.replicated.answers import annotations_in
 from zraft.machines.replicated.base import Replicated
 from zraft.machines.replicated.family import subclasses_of
@@ -112,6 +112,12 @@ class Offer:
             for each in parameters_of(method.function):
                 default = msgspec.NODEFAULT if each.default is each.empty else each.default
                 yield argument_name(method.name, each.name), (type_info(method.annotations[each.name]), default)
+
+    def has_secrets(self) -> bool:
+        """Return whether the annotation of any field or argument has a `SecretStr`."""
+        return any(each.secrets for each in self._interface.methods.values()) or any(
+            has_class(each.type, models.is_secret) for fields in self.records.values() for each in fields
+        )
 
     def new_fields(self, schema: Schema) -> list[tuple[type, types.Field]]:
         """Return this class's fields that `schema` lacks. Skips records that are wholly new, or were renamed."""

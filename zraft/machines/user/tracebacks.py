@@ -3,7 +3,7 @@
 import inspect
 import linecache
 import os
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from itertools import groupby
 from traceback import walk_tb
 from types import FrameType
@@ -58,20 +58,20 @@ def locate_error(error: BaseException) -> str:
     return with_place(describe_error(error), "" if has_own else place_of(error))
 
 
-def traceback_text(error: BaseException) -> str:
+def traceback_text(error: BaseException, describe: Callable[[BaseException], str] = describe_error) -> str:
     """Return a traceback of limited size, with chained exceptions; empty if only zraft's own code is in it."""
     if not place_of(error):
         return ""
-    lines = _traceback_lines(error)
+    lines = _traceback_lines(error, describe)
     for _ in range(CAUSES_SHOWN_MAX):
         cause = error.__cause__ if error.__suppress_context__ else error.__context__
         if cause is None:
             break
-        error, lines = cause, [*_traceback_lines(cause), "That has led to:", *lines]
+        error, lines = cause, [*_traceback_lines(cause, describe), "That has led to:", *lines]
     return "".join(f"{line}\n" for line in lines)
 
 
-def _traceback_lines(error: BaseException) -> list[str]:
+def _traceback_lines(error: BaseException, describe: Callable[[BaseException], str]) -> list[str]:
     places = ((frame.f_code.co_filename, line, frame.f_code.co_name) for frame, line in walk_tb(error.__traceback__))
     runs = [(place, len(list(same))) for place, same in groupby(places) if not place[0].startswith(_ZRAFT)]
     half, left_out = FRAMES_SHOWN_MAX // 2, len(runs) - FRAMES_SHOWN_MAX
@@ -79,7 +79,7 @@ def _traceback_lines(error: BaseException) -> list[str]:
         lines = [*_frame_lines(runs[:half]), f"  [{left_out} more frames]", *_frame_lines(runs[-half:])]
     else:
         lines = _frame_lines(runs)
-    return ["Traceback (most recent call last):", *lines, describe_error(error)]
+    return ["Traceback (most recent call last):", *lines, describe(error)]
 
 
 def _frame_lines(runs: list[tuple[tuple[str, int, str], int]]) -> list[str]:
