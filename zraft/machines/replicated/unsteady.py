@@ -276,7 +276,7 @@ def _records_in(info: types.Type) -> dict[type, tuple[types.Field, ...]]:
     return {get_origin(part.cls) or part.cls: part.fields for _, part in parts_of(info) if isinstance(part, kinds)}
 
 
-def _written_defaults(record: type, name: str) -> list[tuple[ast.AST, Scope]]:
+def _written_defaults(record: type, name: str) -> list[tuple[Any, Scope]]:
     """Return the expression for a field's default or factory, without the other options of its declaration."""
     scope = scope_of(next((each for each in record.__mro__ if name in annotations_of(each)), record))
     statement, found_in = scope.binding(name) if scope else (None, None)
