@@ -8,7 +8,7 @@ Read in this order:
 
 1. `environment`: the interfaces to the outside.
 2. `replica`: one turn of a node, and the only function that carries out a `Ready` of the core; `budget`: how long
-   it works.
+   it works; `parts`: what runs in a turn, and when; `status`: what the node reports.
 3. `pending`: client requests until they are answered. `members` answers those about the membership, `backup` those for
    backups.
 4. `compaction`: when to take a snapshot, and how snapshots move; `loglimit`: what follows if a machine cannot

@@ -85,6 +85,8 @@ class LevelRaiser:
 
     def propose(self, now: float) -> None:
         """Propose the highest feature level and the schemas that all members support, if this node leads."""
+        if self.is_done:
+            return
         raft, rollout = self._raft, self._rollout()
         self._led_for(now)
         if rollout is None or not raft.is_established or self._is_in_flight:

@@ -3,11 +3,7 @@
 1. A message of another generation never reaches the Raft core. Its sender gets a `Presence` instead.
 2. A node that starts probes its peers. A recovered leader asks at the former addresses. Nodes of related sides that
    have met keep asking each other.
-3. Until a node has had a leader, it can be made to *stay out*, for good:
-
-   * by a newer generation that serves, unless a member of its own has had a leader since that member's start;
-   * by any generation that serves, if its own has never served.
-
+3. Until a node has had a leader, it can be made to *stay out*, for good; `generationrule` has the cases.
 4. A side that serves is never stopped: only the operator knows whose writes matter. Two such sides report a
    split brain.
 5. A node without a log takes the generation of a leader that calls it, but never an older one.
@@ -24,6 +20,7 @@ from zraft.raft.messages import Heartbeat, ReadIndexResponse
 from zraft.raft.types import NodeId
 from zraft.replica.addresses import Addresses
 from zraft.replica.environment import Environment
+from zraft.replica.generationrule import MEMBERS_TIMEOUTS, Decision, Situation, decide
 from zraft.replica.lastwrite import LastWrite
 from zraft.replica.reminders import Reminders
 from zraft.wire import splitbrain
@@ -41,10 +38,6 @@ FIRST_WAIT_TIMEOUTS = 1.5
 
 A leader of version 0.11 cannot answer, and needs up to a second to reconnect.
 """
-MEMBERS_TIMEOUTS = 2
-"""How long a node waits for its own members before it withdraws for good in favour of a newer generation."""
-YIELD_TIMEOUTS = 3
-"""How long a node defers elections for a newer generation that has no leader yet, as when all hosts boot at once."""
 LASTING_TIMEOUTS = 4
 """How long a received `Presence` stays valid. Nodes repeat it once per election timeout."""
 
@@ -153,7 +146,7 @@ class Generations:
         is_related = presence.side.is_related(self._disk_ids())
         if is_related:
             self._heard[key] = _Heard(presence, now)
-            self._decide(now)  # At once: a request for a vote may follow in the same turn.
+            self._react(now)  # At once: a request for a vote may follow in the same turn.
             self.deadline = now
         if presence.asks and (is_related or source in self._raft.peers):
             self._tell(source, presence.address, now, asks=False)
@@ -169,11 +162,13 @@ class Generations:
 
     def turn(self, now: float) -> None:
         """Expire old announcements, decide whether to yield to another generation, send probes, and log warnings."""
+        if now < self.deadline:
+            return
         since = now - LASTING_TIMEOUTS * self._timeout_ms
         self._heard = {key: each for key, each in self._heard.items() if each.at > since}
         self._callers = {key: each for key, each in self._callers.items() if each.last_at > since}
         self._asked_at = {key: at for key, at in self._asked_at.items() if at > since}
-        self._decide(now)
+        self._react(now)
         self.deadline = now + self._ask(now)
         self._reminders.log(self.warnings(), now)
 
@@ -182,36 +177,48 @@ class Generations:
         heard = sorted(self._heard.items(), key=lambda item: item[1].at)
         return [(node, each.presence) for (node, generation), each in heard if generation != self.mark.generation]
 
-    def _decide(self, now: float) -> None:
-        mark, others = self.mark, [each for _, each in self._relatives() if not each.stays_out]
+    def _react(self, now: float) -> None:
+        """Record the generations that serve, and carry out what `decide` says."""
+        others = [each for _, each in self._relatives() if not each.stays_out]
         serving = [each for each in others if each.side.leader]
-        if serving:
-            newest = max(mark.rival, *(each.side.generation for each in serving))
-            hosts = newest_hosts((*mark.rival_hosts, *(host for each in serving for host in each.hosts)))
-            self._store(msgspec.structs.replace(mark, rival=newest, rival_hosts=hosts))
-            if mark.stays_out_for and newest > mark.rival:
-                self._stay_out(next(each.side for each in serving if each.side.generation == newest), now)
+        rival = max((each.side for each in serving), key=lambda side: side.generation, default=None)
+        if rival is not None:
+            self._record_rival(rival, serving, now)
         if not self._is_undecided:
             return
-        own = [each.presence for (_, generation), each in self._heard.items() if generation == mark.generation]
-        yields = any(each.side.generation > mark.generation for each in others)
-        yields = yields and not any(each.has_had_leader for each in own)
-        self._newer_since = min(self._newer_since, now) if yields else inf
-        rival = max((each.side for each in serving), key=lambda side: side.generation, default=None)
-        is_outdated = yields and rival is not None and rival.generation > mark.generation
-        is_first_wait = self._has_never_served and now < self._starts_until
-        if rival is not None and (self._has_never_served or (is_outdated and self._has_asked_members(now))):
+        known = self._situation(others, rival, now)
+        self._newer_since = min(self._newer_since, now) if known.yields else inf
+        decision = decide(known, now=now, yields_since=self._newer_since, timeout_ms=self._timeout_ms)
+        if decision is Decision.STAY_OUT:
+            assert rival is not None, "a node stays out only for a side that serves"
             self._stay_out(rival, now)
-        elif is_first_wait or (yields and now < self._newer_since + YIELD_TIMEOUTS * self._timeout_ms):
+        elif decision is Decision.WAIT:
             self._raft.abstain(now)
         else:
             self._raft.abstains = False
 
-    def _has_asked_members(self, now: float) -> bool:
-        """Return whether each member has answered from its address, or the wait has timed out."""
-        answered = {each.presence.address for each in self._heard.values()} | {self._address}
-        have_all = all(host.endpoints is not None and host.endpoints.peer in answered for host in self._hosts())
-        return have_all or now >= self._newer_since + MEMBERS_TIMEOUTS * self._timeout_ms
+    def _record_rival(self, rival: Side, serving: list[Presence], now: float) -> None:
+        """Store the newest generation that serves, and the hosts of all. A node that stays out names the newest."""
+        mark = self.mark
+        hosts = newest_hosts((*mark.rival_hosts, *(host for each in serving for host in each.hosts)))
+        self._store(msgspec.structs.replace(mark, rival=max(mark.rival, rival.generation), rival_hosts=hosts))
+        if mark.stays_out_for and rival.generation > mark.rival:
+            self._stay_out(rival, now)
+
+    def _situation(self, others: list[Presence], rival: Side | None, now: float) -> Situation:
+        own, heard = self.mark.generation, [each.presence for each in self._heard.values()]
+        answered = {each.address for each in heard} | {self._address}
+        return Situation(
+            has_never_served=self._has_never_served,
+            is_starting=now < self._starts_until,
+            other_serves=rival is not None,
+            newer_exists=any(each.side.generation > own for each in others),
+            newer_serves=rival is not None and rival.generation > own,
+            member_has_had_leader=any(each.has_had_leader for each in heard if each.side.generation == own),
+            have_members_answered=all(
+                host.endpoints is not None and host.endpoints.peer in answered for host in self._hosts()
+            ),
+        )
 
     def _stay_out(self, rival: Side, now: float) -> None:
         others = tuple(node for node in rival.members if node != self._raft.id) or (self._raft.id,)

@@ -61,6 +61,8 @@ class Handovers:
 
     def turn(self, now: float) -> None:
         """Propose the next entries of a handover: its start, pieces of state, or its end. Only for a leader."""
+        if not self._machines.own.classes:
+            return
         if self._term != self._raft.term:
             self.close()
             self._term, self._last, self._retry_at = self._raft.term, None, {}

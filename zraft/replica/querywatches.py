@@ -185,7 +185,7 @@ class QueryWatches:
 
     def turn(self, now: float) -> None:
         """Reply to the long polls that have timed out. So clients notice a dead leader, and dead clients are freed."""
-        while self.deadline <= now:
+        while self._clients and self.deadline <= now:
             self._reply(next(iter(self._clients.values())))
 
     def refuse_all(self, why: str) -> None:

@@ -19,7 +19,6 @@ from zraft.machines.state import Machines, Result
 from zraft.machines.work import Work
 from zraft.raft import invariants
 from zraft.raft.core import Raft
-from zraft.raft.leader import Leader
 from zraft.raft.messages import (
     AppendEntries,
     AppendEntriesResponse,
@@ -41,7 +40,6 @@ from zraft.replica.budget import IsLate, Job, Worker, by_clock
 from zraft.replica.commitpoll import CommitPoll
 from zraft.replica.commitrecord import CommitRecord
 from zraft.replica.compaction import Compaction
-from zraft.replica.confidential import Confidential, confidential, shown
 from zraft.replica.divergence.node import Comparison
 from zraft.replica.divergence.replaycheck import ReplayCheck
 from zraft.replica.divergence.verifier import Verifier
@@ -52,10 +50,12 @@ from zraft.replica.leaderless import Leaderless
 from zraft.replica.leadertasks import ROUND, LeaderTasks
 from zraft.replica.logtext import Describer
 from zraft.replica.moves import Moves
+from zraft.replica.parts import Part, Schedule
 from zraft.replica.pending import PendingRequests
 from zraft.replica.querywatches import QueryWatches
 from zraft.replica.scriptlease import LeaseHolder
 from zraft.replica.stalls import StallDetector
+from zraft.replica.status import StatusReporter
 from zraft.wire.comparison import Difference, Digests, Inquiry, Report
 from zraft.wire.events import Publisher
 from zraft.wire.generations import ORIGINAL, UNMARKED, Generation, Mark, Presence
@@ -80,8 +80,6 @@ ROUNDS_LOST_EVERY_MS = 10_000.0
 """The minimum time between log lines about lost heartbeat rounds. A leader loses several before it steps down."""
 QUIET_MS_MAX = 1_200
 """The longest time between two turns that run all components. Divergence detection causes one each second anyway."""
-BEHIND_MS = 3_000
-"""How long a node may have a backlog of entries to apply before its status warns of it."""
 ENTRY_KEPT_BYTES_MAX = 16 << 10
 """The event text of a larger entry is made at once; otherwise the queued event would keep the whole entry in memory."""
 _ROUTINE = frozenset({Heartbeat, HeartbeatResponse, AppendEntriesResponse, Commands, StatusRequest})
@@ -182,7 +180,6 @@ class Replica:
             split_brain=self.generations.split_brain,
         )
         self.moves = Moves(self.raft, self._addresses, environment.network, environment.secrets, log)
-        self._pilot = None if discovery is None else Pilot(self.raft, discovery, log)
         self._leader_tasks = LeaderTasks(self.raft, machines, environment.random)
         self._levels = self.pending.levels
         outside = (environment.disk, environment.network, environment.clock)
@@ -222,17 +219,68 @@ class Replica:
         )
         self._replay_check = ReplayCheck(machines, environment.replay_digester, last_digests, log)
         self._handovers = Handovers(self.raft, machines, environment.export, log)
-        self._commit_poll = CommitPoll(self.raft)
         self._waiting: deque[Write] = deque()
         """Writes whose responses wait for the disk, in order."""
         self._committed: deque[Entry] = deque()
         """Entries that wait to be applied, in order. The first one may be applied in part."""
         self._budget = environment.budget or by_clock(environment.clock.now_ms)
         self._worker = self._new_worker()
-        self._role_since = now
-        """When this node got its current role."""
+        self._is_late: IsLate = lambda: False
+        """Whether the current turn has spent its budget."""
+        early, late = self._new_parts(None if discovery is None else Pilot(self.raft, discovery, log))
+        self._schedules = {leads: Schedule(early, late, leads=leads) for leads in (False, True)}
+        self._reporter = StatusReporter(
+            raft=self.raft,
+            machines=machines,
+            host=host,
+            clock=environment.clock,
+            addresses=self._addresses,
+            generations=self.generations,
+            moves=self.moves,
+            lease_holder=self.lease_holder,
+            comparison=self.comparison,
+            stalls=self._stalls,
+            compaction=self._compaction,
+            replay_check=self._replay_check,
+            handovers=self._handovers,
+            levels=self._levels,
+            describers_for=self._describers_for,
+            behind_since=lambda: self._behind_since if self._committed else inf,
+            role_since=now,
+        )
         self.deadline = self.raft.deadline
         """When to call `tick` and `turn` next, if nothing happens before."""
+
+    def _new_parts(self, pilot: Pilot | None) -> tuple[list[Part], list[Part]]:
+        """Register each part that acts as time passes: those before the core's `Ready`, and those after the jobs."""
+        pending, expiry, watches = self.pending, self.pending.expiry, self.pending.watches
+        tasks, levels, handovers, machines = self._leader_tasks, self._levels, self._handovers, self._machines
+        generations, moves, replay, compaction = self.generations, self.moves, self._replay_check, self._compaction
+        queries, record, poll = self._query_watches, self._commit_record, CommitPoll(self.raft)
+        of_leader, wall_ms = partial(Part, is_for_leader=True), self._environment.clock.wall_ms
+        early = [
+            Part(pending.handle_early, lambda _: pending.deadline),
+            of_leader(tasks.propose, tasks.deadline, polls=lambda: tasks.polls),
+            of_leader(levels.propose, None, polls=lambda: not levels.is_done),
+            of_leader(lambda now: expiry.propose(now, self._is_late), lambda _: expiry.deadline),
+            of_leader(handovers.turn, handovers.deadline, polls=lambda: handovers.polls),
+            of_leader(lambda now: tasks.forget_expired(wall_ms(), now) if machines.keys.next_end_ms else None, None),
+            *([] if pilot is None else [Part(pilot.turn, None, due_at=lambda: pilot.look_at)]),
+            Part(generations.turn, lambda _: generations.deadline),
+            Part(moves.turn, lambda _: moves.deadline, polls=lambda: moves.polls),
+            Part(self._verifier.turn, None, due_at=lambda: self._verifier.due_at),
+            Part(replay.turn, None, polls=lambda: replay.is_comparing),
+        ]
+        late = [
+            Part(None, lambda _: compaction.deadline, polls=lambda: compaction.deadline < inf),
+            # Long polls time out by the start of the turn, so that slow jobs do not count against a client.
+            Part(lambda _: pending.turn(self._now), lambda _: watches.deadline),
+            Part(lambda _: queries.turn(self._now), lambda _: queries.deadline),
+            Part(self.lease_holder.turn, None),  # Like the core, the script lease has its deadline in quiet turns too.
+            Part(lambda now: poll.turn(now, is_watched=watches.is_waiting), lambda _: poll.deadline),
+            Part(record.turn, lambda _: record.deadline),
+        ]
+        return early, late
 
     def _new_worker(self) -> Worker:
         jobs: list[tuple[Callable[[], object], Job]] = [
@@ -395,8 +443,9 @@ class Replica:
         self.busy = False
         if self._now >= self._quiet_until:
             self._quiet_until = self._now + QUIET_MS_MAX
-            self._start_due_work(is_late := self._budget())
-            self._work(is_late)
+            self._is_late = self._budget()
+            self._schedules[self._led].run_early(self._now)
+            self._work(self._is_late)
             return
         self.moves.led_at = self._now if self._led else max(self.moves.led_at, self.raft.role.timer_from)
         while (ready := self.raft.ready()) is not None:
@@ -418,20 +467,6 @@ class Replica:
             self.busy = lease.turn(self._environment.clock.now_ms())
         self.deadline = min(self.raft.deadline, lease.deadline, self._parts_deadline)
 
-    def _start_due_work(self, is_late: IsLate) -> None:
-        """Run the timer-driven components, such as leader tasks and the autopilot, which may send and propose."""
-        self.pending.handle_early(self._now)
-        if self._led:
-            self._propose(is_late)
-        if self._pilot is not None:
-            self._pilot.turn(self._now)
-        if self._now >= self.generations.deadline:
-            self.generations.turn(self._now)
-        self.moves.turn(self._now)
-        self._verifier.turn(self._now)
-        if self._replay_check.is_comparing:
-            self._replay_check.turn(self._now)
-
     def _work(self, is_late: IsLate) -> None:
         """Carry out what the core has decided, run the jobs, and plan the next turn."""
         now_ms = self._environment.clock.now_ms
@@ -442,57 +477,15 @@ class Replica:
         self.busy = (self._led and self.pending.answer_keep_alives(self._budget, now_ms)) or self.busy
         self.busy = self.busy or self.raft.log.last_applied != applied  # The core may have a new `Ready` then.
         self.busy = self.busy or self.raft.log.last_index != last  # A read has proposed a tick.
-        self.pending.turn(self._now)
-        if self._now >= self._parts_deadline:
-            self._query_watches.turn(self._now)
         invariants.check(self.raft)
-        now = now_ms()
-        self.busy = self.lease_holder.turn(now) or self.busy
-        self.busy = self._commit_poll.turn(now, is_watched=self.pending.watches.is_waiting) or self.busy
-        self._commit_record.turn(now)
-        self._plan(now)
-
-    def _plan(self, now: float) -> None:
-        """Set the next deadline, and until when turns may skip all components but the core and the script lease."""
-        due = min(
-            self.generations.deadline,
-            self._commit_record.deadline,
-            self.moves.deadline,
-            self.pending.deadline,
-            self.pending.watches.deadline,
-            self._query_watches.deadline,
-            self._commit_poll.deadline,
-            self._compaction.deadline,
-        )
-        if self._led:
-            due = min(
-                due, self.pending.expiry.deadline, self._leader_tasks.deadline(now), self._handovers.deadline(now)
-            )
-        self._parts_deadline, self.deadline = due, min(due, self.raft.deadline, self.lease_holder.deadline)
-        if self.busy or self._polls():
+        now, parts = now_ms(), self._schedules[self._led]
+        self.busy = parts.run_late(now) or self.busy
+        due = self._parts_deadline = parts.deadline(now)
+        self.deadline = min(due, self.raft.deadline, self.lease_holder.deadline)
+        if self.busy or self.raft.role.leader is None:
             self._quiet_until = -inf
         else:
-            look_at = inf if self._pilot is None else self._pilot.look_at
-            self._quiet_until = min(due, look_at, self._verifier.due_at, self._quiet_until)
-
-    def _polls(self) -> bool:
-        """Return whether a component waits for something without a deadline, and so must run after each heartbeat."""
-        if self.raft.role.leader is None or self._compaction.deadline < inf or self._replay_check.is_comparing:
-            return True
-        if self._led and (not self._levels.is_done or self._leader_tasks.polls or self._handovers.polls):
-            return True
-        return self.moves.polls
-
-    def _propose(self, is_late: IsLate) -> None:
-        """Propose the leader's own entries: scheduled commands, feature levels, expiries and handovers."""
-        self._leader_tasks.propose(self._now)
-        if not self._levels.is_done:
-            self._levels.propose(self._now)
-        self.pending.expiry.propose(self._now, is_late)
-        if self._machines.own.classes:
-            self._handovers.turn(self._now)
-        if self._machines.keys.next_end_ms:
-            self._leader_tasks.forget_expired(self._environment.clock.wall_ms(), self._now)
+            self._quiet_until = min(due, parts.due_at(), self._quiet_until)
 
     def _carry_out(self, ready: Ready, is_late: IsLate) -> None:
         """Carry out `ready` in the order of its fields. Safety depends on this order."""
@@ -613,7 +606,7 @@ class Replica:
             data["slow"] = slowness
         self._publisher.publish("role", **data, prev_role=before)
         if before != change.role:
-            self._role_since = self._now
+            self._reporter.role_since = self._now
         if change.leader is not None:
             self._leaderless.end()
             self.generations.found_leader(self._now)
@@ -658,79 +651,8 @@ class Replica:
     # -- status --------------------------------------------------------------------------------------------------------
 
     def status(self, log: int = 0, until: Index = 0, *, with_values: bool = True, with_private: bool = True) -> Status:
-        """Return the status of this node, with up to `log` log entries, ending at index `until` (0: the last one).
-
-        Without values, its entries and warnings show no data of the machines. Without the private parts, the status
-        has no `Confidential` warning and no output of a script.
-        """
-        raft, role = self.raft, self.raft.role
-        conflicts = self.moves.conflicts(self._now) + self._host.conflicts()
-        warnings = self.generations.warnings() + conflicts + self._warnings()
-        warnings += self.lease_holder.warnings() + self._host.warnings()
-        script = self.lease_holder.last_run()
-        if not with_private:
-            warnings = [each for each in warnings if not isinstance(each, Confidential)]
-            script = script and msgspec.structs.replace(script, output="")
-        return Status(
-            node=raft.id,
-            role=role.name,
-            term=raft.term,
-            leader=raft.leader,
-            voted_for=raft.voted_for,
-            commit_index=raft.log.commit_index,
-            last_applied=raft.log.last_applied,
-            last_index=raft.log.last_index,
-            election_timer_ms=self._election_timer_ms(),
-            election_timeout_ms=int(role.timeout_ms),
-            warnings=[shown(each, with_values=with_values) for each in warnings],
-            first_index=raft.log.first_index,
-            log=logtext.recent_entries(raft.log, log, until, self._describers_for(with_values=with_values)),
-            members=self.endpoints(),
-            former=self._addresses.former(raft.memberships.current),
-            office=self.lease_holder.view(),
-            role_s=round((self._environment.clock.now_ms() - self._role_since) / 1_000, 1),
-            script=script,
-            has_script=self.lease_holder.has_script,
-            differences=list(self.comparison.differences.values()),
-            lost_data=sorted(role.reconfiguration.lost) if isinstance(role, Leader) else [],
-            store_bytes=self._machines.quota.used_bytes,
-            store_bytes_max=self._machines.quota.bytes_max or None,
-            store_is_full=self._machines.quota.is_full,
-            machines=self._machines.own.views(),
-            voters=list(raft.memberships.current.voters),
-            outgoing=self._outgoing(),
-            hindered=self._stalls.all(),
-            conflicts=conflicts,
-            side=self.generations.side(),
-            rivals=self.generations.rivals(),
-            stays_out=self.generations.stays_out(),
-            condition=raft.condition,
-            drained=raft.drained,
-            is_cleaning=self.lease_holder.is_cleaning,
-            fails_back=raft.settings.failback_after_ms != inf,
-            **self._host.health(),
-        )
-
-    def _outgoing(self) -> list[NodeId]:
-        """Return the old voters of a joint consensus. They count again if the leader fails to commit its end."""
-        known = self.raft.memberships
-        earlier = known.others(self.raft.log.commit_index) if self._led else ()
-        return list(next((each.outgoing for each in (known.current, *earlier) if each.outgoing), ()))
-
-    def _warnings(self) -> list[str]:
-        """Return warnings about divergence, quota and state machines; as leader, also about the followers."""
-        role = self.raft.role
-        own = [f"{each.text}; {each.advice}" for each in self.comparison.differences.values()]
-        own += filter(None, [self._machines.quota.warning(), self._compaction.limit.warning()])
-        own += map(confidential, self._replay_check.warnings + self._machines.own.warnings() + self._handovers.warnings)
-        if self._committed and self._now > self._behind_since + BEHIND_MS:
-            own.append("is still applying its log, which has heavy requests; reads and writes wait for that")
-        if not isinstance(role, Leader):
-            return own
-        lost = [logtext.line(Note("data_lost", {"node": node}))[1] for node in sorted(role.reconfiguration.lost)]
-        pythons = {node: each.python for node, each in role.progress.items() if each.python}
-        waiting = [*self._stalls.warnings(), *map(confidential, self._levels.warnings(self._now))]
-        return own + lost + waiting + logtext.different_pythons(self.raft.id, self.raft.settings.python, pythons)
+        """Return the status of this node; see `StatusReporter.status`."""
+        return self._reporter.status(self._now, log, until, with_values=with_values, with_private=with_private)
 
     def publish_status(self) -> None:
         """Publish `status` as an event, without log entries. It is made only when a subscriber wants it."""
@@ -740,11 +662,6 @@ class Replica:
         status: dict[str, Any] = msgspec.to_builtins(self.status(with_values=self._events_have_values))
         status.pop("log")
         return status
-
-    def _election_timer_ms(self) -> int:
-        role = self.raft.role
-        since = role.rounds.confirmed_sent_at if isinstance(role, Leader) else role.timer_from
-        return max(0, int(self._environment.clock.now_ms() - since))
 
 
 def _reads_own_state(request: Queries) -> bool:

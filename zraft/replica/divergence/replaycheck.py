@@ -45,6 +45,8 @@ class ReplayCheck:
 
     def turn(self, now: float) -> None:
         """Conclude the comparison if its digests are ready, or late. It needs no deadline: heartbeats cause turns."""
+        if not self.is_comparing:
+            return
         found = self._digester.take()
         if found is not None or now >= self._until:
             self._conclude()

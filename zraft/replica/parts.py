@@ -1,0 +1,62 @@
+"""Schedules the parts of a replica. `Replica._new_parts` registers each part once, with its turn and its deadline."""
+
+from collections.abc import Callable, Iterable
+from math import inf
+from typing import NamedTuple
+
+
+class Part(NamedTuple):
+    """A component of a replica that acts as time passes. Its callbacks get the current time."""
+
+    turn: Callable[[float], bool | None] | None
+    """Does what is due, and returns True if more is ready at once. None if a job of the `Worker` does that."""
+    deadline: Callable[[float], float] | None
+    """Returns when the node must wake for this part. None if the turns that heartbeats cause are enough."""
+    due_at: Callable[[], float] | None = None
+    """Returns from when on no turn may skip this part. Unlike a deadline, this time does not wake the node."""
+    polls: Callable[[], bool] | None = None
+    """Returns whether the part waits for something without a deadline, so that no turn may skip the part."""
+    is_for_leader: bool = False
+    """Whether only a leader runs this part."""
+
+
+class Schedule:
+    """The parts of a leader, or of any other node. The `early` ones run before the core's `Ready` is carried out."""
+
+    def __init__(self, early: Iterable[Part], late: Iterable[Part], *, leads: bool) -> None:
+        early, late = ([each for each in some if leads or not each.is_for_leader] for some in (early, late))
+        self._early, self._late = ([each.turn for each in some if each.turn] for some in (early, late))
+        self._deadlines = [each.deadline for each in early + late if each.deadline]
+        self._due_times = [each.due_at for each in early + late if each.due_at]
+        self._polls = [each.polls for each in early + late if each.polls]
+
+    def run_early(self, now: float) -> None:
+        """Run the early parts in their order. What they propose or send is carried out in the same turn."""
+        for turn in self._early:
+            turn(now)
+
+    def run_late(self, now: float) -> bool:
+        """Run the late parts in their order; return whether any has more to do at once."""
+        is_busy = False
+        for turn in self._late:
+            is_busy = turn(now) or is_busy
+        return is_busy
+
+    def deadline(self, now: float) -> float:
+        """Return the earliest deadline."""
+        earliest = inf
+        for deadline in self._deadlines:
+            if (at := deadline(now)) < earliest:
+                earliest = at
+        return earliest
+
+    def due_at(self) -> float:
+        """Return until when turns may skip all parts, apart from their deadlines."""
+        for polls in self._polls:
+            if polls():
+                return -inf
+        earliest = inf
+        for due_at in self._due_times:
+            if (at := due_at()) < earliest:
+                earliest = at
+        return earliest

@@ -1,0 +1,137 @@
+"""Collects the `Status` of a node from the parts of its replica."""
+
+from collections.abc import Callable, Mapping
+from math import inf
+
+import msgspec
+
+from zraft.machines.state import Machines
+from zraft.raft.core import Raft
+from zraft.raft.leader import Leader
+from zraft.raft.ready import Note
+from zraft.raft.types import Index, NodeId
+from zraft.replica import logtext
+from zraft.replica.addresses import Addresses
+from zraft.replica.compaction import Compaction
+from zraft.replica.confidential import Confidential, confidential, shown
+from zraft.replica.divergence.node import Comparison
+from zraft.replica.divergence.replaycheck import ReplayCheck
+from zraft.replica.environment import Clock, Host
+from zraft.replica.featurelevel import LevelRaiser
+from zraft.replica.generations import Generations
+from zraft.replica.handover import Handovers
+from zraft.replica.logtext import Describer
+from zraft.replica.moves import Moves
+from zraft.replica.scriptlease import LeaseHolder
+from zraft.replica.stalls import StallDetector
+from zraft.wire.requests import (
+    Status,
+)
+
+BEHIND_MS = 3_000
+"""How long a node may have a backlog of entries to apply before its status warns of it."""
+
+
+class StatusReporter(msgspec.Struct, kw_only=True):
+    """The sources of a node's status. The reporter only reads them."""
+
+    raft: Raft
+    machines: Machines
+    host: Host
+    clock: Clock
+    addresses: Addresses
+    generations: Generations
+    moves: Moves
+    lease_holder: LeaseHolder
+    comparison: Comparison
+    stalls: StallDetector
+    compaction: Compaction
+    replay_check: ReplayCheck
+    handovers: Handovers
+    levels: LevelRaiser
+    describers_for: Callable[..., Mapping[str, Describer]]
+    """Returns how to describe log entries, with or without their values."""
+    behind_since: Callable[[], float]
+    """Returns since when entries have waited to be applied; infinite if none waits."""
+    role_since: float
+    """When this node got its current role."""
+
+    def status(self, now: float, log: int, until: Index, *, with_values: bool, with_private: bool) -> Status:
+        """Return the status of this node, with up to `log` log entries, ending at index `until` (0: the last one).
+
+        Without values, its entries and warnings show no data of the machines. Without the private parts, the status
+        has no `Confidential` warning and no output of a script.
+        """
+        raft, role = self.raft, self.raft.role
+        conflicts = self.moves.conflicts(now) + self.host.conflicts()
+        warnings = self.generations.warnings() + conflicts + self._warnings(now)
+        warnings += self.lease_holder.warnings() + self.host.warnings()
+        script = self.lease_holder.last_run()
+        if not with_private:
+            warnings = [each for each in warnings if not isinstance(each, Confidential)]
+            script = script and msgspec.structs.replace(script, output="")
+        return Status(
+            node=raft.id,
+            role=role.name,
+            term=raft.term,
+            leader=raft.leader,
+            voted_for=raft.voted_for,
+            commit_index=raft.log.commit_index,
+            last_applied=raft.log.last_applied,
+            last_index=raft.log.last_index,
+            election_timer_ms=self._election_timer_ms(),
+            election_timeout_ms=int(role.timeout_ms),
+            warnings=[shown(each, with_values=with_values) for each in warnings],
+            first_index=raft.log.first_index,
+            log=logtext.recent_entries(raft.log, log, until, self.describers_for(with_values=with_values)),
+            members=self.addresses.shown(raft.memberships.current),
+            former=self.addresses.former(raft.memberships.current),
+            office=self.lease_holder.view(),
+            role_s=round((self.clock.now_ms() - self.role_since) / 1_000, 1),
+            script=script,
+            has_script=self.lease_holder.has_script,
+            differences=list(self.comparison.differences.values()),
+            lost_data=sorted(role.reconfiguration.lost) if isinstance(role, Leader) else [],
+            store_bytes=self.machines.quota.used_bytes,
+            store_bytes_max=self.machines.quota.bytes_max or None,
+            store_is_full=self.machines.quota.is_full,
+            machines=self.machines.own.views(),
+            voters=list(raft.memberships.current.voters),
+            outgoing=self._outgoing(),
+            hindered=self.stalls.all(),
+            conflicts=conflicts,
+            side=self.generations.side(),
+            rivals=self.generations.rivals(),
+            stays_out=self.generations.stays_out(),
+            condition=raft.condition,
+            drained=raft.drained,
+            is_cleaning=self.lease_holder.is_cleaning,
+            fails_back=raft.settings.failback_after_ms != inf,
+            **self.host.health(),
+        )
+
+    def _outgoing(self) -> list[NodeId]:
+        """Return the old voters of a joint consensus. They count again if the leader fails to commit its end."""
+        known = self.raft.memberships
+        earlier = known.others(self.raft.log.commit_index) if isinstance(self.raft.role, Leader) else ()
+        return list(next((each.outgoing for each in (known.current, *earlier) if each.outgoing), ()))
+
+    def _warnings(self, now: float) -> list[str]:
+        """Return warnings about divergence, quota and state machines; as leader, also about the followers."""
+        role = self.raft.role
+        own = [f"{each.text}; {each.advice}" for each in self.comparison.differences.values()]
+        own += filter(None, [self.machines.quota.warning(), self.compaction.limit.warning()])
+        own += map(confidential, self.replay_check.warnings + self.machines.own.warnings() + self.handovers.warnings)
+        if now > self.behind_since() + BEHIND_MS:
+            own.append("is still applying its log, which has heavy requests; reads and writes wait for that")
+        if not isinstance(role, Leader):
+            return own
+        lost = [logtext.line(Note("data_lost", {"node": node}))[1] for node in sorted(role.reconfiguration.lost)]
+        pythons = {node: each.python for node, each in role.progress.items() if each.python}
+        waiting = [*self.stalls.warnings(), *map(confidential, self.levels.warnings(now))]
+        return own + lost + waiting + logtext.different_pythons(self.raft.id, self.raft.settings.python, pythons)
+
+    def _election_timer_ms(self) -> int:
+        role = self.raft.role
+        since = role.rounds.confirmed_sent_at if isinstance(role, Leader) else role.timer_from
+        return max(0, int(self.clock.now_ms() - since))
