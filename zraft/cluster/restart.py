@@ -1,6 +1,7 @@
 """``zraft cluster restart``: has the supervisor read its file again, restarts nodes, and says what that has changed."""
 
 from collections.abc import Iterator
+from functools import partial
 
 import msgspec
 
@@ -15,6 +16,8 @@ from zraft.config.effective import describe_change, differences, settings_of
 from zraft.errors import ClusterReplaced, InvalidRequest, KeyRefused
 from zraft.raft.types import NodeId
 
+_NO_RELOAD = "reload: no such "
+"""How the refusal of a supervisor before version 0.12 begins. Its answer has no code for that."""
 _OLD_SUPERVISOR = (
     "the supervisor runs an older zraft, and keeps its scripts, time limits and gateways until zraft cluster down and"
     " zraft cluster up"
@@ -43,15 +46,12 @@ def restart(settings: Config, node: NodeId | None, timeout_s: float) -> Iterator
         reloaded = _reload(control, node, timeout_s)
         node, changes, timeout_s = reloaded.node, reloaded.changes, max(timeout_s, 2 * reloaded.stop_ms / 1_000)
         before = drift.reports(_ask(settings, node))
+        after_each = partial(_await_gateway, settings) if changes else lambda node: None
         if node is None:
-            lines = rolling.restart_all(settings, timeout_s)
+            yield from rolling.restart_all(settings, timeout_s, after_each)
         else:
-            lines = iter([control.ask("restart", node, timeout_s=timeout_s).message])
-    for line in lines:
-        yield line
-        if changes:  # So the next gateway stops only when this one serves again.
-            own = tuple(each for each in settings.nodes if line.startswith(f"{each.id} "))
-            wait_until_open(msgspec.structs.replace(settings, nodes=own), OPEN_MS / 1_000)
+            yield control.ask("restart", node, timeout_s=timeout_s).message
+            after_each(node)
     after = _ask(settings, node)
     ignored: set[str] = set()
     for name, report in drift.reports(after).items():
@@ -64,6 +64,12 @@ def restart(settings: Config, node: NodeId | None, timeout_s: float) -> Iterator
     yield from addresses(settings) if node is None and any(key.endswith(".http") for key in changes) else ()
     yield from (f"note: {each} of this shell counts only after zraft cluster down and up" for each in sorted(ignored))
     yield from (f"note: {each}" for each in (*reloaded.notes, *drift.by_text(drift.file_warnings(settings, after))))
+
+
+def _await_gateway(settings: Config, node: NodeId) -> None:
+    """Wait for the gateway of a restarted node, so that the next gateway stops only when this one serves again."""
+    own = tuple(each for each in settings.nodes if each.id == node)
+    wait_until_open(msgspec.structs.replace(settings, nodes=own), OPEN_MS / 1_000)
 
 
 def _paused_holder(answers: drift.Answers) -> NodeId | None:
@@ -95,7 +101,7 @@ def _reload(control: ControlClient, node: NodeId | None, timeout_s: float) -> _R
     try:
         return msgspec.convert(control.ask("reload", node, timeout_s=timeout_s).result, _Reloaded)
     except InvalidRequest as error:
-        if str(error).startswith("reload: no such "):
+        if str(error).startswith(_NO_RELOAD):
             return _Reloaded(node, {}, [_OLD_SUPERVISOR])
         raise InvalidRequest(f"{error}; no node was restarted") from error
 

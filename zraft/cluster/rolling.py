@@ -1,7 +1,7 @@
 """``zraft cluster restart`` without a node: restarts all nodes, each when the one before takes part again."""
 
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 
 from zraft.client.admin.verification import verify
 from zraft.client.transport.status import ask_all, ask_statuses, is_removed
@@ -16,12 +16,15 @@ _ANSWER_S = 5.0
 _LOOK_EVERY_S = 0.05
 
 
-def restart_all(settings: Config, timeout_s: float) -> Iterator[str]:
+def restart_all(
+    settings: Config, timeout_s: float, after_each: Callable[[NodeId], None] = lambda node: None
+) -> Iterator[str]:
     """Restart the nodes, and yield a line for each; raise `Unavailable` at the first that does not come back.
 
     Those that are down come first, so that a repetition does not take a second node down. The leader comes last. A node
     whose class makes another state of the log ends this with a `ZraftError`, while the others still have the old state.
     On a joined host, the next node is on another host, so the last node here is awaited and compared too.
+    `after_each` gets each restarted node, before the next one stops.
     """
     with ControlClient.of(settings) as control:
         rows = control.ask("status", timeout_s=_ANSWER_S).result["nodes"]
@@ -30,6 +33,7 @@ def restart_all(settings: Config, timeout_s: float) -> Iterator[str]:
             left = rows[number:]
             try:
                 yield control.ask("restart", row["node"], timeout_s=timeout_s).message
+                after_each(row["node"])
                 if left and left[0]["state"] == "running":
                     _check_node(settings, row["node"], timeout_s)
                 elif not left and settings.spans_hosts:

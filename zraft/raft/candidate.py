@@ -20,10 +20,6 @@ from zraft.raft.quorum import Tally
 from zraft.raft.state import State
 from zraft.raft.types import Ballot, Cause, NodeId, Role
 
-REMOVED = "it is no member any more"
-"""Why a leader refuses its vote to a removed node. `PreCandidate` compares this text, so all versions must use the
-same."""
-
 
 class _Campaign:
     """The common part of both: votes to count, and an election timeout within which to win."""
@@ -93,7 +89,7 @@ class PreCandidate(_Campaign):
         """Count an answer, or follow a leader."""
         if self._follow_if_led(source, message) or not isinstance(message, PreVoteResponse):
             return
-        self.is_removed |= message.reason == REMOVED
+        self.is_removed |= message.says_removed
         if message.granted and message.term != self.state.term + 1:
             return  # It answers an earlier question, about the term that we have now.
         self.votes[source] = message.granted

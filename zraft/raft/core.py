@@ -11,13 +11,14 @@ The core has no threads, sockets or callbacks. Its caller must follow three rule
 from collections.abc import Iterable
 from random import Random
 
-from zraft.raft.candidate import REMOVED, Candidate, PreCandidate
+from zraft.raft.candidate import Candidate, PreCandidate
 from zraft.raft.fitness import Condition, rank_of
 from zraft.raft.follower import Follower
 from zraft.raft.leader import Leader
 from zraft.raft.log import Log, Writes
 from zraft.raft.membership import Change, Memberships, NotYet
 from zraft.raft.messages import (
+    REMOVED,
     AppendEntries,
     AppendEntriesResponse,
     Heartbeat,

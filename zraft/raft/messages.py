@@ -36,6 +36,10 @@ class PreVote(msgspec.Struct, frozen=True, array_like=True):
     """See `State.is_displaced`."""
 
 
+REMOVED = "it is no member any more"
+"""The code in `PreVoteResponse.reason` for a removed node. Older peers send and expect these bytes: never reword it."""
+
+
 class PreVoteResponse(msgspec.Struct, frozen=True, array_like=True):
     """Answers `PreVote`; changes nothing at the voter."""
 
@@ -46,6 +50,11 @@ class PreVoteResponse(msgspec.Struct, frozen=True, array_like=True):
     reason: str
     """Why the vote was refused, as text; empty if granted."""
     disk_id: str
+
+    @property
+    def says_removed(self) -> bool:
+        """Whether a leader says that the candidate was removed from the cluster."""
+        return self.reason == REMOVED
 
 
 class RequestVote(msgspec.Struct, frozen=True, array_like=True):

@@ -37,6 +37,7 @@ from zraft.storage.datadirectory import create_from_snapshot, describe_snapshot,
 from zraft.storage.wal import Storage
 from zraft.storage.writequeue import Draft
 from zraft.wire.generations import UNMARKED, Mark, MemberHost
+from zraft.wire.splitbrain import SPLIT_BRAIN
 
 LEFT_OUT = frozenset((*COMMAND_FAULTS, *COPY_FAULTS, *SERVICE_FAULTS, "wipe", "bit_rot", "wall_jump", "hook_fails"))
 LEFT_OUT -= {"transfer"}
@@ -248,7 +249,7 @@ class Disasters:
             if 2 * led > len(nodes) and not current.outgoing and side not in leaders:
                 return f"a majority of side {side} has never stopped, and does not serve"
         for leader in leaders.values():
-            says_so = any("SPLIT BRAIN" in each for each in leader.replica.status().warnings)
+            says_so = any(SPLIT_BRAIN in each for each in leader.replica.status().warnings)
             if says_so != (len(leaders) > 1):
                 return f"the sides {sorted(leaders)} serve, and {leader.id} says {leader.replica.status().warnings}"
         return "" if leaders else "no side serves"

@@ -10,7 +10,7 @@ from typing import TypeVar
 
 import msgspec
 
-from zraft.client.transport.route import NO_MAJORITY_ADVICE, about_unreached_leader
+from zraft.client.transport.route import NO_MAJORITY_ADVICE, SILENT, about_unreached_leader
 from zraft.client.transport.topology import Topology, read_endpoints, read_moved
 from zraft.errors import OutcomeUnknown, Unavailable
 from zraft.raft.types import NodeId
@@ -148,11 +148,11 @@ class LeaderClient:
             link.due_at = now + PAUSE_S
             link.reason, link.named = link.failures.trouble or link.reason, None
             return
-        if link.unresolved and link.reason == "silent" and not link.was_silent:
+        if link.unresolved and link.reason == SILENT and not link.was_silent:
             link.was_silent = True
             _log.warning("%s is silent; the request is sent again", link.endpoint)
         link.unresolved.add(id)
-        link.reason = "silent"
+        link.reason = SILENT
         link.due_at = now + self._patience_s
 
     def _receive(self, link: _Link) -> Reply | None:
@@ -177,7 +177,7 @@ class LeaderClient:
             return reply
         link.due_at = monotonic() + PAUSE_S
         leads = self._links.get(reply.leader or "")
-        if reply.leader is not None and leads is not link and (leads is None or leads.reason != "silent"):
+        if reply.leader is not None and leads is not link and (leads is None or leads.reason != SILENT):
             self._hello_ids.add(link.send(requests.Hello(0)))
         return None
 

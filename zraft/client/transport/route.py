@@ -7,6 +7,7 @@ from zraft.raft.types import NodeId
 from zraft.text import one_line
 from zraft.wire.names import present
 
+SILENT, _LOST = "silent", "connection lost"
 _NOT_CONNECTED = "not connected"
 NO_MAJORITY_ADVICE = "is a majority of the nodes up? zraft status"
 _log = logging.getLogger("zraft.client")
@@ -19,14 +20,12 @@ def about_unreached_leader(
 
     `named` has the leader in each node's last refusal, and `reasons` why each node did not serve.
     """
-    unreached = {node for node, why in reasons.items() if why.startswith((_NOT_CONNECTED, "silent", "connection lost"))}
+    unreached = {node for node, why in reasons.items() if why.startswith((_NOT_CONNECTED, SILENT, _LOST))}
     leaders = {named.get(node) for node in reasons.keys() - unreached} - {None}
     leader = leaders.pop() if len(leaders) == 1 else None
     if leader is None or leader not in unreached or leader not in endpoints:
         return ""
-    advice = (
-        "it is slow or cut off: zraft status" if reasons[leader] == "silent" else "check that address and firewalls"
-    )
+    advice = "it is slow or cut off: zraft status" if reasons[leader] == SILENT else "check that address and firewalls"
     return f"this client reaches only followers, not their leader {leader} at {present(endpoints[leader])}; {advice}"
 
 
@@ -158,14 +157,14 @@ class Route:
 
     def silent(self, node: NodeId, now: float) -> None:
         """Record that `node` did not answer in time."""
-        self._reasons[node] = "silent"
+        self._reasons[node] = SILENT
         self._tell(logging.WARNING, node, "is silent")
         self._suspected_until[node] = now + self._suspicion_s
         self._forget_leader(node)
 
     def greeted(self, endpoint: str) -> None:
         """Record that a hello was sent. The endpoint counts as silent; its answer replaces this route."""
-        self._reasons[endpoint] = "silent"
+        self._reasons[endpoint] = SILENT
         self.connected(endpoint)
 
     def transferring(self, node: NodeId) -> None:
@@ -174,7 +173,7 @@ class Route:
 
     def disconnected(self, node: NodeId, now: float) -> None:
         """Record that the connection to `node` broke."""
-        self._reasons[node] = "connection lost"
+        self._reasons[node] = _LOST
         self._tell(logging.WARNING, node, f"is {_NOT_CONNECTED}", "the connection was lost")
         self._unreachable_since.setdefault(node, now)
         self._forget_leader(node)
