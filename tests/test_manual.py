@@ -47,13 +47,16 @@ def installed(wheel: Path) -> Path:
 @pytest.mark.processes
 def test_readme_works_from_a_wheel(installed: Path) -> None:
     with reading(installed, from_checkout=False) as reader:
-        install, up, monitor = re.search(r"```sh\n(.*?)```", reader.localised(README.read_text()), re.DOTALL)[
-            1
-        ].splitlines()
-        assert install.endswith("pip install --quiet '.[gateway]'") and up.startswith("zraft cluster up ")
-        assert "(5 nodes" in reader.clusters.ready(*up.partition("#")[0].split()[3:])
-        reader.type(f"curl -s {up.split()[-1]} | grep -o '<title>.*'", ["<title>zraft</title>"])
-        reader.type(f"{monitor.partition('#')[0]} --once | grep -c '^n[1-5] '", ["5"])
+        text = reader.localised(README.read_text())
+        install, _, up = re.search(r"```sh\n(.*)", text)[1].rpartition(" && ")
+        assert install.endswith("'.[gateway]'")
+        reader.type(f"{up} | grep -c '(5 nodes'", ["1"])
+        page = re.search(r"http://[\d.:]+", text)[0]
+        reader.type(
+            f"curl -s --retry 30 --retry-delay 1 --retry-connrefused {page} | grep -o '<title>.*'",
+            ["<title>zraft</title>"],
+        )
+        reader.type("zraft monitor --once | grep -c '^n[1-5] '", ["5"])
         reader.follow(README)
 
 

@@ -34,7 +34,8 @@ if TYPE_CHECKING:
     from zraft.client.asynchronous import AsyncClient
     from zraft.client.client import Client
     from zraft.client.distdict import DistDict
-    from zraft.cluster.embedded import run_node
+    from zraft.cluster.embedded import ChildNode, run_node
+    from zraft.config import Config
     from zraft.errors import (
         AccessDenied,
         InvalidRequest,
@@ -54,7 +55,9 @@ __all__ = [
     "AccessDenied",
     "Applied",
     "AsyncClient",
+    "ChildNode",
     "Client",
+    "Config",
     "DistDict",
     "InvalidRequest",
     "MachineFailed",
@@ -75,6 +78,8 @@ __all__ = [
 _HOMES = {
     "AsyncClient": "zraft.client.asynchronous",
     "Client": "zraft.client.client",
+    "ChildNode": "zraft.cluster.embedded",
+    "Config": "zraft.config",
     "DistDict": "zraft.client.distdict",
     "OrderedSet": "zraft.orderedset",
     "run_node": "zraft.cluster.embedded",

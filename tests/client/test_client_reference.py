@@ -1,5 +1,6 @@
 """The Python reference names every method and error, with parameters that exist."""
 
+import importlib
 import inspect
 import itertools
 import re
@@ -51,7 +52,7 @@ def test_every_method_is_on_the_page(noun: str) -> None:
 
 
 def test_every_call_on_the_page_fits_its_signature() -> None:
-    calls = re.findall(r"[*,]\s`(?:(\w+)\.)?(\w+)\(([^`]*)\)`", PAGE)
+    calls = re.findall(r"[*,]\s+`(?:(\w+)\.)?(\w+)\(([^`]*)\)`", PAGE)
     assert len(calls) > 50
     for noun, name, arguments in calls:
         parameters = inspect.signature(getattr(CLASSES[noun] if noun else transactions, name)).parameters
@@ -59,6 +60,24 @@ def test_every_call_on_the_page_fits_its_signature() -> None:
         assert {*shown} - {""} <= parameters.keys(), name
         positional = itertools.takewhile(bool, shown)
         assert all(parameters[each].kind is not inspect.Parameter.KEYWORD_ONLY for each in positional), name
+
+
+def returned_by(noun: str, name: str) -> str:
+    kind = inspect.signature(getattr(CLASSES[noun], name)).return_annotation
+    return re.sub(r"\w+\.|'", "", inspect.formatannotation(kind))
+
+
+def test_types_on_the_page_are_those_of_the_code() -> None:
+    typed = re.findall(r"`(\w+)\.(\w+)\([^`]*\)`\s+→\s+`([^`]*)`", PAGE)
+    assert typed and [kind for _, _, kind in typed] == [returned_by(noun, name) for noun, name, _ in typed]
+
+
+@pytest.mark.parametrize("package", ["zraft", "zraft.client", "zraft.testing", "zraft.contrib"])
+def test_public_names_are_those_that_the_packages_export(package: str) -> None:
+    module = importlib.import_module(package)
+    listed = {*re.findall(r"`(\w+)`", "".join(re.findall(rf"(?m)^\| `{package}` \|(.*)", PAGE)))}
+    assert listed and all(getattr(module, name).__name__ == name for name in listed)
+    assert listed == {*getattr(module, "__all__", listed)} - {"__version__"}
 
 
 def test_each_operation_of_the_store_has_its_twins() -> None:

@@ -16,20 +16,155 @@ import logging
 from typing import TYPE_CHECKING, Any
 
 if TYPE_CHECKING:
+    from zraft.client.asynchronous import (
+        AsyncElection,
+        AsyncKeyValueClient,
+        AsyncLease,
+        AsyncLock,
+        AsyncQueryWatch,
+        AsyncWatch,
+    )
+    from zraft.client.catalog import CatalogClient, apply_delta
+    from zraft.client.distdict import DictWatch
+    from zraft.client.escort import EscortClient
+    from zraft.client.history import HistoryClient
+    from zraft.client.keys import KeysClient
+    from zraft.client.kv import KeyValueClient
+    from zraft.client.leaseclient import LeaseClient
+    from zraft.client.leases import Lease, LeaseView
+    from zraft.client.lockholders import Contender
+    from zraft.client.locks import Election, Lock
+    from zraft.client.members import MembersClient
+    from zraft.client.observe.elections import ElectionRecord
+    from zraft.client.observe.leaderperiods import LeaderPeriod
+    from zraft.client.patterns.asynchronous import AsyncOnce, AsyncSemaphore, AsyncSingleton, AsyncSlot
+    from zraft.client.patterns.once import Once
+    from zraft.client.patterns.semaphore import Semaphore, Slot
+    from zraft.client.patterns.singleton import Singleton
+    from zraft.client.querywatch import QueryWatch
+    from zraft.client.transactions import Compare, Delete, Get, Nested, Put
+    from zraft.client.transport.topology import Topology
+    from zraft.client.watches import Backlog, Revisions, Watch
+    from zraft.config import Limits
+    from zraft.machines.catalog.records import Broker, Partition, Producer, Topic
+    from zraft.machines.history.commands import Leadership
+    from zraft.machines.keys.commands import Key
+    from zraft.machines.kv.commands import (
+        Change,
+        Field,
+        Found,
+        KeyValue,
+        Range,
+        Read,
+        Removed,
+        TransactionResult,
+        Written,
+    )
     from zraft.raft.types import Endpoints
     from zraft.wire.events import Event
-    from zraft.wire.requests import From, Status
+    from zraft.wire.requests import From, Header, Member, Members, Status
 
-__all__ = ["Endpoints", "Event", "From", "Status"]
+__all__ = [
+    "AsyncElection",
+    "AsyncKeyValueClient",
+    "AsyncLease",
+    "AsyncLock",
+    "AsyncOnce",
+    "AsyncQueryWatch",
+    "AsyncSemaphore",
+    "AsyncSingleton",
+    "AsyncSlot",
+    "AsyncWatch",
+    "Backlog",
+    "Broker",
+    "CatalogClient",
+    "Change",
+    "Compare",
+    "Contender",
+    "Delete",
+    "DictWatch",
+    "Election",
+    "ElectionRecord",
+    "Endpoints",
+    "EscortClient",
+    "Event",
+    "Field",
+    "Found",
+    "From",
+    "Get",
+    "Header",
+    "HistoryClient",
+    "Key",
+    "KeyValue",
+    "KeyValueClient",
+    "KeysClient",
+    "LeaderPeriod",
+    "Leadership",
+    "Lease",
+    "LeaseClient",
+    "LeaseView",
+    "Limits",
+    "Lock",
+    "Member",
+    "Members",
+    "MembersClient",
+    "Nested",
+    "Once",
+    "Partition",
+    "Producer",
+    "Put",
+    "QueryWatch",
+    "Range",
+    "Read",
+    "Removed",
+    "Revisions",
+    "Semaphore",
+    "Singleton",
+    "Slot",
+    "Status",
+    "Topic",
+    "Topology",
+    "TransactionResult",
+    "Watch",
+    "Written",
+    "apply_delta",
+]
 
 logging.getLogger(__name__).addHandler(logging.NullHandler())  # Silent, unless the program sets up logging.
 
-_HOMES = {
-    "Endpoints": "zraft.raft.types",
-    "Event": "zraft.wire.events",
-    "From": "zraft.wire.requests",
-    "Status": "zraft.wire.requests",
+_NAMES = {
+    "zraft.client.asynchronous": "AsyncElection AsyncKeyValueClient AsyncLease AsyncLock AsyncQueryWatch AsyncWatch",
+    "zraft.client.catalog": "CatalogClient apply_delta",
+    "zraft.client.distdict": "DictWatch",
+    "zraft.client.escort": "EscortClient",
+    "zraft.client.history": "HistoryClient",
+    "zraft.client.keys": "KeysClient",
+    "zraft.client.kv": "KeyValueClient",
+    "zraft.client.leaseclient": "LeaseClient",
+    "zraft.client.leases": "Lease LeaseView",
+    "zraft.client.lockholders": "Contender",
+    "zraft.client.locks": "Election Lock",
+    "zraft.client.members": "MembersClient",
+    "zraft.client.observe.elections": "ElectionRecord",
+    "zraft.client.observe.leaderperiods": "LeaderPeriod",
+    "zraft.client.patterns.asynchronous": "AsyncOnce AsyncSemaphore AsyncSingleton AsyncSlot",
+    "zraft.client.patterns.once": "Once",
+    "zraft.client.patterns.semaphore": "Semaphore Slot",
+    "zraft.client.patterns.singleton": "Singleton",
+    "zraft.client.querywatch": "QueryWatch",
+    "zraft.client.transactions": "Compare Delete Get Nested Put",
+    "zraft.client.transport.topology": "Topology",
+    "zraft.client.watches": "Backlog Revisions Watch",
+    "zraft.config": "Limits",
+    "zraft.machines.catalog.records": "Broker Partition Producer Topic",
+    "zraft.machines.history.commands": "Leadership",
+    "zraft.machines.keys.commands": "Key",
+    "zraft.machines.kv.commands": "Change Field Found KeyValue Range Read Removed TransactionResult Written",
+    "zraft.raft.types": "Endpoints",
+    "zraft.wire.events": "Event",
+    "zraft.wire.requests": "From Header Member Members Status",
 }
+_HOMES = {name: module for module, names in _NAMES.items() for name in names.split()}
 
 
 def __getattr__(name: str) -> Any:
