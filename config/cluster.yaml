@@ -80,7 +80,7 @@ membership:
   promote: auto
   # A file in which the node records the members of its cluster, so that commands find them while it is down. With it,
   # `nodes` lists only the node of this host, and `zraft cluster up` does not wait for the others. `zraft init` and
-  # `zraft join` set it: see `zraft help machines`.
+  # `zraft join` set it: see `zraft help hosts`.
   file: null
 
 heartbeat:

@@ -18,7 +18,7 @@ from zraft.hooks.programs import REASONS, VARIABLES
 README, DOCS = PAGES[0], ROOT / "zraft" / "docs"
 FOLLOWED = "clusters backup upgrading leader-scripts coordination python watching commands catalog speed architecture"
 """These pages begin with a cluster of three, and the key `greeting`."""
-ELSEWHERE = {"README", "tutorial", "containers", "machines", "gateway"}
+ELSEWHERE = {"README", "tutorial", "containers", "hosts", "gateway"}
 """The last three need engines or hosts: see `tests/engines` and `tests/promises`."""
 
 
@@ -104,7 +104,7 @@ def test_reader_ignores_only_what_varies(shown: list[str], printed: str, is_same
 
 def test_readme_has_commands_for_hosts_and_compose_that_their_pages_run() -> None:
     shown = re.findall(r"^(\w\$ .*?)(?: +#.*)?$|`(docker .*?)`", README.read_text(), re.MULTILINE)
-    pages = "".join((DOCS / f"{page}.md").read_text() for page in ("machines", "containers", "floating-ip"))
+    pages = "".join((DOCS / f"{page}.md").read_text() for page in ("hosts", "containers", "floating-ip"))
     assert len(shown) == 7 and all("".join(each) in pages for each in shown)
 
 

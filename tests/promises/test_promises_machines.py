@@ -40,7 +40,7 @@ def init(machine: Machine, *words: Any) -> str:
 
 def test_page_of_the_manual_works_as_written(bridge: Bridge, place: Place):
     """Each line runs on the machine that its prompt names, beside the configuration of a checkout."""
-    page = (ROOT / "zraft" / "docs" / "machines.md").read_text()
+    page = (ROOT / "zraft" / "docs" / "hosts.md").read_text()
     lines = "".join(re.findall(r"^```sh\n(.*?)^```$", page, re.DOTALL | re.MULTILINE)).splitlines()
     (place.path / "bin").mkdir()
     place.script("bin/zraft", f'exec {sys.executable} -m zraft "$@"')

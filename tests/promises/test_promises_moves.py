@@ -77,7 +77,7 @@ def test_one_host_and_then_all_get_new_addresses_under_load(bridge: Bridge):
             list(pool.map(lambda each: each.zraft("cluster", "down"), hosts))
     for number, each in enumerate(hosts, 21):
         each.move(f"10.0.0.{number}")
-    page = (ROOT / "zraft" / "docs" / "machines.md").read_text()
+    page = (ROOT / "zraft" / "docs" / "hosts.md").read_text()
     (command,) = re.findall(r"^\$ zraft (member move a=.*)$", page, re.MULTILINE)
     for each in hosts:
         each.zraft(*command.split())

@@ -47,7 +47,7 @@ def init(
     starts the first node in the background, and prints a token for zraft join. The token
     lasts an hour, and gives access to the cluster's secret.
 
-    It never changes a directory that holds a cluster. See zraft help machines.
+    It never changes a directory that holds a cluster. See zraft help hosts.
     """
     check_system()
     check_file_limit()

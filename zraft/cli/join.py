@@ -58,7 +58,7 @@ def join(
     """Join a cluster with a token.
 
     The command gets the secret from the leader, starts a node in the background, and returns when that votes. If it is
-    interrupted, repeat it. See zraft help machines.
+    interrupted, repeat it. See zraft help hosts.
 
     Exit code 7: the token has expired, or was revoked.
     """

@@ -29,7 +29,7 @@ CALLERS_MAX = 16
 """How many other clusters are reported at a time."""
 _OF_OTHER_KEYS = (zmq.PROTOCOL_ERROR_ZMTP_CRYPTOGRAPHIC, zmq.PROTOCOL_ERROR_ZMTP_MECHANISM_MISMATCH)
 """The handshake errors of a node with another secret, or with none. A port scanner's handshake fails earlier."""
-_REJOIN = "it needs zraft join, not zraft init (zraft help machines)"
+_REJOIN = "it needs zraft join, not zraft init (zraft help hosts)"
 _OLD_MEMBERS = "these may be old members from before a restore: stop them, and join them again (zraft help backup)"
 
 
