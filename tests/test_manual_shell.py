@@ -43,6 +43,11 @@ PROVEN = (
     "ETCDCTL_ENDPOINTS",
     "--floating-ip",
     "service redis-server",
+    "service.sh",
+    "pauses about",
+    "zraft member drain",
+    "$(date +%F).snap",
+    "zraft status | grep",
 )
 """What tells the blocks `sh` apart. Each is run here, or by another test that reads its page."""
 WAIT_S = 30

@@ -61,6 +61,12 @@ def test_help_prints_the_documented_configuration(capsys: pytest.CaptureFixture[
     assert capsys.readouterr().out == (Path(__file__).parents[2] / "config" / "cluster.yaml").read_text()
 
 
+@pytest.mark.parametrize(("topic", "page"), [("machines", "hosts"), ("versions", "changelog")])
+def test_help_prints_the_page_of_a_former_topic(capsys: pytest.CaptureFixture[str], topic: str, page: str) -> None:
+    assert commands.run(["help", topic]) == 0
+    assert capsys.readouterr().out == (Path(__file__).parents[2] / "zraft" / "docs" / f"{page}.md").read_text()
+
+
 def test_help_begins_with_three_examples(capsys: pytest.CaptureFixture[str]) -> None:
     commands.run(["--help"])
     head, _, rest = capsys.readouterr().out.partition("Options:")

@@ -5,7 +5,14 @@ import re
 import subprocess
 from pathlib import Path
 
+from msgspec.structs import replace
+
 from tests.gateway.gateway_rig import Gateway
+from zraft.client.observe.votercount import voter_count
+from zraft.gateway.metrics import Reading, text_of
+from zraft.wire.counters import Counters
+from zraft.wire.requests import Status
+from zraft.wire.scriptlease import LeaseView
 
 PAGE = Path(__file__).parents[2] / "zraft" / "docs" / "gateway.md"
 
@@ -34,3 +41,14 @@ def test_limits_of_the_page_are_those_of_the_code() -> None:
     assert f"| passwords that wait for their check | {users.CHECKS_MAX};" in text
     headers = f"{connection.HEADERS_BYTES_MAX >> 10} KiB within {connection.HEADERS_S:g} s"
     assert f"| {headers}, {limits.BODY_BYTES_MAX >> 20} MiB within {limits.BODY_S:g} s |" in text
+
+
+def test_table_has_all_own_metrics_and_only_real_ones() -> None:
+    status = Status("n1", "ipc://a", "leader", 3, "n1", "n1", 40, 39, 41, 5, 300, True, 9.5, 1)
+    status = replace(status, office=LeaseView("n1", 3, 0, held=True), store_bytes=1, store_bytes_max=2)
+    text = text_of(Reading(status, Counters(), [], voter_count({"n1": status}), {"cert": 0})).decode()
+    real = {*re.findall(r"^# TYPE (\w+)", text, re.MULTILINE)}
+    cells = re.findall(r"^\| (`.*?) \|", PAGE.read_text().partition("## Probes and metrics")[2], re.MULTILINE)
+    shown = {*re.findall(r"`(\w+)`", " ".join(cells))}
+    assert shown - real == set()
+    assert {name.partition("_")[0] for name in real - shown} == {"etcd", "grpc", "process"}

@@ -17,13 +17,15 @@ _CONFIGURATION = "configuration"
 """The topic whose page is the documented configuration file."""
 PARTS = {
     "Start": "tutorial concepts",
-    "Guides": "clusters machines containers security backup upgrading leader-scripts floating-ip redis"
+    "Guides": "clusters hosts production containers security backup upgrading leader-scripts floating-ip redis"
     " coordination recipes state-machines python etcd watching troubleshooting",
-    "Reference": f"commands {_CONFIGURATION} python-api gateway catalog limits speed systems versions",
-    "Internals": "architecture",
+    "Reference": f"commands {_CONFIGURATION} python-api gateway catalog limits speed systems changelog",
+    "Internals": "architecture contributing",
 }
 """The pages, in the order of reading."""
 TOPICS = " ".join(PARTS.values()).split()
+_RENAMED = {"machines": "hosts", "versions": "changelog"}
+"""Former topics, and their pages today."""
 
 
 @app.command()
@@ -40,8 +42,9 @@ def show(
             print(f"{part}:", *(f"  {name:<{width}}  {_summary(name)}" for name in names.split()), sep="\n", end="\n\n")
         print("zraft help TOPIC prints a page; zraft --help lists the commands.")
         return
-    if len(words) == 1 and words[0] in TOPICS:
-        print(_text(words[0]), end="")
+    topic = _RENAMED.get(words[0], words[0])
+    if len(words) == 1 and topic in TOPICS:
+        print(_text(topic), end="")
         return
     if words[0] in commands.NAMES:
         raise typer.Exit(commands.run([*words, "--help"]))

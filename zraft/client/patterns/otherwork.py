@@ -1,6 +1,7 @@
 """Tells by public calls whether anything but a singleton's callbacks can be at work in this process.
 
-Python does not tell for whom a thread, task or child works, or whether it is idle. So each of them counts.
+Python does not tell for whom a thread, task or child works, or whether it is idle. So each of them counts. So does a
+child that has ended during the run, and the mere import of gevent, eventlet or trio.
 """
 
 import resource
