@@ -40,7 +40,7 @@ def test_two_hosts_and_a_tie_breaker_work_as_written(bridge: Bridge) -> None:
             token = next(iter(re.findall(r"zraft1\w+", printed)), token)
 
     assert hosts["a"].run("cat", ".zraft/service.log").count("a serves") == 1, "the service stays on b"
-    hosts["b"].power_off()
+    run("b", "zraft cluster down")
     shows("a", "sed 1d .zraft/service.log", "a serves")
     shows("c", "zraft status --check", "DEGRADED")
     _, alert, _ = lines[-1]
