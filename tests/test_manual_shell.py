@@ -19,6 +19,7 @@ from zraft.config.schema import Hooks
 
 PROVEN = (
     "zraft cluster up --nodes 5",
+    "scripts/test",
     "# on-leader.sh",
     "zraft leader --watch",
     "--detach --machine jobs:Jobs",
