@@ -7,7 +7,7 @@ import sys
 
 import pytest
 
-from tests.compatibility.released_versions import SEVENTH, unpack
+from tests.compatibility.released_versions import V0_11, unpack
 from tests.ports import free_ports_in_a_row
 from tests.sandbox import clean_environment
 from zraft import config
@@ -49,7 +49,7 @@ def test_released_path_names_the_same_class(released, present):
 
 @pytest.mark.processes
 def test_pickles_of_the_last_release_load_and_work(zraft_config, tmp_path):
-    code = unpack(SEVENTH, tmp_path / "released")
+    code = unpack(V0_11, tmp_path / "released")
     command = [sys.executable, "-c", PICKLING, zraft_config, str(free_ports_in_a_row(3))]
     pickled = subprocess.check_output(command, cwd=tmp_path, env=clean_environment() | {"PYTHONPATH": str(code)})
     client, history, shared, named, values = pickle.loads(pickled)

@@ -14,7 +14,7 @@ import yaml
 
 from tests.awaiting import eventually
 from tests.cluster.cluster_rig import ROOT, Clusters
-from tests.compatibility.released_versions import SEVENTH, old_cluster
+from tests.compatibility.released_versions import V0_11, old_cluster
 from tests.ports import free_port, free_ports_in_a_row
 from zraft.config.schema import HOOK_EVENTS, OPTIONS
 from zraft.keys import new_pair
@@ -270,7 +270,7 @@ def test_recovery_by_root_keeps_the_owner(clusters: Clusters) -> None:
 
 
 def test_run_directory_of_the_last_release_keeps_scripts_and_settings() -> None:
-    with old_cluster("zo", SEVENTH, 1) as (clusters, _):
+    with old_cluster("zo", V0_11, 1) as (clusters, _):
         file, led = clusters.directory / "cluster.yaml", clusters.place / "led"
         eventually("the script runs", led.exists)
         file.write_text(text := file.read_text() + "limits: {key_bytes_max: 9}  # mine\n")

@@ -11,22 +11,22 @@ import pytest
 
 from tests.cluster.cluster_rig import ROOT, Clusters, lent
 
-FIRST = "8131aa2"
-"""Version 0.1.0; its data format is number 1."""
-SECOND = "11ccf7c"
-"""Version 0.2.0; its data format is number 2."""
-THIRD = "235df60"
-"""Version 0.3.0; its data format is number 3."""
-FOURTH = "232baa3"
-"""Version 0.6.0; its data format is number 4."""
-FIFTH = "8664eba"
-"""Version 0.8.0; its data format is number 5."""
-SIXTH = "333c29ca"
-"""Version 0.10.0; its data format is number 6."""
-SEVENTH = "ac530597"
-"""Version 0.11.0; its data format is number 7."""
-EIGHTH = LATEST = "2cbaa31a"
-"""Version 0.12.0; its data format is number 8."""
+V0_1 = "8131aa2"
+"""Its data format is number 1."""
+V0_2 = "11ccf7c"
+"""Its data format is number 2."""
+V0_3 = "235df60"
+"""Its data format is number 3."""
+V0_6 = "232baa3"
+"""Its data format is number 4."""
+V0_8 = "8664eba"
+"""Its data format is number 5."""
+V0_10 = "333c29ca"
+"""Its data format is number 6."""
+V0_11 = "ac530597"
+"""Its data format is number 7."""
+V0_12 = LATEST = "2cbaa31a"
+"""Its data format is number 8."""
 NEW = {"PYTHONPATH": str(ROOT)}
 """For commands of this checkout."""
 
@@ -65,7 +65,7 @@ def mount_tally(cluster: Clusters) -> None:
 
 
 @contextmanager
-def old_cluster(place: str, commit: str = FIRST, nodes: int = 3) -> Iterator[tuple[Clusters, Path]]:
+def old_cluster(place: str, commit: str = V0_1, nodes: int = 3) -> Iterator[tuple[Clusters, Path]]:
     """Start a cluster of a released version, whose leader script notes its node; give it with the directory of its code."""
     with lent(place) as made:
         code = unpack(commit, made.place / "code")

@@ -13,7 +13,7 @@ import pytest
 from tests.awaiting import eventually
 from tests.cluster.cluster_rig import Clusters
 from tests.compatibility import agenda
-from tests.compatibility.released_versions import NEW, ROOT, SEVENTH, SIXTH, old_cluster
+from tests.compatibility.released_versions import NEW, ROOT, V0_10, V0_11, old_cluster
 from zraft import Client
 
 NODES = ("n1", "n2", "n3")
@@ -85,7 +85,7 @@ class Nodes:
 
 
 @contextmanager
-def released_nodes(commit: str = SIXTH) -> Iterator[Nodes]:
+def released_nodes(commit: str = V0_10) -> Iterator[Nodes]:
     with old_cluster("zk", commit) as (cluster, code):
         cluster.run("cluster", "down")
         nodes = Nodes(cluster, code)
@@ -98,7 +98,7 @@ def released_nodes(commit: str = SIXTH) -> Iterator[Nodes]:
 
 @pytest.mark.processes
 @pytest.mark.timeout(400)
-@pytest.mark.parametrize("commit", [SIXTH, SEVENTH])
+@pytest.mark.parametrize("commit", [V0_10, V0_11])
 def test_class_is_upgraded_under_load_without_an_alarm(commit: str) -> None:
     with released_nodes(commit) as nodes:
         for node in (*NODES, *NODES):  # To the new version, and once more for the replay.

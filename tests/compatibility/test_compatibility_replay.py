@@ -11,15 +11,15 @@ import pytest
 
 from tests.awaiting import eventually
 from tests.compatibility.released_versions import (
-    EIGHTH,
-    FIFTH,
-    FIRST,
-    FOURTH,
     NEW,
     ROOT,
-    SEVENTH,
-    SIXTH,
-    THIRD,
+    V0_1,
+    V0_3,
+    V0_6,
+    V0_8,
+    V0_10,
+    V0_11,
+    V0_12,
     old_cluster,
     unpack,
 )
@@ -40,7 +40,7 @@ def replayed(code: Path, level: int) -> list[str]:
 @pytest.mark.long
 @pytest.mark.parametrize(
     ("commit", "level"),
-    [(FIRST, 0), (THIRD, 1), (THIRD, 2), (FOURTH, 3), (FIFTH, 4), (SIXTH, 5), (SEVENTH, 6), (EIGHTH, 7)],
+    [(V0_1, 0), (V0_3, 1), (V0_3, 2), (V0_6, 3), (V0_8, 4), (V0_10, 5), (V0_11, 6), (V0_12, 7)],
 )
 def test_log_gives_the_same_answers_and_snapshots(commit: str, level: int, tmp_path: Path) -> None:
     wanted = replayed(unpack(commit, tmp_path), level)
@@ -52,7 +52,7 @@ def test_log_gives_the_same_answers_and_snapshots(commit: str, level: int, tmp_p
 @pytest.mark.timeout(300)
 def test_log_with_an_entry_that_hangs_old_nodes_opens() -> None:
     """To apply it takes several times as long as a node may be silent."""
-    with old_cluster("zh", THIRD, nodes=1) as (cluster, _):
+    with old_cluster("zh", V0_3, nodes=1) as (cluster, _):
         config, heavy = (
             cluster.directory / "cluster.yaml",
             [Range(b"jobs/", b"jobs0", limit=1, order=Field.CREATED)] * 2,

@@ -13,13 +13,13 @@ import yaml
 from tests.awaiting import eventually
 from tests.cluster.cluster_rig import Clusters
 from tests.compatibility.released_versions import (
-    FIFTH,
-    FIRST,
     NEW,
     ROOT,
-    SECOND,
-    SIXTH,
-    THIRD,
+    V0_1,
+    V0_2,
+    V0_3,
+    V0_8,
+    V0_10,
     mount_tally,
     old_cluster,
 )
@@ -46,7 +46,7 @@ def install_over(code: Path) -> None:
 
 @pytest.mark.processes
 @pytest.mark.timeout(400)
-@pytest.mark.parametrize("commit", [FIRST, SIXTH])
+@pytest.mark.parametrize("commit", [V0_1, V0_10])
 def test_installing_over_a_running_version(commit: str) -> None:
     with old_cluster("zi", commit) as (cluster, code):
         writer = Writer(cluster.directory / "cluster.yaml")
@@ -100,10 +100,10 @@ def await_healthy(cluster: Clusters, node: str) -> None:
 @pytest.mark.parametrize(
     ("commit", "last_words"),
     [
-        (FIRST, "requires-zraft-0.2"),
-        pytest.param(SECOND, "has feature level 8", marks=pytest.mark.thorough),
-        (THIRD, "has feature level 8"),
-        (FIFTH, "has feature level 8"),
+        (V0_1, "requires-zraft-0.2"),
+        pytest.param(V0_2, "has feature level 8", marks=pytest.mark.thorough),
+        (V0_3, "has feature level 8"),
+        (V0_8, "has feature level 8"),
     ],
 )
 def test_upgrade_node_by_node(commit: str, last_words: str) -> None:
@@ -167,13 +167,13 @@ def check_no_alarm(cluster: Clusters) -> None:
 
 def check_last_node_is_named(cluster: Clusters, config: Path, commit: str) -> None:
     eventually("n1 leads", lambda: cluster.run("leader", "--transfer", "n1", code=None, **NEW).returncode == 0)
-    if commit == FIFTH:
+    if commit == V0_8:
         assert cluster.run("verify", **NEW).stdout.startswith("all 3 nodes agree")
         return
     with Client(config, timeout_s=30) as client, pytest.raises(errors.InvalidRequest, match="needs zraft 0.8 .*n3$"):
         client.keys.add("early", new_pair().public, "read")
     assert "n3 runs a version of zraft before 0.4" in cluster.run("verify", code=3, **NEW).stderr
-    if commit == THIRD:
+    if commit == V0_3:
         return
     with Client(config, timeout_s=30) as client, pytest.raises(errors.InvalidRequest, match="need zraft 0.3 .*n3$"):
         client.catalog.topic.register("too early")

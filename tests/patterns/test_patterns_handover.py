@@ -11,7 +11,7 @@ import pytest
 from fastapi.concurrency import run_in_threadpool
 
 from tests.awaiting import PATIENCE_S, eventually
-from tests.compatibility.released_versions import EIGHTH, SEVENTH, unpack
+from tests.compatibility.released_versions import V0_11, V0_12, unpack
 from tests.patterns.jobs import Events, in_line
 from zraft import AsyncClient, Client
 from zraft.errors import InvalidRequest
@@ -135,7 +135,7 @@ def test_cancelled_close_still_hands_over(zraft_client):
     eventually("the key is gone", lambda: not [*zraft_client.kv.list()])
 
 
-@pytest.mark.parametrize("commit", [SEVENTH, EIGHTH])
+@pytest.mark.parametrize("commit", [V0_11, V0_12])
 def test_released_standby_waits_for_the_grace_and_hands_back(zraft_client, older_thread, tmp_path, commit):
     program = (
         "import sys, time, zraft; zraft.Client().singleton('job', lambda: print(time.monotonic(), flush=True)); input()"

@@ -11,7 +11,7 @@ import pytest
 from msgspec.structs import replace
 
 from tests.awaiting import PATIENCE_S, eventually
-from tests.compatibility.released_versions import EIGHTH, unpack
+from tests.compatibility.released_versions import V0_12, unpack
 from tests.patterns.jobs import in_line
 from zraft.client.lockholders import own_note, read_note
 from zraft.client.patterns import witness
@@ -108,7 +108,7 @@ def test_holder_without_fast_handover_keeps_its_ttl(zraft_client, start):
 
 
 def test_released_holder_with_a_child_keeps_its_ttl(zraft_client, start, tmp_path):
-    holder = start(f"options = {{}}; sys.path.insert(0, '{unpack(EIGHTH, tmp_path)}')")
+    holder = start(f"options = {{}}; sys.path.insert(0, '{unpack(V0_12, tmp_path)}')")
     tell(holder, "os.system('sleep 60 &')")
     assert holder.note.witness and keeps_its_key(zraft_client, start, killed(holder))
 

@@ -10,7 +10,7 @@ from contextlib import suppress
 
 import pytest
 
-from tests.compatibility.released_versions import SEVENTH, unpack
+from tests.compatibility.released_versions import V0_11, unpack
 from tests.ports import free_ports_in_a_row
 from tests.promises.promises_hosts import Host, configure, local_nodes
 from tests.promises.promises_joined import listen
@@ -30,7 +30,7 @@ class Hosts:
     def __init__(self, here: Host, old: str = "") -> None:
         self.here, self.path, self.old, self.nodes = here, here.place.path, old, {}
         here.place.environment |= {"ZRAFT_HOOKS_GRACE_MS": "300"}
-        self.code = unpack(SEVENTH, self.path / "old") if old else None
+        self.code = unpack(V0_11, self.path / "old") if old else None
         self.listen = {name: listen() for name in "abc"}
         self.script = here.place.script(
             "lead.sh", f'echo "$ZRAFT_NODE $ZRAFT_FENCING_TOKEN" >> {self.path}/led; exec sleep 1000'

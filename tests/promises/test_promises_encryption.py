@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from tests.awaiting import eventually
-from tests.compatibility.released_versions import THIRD, unpack
+from tests.compatibility.released_versions import V0_3, unpack
 from tests.manual import blocks
 from tests.networktools import needs_root_and
 from tests.ports import free_port
@@ -112,7 +112,7 @@ def change_the_secret(here: Host, nodes: Nodes, writer: Writer) -> None:
 def test_released_cluster_is_upgraded_encrypted_and_given_a_new_secret(here: Host) -> None:
     path, listed, nodes = here.place.path, on_loopback(), Nodes(here)
     file = configure(here.place, listed)
-    nodes.start(*NODES, under=("env", f"PYTHONPATH={unpack(THIRD, path / 'code')}"))
+    nodes.start(*NODES, under=("env", f"PYTHONPATH={unpack(V0_3, path / 'code')}"))
     assert {row["version"] for row in (here.leader(), *here.statuses().values())} == {"0.3.0"}
     with closing(Writer(file, "plain")) as plain, Worker(plain.write):
         for _ in nodes.restart_each():
