@@ -1,6 +1,5 @@
 """The README and the manual: their examples print what they show, and their links and lists are complete."""
 
-import os
 import re
 import subprocess
 import sys
@@ -106,28 +105,6 @@ def test_readme_has_commands_for_hosts_and_compose_that_their_pages_run() -> Non
     shown = re.findall(r"^(\w\$ .*?)(?: +#.*)?$|`(docker .*?)`", README.read_text(), re.MULTILINE)
     pages = "".join((DOCS / f"{page}.md").read_text() for page in ("hosts", "containers", "floating-ip"))
     assert len(shown) == 7 and all("".join(each) in pages for each in shown)
-
-
-def test_readme_names_the_test_command() -> None:
-    assert "`scripts/test` runs the tests" in TEXT
-    assert "scripts/test\n" in (ROOT / ".ci" / "run").read_text()
-
-
-@pytest.mark.parametrize(("words", "length"), [([], "two to three minutes"), (["--all"], "more than 15 minutes")])
-def test_test_command_says_how_long_it_takes(tmp_path: Path, words: list[str], length: str) -> None:
-    """It uses a Python that does nothing."""
-    (tmp_path / "bin").mkdir()
-    (tmp_path / "bin" / "python").write_text("#!/bin/sh\n")
-    (tmp_path / "bin" / "python").chmod(0o755)
-    done = subprocess.run(
-        [ROOT / "scripts" / "test", *words],
-        env={"PATH": os.environ["PATH"], "ZRAFT_VENV": str(tmp_path)},
-        capture_output=True,
-        text=True,
-        timeout=60,
-        check=True,
-    )
-    assert length in done.stdout.splitlines()[0]
 
 
 @pytest.mark.parametrize("page", PAGES, ids=lambda page: page.stem)

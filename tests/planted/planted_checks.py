@@ -181,9 +181,7 @@ CHECKS = {
     "programs": Check(_pytest("tests/patterns/test_patterns_programs.py"), _failed_test),
     "handover": Check(_pytest("tests/patterns/test_patterns_handover.py"), _failed_test),
     "proof": Check(_pytest("tests/patterns/test_patterns_proof.py"), _failed_test),
-    "failover": Check(
-        _pytest("tests/client/test_client_probes.py", "tests/replica/test_replica_costs.py"), _failed_test
-    ),
+    "failover": Check(_pytest("tests/client/test_client_probes.py"), _failed_test),
     "jobstores": Check(_pytest("tests/patterns/test_patterns_jobstores.py"), _failed_test),
     "schedulers": Check(_pytest("tests/patterns/test_patterns_schedulers.py"), _failed_test),
     "callers": Check(

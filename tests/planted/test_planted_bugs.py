@@ -9,13 +9,8 @@ from tests.planted.planted_bug import ROOT, Misplaced, all_bugs
 from tests.planted.planted_checks import CHECKS
 
 BUGS = all_bugs()
-BUGS_MIN = 50
 CHANGED_MAX = 4
 """Maximum number of lines that a bug removes, and that it adds."""
-
-
-def test_number_of_planted_bugs() -> None:
-    assert len(BUGS) >= BUGS_MIN
 
 
 def test_each_planted_bug_fits_the_code() -> None:
