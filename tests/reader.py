@@ -23,6 +23,7 @@ from pathlib import Path
 
 from tests.awaiting import PATIENCE_S, eventually
 from tests.cluster.cluster_rig import Clusters, lent
+from tests.executables import write_script
 from tests.ports import free_ports_in_a_row
 from zraft import Client
 
@@ -155,8 +156,7 @@ def reading(python: Path, *, from_checkout: bool) -> Iterator[Reader]:
         programs = clusters.place / "bin"
         programs.mkdir()
         for name, words in (("zraft", "-P -m zraft"), ("python", "")):
-            (programs / name).write_text(f'#!/bin/sh\nexec {python} {words} "$@"\n')
-            (programs / name).chmod(0o755)
+            write_script(programs / name, f'exec {python} {words} "$@"')
         path = programs if from_checkout else python.parent
         clusters.environment |= {"PATH": f"{path}:{clusters.environment['PATH']}", "ETCDCTL_API": "3"}
         if not from_checkout:

@@ -13,6 +13,7 @@ from urllib.request import urlopen
 import pytest
 
 from tests.awaiting import eventually
+from tests.executables import write_script
 from tests.manual import ROOT, TEXT, blocks, environment
 from zraft import config
 from zraft.config.schema import Hooks
@@ -60,8 +61,7 @@ def place(tmp_path_factory: pytest.TempPathFactory) -> Path:
     here = tmp_path_factory.mktemp("z")
     program = here / "bin" / "zraft"
     program.parent.mkdir()
-    program.write_text(f'#!/bin/sh\nexec {sys.executable} -m zraft "$@"\n')
-    program.chmod(0o755)
+    write_script(program, f'exec {sys.executable} -m zraft "$@"')
     return here
 
 

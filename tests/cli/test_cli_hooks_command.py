@@ -12,6 +12,7 @@ import pytest
 
 from tests.client.fake_cluster import SERVE, SWALLOW, FakeCluster
 from tests.client.typed_commands import TypedCommands
+from tests.executables import write_script
 from zraft.client.client import Client
 from zraft.errors import InvalidRequest, OutcomeUnknown, Unavailable
 from zraft.hooks.programs import VARIABLES
@@ -24,9 +25,7 @@ class Shell(TypedCommands):
 
     def __init__(self, cluster: FakeCluster) -> None:
         super().__init__(cluster, "hooks", options_at=1)
-        self.script = Path(cluster.directory) / "lead.sh"
-        self.script.write_text("#!/bin/sh\n")
-        self.script.chmod(0o755)
+        self.script = write_script(Path(cluster.directory) / "lead.sh")
         self.document["hooks"] = {"leader": "lead.sh"}
         cluster.behaviour = self._answer
         self.answer: Reply | str = Reply(0, Outcome.DONE)

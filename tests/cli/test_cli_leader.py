@@ -13,6 +13,7 @@ import pytest
 
 from tests.awaiting import alive, eventually
 from tests.cli.command_process import Process
+from tests.executables import write_script
 from tests.sandbox import ROOT, clean_environment
 from zraft.hooks.runner import GRACE_MS
 
@@ -28,9 +29,7 @@ class Watch:
         self.place = file.parent
         command = ()
         if script:
-            program = self.place / "cmd"
-            program.write_text(f"#!/bin/sh\n{script}\n")
-            program.chmod(0o755)
+            program = write_script(self.place / "cmd", script)
             command = ("--", str(program), *arguments)
         self.process = Process("--config", str(file), "--watch", *command, command="leader", cwd=self.place)
 

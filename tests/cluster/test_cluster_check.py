@@ -1,20 +1,14 @@
 """`hooks.check` on real nodes, and the script lease in `zraft status`."""
 
 import json
-from pathlib import Path
 
 import pytest
 
 from tests.awaiting import eventually
 from tests.cluster.cluster_rig import Clusters
+from tests.executables import write_script
 
 pytestmark = pytest.mark.processes
-
-
-def script(path: Path, text: str) -> Path:
-    path.write_text(f"#!/bin/sh\n{text}\n")
-    path.chmod(0o755)
-    return path
 
 
 def lease(clusters: Clusters) -> dict:
@@ -24,8 +18,8 @@ def lease(clusters: Clusters) -> dict:
 
 
 def test_failed_check_transfers_leadership(clusters: Clusters) -> None:
-    check = script(clusters.place / "check.sh", f'test ! -e "{clusters.place}/unfit-$ZRAFT_NODE"')
-    told = script(
+    check = write_script(clusters.place / "check.sh", f'test ! -e "{clusters.place}/unfit-$ZRAFT_NODE"')
+    told = write_script(
         clusters.place / "told.sh", f'echo "$ZRAFT_NODE $ZRAFT_EVENT $ZRAFT_REASON" >> "{clusters.place}/told"'
     )
     clusters.environment |= {

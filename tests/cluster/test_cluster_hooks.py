@@ -8,6 +8,7 @@ import pytest
 
 from tests.awaiting import eventually
 from tests.cluster.cluster_rig import Clusters
+from tests.executables import write_program, write_script
 
 pytestmark = pytest.mark.processes
 
@@ -26,9 +27,7 @@ def leaders(clusters: Clusters) -> list[str]:
 @pytest.fixture
 def scripted(clusters: Clusters) -> Clusters:
     """Start three nodes with programs, configured by variables, that write a line into `told` for each run."""
-    script = clusters.place / "script.sh"
-    script.write_text(SCRIPT)
-    script.chmod(0o755)
+    script = write_program(clusters.place / "script.sh", SCRIPT)
     program = f"{{run: [{script}, own], cwd: {clusters.place}, env: {{A: b}}}}"
     names = ("LEADER", "FOLLOWER", "STOP", "LEADER_CHANGED")
     clusters.environment |= {f"ZRAFT_HOOKS_{name}": program for name in names}
@@ -95,9 +94,7 @@ def test_fence_refuses_outdated_token(shared: Clusters) -> None:
 
 @pytest.mark.thorough
 def test_history_has_runs_of_guard_after_node_was_killed(clusters: Clusters) -> None:
-    script = clusters.place / "script.sh"
-    script.write_text('#!/bin/sh\n[ "$ZRAFT_EVENT" != leader ] || exec sleep 1000\n')
-    script.chmod(0o755)
+    script = write_script(clusters.place / "script.sh", '[ "$ZRAFT_EVENT" != leader ] || exec sleep 1000')
     clusters.environment |= {f"ZRAFT_HOOKS_{name}": str(script) for name in ("LEADER", "FOLLOWER")}
     clusters.ready("--nodes", "3")
     node = clusters.leader()

@@ -13,6 +13,7 @@ import pytest
 
 from tests.awaiting import eventually
 from tests.cluster.cluster_rig import ROOT, Clusters
+from tests.executables import write_script
 from zraft import config
 
 pytestmark = pytest.mark.processes
@@ -48,9 +49,7 @@ def example(place: Path) -> None:
     shutil.copytree(ROOT / "scripts", place / "scripts")
     subprocess.run(["chmod", "-R", "a+w", place / "scripts"], check=True)  # As in a clone with umask 000.
     (place / "bin").mkdir()
-    command = place / "bin/zraft"
-    command.write_text(f'#!/bin/sh\nexec {sys.executable} -m zraft "$@"\n')
-    command.chmod(0o700)
+    write_script(place / "bin/zraft", f'exec {sys.executable} -m zraft "$@"')
 
 
 def test_honcho_says_each_thing_once_and_ends(clusters: Clusters):

@@ -8,6 +8,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.executables import write_script
 from zraft import config
 from zraft.cluster.launch import Launch, UpOptions, prepare
 from zraft.cluster.rundirectory import RunDirectory, Scripts, lock_data, lock_files, packaged_scripts
@@ -200,14 +201,8 @@ def test_long_path_gets_short_socket_names(place: Path):
     assert len(node.peer.removeprefix("ipc://")) <= 100
 
 
-def script(path: Path) -> Path:
-    path.write_text("#!/bin/sh\n")
-    path.chmod(0o755)
-    return path
-
-
 def test_scripts_are_saved_for_next_start(place: Path):
-    one, two = script(place / "one.sh"), script(place / "two.sh")
+    one, two = write_script(place / "one.sh"), write_script(place / "two.sh")
     first = prepared(UpOptions(directory=place / "d", scripts=Scripts(leader=one)))
     assert first.settings.hooks.leader == str(one)
     later = prepared(UpOptions(directory=place / "d", scripts=Scripts(leader=two, follower=one)))
@@ -218,7 +213,7 @@ def test_scripts_are_saved_for_next_start(place: Path):
 
 def test_scripts_for_a_configuration_file_are_not_saved(place: Path):
     """The file belongs to the user; a line names both scripts."""
-    one, two = script(place / "one.sh"), script(place / "two.sh")
+    one, two = write_script(place / "one.sh"), write_script(place / "two.sh")
     file = Path(prepared(UpOptions(directory=place / "d", scripts=Scripts(leader=one))).settings.path)
     before = file.read_text()
     launch = prepared(UpOptions(file=file, scripts=Scripts(leader=two, follower=two)))
@@ -232,7 +227,7 @@ def test_scripts_for_a_configuration_file_are_not_saved(place: Path):
 
 
 def test_scripts_that_cannot_be_saved_are_named(place: Path):
-    one, two = script(place / "one.sh"), script(place / "two.sh")
+    one, two = write_script(place / "one.sh"), write_script(place / "two.sh")
     file = Path(prepared(UpOptions(directory=place / "d", scripts=Scripts(leader=one))).settings.path)
     text = file.read_text()
     file.write_text(text[: text.index("hooks:\n")] + f"hooks:\n  ? leader\n  : {one}\n")
@@ -241,7 +236,7 @@ def test_scripts_that_cannot_be_saved_are_named(place: Path):
 
 
 def test_script_is_saved_with_absolute_path(place: Path, monkeypatch: pytest.MonkeyPatch):
-    script(place / "one.sh")
+    write_script(place / "one.sh")
     monkeypatch.chdir(place)
     prepared(UpOptions(directory=place / "d", scripts=Scripts(leader=Path("one.sh"))))
     assert prepared(UpOptions(directory=place / "d")).settings.hooks.leader == f"{place}/one.sh"
@@ -257,7 +252,7 @@ def not_executable(path: Path) -> str:
 
 
 def writable_by_others(path: Path) -> str:
-    script(path).chmod(0o777)
+    write_script(path).chmod(0o777)
     return "is writable by every user"
 
 
@@ -280,7 +275,7 @@ def test_unusable_script_is_refused_before_any_write(place: Path, unfit: Callabl
 
 
 def test_missing_script_of_configuration_is_refused(place: Path):
-    path = script(place / "one.sh")
+    path = write_script(place / "one.sh")
     file = prepared(UpOptions(directory=place / "d", scripts=Scripts(leader=path))).settings.path
     path.unlink()
     for wish in (UpOptions(directory=place / "d"), UpOptions(file=Path(file))):
@@ -304,14 +299,14 @@ def test_invalid_variable_creates_no_directory(place: Path):
 
 
 def test_flag_overrides_both_script_variables(place: Path):
-    one, two = script(place / "one.sh"), script(place / "two.sh")
+    one, two = write_script(place / "one.sh"), write_script(place / "two.sh")
     env = {"ZRAFT_SCRIPT_LEADER_PATH": str(two), "ZRAFT_HOOKS_LEADER": str(two)}
     launch = prepared(UpOptions(directory=place / "d", scripts=Scripts(leader=one)), env=env)
     assert config.load(launch.settings.path, env=launch.environment).hooks.leader == str(one)
 
 
 def test_default_scripts_yield_to_environment(place: Path):
-    ours, other = packaged_scripts(), script(place / "other.sh")
+    ours, other = packaged_scripts(), write_script(place / "other.sh")
     launch = prepared(UpOptions(directory=place / "d"), env={"ZRAFT_SCRIPT_FOLLOWER_PATH": str(other)})
     hooks = config.load(launch.settings.path, env=launch.environment).hooks
     assert (hooks.leader, hooks.follower) == (str(ours.leader), str(other))
@@ -376,7 +371,7 @@ def test_down_knows_the_lock_of_each_supervisor(place: Path):
 
 
 def test_repeated_flag_changes_nothing_and_does_not_outlive_an_edit(place: Path):
-    one, file = script(place / "one.sh"), place / "d/cluster.yaml"
+    one, file = write_script(place / "one.sh"), place / "d/cluster.yaml"
     options = UpOptions(directory=place / "d", scripts=Scripts(leader=one))
     prepared(options)
     file.write_text(text := file.read_text().replace(f'"{one}"', f"{{run: [{one}, -v], env: {{A: b}}}}"))
@@ -390,7 +385,7 @@ def test_repeated_flag_changes_nothing_and_does_not_outlive_an_edit(place: Path)
 def test_leader_mode_needs_a_script_and_is_kept(place: Path):
     with pytest.raises(ConfigError, match="--leader-mode: there is no leader script"):
         prepared(UpOptions(directory=place / "d", scripts=Scripts(mode="service")))
-    for scripts in (Scripts(script(place / "one.sh"), mode="service"), Scripts(mode="any")):
+    for scripts in (Scripts(write_script(place / "one.sh"), mode="service"), Scripts(mode="any")):
         prepared(UpOptions(directory=place / "d", scripts=scripts))
         assert prepared(UpOptions(directory=place / "d")).settings.hooks.leader.mode == scripts.mode
 

@@ -15,6 +15,7 @@ import yaml
 from tests.awaiting import eventually
 from tests.cluster.cluster_rig import ROOT, Clusters
 from tests.compatibility.released_versions import V0_11, old_cluster
+from tests.executables import write_script
 from tests.ports import free_port, free_ports_in_a_row
 from zraft.config.schema import HOOK_EVENTS, OPTIONS
 from zraft.keys import new_pair
@@ -33,10 +34,7 @@ def edit(clusters: Clusters, values: dict, directory: str = ".zraft") -> None:
 
 
 def script(clusters: Clusters, name: str, body: str) -> str:
-    path = clusters.place / name
-    path.write_text(f"#!/bin/sh\ncd {clusters.place}\n{body}\n")
-    path.chmod(0o755)
-    return str(path)
+    return str(write_script(clusters.place / name, f"cd {clusters.place}\n{body}"))
 
 
 def up(clusters: Clusters, *words: str, nodes: int = 1, **variables: str) -> str:

@@ -7,22 +7,16 @@ import shutil
 import signal
 import subprocess
 import sys
-from pathlib import Path
 
 import pytest
 
 from tests.awaiting import PATIENCE_S, eventually
 from tests.cluster.cluster_rig import Clusters
+from tests.executables import write_script
 
 pytestmark = pytest.mark.processes
 
 READY = re.compile(r"cluster ready: n\d leads term \d+ \((\d) nodes?, \d+\.\d s\)")
-
-
-def script(path: Path, text: str) -> str:
-    path.write_text(f"#!/bin/sh\n{text}\n")
-    path.chmod(0o700)
-    return str(path)
 
 
 def test_ctrl_c_leaves_no_process(clusters: Clusters):
@@ -54,7 +48,9 @@ def test_configuration_warning_is_printed_once(clusters: Clusters):
 
 
 def test_second_ctrl_c_kills_node_with_stubborn_script(clusters: Clusters):
-    stubborn = script(clusters.place / "stubborn.sh", "trap '' TERM; touch started; while :; do sleep 1; done")
+    stubborn = str(
+        write_script(clusters.place / "stubborn.sh", "trap '' TERM; touch started; while :; do sleep 1; done")
+    )
     clusters.ready("--nodes", "1", "--leader-script", stubborn)
     eventually("the script runs", lambda: any("hook leader" in line and "started" in line for line in clusters.lines))
     assert clusters.foreground is not None
@@ -69,7 +65,7 @@ def test_second_ctrl_c_kills_node_with_stubborn_script(clusters: Clusters):
 
 
 def test_sigkill_of_up_leaves_no_process(clusters: Clusters):
-    endless = script(clusters.place / "endless.sh", "exec sleep 1000")
+    endless = str(write_script(clusters.place / "endless.sh", "exec sleep 1000"))
     clusters.ready("--nodes", "3", "--leader-script", endless)
     eventually("the script runs", lambda: any("hook leader" in line and "started" in line for line in clusters.lines))
     clusters.say("pause", "follower")
@@ -177,7 +173,9 @@ def test_cluster_is_ready_without_damaged_node(clusters: Clusters):
 
 
 def test_scripts_and_environment_reach_nodes(clusters: Clusters):
-    leads = script(clusters.place / "leads.sh", 'echo "$ZRAFT_NODE leads $ZRAFT_CLUSTER" > "$(dirname "$0")/leads"')
+    leads = str(
+        write_script(clusters.place / "leads.sh", 'echo "$ZRAFT_NODE leads $ZRAFT_CLUSTER" > "$(dirname "$0")/leads"')
+    )
     (clusters.place / "env").write_text("ZRAFT_APP_NAME=from-the-file\n")
     clusters.run("cluster", "up", "--nodes", "1", "--detach", "--leader-script", leads, "--env-file", "env")
     clusters.remember()
@@ -268,7 +266,7 @@ def test_stale_socket_does_not_prevent_start(clusters: Clusters):
 
 def test_cluster_stops_when_its_directory_is_removed(clusters: Clusters):
     """Otherwise it would run on unreachable, and a new cluster in the same place would start a second leader script."""
-    endless = script(clusters.place / "endless.sh", "exec sleep 1000")
+    endless = str(write_script(clusters.place / "endless.sh", "exec sleep 1000"))
     clusters.ready("--nodes", "3", "--leader-script", endless)
     eventually("the script runs", lambda: any("hook leader" in line and "started" in line for line in clusters.lines))
     clusters.remember()

@@ -10,6 +10,7 @@ from pathlib import Path
 import pytest
 
 from tests.cluster.cluster_rig import ROOT, Clusters, lent
+from tests.executables import write_script
 
 V0_1 = "8131aa2"
 """Its data format is number 1."""
@@ -72,9 +73,9 @@ def old_cluster(place: str, commit: str = V0_1, nodes: int = 3) -> Iterator[tupl
         made.environment["PYTHONPATH"] = str(code)
         # A guard that is late by more than this ends its node; the tests may share the machine with others.
         made.environment["ZRAFT_HOOKS_KILL_MARGIN_MS"] = "5000"
-        script = made.place / "lead.sh"
-        script.write_text(f'#!/bin/sh\necho "$ZRAFT_NODE $ZRAFT_TERM" >> {made.place}/led\nexec sleep 1000\n')
-        script.chmod(0o755)
+        script = write_script(
+            made.place / "lead.sh", f'echo "$ZRAFT_NODE $ZRAFT_TERM" >> {made.place}/led\nexec sleep 1000'
+        )
         made.run("cluster", "up", "--nodes", str(nodes), "--detach", "--leader-script", str(script))
         made.remember()
         yield made, code

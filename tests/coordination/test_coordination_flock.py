@@ -9,6 +9,7 @@ import pytest
 
 from tests.awaiting import PATIENCE_S, alive, eventually
 from tests.cluster.cluster_rig import ZRAFT, Clusters
+from tests.executables import write_program
 from zraft import Client
 
 pytestmark = pytest.mark.processes
@@ -38,18 +39,13 @@ def run(app: Clusters, line: str, place: Path | None = None) -> tuple[int, str]:
     return process.returncode, shown
 
 
-def script(path: Path, text: str) -> None:
-    path.write_text(text)
-    path.chmod(0o755)
-
-
 @pytest.mark.parametrize("words", ["lock job", "fence job 1", "leader --watch", "kv watch k --from-revision {}"])
 def test_command_inherits_what_it_would_without_zraft(client: Client, app: Clusters, tmp_path: Path, words: str):
     """The script has no first line for zraft. The signals are read from grep, since a shell clears its mask."""
     words = words.format(client.kv.put("k", b""))
     (tmp_path / "seven").write_text("from seven\n")
-    script(tmp_path / "plain", SHOWS)
-    script(tmp_path / "bare", SHOWS.partition("\n")[2])
+    write_program(tmp_path / "plain", SHOWS)
+    write_program(tmp_path / "bare", SHOWS.partition("\n")[2])
     signals = "grep -E -o '^Sig(Ign|Blk).*' /proc/self/status"
     for without, command, locale in [("./plain", "./bare", ""), (signals, signals, "LC_CTYPE=C")]:
         expected = run(app, f"{UNUSUAL} {locale} {without}", tmp_path)[1].splitlines(keepends=True)

@@ -15,6 +15,7 @@ import pytest
 
 from tests.awaiting import PATIENCE_S, eventually
 from tests.cli.whole_command import environment, run
+from tests.executables import write_script
 from tests.sandbox import MARK
 from zraft import config
 from zraft.cli.service import unit_text
@@ -183,7 +184,7 @@ def test_node_of_a_supervisor_does_not_speak_for_the_service(rig, manager):
 def test_journal_gets_levels_and_no_time_and_the_scripts_after_a_crash(rig, place):
     cluster, journal = rig(nodes=1), place / "journal"
     scripts = {"leader": "echo leads; sleep 60", "follower": "echo cleans for $ZRAFT_REASON; exit 3"}
-    cluster.document["hooks"] = {name: cluster.script(name, text) for name, text in scripts.items()}
+    cluster.document["hooks"] = {name: str(write_script(cluster.place / name, text)) for name, text in scripts.items()}
     cluster.write()
     with journal.open("ab") as stream:
         variables = environment(JOURNAL_STREAM=f"{journal.stat().st_dev}:{journal.stat().st_ino}", **{MARK: str(place)})
@@ -212,7 +213,10 @@ def test_leader_script_ends_and_the_follower_script_runs_to_its_end(rig, place, 
     cluster, told = rig(nodes=1), place / "told"
     leader = f"trap 'echo ended >> {told}; exit' TERM; echo leads$NOTIFY_SOCKET >> {told}; sleep 60 & wait"
     follower = f"grep -qs leads {told} || exit 0; echo cleans >> {told}; sleep 0.5 && echo clean >> {told}"
-    scripts = {"leader": cluster.script("leader", leader), "follower": cluster.script("follower", follower)}
+    scripts = {
+        "leader": str(write_script(cluster.place / "leader", leader)),
+        "follower": str(write_script(cluster.place / "follower", follower)),
+    }
     cluster.document["hooks"] = scripts
     cluster.write()
     unit = settings_of(printed(place, "--config", "cluster.yaml"))

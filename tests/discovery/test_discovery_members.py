@@ -12,6 +12,7 @@ import pytest
 
 from tests.awaiting import eventually
 from tests.discovery.named_rig import NAME
+from tests.executables import write_script
 from zraft import AsyncClient, Client, Unavailable
 from zraft.config.secret import write_secret
 from zraft.errors import ClusterReplaced, KeyRefused
@@ -208,11 +209,10 @@ def test_a_key_file_is_all_that_a_client_needs_and_wrong_keys_are_named(name, mo
 
 
 def test_a_script_gets_the_present_address_and_finds_the_cluster(name):
-    script = name.place / "leader"
-    script.write_text(
-        f'#!/bin/sh\necho "$ZRAFT_LEADER_ENDPOINT $ZRAFT_DISCOVERY_DNS $ZRAFT_DISCOVERY_PORT" >> {name.place}/seen\n'
+    script = write_script(
+        name.place / "leader",
+        f'echo "$ZRAFT_LEADER_ENDPOINT $ZRAFT_DISCOVERY_DNS $ZRAFT_DISCOVERY_PORT" >> {name.place}/seen',
     )
-    script.chmod(0o700)
     (name.place / "seen").touch()
     name.has(1)
     name.start_replica(

@@ -19,6 +19,7 @@ from pathlib import Path
 import pytest
 
 from tests.awaiting import eventually
+from tests.executables import write_script
 from tests.manual import ROOT
 from tests.promises.promises_rig import SOAK
 
@@ -105,8 +106,7 @@ def _tree(packages):
 
     def make(draft):
         _install("cp", "-a", base, draft)
-        (no_daemons := draft / "usr/sbin/policy-rc.d").write_text("#!/bin/sh\nexit 101\n")
-        no_daemons.chmod(0o755)
+        write_script(draft / "usr/sbin/policy-rc.d", "exit 101")
         line = f"apt-get update && apt-get install -y --no-install-recommends {' '.join(packages)} && apt-get clean"
         _install("unshare", "--mount", "--pid", "--fork", "--mount-proc", "--root", draft, "sh", "-c", line)
 

@@ -9,6 +9,7 @@ from pathlib import Path
 
 from tests.awaiting import PATIENCE_S
 from tests.cluster.cluster_rig import ROOT, Clusters, lent
+from tests.executables import write_script
 from zraft.hooks.programs import HookSettings, Program, RunContext, run_order
 
 EXAMPLES = ROOT / "scripts" / "examples"
@@ -57,16 +58,8 @@ def three_nodes(**hooks: str) -> Iterator[Clusters]:
     with lent("zx") as clusters:
         program = clusters.place / "bin" / "zraft"
         program.parent.mkdir()
-        program.write_text(f'#!/bin/sh\nPYTHONPATH={ROOT} exec {sys.executable} -m zraft "$@"\n')
-        program.chmod(0o755)
+        write_script(program, f'PYTHONPATH={ROOT} exec {sys.executable} -m zraft "$@"')
         clusters.environment["PATH"] = f"{program.parent}:{os.environ['PATH']}"
         for event, text in hooks.items():
             clusters.environment[f"ZRAFT_HOOKS_{event.upper()}"] = text.replace("PLACE", str(clusters.place))
         yield clusters
-
-
-def write_program(path: Path, text: str) -> Path:
-    """Make an executable of a few lines."""
-    path.write_text(text)
-    path.chmod(0o755)
-    return path

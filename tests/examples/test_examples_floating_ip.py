@@ -7,7 +7,8 @@ from contextlib import ExitStack
 import pytest
 
 from tests.awaiting import PATIENCE_S, eventually
-from tests.examples.hooked import EXAMPLES, run_as_hook, three_nodes, write_program
+from tests.examples.hooked import EXAMPLES, run_as_hook, three_nodes
+from tests.executables import write_program
 from tests.networktools import needs_root_and
 
 pytestmark = [pytest.mark.processes, needs_root_and("ip", "unshare", "nsenter", untested="the floating address is")]

@@ -16,6 +16,7 @@ import pytest
 
 from tests.awaiting import PATIENCE_S, eventually
 from tests.cluster.cluster_rig import ZRAFT, Clusters
+from tests.executables import write_script
 from tests.ports import free_port
 
 EXAMPLE = Path(__file__).parents[2] / "scripts" / "examples" / "nginx"
@@ -187,9 +188,7 @@ def test_older_leader_does_not_replace_newer_one(site: Site):
 def test_interrupted_script_restores_old_file(site: Site):
     site.follow("n1", 1, code=1)
     before = site.upstream.read_bytes()
-    slow = site.place / "slow"
-    slow.write_text(f"#!/bin/sh\necho checks > {site.place}/checks\nexec sleep 60\n")
-    slow.chmod(0o755)
+    slow = write_script(site.place / "slow", f"echo checks > {site.place}/checks\nexec sleep 60")
     environment = os.environ | site.variables | {"ZRAFT_LEADER": "n2", "ZRAFT_TERM": "2", "NGINX": str(slow)}
     run = subprocess.Popen([EXAMPLE / "follow-leader"], env=environment, start_new_session=True)
     eventually("it checks", (site.place / "checks").exists)

@@ -5,6 +5,7 @@ from collections.abc import Iterator
 import pytest
 
 from tests.cluster.cluster_rig import Clusters, lent
+from tests.executables import write_script
 from tests.replica.virtual_fixtures import cluster, leader, session
 
 __all__ = ["app", "cluster", "leader", "session"]
@@ -14,9 +15,7 @@ __all__ = ["app", "cluster", "leader", "session"]
 def app() -> Iterator[Clusters]:
     """Start three nodes with a script for both roles and an environment file; tests must leave them running."""
     with lent("zy") as made:
-        script = made.place / "role.sh"
-        script.write_text(f'#!/bin/sh\necho "$1 $3" >> {made.place}/ran\n')
-        script.chmod(0o755)
+        script = write_script(made.place / "role.sh", f'echo "$1 $3" >> {made.place}/ran')
         (made.place / ".env").write_text(
             "ZRAFT_APP_NAME=shop\nZRAFT_LOGGING=DEBUG\nexport ZRAFT_ELECTION_TIMEOUT_UPPER_MILLIS=900  # milliseconds\n"
             'ZRAFT_LOG_JSON="true"\n'

@@ -6,6 +6,7 @@ import pytest
 
 from tests.awaiting import eventually
 from tests.cluster.cluster_rig import Clusters, lent
+from tests.executables import write_script
 from tests.gateway.browser import PROGRAM, Browser, Tab, browsing
 from tests.gateway.gateway_rig import Gateway
 from tests.gateway.stream import Stream, leader_of
@@ -78,9 +79,7 @@ def test_page_shows_new_leader_and_cut_network(browser: Browser, harmed: Cluster
 
 def test_failed_script_is_shown_as_text(browser: Browser, harmed: Clusters) -> None:
     """What the script prints, and how it is called, is markup; it stays text."""
-    script = harmed.place / "<i>lead"
-    script.write_text(f'#!/bin/sh\necho "{MARKUP}"\nexit 32\n')
-    script.chmod(0o755)
+    script = write_script(harmed.place / "<i>lead", f'echo "{MARKUP}"\nexit 32')
     harmed.run("cluster", "up", "--nodes", "1", "--detach", "--leader-script", str(script))
     harmed.remember()
     gateway = Gateway(harmed)

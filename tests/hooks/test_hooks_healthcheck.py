@@ -7,6 +7,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.executables import write_script
 from zraft.hooks import programs as check
 from zraft.hooks.permissions import WITHOUT_MODES
 
@@ -15,10 +16,7 @@ as_root = pytest.mark.skipif(os.geteuid() != 0, reason="needs root: files of oth
 
 @pytest.fixture
 def script(tmp_path: Path) -> Path:
-    path = tmp_path / "lead.sh"
-    path.write_text("#!/bin/sh\n")
-    path.chmod(0o755)
-    return path
+    return write_script(tmp_path / "lead.sh")
 
 
 def mistakes(path: Path | str) -> list[str]:

@@ -7,6 +7,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.executables import write_script
 from zraft import config
 from zraft.config import Config
 from zraft.config.schema import HOOK_EVENTS
@@ -32,9 +33,7 @@ Load = Callable[..., Config]
 @pytest.fixture
 def load(tmp_path: Path) -> Load:
     """Load a configuration, in whose directory is a script, good.sh, that can be run."""
-    good = tmp_path / "good.sh"
-    good.write_text("#!/bin/sh\n")
-    good.chmod(0o755)
+    good = write_script(tmp_path / "good.sh")
     tmp_path.chmod(0o755)
 
     def load(text: str, **env: str) -> Config:

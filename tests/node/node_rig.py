@@ -176,10 +176,3 @@ class NodeRig:
         reply = self.ask(leader, OpenSession(0), within_s=PATIENCE_S)
         assert reply is not None and reply.outcome == Outcome.DONE
         return int(reply.result)
-
-    def script(self, name: str, text: str) -> str:
-        """Write a script next to the configuration file; return its path."""
-        path = self.place / name
-        path.write_text(f"#!/bin/sh\n{text}\n")
-        path.chmod(0o700)
-        return str(path)

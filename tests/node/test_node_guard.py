@@ -8,6 +8,7 @@ from collections.abc import Callable
 import pytest
 
 from tests.awaiting import alive, eventually
+from tests.executables import write_script
 from tests.node.node_rig import NodeRig
 
 pytestmark = pytest.mark.processes
@@ -15,7 +16,7 @@ pytestmark = pytest.mark.processes
 
 def test_hung_guard_stops_node_and_script(rig: Callable[..., NodeRig]) -> None:
     one = rig(nodes=1)
-    leader = one.script("leader.sh", "echo pid $$; exec sleep 1000")
+    leader = str(write_script(one.place / "leader.sh", "echo pid $$; exec sleep 1000"))
     one.document["hooks"] = {**one.document["hooks"], "leader": leader}
     one.write()
     one.up()

@@ -17,6 +17,7 @@ import pytest
 import zmq
 
 from tests.awaiting import alive, eventually
+from tests.executables import write_script
 from tests.node.node_rig import NodeProcess, NodeRig
 from tests.sandbox import ROOT, children
 from zraft.machines.kv.commands import Get, Put, decode_entry, encode
@@ -184,7 +185,7 @@ def test_all_nodes_can_stop_together(rig: Make) -> None:
 
 
 def scripts(rig: NodeRig, text: str) -> dict[str, object]:
-    return {**rig.document["hooks"], "leader": rig.script("leader.sh", text)}
+    return {**rig.document["hooks"], "leader": str(write_script(rig.place / "leader.sh", text))}
 
 
 def runs_script(rig: NodeRig, text: str) -> int:
@@ -218,7 +219,7 @@ def test_stubborn_script_delays_stop_by_grace_period(rig: Make) -> None:
 def test_second_signal_does_not_wait_for_script(rig: Make) -> None:
     """The script may take a minute to clean up. After a second signal the node exits, and the guard ends the script."""
     alone = rig(nodes=3)
-    follower = alone.script("follower.sh", "trap '' TERM; echo pid $$; while :; do sleep 1; done")
+    follower = str(write_script(alone.place / "follower.sh", "trap '' TERM; echo pid $$; while :; do sleep 1; done"))
     alone.document["hooks"] = {"follower": follower, "grace_ms": 1_000, "timeout_ms": 60_000}
     alone.write()
     node = alone.start("n1")
@@ -412,8 +413,7 @@ def _is_sleep(pid: int) -> bool:
 
 def test_last_leader_runs_its_follower_script_at_stop(rig: Make, place: Path) -> None:
     ran = place / "ran"
-    (place / "role.sh").write_text(f'#!/bin/sh\necho "$1" >> {ran}\n')
-    (place / "role.sh").chmod(0o700)
+    write_script(place / "role.sh", f'echo "$1" >> {ran}')
     script = str(place / "role.sh")
     one = rig(nodes=1, hooks={"leader": script, "follower": script, "grace_ms": 300, "timeout_ms": 2_000})
     node = one.start("n1")
@@ -428,8 +428,7 @@ def test_last_leader_runs_its_follower_script_at_stop(rig: Make, place: Path) ->
 def test_leader_without_disk_space_runs_its_follower_script(rig: Make, place: Path) -> None:
     """What a leader script of the mode oneshot has done must be undone, also when the node fails."""
     ran = place / "ran"
-    (place / "role.sh").write_text(f'#!/bin/sh\necho "$1 $ZRAFT_NODE" >> {ran}\n')
-    (place / "role.sh").chmod(0o700)
+    write_script(place / "role.sh", f'echo "$1 $ZRAFT_NODE" >> {ran}')
     leads = {"run": str(place / "role.sh"), "mode": "oneshot", "timeout_ms": 2_000}
     follows = {"run": str(place / "role.sh"), "timeout_ms": 2_000}
     three = rig(hooks={"leader": leads, "follower": follows, "grace_ms": 300})

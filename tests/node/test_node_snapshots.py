@@ -11,6 +11,7 @@ import msgspec
 import pytest
 
 from tests.awaiting import alive, eventually
+from tests.executables import write_script
 from tests.node.node_rig import NodeProcess, NodeRig
 from tests.sandbox import ROOT, children
 from zraft import linux
@@ -198,9 +199,7 @@ def test_killed_snapshot_process_gives_warning(probed: ProbedRig) -> None:
 
 def test_guard_does_not_kill_snapshot_process(rig: Callable[..., NodeRig], place: Path) -> None:
     """The guard adopts and later kills the processes that its scripts leave behind, but not the snapshot process."""
-    script = place / "leader.sh"
-    script.write_text('#!/bin/sh\nsetsid sleep 60 &\necho $! > "$(dirname "$0")/left"\n')
-    script.chmod(0o700)
+    script = write_script(place / "leader.sh", 'setsid sleep 60 &\necho $! > "$(dirname "$0")/left"')
     probed = probed_rig(rig, hooks={"leader": str(script), "grace_ms": 300, "timeout_ms": 2_000})
     leader = probed.start()
     probed.hold()

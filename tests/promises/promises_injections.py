@@ -25,6 +25,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import NamedTuple
 
+from tests.executables import write_program
 from tests.sandbox import ZRAFT, children, clean_environment, kill_all, processes_of
 
 PLACES = (1, 2, 3, 5, 8, 13, 21, 34, 55, 89, 144, 233, 377)
@@ -121,8 +122,7 @@ class Trial:
         self.injection = injection
         self.place = Path(tempfile.mkdtemp(prefix="zi", dir="/tmp"))
         for name, text in (("leader.sh", LEADER), ("follower.sh", FOLLOWER)):
-            (self.place / name).write_text(text.format(place=self.place))
-            (self.place / name).chmod(0o700)
+            write_program(self.place / name, text.format(place=self.place))
         ends = {end: f"ipc://n1.{end}" for end in ("peer", "client", "events")}
         hooks = {"leader": str(self.place / "leader.sh"), "follower": str(self.place / "follower.sh"), "grace_ms": 200}
         document = {"cluster": {"id": "00000000000000aa"}, "nodes": [{"id": "n1", **ends}], "hooks": hooks}

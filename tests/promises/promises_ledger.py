@@ -6,6 +6,7 @@ import time
 from collections.abc import Callable
 from typing import NamedTuple, Self, TypeVar
 
+from tests.executables import write_script
 from tests.promises.promises_rig import Place
 from zraft.raft.types import NodeId
 
@@ -71,8 +72,8 @@ class Ledger:
         """A copy of all lines, for reading after a failure."""
         self.mode(MODES[0])
         os.mkfifo(place.path / "told")
-        self.leader = place.script("leader.sh", leader.format(place=place.path))
-        self.follower = place.script("follower.sh", FOLLOWER.format(place=place.path))
+        self.leader = write_script(place.path / "leader.sh", leader.format(place=place.path))
+        self.follower = write_script(place.path / "follower.sh", FOLLOWER.format(place=place.path))
         self._pipe = os.open(
             place.path / "told", os.O_RDWR
         )  # Also for writing: otherwise it would close with the first script.

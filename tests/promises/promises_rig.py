@@ -77,13 +77,6 @@ class Place:
         self.environment = clean_environment(path) | {"TMPDIR": str(temporary)}
         self.environment.pop("PYTHONUNBUFFERED", None)  # It would hide a missing flush.
 
-    def script(self, name: str, text: str) -> Path:
-        """Write a hook script."""
-        path = self.path / name
-        path.write_text(f"#!/bin/sh\n{text}\n")
-        path.chmod(0o700)
-        return path
-
     @contextlib.contextmanager
     def running(self, *words: str | Path) -> Iterator[subprocess.Popen[str]]:
         """Run `zraft WORDS`."""

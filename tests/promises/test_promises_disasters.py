@@ -11,6 +11,7 @@ from contextlib import suppress
 import pytest
 
 from tests.compatibility.released_versions import V0_11, unpack
+from tests.executables import write_script
 from tests.ports import free_ports_in_a_row
 from tests.promises.promises_hosts import Host, configure, local_nodes
 from tests.promises.promises_joined import listen
@@ -32,8 +33,8 @@ class Hosts:
         here.place.environment |= {"ZRAFT_HOOKS_GRACE_MS": "300"}
         self.code = unpack(V0_11, self.path / "old") if old else None
         self.listen = {name: listen() for name in "abc"}
-        self.script = here.place.script(
-            "lead.sh", f'echo "$ZRAFT_NODE $ZRAFT_FENCING_TOKEN" >> {self.path}/led; exec sleep 1000'
+        self.script = write_script(
+            here.place.path / "lead.sh", f'echo "$ZRAFT_NODE $ZRAFT_FENCING_TOKEN" >> {self.path}/led; exec sleep 1000'
         )
         (self.path / "led").touch()
         token = re.search(r"zraft1\w+", self.enter("a", "init", "--name", "prod"))[0]

@@ -11,6 +11,7 @@ import pytest
 
 from tests.awaiting import eventually
 from tests.compatibility.released_versions import V0_3, unpack
+from tests.executables import write_script
 from tests.manual import blocks
 from tests.networktools import needs_root_and
 from tests.ports import free_port
@@ -194,7 +195,7 @@ def test_nodes_with_different_secrets_say_so(here: Host) -> None:
 def test_guard_tells_the_peers_and_the_secret_stays_in_its_file(here: Host) -> None:
     """Without the notice of the guard, the next script would have to wait for the `grace_ms` of a minute."""
     path = here.place.path
-    script = here.place.script("lead", f'env > "{path}/env.$ZRAFT_NODE"; exec sleep 1000')
+    script = write_script(here.place.path / "lead", f'env > "{path}/env.$ZRAFT_NODE"; exec sleep 1000')
     hooks = {"leader": str(script), "grace_ms": 60_000, "kill_margin_ms": 5_000}
     small = {"snapshot_bytes": 1_024}
     configure(here.place, on_loopback(), **ENCRYPTED, hooks=hooks, log={"level": "DEBUG"}, storage=small)
@@ -227,7 +228,7 @@ def test_packet_capture(here: Host, is_encrypted: bool) -> None:
     )
     assert holder.stdout.readline() == "up\n"
     host = here.under("nsenter", f"--target={holder.pid}", "--net")
-    script = here.place.script("lead", "echo words-of-the-script; exec sleep 1000")
+    script = write_script(here.place.path / "lead", "echo words-of-the-script; exec sleep 1000")
     listed = [entry(number, "127.0.0.1") for number in (1, 2, 3)]
     configure(
         here.place,

@@ -13,6 +13,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.executables import write_script
 from tests.ports import free_port
 from tests.promises.promises_rig import LIMIT_S, NODES, PATIENCE_S, Cluster, Place, figures, size, wait_for
 from tests.sandbox import ROOT
@@ -70,9 +71,7 @@ def checkout(copy: Path) -> Path:
     ports = dict(zip(named, (free_port() for _ in named), strict=True))
     file.write_text(PORTS.sub(lambda found: f"127.0.0.1:{ports[found[1]]}", text))
     (copy / "bin").mkdir()
-    command = copy / "bin/zraft"
-    command.write_text(f'#!/bin/sh\nexec {sys.executable} -m zraft "$@"\n')
-    command.chmod(0o700)
+    write_script(copy / "bin/zraft", f'exec {sys.executable} -m zraft "$@"')
     return file
 
 
@@ -108,7 +107,7 @@ def test_honcho_ctrl_c_leaves_no_process(place: Place):
 
 @pytest.mark.parametrize("script", SCRIPTS)
 def test_sigkill_of_up_leaves_no_process(cluster: Cluster, place: Place, script: str):
-    leader = place.script("leader.sh", SCRIPTS[script])
+    leader = write_script(place.path / "leader.sh", SCRIPTS[script])
     environment = place.path / "env"
     environment.write_text(f"ZRAFT_HOOKS_GRACE_MS={GRACE_MS}\n")
     words = cluster.up_words("--leader-script", leader, "--env-file", environment)

@@ -8,6 +8,7 @@ import signal
 
 import pytest
 
+from tests.executables import write_script
 from tests.promises.promises_hosts import Host, configure, local_nodes
 from tests.promises.promises_rig import LIMIT_S, PATIENCE_S, Place, wait_for
 from tests.sandbox import ZRAFT
@@ -17,7 +18,7 @@ pytestmark = [pytest.mark.processes, pytest.mark.timeout(LIMIT_S)]
 
 
 def test_output_without_utf8(here: Host, place: Place):
-    here.up("--leader-script", place.script("lead", "echo ☃"), nodes=1)
+    here.up("--leader-script", write_script(place.path / "lead", "echo ☃"), nodes=1)
     here.zraft("kv", "put", "☃é😀", "1")
     cron = here.under("env", "PYTHONIOENCODING=ascii")
     for words in ("kv list", "cluster logs", "log show .zraft/data/n1"):
@@ -66,7 +67,7 @@ def test_hangup_is_an_orderly_stop(here: Host, place: Place):
 
 
 def test_byte_order_mark_is_named(here: Host, place: Place):
-    script = place.script("lead", "")
+    script = write_script(place.path / "lead", "")
     script.write_text("#!/bin/sh\n", "utf-8-sig")
     assert "byte order mark" in here.zraft("cluster", "up", "--detach", "--leader-script", script, code=2)
 

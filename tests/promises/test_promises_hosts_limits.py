@@ -10,6 +10,7 @@ from contextlib import ExitStack, suppress
 import pytest
 
 from tests.awaiting import alive
+from tests.executables import write_script
 from tests.promises.promises_hosts import Host, configure, local_nodes, needs_strace
 from tests.promises.promises_rig import LIMIT_S, Place, wait_for
 from zraft import config, linux
@@ -42,7 +43,7 @@ def test_node_is_started_again_after_a_full_quota(here: Host):
 
 
 def test_terminal_that_is_not_read(here: Host, place: Place):
-    lead = place.script("lead", f"yes {'x' * 3_000} | head -n 80; touch {place.path}/printed")
+    lead = write_script(place.path / "lead", f"yes {'x' * 3_000} | head -n 80; touch {place.path}/printed")
     configure(place, local_nodes(1), hooks={"leader": str(lead)})
     screen, terminal = os.openpty()
     with open(screen), open(terminal):

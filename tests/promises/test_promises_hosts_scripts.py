@@ -13,6 +13,7 @@ from pathlib import Path
 import pytest
 
 from tests.awaiting import alive
+from tests.executables import write_script
 from tests.promises.promises_hosts import Host, configure, local_nodes, needs_namespaces, needs_strace
 from tests.promises.promises_rig import LIMIT_S, Place, size, wait_for
 from tests.sandbox import ZRAFT
@@ -30,7 +31,9 @@ def noted(place: Place) -> list[str]:
     "harm", ["full disk", "guard killed", "guard stopped", "script being written", "keeper killed"]
 )
 def test_address_is_given_back_before_it_is_taken(here: Host, place: Place, harm: str):
-    take, give = (place.script(name, f'echo "{name} $ZRAFT_NODE" >> {place.path}/notes') for name in ("take", "give"))
+    take, give = (
+        write_script(place.path / name, f'echo "{name} $ZRAFT_NODE" >> {place.path}/notes') for name in ("take", "give")
+    )
     leader, follower = {"run": str(take), "mode": "oneshot"}, {"run": str(give), "timeout_ms": 2_000}
     hooks = {"leader": leader, "follower": follower, "grace_ms": 500, "yield_after_ms": 3_000}
     configure(place, [each | {"priority": 9 if each["id"] == "n1" else 1} for each in local_nodes(3)], hooks=hooks)
@@ -63,9 +66,9 @@ def test_address_is_given_back_before_it_is_taken(here: Host, place: Place, harm
 @pytest.mark.parametrize("victim", ["guard", "keeper", "script"])
 def test_interrupted_cleanup_runs_again(here: Host, place: Place, victim: str):
     """The node is stopping, and the first attempt to give the address back hangs."""
-    take = place.script("take", f"touch {place.path}/taken; echo take >> {place.path}/notes")
-    give = place.script(
-        "give", f"cd {place.path}; rm taken && echo $PPID >> notes && exec sleep 60; echo give >> notes"
+    take = write_script(place.path / "take", f"touch {place.path}/taken; echo take >> {place.path}/notes")
+    give = write_script(
+        place.path / "give", f"cd {place.path}; rm taken && echo $PPID >> notes && exec sleep 60; echo give >> notes"
     )
     configure(place, local_nodes(1), hooks={"leader": {"run": str(take), "mode": "oneshot"}, "follower": str(give)})
     node = here.node("n1")
@@ -82,9 +85,11 @@ def test_interrupted_cleanup_runs_again(here: Host, place: Place, victim: str):
 @pytest.mark.parametrize("failure", ["poll,?ppoll:error=ENOMEM", "timerfd_settime:error=EINVAL", "read:error=EIO"])
 def test_cleanup_survives_an_error_of_a_guard_without_a_node(here: Host, place: Place, failure: str):
     """The cleanup prints, which keeps the guard busy, until a moment after the error."""
-    take = place.script("take", f"touch {place.path}/taken")
+    take = write_script(place.path / "take", f"touch {place.path}/taken")
     waits = "until grep -s INJECTED calls; do echo waits; sleep 0.05; done; sleep 0.3"
-    give = place.script("give", f"cd {place.path}; [ -e taken ] || exit 0; echo begins >> notes; {waits}; rm taken")
+    give = write_script(
+        place.path / "give", f"cd {place.path}; [ -e taken ] || exit 0; echo begins >> notes; {waits}; rm taken"
+    )
     configure(place, local_nodes(1), hooks={"leader": {"run": str(take), "mode": "oneshot"}, "follower": str(give)})
     node = here.node("n1")
     wait_for("it has the address", (place.path / "taken").exists)
@@ -100,8 +105,8 @@ def test_cleanup_survives_an_error_of_a_guard_without_a_node(here: Host, place: 
 @pytest.mark.parametrize("limit", ["process", pytest.param("machine", marks=needs_strace)])
 def test_job_ends_while_no_file_can_be_opened(here: Host, place: Place, command: str, limit: str):
     """It is a grandchild in a session of its own, and ignores SIGTERM."""
-    inner = place.script("job", f"echo $$ >> {place.path}/notes; exec sleep 1000")
-    script = place.script("lead", f"trap '' TERM; (setsid {inner} & wait) & wait")
+    inner = write_script(place.path / "job", f"echo $$ >> {place.path}/notes; exec sleep 1000")
+    script = write_script(place.path / "lead", f"trap '' TERM; (setsid {inner} & wait) & wait")
     configure(place, local_nodes(1), hooks={"leader": str(script), "grace_ms": 200} if command == "node" else {})
     owner = here.node("n1")
     if command == "lock":
@@ -119,7 +124,10 @@ def test_job_ends_while_no_file_can_be_opened(here: Host, place: Place, command:
 
 def holder(here: Host, place: Place) -> subprocess.Popen[str]:
     """Start a node, and wait until it has made the file ``taken``, which its script ``give`` removes."""
-    take, give = place.script("take", f"touch {place.path}/taken"), place.script("give", f"rm -f {place.path}/taken")
+    take, give = (
+        write_script(place.path / "take", f"touch {place.path}/taken"),
+        write_script(place.path / "give", f"rm -f {place.path}/taken"),
+    )
     leader, follower = {"run": str(take), "mode": "oneshot"}, {"run": str(give), "timeout_ms": 2_000}
     configure(place, local_nodes(1), hooks={"leader": leader, "follower": follower, "grace_ms": 200})
     node = here.node("n1")
@@ -177,7 +185,11 @@ def test_script_ends_with_a_hidden_proc(here: Host, place: Place):
     powerless = ["setpriv", "--bounding-set=-all", "--inh-caps=-all", "--regid=65534", "--clear-groups"]
     hardened = here.under("unshare", "--mount", "sh", "-c", mounted, "sh", *powerless)
     hardened.run("cat", "/proc/1/stat", code=1)
-    hardened.up("--leader-script", place.script("lead", f"sleep 1000 & echo $! >> {place.path}/notes; wait"), nodes=1)
+    hardened.up(
+        "--leader-script",
+        write_script(place.path / "lead", f"sleep 1000 & echo $! >> {place.path}/notes; wait"),
+        nodes=1,
+    )
     job = int(wait_for("the job runs", lambda: noted(place))[0])
     hardened.zraft("cluster", "down", code=None)
     assert not alive(job)
@@ -189,7 +201,8 @@ def test_endless_output_costs_no_leadership(here: Host, place: Place):
     began = time.monotonic()
     small = here.under("taskset", "-c", str(min(os.sched_getaffinity(0))))
     small.up(
-        "--leader-script", place.script("lead", f"echo $ZRAFT_TERM >> {place.path}/notes; exec yes {'word ' * 16}")
+        "--leader-script",
+        write_script(place.path / "lead", f"echo $ZRAFT_TERM >> {place.path}/notes; exec yes {'word ' * 16}"),
     )
     until = time.monotonic() + size(10, 60)
     while time.monotonic() < until:

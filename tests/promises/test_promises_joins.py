@@ -13,6 +13,7 @@ from pathlib import Path
 import pytest
 import yaml
 
+from tests.executables import write_script
 from tests.ports import free_port, free_ports_in_a_row
 from tests.promises.promises_hosts import Host
 from tests.promises.promises_joined import init, listen, members, on
@@ -234,7 +235,7 @@ def test_init_explains_a_mistake_and_writes_nothing(place: Place, words: str, sa
 
 
 def test_leader_script_that_a_host_lacks_is_missed_aloud(here: Host, place: Place):
-    script = place.script("job", "exec sleep 600")
+    script = write_script(place.path / "job", "exec sleep 600")
     invitation = here.zraft("init", "--name", "prod", "--dir", "a", "--id", "a", *listen(), "--leader-script", "job")
     (token,) = re.findall(rf"zraft join (\w+) --listen tcp://HOST:PORT --leader-script {script}\n", invitation)
     here.zraft("join", token, "--dir", "b", "--id", "b", *listen())

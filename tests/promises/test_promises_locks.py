@@ -10,6 +10,7 @@ from typing import NamedTuple
 
 import pytest
 
+from tests.executables import write_script
 from tests.promises.promises_rig import LIMIT_S, Cluster, Led, Place, figures, size, wait_for
 from tests.relay import Relay
 from tests.sandbox import ZRAFT
@@ -48,7 +49,7 @@ class Locks:
 
     def __init__(self, cluster: Cluster, place: Place) -> None:
         self.cluster, self.place = cluster, place
-        self.script = place.script("holder.sh", HOLDER)
+        self.script = write_script(place.path / "holder.sh", HOLDER)
         self.told = place.path / "told"
         self.told.touch()
         self.errors = place.path / "errors"

@@ -15,6 +15,7 @@ from typing import Any, NamedTuple
 
 import pytest
 
+from tests.executables import write_script
 from tests.promises.promises_bridge import Bridge, Machine, needs_bridge
 from tests.promises.promises_ledger import Ledger
 from tests.promises.promises_rig import LIMIT_S, Place, figures, size, wait_for
@@ -43,7 +44,7 @@ def test_page_of_the_manual_works_as_written(bridge: Bridge, place: Place):
     page = (ROOT / "zraft" / "docs" / "hosts.md").read_text()
     lines = "".join(re.findall(r"^```sh\n(.*?)^```$", page, re.DOTALL | re.MULTILINE)).splitlines()
     (place.path / "bin").mkdir()
-    place.script("bin/zraft", f'exec {sys.executable} -m zraft "$@"')
+    write_script(place.path / "bin/zraft", f'exec {sys.executable} -m zraft "$@"')
     place.environment["PATH"] = f"{place.path / 'bin'}:{place.environment['PATH']}"
     machines = {name: bridge.machine(name) for name in "abcd"}
     for machine in machines.values():

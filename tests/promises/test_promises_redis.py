@@ -18,6 +18,7 @@ from contextlib import suppress
 
 import pytest
 
+from tests.executables import write_script
 from tests.networktools import needs_root_and
 from tests.promises.promises_bridge import Bridge, Machine, needs_bridge
 from tests.promises.promises_rig import LIMIT_S, Place, figures, size, wait_for
@@ -276,7 +277,7 @@ def draw(count: int) -> list[tuple[Fault, str]]:
 @pytest.fixture
 def site(bridge: Bridge, place: Place) -> Iterator[Site]:
     (place.path / "bin").mkdir()
-    place.script("bin/zraft", f'exec {sys.executable} -m zraft "$@"')
+    write_script(place.path / "bin/zraft", f'exec {sys.executable} -m zraft "$@"')
     place.environment["PATH"] = f"{place.path / 'bin'}:{place.environment['PATH']}"
     made = Site(bridge)
     for host in (made.a, made.b):

@@ -8,6 +8,7 @@ from typing import NamedTuple
 
 import pytest
 
+from tests.executables import write_script
 from tests.promises.promises_monitor import Monitor, monitoring
 from tests.promises.promises_rig import LIMIT_S, NODES, Cluster, Led, Place, figures, size, wait_for
 from zraft.hooks.programs import REASONS, VARIABLES
@@ -92,8 +93,8 @@ class LeaderChanges:
 
 def test_scripts_run_once_per_term(cluster: Cluster, place: Place):
     ledger = place.path / "ledger"
-    leader = place.script("leader.sh", LEDGER.format(ledger=ledger) + "exec sleep 1000")
-    follower = place.script("follower.sh", LEDGER.format(ledger=ledger))
+    leader = write_script(place.path / "leader.sh", LEDGER.format(ledger=ledger) + "exec sleep 1000")
+    follower = write_script(place.path / "follower.sh", LEDGER.format(ledger=ledger))
     cluster.up("--leader-script", leader, "--follower-script", follower)
     with monitoring(cluster) as monitor:
         story = LeaderChanges(cluster)

@@ -5,6 +5,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.executables import write_script
 from tests.promises.promises_rig import LIMIT_S, figures, size, wait_for
 
 pytestmark = [pytest.mark.processes, pytest.mark.timeout(LIMIT_S)]
@@ -19,7 +20,11 @@ class Slow:
             "PYTHONPATH": f"{faulty}:{place.environment['PYTHONPATH']}",
         }
         (place.path / "starts").touch()
-        cluster.up("--leader-script", place.script("lead", f"echo >> {place.path}/starts; exec sleep 999"), nodes=3)
+        cluster.up(
+            "--leader-script",
+            write_script(place.path / "lead", f"echo >> {place.path}/starts; exec sleep 999"),
+            nodes=3,
+        )
         wait_for("the script runs", self.starts)
 
     def starts(self):

@@ -13,6 +13,7 @@ import pytest
 
 from tests.awaiting import eventually
 from tests.cluster.cluster_rig import Clusters, lent
+from tests.executables import write_script
 from tests.manual import ROOT, environment
 
 PAGE = (ROOT / "zraft" / "docs" / "state-machines.md").read_text()
@@ -27,8 +28,7 @@ def reader() -> Iterator[Clusters]:
         made.place.chmod(0o755)
         (made.place / "bin").mkdir()
         for name, words in (("zraft", "-P -m zraft"), ("python", "")):
-            (made.place / "bin" / name).write_text(f'#!/bin/sh\nexec {sys.executable} {words} "$@"\n')
-            (made.place / "bin" / name).chmod(0o755)
+            write_script(made.place / "bin" / name, f'exec {sys.executable} {words} "$@"')
         made.environment = environment(made.place)
         try:
             yield made

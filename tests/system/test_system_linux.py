@@ -10,6 +10,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.executables import write_script
 from zraft import linux
 from zraft.system import libc, procfs
 
@@ -17,9 +18,9 @@ from zraft.system import libc, procfs
 @pytest.fixture
 def nested(tmp_path: Path) -> Iterator[subprocess.Popen]:
     """Start a script in a script in a script, under a name made to deceive."""
-    script = tmp_path / "a) S 1 1"
-    script.write_text('#!/bin/sh\nif [ "$1" = 0 ]; then echo up; exec sleep 60; else "$0" $(($1 - 1)) & wait; fi\n')
-    script.chmod(0o755)
+    script = write_script(
+        tmp_path / "a) S 1 1", 'if [ "$1" = 0 ]; then echo up; exec sleep 60; else "$0" $(($1 - 1)) & wait; fi'
+    )
     process = subprocess.Popen([script, "4"], stdout=subprocess.PIPE, start_new_session=True)
     assert process.stdout is not None
     assert process.stdout.readline() == b"up\n"

@@ -11,6 +11,7 @@ import pytest
 
 from tests.awaiting import PATIENCE_S, alive, eventually
 from tests.cluster.cluster_rig import lent
+from tests.executables import write_script
 from tests.system.posix_python import CALLS, install
 from zraft.linux import descendants
 
@@ -42,10 +43,7 @@ def system(request):
 
 
 def script(system, text):
-    path = system.place / "lead"
-    path.write_text(f"#!/bin/sh\ncd {system.place}\n{text}\n")
-    path.chmod(0o755)
-    return str(path)
+    return str(write_script(system.place / "lead", f"cd {system.place}\n{text}"))
 
 
 def noted(system, count):
