@@ -19,8 +19,8 @@ from concurrent.futures import ThreadPoolExecutor
 
 from benchhosts import joined_hosts
 
+from tests.awaiting import SOON_S, eventually
 from tests.promises.promises_bridge import Bridge, Machine
-from tests.promises.promises_rig import wait_for
 from zraft.config.schema import Heartbeat
 
 OURS, DEFAULT, FREQUENT = ADDRESSES = ("10.0.0.100", "10.0.0.101", "10.0.0.102")
@@ -110,7 +110,7 @@ class Subnet:
     def gaps(self, fault: str, delay_s: float) -> list[float]:
         """Return the gap of each address, for a fault that comes `delay_s` after an advertisement."""
         first, others = self._first, self._hosts[1:]
-        wait_for("the addresses stay on the first host", lambda: self._prepare(delay_s), PATIENCE_S)
+        eventually("the addresses stay on the first host", lambda: self._prepare(delay_s), PATIENCE_S)
         if fault == HOST_LOSS:
             with self._bridge.unplugged(first):
                 return self._await_answers(others)
@@ -147,7 +147,7 @@ class Subnet:
             listed = [host.run("ip", "-o", "address") for host in self._hosts]
             return all([f" {each}/" in text for text in listed] == [True, False, False] for each in ADDRESSES)
 
-        wait_for("only the first host has the addresses", gathered)
+        eventually("only the first host has the addresses", gathered, SOON_S)
         self._client.run("ip", "neighbour", "flush", "all")  # Two masters of keepalived may leave a wrong entry.
         self._record.write_text("")
         self._await_answers(self._hosts)
@@ -161,7 +161,7 @@ class Subnet:
             counts = (sum(at > since and name in names for name, at in self._answers(each)) for each in ADDRESSES)
             return min(counts) >= STEADY_ANSWERS
 
-        wait_for("all addresses answer", steady)
+        eventually("all addresses answer", steady, SOON_S)
         moments = ([at for _, at in self._answers(each)] for each in ADDRESSES)
         return [max(later - earlier for earlier, later in itertools.pairwise(each)) for each in moments]
 

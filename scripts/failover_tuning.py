@@ -13,8 +13,8 @@ from concurrent.futures import ThreadPoolExecutor
 
 from benchhosts import joined_hosts
 
+from tests.awaiting import eventually
 from tests.promises.promises_bridge import Bridge, Machine
-from tests.promises.promises_rig import wait_for
 from zraft import config
 from zraft.config.edit import with_value
 
@@ -69,7 +69,7 @@ class TunedCluster:
         """Return the time from the loss of the leader's host to the start of the next script."""
         with self._bridge.unplugged(self._holder()):
             began, before = time.time(), len(self._starts())
-            return wait_for("the next script starts", lambda: self._starts()[before:], PATIENCE_S)[0][1] - began
+            return eventually("the next script starts", lambda: self._starts()[before:], PATIENCE_S)[0][1] - began
 
     def longest_blip(self, count: int) -> float:
         """Return the longest blip that the script survives `count` times in a row, or 0."""
@@ -90,7 +90,7 @@ class TunedCluster:
             leader, starts = self._hosts[0].leader(within_s=PATIENCE_S)["node"], self._starts()
             return next((each for each in self._hosts if starts and each.name == leader == starts[-1][0]), None)
 
-        holder = wait_for("the leader runs its script", settled, PATIENCE_S)
+        holder = eventually("the leader runs its script", settled, PATIENCE_S)
         time.sleep(random.uniform(0, 0.1))  # noqa: S311 - any moment between two heartbeats
         return holder
 

@@ -7,18 +7,37 @@ from typing import Any
 
 PATIENCE_S = 45.0
 """How long a test waits for an event before it fails. It can be long, because a test waits only until the event."""
-_PAUSE_S = 0.01
+SOON_S = 20.0
+"""The shorter limit for what the manual promises."""
+FINE_PAUSE_S = 0.005
+"""The pause of a wait whose time is measured."""
 
 
-def eventually(what: str | Callable[[], str], condition: Callable[[], Any], within_s: float = PATIENCE_S) -> Any:
-    """Wait until `condition` returns a true value, and return it.
+class Overdue(AssertionError):
+    """An awaited event has not happened in time."""
 
-    `what` describes the expected event, or returns a description.
+
+def eventually(
+    what: str | Callable[[], str],
+    condition: Callable[[], Any],
+    within_s: float = PATIENCE_S,
+    *,
+    pause_s: float = 0.01,
+    step: Callable[[], object] | None = None,
+) -> Any:
+    """Wait until `condition` returns a true value, and return it; raise `Overdue` after `within_s`.
+
+    `what` describes the expected event, or returns a description. Between two tries it sleeps for `pause_s`, or calls
+    `step` instead, such as a function that reads the next message.
     """
     deadline = time.monotonic() + within_s
     while not (found := condition()):
-        assert time.monotonic() < deadline, f"not within {within_s} s: {what if isinstance(what, str) else what()}"
-        time.sleep(_PAUSE_S)
+        if time.monotonic() >= deadline:
+            raise Overdue(f"not within {within_s} s: {what if isinstance(what, str) else what()}")
+        if step is not None:
+            step()
+        elif pause_s:
+            time.sleep(pause_s)
     return found
 
 

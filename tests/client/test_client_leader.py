@@ -34,10 +34,9 @@ class Watcher:
             self.told.append((found.node, found.term))
 
     def until(self, *told: tuple[str, int]) -> None:
-        deadline = time.monotonic() + WAIT_S
-        while self.told != list(told):
-            assert time.monotonic() < deadline, f"not within {WAIT_S} s: {told}; reported so far {self.told}"
-            self.turn()
+        eventually(
+            lambda: f"{told}; reported so far {self.told}", lambda: self.told == list(told), WAIT_S, step=self.turn
+        )
 
 
 @pytest.fixture

@@ -7,6 +7,7 @@ import msgspec
 import pytest
 import zmq
 
+from tests.awaiting import eventually
 from zraft.client.observe.subscriptions import Feed, Sources
 from zraft.wire import events
 from zraft.wire.events import Event
@@ -24,14 +25,14 @@ class Watcher:
         self.lost = 0
 
     def until(self, condition: Callable[[], bool], what: str) -> None:
-        deadline = time.monotonic() + WAIT_S
-        while not condition():
-            assert time.monotonic() < deadline, f"not within {WAIT_S} s: {what}; seen {self.seen}"
-            ready = self.sources.wait(20)
-            for item in self.sources.take(ready, time.monotonic() * 1_000):
-                self.lost += item.delivery.lost
-                self.seen += item.delivery.events
-                self.shown += item.delivery.events[item.delivery.hidden :]
+        eventually(lambda: f"{what}; seen {self.seen}", condition, WAIT_S, step=self._take)
+
+    def _take(self) -> None:
+        ready = self.sources.wait(20)
+        for item in self.sources.take(ready, time.monotonic() * 1_000):
+            self.lost += item.delivery.lost
+            self.seen += item.delivery.events
+            self.shown += item.delivery.events[item.delivery.hidden :]
 
     def messages(self) -> list[str]:
         return [event.data["message"] for event in self.shown]

@@ -12,6 +12,7 @@ from tempfile import TemporaryDirectory
 import pytest
 import zmq
 
+from tests.awaiting import eventually
 from zraft import config
 from zraft.cluster.commands import Answer, Steps, Task, Wait
 from zraft.cluster.control import ControlClient, ControlServer, ReceivedRequest, Request, decode_request, listens
@@ -130,11 +131,7 @@ def test_server_counts_garbage_and_serves_next_request(control: ControlServer, e
         socket.send_multipart(frames)
     socket.send(b'{"id": 7, "verb": "status"}')
     assert control.socket.poll(5_000)
-    asked = None
-    deadline = time.monotonic() + 5
-    while asked is None and time.monotonic() < deadline:
-        asked = control.receive()
-    assert asked is not None
+    asked = eventually("a request", control.receive, 5, pause_s=0)
     assert asked.request == Request(7, "status")
     assert control.rejected == len(GARBAGE) - 1
     context.destroy(linger=0)
@@ -160,11 +157,12 @@ def test_reply_to_disconnected_client_is_no_error(control: ControlServer, endpoi
     asked = control.receive()
     assert asked is not None
     context.destroy(linger=0)
-    deadline = time.monotonic() + 10
-    while has_way_to(control, asked.identity):
-        assert time.monotonic() < deadline, "the connection stays"
+
+    def reply() -> None:
         control.reply(asked, message="to a client that is disconnecting")
         control.socket.poll(10)  # Leaves the processor to the I/O thread, which closes the connection.
+
+    eventually("the connection ends", lambda: not has_way_to(control, asked.identity), 10, step=reply)
     control.reply(asked, message="to no client")
 
 

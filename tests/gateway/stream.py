@@ -2,11 +2,10 @@
 
 import http.client
 import json
-import time
 from collections.abc import Callable
 from typing import Any, Self
 
-from tests.awaiting import PATIENCE_S
+from tests.awaiting import PATIENCE_S, eventually
 from tests.gateway.gateway_rig import Gateway
 
 
@@ -49,11 +48,7 @@ class Stream:
 
     def until(self, what: str, condition: Callable[[dict[str, Any]], Any]) -> Any:
         """Read until the scene fulfils `condition`; return what that returns."""
-        deadline = time.monotonic() + PATIENCE_S
-        while not (self.scene and (found := condition(self.scene))):
-            assert time.monotonic() < deadline, f"{what}: {self.scene}"
-            self.next()
-        return found
+        return eventually(lambda: f"{what}: {self.scene}", lambda: self.scene and condition(self.scene), step=self.next)
 
 
 def leader_of(scene: dict[str, Any]) -> str | None:

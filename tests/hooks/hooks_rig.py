@@ -106,10 +106,9 @@ class GuardUnderTest:
         return self.lines(seq)
 
     def _until(self, condition: Callable[[], bool], complaint: str) -> None:
-        until = time.monotonic() + PATIENCE_S
-        while not condition():
-            assert time.monotonic() < until, f"{complaint}; the guard said {self.reports}"
-            self.hear(1)
+        eventually(
+            lambda: f"{complaint}; the guard said {self.reports}", condition, PATIENCE_S, step=lambda: self.hear(1)
+        )
 
     def until_closed(self) -> str:
         """Wait until the guard is closed, and return the reason."""

@@ -10,6 +10,7 @@ from typing import Any
 
 import pytest
 
+from tests.awaiting import eventually
 from zraft import linux
 from zraft.hooks.guard import spawn
 from zraft.hooks.guard.run import LINE_BYTES_MAX
@@ -165,10 +166,7 @@ def test_orphaned_descendants_are_killed(guard: Any) -> None:
     guard.shell(
         1, "leader", "(setsid sh -c '(setsid sh -c \"trap : TERM; while :; do sleep 0.1; done\" &)' &); sleep 60"
     )
-    until = time.monotonic() + 15
-    while len(guard.family()) < 3:
-        assert time.monotonic() < until
-        guard.hear(0.02)
+    eventually("three processes", lambda: len(guard.family()) >= 3, 15, step=lambda: guard.hear(0.02))
     guard.process.tell({"kind": "end"})
     guard.until("ended", seq=1)
     assert guard.family() == []

@@ -6,8 +6,9 @@ import msgspec
 import pytest
 import zmq
 
+from tests.awaiting import eventually
 from tests.ports import free_port
-from tests.wire.wires import CLUSTER_ID, Ends, Station, address, eventually, heartbeat, hello
+from tests.wire.wires import CLUSTER_ID, PATIENCE_S, Ends, Station, address, heartbeat, hello
 from zraft.config import Node
 from zraft.hooks.guard.notices import Notices
 from zraft.linux import boot_ms
@@ -148,7 +149,7 @@ def test_request_for_another_cluster_is_refused(ends: Ends, meant: str | None) -
     station = ends.one()
     client = ends.as_client(station, addressed_to(meant))
     client.send_multipart(hello(9, Codec(CLUSTER_ID + 1, "client", 7)))
-    eventually("a refusal", lambda: station.turn() or client.poll(0))
+    eventually("a refusal", lambda: station.turn() or client.poll(0), PATIENCE_S, pause_s=0)
     reply = Codec(CLUSTER_ID, "client", 7).decode(client.recv_multipart(), REPLY_KINDS).message
     assert (reply.id, reply.outcome, station.asked) == (9, Outcome.REFUSED, [])
 
@@ -157,7 +158,7 @@ def test_addressee_that_is_no_text_is_refused(ends: Ends) -> None:
     station = ends.one()
     client = ends.as_client(station, {zmq.METADATA: b"X-To:\xff\x1b[2J"})
     client.send_multipart(hello(9))
-    eventually("a refusal", lambda: station.turn() or client.poll(0))
+    eventually("a refusal", lambda: station.turn() or client.poll(0), PATIENCE_S, pause_s=0)
     assert not station.asked and warnings(station)[0].isprintable()
 
 

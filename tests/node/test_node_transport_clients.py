@@ -6,7 +6,8 @@ from pathlib import Path
 import pytest
 import zmq
 
-from tests.wire.wires import CLUSTER_ID, Ends, eventually, hello
+from tests.awaiting import eventually
+from tests.wire.wires import CLUSTER_ID, PATIENCE_S, Ends, hello
 from zraft.node.transport import CLIENT_QUEUE_MAX
 from zraft.wire.codec import REPLY_KINDS, Codec
 from zraft.wire.requests import Commands, Hello, Outcome, Reply
@@ -52,7 +53,7 @@ def test_receive_returns_at_most_count_max(ends: Ends) -> None:
         taken.extend(some)
         return len(taken) == 10
 
-    eventually("all ten", take)
+    eventually("all ten", take, PATIENCE_S, pause_s=0)
     assert taken == list(range(10))
 
 
@@ -69,7 +70,7 @@ def test_reply_to_disconnected_client_is_counted(ends: Ends, kind: str) -> None:
         station.transport.reply(name, Reply(1, Outcome.DONE))
         return station.transport.dropped["clients"]
 
-    eventually("its going is noticed", counted)
+    eventually("its going is noticed", counted, PATIENCE_S, pause_s=0)
     assert station.reasons("client") == [], "it is no reason for a warning"
     other = ends.as_client(station)
     other.send_multipart(hello(2))

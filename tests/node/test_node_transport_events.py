@@ -7,7 +7,8 @@ from pathlib import Path
 import pytest
 import zmq
 
-from tests.wire.wires import Ends, Station, eventually, frame
+from tests.awaiting import eventually
+from tests.wire.wires import PATIENCE_S, Ends, Station, frame
 from zraft.node.transport import EVENT_QUEUE_MAX, SUBSCRIPTIONS_MAX
 from zraft.wire import events
 from zraft.wire.events import RECENT_MAX, Event, Publisher
@@ -110,7 +111,7 @@ def test_slow_subscriber_sees_gap_and_blocks_nothing(ends: Ends) -> None:
 
     seen = [events.decode(slow.recv_multipart()).seq for _ in range(EVENT_QUEUE_MAX)]
     assert seen == sorted(seen)
-    assert eventually("events go on for it", last)
+    assert eventually("events go on for it", last, PATIENCE_S, pause_s=0)
 
 
 @pytest.mark.parametrize("kind", ["tcp", "ipc"])
@@ -148,7 +149,7 @@ def test_too_many_subscriptions_replace_the_socket(ends: Ends, kind: str) -> Non
         publish("role", role="leader")
         return bool(honest.poll(10))
 
-    eventually("the honest one hears again", hears_again)
+    eventually("the honest one hears again", hears_again, PATIENCE_S, pause_s=0)
     assert station.transport._topics
     if kind == "ipc":
         assert Path(station.me.events.removeprefix("ipc://")).is_socket()

@@ -5,7 +5,8 @@ from pathlib import Path
 import pytest
 import zmq
 
-from tests.wire.wires import CLUSTER_ID, PEER_OUT, Ends, Station, address, eventually, heartbeat, rounds
+from tests.awaiting import eventually
+from tests.wire.wires import CLUSTER_ID, PATIENCE_S, PEER_OUT, Ends, Station, address, heartbeat, rounds
 from zraft.node.peers import GUEST_ROUNDS, GUESTS_MAX, routing_id
 from zraft.wire.codec import Codec
 from zraft.wire.moves import AddressAnswer
@@ -21,7 +22,7 @@ def speak(ends: Ends, station: Station, name: str, endpoint: str, round: int = 1
 
 
 def sends(station: Station, target: str) -> None:
-    eventually(f"a connection to {target}", lambda: station.transport.send(target, heartbeat(9)))
+    eventually(f"a connection to {target}", lambda: station.transport.send(target, heartbeat(9)), PATIENCE_S, pause_s=0)
 
 
 @pytest.mark.parametrize("kind", ["tcp", "ipc"])
@@ -99,7 +100,7 @@ def test_process_at_another_address_gets_only_the_answers_to_its_claims(ends: En
         two.turn()
         return len(two.peers) > 20
 
-    eventually("answers at the new address", answered)
+    eventually("answers at the new address", answered, PATIENCE_S, pause_s=0)
     assert set(two.peers) == {("n1", AddressAnswer(1, 7))}
 
 

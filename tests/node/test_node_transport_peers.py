@@ -7,7 +7,8 @@ from pathlib import Path
 import pytest
 import zmq
 
-from tests.wire.wires import Ends, address, eventually, heartbeat, rounds
+from tests.awaiting import eventually
+from tests.wire.wires import PATIENCE_S, Ends, address, heartbeat, rounds
 from zraft.raft.messages import AppendEntries, Heartbeat, Message
 from zraft.raft.types import Entry, EntryId, EntryKind
 from zraft.wire.codec import Codec
@@ -122,7 +123,9 @@ def test_nothing_is_queued_for_dead_peer(ends: Ends, kind: str) -> None:
     one.until_reached(two, heartbeat(0))
     ends.close(two)
     count = iter(range(1, 1_000_000))
-    eventually("the loss is noticed", lambda: not one.transport.send("n2", heartbeat(next(count))))
+    eventually(
+        "the loss is noticed", lambda: not one.transport.send("n2", heartbeat(next(count))), PATIENCE_S, pause_s=0
+    )
     back = ends.station(two.me, one.me)
     one.until_reached(back, heartbeat(2_000_000))
     assert set(rounds(back.peers)) == {2_000_000}

@@ -6,7 +6,8 @@ import msgspec
 import pytest
 import zmq
 
-from tests.wire.wires import CLUSTER_ID, Ends, Station, eventually, heartbeat, hello, rounds, seal
+from tests.awaiting import eventually
+from tests.wire.wires import CLUSTER_ID, PATIENCE_S, Ends, Station, heartbeat, hello, rounds, seal
 from zraft.raft.messages import AppendEntries, Heartbeat
 from zraft.raft.types import Entry, EntryId, EntryKind
 from zraft.wire.codec import FRAME_BYTES_MAX, Codec
@@ -170,7 +171,7 @@ def test_too_big_frame_disconnects_only_its_sender(ends: Ends, kind: str) -> Non
         station.turn()
         return 2 in rounds(station.peers)
 
-    eventually("the other is back", is_back)
+    eventually("the other is back", is_back, PATIENCE_S, pause_s=0)
     good.send_multipart(Codec(CLUSTER_ID, "n2", 7).encode(heartbeat(3)))
     station.until("the good one", lambda: 3 in rounds(station.peers))
     assert station.rejected == []

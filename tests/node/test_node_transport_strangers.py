@@ -9,7 +9,8 @@ import pytest
 import zmq
 from msgspec.msgpack import encode
 
-from tests.wire.wires import GREETING, Ends, Station, eventually, frame, heartbeat, hello, ready, rounds, seal
+from tests.awaiting import eventually
+from tests.wire.wires import GREETING, PATIENCE_S, Ends, Station, frame, heartbeat, hello, ready, rounds, seal
 from zraft.wire import sockets
 
 SOCKETS = ("peer", "client", "events")
@@ -128,4 +129,6 @@ def test_many_short_connections_are_closed(ends: Ends, station: Station) -> None
         end.sendall(GREETING[: number % 65])
         end.close()
     goes_on(ends, station)
-    eventually("a turn finds nothing left", lambda: station.turn(0) is None and station.rejected == [])
+    eventually(
+        "a turn finds nothing left", lambda: station.turn(0) is None and station.rejected == [], PATIENCE_S, pause_s=0
+    )

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.promises.promises_rig import wait_for
+from tests.awaiting import SOON_S, eventually
 from zraft.discovery.bootstrap import Identity, Proposal
 from zraft.errors import StorageError
 from zraft.node.volume import IDENTITY_NAME, VOTED_NAME, take_directory
@@ -41,7 +41,7 @@ def test_volume_gives_out_the_directories_that_have_voted_last(tmp_path):
     assert taken(tmp_path, 3) == [paths[1], paths[3], paths[4]]
     directories = [take_directory(tmp_path) for _ in paths]
     directories[-1].note_voting()
-    wait_for("the mark", (paths[0] / VOTED_NAME).exists)
+    eventually("the mark", (paths[0] / VOTED_NAME).exists, SOON_S)
     for each in directories:
         each.lock.release()
     assert taken(tmp_path, 1) == paths[:1]

@@ -18,9 +18,9 @@ from typing import Any
 
 import pytest
 
+from tests.awaiting import SOON_S
 from tests.networktools import needs_root_and
 from tests.promises.promises_hosts import Host
-from tests.promises.promises_rig import PATIENCE_S
 
 needs_bridge = needs_root_and("ip", "nft", "unshare", "nsenter", "hostname", untested="machines on a bridge are")
 _OWN = ("--net", "--mount", "--uts")
@@ -96,7 +96,7 @@ class Machine(Host):
         try:
             yield results
             process.stdin.close()
-            process.wait(3 * PATIENCE_S)
+            process.wait(3 * SOON_S)
         finally:
             process.kill()
             for reader in readers:

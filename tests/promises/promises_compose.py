@@ -13,10 +13,11 @@ from collections.abc import Iterable
 
 import yaml
 
+from tests.awaiting import SOON_S, eventually
 from tests.networktools import needs_root_and
 from tests.promises.promises_bridge import Bridge, Machine
 from tests.promises.promises_hosts import Host
-from tests.promises.promises_rig import PATIENCE_S, Place, wait_for
+from tests.promises.promises_rig import Place
 from tests.sandbox import ROOT, ZRAFT
 
 needs_name_server = needs_root_and("dnsmasq", "getent", untested="replicas that are found by a name are")
@@ -39,7 +40,7 @@ class Compose:
             "dnsmasq", "--no-daemon", "--conf-file=/dev/null", "--no-resolv", "--no-hosts", f"--local=/{NAME}/",
             f"--addn-hosts={self._records}", "--log-facility=/dev/null",
         )  # fmt: skip
-        wait_for("the name server listens", lambda: ":0035 " in self._resolver.run("cat", "/proc/net/udp"))
+        eventually("the name server listens", lambda: ":0035 " in self._resolver.run("cat", "/proc/net/udp"), SOON_S)
         self._outside = self.container()
         self.client = self._with_variables(self._outside, "node")
         """A container without a node, with the variables of one."""
@@ -70,8 +71,8 @@ class Compose:
         for each in containers:
             self.running[each].terminate()
         for each in containers:
-            assert self.running.pop(each).wait(PATIENCE_S) == 0, each.output
-            wait_for(f"{each} has no process", lambda each=each: not each.processes())
+            assert self.running.pop(each).wait(SOON_S) == 0, each.output
+            eventually(f"{each} has no process", lambda each=each: not each.processes(), SOON_S)
         self.announce()
 
     def signal_all(self, container: Machine, number: signal.Signals) -> None:

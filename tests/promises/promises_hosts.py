@@ -19,8 +19,9 @@ from typing import Any
 import pytest
 import yaml
 
+from tests.awaiting import SOON_S, eventually
 from tests.networktools import needs_root_and
-from tests.promises.promises_rig import PATIENCE_S, Place, Worker, wait_for
+from tests.promises.promises_rig import Place, Worker
 from tests.sandbox import ZRAFT
 
 needs_namespaces = needs_root_and("ip", "tc", "unshare", "nsenter", untested="several hosts are")
@@ -107,7 +108,7 @@ class Host:
         asking = self.start(*ZRAFT, "status", "--json", stdout=subprocess.PIPE, stderr=subprocess.DEVNULL)
         return {row["node"]: row for row in json.loads(asking.communicate(timeout=60)[0] or '{"nodes": []}')["nodes"]}
 
-    def leader(self, nodes: int = 3, within_s: float = PATIENCE_S) -> dict[str, Any]:
+    def leader(self, nodes: int = 3, within_s: float = SOON_S) -> dict[str, Any]:
         """Wait until so many nodes follow a leader and have its entries; return its status.
 
         Only then may it fail: a node that started late cannot vote until the leader has registered it.
@@ -121,7 +122,7 @@ class Host:
             leaders = (row for row in rows if row.get("role") == "leader")
             return next((x for x in leaders if sum(follows(row, x) for row in rows) == nodes), None)
 
-        return wait_for(f"{nodes} nodes agree on a leader", agreed, within_s)
+        return eventually(f"{nodes} nodes agree on a leader", agreed, within_s)
 
     def replace_file(self, path: str, text: str) -> None:
         """Give a file of the system, such as /etc/hosts, another text on this host only."""

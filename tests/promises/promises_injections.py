@@ -25,6 +25,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import NamedTuple
 
+from tests.awaiting import Overdue, eventually
 from tests.executables import write_program
 from tests.sandbox import ZRAFT, children, clean_environment, kill_all, processes_of
 
@@ -139,22 +140,22 @@ class Trial:
         call, error, place = self.injection
         inject = ["-e", f"trace={call}", "-e", f"inject={call}:error={error}:when={place}"]
         strace = self._start("strace", "-f", "--seccomp-bpf", "-qq", "-o", "/dev/null", *inject)
-        _until(lambda: "leader" in self._told() or strace.poll() is not None, LED_S)
+        _happens(lambda: "leader" in self._told() or strace.poll() is not None, LED_S)
         for pid in children(strace.pid):
             with suppress(ProcessLookupError):
                 os.kill(pid, signal.SIGKILL)
         before = len(self._told())
         old, node = self._left(), self._start()
-        runs = _until(lambda: "leader" in self._told()[before:], PATIENCE_S)
+        runs = _happens(lambda: "leader" in self._told()[before:], PATIENCE_S)
         if not runs and place == 1 and call in STARTING:
             for pid in old:
                 with suppress(ProcessLookupError):
                     os.kill(pid, signal.SIGKILL)
-            runs = _until(lambda: "leader" in self._told()[before:], PATIENCE_S)
+            runs = _happens(lambda: "leader" in self._told()[before:], PATIENCE_S)
         if not runs:
             return f"the next node does not run its script (exit code {node.poll()}): {self._last_line()}"
         node.terminate()
-        if not _until(lambda: node.poll() is not None and not self._left(), PATIENCE_S):
+        if not _happens(lambda: node.poll() is not None and not self._left(), PATIENCE_S):
             return f"left after the end: {self._left()}"
         return "two leader scripts at once" if "overlap" in self._told() else ""
 
@@ -182,12 +183,11 @@ class Trial:
         return processes_of(self.place)
 
 
-def _until(condition: Callable[[], bool], within_s: float) -> bool:
-    deadline = time.monotonic() + within_s
-    while not condition():
-        if time.monotonic() > deadline:
-            return False
-        time.sleep(0.01)
+def _happens(condition: Callable[[], bool], within_s: float) -> bool:
+    try:
+        eventually("the next step of the trial", condition, within_s)
+    except Overdue:
+        return False
     return True
 
 

@@ -10,7 +10,8 @@ from typing import NamedTuple
 
 import msgspec
 
-from tests.promises.promises_rig import NODES, PATIENCE_S, Cluster, wait_for
+from tests.awaiting import SOON_S, eventually
+from tests.promises.promises_rig import NODES, Cluster
 from zraft.raft.types import NodeId
 from zraft.wire.events import Event
 
@@ -41,7 +42,9 @@ class Monitor:
 
     def hears(self) -> None:
         """Wait until it has printed an event of every node."""
-        wait_for("the monitor hears all nodes", lambda: {seen.event.node for seen in list(self.seen)} >= set(NODES))
+        eventually(
+            "the monitor hears all nodes", lambda: {seen.event.node for seen in list(self.seen)} >= set(NODES), SOON_S
+        )
 
     def roles(self) -> list[Seen]:
         """Return the events of role changes, in the order of their arrival."""
@@ -58,8 +61,8 @@ class Monitor:
     def close(self) -> None:
         """End it as Ctrl-C does."""
         self._process.send_signal(signal.SIGINT)
-        self._process.wait(PATIENCE_S)
-        self._reader.join(PATIENCE_S)
+        self._process.wait(SOON_S)
+        self._reader.join(SOON_S)
 
 
 @contextlib.contextmanager

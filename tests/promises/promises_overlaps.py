@@ -22,9 +22,10 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import NamedTuple
 
+from tests.awaiting import SOON_S, eventually
 from tests.promises.promises_harm import GRACE_MS, HARMS, Victim
 from tests.promises.promises_ledger import MODES, Ledger, Line
-from tests.promises.promises_rig import NODES, Cluster, Led, Place, median, wait_for
+from tests.promises.promises_rig import NODES, Cluster, Led, Place, median
 from zraft.raft.types import NodeId
 
 PATIENCE_S = 30.0
@@ -95,7 +96,7 @@ class Chaos:
 
     def _steady(self) -> tuple[Led, Line]:
         """Wait until all nodes follow one leader and its script has all its children; return both."""
-        return wait_for("the leader of all nodes has its script running", self._holder, PATIENCE_S)
+        return eventually("the leader of all nodes has its script running", self._holder, PATIENCE_S)
 
     def _holder(self) -> tuple[Led, Line] | None:
         led = self._cluster.whole(self._nodes)
@@ -117,7 +118,7 @@ class Chaos:
     def _not_cleaned(self, node: NodeId) -> list[str]:
         """Check that `follower` has run last on a former leader, unless it leads again."""
         try:
-            wait_for("follower", lambda: self._clean(node), PATIENCE_S)
+            eventually("follower", lambda: self._clean(node), PATIENCE_S)
         except AssertionError:
             return [f"the last script on {node}, which led, was {self._ledger.last(node)!r}"]
         return []
@@ -142,7 +143,9 @@ def run(place: Place, trials: int, seed: int, nodes: int, say: Callable[[str], N
         cluster.say("down")
         place.gone(5)
         led = {trial.node for trial in done}
-        wait_for("follower was the last everywhere", lambda: all(ledger.last(node) == "follower" for node in led))
+        eventually(
+            "follower was the last everywhere", lambda: all(ledger.last(node) == "follower" for node in led), SOON_S
+        )
     return done
 
 

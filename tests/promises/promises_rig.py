@@ -13,6 +13,7 @@ from typing import Any, NamedTuple, Self, TypeVar
 
 import msgspec
 
+from tests.awaiting import FINE_PAUSE_S, SOON_S, eventually
 from tests.sandbox import ZRAFT, clean_environment, kill_all, proc_file, processes_of
 from zraft import Client, config
 from zraft.client.transport.status import ask, ask_nodes
@@ -24,11 +25,9 @@ SOAK = os.environ.get("ZRAFT_SOAK") == "1"
 """Whether tests run at full size, instead of the size for continuous integration."""
 LIMIT_S = 1_200 if SOAK else 240
 """Time limit of one test."""
-PATIENCE_S = 20.0
 NODES = ("n1", "n2", "n3", "n4", "n5")
 
 Size = TypeVar("Size")
-Found = TypeVar("Found")
 
 
 def size(ci: Size, full: Size) -> Size:
@@ -39,15 +38,6 @@ def size(ci: Size, full: Size) -> Size:
 def figures(promise: str, text: str) -> None:
     """Print a line with measurements; pytest shows it with ``-s``."""
     print(f"\n[{promise}] {text}", flush=True)
-
-
-def wait_for(what: str, condition: Callable[[], Found | None], within_s: float = PATIENCE_S) -> Found:
-    """Wait until the condition returns a true value; return it."""
-    deadline = time.monotonic() + within_s
-    while not (found := condition()):
-        assert time.monotonic() < deadline, f"not within {within_s} s: {what}"
-        time.sleep(0.005)
-    return found
 
 
 def median(values: list[float]) -> float:
@@ -123,10 +113,7 @@ class Place:
     def gone(self, within_s: float) -> float:
         """Wait until no process is left; return how many seconds it took."""
         began = time.monotonic()
-        deadline = began + within_s
-        while remains := self.remains():
-            assert time.monotonic() < deadline, f"left after {within_s} s: {remains}"
-            time.sleep(0.01)
+        eventually(lambda: f"no process is left of {self.remains()}", lambda: not self.remains(), within_s)
         return time.monotonic() - began
 
     def log_lines(self) -> list[str]:
@@ -213,7 +200,7 @@ class Cluster:
 
     def led(self, after: Led) -> Led:
         """Wait for a leader of a newer term than `after`; return it."""
-        return wait_for(f"there is a leader after {after}", lambda: self.newer(after))
+        return eventually(f"there is a leader after {after}", lambda: self.newer(after), SOON_S, pause_s=FINE_PAUSE_S)
 
     def transfer(self, led: Led) -> None:
         """Ask the leader to transfer leadership to any other node."""
@@ -223,7 +210,7 @@ class Cluster:
 
     def whole(self, nodes: int = len(NODES)) -> Led:
         """Wait until `nodes` nodes answer, one leads, and all others follow it; return the leader."""
-        return wait_for(f"{nodes} nodes agree on a leader", lambda: self._agreed(nodes))
+        return eventually(f"{nodes} nodes agree on a leader", lambda: self._agreed(nodes), SOON_S, pause_s=FINE_PAUSE_S)
 
     def _agreed(self, nodes: int) -> Led | None:
         statuses = self.statuses()
@@ -258,7 +245,7 @@ class Worker(threading.Thread):
 
     def __exit__(self, *_: object) -> None:
         self._stopping.set()
-        self.join(PATIENCE_S + 60)
+        self.join(SOON_S + 60)
         assert not self.is_alive(), "a worker does not stop"
         if self._failure is not None:
             raise self._failure

@@ -9,8 +9,9 @@ from contextlib import ExitStack
 
 import pytest
 
+from tests.awaiting import SOON_S, eventually
 from tests.promises.promises_bridge import Bridge, Machine, needs_bridge
-from tests.promises.promises_rig import LIMIT_S, wait_for
+from tests.promises.promises_rig import LIMIT_S
 
 pytestmark = [pytest.mark.processes, pytest.mark.timeout(LIMIT_S), needs_bridge]
 
@@ -39,7 +40,7 @@ def test_bridge_cuts_heals_and_moves(bridge: Bridge):
 
         def hears(machine: Machine, numbers: str) -> None:
             known = len(heard[machine])
-            wait_for(f"{machine} hears {numbers}", lambda: heard[machine][known:][-3:] == [list(numbers)] * 3)
+            eventually(f"{machine} hears {numbers}", lambda: heard[machine][known:][-3:] == [list(numbers)] * 3, SOON_S)
 
         hears(a, "123")
         assert len(a.processes()) == 1

@@ -4,8 +4,9 @@ import sys
 
 import pytest
 
+from tests.awaiting import SOON_S, eventually
 from tests.promises.promises_hosts import Host, Network, configure, entry, needs_namespaces
-from tests.promises.promises_rig import LIMIT_S, Place, wait_for
+from tests.promises.promises_rig import LIMIT_S, Place
 from tests.sandbox import ZRAFT
 
 pytestmark = [pytest.mark.processes, pytest.mark.timeout(LIMIT_S), needs_namespaces]
@@ -39,7 +40,7 @@ factory.close(0)
 
 def await_renewals(host: Host, count: int) -> None:
     goal = host.output.count("renewed\n") + count
-    wait_for(f"{count} renewals", lambda: host.output.count("renewed\n") >= goal or "halts\n" in host.output)
+    eventually(f"{count} renewals", lambda: host.output.count("renewed\n") >= goal or "halts\n" in host.output, SOON_S)
 
 
 @pytest.mark.parametrize(
@@ -54,7 +55,7 @@ def test_default_lock_and_singleton_survive(network: Network, place: Place, node
     holder.leader(nodes)
     lock = holder.start(*ZRAFT, "lock", "job", "--", "sh", "-c", "echo works; exec sleep 600")
     holder.start(sys.executable, "-c", HOLDER)
-    wait_for("both work", lambda: holder.output.count("works\n") == 2)
+    eventually("both work", lambda: holder.output.count("works\n") == 2, SOON_S)
     if fault == "cut":
         network.cut(2)
     else:

@@ -5,9 +5,10 @@ import signal
 
 import pytest
 
+from tests.awaiting import SOON_S, eventually
 from tests.promises.promises_bridge import Bridge, needs_bridge
 from tests.promises.promises_hosts import Host, configure, local_nodes
-from tests.promises.promises_rig import LIMIT_S, wait_for
+from tests.promises.promises_rig import LIMIT_S
 
 pytestmark = [pytest.mark.processes, pytest.mark.timeout(LIMIT_S)]
 
@@ -31,15 +32,15 @@ def test_broken_links_are_named(bridge: Bridge) -> None:
     def said(*words: str) -> str:
         return " ".join(outside.zraft(*words, *config, code=None).split())
 
-    wait_for("a leads", lambda: "a leads term" in said("leader", "--transfer", "a"))
+    eventually("a leads", lambda: "a leads term" in said("leader", "--transfer", "a"), SOON_S)
     bridge.cut([hosts["b"]], [hosts["c"]])
     bridge.cut([outside], [hosts["a"]])
-    wait_for("the followers are believed", lambda: "DEGRADED a leads, according to b c" in said("status"))
+    eventually("the followers are believed", lambda: "DEGRADED a leads, according to b c" in said("status"), SOON_S)
     for command in (("kv", "put", "k", "v"), ("member", "promote", "b")):
         assert "only followers, not their leader a at tcp://10.0.0.1:7101" in said(*command, "--timeout", "2")
-    wait_for("the link is named", lambda: "broken between b and c" in hosts["a"].zraft("status", *config), 60)
+    eventually("the link is named", lambda: "broken between b and c" in hosts["a"].zraft("status", *config), 60)
     bridge.heal()
-    wait_for("the link is back", lambda: said("status").startswith("OK"), 60)
+    eventually("the link is back", lambda: said("status").startswith("OK"), 60)
 
 
 @pytest.mark.thorough
@@ -58,12 +59,16 @@ def test_starved_leader_is_named(here: Host) -> None:
     for hog in hogs:
         os.sched_setaffinity(hog, cpu)
         os.kill(hog, signal.SIGCONT)
-    wait_for("another node leads", lambda: any((row["term"] or 0) > leader["term"] for row in here.statuses().values()))
+    eventually(
+        "another node leads",
+        lambda: any((row["term"] or 0) > leader["term"] for row in here.statuses().values()),
+        SOON_S,
+    )
     for file in here.place.path.glob("*.hogs"):
         for pid in file.read_text().split():
             os.kill(int(pid), signal.SIGKILL)
     os.sched_setaffinity(leader["pid"], os.sched_getaffinity(0))
     starved = f"{leader['node']} was starved of CPU"
-    wait_for("status names it", lambda: starved in " ".join(here.zraft("status").split()))
-    wait_for("leaders names it", lambda: starved in here.zraft("leaders"))
-    wait_for("the log names it", lambda: "this node was starved of CPU" in here.output)
+    eventually("status names it", lambda: starved in " ".join(here.zraft("status").split()), SOON_S)
+    eventually("leaders names it", lambda: starved in here.zraft("leaders"), SOON_S)
+    eventually("the log names it", lambda: "this node was starved of CPU" in here.output, SOON_S)

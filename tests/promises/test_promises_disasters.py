@@ -10,12 +10,13 @@ from contextlib import suppress
 
 import pytest
 
+from tests.awaiting import SOON_S, eventually
 from tests.compatibility.released_versions import V0_11, unpack
 from tests.executables import write_script
 from tests.ports import free_ports_in_a_row
 from tests.promises.promises_hosts import Host, configure, local_nodes
 from tests.promises.promises_joined import listen
-from tests.promises.promises_rig import LIMIT_S, size, wait_for
+from tests.promises.promises_rig import LIMIT_S, size
 from tests.sandbox import ROOT, ZRAFT
 from zraft import Client, config
 from zraft.client.transport.status import ask_statuses
@@ -41,13 +42,16 @@ class Hosts:
         for name in "bc":
             self.enter(name, "join", token)
         with self.client("a") as client:
-            wait_for("three voters", lambda: [each.role for each in client.members.list().members] == ["voter"] * 3)
+            eventually(
+                "three voters", lambda: [each.role for each in client.members.list().members] == ["voter"] * 3, SOON_S
+            )
             self["a"].zraft("key", "create", "app", "--role", "write", "--output", self.path / "app.yaml")
             client.kv.put("greeting", b"hello")
             last = client.members.list().last_index
-        wait_for(
+        eventually(
             "all have applied it",
             lambda: all(self.says(name, lambda seen: seen.last_applied >= last) for name in "abc"),
+            SOON_S,
         )
         self.id = f"{self.config('a').cluster_id:016x}"
 
@@ -80,7 +84,7 @@ class Hosts:
         return status is not None and bool(condition(status))
 
     def until(self, names: str, what: str, condition) -> None:
-        wait_for(f"{names}: {what}", lambda: all(self.says(name, condition) for name in names))
+        eventually(f"{names}: {what}", lambda: all(self.says(name, condition) for name in names), SOON_S)
 
     def led(self) -> list[tuple[str, int]]:
         return [(name, int(token)) for name, token in map(str.split, (self.path / "led").read_text().splitlines())]
@@ -89,7 +93,7 @@ class Hosts:
         self.stop("abc")
         self["c"].zraft("cluster", "recover", "--yes-lose", self.id)
         self.start("c")
-        wait_for("the script of c", lambda: any(token > 1_000_000 for _, token in self.led()))
+        eventually("the script of c", lambda: any(token > 1_000_000 for _, token in self.led()), SOON_S)
 
     def let_old_side_serve(self) -> None:
         self.stop("c")
@@ -139,7 +143,7 @@ def test_night_goes_as_the_manual_tells_it(here: Host, ending: str, value: bytes
     with Client(hosts.path / "app.yaml", timeout_s=30) as client:
         assert client.kv.get("greeting") == value
         term = client.header.term
-    wait_for("the script of this term", lambda: hosts.led()[-1][1] >= term)
+    eventually("the script of this term", lambda: hosts.led()[-1][1] >= term, SOON_S)
     tokens = [token for _, token in hosts.led()]
     assert tokens == sorted({*tokens})
     assert hosts["b"].zraft("verify").startswith("all 3 nodes agree")
@@ -189,10 +193,10 @@ def test_clients_do_not_go_back_and_everything_tells_of_a_split_brain(here: Host
     assert "SPLIT BRAIN" in hosts["c"].zraft("verify", code=5)
     assert "only the side of a" in hosts["a"].zraft("snapshot", "save", "loser.snap")
     hosts["a"].start(*ZRAFT, "monitor", "--brief")
-    wait_for("the monitor's line", lambda: "a b. See zraft status" in here.output)
+    eventually("the monitor's line", lambda: "a b. See zraft status" in here.output, SOON_S)
     url = f"http://127.0.0.1:{free_ports_in_a_row(1)}"
     hosts["a"].start(*ZRAFT, "gateway", "--node", "a", "--listen", url.removeprefix("http://"))
-    wait_for("the metric", lambda: "zraft_split_brain 1" in fetched(f"{url}/metrics"))
+    eventually("the metric", lambda: "zraft_split_brain 1" in fetched(f"{url}/metrics"), SOON_S)
     assert fetched(f"{url}/readyz").startswith("503 SPLIT BRAIN")
 
 
@@ -202,7 +206,7 @@ def test_node_that_was_removed_while_away_runs_no_script_and_cannot_recover(here
     hosts["a"].zraft("member", "remove", "c", "--yes")
     (hosts.path / "led").write_text("")
     hosts.start("c")
-    wait_for("c is shown as removed", lambda: re.search(r"(?m)^c +removed", hosts["c"].zraft("status")))
+    eventually("c is shown as removed", lambda: re.search(r"(?m)^c +removed", hosts["c"].zraft("status")), SOON_S)
     assert hosts["c"].zraft("kv", "get", "greeting") == "hello"
     hosts.stop("c")
     assert "the quorum is not lost" in hosts["c"].zraft("cluster", "recover", "--yes-lose", hosts.id, code=2)
@@ -217,7 +221,7 @@ def test_cluster_that_the_last_release_has_recovered_serves(here: Host) -> None:
     hosts.start("c")
     hosts["c"].zraft("kv", "put", "more", "1", "--timeout", "20")
     assert hosts["c"].zraft("kv", "get", "greeting") == "hello"
-    wait_for("status sees both sides", lambda: "SPLIT BRAIN" in hosts["a"].zraft("status"))
+    eventually("status sees both sides", lambda: "SPLIT BRAIN" in hosts["a"].zraft("status"), SOON_S)
     assert "member replace" not in hosts["a"].zraft("status")
 
 

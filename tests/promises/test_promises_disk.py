@@ -10,7 +10,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.promises.promises_rig import LIMIT_S, NODES, Cluster, Led, Worker, figures, size, wait_for
+from tests.awaiting import SOON_S, eventually
+from tests.promises.promises_rig import LIMIT_S, NODES, Cluster, Led, Worker, figures, size
 from zraft import Client
 from zraft.raft.types import NodeId
 from zraft.storage.records import read_batches
@@ -46,7 +47,7 @@ class Ledger:
     def await_more(self, count: int) -> None:
         """Wait until `count` more puts are acknowledged."""
         goal = len(self.acknowledged) + count
-        wait_for(f"{count} more puts", lambda: len(self.acknowledged) >= goal or None)
+        eventually(f"{count} more puts", lambda: len(self.acknowledged) >= goal or None, SOON_S)
 
     def check(self, client: Client) -> None:
         """Check that all acknowledged keys are there."""
@@ -76,7 +77,7 @@ def started(cluster: Cluster, **environment: str) -> Led:
 
 def failed(cluster: Cluster, node: NodeId) -> str:
     """Wait until a node has exited because of its disk; return the reason."""
-    return wait_for(f"{node} has failed", lambda: why_failed(cluster, node) or None)
+    return eventually(f"{node} has failed", lambda: why_failed(cluster, node) or None, SOON_S)
 
 
 def why_failed(cluster: Cluster, node: NodeId) -> str:
@@ -101,7 +102,7 @@ def test_node_exits_after_first_failed_sync(cluster: Cluster) -> None:
         for node in THREE:
             order = cluster.place.path / f"{node}.fail"
             order.touch()
-            wait_for(f"{node} has failed", lambda order=order: not order.exists() or None)
+            eventually(f"{node} has failed", lambda order=order: not order.exists() or None, SOON_S)
             why = failed(cluster, node)
             assert why.startswith(("cannot write ", "cannot prepare a segment "))  # Whichever syncs first.
             assert "Input/output error; find the cause" in why
@@ -186,7 +187,9 @@ def test_flipped_bit_on_one_node_loses_no_write(cluster: Cluster) -> None:
         hit = led.node if number % 2 == 0 else chosen.choice(THREE)
         where = flip(cluster.directory / "data" / hit, chosen, last=number % 3 != 2)
         cluster.up(nodes=3)
-        wait_for(f"{hit} tells of {where}", lambda hit=hit: "damaged at offset" in told_by(cluster, hit) or None)
+        eventually(
+            f"{hit} tells of {where}", lambda hit=hit: "damaged at offset" in told_by(cluster, hit) or None, SOON_S
+        )
         with cluster.client() as client:
             ledger.check(client)
         state = cluster.processes()[hit]["state"]
@@ -199,9 +202,9 @@ def test_flipped_bit_on_one_node_loses_no_write(cluster: Cluster) -> None:
         cluster.say("down")  # It refuses its log: give it an empty directory, and replace the member.
         os.rename(cluster.directory / "data" / hit, cluster.place.path / f"{hit}-{number}")
         cluster.up(nodes=3)
-        wait_for(f"{hit} is found to have lost its data", lambda hit=hit: data_lost(cluster, hit) or None)
+        eventually(f"{hit} is found to have lost its data", lambda hit=hit: data_lost(cluster, hit) or None, SOON_S)
         cluster.place.zraft("member", "replace", hit, "--config", cluster.file)
-        led = wait_for(f"{hit} votes again", lambda: cluster._agreed(3))
+        led = eventually(f"{hit} votes again", lambda: cluster._agreed(3), SOON_S)
     figures("bits", f"{FLIPS} flipped on one of three nodes at rest: each was told of, and nothing lost")
 
 

@@ -13,9 +13,10 @@ from pathlib import Path
 
 import pytest
 
+from tests.awaiting import SOON_S, eventually
 from tests.executables import write_script
 from tests.ports import free_port
-from tests.promises.promises_rig import LIMIT_S, NODES, PATIENCE_S, Cluster, Place, figures, size, wait_for
+from tests.promises.promises_rig import LIMIT_S, NODES, Cluster, Place, figures, size
 from tests.sandbox import ROOT
 
 pytestmark = [pytest.mark.processes, pytest.mark.timeout(LIMIT_S)]
@@ -50,12 +51,12 @@ class Output:
 
     def printed(self, text: str) -> None:
         """Wait until a line contains `text`."""
-        wait_for(f"{text!r} is printed", lambda: any(text in line for line in list(self.lines)))
+        eventually(f"{text!r} is printed", lambda: any(text in line for line in list(self.lines)), SOON_S)
 
     def end(self) -> int:
         """Wait until the process and its output have ended; return its exit code."""
-        code = self._process.wait(PATIENCE_S)
-        self._reader.join(PATIENCE_S)
+        code = self._process.wait(SOON_S)
+        self._reader.join(SOON_S)
         return code
 
 
@@ -84,7 +85,7 @@ def test_honcho_ctrl_c_leaves_no_process(place: Place):
     with place.running_command([sys.executable, "-m", "honcho", "start"], copy, PATH=path) as process:
         output = Output(process)
         cluster.whole()
-        wait_for("one leads, and four follow", lambda: roles(cluster) == ["follower"] * 4 + ["leader"])
+        eventually("one leads, and four follow", lambda: roles(cluster) == ["follower"] * 4 + ["leader"], SOON_S)
         place.zraft("kv", "put", "greeting", "hello", "--config", cluster.file)
         assert place.zraft("kv", "get", "greeting", "--config", cluster.file).strip() == "hello"
         output.printed("cluster ready: ")
@@ -113,7 +114,7 @@ def test_sigkill_of_up_leaves_no_process(cluster: Cluster, place: Place, script:
     words = cluster.up_words("--leader-script", leader, "--env-file", environment)
     with place.running(*words) as process:
         Output(process).printed("cluster ready: ")
-        wait_for("everything runs", lambda: settled(place.remains()))
+        eventually("everything runs", lambda: settled(place.remains()), SOON_S)
         before = place.remains()
         process.kill()
         seconds = place.gone(GONE_S)

@@ -10,8 +10,9 @@ import time
 
 import pytest
 
+from tests.awaiting import FINE_PAUSE_S, SOON_S, eventually
 from tests.promises.promises_bridge import needs_bridge
-from tests.promises.promises_rig import LIMIT_S, figures, size, wait_for
+from tests.promises.promises_rig import LIMIT_S, figures, size
 from tests.sandbox import ROOT
 
 pytestmark = [pytest.mark.processes, pytest.mark.timeout(2 * LIMIT_S), needs_bridge]
@@ -44,7 +45,7 @@ class Floating:
         self.bridge, self.hosts, self._events = bridge, [bridge.machine(name) for name in "abc"], place.path / "events"
         bridge.switch.run("ip", "link")  # Gives each host's namespace an id in that of the switch.
         bridge.switch.start(sys.executable, "-c", LISTENER, self._events)
-        wait_for("the listener", self._events.exists)
+        eventually("the listener", self._events.exists, SOON_S)
         page, token = (ROOT / "zraft" / "docs" / "floating-ip.md").read_text(), ""
         for host, line in zip(self.hosts, re.findall(r"^\w\$ zraft ([^#\n]*)", page, re.MULTILINE), strict=True):
             said = host.zraft(*line.replace("TOKEN", token).split())
@@ -52,8 +53,8 @@ class Floating:
             token = token or re.search(r"zraft1\w+", said)[0]
 
     def holder(self, but=None):
-        return wait_for(
-            "a host has the address", lambda: next((x for x in self.hosts if x is not but and has(x)), None)
+        return eventually(
+            "a host has the address", lambda: next((x for x in self.hosts if x is not but and has(x)), None), SOON_S
         )
 
     def arrivals(self):
@@ -68,7 +69,7 @@ class Floating:
     def survive(self, fault):
         leader = self.hosts[0].leader(within_s=90)
         old = next(each for each in self.hosts if each.name == leader["node"])
-        wait_for("the leader has the address", lambda: has(old))
+        eventually("the leader has the address", lambda: has(old), SOON_S)
         others, before, processes = [each for each in self.hosts if each is not old], self.arrivals(), old.processes()
         match fault:
             case "partition":
@@ -79,7 +80,7 @@ class Floating:
                 os.kill(min(pid for pid, line in processes.items() if "floatingip" in line), signal.SIGKILL)
             case _:
                 os.kill(leader["pid"], signal.SIGKILL if fault == "kill node" else signal.SIGSTOP)
-        wait_for(f"the address returns after: {fault}", lambda: self.arrivals() > before)
+        eventually(f"the address returns after: {fault}", lambda: self.arrivals() > before, SOON_S)
         self.bridge.heal()
         if fault == "freeze node":
             os.kill(leader["pid"], signal.SIGCONT)
@@ -122,7 +123,7 @@ def hosts(bridge):
 
 def lead(host, address=V4):
     script = host.start(*SCRIPT, address, "leader")
-    wait_for("the script adds the address", lambda: has(host, address))
+    eventually("the script adds the address", lambda: has(host, address), SOON_S)
     return script
 
 
@@ -150,7 +151,7 @@ def test_address_is_announced_and_is_no_source(hosts, address):
     b.run("ip", "neighbour", "add", ip, "lladdr", "02:00:00:00:00:01", "dev", "line", "nud", "stale")
     script, mac = lead(a, address), json.loads(a.run("ip", "-json", "link", "show", "line"))[0]["address"]
     entry = f"{mac} router" if address == V6 else mac
-    wait_for("the neighbour's cache changes", lambda: entry in b.run("ip", "neighbour", "show", ip))
+    eventually("the neighbour's cache changes", lambda: entry in b.run("ip", "neighbour", "show", ip), SOON_S)
     assert f"src {ip} " not in a.run("ip", "route", "get", ip.replace("100", "101"))
     stop(script)
 
@@ -161,10 +162,10 @@ def test_removed_address_returns_after_the_own_one(hosts):
     script = lead(a)
     a.run("ip", "address", "delete", V4, "dev", "line")
     began = time.monotonic()
-    wait_for("the address is back", lambda: has(a), 2)
+    eventually("the address is back", lambda: has(a), 2, pause_s=FINE_PAUSE_S)
     figures("floating IP", f"a removed address is back after {time.monotonic() - began:.2f} s")
     a.run("sh", "-c", "ip -4 address flush dev line; sleep 0.6; ip address add 10.0.0.1/24 dev line")
-    wait_for("the address is back", lambda: has(a), 2)
+    eventually("the address is back", lambda: has(a), 2)
     assert re.search(f"{V4} .*secondary", a.run("ip", "-o", "address"))
     a.run("ip", "link", "set", "line", "down")
     assert script.wait(10) == 1 and has(a, "10.0.0.1/24") and not has(a)

@@ -8,11 +8,11 @@ from contextlib import contextmanager
 
 import pytest
 
+from tests.awaiting import SOON_S, eventually
 from tests.promises.promises_harm import Harm, Victim, node_killed, node_stopped
 from tests.promises.promises_ledger import Ledger
 from tests.promises.promises_rig import (
     LIMIT_S,
-    PATIENCE_S,
     SOAK,
     Cluster,
     Led,
@@ -21,7 +21,6 @@ from tests.promises.promises_rig import (
     figures,
     median,
     size,
-    wait_for,
 )
 from zraft import Client
 
@@ -64,7 +63,7 @@ def steady(cluster: Cluster, ledger: Ledger) -> Led:
         led = cluster.whole()
         return led if any(line.what == "leader" and line[2:4] == led for line in ledger.lines) else None
 
-    return wait_for("the script of the leader of all runs", found)
+    return eventually("the script of the leader of all runs", found, SOON_S)
 
 
 def next_scripts(cluster: Cluster, place: Place, harm: Harm) -> list[float]:
@@ -75,7 +74,7 @@ def next_scripts(cluster: Cluster, place: Place, harm: Harm) -> list[float]:
             led = steady(cluster, ledger)
             victim = Victim(cluster, led.node)
             with harm(victim):
-                took.append(1_000 * (ledger.leads(led.term, PATIENCE_S).at - victim.began))
+                took.append(1_000 * (ledger.leads(led.term, SOON_S).at - victim.began))
     return took
 
 
@@ -125,7 +124,7 @@ class Writer:
 
     def waited_ms(self, since: float, until: float) -> float:
         """Return the longest time between two acknowledgements that overlaps with the given period."""
-        wait_for("it goes on", lambda: self.acknowledged[-1] > until)
+        eventually("it goes on", lambda: self.acknowledged[-1] > until, SOON_S)
         moments = list(self.acknowledged)
         gaps = [(later - sooner) for sooner, later in itertools.pairwise(moments) if later > since and sooner < until]
         return 1_000 * max(gaps)
@@ -140,7 +139,7 @@ def test_planned_stop_delays_writer_by_50_ms(cluster: Cluster, place: Place) -> 
                 led = steady(cluster, ledger)
                 victim = Victim(cluster, led.node)
                 with node_stopped(victim):
-                    runs_at = ledger.leads(led.term, PATIENCE_S).at
+                    runs_at = ledger.leads(led.term, SOON_S).at
                 took.append(writer.waited_ms(victim.began, runs_at))
                 scripts.append(1_000 * (runs_at - victim.began))
                 usual.append(writer.waited_ms(victim.began - QUIET_S, victim.began))

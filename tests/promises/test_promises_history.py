@@ -5,8 +5,9 @@ from typing import Any
 
 import pytest
 
+from tests.awaiting import SOON_S, eventually
 from tests.promises.promises_monitor import Monitor, monitoring
-from tests.promises.promises_rig import LIMIT_S, NODES, Cluster, Led, figures, size, wait_for
+from tests.promises.promises_rig import LIMIT_S, NODES, Cluster, Led, figures, size
 
 pytestmark = [pytest.mark.processes, pytest.mark.thorough, pytest.mark.timeout(LIMIT_S)]
 
@@ -55,7 +56,7 @@ def test_history_equals_events_of_monitor(cluster: Cluster):
         ways[led[-1].term] = "kill"
         cluster.kill()
         led.append(restarted(cluster, led[-1]))
-        wait_for("the monitor has seen the last leader", lambda: led[-1].term in monitor.leaders())
+        eventually("the monitor has seen the last leader", lambda: led[-1].term in monitor.leaders(), SOON_S)
         elections, leaders = told(cluster, "elections"), told(cluster, "leaders")
         check_elections(elections, monitor)
         check_leaders(leaders, led, ways, elections)
@@ -75,7 +76,7 @@ def restarted(cluster: Cluster, before: Led) -> Led:
         led = cluster.whole()
         return led if led.term > before.term else None
 
-    return wait_for("all nodes are back", found, 60)
+    return eventually("all nodes are back", found, 60)
 
 
 def check_elections(elections: list[dict[str, Any]], monitor: Monitor) -> None:

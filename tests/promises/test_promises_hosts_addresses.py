@@ -5,8 +5,9 @@ import sys
 
 import pytest
 
+from tests.awaiting import SOON_S, eventually
 from tests.promises.promises_hosts import Host, Network, configure, entry, needs_namespaces, needs_strace
-from tests.promises.promises_rig import LIMIT_S, Place, wait_for
+from tests.promises.promises_rig import LIMIT_S, Place
 from tests.sandbox import ZRAFT
 
 pytestmark = [pytest.mark.processes, pytest.mark.timeout(LIMIT_S), needs_namespaces]
@@ -67,7 +68,7 @@ def test_commands_wait_for_a_slow_name_server(host: Host, place: Place):
 def test_start_waits_for_the_name_server(host: Host, place: Place):
     configure(place, [entry(1, "late")])
     node = host.node("n1")
-    wait_for("it has tried", lambda: "name server" in host.output or node.poll())
+    eventually("it has tried", lambda: "name server" in host.output or node.poll(), SOON_S)
     assert node.poll() is None, host.output
     host.replace_file("/etc/hosts", "10.0.0.1 late\n")
     host.leader(1)
@@ -79,7 +80,7 @@ def test_refused_thread_ends_no_node(host: Host, place: Place):
     first, _ = host.node("n1"), host.node("n2")
     host.leader(2)
     host.inject(first.pid, "clone,clone3:error=EAGAIN")
-    wait_for("it tries twice to look n3 up", lambda: (place.path / "calls").read_text().count("INJECTED") > 1)
+    eventually("it tries twice to look n3 up", lambda: (place.path / "calls").read_text().count("INJECTED") > 1, SOON_S)
     host.zraft("kv", "put", "a", "1")
 
 
@@ -99,7 +100,7 @@ def test_ipv6(host: Host, place: Place, name: str):
 def test_ipv4_listener_for_an_ipv6_endpoint_is_pointed_out(host: Host, place: Place):
     configure(place, [entry(1, "[::1]", listen="0.0.0.0")])
     host.node("n1")
-    wait_for("it names the fix", lambda: 'set listen: "[::]"' in host.output)
+    eventually("it names the fix", lambda: 'set listen: "[::]"' in host.output, SOON_S)
 
 
 def test_own_name_on_loopback_is_explained(host: Host, place: Place):
@@ -122,7 +123,9 @@ def test_changed_port_is_pointed_out(host: Host, place: Place):
     third.terminate()
     third.wait()
     host.node("n3", "--config", configure(place, [*NAMED[:2], entry(3, "three", 8_000)], "moved.yaml"))
-    wait_for("a line has both", lambda: any(":7030" in line and ":8000" in line for line in host.output.splitlines()))
+    eventually(
+        "a line has both", lambda: any(":7030" in line and ":8000" in line for line in host.output.splitlines()), SOON_S
+    )
 
 
 def test_changed_own_address_is_pointed_out(host: Host, place: Place):
@@ -130,11 +133,11 @@ def test_changed_own_address_is_pointed_out(host: Host, place: Place):
     configure(place, NAMED)
     node = host.node("n1")
     host.start(*ZRAFT, "events", "--follow", "--json")
-    wait_for("its start is shown", lambda: '"started"' in host.output)
+    eventually("its start is shown", lambda: '"started"' in host.output, SOON_S)
     host.run("ip", "address", "add", "10.0.0.7/24", "dev", "line")
     host.replace_file("/etc/hosts", "10.0.0.7 one\n")
-    wait_for("it says so", lambda: "is tcp://10.0.0.7:7010 now" in host.output)
+    eventually("it says so", lambda: "is tcp://10.0.0.7:7010 now" in host.output, SOON_S)
     node.terminate()
     node.wait()
     host.node("n1")
-    wait_for("its second start is shown", lambda: host.output.count('"started"') == 2)
+    eventually("its second start is shown", lambda: host.output.count('"started"') == 2, SOON_S)

@@ -8,9 +8,10 @@ import signal
 
 import pytest
 
+from tests.awaiting import SOON_S, eventually
 from tests.executables import write_script
 from tests.promises.promises_hosts import Host, configure, local_nodes
-from tests.promises.promises_rig import LIMIT_S, PATIENCE_S, Place, wait_for
+from tests.promises.promises_rig import LIMIT_S, Place
 from tests.sandbox import ZRAFT
 from zraft.linux import is_readable
 
@@ -39,7 +40,7 @@ def test_output_is_whole_or_fails(here: Host, unbuffered: str):
     os.set_blocking(writing, False)
     with open(reading) as pipe:
         getting = host.start(*ZRAFT, "kv", "get", "long", stdout=writing)
-        wait_for("the pipe is full", lambda: not select.select([], [writing], [], 0)[1])
+        eventually("the pipe is full", lambda: not select.select([], [writing], [], 0)[1], SOON_S)
         os.close(writing)
         assert (len(pipe.read()), getting.wait()) == (300_000, 0)
 
@@ -63,7 +64,7 @@ def test_hangup_is_an_orderly_stop(here: Host, place: Place):
     node = here.under("env", "--default-signal=HUP").node("n1")
     here.leader(1)
     node.send_signal(signal.SIGHUP)
-    assert node.wait(PATIENCE_S) == 0 and "SIGHUP" in here.output
+    assert node.wait(SOON_S) == 0 and "SIGHUP" in here.output
 
 
 def test_byte_order_mark_is_named(here: Host, place: Place):
@@ -75,7 +76,7 @@ def test_byte_order_mark_is_named(here: Host, place: Place):
 def test_failed_start_is_in_the_log_of_the_node(here: Host, place: Place):
     directory = configure(place, local_nodes(2)).parent
     node = here.node("n1")
-    wait_for("it has data", lambda: here.statuses()["n1"].get("role"))
+    eventually("it has data", lambda: here.statuses()["n1"].get("role"), SOON_S)
     node.terminate()
     node.wait()
     shutil.copytree(directory / "data/n1", directory / "data/n2")
@@ -105,7 +106,7 @@ def test_monitor_on_a_dumb_terminal(here: Host):
         here.under("env", "TERM=dumb").start(*ZRAFT, "monitor", stdin=terminal, stdout=terminal)
         shown = b""
         while b"leader" not in shown:
-            assert is_readable(screen, PATIENCE_S), shown
+            assert is_readable(screen, SOON_S), shown
             shown += os.read(screen, 1 << 16)
             assert b"\x1b" not in shown
 
@@ -124,4 +125,4 @@ def test_topic_name_is_any_printable_text(here: Host):
 def test_replacement_needs_no_endpoints(here: Host):
     here.up()
     here.zraft("member", "replace", "n3", "n4")
-    wait_for("n4 is promoted", lambda: here.statuses().get("n4", {}).get("role") in ("follower", "leader"))
+    eventually("n4 is promoted", lambda: here.statuses().get("n4", {}).get("role") in ("follower", "leader"), SOON_S)

@@ -9,10 +9,10 @@ from contextlib import ExitStack, suppress
 
 import pytest
 
-from tests.awaiting import alive
+from tests.awaiting import SOON_S, alive, eventually
 from tests.executables import write_script
 from tests.promises.promises_hosts import Host, configure, local_nodes, needs_strace
-from tests.promises.promises_rig import LIMIT_S, Place, wait_for
+from tests.promises.promises_rig import LIMIT_S, Place
 from zraft import config, linux
 
 pytestmark = [pytest.mark.processes, pytest.mark.timeout(LIMIT_S)]
@@ -48,7 +48,7 @@ def test_terminal_that_is_not_read(here: Host, place: Place):
     screen, terminal = os.openpty()
     with open(screen), open(terminal):
         here.node("n1", stdout=terminal)
-        wait_for("the script has printed", (place.path / "printed").exists)
+        eventually("the script has printed", (place.path / "printed").exists, SOON_S)
         here.zraft("kv", "put", "a", "1")
 
 

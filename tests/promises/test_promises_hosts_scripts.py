@@ -12,10 +12,10 @@ from pathlib import Path
 
 import pytest
 
-from tests.awaiting import alive
+from tests.awaiting import SOON_S, alive, eventually
 from tests.executables import write_script
 from tests.promises.promises_hosts import Host, configure, local_nodes, needs_namespaces, needs_strace
-from tests.promises.promises_rig import LIMIT_S, Place, size, wait_for
+from tests.promises.promises_rig import LIMIT_S, Place, size
 from tests.sandbox import ZRAFT
 from zraft import linux
 
@@ -39,7 +39,7 @@ def test_address_is_given_back_before_it_is_taken(here: Host, place: Place, harm
     configure(place, [each | {"priority": 9 if each["id"] == "n1" else 1} for each in local_nodes(3)], hooks=hooks)
     first, *_ = map(here.node, ("n1", "n2", "n3"))
     here.leader()
-    wait_for("n1 has the address", lambda: "take n1" in noted(place))
+    eventually("n1 has the address", lambda: "take n1" in noted(place), SOON_S)
     guard, before = linux.descendants(first.pid)[0], len(noted(place))
     with ExitStack() as meanwhile:
         if harm == "full disk":
@@ -49,7 +49,7 @@ def test_address_is_given_back_before_it_is_taken(here: Host, place: Place, harm
             meanwhile.enter_context(give.open("a"))
             keeper = spare_keeper(guard)
             first.kill()
-            wait_for("the first attempt is over", lambda: not alive(keeper))
+            eventually("the first attempt is over", lambda: not alive(keeper), SOON_S)
         elif harm == "keeper killed":
             keeper = spare_keeper(guard)
             os.kill(keeper, signal.SIGSTOP)
@@ -59,7 +59,7 @@ def test_address_is_given_back_before_it_is_taken(here: Host, place: Place, harm
             os.kill(keeper, signal.SIGKILL)
         else:
             os.kill(guard, signal.SIGKILL if harm == "guard killed" else signal.SIGSTOP)
-    taken = wait_for("another node takes it", lambda: [line for line in noted(place)[before:] if "take" in line], 40)
+    taken = eventually("another node takes it", lambda: [line for line in noted(place)[before:] if "take" in line], 40)
     assert "give n1" in noted(place)[before : noted(place).index(taken[0], before)]
 
 
@@ -72,9 +72,9 @@ def test_interrupted_cleanup_runs_again(here: Host, place: Place, victim: str):
     )
     configure(place, local_nodes(1), hooks={"leader": {"run": str(take), "mode": "oneshot"}, "follower": str(give)})
     node = here.node("n1")
-    wait_for("it has the address", lambda: "take" in noted(place))
+    eventually("it has the address", lambda: "take" in noted(place), SOON_S)
     node.terminate()
-    keeper = int(wait_for("the cleanup runs", lambda: next(filter(str.isdigit, noted(place)), None)))
+    keeper = int(eventually("the cleanup runs", lambda: next(filter(str.isdigit, noted(place)), None), SOON_S))
     pids = {"guard": linux.descendants(node.pid)[0], "keeper": keeper, "script": linux.descendants(keeper)[0]}
     os.kill(pids[victim], signal.SIGKILL)
     place.gone(20)
@@ -92,10 +92,10 @@ def test_cleanup_survives_an_error_of_a_guard_without_a_node(here: Host, place: 
     )
     configure(place, local_nodes(1), hooks={"leader": {"run": str(take), "mode": "oneshot"}, "follower": str(give)})
     node = here.node("n1")
-    wait_for("it has the address", (place.path / "taken").exists)
+    eventually("it has the address", (place.path / "taken").exists, SOON_S)
     guard = linux.descendants(node.pid)[0]
     node.kill()
-    wait_for("the cleanup runs", lambda: noted(place))
+    eventually("the cleanup runs", lambda: noted(place), SOON_S)
     here.inject(guard, f"?{failure}:when=1", threads=False)
     place.gone(20)
     assert not (place.path / "taken").exists()
@@ -112,14 +112,14 @@ def test_job_ends_while_no_file_can_be_opened(here: Host, place: Place, command:
     if command == "lock":
         here.leader(1)
         owner = here.start(*ZRAFT, "lock", "job", "--grace", "0.2", "--", script)
-    job = int(wait_for("the job runs", lambda: noted(place))[0])
+    job = int(eventually("the job runs", lambda: noted(place), SOON_S)[0])
     for pid in [each for each in linux.descendants(owner.pid) if job in linux.descendants(each)]:
         if limit == "process":
             resource.prlimit(pid, resource.RLIMIT_NOFILE, (3, 3))  # Then poll(2) refuses more descriptors, too.
         else:
             here.inject(pid, "openat:error=ENFILE", threads=False)
     owner.kill()
-    wait_for("the job has ended", lambda: not alive(job))
+    eventually("the job has ended", lambda: not alive(job), SOON_S)
 
 
 def holder(here: Host, place: Place) -> subprocess.Popen[str]:
@@ -131,7 +131,7 @@ def holder(here: Host, place: Place) -> subprocess.Popen[str]:
     leader, follower = {"run": str(take), "mode": "oneshot"}, {"run": str(give), "timeout_ms": 2_000}
     configure(place, local_nodes(1), hooks={"leader": leader, "follower": follower, "grace_ms": 200})
     node = here.node("n1")
-    wait_for("it has the address", (place.path / "taken").exists)
+    eventually("it has the address", (place.path / "taken").exists, SOON_S)
     return node
 
 
@@ -169,7 +169,7 @@ def spare_keeper(guard: int) -> int:
         children = linux.descendants(guard)
         return children[0] if len(children) == 1 and "poll" in Path(f"/proc/{children[0]}/wchan").read_text() else None
 
-    return wait_for("a keeper is ready", waiting)
+    return eventually("a keeper is ready", waiting, SOON_S)
 
 
 def order_pipe(keeper: int) -> Path:
@@ -190,7 +190,7 @@ def test_script_ends_with_a_hidden_proc(here: Host, place: Place):
         write_script(place.path / "lead", f"sleep 1000 & echo $! >> {place.path}/notes; wait"),
         nodes=1,
     )
-    job = int(wait_for("the job runs", lambda: noted(place))[0])
+    job = int(eventually("the job runs", lambda: noted(place), SOON_S)[0])
     hardened.zraft("cluster", "down", code=None)
     assert not alive(job)
 
@@ -228,5 +228,5 @@ def test_snapshot_closes_only_open_descriptors(here: Host, place: Place):
     here.under("prlimit", "--nofile=4096").failing("close_range:error=ENOSYS", also="close").node("n1")
     for key in "ab":
         here.zraft("kv", "put", key, "-", "--timeout", "30", given="x" * 100_000)
-    wait_for("a snapshot is written", lambda: list(place.path.glob("config/data/n1/**/*.snap")))
+    eventually("a snapshot is written", lambda: list(place.path.glob("config/data/n1/**/*.snap")), SOON_S)
     assert not re.search(r"close\(4000\b", (place.path / "calls").read_text())

@@ -4,8 +4,9 @@ import time
 
 import pytest
 
+from tests.awaiting import FINE_PAUSE_S, SOON_S, eventually
 from tests.promises.promises_hosts import Host, Network, configure, entry, needs_namespaces
-from tests.promises.promises_rig import LIMIT_S, Place, figures, size, wait_for
+from tests.promises.promises_rig import LIMIT_S, Place, figures, size
 from tests.sandbox import ZRAFT
 
 pytestmark = [pytest.mark.processes, pytest.mark.timeout(LIMIT_S), needs_namespaces]
@@ -45,7 +46,7 @@ def test_distant_client_sees_status_and_changes(network: Network, place: Place):
     value = "x" * size(10, 1 << 20)
     revision = near.zraft("kv", "put", "key", "-", given=value).strip()
     far.start(*ZRAFT, "kv", "watch", "key", "--from-revision", revision)
-    wait_for("the watch shows the change", lambda: f"{revision} put key {value}" in far.output)
+    eventually("the watch shows the change", lambda: f"{revision} put key {value}" in far.output, SOON_S)
 
 
 @pytest.mark.thorough
@@ -87,7 +88,9 @@ def test_distant_node_catches_up(network: Network, place: Place, snapshot_bytes:
         near.zraft("kv", "put", str(number), "-", *PATIENT, given="x" * 100_000)
     wanted, before, began = near.leader(2)["commit_index"], network.carried, time.monotonic()
     far.node("n3")
-    wait_for("n3 has all", lambda: (far.statuses()["n3"].get("last_applied") or 0) >= wanted, 60)
+    eventually(
+        "n3 has all", lambda: (far.statuses()["n3"].get("last_applied") or 0) >= wanted, 60, pause_s=FINE_PAUSE_S
+    )
     figures("slow follower", f"catches up with 1 MB: {time.monotonic() - began:.1f} s")
     assert ("installed snapshot" in far.output) == (snapshot_bytes < 1_000_000)
     assert network.carried - before < 1_600_000

@@ -13,11 +13,12 @@ from pathlib import Path
 import pytest
 import yaml
 
+from tests.awaiting import SOON_S, eventually
 from tests.executables import write_script
 from tests.ports import free_port, free_ports_in_a_row
 from tests.promises.promises_hosts import Host
 from tests.promises.promises_joined import init, listen, members, on
-from tests.promises.promises_rig import LIMIT_S, Place, wait_for
+from tests.promises.promises_rig import LIMIT_S, Place
 from tests.sandbox import ZRAFT
 from zraft import Client, config
 from zraft.client.admin.tokens import ask_to_join, read_token
@@ -46,7 +47,7 @@ def test_commands_work_while_the_own_node_is_down(here: Host, place: Place):
     names = list(members(place))
     assert list(members(place).values()) == ["voter"] * 3
     own = config.load(place.path / "a" / "cluster.yaml", env={})
-    wait_for("a has recorded the members", lambda: read_members(own).keys() == {*names})
+    eventually("a has recorded the members", lambda: read_members(own).keys() == {*names}, SOON_S)
     assert "this host runs only a" in a.zraft("cluster", "restart", names[1], code=2)
     assert "zraft token create" in a.zraft("cluster", "add", code=2)
     assert "zraft member remove" in a.zraft("cluster", "remove", "a", code=2)
@@ -107,7 +108,7 @@ def test_join_can_be_repeated_at_any_point(here: Host, place: Place):
     assert list(members(place).values()) == ["voter", "learner"]
     here.zraft("token", "revoke", token, "--dir", "a")
     killed = here.start(*ZRAFT, *join)
-    wait_for("it starts a supervisor", (b / "log" / "supervisor.log").exists, 60)
+    eventually("it starts a supervisor", (b / "log" / "supervisor.log").exists, 60)
     killed.kill()
     assert "and votes" in here.zraft(*join)
     here.zraft("cluster", "stop", "--dir", "b")
@@ -175,8 +176,10 @@ def test_tokens_expire_and_are_revoked(here: Host, place: Place):
     short, other = (json.loads(a.zraft("token", "create", "--json", "--ttl", ttl)) for ttl in ("1", "600"))
     assert 3_500 < read_token(first, "").ends_s - time.time() <= 3_600
     names = [read_token(first, "").name, other["name"]]
-    wait_for(
-        "a token expires", lambda: [row["name"] for row in json.loads(a.zraft("token", "list", "--json"))] == names
+    eventually(
+        "a token expires",
+        lambda: [row["name"] for row in json.loads(a.zraft("token", "list", "--json"))] == names,
+        SOON_S,
     )
     assert "has expired" in here.zraft("join", short["token"], "--dir", "b", *listen(), code=7)
     with Client(place.path / "a" / "cluster.yaml") as client:
@@ -241,6 +244,6 @@ def test_leader_script_that_a_host_lacks_is_missed_aloud(here: Host, place: Plac
     here.zraft("join", token, "--dir", "b", "--id", "b", *listen())
     a = on(here, "a")
     a.zraft("leader", "--transfer", "b")
-    wait_for("status says so", lambda: "script of a runs nowhere, since b has none" in a.zraft("status"))
+    eventually("status says so", lambda: "script of a runs nowhere, since b has none" in a.zraft("status"), SOON_S)
     a.zraft("snapshot", "save", "saved")
     assert "a backup has no scripts" in here.zraft("snapshot", "restore", "saved", "--dir", "restored")

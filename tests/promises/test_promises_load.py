@@ -11,7 +11,8 @@ from random import Random
 import msgspec
 import pytest
 
-from tests.promises.promises_rig import LIMIT_S, Cluster, Worker, figures, size, wait_for
+from tests.awaiting import SOON_S, eventually
+from tests.promises.promises_rig import LIMIT_S, Cluster, Worker, figures, size
 from tests.sandbox import ZRAFT
 from zraft import Client
 from zraft.client.transactions import Compare, Delete, Get, Nested, Put, encoded
@@ -172,9 +173,10 @@ def test_writing_without_end_is_refused_in_time(cluster: Cluster) -> None:
             if write is large_values:  # Writes that do not grow it go on, and fill the history and the log.
                 for _ in range(size(2, 30)):
                     await_all([client.kv.submit_put(f"k/{first + n % 8}", bytes(MIB)) for n in range(50)])
-            wait_for(
+            eventually(
                 "a warning",
                 lambda: all("% of its quota" in "".join(row["warnings"]) for row in cluster.told().values()),
+                SOON_S,
             )
             peaks[write.__name__] = max(peak_mib(row["pid"]) for row in cluster.processes().values())
             client.kv.transaction(then=[Delete("k/", prefix=True)])

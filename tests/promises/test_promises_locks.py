@@ -10,8 +10,9 @@ from typing import NamedTuple
 
 import pytest
 
+from tests.awaiting import eventually
 from tests.executables import write_script
-from tests.promises.promises_rig import LIMIT_S, Cluster, Led, Place, figures, size, wait_for
+from tests.promises.promises_rig import LIMIT_S, Cluster, Led, Place, figures, size
 from tests.relay import Relay
 from tests.sandbox import ZRAFT
 
@@ -73,7 +74,7 @@ class Locks:
     def await_next(self, count: int, faults: tuple[str, str]) -> None:
         """Wait until the next commands have begun."""
         try:
-            wait_for("the next ones begin", lambda: len(self.lines("begins")) == count, 60)
+            eventually("the next ones begin", lambda: len(self.lines("begins")) == count, 60)
         except AssertionError as error:
             gone = [name for name, process in self.waiting.items() if process.poll() is not None]
             raise AssertionError(f"{faults}, ended: {gone}, told: {self.errors.read_text()[-2_000:]}") from error
@@ -81,7 +82,7 @@ class Locks:
     def in_line(self, count: int) -> None:
         """Wait until so many programs stand in all lines together."""
         with self.cluster.client() as client:
-            wait_for("all are in line", lambda: len(client.kv.list("job")) == count, 60)
+            eventually("all are in line", lambda: len(client.kv.list("job")) == count, 60)
 
 
 def harm(fault: str, holding: dict[str, subprocess.Popen[bytes]], relay: Relay) -> None:
@@ -116,7 +117,7 @@ def test_commands_of_a_name_never_overlap(cluster: Cluster, place: Place):
     locks = Locks(cluster, place)
     names = [f"job{number}" for number in range(NAMES)]
     locks.holding = {name: locks.contend(name, locks.relays[0]) for name in names}
-    wait_for("all locks are held", lambda: len(locks.lines("begins")) == NAMES, 60)
+    eventually("all locks are held", lambda: len(locks.lines("begins")) == NAMES, 60)
     latest: dict[str, float] = {}
     faults = itertools.cycle(itertools.product(NODE_FAULTS, COMMAND_FAULTS))
     for number in range(ROUNDS):

@@ -15,10 +15,11 @@ from typing import Any, NamedTuple
 
 import pytest
 
+from tests.awaiting import eventually
 from tests.executables import write_script
 from tests.promises.promises_bridge import Bridge, Machine, needs_bridge
 from tests.promises.promises_ledger import Ledger
-from tests.promises.promises_rig import LIMIT_S, Place, figures, size, wait_for
+from tests.promises.promises_rig import LIMIT_S, Place, figures, size
 from tests.sandbox import ROOT
 from zraft import Client
 from zraft.errors import OutcomeUnknown, Unavailable
@@ -189,7 +190,7 @@ def _progress(seen: dict[Machine, list], machines: list[Machine]) -> None:
         return sum(each is not None and Seen(*each).returned != NEVER for each in seen[machine][goals[machine] :])
 
     for each in machines:
-        wait_for(f"the client on {each} gets answers", lambda each=each: answers(each) >= 50, WAIT_S)
+        eventually(f"the client on {each} gets answers", lambda each=each: answers(each) >= 50, WAIT_S)
 
 
 def _stop_and_start(nodes: list[Machine], *, kills: bool) -> None:
@@ -204,7 +205,7 @@ def _stop_and_start(nodes: list[Machine], *, kills: bool) -> None:
                 os.kill(pid, signal.SIGKILL)
         else:
             list(pool.map(lambda each: each.zraft("cluster", "down"), nodes))
-        wait_for("all nodes are gone", lambda: not any(map(supervised, nodes)), WAIT_S)
+        eventually("all nodes are gone", lambda: not any(map(supervised, nodes)), WAIT_S)
         list(pool.map(lambda each: each.zraft("cluster", "up", "--detach"), nodes))
 
 

@@ -5,7 +5,8 @@ from functools import partial
 
 import pytest
 
-from tests.promises.promises_rig import LIMIT_S, Cluster, Led, figures, size, wait_for
+from tests.awaiting import eventually
+from tests.promises.promises_rig import LIMIT_S, Cluster, Led, figures, size
 from zraft import Client
 from zraft.client.escort import Step
 
@@ -52,7 +53,7 @@ def march(cluster: Cluster, client: Client, number: int, led: Led) -> Led:
         assert process.stdout is not None
         assert process.stdout.readline().startswith(f"march {number + 1} to [{goal[0]}, 0]")
         for kill in range(1, KILLS + 1):
-            wait_for("it gets on", partial(has_step, client, before + kill * STEPS // (KILLS + 2)), 60)
+            eventually("it gets on", partial(has_step, client, before + kill * STEPS // (KILLS + 2)), 60)
             assert not arrived(client), "the march was over before it was put to the test"
             if kill == KILLS - 1:
                 assert process.poll() is None
@@ -61,7 +62,7 @@ def march(cluster: Cluster, client: Client, number: int, led: Led) -> Led:
             assert newest is not None
             cluster.kill(newest.node)
             led = cluster.led(after=newest)
-    wait_for("it arrives", partial(arrived, client), 60)
+    eventually("it arrives", partial(arrived, client), 60)
     assert client.escort.formation().step == before + STEPS
     return cluster.whole()
 

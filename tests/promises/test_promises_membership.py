@@ -5,7 +5,8 @@ from contextlib import ExitStack
 
 import pytest
 
-from tests.promises.promises_rig import LIMIT_S, Cluster, Worker, figures, percentile, size, wait_for
+from tests.awaiting import eventually
+from tests.promises.promises_rig import LIMIT_S, Cluster, Worker, figures, percentile, size
 from zraft import Client
 from zraft.raft.types import NodeId
 
@@ -60,7 +61,7 @@ def voters(client: Client) -> list[NodeId]:
         votes = [each.node for each in known.members if each.role == "voter"]
         return votes if not known.changing and len(votes) == len(known.members) else None
 
-    return wait_for("no change is under way", settled, STEP_S)
+    return eventually("no change is under way", settled, STEP_S)
 
 
 def change(cluster: Cluster, client: Client) -> None:

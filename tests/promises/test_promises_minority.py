@@ -4,7 +4,8 @@ import time
 
 import pytest
 
-from tests.promises.promises_rig import LIMIT_S, NODES, Cluster, Led, Worker, figures, median, size, wait_for
+from tests.awaiting import FINE_PAUSE_S, SOON_S, eventually
+from tests.promises.promises_rig import LIMIT_S, NODES, Cluster, Led, Worker, figures, median, size
 from zraft import Client
 
 pytestmark = [pytest.mark.processes, pytest.mark.alone, pytest.mark.timeout(LIMIT_S)]
@@ -51,12 +52,12 @@ def test_two_stopped_followers_catch_up_in_two_seconds(cluster: Cluster):
             for node in away:
                 cluster.say("stop", node)
             before = writes.done
-            wait_for(f"{WRITES} writes go on", lambda: writes.done >= before + WRITES, 120)
+            eventually(f"{WRITES} writes go on", lambda: writes.done >= before + WRITES, 120)
             assert cluster.whole(len(NODES) - 2) == led
             while_away = writes.done - before
             seconds = [caught_up(cluster, led, node) for node in away]
             after = writes.done
-            wait_for("writes go on", lambda: writes.done > after)
+            eventually("writes go on", lambda: writes.done > after, SOON_S)
     assert cluster.whole() == led
     figures(
         "6 stop",
@@ -76,7 +77,7 @@ def caught_up(cluster: Cluster, led: Led, node: str) -> float:
             status = cluster.statuses(node, wait_s=0.05).get(node)
             return status is not None and status.last_applied >= goal
 
-        wait_for(f"{node} has caught up", there)
+        eventually(f"{node} has caught up", there, SOON_S, pause_s=FINE_PAUSE_S)
         seconds = time.monotonic() - began
         assert start.wait(20) == 0
     return seconds

@@ -2,8 +2,9 @@
 
 import pytest
 
+from tests.awaiting import SOON_S, eventually
 from tests.promises.promises_monitor import Monitor, monitoring
-from tests.promises.promises_rig import LIMIT_S, Cluster, Led, figures, median, percentile, size, wait_for
+from tests.promises.promises_rig import LIMIT_S, Cluster, Led, figures, median, percentile, size
 
 pytestmark = [pytest.mark.processes, pytest.mark.alone, pytest.mark.timeout(LIMIT_S)]
 
@@ -37,5 +38,5 @@ def changed(cluster: Cluster, monitor: Monitor, old: Led, *, kill: bool) -> Led:
         cluster.kill(old.node)
     else:
         cluster.transfer(old)
-    wait_for("the monitor shows another leader", lambda: max(monitor.leaders()) > old.term)
+    eventually("the monitor shows another leader", lambda: max(monitor.leaders()) > old.term, SOON_S)
     return cluster.whole()

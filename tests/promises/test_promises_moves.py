@@ -10,11 +10,12 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
+from tests.awaiting import SOON_S, eventually
 from tests.ports import free_ports_in_a_row
 from tests.promises.promises_bridge import Bridge, Machine, needs_bridge
 from tests.promises.promises_hosts import Host
 from tests.promises.promises_joined import init, listen, members, on
-from tests.promises.promises_rig import LIMIT_S, Place, figures, wait_for
+from tests.promises.promises_rig import LIMIT_S, Place, figures
 from tests.sandbox import ROOT
 from zraft import Client
 from zraft.errors import OutcomeUnknown, Unavailable
@@ -38,7 +39,7 @@ def puts(file: str, name: str) -> Iterator[str | None]:
 
 def goes_on(written: list[str | None]) -> None:
     before = len(written)
-    wait_for("puts are acknowledged", lambda: sum(map(bool, written[before:])) >= 50, WAIT_S)
+    eventually("puts are acknowledged", lambda: sum(map(bool, written[before:])) >= 50, WAIT_S)
 
 
 def peers(host: Host) -> dict[str, str]:
@@ -68,7 +69,7 @@ def test_one_host_and_then_all_get_new_addresses_under_load(bridge: Bridge):
         file = c.directory / ".zraft" / "cluster.yaml"
         file.write_text(file.read_text().replace("10.0.0.3:", "10.0.0.13:"))
         c.zraft("cluster", "up", "--detach")
-        wait_for("c has moved", lambda: peers(a).get("c") == at(c), WAIT_S)
+        eventually("c has moved", lambda: peers(a).get("c") == at(c), WAIT_S)
         a.zraft("leader", "--transfer", "c", "--timeout", "20")
         goes_on(first)
         assert re.search(r"^c +leader", outside.zraft("status", "--config", key), re.MULTILINE)
@@ -82,14 +83,14 @@ def test_one_host_and_then_all_get_new_addresses_under_load(bridge: Bridge):
     for each in hosts:
         each.zraft(*command.split())
         each.zraft("cluster", "up", "--detach")
-    wait_for("all have moved", lambda: peers(b) == {each.name: at(each) for each in hosts}, WAIT_S)
+    eventually("all have moved", lambda: peers(b) == {each.name: at(each) for each in hosts}, WAIT_S)
     a.zraft(*create_key)
     with outside.repeating(puts, str(key), "second") as second:
         goes_on(second)
         d = bridge.machine("d")
         d.zraft("join", re.findall(r"zraft1\w+", c.zraft("token", "create"))[0], "--listen", at(d))
         goes_on(second)
-    wait_for("the orders are deleted", lambda: not list(a.place.path.glob("*/.zraft/*.moves")))
+    eventually("the orders are deleted", lambda: not list(a.place.path.glob("*/.zraft/*.moves")), SOON_S)
     acknowledged = set(filter(None, first + second))
     assert acknowledged <= set(d.zraft("kv", "list").split())
     assert "all 4 nodes agree" in d.zraft("verify")
@@ -117,11 +118,11 @@ def test_clone_counts_only_after_the_original_and_clients_follow(here: Host, pla
     assert f"c still answers at {old}" in clone.zraft("member", "move", f"c={new}", code=2)
     clone.zraft("cluster", "up", "--detach")
     refusal = f"c is not moved to {new}: c still answers at {old}"
-    wait_for("status says so", lambda: refusal in " ".join(a.zraft("status").split()), WAIT_S)
+    eventually("status says so", lambda: refusal in " ".join(a.zraft("status").split()), WAIT_S)
     assert a.zraft("status").startswith("DEGRADED")
-    wait_for("the clone says so", lambda: refusal in clone.zraft("status", "c"), WAIT_S)
+    eventually("the clone says so", lambda: refusal in clone.zraft("status", "c"), WAIT_S)
     c.zraft("cluster", "down")
-    wait_for("c has moved", lambda: peers(a).get("c") == new, WAIT_S)
+    eventually("c has moved", lambda: peers(a).get("c") == new, WAIT_S)
     c.zraft("cluster", "up", "--detach")
     a.zraft("leader", "--transfer", "c", "--timeout", "20")
     with Client(place.path / "app.yaml", timeout_s=20) as client:  # Its address for the leader is that of the old copy.
@@ -144,7 +145,7 @@ def test_two_voters_need_the_command_and_recovery_takes_the_present_address(here
         host.zraft("member", "move", f"b={new}")
     b.zraft("cluster", "up", "--detach")
     assert a.zraft("kv", "get", "key", "--timeout", "30") == "value"
-    wait_for("the log has the move", lambda: not list(place.path.glob("*/*.moves")), WAIT_S)
+    eventually("the log has the move", lambda: not list(place.path.glob("*/*.moves")), WAIT_S)
     a.zraft("cluster", "down")
     b.zraft("cluster", "down")
     last = readdress(place, "b")

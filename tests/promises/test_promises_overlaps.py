@@ -8,11 +8,11 @@ from functools import partial
 
 import pytest
 
-from tests.awaiting import alive
+from tests.awaiting import FINE_PAUSE_S, SOON_S, alive, eventually
 from tests.promises import promises_overlaps
 from tests.promises.promises_harm import Victim
 from tests.promises.promises_ledger import ROLES, Ledger, Line
-from tests.promises.promises_rig import LIMIT_S, PATIENCE_S, Cluster, Led, Place, figures, size, wait_for
+from tests.promises.promises_rig import LIMIT_S, Cluster, Led, Place, figures, size
 from zraft import linux
 from zraft.raft.types import NodeId
 
@@ -38,15 +38,15 @@ def test_overlap_is_detected(place: Place) -> None:
             given = {"ZRAFT_NODE": f"n{term}", "ZRAFT_TERM": str(term), "ZRAFT_FENCING_TOKEN": str(term)}
             given |= {"ZRAFT_HOOK_SEQ": "1", "ZRAFT_REASON": "election"}
             script = scripts.enter_context(place.running_command([str(ledger.leader)], place.path, **given))
-            ledger.leads(term - 1, PATIENCE_S)
+            ledger.leads(term - 1, SOON_S)
             if term == 1:
-                ledger.until("it has its children", partial(holds, led=Led("n1", 1)), PATIENCE_S)
+                ledger.until("it has its children", partial(holds, led=Led("n1", 1)), SOON_S)
                 script.kill()
                 script.wait()
         assert [line.what for line in ledger.lines] == ["leader", "holds", "overlap"]
         assert "while that of 1 n1 runs" in ledger.lines[-1].more
     place.clear()
-    place.gone(PATIENCE_S)
+    place.gone(SOON_S)
 
 
 def test_sigkill_of_node_and_guard_leaves_no_process(cluster: Cluster, place: Place) -> None:
@@ -56,20 +56,20 @@ def test_sigkill_of_node_and_guard_leaves_no_process(cluster: Cluster, place: Pl
         cluster.up("--leader-script", ledger.leader, "--follower-script", ledger.follower, nodes=3)
         for _ in range(KILLS):
             led = cluster.whole(3)
-            ledger.until("it has its children", partial(holds, led=led), PATIENCE_S)
+            ledger.until("it has its children", partial(holds, led=led), SOON_S)
             victim = Victim(cluster, led.node)
             # A forked process has its own command line only after exec.
-            wait_for("its children have begun", partial(sleepers_live, place, victim), PATIENCE_S)
+            eventually("its children have begun", partial(sleepers_live, place, victim), SOON_S)
             pids = [victim.pid, *linux.descendants(victim.pid)]
             victim.signal(signal.SIGSTOP)  # So that neither of them can react to the end of the other.
             os.kill(victim.guard_pid, signal.SIGKILL)
             os.kill(victim.pid, signal.SIGKILL)
-            wait_for("all have ended", partial(none_lives, pids), within_s=1)
+            eventually("all have ended", partial(none_lives, pids), within_s=1, pause_s=FINE_PAUSE_S)
             figures(
                 "5 kill -9",
                 f"of node and guard: {len(pids)} processes gone in {time.monotonic() - victim.began:.3f} s",
             )
-            ledger.until("the run is finished", partial(recovered, node=led.node), PATIENCE_S)
+            ledger.until("the run is finished", partial(recovered, node=led.node), SOON_S)
 
 
 def none_lives(pids: list[int]) -> bool:

@@ -7,7 +7,8 @@ from contextlib import ExitStack
 import pytest
 import zmq
 
-from tests.promises.promises_rig import LIMIT_S, Cluster, Worker, figures, size, wait_for
+from tests.awaiting import FINE_PAUSE_S, SOON_S, eventually
+from tests.promises.promises_rig import LIMIT_S, Cluster, Worker, figures, size
 from zraft import Client
 from zraft.machines.kv import commands
 from zraft.wire.codec import REPLY_KINDS, Codec
@@ -123,22 +124,24 @@ def test_paused_leader_serves_no_stale_read(cluster: Cluster):
         replaced_s = time.monotonic() - frozen
         assert new.node != old.node
         at_change = register.acknowledged
-        wait_for("writes go on", lambda: register.acknowledged > at_change + 10)
+        eventually("writes go on", lambda: register.acknowledged > at_change + 10, SOON_S, pause_s=FINE_PAUSE_S)
         while time.monotonic() < frozen + PAUSE_S:
             letters.send()
             time.sleep(0.005)
         assert not letters.last_answered()
         cluster.say("resume", old.node)
         resumed = time.monotonic()
-        wait_for(f"{old.node} follows", lambda: follows(cluster, old.node, new.term))
+        eventually(f"{old.node} follows", lambda: follows(cluster, old.node, new.term), SOON_S, pause_s=FINE_PAUSE_S)
         yielded_s = time.monotonic() - resumed
         letters.send()
-        wait_for("it has answered what lay there", letters.last_answered)
+        eventually("it has answered what lay there", letters.last_answered, SOON_S)
         assert letters.served == 1, "a former leader served a read"
         after = register.acknowledged
-        wait_for("writes go on", lambda: register.acknowledged > after + 10)
+        eventually("writes go on", lambda: register.acknowledged > after + 10, SOON_S)
         reads = [reader.reads for reader in readers]
-        wait_for("all read on", lambda: all(reader.reads > n + 10 for reader, n in zip(readers, reads, strict=True)))
+        eventually(
+            "all read on", lambda: all(reader.reads > n + 10 for reader, n in zip(readers, reads, strict=True)), SOON_S
+        )
     assert cluster.whole() == new
     figures(
         "6 pause",

@@ -2,8 +2,9 @@
 
 import pytest
 
+from tests.awaiting import SOON_S
 from tests.promises.promises_ledger import Ledger
-from tests.promises.promises_rig import LIMIT_S, PATIENCE_S, Cluster, Place
+from tests.promises.promises_rig import LIMIT_S, Cluster, Place
 
 pytestmark = [pytest.mark.processes, pytest.mark.timeout(LIMIT_S)]
 
@@ -25,7 +26,7 @@ def test_removed_node_ends_paused_leader_script(cluster: Cluster, ledger: Ledger
     """It is never told that hooks are resumed, and the next leader waits until its script must have ended."""
     with ledger:
         cluster.up("--leader-script", ledger.leader, "--follower-script", ledger.follower, nodes=4)
-        first = ledger.leads(0, PATIENCE_S)
+        first = ledger.leads(0, SOON_S)
         scripts_are(cluster, "pause")
         led = cluster.whole(4)
         if how == "follows":
@@ -37,9 +38,9 @@ def test_removed_node_ends_paused_leader_script(cluster: Cluster, ledger: Ledger
         cluster.place.zraft("member", "remove", first.node, "--config", cluster.file)
         if how == "hangs":
             cluster.say("resume", first.node)
-        ledger.until("its follower script has run", lambda _: ledger.last(first.node) == "follower", PATIENCE_S)
+        ledger.until("its follower script has run", lambda _: ledger.last(first.node) == "follower", SOON_S)
         scripts_are(cluster, "resume")
-        second = ledger.leads(first.term, PATIENCE_S)
+        second = ledger.leads(first.term, SOON_S)
         assert (second.what, second.node != first.node) == ("leader", True)
 
 
@@ -49,7 +50,7 @@ def test_restarted_cluster_runs_leader_script_after_resume(cluster: Cluster, led
     with ledger:
         scripts = ("--leader-script", ledger.leader, "--follower-script", ledger.follower)
         cluster.up(*scripts, nodes=3)
-        first = ledger.leads(0, PATIENCE_S)
+        first = ledger.leads(0, SOON_S)
         scripts_are(cluster, "pause")
         if how == "down":
             cluster.say("down")
@@ -61,4 +62,4 @@ def test_restarted_cluster_runs_leader_script_after_resume(cluster: Cluster, led
             cluster.transfer(led)
             led = cluster.led(after=led)
         scripts_are(cluster, "resume")
-        assert ledger.leads(first.term, PATIENCE_S).what == "leader"
+        assert ledger.leads(first.term, SOON_S).what == "leader"

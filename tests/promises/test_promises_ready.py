@@ -8,7 +8,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.promises.promises_rig import LIMIT_S, NODES, PATIENCE_S, Cluster, Led, Place, figures, median, size
+from tests.awaiting import SOON_S
+from tests.promises.promises_rig import LIMIT_S, NODES, Cluster, Led, Place, figures, median, size
 
 pytestmark = [pytest.mark.processes, pytest.mark.alone, pytest.mark.timeout(LIMIT_S)]
 
@@ -49,7 +50,7 @@ def once(cluster: Cluster) -> tuple[float, float]:
         check_monitor(cluster, led)
         process.send_signal(signal.SIGINT)
         process.stdout.read()
-        assert process.wait(PATIENCE_S) == 130
+        assert process.wait(SOON_S) == 130
     assert cluster.place.remains() == {}
     return float(ready[3]), seconds
 

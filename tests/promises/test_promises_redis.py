@@ -18,10 +18,11 @@ from contextlib import suppress
 
 import pytest
 
+from tests.awaiting import SOON_S, eventually
 from tests.executables import write_script
 from tests.networktools import needs_root_and
 from tests.promises.promises_bridge import Bridge, Machine, needs_bridge
-from tests.promises.promises_rig import LIMIT_S, Place, figures, size, wait_for
+from tests.promises.promises_rig import LIMIT_S, Place, figures, size
 from tests.sandbox import ROOT
 
 pytestmark = [
@@ -77,7 +78,7 @@ def start_redis(host: Machine) -> None:
 
 def kill_redis(host: Machine) -> None:
     signal_redis(host, signal.SIGKILL)
-    wait_for("Redis is gone", lambda: "refused" in redis(host, "ping"))
+    eventually("Redis is gone", lambda: "refused" in redis(host, "ping"), SOON_S)
 
 
 def start_nodes(*hosts: Machine) -> None:
@@ -117,15 +118,15 @@ class Site:
             print(line := "{level} {text} {advice}".format_map(verdict))
             return verdict["level"] == level and bool(re.search(pattern, line))
 
-        wait_for(f"the verdict is {level} {pattern}", is_reached, WAIT_S)
+        eventually(f"the verdict is {level} {pattern}", is_reached, WAIT_S)
 
     def await_writes(self, *, confirmed: bool) -> None:
         known = len(self.written)
-        wait_for("a write", lambda: any(each and each[1] >= confirmed for each in self.written[known + 1 :]), WAIT_S)
+        eventually("a write", lambda: any(each and each[1] >= confirmed for each in self.written[known + 1 :]), WAIT_S)
 
     def serves_alone(self, host: Machine) -> None:
         """Wait until a host takes writes, and the verdict shows that it has no replica."""
-        wait_for(f"{host} has the address", lambda: has_address(host), WAIT_S)
+        eventually(f"{host} has the address", lambda: has_address(host), WAIT_S)
         self.await_writes(confirmed=False)
         self.await_verdict("DEGRADED")
 
@@ -145,7 +146,9 @@ class Site:
         for host in (self.a, self.b):
             assert not self.kept - numbers_of(host), f"lost on {host}"
         # The next fault may need the replica, and the record follows the link within a second.
-        wait_for("the replica is recorded", lambda: self.c.zraft("kv", "get", "redis/current").count(" ") == 2)
+        eventually(
+            "the replica is recorded", lambda: self.c.zraft("kv", "get", "redis/current").count(" ") == 2, SOON_S
+        )
 
 
 def numbers_of(host: Machine) -> set[int]:
@@ -183,14 +186,14 @@ def redis_restarted(_site: Site, host: Machine, _other: Machine) -> None:
 
 def redis_hangs(site: Site, host: Machine, other: Machine) -> None:
     signal_redis(host, signal.SIGSTOP)
-    wait_for("the other host alone has the address", lambda: has_address(other) and not has_address(host), WAIT_S)
+    eventually("the other host alone has the address", lambda: has_address(other) and not has_address(host), WAIT_S)
     site.await_verdict("FAILING" if host is site.primary else "DEGRADED")
     signal_redis(host, signal.SIGCONT)
 
 
 def cut_off(site: Site, host: Machine, other: Machine) -> None:
     site.bridge.cut([host], [other, site.c])
-    wait_for(f"{other} has the address", lambda: has_address(other), WAIT_S)
+    eventually(f"{other} has the address", lambda: has_address(other), WAIT_S)
     assert not has_address(host)
     site.serves_alone(other)
     site.bridge.heal()
@@ -205,12 +208,12 @@ def drain(site: Site, host: Machine, other: Machine) -> None:
 
 def transfer(site: Site, _primary: Machine, replica: Machine) -> None:
     site.c.zraft("leader", "--transfer", replica.name)
-    wait_for(f"{replica} has the address", lambda: has_address(replica), WAIT_S)
+    eventually(f"{replica} has the address", lambda: has_address(replica), WAIT_S)
 
 
 def address_removed(_site: Site, primary: Machine, _replica: Machine) -> None:
     primary.run("ip", "address", "flush", "to", ADDRESS)
-    wait_for("the address is back", lambda: has_address(primary))
+    eventually("the address is back", lambda: has_address(primary), SOON_S)
 
 
 def cold_start(site: Site, host: Machine, other: Machine) -> None:
@@ -251,7 +254,7 @@ def primary_dies_after_a_cut(site: Site, primary: Machine, replica: Machine) -> 
 
 def primary_loses_its_data(site: Site, primary: Machine, replica: Machine) -> None:
     """Restart the replica too, so that an operator must choose it."""
-    wait_for("the replica has saved its copy", lambda: "aof_rewrite_in_progress:0" in redis(replica, "info"))
+    eventually("the replica has saved its copy", lambda: "aof_rewrite_in_progress:0" in redis(replica, "info"), SOON_S)
     replica.power_off()
     primary.power_off()
     primary.run("rm", "-r", "/var/lib/redis/appendonlydir")

@@ -11,9 +11,10 @@ from typing import NamedTuple
 import msgspec
 import pytest
 
+from tests.awaiting import SOON_S, eventually
 from tests.promises.promises_bridge import Machine, needs_bridge
 from tests.promises.promises_compose import Compose, needs_name_server
-from tests.promises.promises_rig import LIMIT_S, PATIENCE_S, figures, wait_for
+from tests.promises.promises_rig import LIMIT_S, figures
 from zraft import Client, Unavailable, config
 from zraft.client.transport.status import ask_all
 
@@ -76,7 +77,7 @@ class Watched:
     def look(self) -> dict[str, dict]:
         """Return statuses that were asked for after this call."""
         known = len(self._looks)
-        return wait_for("two more looks", lambda: self._looks[known + 1 :], 2 * PATIENCE_S)[-1]
+        return eventually("two more looks", lambda: self._looks[known + 1 :], 2 * SOON_S)[-1]
 
     def settled(self) -> Settled:
         """Wait until the nodes of all running containers, and no others, are voters and follow one leader."""
@@ -90,7 +91,7 @@ class Watched:
                 return None
             return Settled(*view[:2], {node: by_pid[row["pid"]] for node, row in rows.items()})
 
-        return wait_for(f"{len(by_pid)} voters follow a leader", agreed, 2 * PATIENCE_S)
+        return eventually(f"{len(by_pid)} voters follow a leader", agreed, 2 * SOON_S)
 
     @contextmanager
     def under_load(self, **options) -> Iterator[None]:
@@ -105,7 +106,7 @@ class Watched:
         """Let that time pass, in which nothing should happen; the client must write after it."""
         time.sleep(seconds)
         known = len(self.rounds)
-        wait_for("the client writes", lambda: len(self.rounds) > known + 1, 2 * PATIENCE_S)
+        eventually("the client writes", lambda: len(self.rounds) > known + 1, 2 * SOON_S)
 
 
 @pytest.fixture
@@ -144,7 +145,7 @@ def test_replicas_come_back_at_other_addresses(compose, cluster):
     """All addresses are changed, then swapped: first with a restart, then while the nodes run."""
     nodes = cluster.settled().containers
     containers = list(nodes.values())
-    with cluster.under_load(timeout_s=2 * PATIENCE_S):
+    with cluster.under_load(timeout_s=2 * SOON_S):
         for stopped, first in ((containers, 101), ([], 111)):
             changed = [f"10.0.0.{first + step}" for step in range(3)]
             for addresses in (changed, changed[1:] + changed[:1]):

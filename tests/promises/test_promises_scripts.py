@@ -8,9 +8,10 @@ from typing import NamedTuple
 
 import pytest
 
+from tests.awaiting import SOON_S, eventually
 from tests.executables import write_script
 from tests.promises.promises_monitor import Monitor, monitoring
-from tests.promises.promises_rig import LIMIT_S, NODES, Cluster, Led, Place, figures, size, wait_for
+from tests.promises.promises_rig import LIMIT_S, NODES, Cluster, Led, Place, figures, size
 from zraft.hooks.programs import REASONS, VARIABLES
 
 pytestmark = [pytest.mark.processes, pytest.mark.thorough, pytest.mark.timeout(LIMIT_S)]
@@ -101,7 +102,7 @@ def test_scripts_run_once_per_term(cluster: Cluster, place: Place):
         for _ in range(ROUNDS):
             for change in (story.kill, story.pause, story.transfer, story.restart):
                 change()
-        wait_for("the last leader's script has run", lambda: story.now in led_by(read(ledger)))
+        eventually("the last leader's script has run", lambda: story.now in led_by(read(ledger)), SOON_S)
         starts = {node: 1 + row["restarts"] for node, row in cluster.processes().items()}
         cluster.say("down")
     runs = read(ledger)

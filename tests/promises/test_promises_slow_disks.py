@@ -5,8 +5,9 @@ from pathlib import Path
 
 import pytest
 
+from tests.awaiting import FINE_PAUSE_S, SOON_S, eventually
 from tests.executables import write_script
-from tests.promises.promises_rig import LIMIT_S, figures, size, wait_for
+from tests.promises.promises_rig import LIMIT_S, figures, size
 
 pytestmark = [pytest.mark.processes, pytest.mark.timeout(LIMIT_S)]
 
@@ -25,7 +26,7 @@ class Slow:
             write_script(place.path / "lead", f"echo >> {place.path}/starts; exec sleep 999"),
             nodes=3,
         )
-        wait_for("the script runs", self.starts)
+        eventually("the script runs", self.starts, SOON_S)
 
     def starts(self):
         return len((self.place.path / "starts").read_text())
@@ -64,6 +65,6 @@ def test_writes_and_script_resume_after_a_kill_and_a_cold_start(cluster, place, 
         cluster.kill(*nodes)
         with cluster.client(timeout_s=120) as client:
             client.kv.put("key", b"value")
-        wait_for("the script runs again", lambda starts=starts: slow.starts() > starts, 60)
+        eventually("the script runs again", lambda starts=starts: slow.starts() > starts, 60, pause_s=FINE_PAUSE_S)
         figures("slow disks", f"syncs of {sync_s} s, {what} killed: resumed in {time.monotonic() - began:.0f} s")
     slow.set(0)

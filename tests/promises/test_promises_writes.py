@@ -9,7 +9,8 @@ from functools import partial
 
 import pytest
 
-from tests.promises.promises_rig import LIMIT_S, NODES, Cluster, Led, Worker, figures, size, wait_for
+from tests.awaiting import eventually
+from tests.promises.promises_rig import LIMIT_S, NODES, Cluster, Led, Worker, figures, size
 from zraft import Client
 from zraft.errors import OutcomeUnknown, Unavailable
 from zraft.machines.kv.commands import KeyValue
@@ -115,7 +116,7 @@ def kill_leaders(cluster: Cluster, record: Record) -> Iterator[float]:
     led = cluster.whole()
     for number in range(KILLS):
         goal = KEYS * (number + 1) // (KILLS + 1)
-        wait_for(f"{goal} keys are acknowledged", partial(record.has, goal), 60)
+        eventually(f"{goal} keys are acknowledged", partial(record.has, goal), 60)
         rows = cluster.processes()
         led = max(Led(node, row["term"]) for node, row in rows.items() if row["role"] == "leader")
         cluster.kill(led.node)
@@ -137,7 +138,7 @@ def test_acknowledged_writes_survive_sigkill_of_all_nodes(cluster: Cluster):
             for step in [writer.step for writer in writers] + [sync.step for sync in syncs]:
                 workers.enter_context(Worker(step))
             elections = list(kill_leaders(cluster, record))
-            wait_for(f"{KEYS} keys are acknowledged", partial(record.has, KEYS), 60)
+            eventually(f"{KEYS} keys are acknowledged", partial(record.has, KEYS), 60)
         for writer in writers:
             writer.finish()
         entries = check(opened[0], record, syncs)

@@ -1,7 +1,6 @@
 """The sockets of a node under test, and the other ends: sockets of nodes, clients and unknown senders."""
 
 import socket
-import time
 from collections.abc import Callable
 from itertools import count
 from pathlib import Path
@@ -11,6 +10,7 @@ from zlib import crc32
 
 import zmq
 
+from tests.awaiting import eventually
 from tests.ports import free_port
 from zraft.config import Node
 from zraft.node.transport import Transport
@@ -23,14 +23,6 @@ PEER_OUT = CONNECTING | {zmq.IMMEDIATE: 1, zmq.LINGER: 0, zmq.SNDHWM: PEER_QUEUE
 CLUSTER_ID = 0xC0FFEE
 PATIENCE_S = 15.0
 """How long a test waits for an event before it fails. It can be long, because a test waits only until the event."""
-
-
-def eventually(what: str, condition: Callable[[], Any], within_s: float = PATIENCE_S) -> Any:
-    """Wait until `condition` returns a true value, and return it; it should itself wait a little for an event."""
-    deadline = time.monotonic() + within_s
-    while not (found := condition()):
-        assert time.monotonic() < deadline, f"not within {within_s} s: {what}"
-    return found
 
 
 def address(name: str, kind: str, place: Path) -> Node:
@@ -99,7 +91,7 @@ class Station:
             self.turn()
             return condition()
 
-        return eventually(f"{what}; refused so far: {self.rejected[-5:]}", turned)
+        return eventually(f"{what}; refused so far: {self.rejected[-5:]}", turned, PATIENCE_S, pause_s=0)
 
     def until_reached(self, other: "Station", message: Message) -> None:
         """Send `message` to the other node again and again until it arrives, because connecting takes a moment."""
@@ -111,7 +103,7 @@ class Station:
             other.turn()
             return (source, message) in other.peers
 
-        eventually(f"{message} from {source} to {other.me.id}", sent)
+        eventually(f"{message} from {source} to {other.me.id}", sent, PATIENCE_S, pause_s=0)
 
     def reasons(self, on: str) -> list[str]:
         return [reason for where, reason in self.rejected if where == on]
