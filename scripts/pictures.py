@@ -8,16 +8,17 @@ import sys
 from pathlib import Path
 
 from tests.awaiting import eventually
-from tests.cluster.cluster_rig import ROOT, Clusters, lent
+from tests.cluster.cluster_rig import Cluster, temporary_cluster
 from tests.gateway.browser import Tab, browsing
 from tests.ports import free_ports_in_a_row
+from tests.sandbox import ROOT
 from zraft import Client, DistDict
 
 IMAGES = ROOT / "zraft" / "docs" / "images"
 SCRIPT = '#!/bin/sh\necho "job runs on $ZRAFT_NODE, fencing token $ZRAFT_FENCING_TOKEN"\nexec sleep 3600\n'
 
 
-def start(clusters: Clusters) -> str:
+def start(clusters: Cluster) -> str:
     """Start five nodes with a leader script and a class; return the URL of a gateway."""
     script, port = clusters.place / "on-leader.sh", free_ports_in_a_row(5)
     script.write_text(SCRIPT)
@@ -53,7 +54,7 @@ def photograph(tab: Tab, name: str, height: int, directory: Path | None) -> None
 
 def main(directory: Path | None) -> None:
     """Photograph the data, kill the leader, and photograph the cluster."""
-    with lent("demo") as clusters, browsing() as browser:
+    with temporary_cluster("demo") as clusters, browsing() as browser:
         url = start(clusters)
         tab = browser.open(url, still=True)
         tab.until("#script", "Runs on")

@@ -22,7 +22,7 @@ from contextlib import chdir, contextmanager
 from pathlib import Path
 
 from tests.awaiting import PATIENCE_S, eventually
-from tests.cluster.cluster_rig import Clusters, lent
+from tests.cluster.cluster_rig import Cluster, temporary_cluster
 from tests.executables import write_script
 from tests.ports import free_ports_in_a_row
 from zraft import Client
@@ -60,7 +60,7 @@ def fits(shown: list[str], printed: str) -> bool:
 class Reader:
     """A shell and a Python in an empty directory."""
 
-    def __init__(self, clusters: Clusters) -> None:
+    def __init__(self, clusters: Cluster) -> None:
         self.clusters = clusters
         self._port = free_ports_in_a_row(5)
         self._names: dict[str, object] = {}
@@ -152,7 +152,7 @@ class Reader:
 @contextmanager
 def reading(python: Path, *, from_checkout: bool) -> Iterator[Reader]:
     """Yield a reader whose commands `python` and `zraft` are those of this interpreter."""
-    with lent("zm") as clusters:
+    with temporary_cluster("zm") as clusters:
         programs = clusters.place / "bin"
         programs.mkdir()
         for name, words in (("zraft", "-P -m zraft"), ("python", "")):
@@ -161,7 +161,7 @@ def reading(python: Path, *, from_checkout: bool) -> Iterator[Reader]:
         clusters.environment |= {"PATH": f"{path}:{clusters.environment['PATH']}", "ETCDCTL_API": "3"}
         if not from_checkout:
             del clusters.environment["PYTHONPATH"]
-            clusters.zraft = [str(python.with_name("zraft"))]
+            clusters.command = [str(python.with_name("zraft"))]
         reader = Reader(clusters)
         try:
             yield reader

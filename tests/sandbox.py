@@ -3,11 +3,14 @@
 import os
 import shutil
 import signal
+import subprocess
 import sys
 import tempfile
+import time
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
+from typing import Self
 
 from tests.awaiting import alive, eventually
 
@@ -15,6 +18,75 @@ ROOT = Path(__file__).parents[1]
 ZRAFT = [sys.executable, "-m", "zraft"]
 MARK = "LC_SANDBOX"
 """The variable that names the directory of a process. Detached supervisors and scripts inherit ``LC_*`` too."""
+
+
+class Sandbox:
+    """A directory and an environment. It finds all processes that were started with them, and their descendants."""
+
+    def __init__(self, path: Path, **environment: str) -> None:
+        self.path = path
+        self.environment = clean_environment(path) | environment
+
+    @classmethod
+    def with_tmp(cls, path: Path) -> Self:
+        """Return a sandbox whose processes keep their temporary files in it, and buffer their output."""
+        (path / "tmp").mkdir()
+        made = cls(path, TMPDIR=str(path / "tmp"))
+        made.environment.pop("PYTHONUNBUFFERED", None)  # It would hide a missing flush.
+        return made
+
+    @contextmanager
+    def running(self, *words: str | Path) -> Iterator[subprocess.Popen[str]]:
+        """Run `zraft WORDS`."""
+        with self.running_command([*ZRAFT, *map(str, words)], self.path) as process:
+            yield process
+
+    @contextmanager
+    def running_command(
+        self, command: list[str], directory: Path, **environment: str
+    ) -> Iterator[subprocess.Popen[str]]:
+        """Run a command in a new session with its output in a pipe; kill it after the block if it is still running."""
+        process = subprocess.Popen(
+            command,
+            cwd=directory,
+            env=self.environment | environment,
+            stdin=subprocess.DEVNULL,
+            stdout=subprocess.PIPE,
+            stderr=subprocess.STDOUT,
+            text=True,
+            start_new_session=True,
+        )
+        try:
+            yield process
+        except BaseException:
+            self.clear()  # Remaining children hold the pipe open and would block its reader.
+            raise
+        finally:
+            process.kill()
+            process.wait()
+            assert process.stdout is not None
+            process.stdout.close()
+
+    def remains(self) -> dict[int, str]:
+        """Return the running processes that were started here, directly or not, with their command lines."""
+        return {pid: _command(pid) for pid in processes_of(self.path)}
+
+    def gone(self, within_s: float) -> float:
+        """Wait until no process is left; return how many seconds it took."""
+        began = time.monotonic()
+        eventually(lambda: f"no process is left of {self.remains()}", lambda: not self.remains(), within_s)
+        return time.monotonic() - began
+
+    def log_lines(self) -> list[str]:
+        """Return the log lines of all nodes by time."""
+        lines = [line for file in self.path.rglob("n?.log") for line in file.read_text().splitlines()]
+        return sorted(lines)
+
+    def clear(self) -> dict[int, str]:
+        """Kill all remaining processes, and those that they start in the meantime; return them."""
+        found = self.remains()
+        kill_all(self.path)
+        return found
 
 
 def clean_environment(place: Path | None = None) -> dict[str, str]:
@@ -70,6 +142,10 @@ def proc_file(pid: int, name: str) -> bytes:
             return file.read()
     except (FileNotFoundError, ProcessLookupError, PermissionError):
         return b""
+
+
+def _command(pid: int) -> str:
+    return proc_file(pid, "cmdline").replace(b"\0", b" ").decode(errors="replace") or "(ended)"
 
 
 def _has_threads(pid: int) -> bool:

@@ -4,17 +4,17 @@ import json
 import re
 from typing import Any
 
-from tests.cluster.cluster_rig import Clusters
+from tests.cluster.cluster_rig import Cluster
 
 UUID = re.compile(r"[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}")
 
 
-def shown(shared: Clusters, line: str) -> Any:
+def shown(shared: Cluster, line: str) -> Any:
     """Return what ``zraft catalog LINE --json`` prints."""
     return json.loads(shared.run("catalog", *line.split(), "--json").stdout)
 
 
-def registered(shared: Clusters, line: str) -> str:
+def registered(shared: Cluster, line: str) -> str:
     """Run ``zraft catalog LINE`` twice; return the uuid that it prints both times."""
     first, second = (shared.run("catalog", *line.split()).stdout for _ in range(2))
     assert first == second
@@ -22,7 +22,7 @@ def registered(shared: Clusters, line: str) -> str:
     return first.strip()
 
 
-def refused(shared: Clusters, line: str) -> str:
+def refused(shared: Cluster, line: str) -> str:
     done = shared.run("catalog", *line.split(), code=2)
     assert done.stdout == ""
     return done.stderr

@@ -1,47 +1,92 @@
-"""Runs `zraft cluster` commands in a temporary directory, and kills all processes that a failed test leaves behind."""
+"""The rig for real clusters: it runs `zraft cluster` in a sandbox, injects faults, and asks the nodes."""
 
 import json
+import os
 import re
 import signal
 import subprocess
 import threading
 from collections.abc import Iterator
 from contextlib import contextmanager
+from functools import cached_property
 from pathlib import Path
-from typing import Any
+from typing import Any, NamedTuple, Self
 
-from tests.awaiting import PATIENCE_S, alive, eventually
-from tests.sandbox import ROOT, ZRAFT, clean_environment, kill_all, sandbox
-from zraft import linux
+import msgspec
 
-__all__ = ["ROOT", "ZRAFT", "Clusters", "lent"]
+from tests.awaiting import FINE_PAUSE_S, PATIENCE_S, SOON_S, alive, eventually
+from tests.sandbox import ZRAFT, Sandbox, kill_all, sandbox
+from zraft import Client, config, linux
+from zraft.client.transport.status import ask, ask_nodes
+from zraft.config import Config
+from zraft.raft.types import NodeId
+from zraft.wire.requests import Outcome, Status, StatusRequest, TransferRequest
+
+NODES = ("n1", "n2", "n3", "n4", "n5")
+COMMAND_S = 90
+"""Time limit of one command."""
 
 
-class Clusters:
-    """Runs commands in one working directory, whose `.zraft` is the run directory."""
+class Led(NamedTuple):
+    """A leader and its term."""
 
-    def __init__(self, place: Path) -> None:
-        self.place = place
-        self.directory = place / ".zraft"
-        self.environment = clean_environment(place) | {"XDG_RUNTIME_DIR": str(place)}
-        self.zraft = ZRAFT
-        """The command."""
+    node: NodeId
+    term: int
+
+
+class Cluster:
+    """A cluster of real nodes, which `up` or `ready` starts.
+
+    Parameters
+    ----------
+    box
+        Where its commands run.
+    directory
+        The run directory, which `zraft cluster` then gets as ``--dir``. By default, commands find ``.zraft``.
+    file
+        The configuration; by default that of the run directory.
+    """
+
+    def __init__(self, box: Sandbox, directory: Path | None = None, file: Path | None = None) -> None:
+        self.sandbox = box
+        self.place = box.path
+        self.directory = directory or box.path / ".zraft"
+        self.file = file or self.directory / "cluster.yaml"
+        self._dir_option = ["--dir", str(directory)] if directory else []
+        self.command = ZRAFT
+        """The words that stand for `zraft`."""
         self.pids: set[int] = set()
         """All processes of the cluster seen so far."""
         self.foreground: subprocess.Popen[str] | None = None
         self.lines: list[str] = []
         """Output of `zraft cluster up` in the foreground."""
 
-    def run(self, *words: str, code: int | None = 0, **environment: str) -> subprocess.CompletedProcess[str]:
+    @classmethod
+    def at(cls, place: Path) -> Self:
+        """Return a cluster in an existing directory; the caller must `destroy` it."""
+        return cls(Sandbox(place, XDG_RUNTIME_DIR=str(place)))
+
+    @property
+    def environment(self) -> dict[str, str]:
+        """The variables of the next commands."""
+        return self.sandbox.environment
+
+    @environment.setter
+    def environment(self, variables: dict[str, str]) -> None:
+        self.sandbox.environment = variables
+
+    # Through commands, as a user does it.
+
+    def run(self, *words: str | Path, code: int | None = 0, **environment: str) -> subprocess.CompletedProcess[str]:
         """Run `zraft WORDS`; check that it prints no traceback, and its exit code unless `code` is None."""
         done = subprocess.run(
-            [*self.zraft, *words],
+            [*self.command, *words],
             cwd=self.place,
             env=self.environment | environment,
             stdin=subprocess.DEVNULL,
             capture_output=True,
             text=True,
-            timeout=60,
+            timeout=COMMAND_S,
             check=False,
         )
         assert code in (None, done.returncode), (words, done)
@@ -52,17 +97,29 @@ class Clusters:
             assert len(errors) == 1, done.stderr
         return done
 
+    def control(self, *words: str | Path) -> str:
+        """Run `zraft cluster WORDS`, which must succeed; return what it prints."""
+        return self.run("cluster", *words, *self._dir_option).stdout
+
     def say(self, *words: str) -> str:
         """Return the one line that `zraft cluster WORDS` prints."""
-        lines = self.run("cluster", *words).stdout.splitlines()
+        lines = self.control(*words).splitlines()
         assert len(lines) == 1, lines
         return lines[0]
 
-    def up(self, *words: str, output: int = subprocess.PIPE) -> None:
+    def up(self, *words: str | Path, nodes: int = len(NODES)) -> None:
+        """Start the cluster in the background, and wait until it is ready."""
+        self.run(*self.up_words(*words, nodes=nodes), "--detach")
+
+    def up_words(self, *words: str | Path, nodes: int = len(NODES)) -> list[str | Path]:
+        """Return the arguments of `zraft` that start the cluster."""
+        return ["cluster", "up", "--nodes", str(nodes), *self._dir_option, *words]
+
+    def up_in_foreground(self, *words: str, output: int = subprocess.PIPE) -> None:
         """Run `zraft cluster up WORDS` in the foreground; read its output unless that goes to the descriptor `output`."""
         self.lines = []
         self.foreground = subprocess.Popen(
-            [*self.zraft, "cluster", "up", *words],
+            [*self.command, "cluster", "up", *words, *self._dir_option],
             cwd=self.place,
             env=self.environment,
             stdin=subprocess.DEVNULL,
@@ -76,7 +133,7 @@ class Clusters:
 
     def ready(self, *words: str) -> str:
         """Run `zraft cluster up WORDS` in the foreground; return the line that says that it is ready."""
-        self.up(*words)
+        self.up_in_foreground(*words)
         line: str = self.printed("cluster ready: ")
         self.remember()
         return line
@@ -99,11 +156,24 @@ class Clusters:
 
     def status(self) -> dict[str, dict[str, Any]]:
         """Return the rows of `zraft cluster status --json` by node."""
-        answer = json.loads(self.run("cluster", "status", "--json").stdout)
+        answer = json.loads(self.control("status", "--json"))
         assert set(answer) == {"cluster", "nodes"}
         rows = {row["node"]: row for row in answer["nodes"]}
         self.pids |= {row[key] for row in rows.values() for key in ("pid", "guard_pid") if row[key]}
         return rows
+
+    def reports(self) -> dict[NodeId, dict[str, Any]]:
+        """Return the rows of `zraft status --json` by node."""
+        answer = json.loads(self.run("status", "--json", "--config", self.file).stdout)
+        return {row["node"]: row for row in answer["nodes"]}
+
+    def kill(self, *nodes: NodeId) -> None:
+        """Send SIGKILL to nodes; to all running ones if none is named."""
+        rows = self.status()
+        pids = [rows[node]["pid"] for node in nodes or rows]
+        for pid in pids:
+            if pid is not None:
+                os.kill(pid, signal.SIGKILL)
 
     def leader(self) -> str:
         """Wait until one node leads and all other running nodes follow it in its term; return the leader."""
@@ -118,7 +188,7 @@ class Clusters:
 
     def supervisor(self) -> int:
         """Return the process id of the supervisor."""
-        found = re.search(r"supervisor (\d+)\)", self.run("cluster", "status").stdout)
+        found = re.search(r"supervisor (\d+)\)", self.control("status"))
         assert found is not None
         return int(found[1])
 
@@ -143,12 +213,58 @@ class Clusters:
         if self.foreground is not None:
             self.foreground.wait(PATIENCE_S)
 
+    # Without the start-up time of a command, for waiting and measuring.
+
+    @cached_property
+    def config(self) -> Config:
+        """The configuration at the first use, independent of the environment variables of the test."""
+        return config.load(self.file, env={})
+
+    def client(self, timeout_s: float = 60) -> Client:
+        """Open a client."""
+        return Client(config=self.config, timeout_s=timeout_s)
+
+    def statuses(self, *nodes: NodeId, wait_s: float = 0.5) -> dict[NodeId, Status]:
+        """Return the status of nodes, by default of all; nodes that do not answer in time are missing."""
+        replies = ask_nodes(self.config, StatusRequest, nodes=nodes or None, timeout_s=wait_s)
+        return {name: msgspec.convert(reply.result, Status) for name, reply in replies.items() if reply is not None}
+
+    def newer(self, after: Led) -> Led | None:
+        """Return the leader of the newest term after `after`, as reported by the other nodes; else None."""
+        others = [node.id for node in self.config.nodes if node.id != after.node]  # The former leader may be paused.
+        said = [Led(s.leader, s.term) for s in self.statuses(*others).values() if s.leader is not None]
+        return max((led for led in said if led.term > after.term), key=lambda led: led.term, default=None)
+
+    def led(self, after: Led) -> Led:
+        """Wait for a leader of a newer term than `after`; return it."""
+        return eventually(f"there is a leader after {after}", lambda: self.newer(after), SOON_S, pause_s=FINE_PAUSE_S)
+
+    def transfer(self, led: Led) -> None:
+        """Ask the leader to transfer leadership to any other node."""
+        end = {led.node: self.config.node(led.node).client}
+        reply = ask(self.config.cluster_id, end, TransferRequest, 5)[led.node]
+        assert reply is not None and reply.outcome in (Outcome.DONE, Outcome.REFUSED), reply
+
+    def whole(self, nodes: int = len(NODES)) -> Led:
+        """Wait until `nodes` nodes answer, one leads, and all others follow it; return the leader."""
+        return eventually(f"{nodes} nodes agree on a leader", lambda: self.agreed(nodes), SOON_S, pause_s=FINE_PAUSE_S)
+
+    def agreed(self, nodes: int) -> Led | None:
+        """Return the leader if `nodes` nodes answer and agree on it; else None."""
+        statuses = self.statuses()
+        roles = sorted(str(status.role) for status in statuses.values())
+        said = {(status.leader, status.term) for status in statuses.values()}
+        if roles != ["follower"] * (nodes - 1) + ["leader"] or len(said) != 1:
+            return None
+        leader, term = said.pop()
+        return Led(leader, term) if leader is not None else None
+
 
 @contextmanager
-def lent(prefix: str) -> Iterator[Clusters]:
-    """Yield a temporary directory with a path short enough for sockets; kill its processes after the block."""
+def temporary_cluster(prefix: str) -> Iterator[Cluster]:
+    """Yield a cluster in a new sandbox, not yet started; kill its processes after the block."""
     with sandbox(prefix) as place:
-        made = Clusters(place)
+        made = Cluster.at(place)
         try:
             yield made
         finally:

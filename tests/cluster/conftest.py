@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from tests.cluster.cluster_rig import Clusters, lent
+from tests.cluster.cluster_rig import Cluster, temporary_cluster
 from tests.cluster.stopped_nodes import contents, stopped
 from tests.cluster.supervisor_rig import FakeCluster
 from tests.sandbox import sandbox
@@ -15,16 +15,16 @@ __all__ = ["clusters", "contents", "fake", "place", "shared", "stopped"]
 
 
 @pytest.fixture
-def clusters() -> Iterator[Clusters]:
+def clusters() -> Iterator[Cluster]:
     """Yield a temporary directory; its processes are killed after the test."""
-    with lent("zc") as made:
+    with temporary_cluster("zc") as made:
         yield made
 
 
 @pytest.fixture(scope="module")
-def shared() -> Iterator[Clusters]:
+def shared() -> Iterator[Cluster]:
     """Yield a detached cluster of three nodes for all tests of a module; each test leaves all nodes running."""
-    with lent("zc") as made:
+    with temporary_cluster("zc") as made:
         ready = made.say("up", "--nodes", "3", "--detach")
         assert ready.startswith("cluster ready: n")
         made.remember()

@@ -2,7 +2,7 @@
 
 import os
 
-from tests.cluster.cluster_rig import Clusters
+from tests.cluster.cluster_rig import Cluster
 
 BUG = """
 import os, sys
@@ -18,7 +18,7 @@ if os.path.exists("faulty") and "--id n1" in " ".join(sys.orig_argv):
 """Stores the key ``loud`` under another name, which shows in the answer to its removal, and ``quiet`` with another value."""
 
 
-def plant_bug(clusters: Clusters) -> None:
+def plant_bug(clusters: Cluster) -> None:
     """Have n1 start with the bug, as long as the file ``faulty`` is there."""
     (clusters.place / "faulty").touch()
     (clusters.place / "sitecustomize.py").write_text(BUG)

@@ -3,19 +3,20 @@
 import json
 from typing import Any
 
-from tests.cluster.cluster_rig import Clusters, eventually
+from tests.awaiting import eventually
+from tests.cluster.cluster_rig import Cluster
 
 NODES = ["n1", "n2", "n3"]
 
 
-def shown(clusters: Clusters, line: str) -> list[dict[str, Any]]:
+def shown(clusters: Cluster, line: str) -> list[dict[str, Any]]:
     """Return what ``zraft LINE --json`` prints."""
     found = json.loads(clusters.run(*line.split(), "--json").stdout)
     assert isinstance(found, list)
     return found
 
 
-def transfer(clusters: Clusters) -> tuple[str, str]:
+def transfer(clusters: Cluster) -> tuple[str, str]:
     """Restart the leader, so that it transfers leadership; return the old and the new leader."""
     old = clusters.leader()
     clusters.say("restart", old)

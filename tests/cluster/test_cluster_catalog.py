@@ -7,14 +7,14 @@ import pytest
 
 from tests.awaiting import eventually
 from tests.cluster.catalog_commands import applied, refused, registered, shown, sorted_parts
-from tests.cluster.cluster_rig import Clusters
+from tests.cluster.cluster_rig import Cluster
 from zraft.client.client import Client
 
 pytestmark = pytest.mark.processes
 
 
 @pytest.mark.thorough
-def test_broker_change_merges_and_raises_epoch(shared: Clusters):
+def test_broker_change_merges_and_raises_epoch(shared: Cluster):
     uuid = registered(
         shared, "broker register --broker-id 10 --host h --port 9092 --security-protocol SSL --rack-id r1"
     )
@@ -30,13 +30,13 @@ def test_broker_change_merges_and_raises_epoch(shared: Clusters):
 
 
 @pytest.mark.thorough
-def test_topic_registers_once(shared: Clusters):
+def test_topic_registers_once(shared: Cluster):
     uuid = registered(shared, "topic register --name once")
     assert shown(shared, f"topic get {uuid}") == {"name": "once", "uuid": uuid}
 
 
 @pytest.mark.thorough
-def test_partition_needs_topic_and_in_sync_leader(shared: Clusters):
+def test_partition_needs_topic_and_in_sync_leader(shared: Cluster):
     assert "topic parted: no such topic" in refused(shared, "partition register --topic parted --partition-id 0")
     topic = registered(shared, "topic register --name parted")
     registered(shared, "partition register --topic parted --partition-id 0 --replicas 1,2,3 --isr 1,2 --leader 2")
@@ -51,7 +51,7 @@ def test_partition_needs_topic_and_in_sync_leader(shared: Clusters):
 
 
 @pytest.mark.thorough
-def test_producer_needs_broker_and_copies_epoch(shared: Clusters):
+def test_producer_needs_broker_and_copies_epoch(shared: Cluster):
     assert "broker 20: no such broker" in refused(shared, "producer register --broker 20 --producer-id 1")
     broker = registered(shared, "broker register --broker-id 20 --host h --port 1")
     shared.run("catalog", "broker", "change", "20", "--port", "2")
@@ -63,7 +63,7 @@ def test_producer_needs_broker_and_copies_epoch(shared: Clusters):
 
 
 @pytest.mark.thorough
-def test_every_record_type_can_be_read_and_deleted(shared: Clusters):
+def test_every_record_type_can_be_read_and_deleted(shared: Cluster):
     made = {
         "broker": ("--broker-id 30 --host h --port 1", "30"),
         "topic": ("--name each", "each"),
@@ -81,7 +81,7 @@ def test_every_record_type_can_be_read_and_deleted(shared: Clusters):
 
 
 @pytest.mark.thorough
-def test_delete_refuses_referenced_record(shared: Clusters):
+def test_delete_refuses_referenced_record(shared: Cluster):
     registered(shared, "broker register --broker-id 40 --host h --port 1")
     registered(shared, "topic register --name held")
     registered(shared, "partition register --topic held --partition-id 0 --replicas 40")
@@ -93,7 +93,7 @@ def test_delete_refuses_referenced_record(shared: Clusters):
 
 
 @pytest.mark.thorough
-def test_fetch_returns_changes_since_revision(shared: Clusters):
+def test_fetch_returns_changes_since_revision(shared: Cluster):
     registered(shared, "broker register --broker-id 50 --host h --port 1")
     registered(shared, "topic register --name fleeting")
     before = shown(shared, "fetch")
@@ -110,7 +110,7 @@ def test_fetch_returns_changes_since_revision(shared: Clusters):
 
 
 @pytest.mark.thorough
-def test_fetch_returns_changes_in_order_of_time(shared: Clusters):
+def test_fetch_returns_changes_in_order_of_time(shared: Cluster):
     registered(shared, "broker register --broker-id 60 --host h --port 1")
     revision = shown(shared, "fetch")["revision"]
     shared.run("catalog", "broker", "change", "60", "--status", "FENCED")
@@ -129,7 +129,7 @@ def test_fetch_returns_changes_in_order_of_time(shared: Clusters):
 
 
 @pytest.mark.thorough
-def test_catalog_events_survive_leader(shared: Clusters):
+def test_catalog_events_survive_leader(shared: Cluster):
     began = datetime.now(UTC)
     registered(shared, "topic register --name happened")
     shared.run("catalog", "topic", "delete", "happened")
@@ -144,7 +144,7 @@ def test_catalog_events_survive_leader(shared: Clusters):
 
 
 @pytest.mark.thorough
-def test_follower_redirects_catalog_command(shared: Clusters):
+def test_follower_redirects_catalog_command(shared: Cluster):
     leader = shared.leader()
     rows = json.loads(shared.run("status", "--json").stdout)["nodes"]
     (follower, *_) = [row["endpoint"] for row in rows if row["node"] != leader]
@@ -154,7 +154,7 @@ def test_follower_redirects_catalog_command(shared: Clusters):
 
 
 @pytest.mark.thorough
-def test_catalog_survives_restart_of_all_nodes(shared: Clusters):
+def test_catalog_survives_restart_of_all_nodes(shared: Cluster):
     uuid = registered(shared, "broker register --broker-id 70 --host h --port 1")
     before = shown(shared, "fetch")
     shared.say("kill", "leader")

@@ -5,19 +5,19 @@ import json
 import pytest
 
 from tests.awaiting import eventually
-from tests.cluster.cluster_rig import Clusters
+from tests.cluster.cluster_rig import Cluster
 from tests.executables import write_script
 
 pytestmark = pytest.mark.processes
 
 
-def lease(clusters: Clusters) -> dict:
+def lease(clusters: Cluster) -> dict:
     """Return the script lease from `zraft status --json`."""
     found: dict = json.loads(clusters.run("status", "--json").stdout)["office"]
     return found
 
 
-def test_failed_check_transfers_leadership(clusters: Clusters) -> None:
+def test_failed_check_transfers_leadership(clusters: Cluster) -> None:
     check = write_script(clusters.place / "check.sh", f'test ! -e "{clusters.place}/unfit-$ZRAFT_NODE"')
     told = write_script(
         clusters.place / "told.sh", f'echo "$ZRAFT_NODE $ZRAFT_EVENT $ZRAFT_REASON" >> "{clusters.place}/told"'

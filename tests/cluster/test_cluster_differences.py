@@ -9,7 +9,7 @@ from threading import Event, Thread
 import pytest
 
 from tests.awaiting import eventually
-from tests.cluster.cluster_rig import Clusters
+from tests.cluster.cluster_rig import Cluster
 from tests.cluster.faulty_store import plant_bug
 from zraft import Client, config
 from zraft.errors import Unavailable
@@ -22,7 +22,7 @@ pytestmark = pytest.mark.processes
 
 
 @pytest.fixture
-def faulty(clusters: Clusters) -> Clusters:
+def faulty(clusters: Cluster) -> Cluster:
     """Start three nodes, of which n1 has the bug and leads."""
     plant_bug(clusters)
     clusters.environment["ZRAFT_STORAGE_SNAPSHOT_BYTES"] = str(1 << 20)
@@ -32,16 +32,16 @@ def faulty(clusters: Clusters) -> Clusters:
     return clusters
 
 
-def client_of(cluster: Clusters, **options: object) -> Client:
+def client_of(cluster: Cluster, **options: object) -> Client:
     return Client(cluster.directory / "cluster.yaml", **{"timeout_s": 20, **options})
 
 
-def status(cluster: Clusters) -> dict:
+def status(cluster: Cluster) -> dict:
     return json.loads(cluster.run("status", "--json").stdout)
 
 
 @contextmanager
-def load(cluster: Clusters) -> Iterator[None]:
+def load(cluster: Cluster) -> Iterator[None]:
     """Write without a pause; no write may fail."""
     ends, written = Event(), []
 
@@ -75,7 +75,7 @@ def page_of(settings: config.Config, wanted: str) -> dict:
         return eventually("the page tells it", shown)
 
 
-def test_wrong_answer_is_named_everywhere(faulty: Clusters) -> None:
+def test_wrong_answer_is_named_everywhere(faulty: Cluster) -> None:
     with load(faulty), client_of(faulty) as client:
         client.kv.put("loud", b"1")
         client.kv.delete("loud")
@@ -102,7 +102,7 @@ def test_wrong_answer_is_named_everywhere(faulty: Clusters) -> None:
         client.kv.get("lost", stale=True)
 
 
-def test_wrong_state_is_found_kept_and_cured(faulty: Clusters) -> None:
+def test_wrong_state_is_found_kept_and_cured(faulty: Cluster) -> None:
     equal = json.loads(faulty.run("verify", "--json").stdout)
     assert equal["agree"] and equal["nodes"] == ["n1", "n2", "n3"] and "kv" in equal["digests"]
     with client_of(faulty) as client:
@@ -139,7 +139,7 @@ def test_wrong_state_is_found_kept_and_cured(faulty: Clusters) -> None:
     assert (faulty.directory / "data" / "n1.aside-1").is_dir()
 
 
-def test_verify_says_what_it_could_not_compare(clusters: Clusters) -> None:
+def test_verify_says_what_it_could_not_compare(clusters: Cluster) -> None:
     clusters.say("up", "--nodes", "3", "--detach")
     clusters.remember()
     clusters.say("stop", "n3")

@@ -13,14 +13,15 @@ import termios
 import pytest
 
 from tests.awaiting import PATIENCE_S, eventually
-from tests.cluster.cluster_rig import ZRAFT, Clusters
+from tests.cluster.cluster_rig import Cluster
 from tests.cluster.escort_commands import leader_of, newest, places, shown, table
+from tests.sandbox import ZRAFT
 
 pytestmark = pytest.mark.processes
 
 
 @pytest.mark.thorough
-def test_positions_are_within_fifty_units_of_leader(shared: Clusters):
+def test_positions_are_within_fifty_units_of_leader(shared: Cluster):
     found = shown(shared, "positions")
     assert [each["node"] for each in found] == ["n1", "n2", "n3"]
     assert sorted(each["role"] for each in found) == ["follower", "follower", "leader"]
@@ -31,7 +32,7 @@ def test_positions_are_within_fifty_units_of_leader(shared: Clusters):
 
 
 @pytest.mark.thorough
-def test_move_shifts_all_nodes_and_is_recorded(shared: Clusters):
+def test_move_shifts_all_nodes_and_is_recorded(shared: Cluster):
     before = places(shared)
     step = newest(shared)
     shared.run("escort", "move", "-1", "0.5")
@@ -49,7 +50,7 @@ def test_move_shifts_all_nodes_and_is_recorded(shared: Clusters):
 
 
 @pytest.mark.thorough
-def test_march_prints_arrival(shared: Clusters):
+def test_march_prints_arrival(shared: Cluster):
     x, y = places(shared)[leader_of(shared)]
     step = newest(shared)
     printed = shared.run("escort", "march", "--to", str(x - 20), str(y), "--every-ms", "10").stdout.splitlines()
@@ -60,7 +61,7 @@ def test_march_prints_arrival(shared: Clusters):
 
 
 @pytest.mark.alone
-def test_march_continues_under_new_leader(shared: Clusters):
+def test_march_continues_under_new_leader(shared: Cluster):
     before, head = places(shared), leader_of(shared)
     x, y = before[head]
     going = shown(shared, f"march --to {x + 60} {y} --every-ms 50 --detach")
@@ -79,7 +80,7 @@ def test_march_continues_under_new_leader(shared: Clusters):
 
 @pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM])
 @pytest.mark.thorough
-def test_watch_draws_and_restores_terminal(shared: Clusters, number: int):
+def test_watch_draws_and_restores_terminal(shared: Cluster, number: int):
     ours, theirs = pty.openpty()
     fcntl.ioctl(theirs, termios.TIOCSWINSZ, struct.pack("HHHH", 60, 110, 0, 0))
     process = subprocess.Popen(
@@ -113,7 +114,7 @@ def test_watch_draws_and_restores_terminal(shared: Clusters, number: int):
 
 
 @pytest.mark.thorough
-def test_watch_without_terminal_prints_changes(shared: Clusters):
+def test_watch_without_terminal_prints_changes(shared: Cluster):
     process = subprocess.Popen(
         [*ZRAFT, "escort", "positions", "--watch", "--json"],
         cwd=shared.place,

@@ -5,23 +5,23 @@ import json
 import pytest
 
 from tests.awaiting import eventually
-from tests.cluster.cluster_rig import Clusters
+from tests.cluster.cluster_rig import Cluster
 
 pytestmark = pytest.mark.processes
 
 
-def equal(shared: Clusters) -> bool:
+def equal(shared: Cluster) -> bool:
     """Return whether all nodes follow one leader and have applied the same entries."""
     rows = json.loads(shared.run("status", "--json", code=None).stdout)["nodes"]
     return len({(row["term"], row["leader"], row["last_index"], row["last_applied"]) for row in rows}) == 1
 
 
-def leads_beside(shared: Clusters, former: str) -> bool:
+def leads_beside(shared: Cluster, former: str) -> bool:
     """Return whether another node than `former` leads; `former` may still report itself as leader."""
     return any(row["role"] == "leader" for name, row in shared.status().items() if name != former)
 
 
-def test_minority_rejects_requests_until_heal(shared: Clusters) -> None:
+def test_minority_rejects_requests_until_heal(shared: Cluster) -> None:
     leader = shared.leader()
     others = [name for name in shared.status() if name != leader]
     said = shared.say("partition", leader, ",".join(others))
@@ -43,7 +43,7 @@ def test_minority_rejects_requests_until_heal(shared: Clusters) -> None:
 
 
 @pytest.mark.thorough
-def test_isolated_follower_changes_no_term(shared: Clusters) -> None:
+def test_isolated_follower_changes_no_term(shared: Cluster) -> None:
     """Because of pre-vote its term has not risen, so it does not depose the leader when it returns."""
     leader = shared.leader()
     before = shared.status()[leader]["term"]
@@ -56,7 +56,7 @@ def test_isolated_follower_changes_no_term(shared: Clusters) -> None:
 
 
 @pytest.mark.thorough
-def test_heal_ignores_stopped_node(shared: Clusters) -> None:
+def test_heal_ignores_stopped_node(shared: Cluster) -> None:
     leader = shared.leader()
     follower = next(name for name in shared.status() if name != leader)
     shared.say("stop", follower)
@@ -67,7 +67,7 @@ def test_heal_ignores_stopped_node(shared: Clusters) -> None:
 
 
 @pytest.mark.thorough
-def test_heal_reports_paused_node(shared: Clusters) -> None:
+def test_heal_reports_paused_node(shared: Cluster) -> None:
     leader = shared.leader()
     follower = next(name for name in shared.status() if name != leader)
     shared.say("isolate", follower)
@@ -80,7 +80,7 @@ def test_heal_reports_paused_node(shared: Clusters) -> None:
 
 
 @pytest.mark.thorough
-def test_restarted_node_stays_isolated(shared: Clusters) -> None:
+def test_restarted_node_stays_isolated(shared: Cluster) -> None:
     leader = shared.leader()
     follower = next(name for name in shared.status() if name != leader)
     shared.say("isolate", follower)
@@ -90,7 +90,7 @@ def test_restarted_node_stays_isolated(shared: Clusters) -> None:
     eventually("all nodes are equal", lambda: equal(shared))
 
 
-def test_one_way_partition_drops_only_sent_messages(shared: Clusters) -> None:
+def test_one_way_partition_drops_only_sent_messages(shared: Cluster) -> None:
     leader = shared.leader()
     others = [name for name in shared.status() if name != leader]
     said = shared.say("partition", leader, "--one-way")
@@ -108,12 +108,12 @@ def test_one_way_partition_drops_only_sent_messages(shared: Clusters) -> None:
         (("isolate", "n7"), "n7: no such node"),
     ],
 )
-def test_invalid_partition_is_refused(shared: Clusters, words: tuple[str, ...], why: str) -> None:
+def test_invalid_partition_is_refused(shared: Cluster, words: tuple[str, ...], why: str) -> None:
     assert why in shared.run("cluster", *words, code=2).stderr
 
 
 @pytest.mark.thorough
-def test_faults_can_be_disabled(clusters: Clusters) -> None:
+def test_faults_can_be_disabled(clusters: Cluster) -> None:
     clusters.run("cluster", "up", "--nodes", "1", "--detach", ZRAFT_CLUSTER_FAULTS="disabled")
     clusters.remember()
     try:

@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from tests.awaiting import alive, eventually
-from tests.cluster.cluster_rig import Clusters
+from tests.cluster.cluster_rig import Cluster
 from tests.ports import free_port
 from zraft import linux
 
@@ -33,7 +33,7 @@ def answers(port: int) -> bool:
         return False
 
 
-def gateways(clusters: Clusters) -> dict[str, int]:
+def gateways(clusters: Cluster) -> dict[str, int]:
     """Return the process id of each gateway by the port on which it listens."""
     found = {}
     for pid in linux.descendants(clusters.supervisor()):
@@ -43,7 +43,7 @@ def gateways(clusters: Clusters) -> dict[str, int]:
     return found
 
 
-def test_gateways_run_beside_the_nodes(clusters: Clusters) -> None:
+def test_gateways_run_beside_the_nodes(clusters: Cluster) -> None:
     """They print their addresses, come back when they end, run again at the next start, and end with the cluster."""
     port = three_ports()
     up = clusters.run("cluster", "up", "--nodes", "3", "--detach", "--http", str(port)).stdout
@@ -66,7 +66,7 @@ def test_gateways_run_beside_the_nodes(clusters: Clusters) -> None:
     assert not any(map(alive, pids))
 
 
-def test_port_in_use_is_refused_before_the_start(clusters: Clusters) -> None:
+def test_port_in_use_is_refused_before_the_start(clusters: Cluster) -> None:
     with socket.create_server(("127.0.0.1", 0)) as taken:
         port = taken.getsockname()[1]
         done = clusters.run("cluster", "up", "--nodes", "1", "--detach", "--http", str(port), code=2)
@@ -75,7 +75,7 @@ def test_port_in_use_is_refused_before_the_start(clusters: Clusters) -> None:
     )
 
 
-def test_start_that_is_refused_changes_nothing(clusters: Clusters) -> None:
+def test_start_that_is_refused_changes_nothing(clusters: Cluster) -> None:
     """So the next start without gateways works; and ``--http 0`` ends them."""
     clusters.run("cluster", "up", "--nodes", "1", "--detach")
     clusters.run("cluster", "down")
@@ -93,7 +93,7 @@ def test_start_that_is_refused_changes_nothing(clusters: Clusters) -> None:
     clusters.run("cluster", "down")
 
 
-def test_gateway_with_tls_is_left_to_the_user(clusters: Clusters) -> None:
+def test_gateway_with_tls_is_left_to_the_user(clusters: Cluster) -> None:
     clusters.run("cluster", "up", "--nodes", "1", "--detach", "--http", str(free_port()))
     clusters.run("cluster", "down")
     file = clusters.directory / "cluster.yaml"
@@ -107,7 +107,7 @@ def test_gateway_with_tls_is_left_to_the_user(clusters: Clusters) -> None:
     assert not gateways(clusters)
 
 
-def test_added_node_gets_a_gateway(clusters: Clusters) -> None:
+def test_added_node_gets_a_gateway(clusters: Cluster) -> None:
     port = free_port()
     clusters.run("cluster", "up", "--nodes", "1", "--detach", "--http", str(port))
     eventually("the first one answers", lambda: answers(port))

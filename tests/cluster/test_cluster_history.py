@@ -9,21 +9,23 @@ from typing import Any
 
 import pytest
 
-from tests.cluster.cluster_rig import PATIENCE_S, ZRAFT, Clusters, eventually
+from tests.awaiting import PATIENCE_S, eventually
+from tests.cluster.cluster_rig import Cluster
 from tests.cluster.history_commands import NODES, shown, transfer
+from tests.sandbox import ZRAFT
 from zraft.client.client import Client
 
 pytestmark = pytest.mark.processes
 
 
 @pytest.fixture(scope="module")
-def handed_over(shared: Clusters) -> tuple[str, str]:
+def handed_over(shared: Cluster) -> tuple[str, str]:
     """Transfer leadership once in the shared cluster; return the old and the new leader."""
     return transfer(shared)
 
 
 @pytest.mark.thorough
-def test_elections_are_listed_by_term(shared: Clusters, handed_over: tuple[str, str]) -> None:
+def test_elections_are_listed_by_term(shared: Cluster, handed_over: tuple[str, str]) -> None:
     first, second = handed_over
     found = [election for election in shown(shared, "elections") if election["leader"]]
     assert [election["leader"] for election in found] == [first, second]
@@ -46,7 +48,7 @@ def test_elections_are_listed_by_term(shared: Clusters, handed_over: tuple[str, 
     assert any(line.split()[:3] == [str(last["term"]), second, "won"] for line in lines[1:])
 
 
-def test_leaders_are_listed_by_term(shared: Clusters, handed_over: tuple[str, str]) -> None:
+def test_leaders_are_listed_by_term(shared: Cluster, handed_over: tuple[str, str]) -> None:
     first, second = handed_over
     before, now = shown(shared, "leaders")
     assert (before["node"], before["ended"], before["to"]) == (first, "transfer", now["from"])
@@ -70,7 +72,7 @@ def test_leaders_are_listed_by_term(shared: Clusters, handed_over: tuple[str, st
     assert lines[2].split() == [str(now["term"]), second, now["from"], "-", "-", "-"]
 
 
-def test_history_is_equal_on_all_nodes(shared: Clusters, handed_over: tuple[str, str]) -> None:
+def test_history_is_equal_on_all_nodes(shared: Cluster, handed_over: tuple[str, str]) -> None:
     answers = []
     for node in NODES:
         with Client(endpoints=[f"ipc://{shared.directory}/run/{node}.client"], timeout_s=20) as client:
@@ -83,7 +85,7 @@ def test_history_is_equal_on_all_nodes(shared: Clusters, handed_over: tuple[str,
 
 
 @pytest.mark.thorough
-def test_events_are_filtered_by_time_and_kind(shared: Clusters, handed_over: tuple[str, str]) -> None:
+def test_events_are_filtered_by_time_and_kind(shared: Cluster, handed_over: tuple[str, str]) -> None:
     first, second = handed_over
     events = shown(shared, "events")
     assert {event["node"] for event in events} == set(NODES)
@@ -120,12 +122,12 @@ def test_events_are_filtered_by_time_and_kind(shared: Clusters, handed_over: tup
         ("events --since whenever", 2, "'whenever' is no time"),
     ],
 )
-def test_invalid_history_queries_are_refused(shared: Clusters, line: str, code: int, told: str) -> None:
+def test_invalid_history_queries_are_refused(shared: Cluster, line: str, code: int, told: str) -> None:
     assert told in shared.run(*line.split(), code=code).stderr
 
 
 @pytest.mark.thorough
-def test_history_of_stopped_cluster_is_what_is_recorded(clusters: Clusters) -> None:
+def test_history_of_stopped_cluster_is_what_is_recorded(clusters: Cluster) -> None:
     clusters.say("up", "--nodes", "3", "--detach")
     clusters.remember()
     leader = clusters.leader()
@@ -134,7 +136,7 @@ def test_history_of_stopped_cluster_is_what_is_recorded(clusters: Clusters) -> N
         assert leader in clusters.run(*line.split(), code=3).stdout
 
 
-def test_history_without_a_majority_is_what_is_left(clusters: Clusters) -> None:
+def test_history_without_a_majority_is_what_is_left(clusters: Cluster) -> None:
     """The commands that explain an outage work while it lasts."""
     clusters.say("up", "--nodes", "3", "--detach")
     clusters.remember()
@@ -160,7 +162,7 @@ def test_history_without_a_majority_is_what_is_left(clusters: Clusters) -> None:
 class Follower:
     """A running `zraft events -f --json`, and the events that it has printed."""
 
-    def __init__(self, clusters: Clusters, *words: str) -> None:
+    def __init__(self, clusters: Cluster, *words: str) -> None:
         self.process = subprocess.Popen(
             [*ZRAFT, "events", "-f", "--json", *words],
             cwd=clusters.place,
@@ -184,7 +186,7 @@ class Follower:
         return self.process.wait(PATIENCE_S)
 
 
-def test_follow_misses_no_event_over_restarts(clusters: Clusters) -> None:
+def test_follow_misses_no_event_over_restarts(clusters: Cluster) -> None:
     clusters.say("up", "--nodes", "3", "--detach")
     clusters.remember()
     follower = Follower(clusters, "--kind", "role", "--kind", "started", "--kind", "candidacy")
@@ -213,7 +215,7 @@ def test_follow_misses_no_event_over_restarts(clusters: Clusters) -> None:
 
 
 @pytest.mark.thorough
-def test_heartbeats_are_recorded_if_configured(clusters: Clusters) -> None:
+def test_heartbeats_are_recorded_if_configured(clusters: Cluster) -> None:
     clusters.run("cluster", "up", "--nodes", "3", "--detach", ZRAFT_EVENTS_HEARTBEATS="true")
     clusters.remember()
     leader = clusters.leader()
@@ -232,7 +234,7 @@ def test_heartbeats_are_recorded_if_configured(clusters: Clusters) -> None:
 
 
 @pytest.mark.thorough
-def test_node_runs_without_writable_event_file(clusters: Clusters) -> None:
+def test_node_runs_without_writable_event_file(clusters: Cluster) -> None:
     clusters.say("up", "--nodes", "3", "--detach")
     clusters.remember()
     clusters.say("down")

@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from tests.awaiting import eventually
-from tests.cluster.cluster_rig import Clusters
+from tests.cluster.cluster_rig import Cluster
 from tests.executables import write_program, write_script
 
 pytestmark = pytest.mark.processes
@@ -15,17 +15,17 @@ pytestmark = pytest.mark.processes
 SCRIPT = '#!/bin/sh\necho "$ZRAFT_EVENT $ZRAFT_NODE $ZRAFT_TERM $*" >> told\n'
 
 
-def runs(clusters: Clusters, *words: str) -> list[dict[str, Any]]:
+def runs(clusters: Cluster, *words: str) -> list[dict[str, Any]]:
     return json.loads(clusters.run("hooks", "history", *words, "--json").stdout)
 
 
-def leaders(clusters: Clusters) -> list[str]:
+def leaders(clusters: Cluster) -> list[str]:
     """Return the nodes whose leader script has ended, in that order."""
     return [run["node"] for run in runs(clusters) if run["event"] == "leader" and run["ended"] is not None]
 
 
 @pytest.fixture
-def scripted(clusters: Clusters) -> Clusters:
+def scripted(clusters: Cluster) -> Cluster:
     """Start three nodes with programs, configured by variables, that write a line into `told` for each run."""
     script = write_program(clusters.place / "script.sh", SCRIPT)
     program = f"{{run: [{script}, own], cwd: {clusters.place}, env: {{A: b}}}}"
@@ -35,7 +35,7 @@ def scripted(clusters: Clusters) -> Clusters:
     return clusters
 
 
-def test_every_configured_event_runs_and_is_recorded(scripted: Clusters) -> None:
+def test_every_configured_event_runs_and_is_recorded(scripted: Cluster) -> None:
     leader = scripted.leader()
     eventually("the leader script has run", lambda: leaders(scripted) == [leader])
     run = next(run for run in runs(scripted) if run["event"] == "leader")
@@ -55,7 +55,7 @@ def test_every_configured_event_runs_and_is_recorded(scripted: Clusters) -> None
 
 
 @pytest.mark.thorough
-def test_dry_run_shows_current_term_and_leader(shared: Clusters) -> None:
+def test_dry_run_shows_current_term_and_leader(shared: Cluster) -> None:
     leader = shared.leader()
     term = shared.status()[leader]["term"]
     words = ("hooks", "run", "follower", "--dry-run", "--json")
@@ -68,7 +68,7 @@ def test_dry_run_shows_current_term_and_leader(shared: Clusters) -> None:
 
 
 @pytest.mark.thorough
-def test_paused_scripts_start_after_resume(scripted: Clusters) -> None:
+def test_paused_scripts_start_after_resume(scripted: Cluster) -> None:
     first = scripted.leader()
     eventually("the leader script has run", lambda: leaders(scripted) == [first])
     scripted.run("hooks", "pause")
@@ -82,7 +82,7 @@ def test_paused_scripts_start_after_resume(scripted: Clusters) -> None:
 
 
 @pytest.mark.thorough
-def test_fence_refuses_outdated_token(shared: Clusters) -> None:
+def test_fence_refuses_outdated_token(shared: Cluster) -> None:
     assert shared.run("fence", "job", "2", "--", "echo", "two").stdout == "two\n"
     shared.run("cluster", "kill", "leader")
     shared.leader()
@@ -93,7 +93,7 @@ def test_fence_refuses_outdated_token(shared: Clusters) -> None:
 
 
 @pytest.mark.thorough
-def test_history_has_runs_of_guard_after_node_was_killed(clusters: Clusters) -> None:
+def test_history_has_runs_of_guard_after_node_was_killed(clusters: Cluster) -> None:
     script = write_script(clusters.place / "script.sh", '[ "$ZRAFT_EVENT" != leader ] || exec sleep 1000')
     clusters.environment |= {f"ZRAFT_HOOKS_{name}": str(script) for name in ("LEADER", "FOLLOWER")}
     clusters.ready("--nodes", "3")

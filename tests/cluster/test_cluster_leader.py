@@ -9,7 +9,8 @@ from collections.abc import Iterator
 import pytest
 
 from tests.awaiting import PATIENCE_S, eventually
-from tests.cluster.cluster_rig import ZRAFT, Clusters
+from tests.cluster.cluster_rig import Cluster
+from tests.sandbox import ZRAFT
 
 pytestmark = pytest.mark.processes
 
@@ -17,7 +18,7 @@ pytestmark = pytest.mark.processes
 class Watch:
     """A running ``zraft leader --watch -- CMD``, and the leader and term of each run of CMD."""
 
-    def __init__(self, clusters: Clusters) -> None:
+    def __init__(self, clusters: Cluster) -> None:
         self.notes = clusters.place / "notes"
         self.process = subprocess.Popen(
             [
@@ -48,7 +49,7 @@ class Watch:
         lines = self.notes.read_text().splitlines() if self.notes.exists() else []
         return [(line.split()[0], int(line.split()[1])) for line in lines]
 
-    def follows(self, shared: Clusters) -> dict:
+    def follows(self, shared: Cluster) -> dict:
         """Wait until the command has run for the current leader; return the output of `zraft leader`."""
 
         def found() -> dict | None:
@@ -68,7 +69,7 @@ class Watch:
 
 
 @pytest.fixture
-def watch(shared: Clusters) -> Iterator[Watch]:
+def watch(shared: Cluster) -> Iterator[Watch]:
     made = Watch(shared)
     yield made
     made.process.kill()
@@ -76,17 +77,17 @@ def watch(shared: Clusters) -> Iterator[Watch]:
     made.notes.unlink(missing_ok=True)
 
 
-def leader(shared: Clusters) -> dict:
+def leader(shared: Cluster) -> dict:
     return json.loads(shared.run("leader", "--json").stdout)
 
 
-def follows_transfer(shared: Clusters, watch: Watch, target: str) -> bool:
+def follows_transfer(shared: Cluster, watch: Watch, target: str) -> bool:
     """Transfer leadership to `target`; return False if another node was elected since, as on a busy machine."""
     assert shared.run("leader", "--transfer", target).stdout.startswith(f"{target} leads term ")
     return watch.follows(shared)["leader"] == target
 
 
-def test_watch_runs_command_for_each_new_leader(shared: Clusters, watch: Watch):
+def test_watch_runs_command_for_each_new_leader(shared: Cluster, watch: Watch):
     first = watch.follows(shared)
     assert first["leader"] == shared.leader()
     for target in (name for name in ("n1", "n2", "n3") if name != first["leader"]):
@@ -102,7 +103,7 @@ def test_watch_runs_command_for_each_new_leader(shared: Clusters, watch: Watch):
 
 
 @pytest.mark.thorough
-def test_watch_ignores_former_leader_after_pause(shared: Clusters, watch: Watch):
+def test_watch_ignores_former_leader_after_pause(shared: Cluster, watch: Watch):
     first = watch.follows(shared)
     shared.say("pause", first["leader"])
     try:
@@ -115,7 +116,7 @@ def test_watch_ignores_former_leader_after_pause(shared: Clusters, watch: Watch)
 
 
 @pytest.mark.thorough
-def test_transfer_to_stopped_node_is_refused(shared: Clusters):
+def test_transfer_to_stopped_node_is_refused(shared: Cluster):
     shared.leader()
     first = leader(shared)
     other = next(name for name in ("n1", "n2", "n3") if name != first["leader"])
@@ -131,7 +132,7 @@ def test_transfer_to_stopped_node_is_refused(shared: Clusters):
 
 
 @pytest.mark.thorough
-def test_minority_has_no_leader(shared: Clusters):
+def test_minority_has_no_leader(shared: Cluster):
     shared.leader()
     first = leader(shared)
     others = [name for name in ("n1", "n2", "n3") if name != first["leader"]]

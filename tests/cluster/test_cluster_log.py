@@ -7,21 +7,21 @@ from pathlib import Path
 import pytest
 
 from tests.awaiting import eventually
-from tests.cluster.cluster_rig import Clusters
+from tests.cluster.cluster_rig import Cluster
 
 pytestmark = pytest.mark.processes
 KEYS = ["index", "term", "kind", "time_ms", "text", "applied"]
 
 
-def shown(clusters: Clusters, *words: str) -> list[dict]:
+def shown(clusters: Cluster, *words: str) -> list[dict]:
     return json.loads(clusters.run("log", "show", *words, "--json").stdout)
 
 
-def directory(clusters: Clusters, node: str) -> Path:
+def directory(clusters: Cluster, node: str) -> Path:
     return clusters.directory / "data" / node
 
 
-def test_log_show_equals_entries_in_data_directory(shared: Clusters) -> None:
+def test_log_show_equals_entries_in_data_directory(shared: Cluster) -> None:
     for number in range(3):
         shared.run("kv", "put", f"key-{number}", "value")
     puts = [f"kv put key-{number}=..(5 B)" for number in range(3)]
@@ -50,7 +50,7 @@ def test_log_show_equals_entries_in_data_directory(shared: Clusters) -> None:
     assert json.loads(kept.stdout)[: len(live)] == expected
 
 
-def test_log_show_refuses_unknown_node_range_and_directory(shared: Clusters, tmp_path: Path) -> None:
+def test_log_show_refuses_unknown_node_range_and_directory(shared: Cluster, tmp_path: Path) -> None:
     for words, code, says in (
         (("n9",), 2, "there is no node 'n9' in it; its nodes are n1, n2, n3"),
         (("n1", "--from", "1000000"), 1, "n1: no entry from 1000000 to the last; its log has 1 to "),
@@ -62,7 +62,7 @@ def test_log_show_refuses_unknown_node_range_and_directory(shared: Clusters, tmp
 
 
 @pytest.mark.thorough
-def test_log_show_reads_directory_of_stopped_node(shared: Clusters) -> None:
+def test_log_show_reads_directory_of_stopped_node(shared: Cluster) -> None:
     shared.say("stop", "n2")
     try:
         line = shared.run("log", "show", "n2", code=3).stderr
@@ -81,7 +81,7 @@ def test_log_show_reads_directory_of_stopped_node(shared: Clusters) -> None:
 
 
 @pytest.mark.thorough
-def test_log_show_refuses_damaged_directory(shared: Clusters, tmp_path: Path) -> None:
+def test_log_show_refuses_damaged_directory(shared: Cluster, tmp_path: Path) -> None:
     shared.say("stop", "n3")
     try:
         copy = tmp_path / "n3"

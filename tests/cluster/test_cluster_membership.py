@@ -8,7 +8,8 @@ from collections.abc import Iterator
 import pytest
 
 from tests.awaiting import PATIENCE_S, eventually
-from tests.cluster.cluster_rig import ZRAFT, Clusters
+from tests.cluster.cluster_rig import Cluster
+from tests.sandbox import ZRAFT
 from zraft import config
 from zraft.client.client import Client
 from zraft.errors import ZraftError
@@ -19,7 +20,7 @@ pytestmark = pytest.mark.processes
 class Load:
     """Writes one key after another, and checks that all acknowledged ones are there."""
 
-    def __init__(self, clusters: Clusters) -> None:
+    def __init__(self, clusters: Cluster) -> None:
         self.client = Client(config.load(clusters.directory / "cluster.yaml", env={}), timeout_s=10)
         self.written = 0
         self.failures: list[ZraftError] = []
@@ -59,19 +60,19 @@ class Load:
 
 
 @pytest.fixture
-def three(clusters: Clusters) -> Clusters:
+def three(clusters: Cluster) -> Cluster:
     clusters.ready("--nodes", "3", "--leader-script", "/bin/true", "--follower-script", "/bin/true")
     return clusters
 
 
 @pytest.fixture
-def load(three: Clusters) -> Iterator[Load]:
+def load(three: Cluster) -> Iterator[Load]:
     made = Load(three)
     yield made
     made.close()
 
 
-def voters(clusters: Clusters) -> list[str]:
+def voters(clusters: Cluster) -> list[str]:
     """Wait until no membership change is in progress; return the voters."""
 
     def found() -> list[str] | None:
@@ -81,11 +82,11 @@ def voters(clusters: Clusters) -> list[str]:
     return eventually("no change is under way", found)
 
 
-def lines(clusters: Clusters, *words: str) -> list[str]:
+def lines(clusters: Cluster, *words: str) -> list[str]:
     return clusters.run(*words).stdout.splitlines()
 
 
-def test_cluster_grows_and_shrinks_under_load(three: Clusters, load: Load) -> None:
+def test_cluster_grows_and_shrinks_under_load(three: Cluster, load: Load) -> None:
     told = lines(three, "cluster", "add", "2")
     assert [line.split(" (")[0] for line in told[:4:2]] == ["n4 started", "n5 started"]
     assert {"n4 has caught up and is a voter", "n5 has caught up and is a voter"} <= {*told}
@@ -104,7 +105,7 @@ def test_cluster_grows_and_shrinks_under_load(three: Clusters, load: Load) -> No
 
 
 @pytest.mark.thorough
-def test_added_node_survives_cluster_restart(three: Clusters, load: Load) -> None:
+def test_added_node_survives_cluster_restart(three: Cluster, load: Load) -> None:
     lines(three, "cluster", "add", "--name", "extra")
     load.goes_on()
     load.check()
@@ -120,7 +121,7 @@ def test_added_node_survives_cluster_restart(three: Clusters, load: Load) -> Non
 
 
 @pytest.mark.thorough
-def test_removed_leader_is_replaced(three: Clusters, load: Load) -> None:
+def test_removed_leader_is_replaced(three: Cluster, load: Load) -> None:
     gone = three.leader()
     assert three.say("remove", "leader").startswith(f"{gone} is no longer a member; {gone} stopped")
     left = sorted({"n1", "n2", "n3"} - {gone})
@@ -131,7 +132,7 @@ def test_removed_leader_is_replaced(three: Clusters, load: Load) -> None:
     three.run("cluster", "start", gone, code=2)
 
 
-def test_replaced_node_without_data_votes_again(three: Clusters, load: Load) -> None:
+def test_replaced_node_without_data_votes_again(three: Cluster, load: Load) -> None:
     leader = three.leader()
     lost = next(name for name in ("n1", "n2", "n3") if name != leader)
     three.say("stop", lost)
@@ -147,7 +148,7 @@ def test_replaced_node_without_data_votes_again(three: Clusters, load: Load) -> 
     load.check()
 
 
-def test_printed_repair_of_damaged_data_works(three: Clusters, load: Load) -> None:
+def test_printed_repair_of_damaged_data_works(three: Cluster, load: Load) -> None:
     """The command is typed as the node prints it."""
     damaged = next(name for name in ("n1", "n2", "n3") if name != three.leader())
     load.goes_on()
@@ -174,7 +175,7 @@ if "n4" in sys.orig_argv and "node" in sys.orig_argv:
 """
 
 
-def test_replacement_may_be_slow_to_start(clusters: Clusters) -> None:
+def test_replacement_may_be_slow_to_start(clusters: Cluster) -> None:
     (clusters.place / "sitecustomize.py").write_text(SLOW_START)
     clusters.environment["PYTHONPATH"] += f":{clusters.place}"
     clusters.ready("--nodes", "3", "--leader-script", "/bin/true", "--follower-script", "/bin/true")
@@ -182,7 +183,7 @@ def test_replacement_may_be_slow_to_start(clusters: Clusters) -> None:
     eventually("n4 takes the place of n2", lambda: sorted(voters(clusters)) == ["n1", "n3", "n4"])
 
 
-def test_remove_refuses_to_lose_quorum(three: Clusters) -> None:
+def test_remove_refuses_to_lose_quorum(three: Cluster) -> None:
     leader = three.leader()
     down, other = sorted({"n1", "n2", "n3"} - {leader})
     three.say("stop", down)
@@ -200,7 +201,7 @@ def test_remove_refuses_to_lose_quorum(three: Clusters) -> None:
 
 
 @pytest.mark.thorough
-def test_invalid_changes_are_refused(three: Clusters) -> None:
+def test_invalid_changes_are_refused(three: Cluster) -> None:
     before = (three.directory / "cluster.yaml").read_text()
     assert "no such node" in three.run("cluster", "remove", "n9", code=2).stderr
     assert "n9: no such member; there are n1, n2, n3" in three.run("member", "remove", "n3", "n9", code=2).stderr
@@ -219,7 +220,7 @@ def test_invalid_changes_are_refused(three: Clusters) -> None:
 
 
 @pytest.mark.thorough
-def test_add_without_quorum_fails_and_can_be_repeated(three: Clusters) -> None:
+def test_add_without_quorum_fails_and_can_be_repeated(three: Cluster) -> None:
     leader = three.leader()
     others = sorted({"n1", "n2", "n3"} - {leader})
     for name in others:
@@ -237,7 +238,7 @@ def test_add_without_quorum_fails_and_can_be_repeated(three: Clusters) -> None:
 
 
 @pytest.mark.thorough
-def test_node_with_other_configuration_joins(three: Clusters, load: Load) -> None:
+def test_node_with_other_configuration_joins(three: Cluster, load: Load) -> None:
     """As on another machine: it has its own configuration and process, and only the membership knows of it."""
     place = three.place / "far"
     place.mkdir(mode=0o700)
@@ -276,7 +277,7 @@ def test_node_with_other_configuration_joins(three: Clusters, load: Load) -> Non
         process.wait(PATIENCE_S)
 
 
-def test_replacement_is_created_and_started(three: Clusters) -> None:
+def test_replacement_is_created_and_started(three: Cluster) -> None:
     lines(three, "member", "replace", "n2", "n4")
     eventually("n4 takes the place of n2", lambda: sorted(voters(three)) == ["n1", "n3", "n4"])
     assert "n4" in three.run("cluster", "status").stdout

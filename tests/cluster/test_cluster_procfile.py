@@ -12,8 +12,9 @@ from pathlib import Path
 import pytest
 
 from tests.awaiting import eventually
-from tests.cluster.cluster_rig import ROOT, Clusters
+from tests.cluster.cluster_rig import Cluster
 from tests.executables import write_script
+from tests.sandbox import ROOT
 from zraft import config
 
 pytestmark = pytest.mark.processes
@@ -52,7 +53,7 @@ def example(place: Path) -> None:
     write_script(place / "bin/zraft", f'exec {sys.executable} -m zraft "$@"')
 
 
-def test_honcho_says_each_thing_once_and_ends(clusters: Clusters):
+def test_honcho_says_each_thing_once_and_ends(clusters: Cluster):
     example(clusters.place)
     path = f"{clusters.place}/bin:{clusters.environment['PATH']}"
     clusters.foreground = subprocess.Popen(
@@ -82,6 +83,6 @@ def test_honcho_says_each_thing_once_and_ends(clusters: Clusters):
     eventually("nothing is left", lambda: clusters.left() == [], 5)
 
 
-def roles(clusters: Clusters) -> list[str]:
+def roles(clusters: Cluster) -> list[str]:
     answer = json.loads(clusters.run("status", "--json", code=None).stdout)
     return sorted(str(row["role"]) for row in answer["nodes"])

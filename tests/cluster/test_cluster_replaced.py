@@ -10,7 +10,7 @@ import pytest
 
 from tests.awaiting import PATIENCE_S, eventually
 from tests.cli.command_process import Process
-from tests.cluster.cluster_rig import Clusters
+from tests.cluster.cluster_rig import Cluster
 from zraft import Client, config
 from zraft.errors import ClusterReplaced
 from zraft.monitor.feed import LiveFeed
@@ -20,7 +20,7 @@ Start = Callable[..., Process]
 
 
 @pytest.fixture
-def start(clusters: Clusters) -> Iterator[Start]:
+def start(clusters: Cluster) -> Iterator[Start]:
     """Start a cluster of one node. Commands get a copy of its configuration, as on another machine."""
     clusters.say("up", "--nodes", "1", "--detach")
     clusters.remember()
@@ -34,7 +34,7 @@ def start(clusters: Clusters) -> Iterator[Start]:
     clusters.say("down")
 
 
-def test_everything_that_follows_a_restored_cluster_ends_with_the_cause(clusters: Clusters, start: Start) -> None:
+def test_everything_that_follows_a_restored_cluster_ends_with_the_cause(clusters: Cluster, start: Start) -> None:
     old = config.load(clusters.directory / "copy.yaml")
     warnings: list[str] = []
     with Client(old, timeout_s=PATIENCE_S) as client, closing(LiveFeed(old, ["n1"], warnings.append)) as page:
@@ -71,7 +71,7 @@ def test_everything_that_follows_a_restored_cluster_ends_with_the_cause(clusters
     assert clusters.run("kv", "get", "k").stdout.strip() == "saved"
 
 
-def test_watch_outlives_a_restart_but_not_the_loss_of_all_data(clusters: Clusters, start: Start, caplog) -> None:
+def test_watch_outlives_a_restart_but_not_the_loss_of_all_data(clusters: Cluster, start: Start, caplog) -> None:
     caplog.set_level(logging.INFO, "zraft.client")
     with Client(clusters.directory / "cluster.yaml", timeout_s=PATIENCE_S) as client:
         changes = client.kv.watch("k")
@@ -98,7 +98,7 @@ def test_watch_outlives_a_restart_but_not_the_loss_of_all_data(clusters: Cluster
         assert again.take(PATIENCE_S).entry.value == b"3"
 
 
-def test_followers_go_on_with_nodes_that_join_later(clusters: Clusters, start: Start) -> None:
+def test_followers_go_on_with_nodes_that_join_later(clusters: Cluster, start: Start) -> None:
     everything, one = start("events", "-f", "--json"), start("events", "-f", "--json", "--node", "n1")
     for command in (everything, one):
         command.until(bool, "the past")

@@ -13,10 +13,11 @@ import pytest
 import yaml
 
 from tests.awaiting import eventually
-from tests.cluster.cluster_rig import ROOT, Clusters
+from tests.cluster.cluster_rig import Cluster
 from tests.compatibility.released_versions import V0_11, old_cluster
 from tests.executables import write_script
 from tests.ports import free_port, free_ports_in_a_row
+from tests.sandbox import ROOT
 from zraft.config.schema import HOOK_EVENTS, OPTIONS
 from zraft.keys import new_pair
 
@@ -24,7 +25,7 @@ pytestmark = pytest.mark.processes
 as_root = pytest.mark.skipif(os.geteuid() != 0, reason="only root acts for another user")
 
 
-def edit(clusters: Clusters, values: dict, directory: str = ".zraft") -> None:
+def edit(clusters: Cluster, values: dict, directory: str = ".zraft") -> None:
     file = clusters.place / directory / "cluster.yaml"
     document = yaml.safe_load(file.read_text())
     for key, value in values.items():
@@ -33,19 +34,19 @@ def edit(clusters: Clusters, values: dict, directory: str = ".zraft") -> None:
     file.write_text(yaml.safe_dump(document))
 
 
-def script(clusters: Clusters, name: str, body: str) -> str:
+def script(clusters: Cluster, name: str, body: str) -> str:
     return str(write_script(clusters.place / name, f"cd {clusters.place}\n{body}"))
 
 
-def up(clusters: Clusters, *words: str, nodes: int = 1, **variables: str) -> str:
+def up(clusters: Cluster, *words: str, nodes: int = 1, **variables: str) -> str:
     return clusters.run("cluster", "up", "--detach", "--nodes", str(nodes), *words, **variables).stdout
 
 
-def running(clusters: Clusters, *words: str) -> dict:
+def running(clusters: Cluster, *words: str) -> dict:
     return json.loads(clusters.run("config", "show", "--json", *words).stdout)["nodes"][0]["settings"]
 
 
-def wrote(clusters: Clusters, text: str) -> list[str]:
+def wrote(clusters: Cluster, text: str) -> list[str]:
     file = clusters.place / "ran"
     eventually(f"a script writes {text}", lambda: file.exists() and text in file.read_text())
     return file.read_text().splitlines()
@@ -77,7 +78,7 @@ def other_values(place: Path) -> dict:
     return {key: texts.get(key) or by_type[type(field.default)](field.default) for key, field in OPTIONS.items()}
 
 
-def test_each_option_is_in_effect_after_a_restart_or_named(clusters: Clusters) -> None:
+def test_each_option_is_in_effect_after_a_restart_or_named(clusters: Cluster) -> None:
     up(clusters)
     file, values, pid = (
         clusters.directory / "cluster.yaml",
@@ -110,7 +111,7 @@ def test_each_option_is_in_effect_after_a_restart_or_named(clusters: Clusters) -
     clusters.say("down")
 
 
-def test_edited_added_and_removed_scripts_count_after_a_restart(clusters: Clusters) -> None:
+def test_edited_added_and_removed_scripts_count_after_a_restart(clusters: Cluster) -> None:
     """Users of keepalived have reported each: a changed, an added or a removed script that a reload ignored."""
     lead = script(clusters, "lead", 'echo "lead $A $B" >> ran')
     up(clusters, "--leader-script", lead)
@@ -131,7 +132,7 @@ def test_edited_added_and_removed_scripts_count_after_a_restart(clusters: Cluste
     assert not re.search("s3cret|hunter", "".join(said))
 
 
-def test_mistake_in_the_file_stops_no_node(clusters: Clusters) -> None:
+def test_mistake_in_the_file_stops_no_node(clusters: Cluster) -> None:
     """Users of keepalived have asked for a check before a reload."""
     up(clusters)
     before = clusters.status()
@@ -140,7 +141,7 @@ def test_mistake_in_the_file_stops_no_node(clusters: Clusters) -> None:
     assert clusters.status() == before
 
 
-def test_variable_beats_the_file_and_is_named(clusters: Clusters) -> None:
+def test_variable_beats_the_file_and_is_named(clusters: Cluster) -> None:
     (clusters.place / "env").write_text("ZRAFT_HOOKS_GRACE_MS=20000\n")
     assert "for this start only" in clusters.run("cluster", "up", "-d", "--nodes", "1", "--env-file", "env").stderr
     assert "warning" not in clusters.run("status").stdout
@@ -154,7 +155,7 @@ def test_variable_beats_the_file_and_is_named(clusters: Clusters) -> None:
     assert running(clusters)["hooks.grace_ms"] == {"value": 20000, "origin": "ZRAFT_HOOKS_GRACE_MS"}
 
 
-def test_restart_adds_moves_and_removes_a_gateway(clusters: Clusters) -> None:
+def test_restart_adds_moves_and_removes_a_gateway(clusters: Cluster) -> None:
     def is_open(port: int) -> bool:
         with socket.socket() as probe:
             return probe.connect_ex(("127.0.0.1", port)) == 0
@@ -167,7 +168,7 @@ def test_restart_adds_moves_and_removes_a_gateway(clusters: Clusters) -> None:
         eventually("only that port is open", lambda port=port: all(is_open(each) == (each == port) for each in ports))
 
 
-def test_init_and_a_repeated_join_keep_what_they_were_given(clusters: Clusters) -> None:
+def test_init_and_a_repeated_join_keep_what_they_were_given(clusters: Cluster) -> None:
     def host(name: str) -> list[str]:
         return ["--dir", name, "--id", name, "--listen", f"tcp://127.0.0.1:{free_ports_in_a_row(3)}"]
 
@@ -198,7 +199,7 @@ def test_init_and_a_repeated_join_keep_what_they_were_given(clusters: Clusters) 
         clusters.say("down", "--dir", name)
 
 
-def test_slow_stop_script_is_awaited_up_to_the_bound_and_then_reported(clusters: Clusters) -> None:
+def test_slow_stop_script_is_awaited_up_to_the_bound_and_then_reported(clusters: Cluster) -> None:
     start = script(clusters, "start", 'touch "$3"; echo "start $3" >> ran')
     stop = script(
         clusters,
@@ -222,14 +223,14 @@ def test_slow_stop_script_is_awaited_up_to_the_bound_and_then_reported(clusters:
     (clusters.place / "slow").unlink()
 
 
-def test_script_finds_zraft_and_no_other_new_program(clusters: Clusters) -> None:
+def test_script_finds_zraft_and_no_other_new_program(clusters: Cluster) -> None:
     lead = script(clusters, "lead", 'zraft fence job "$4" -- /bin/echo "python: $(command -v python)." >> ran')
     up(clusters, "--leader-script", lead, PATH=str(clusters.place))
     assert wrote(clusters, "python")[0] == "python: ."
 
 
 @as_root
-def test_daemon_of_the_manual_runs_as_its_user_in_a_run_directory(clusters: Clusters) -> None:
+def test_daemon_of_the_manual_runs_as_its_user_in_a_run_directory(clusters: Cluster) -> None:
     """Users of keepalived have reported scripts and checks that ran as root in spite of their user."""
 
     def serves() -> bool:
@@ -256,7 +257,7 @@ def test_daemon_of_the_manual_runs_as_its_user_in_a_run_directory(clusters: Clus
 
 
 @as_root
-def test_recovery_by_root_keeps_the_owner(clusters: Clusters) -> None:
+def test_recovery_by_root_keeps_the_owner(clusters: Cluster) -> None:
     up(clusters, nodes=2)
     clusters.say("down")
     shutil.rmtree(clusters.directory / "data/n2")

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from tests.awaiting import PATIENCE_S, alive, eventually
-from tests.cluster.cluster_rig import lent
+from tests.cluster.cluster_rig import temporary_cluster
 from zraft import Client
 
 pytestmark = pytest.mark.processes
@@ -42,7 +42,7 @@ def held(place: Path) -> Iterator[int]:
 
 
 def test_slow_backup_stops_no_node_and_starts_again_at_the_next_leader() -> None:
-    with lent("zb") as made:
+    with temporary_cluster("zb") as made:
         (made.place / "own.py").write_text(MACHINE)
         made.run("cluster", "up", "--detach", "--machine", "own:Large", ZRAFT_COMPARISON_EVERY_MS="0")
         made.remember()
@@ -50,7 +50,7 @@ def test_slow_backup_stops_no_node_and_starts_again_at_the_next_leader() -> None
             client.command("large", b"")
             leader = client.status()[made.leader()]
             (made.place / "hold").touch()
-            words = [*made.zraft, "snapshot", "save", "backup", "--timeout", "2"]
+            words = [*made.command, "snapshot", "save", "backup", "--timeout", "2"]
             saving = subprocess.Popen(words, cwd=made.place, env=made.environment)
             made.pids.add(saving.pid)
             (child,) = eventually("the backup has begun", lambda: list(held(made.place)))

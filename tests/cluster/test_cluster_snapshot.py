@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.cluster.cluster_rig import Clusters
+from tests.cluster.cluster_rig import Cluster
 from zraft import Client
 from zraft import config as configuration
 from zraft.client.admin.backup import fetch_state
@@ -20,7 +20,7 @@ from zraft.wire.requests import BackupPiece
 pytestmark = pytest.mark.processes
 
 
-def revision_in(clusters: Clusters, name: str) -> int:
+def revision_in(clusters: Cluster, name: str) -> int:
     """Restore a saved file as a node does; return the revision of its key-value store."""
     machines = Machines(mount(configuration.load(clusters.directory / "cluster.yaml", env={}))[0])
     with opened(clusters.place / name) as saved:
@@ -29,7 +29,7 @@ def revision_in(clusters: Clusters, name: str) -> int:
 
 
 @pytest.mark.thorough
-def test_save_contains_all_acknowledged_writes(shared: Clusters) -> None:
+def test_save_contains_all_acknowledged_writes(shared: Cluster) -> None:
     acknowledged = [0]
     stop = threading.Event()
 
@@ -57,7 +57,7 @@ def test_save_contains_all_acknowledged_writes(shared: Clusters) -> None:
 
 
 @pytest.mark.thorough
-def test_save_survives_death_of_leader(shared: Clusters) -> None:
+def test_save_survives_death_of_leader(shared: Cluster) -> None:
     config = configuration.load(shared.directory / "cluster.yaml", env={})
     with Client(config, timeout_s=30) as client:
         futures = [client.kv.submit_put(f"large/{number}", bytes([number % 256]) * 20_000) for number in range(150)]
@@ -85,7 +85,7 @@ def test_save_survives_death_of_leader(shared: Clusters) -> None:
 
 
 @pytest.mark.thorough
-def test_save_refuses_invalid_targets(shared: Clusters, tmp_path: Path) -> None:
+def test_save_refuses_invalid_targets(shared: Cluster, tmp_path: Path) -> None:
     for words, code, says in (
         ((str(tmp_path),), 2, "is a directory; name a file"),
         ((str(tmp_path / "none" / "file"),), 2, "none: no such directory; make it first"),
@@ -97,7 +97,7 @@ def test_save_refuses_invalid_targets(shared: Clusters, tmp_path: Path) -> None:
 
 
 @pytest.mark.thorough
-def test_save_without_quorum_keeps_old_file(shared: Clusters) -> None:
+def test_save_without_quorum_keeps_old_file(shared: Cluster) -> None:
     shared.run("snapshot", "save", "kept")
     before = (shared.place / "kept").read_bytes()
     shared.say("stop", "n2")
@@ -116,7 +116,7 @@ def test_save_without_quorum_keeps_old_file(shared: Clusters) -> None:
 
 
 @pytest.mark.thorough
-def test_damaged_snapshot_is_refused(shared: Clusters) -> None:
+def test_damaged_snapshot_is_refused(shared: Cluster) -> None:
     shared.run("snapshot", "save", "good")
     data = bytearray((shared.place / "good").read_bytes())
     keys = json.loads(shared.run("snapshot", "inspect", "good", "--json").stdout)
@@ -139,7 +139,7 @@ def test_damaged_snapshot_is_refused(shared: Clusters) -> None:
 
 
 @pytest.mark.thorough
-def test_restore_refuses_invalid_arguments(shared: Clusters) -> None:
+def test_restore_refuses_invalid_arguments(shared: Cluster) -> None:
     shared.run("snapshot", "save", "backup")
     own = str(shared.directory / "cluster.yaml")
     (shared.place / "full").mkdir()
@@ -156,7 +156,7 @@ def test_restore_refuses_invalid_arguments(shared: Clusters) -> None:
     assert [path.name for path in (shared.place / "full").iterdir()] == ["mine"]
 
 
-def test_restored_cluster_has_saved_state(clusters: Clusters, shared: Clusters) -> None:
+def test_restored_cluster_has_saved_state(clusters: Cluster, shared: Cluster) -> None:
     shared.run("kv", "put", "greeting", "hello")
     shared.run("snapshot", "save", "backup")
     revision = revision_in(shared, "backup")
@@ -183,7 +183,7 @@ def test_restored_cluster_has_saved_state(clusters: Clusters, shared: Clusters) 
 
 
 @pytest.mark.thorough
-def test_verify_checks_running_stopped_and_damaged_node(shared: Clusters, tmp_path: Path) -> None:
+def test_verify_checks_running_stopped_and_damaged_node(shared: Cluster, tmp_path: Path) -> None:
     own = str(shared.directory / "data" / "n3")
     with Client(shared.directory / "cluster.yaml", timeout_s=30) as client:
         futures = [client.kv.submit_put(f"k/{number}", bytes(5_000)) for number in range(500)]
@@ -221,6 +221,6 @@ def test_verify_checks_running_stopped_and_damaged_node(shared: Clusters, tmp_pa
 
 
 @pytest.mark.thorough
-def test_recover_refuses_running_cluster(shared: Clusters) -> None:
+def test_recover_refuses_running_cluster(shared: Cluster) -> None:
     line = shared.run("cluster", "recover", "--yes-lose", "0" * 16, code=2).stderr
     assert "this cluster is running; stop it first: zraft cluster down" in line

@@ -11,7 +11,7 @@ import sys
 import pytest
 
 from tests.awaiting import PATIENCE_S, eventually
-from tests.cluster.cluster_rig import Clusters
+from tests.cluster.cluster_rig import Cluster
 from tests.executables import write_script
 
 pytestmark = pytest.mark.processes
@@ -19,7 +19,7 @@ pytestmark = pytest.mark.processes
 READY = re.compile(r"cluster ready: n\d leads term \d+ \((\d) nodes?, \d+\.\d s\)")
 
 
-def test_ctrl_c_leaves_no_process(clusters: Clusters):
+def test_ctrl_c_leaves_no_process(clusters: Cluster):
     line = clusters.ready("--nodes", "3")
     assert READY.fullmatch(line)
     assert clusters.directory.stat().st_mode & 0o777 == 0o700
@@ -31,13 +31,13 @@ def test_ctrl_c_leaves_no_process(clusters: Clusters):
     assert "not running" in clusters.run("cluster", "status", code=3).stderr
 
 
-def test_single_node_cluster_works(clusters: Clusters):
+def test_single_node_cluster_works(clusters: Cluster):
     assert "(1 node, " in clusters.ready("--nodes", "1")
     assert clusters.end(signal.SIGTERM) == 0
     assert clusters.left() == []
 
 
-def test_configuration_warning_is_printed_once(clusters: Clusters):
+def test_configuration_warning_is_printed_once(clusters: Cluster):
     clusters.ready("--nodes", "2")
     said = [line for line in clusters.lines if "an odd number is better" in line]
     assert said == [
@@ -47,7 +47,7 @@ def test_configuration_warning_is_printed_once(clusters: Clusters):
     assert clusters.left() == []
 
 
-def test_second_ctrl_c_kills_node_with_stubborn_script(clusters: Clusters):
+def test_second_ctrl_c_kills_node_with_stubborn_script(clusters: Cluster):
     stubborn = str(
         write_script(clusters.place / "stubborn.sh", "trap '' TERM; touch started; while :; do sleep 1; done")
     )
@@ -64,7 +64,7 @@ def test_second_ctrl_c_kills_node_with_stubborn_script(clusters: Clusters):
     assert clusters.left() == []
 
 
-def test_sigkill_of_up_leaves_no_process(clusters: Clusters):
+def test_sigkill_of_up_leaves_no_process(clusters: Cluster):
     endless = str(write_script(clusters.place / "endless.sh", "exec sleep 1000"))
     clusters.ready("--nodes", "3", "--leader-script", endless)
     eventually("the script runs", lambda: any("hook leader" in line and "started" in line for line in clusters.lines))
@@ -77,7 +77,7 @@ def test_sigkill_of_up_leaves_no_process(clusters: Clusters):
 
 
 @pytest.mark.thorough
-def test_killed_nodes_restart_with_their_data(clusters: Clusters):
+def test_killed_nodes_restart_with_their_data(clusters: Cluster):
     clusters.ready("--nodes", "3")
     clusters.run("kv", "put", "city", "Lisbon")
     before = clusters.status()
@@ -90,7 +90,7 @@ def test_killed_nodes_restart_with_their_data(clusters: Clusters):
     assert clusters.left() == []
 
 
-def test_detached_cluster_is_ready_when_up_returns(clusters: Clusters):
+def test_detached_cluster_is_ready_when_up_returns(clusters: Cluster):
     assert READY.fullmatch(clusters.say("up", "--nodes", "3", "--detach"))
     clusters.remember()
     pid = clusters.supervisor()
@@ -104,7 +104,7 @@ def test_detached_cluster_is_ready_when_up_returns(clusters: Clusters):
     assert "not running" in clusters.run("cluster", "down", code=3).stderr
 
 
-def test_up_reuses_data_unless_fresh(clusters: Clusters):
+def test_up_reuses_data_unless_fresh(clusters: Cluster):
     clusters.say("up", "--nodes", "1", "--detach")
     clusters.run("kv", "put", "city", "Lisbon")
     clusters.remember()
@@ -123,26 +123,26 @@ def test_up_reuses_data_unless_fresh(clusters: Clusters):
     assert clusters.left() == []
 
 
-def test_cluster_starts_although_its_output_is_full(clusters: Clusters):
+def test_cluster_starts_although_its_output_is_full(clusters: Cluster):
     """With existing data, there is a note to print before the start."""
     clusters.say("up", "--nodes", "1", "--detach")
     clusters.remember()
     clusters.say("down")
     with open("/dev/full", "w") as full:
-        clusters.up(output=full.fileno())
+        clusters.up_in_foreground(output=full.fileno())
     eventually("it runs", lambda: clusters.run("cluster", "status", code=None).returncode == 0)
     assert clusters.end() == 130
     assert clusters.left() == []
 
 
-def test_detached_cluster_is_stopped_after_timeout(clusters: Clusters):
+def test_detached_cluster_is_stopped_after_timeout(clusters: Cluster):
     error = clusters.run("cluster", "up", "--nodes", "3", "--detach", "--timeout", "0.1", code=3).stderr
     assert "not ready after 0.1 s: no leader with a majority; no answer from n1, n2, n3; " in error
     assert "all nodes were stopped" in error
     assert "not running" in clusters.run("cluster", "status", code=3).stderr
 
 
-def test_up_refuses_unusable_script(clusters: Clusters):
+def test_up_refuses_unusable_script(clusters: Cluster):
     broken = clusters.place / "broken.sh"
     broken.write_text("#!/bin/sh\n")
     broken.chmod(0o600)
@@ -154,7 +154,7 @@ def test_up_refuses_unusable_script(clusters: Clusters):
 
 
 @pytest.mark.thorough
-def test_cluster_is_ready_without_damaged_node(clusters: Clusters):
+def test_cluster_is_ready_without_damaged_node(clusters: Cluster):
     clusters.say("up", "--nodes", "3", "--detach")
     clusters.run("kv", "put", "city", "Lisbon")
     clusters.remember()
@@ -172,7 +172,7 @@ def test_cluster_is_ready_without_damaged_node(clusters: Clusters):
     assert clusters.left() == []
 
 
-def test_scripts_and_environment_reach_nodes(clusters: Clusters):
+def test_scripts_and_environment_reach_nodes(clusters: Cluster):
     leads = str(
         write_script(clusters.place / "leads.sh", 'echo "$ZRAFT_NODE leads $ZRAFT_CLUSTER" > "$(dirname "$0")/leads"')
     )
@@ -185,7 +185,7 @@ def test_scripts_and_environment_reach_nodes(clusters: Clusters):
     assert clusters.left() == []
 
 
-def test_up_runs_nodes_of_configuration(clusters: Clusters):
+def test_up_runs_nodes_of_configuration(clusters: Cluster):
     text = """
 cluster: {name: mine}
 nodes: [{id: a, peer: ipc://a.peer, client: ipc://a.client, events: ipc://a.events}]
@@ -210,7 +210,7 @@ supervisor: {control: ipc://where.sock}
 
 
 @pytest.mark.thorough
-def test_commands_without_cluster_fail_with_one_line(clusters: Clusters):
+def test_commands_without_cluster_fail_with_one_line(clusters: Cluster):
     for words in (("status",), ("down",), ("kill", "n1"), ("start", "leader")):
         assert "zraft cluster up" in clusters.run("cluster", *words, code=3).stderr
         assert "zraft cluster up" in clusters.run("cluster", *words, "--dir", "nowhere", code=3).stderr
@@ -230,13 +230,13 @@ def test_commands_without_cluster_fail_with_one_line(clusters: Clusters):
         (("--detach", "--timeout", "0"), "timeout"),
     ],
 )
-def test_invalid_flags_fail_with_one_line(clusters: Clusters, words: tuple[str, ...], text: str):
+def test_invalid_flags_fail_with_one_line(clusters: Cluster, words: tuple[str, ...], text: str):
     assert text in clusters.run("cluster", "up", *words, code=2).stderr
     assert not clusters.directory.exists()
 
 
 @pytest.mark.thorough
-def test_long_directory_path_works(clusters: Clusters):
+def test_long_directory_path_works(clusters: Cluster):
     deep = str(clusters.place / ("deep" * 30))
     assert READY.fullmatch(clusters.say("up", "--nodes", "1", "--detach", "--dir", deep))
     clusters.run("cluster", "kill", "leader", "--dir", deep)
@@ -250,7 +250,7 @@ def test_long_directory_path_works(clusters: Clusters):
 
 
 @pytest.mark.thorough
-def test_stale_socket_does_not_prevent_start(clusters: Clusters):
+def test_stale_socket_does_not_prevent_start(clusters: Cluster):
     clusters.ready("--nodes", "1")
     clusters.remember()
     assert clusters.foreground is not None
@@ -264,7 +264,7 @@ def test_stale_socket_does_not_prevent_start(clusters: Clusters):
     assert clusters.left() == []
 
 
-def test_cluster_stops_when_its_directory_is_removed(clusters: Clusters):
+def test_cluster_stops_when_its_directory_is_removed(clusters: Cluster):
     """Otherwise it would run on unreachable, and a new cluster in the same place would start a second leader script."""
     endless = str(write_script(clusters.place / "endless.sh", "exec sleep 1000"))
     clusters.ready("--nodes", "3", "--leader-script", endless)
@@ -277,7 +277,7 @@ def test_cluster_stops_when_its_directory_is_removed(clusters: Clusters):
     assert clusters.left() == []
 
 
-def test_cluster_stops_when_its_lock_is_replaced(clusters: Clusters):
+def test_cluster_stops_when_its_lock_is_replaced(clusters: Cluster):
     clusters.ready("--nodes", "1")
     lock = clusters.directory / "supervisor.lock"
     lock.unlink()
@@ -297,11 +297,11 @@ class Mine:
 """
 
 
-def test_nodes_run_the_code_of_their_supervisor(clusters: Clusters):
+def test_nodes_run_the_code_of_their_supervisor(clusters: Cluster):
     """Not a `zraft` in the working directory, as that of a clone. A state machine is still found there."""
     (clusters.place / "zraft.py").write_text("raise SystemExit('another zraft')\n")
     (clusters.place / "mine.py").write_text(MACHINE_HERE)
-    clusters.zraft = [sys.executable, "-P", "-m", "zraft"]  # As the installed command.
+    clusters.command = [sys.executable, "-P", "-m", "zraft"]  # As the installed command.
     clusters.run("cluster", "up", "--nodes", "1", "--detach", ZRAFT_MACHINES="{mine: 'mine:Mine'}")
     clusters.remember()
     assert "mine " in clusters.run("verify").stdout

@@ -7,7 +7,8 @@ import time
 import pytest
 
 from tests.awaiting import alive, eventually
-from tests.cluster.cluster_rig import ZRAFT, Clusters
+from tests.cluster.cluster_rig import Cluster
+from tests.sandbox import ZRAFT
 from zraft.cluster.processlog import ProcessLogReader
 from zraft.config import load
 
@@ -16,7 +17,7 @@ pytestmark = pytest.mark.processes
 KEYS = {"node", "pid", "guard_pid", "state", "restarts", "role", "term"}
 
 
-def whole(shared: Clusters) -> None:
+def whole(shared: Cluster) -> None:
     """Wait until all nodes run and follow one leader."""
     eventually(
         "all nodes run", lambda: all(row["state"] == "running" and row["role"] for row in shared.status().values())
@@ -25,7 +26,7 @@ def whole(shared: Clusters) -> None:
 
 
 @pytest.mark.thorough
-def test_status_json_has_row_per_node(shared: Clusters):
+def test_status_json_has_row_per_node(shared: Cluster):
     whole(shared)
     answer = json.loads(shared.run("cluster", "status", "--json").stdout)
     assert answer["cluster"] == "zraft"
@@ -40,7 +41,7 @@ def test_status_json_has_row_per_node(shared: Clusters):
 
 
 @pytest.mark.thorough
-def test_status_table_has_line_per_node(shared: Clusters):
+def test_status_table_has_line_per_node(shared: Cluster):
     leader = shared.leader()
     lines = shared.run("cluster", "status").stdout.splitlines()
     assert lines[0].startswith(f"cluster zraft ({shared.directory}/cluster.yaml, supervisor ")
@@ -49,7 +50,7 @@ def test_status_table_has_line_per_node(shared: Clusters):
     assert next(line for line in lines if line.startswith(leader)).split()[1:3] == ["running", "leader"]
 
 
-def test_cluster_status_equals_status(shared: Clusters):
+def test_cluster_status_equals_status(shared: Cluster):
     leader = shared.leader()
     own = json.loads(shared.run("status", "--json").stdout)
     assert {row["node"]: row["role"] for row in own["nodes"]} == {
@@ -59,7 +60,7 @@ def test_cluster_status_equals_status(shared: Clusters):
 
 
 @pytest.mark.thorough
-def test_killed_leader_is_restarted(shared: Clusters):
+def test_killed_leader_is_restarted(shared: Cluster):
     leader = shared.leader()
     before = shared.status()[leader]
     assert shared.say("kill", "leader") == f"{leader} (pid {before['pid']}) killed; restarting"
@@ -73,7 +74,7 @@ def test_killed_leader_is_restarted(shared: Clusters):
 
 
 @pytest.mark.thorough
-def test_kill_leader_finds_each_new_leader(shared: Clusters):
+def test_kill_leader_finds_each_new_leader(shared: Cluster):
     whole(shared)
     first = shared.status()
     for _ in range(3):
@@ -84,7 +85,7 @@ def test_kill_leader_finds_each_new_leader(shared: Clusters):
 
 
 @pytest.mark.thorough
-def test_stopped_follower_does_not_change_leader(shared: Clusters):
+def test_stopped_follower_does_not_change_leader(shared: Cluster):
     leader = shared.leader()
     name = shared.say("stop", "follower").split()[0]
     assert name != leader
@@ -102,7 +103,7 @@ def test_stopped_follower_does_not_change_leader(shared: Clusters):
 
 @pytest.mark.alone
 @pytest.mark.thorough
-def test_paused_leader_follows_after_resume(shared: Clusters):
+def test_paused_leader_follows_after_resume(shared: Cluster):
     leader = shared.leader()
     assert shared.say("pause", "leader").startswith(f"{leader} (pid ")
     took_s = []
@@ -121,7 +122,7 @@ def test_paused_leader_follows_after_resume(shared: Clusters):
     whole(shared)
 
 
-def test_restart_starts_new_process(shared: Clusters):
+def test_restart_starts_new_process(shared: Cluster):
     before = shared.status()["n2"]
     assert shared.say("restart", "n2").startswith("n2 restarted (pid ")
     after = shared.status()["n2"]
@@ -137,18 +138,18 @@ def test_restart_starts_new_process(shared: Clusters):
     assert ends[-2].data["planned"] and "planned" not in ends[-1].data
 
 
-def test_bundled_script_takes_no_line_of_the_verdict(shared: Clusters):
+def test_bundled_script_takes_no_line_of_the_verdict(shared: Cluster):
     eventually("the script has run", lambda: "leader script  " in shared.run("status", shared.leader()).stdout)
     assert "leader script on" not in shared.run("status").stdout
 
 
 @pytest.mark.thorough
-def test_unknown_node_is_usage_error(shared: Clusters):
+def test_unknown_node_is_usage_error(shared: Cluster):
     for verb in ("kill", "stop", "start", "restart", "pause", "resume"):
         assert "n9: no such node; there are n1, n2, n3" in shared.run("cluster", verb, "n9", code=2).stderr
 
 
-def test_up_refuses_running_cluster(shared: Clusters):
+def test_up_refuses_running_cluster(shared: Cluster):
     before = shared.status()
     for words in ((), ("--detach",), ("--nodes", "3"), ("--nodes", "5"), ("--fresh", "--yes")):
         assert "already running" in shared.run("cluster", "up", *words, code=2).stderr
@@ -159,7 +160,7 @@ def test_up_refuses_running_cluster(shared: Clusters):
 
 
 @pytest.mark.thorough
-def test_cluster_is_found_by_flag_and_variable(shared: Clusters):
+def test_cluster_is_found_by_flag_and_variable(shared: Cluster):
     file = str(shared.directory / "cluster.yaml")
     ways = [
         shared.run("cluster", "status", "--json", "--dir", ".zraft"),
@@ -172,7 +173,7 @@ def test_cluster_is_found_by_flag_and_variable(shared: Clusters):
 
 
 @pytest.mark.thorough
-def test_logs_show_one_node_or_all(shared: Clusters):
+def test_logs_show_one_node_or_all(shared: Cluster):
     one = shared.run("cluster", "logs", "n1", "--tail", "3").stdout.splitlines()
     assert len(one) == 3
     assert all(" n1 " in line for line in one)
@@ -187,7 +188,7 @@ def test_logs_show_one_node_or_all(shared: Clusters):
 
 
 @pytest.mark.thorough
-def test_logs_follow_until_ctrl_c(shared: Clusters):
+def test_logs_follow_until_ctrl_c(shared: Cluster):
     following = subprocess.Popen(
         [*ZRAFT, "cluster", "logs", "n3", "-f", "--tail", "0"],
         cwd=shared.place,

@@ -14,8 +14,9 @@ import sys
 import tarfile
 from pathlib import Path
 
-from tests.cluster.cluster_rig import ROOT, Clusters, lent
+from tests.cluster.cluster_rig import Cluster, temporary_cluster
 from tests.compatibility.released_versions import unpack
+from tests.sandbox import ROOT
 
 HERE = Path(__file__).parent
 KEPT = ("cluster.yaml", "backup.snap", "data")
@@ -25,7 +26,7 @@ def version_of(archive: Path) -> tuple[int, ...]:
     return tuple(map(int, archive.name.removeprefix("data-").removesuffix(".tar.xz").split(".")))
 
 
-def record_data(cluster: Clusters, before: Path, archive: Path) -> None:
+def record_data(cluster: Cluster, before: Path, archive: Path) -> None:
     """Run the cluster of the archive `before`, and pack what it leaves."""
     with tarfile.open(before) as files:
         files.extractall(cluster.directory, filter="data")
@@ -44,7 +45,7 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("commit", nargs="?")
     commit = parser.parse_args().commit
-    with lent("zr") as cluster:
+    with temporary_cluster("zr") as cluster:
         code = unpack(commit, cluster.place / "code", "tests/compatibility") if commit else ROOT
         cluster.environment["PYTHONPATH"] = str(code)
         version = cluster.run("--version").stdout.split()[-1]

@@ -9,8 +9,9 @@ from pathlib import Path
 
 import pytest
 
-from tests.cluster.cluster_rig import ROOT, Clusters, lent
+from tests.cluster.cluster_rig import Cluster, temporary_cluster
 from tests.executables import write_script
+from tests.sandbox import ROOT
 
 V0_1 = "8131aa2"
 """Its data format is number 1."""
@@ -57,7 +58,7 @@ def _has(commit: str) -> bool:
     return not subprocess.run(["git", "cat-file", "-e", commit], cwd=ROOT, capture_output=True, check=False).returncode
 
 
-def mount_tally(cluster: Clusters) -> None:
+def mount_tally(cluster: Cluster) -> None:
     """Have the next nodes mount `tally.Tally`, and take snapshots often. Old nodes find it in their code, new ones beside their configuration."""
     for directory in (cluster.place / "code", cluster.directory):
         shutil.copy(Path(__file__).with_name("tally.py"), directory)
@@ -66,9 +67,9 @@ def mount_tally(cluster: Clusters) -> None:
 
 
 @contextmanager
-def old_cluster(place: str, commit: str = V0_1, nodes: int = 3) -> Iterator[tuple[Clusters, Path]]:
+def old_cluster(place: str, commit: str = V0_1, nodes: int = 3) -> Iterator[tuple[Cluster, Path]]:
     """Start a cluster of a released version, whose leader script notes its node; give it with the directory of its code."""
-    with lent(place) as made:
+    with temporary_cluster(place) as made:
         code = unpack(commit, made.place / "code")
         made.environment["PYTHONPATH"] = str(code)
         # A guard that is late by more than this ends its node; the tests may share the machine with others.

@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from tests.awaiting import eventually
-from tests.cluster.cluster_rig import Clusters
+from tests.cluster.cluster_rig import Cluster
 from tests.compatibility import agenda
 from tests.compatibility.released_versions import NEW, ROOT, V0_10, V0_11, old_cluster
 from zraft import Client
@@ -22,7 +22,7 @@ NODES = ("n1", "n2", "n3")
 class Nodes:
     """Runs each node, and a client, with the code of a version of their own."""
 
-    def __init__(self, cluster: Clusters, old: Path) -> None:
+    def __init__(self, cluster: Cluster, old: Path) -> None:
         self.cluster, self.old, self.config = cluster, old, cluster.directory / "cluster.yaml"
         self.processes: dict[str, subprocess.Popen[bytes]] = {}
         self._booked = cluster.place / "booked"

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.cluster.cluster_rig import Clusters, lent
+from tests.cluster.cluster_rig import Cluster, temporary_cluster
 
 HERE = Path(__file__).parent
 RELEASED = sorted(HERE.glob("data-*.tar.xz"))
@@ -15,16 +15,16 @@ RELEASED = sorted(HERE.glob("data-*.tar.xz"))
 
 
 @pytest.fixture(params=RELEASED, ids=lambda path: path.name.removesuffix(".tar.xz"))
-def old(request: pytest.FixtureRequest) -> Iterator[Clusters]:
+def old(request: pytest.FixtureRequest) -> Iterator[Cluster]:
     """Unpack the data of one version."""
-    with lent("zd") as made:
+    with temporary_cluster("zd") as made:
         made.directory.mkdir()
         with tarfile.open(request.param) as files:
             files.extractall(made.directory, filter="data")
         yield made
 
 
-def check_contents(cluster: Clusters, *where: str) -> None:
+def check_contents(cluster: Cluster, *where: str) -> None:
     """Read what was written before the cluster of the old version was stopped."""
     keys = cluster.run("kv", "list", *where).stdout.splitlines()
     assert len(keys) == 322 and {"app/colour", "fence/backup", "key/1", "last", "many/299"} <= set(keys)
@@ -36,7 +36,7 @@ def check_contents(cluster: Clusters, *where: str) -> None:
 
 
 @pytest.mark.processes
-def test_data_directory_opens(old: Clusters) -> None:
+def test_data_directory_opens(old: Cluster) -> None:
     for node in ("n1", "n2", "n3"):
         assert "no damage found" in old.run("log", "verify", f".zraft/data/{node}").stdout
     old.run("cluster", "up", "--detach")
@@ -50,7 +50,7 @@ def test_data_directory_opens(old: Clusters) -> None:
 
 
 @pytest.mark.processes
-def test_snapshot_file_opens(old: Clusters) -> None:
+def test_snapshot_file_opens(old: Cluster) -> None:
     assert "machine   kv: " in old.run("snapshot", "inspect", ".zraft/backup.snap").stdout
     old.run("snapshot", "restore", ".zraft/backup.snap", "--dir", "restored")
     old.run("cluster", "up", "--dir", "restored", "--detach")

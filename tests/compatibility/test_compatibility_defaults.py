@@ -4,7 +4,7 @@ import re
 
 import pytest
 
-from tests.cluster.cluster_rig import lent
+from tests.cluster.cluster_rig import temporary_cluster
 from tests.compatibility.released_versions import NEW, V0_12, unpack
 
 BLOG = """
@@ -29,7 +29,7 @@ class Blog(zraft.Replicated):
 @pytest.mark.processes
 def test_stuck_cluster_starts_with_the_value_that_the_error_names() -> None:
     """A replay needs the first `opened`, but not the first `created`, which the call has."""
-    with lent("zv") as cluster:
+    with temporary_cluster("zv") as cluster:
         cluster.environment["PYTHONPATH"] = str(unpack(V0_12, cluster.place / "code"))
         (file := cluster.place / "blog.py").write_text(BLOG)
         cluster.run("cluster", "up", "--detach", "--nodes", "1", "--machine", "blog:Blog")

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from tests.awaiting import PATIENCE_S, eventually
-from tests.cluster.cluster_rig import lent
+from tests.cluster.cluster_rig import temporary_cluster
 from tests.compatibility.released_versions import LATEST, NEW, ROOT, unpack
 from tests.compatibility.writer import Writer
 from tests.discovery.conftest import name  # noqa: F401 - a fixture
@@ -42,7 +42,7 @@ def await_three_voters(config: Path | None) -> set[str]:
 
 
 def test_encrypted_cluster_of_joined_hosts_is_upgraded() -> None:
-    with lent("zj") as hosts:
+    with temporary_cluster("zj") as hosts:
         old, port = old_code(hosts.place), free_ports_in_a_row(3)
 
         def on(host: str, code: dict[str, str], *words: str) -> str:

@@ -11,7 +11,7 @@ import pytest
 import yaml
 
 from tests.awaiting import eventually
-from tests.cluster.cluster_rig import Clusters
+from tests.cluster.cluster_rig import Cluster
 from tests.compatibility.released_versions import (
     NEW,
     ROOT,
@@ -32,7 +32,7 @@ from zraft.keys import new_pair
 NODES = ("n1", "n2", "n3")
 
 
-def led(cluster: Clusters) -> list[str]:
+def led(cluster: Cluster) -> list[str]:
     """Return the nodes whose leader script was started, in order."""
     notes = cluster.place / "led"
     return [line.split()[0] for line in notes.read_text().splitlines()] if notes.exists() else []
@@ -85,7 +85,7 @@ def test_metrics_of_a_released_version() -> None:
         cluster.run("cluster", "down")
 
 
-def await_healthy(cluster: Clusters, node: str) -> None:
+def await_healthy(cluster: Cluster, node: str) -> None:
     """Wait until a node has started, and follows or leads."""
 
     def healthy() -> bool:
@@ -157,7 +157,7 @@ def fill(config: Path, round: int) -> None:
         client.kv.delete("filler/1")
 
 
-def check_no_alarm(cluster: Clusters) -> None:
+def check_no_alarm(cluster: Cluster) -> None:
     """Check that the nodes agree, and that none has ever thought otherwise."""
     assert list(cluster.directory.glob("data/*/*/*.snap")), "there were snapshots"
     assert cluster.run("verify", **NEW).stdout.startswith("all 3 nodes agree")
@@ -165,7 +165,7 @@ def check_no_alarm(cluster: Clusters) -> None:
     assert not any(row["warnings"] for row in json.loads(cluster.run("status", "--json", **NEW).stdout)["nodes"])
 
 
-def check_last_node_is_named(cluster: Clusters, config: Path, commit: str) -> None:
+def check_last_node_is_named(cluster: Cluster, config: Path, commit: str) -> None:
     eventually("n1 leads", lambda: cluster.run("leader", "--transfer", "n1", code=None, **NEW).returncode == 0)
     if commit == V0_8:
         assert cluster.run("verify", **NEW).stdout.startswith("all 3 nodes agree")
@@ -179,7 +179,7 @@ def check_last_node_is_named(cluster: Clusters, config: Path, commit: str) -> No
         client.catalog.topic.register("too early")
 
 
-def check_new_features(cluster: Clusters, config: Path) -> None:
+def check_new_features(cluster: Cluster, config: Path) -> None:
     """Use what the first version does not have: all nodes know it now."""
     with Client(config, timeout_s=30) as client:
         client.catalog.topic.register("Topic Name -1")
@@ -197,7 +197,7 @@ def check_new_features(cluster: Clusters, config: Path) -> None:
         )
 
 
-def check_older_version(cluster: Clusters, last_words: str) -> None:
+def check_older_version(cluster: Cluster, last_words: str) -> None:
     """Start the older version on data of the new one, and let one join: neither takes part, and both cases are explained."""
     code = cluster.environment | {"PYTHONPATH": str(cluster.place / "code")}
     config = cluster.directory / "cluster.yaml"

@@ -4,14 +4,14 @@ from collections.abc import Iterator
 
 import pytest
 
-from tests.cluster.cluster_rig import Clusters, lent
+from tests.cluster.cluster_rig import Cluster, temporary_cluster
 from zraft import Client
 
 
 @pytest.fixture(scope="package")
-def app() -> Iterator[Clusters]:
+def app() -> Iterator[Cluster]:
     """Start the nodes."""
-    with lent("zk") as made:
+    with temporary_cluster("zk") as made:
         made.run("cluster", "up", "--nodes", "3", "--detach")
         made.remember()
         yield made
@@ -19,7 +19,7 @@ def app() -> Iterator[Clusters]:
 
 
 @pytest.fixture
-def client(app: Clusters) -> Iterator[Client]:
+def client(app: Cluster) -> Iterator[Client]:
     """Open a client, and delete all keys."""
     with Client(app.directory / "cluster.yaml", timeout_s=20) as made:
         for entry in made.kv.list():

@@ -9,7 +9,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 
 from tests.awaiting import PATIENCE_S
-from tests.cluster.cluster_rig import Clusters
+from tests.cluster.cluster_rig import Cluster
 
 BEGINNING = """
 import os, signal, sys, threading, time, traceback
@@ -38,7 +38,7 @@ def in_child(function):
 
 
 @contextmanager
-def start(app: Clusters, text: str, *, first: str = "") -> Iterator[subprocess.Popen[str]]:
+def start(app: Cluster, text: str, *, first: str = "") -> Iterator[subprocess.Popen[str]]:
     """Start a program, with the names of `BEGINNING`; `first` comes even before that. Kill what is left after the block."""
     file = app.place / "program.py"
     file.write_text(first + BEGINNING + textwrap.dedent(text))
@@ -57,7 +57,7 @@ def start(app: Clusters, text: str, *, first: str = "") -> Iterator[subprocess.P
                 os.killpg(program.pid, signal.SIGKILL)
 
 
-def run(app: Clusters, text: str, *, first: str = "") -> str:
+def run(app: Cluster, text: str, *, first: str = "") -> str:
     """Run a program, which must succeed and keep its standard error empty; return what it prints."""
     with start(app, text, first=first) as program:
         output, errors = program.communicate(timeout=PATIENCE_S)

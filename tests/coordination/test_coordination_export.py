@@ -14,8 +14,9 @@ from pathlib import Path
 
 import pytest
 
-from tests.cluster.cluster_rig import ZRAFT, Clusters, lent
+from tests.cluster.cluster_rig import Cluster, temporary_cluster
 from tests.etcd.etcd_rig import real_etcd
+from tests.sandbox import ZRAFT
 from zraft import Client
 from zraft.cli.kv import transfer
 from zraft.client.transactions import Delete, Put
@@ -28,8 +29,8 @@ MANY = {b"k/%04d" % number: b"old" for number in range(2 * transfer.PAGE_KEYS + 
 
 
 @contextmanager
-def cluster(**variables: str) -> Iterator[Clusters]:
-    with lent("zx") as made:
+def cluster(**variables: str) -> Iterator[Cluster]:
+    with temporary_cluster("zx") as made:
         made.environment |= variables
         made.run("cluster", "up", "--nodes", "3" if SOAK else "1", "--detach")
         made.remember()
@@ -37,13 +38,13 @@ def cluster(**variables: str) -> Iterator[Clusters]:
 
 
 @pytest.fixture(scope="module")
-def app() -> Iterator[Clusters]:
+def app() -> Iterator[Cluster]:
     with cluster() as made:
         yield made
 
 
 @pytest.fixture
-def client(app: Clusters) -> Iterator[Client]:
+def client(app: Cluster) -> Iterator[Client]:
     with Client(app.directory / "cluster.yaml", timeout_s=20) as made:
         made.kv.transaction(then=[Delete(b"", prefix=True)])
         yield made
@@ -76,7 +77,7 @@ def before_call(patch: pytest.MonkeyPatch, client: Client, name: str, number: in
     patch.setattr(client.kv, name, counted)
 
 
-def test_export_has_what_list_has(app: Clusters, client: Client) -> None:
+def test_export_has_what_list_has(app: Cluster, client: Client) -> None:
     fill(client, MANY | {b"k": b"", b"k0": b"", b"k/\xff": b"\xff\n"})
     revision = client.kv.revision()
     done = app.run("kv", "export", "k/")
@@ -99,7 +100,7 @@ def test_export_is_of_one_revision(client: Client, monkeypatch: pytest.MonkeyPat
 
 
 def test_export_that_is_compacted_fails_and_cannot_be_imported(
-    app: Clusters, client: Client, monkeypatch: pytest.MonkeyPatch, capsys
+    app: Cluster, client: Client, monkeypatch: pytest.MonkeyPatch, capsys
 ) -> None:
     fill(client, MANY)
     before_call(monkeypatch, client, "read", 2, lambda: client.kv.compact(client.kv.put("other", b"")))
@@ -109,14 +110,14 @@ def test_export_that_is_compacted_fails_and_cannot_be_imported(
     assert "cut.json: nothing was imported: it is cut off" in app.run("kv", "import", "cut.json", code=2).stderr
 
 
-def test_wrong_last_entry_leaves_the_store_as_it_is(app: Clusters, client: Client, tmp_path: Path) -> None:
+def test_wrong_last_entry_leaves_the_store_as_it_is(app: Cluster, client: Client, tmp_path: Path) -> None:
     file = saved(tmp_path / "f", MANY | {b"z": b"v" * (client.limits.value_bytes_max + 1)})
     assert "entry 514, key z: the value has 1,572,865 bytes" in app.run("kv", "import", file, code=2).stderr
     assert "No such file" in app.run("kv", "import", "missing", code=2).stderr
     assert stored(client) == {}
 
 
-def test_import_overwrites_its_keys_and_keeps_others(app: Clusters, client: Client, tmp_path: Path) -> None:
+def test_import_overwrites_its_keys_and_keeps_others(app: Cluster, client: Client, tmp_path: Path) -> None:
     fill(client, {b"large/0": b"old", b"other": b"stays"})
     large = {b"large/%d" % number: b"v" * client.limits.value_bytes_max for number in range(9)}
     done = app.run("kv", "import", saved(tmp_path / "f", large), "--json")
@@ -124,7 +125,7 @@ def test_import_overwrites_its_keys_and_keeps_others(app: Clusters, client: Clie
     assert stored(client) == large | {b"other": b"stays"}
 
 
-def test_what_is_left_out_is_told(app: Clusters, client: Client) -> None:
+def test_what_is_left_out_is_told(app: Cluster, client: Client) -> None:
     file = app.place / "f"
     with client.lease(30) as lease:
         client.kv.put("held", b"1", lease=lease)
@@ -173,7 +174,7 @@ def test_stopped_import_says_how_far_it_came(client, monkeypatch, capsys, tmp_pa
     assert len(stored(client)) == (number - 1) * OPERATIONS_MAX
 
 
-def test_delete_with_a_prefix_takes_any_number_of_keys_in_one_revision(app: Clusters, client: Client) -> None:
+def test_delete_with_a_prefix_takes_any_number_of_keys_in_one_revision(app: Cluster, client: Client) -> None:
     fill(client, {b"d/%d" % number: b"" for number in range(CHANGES_MAX + 1)} | {b"d": b"", b"d0": b""})
     revision = client.kv.revision()
     app.run("kv", "delete", "", "--prefix", code=2)
@@ -215,11 +216,11 @@ def fill_etcd(address: str, values: dict[bytes, bytes]) -> None:
             assert json.load(connection.getresponse())["succeeded"]
 
 
-def test_keys_go_from_etcd_into_zraft_out_and_into_another_cluster(app: Clusters, client: Client, etcd: str) -> None:
+def test_keys_go_from_etcd_into_zraft_out_and_into_another_cluster(app: Cluster, client: Client, etcd: str) -> None:
     values = mixed_values(100_000 if SOAK else 1_000)
     fill_etcd(etcd, values)
 
-    def step(name: str, where: Clusters, words: list[str], given: bytes = b"") -> bytes:
+    def step(name: str, where: Cluster, words: list[str], given: bytes = b"") -> bytes:
         began = time.monotonic()
         done = subprocess.run(
             words, cwd=where.place, env=where.environment, input=given, capture_output=True, check=False

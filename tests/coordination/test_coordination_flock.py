@@ -8,8 +8,9 @@ from pathlib import Path
 import pytest
 
 from tests.awaiting import PATIENCE_S, alive, eventually
-from tests.cluster.cluster_rig import ZRAFT, Clusters
+from tests.cluster.cluster_rig import Cluster
 from tests.executables import write_program
+from tests.sandbox import ZRAFT
 from zraft import Client
 
 pytestmark = pytest.mark.processes
@@ -25,7 +26,7 @@ echo done
 UNUSUAL = "umask 027; ulimit -Sn 200; exec 7<seven; exec env -i --ignore-signal=HUP,USR2 --block-signal=USR1,WINCH"
 
 
-def shell(app: Clusters, line: str, place: Path | None = None) -> subprocess.Popen[str]:
+def shell(app: Cluster, line: str, place: Path | None = None) -> subprocess.Popen[str]:
     """Start a line of the shell, in which `ZRAFT` stands for the command, after the variables that it needs."""
     variables = f"ZRAFT_DIR={app.directory} PYTHONPATH={app.environment.get('PYTHONPATH', '')}"
     line = line.replace("ZRAFT ", f"{variables} {shlex.join(ZRAFT)} ")
@@ -33,14 +34,14 @@ def shell(app: Clusters, line: str, place: Path | None = None) -> subprocess.Pop
     return subprocess.Popen(["sh", "-c", line], cwd=place or app.place, **options)
 
 
-def run(app: Clusters, line: str, place: Path | None = None) -> tuple[int, str]:
+def run(app: Cluster, line: str, place: Path | None = None) -> tuple[int, str]:
     process = shell(app, line, place)
     shown, _ = process.communicate(timeout=PATIENCE_S)
     return process.returncode, shown
 
 
 @pytest.mark.parametrize("words", ["lock job", "fence job 1", "leader --watch", "kv watch k --from-revision {}"])
-def test_command_inherits_what_it_would_without_zraft(client: Client, app: Clusters, tmp_path: Path, words: str):
+def test_command_inherits_what_it_would_without_zraft(client: Client, app: Cluster, tmp_path: Path, words: str):
     """The script has no first line for zraft. The signals are read from grep, since a shell clears its mask."""
     words = words.format(client.kv.put("k", b""))
     (tmp_path / "seven").write_text("from seven\n")
@@ -57,16 +58,16 @@ def test_command_inherits_what_it_would_without_zraft(client: Client, app: Clust
         assert shown == expected
 
 
-def test_locale_that_was_given_stays(client: Client, app: Clusters) -> None:
+def test_locale_that_was_given_stays(client: Client, app: Cluster) -> None:
     assert run(app, "env -i LC_CTYPE=C ZRAFT lock job -- printenv LC_CTYPE") == (0, "C\n")
 
 
-def test_closed_streams_stay_closed(client: Client, app: Clusters, tmp_path: Path) -> None:
+def test_closed_streams_stay_closed(client: Client, app: Cluster, tmp_path: Path) -> None:
     asks = "for n in 0 1 2; do [ -e /proc/$$/fd/$n ] && exit $((n + 10)); done; exit 7"
     assert run(app, f"ZRAFT lock job -- sh -c '{asks}' <&- >&- 2>&-") == (7, "")
 
 
-def test_ignored_sigchld_does_not_hide_the_end(client: Client, app: Clusters) -> None:
+def test_ignored_sigchld_does_not_hide_the_end(client: Client, app: Cluster) -> None:
     assert run(app, "env --ignore-signal=CHLD ZRAFT lock job --ttl 600 -- sh -c 'exit 7'") == (7, "")
 
 
@@ -83,17 +84,17 @@ def test_ignored_sigchld_does_not_hide_the_end(client: Client, app: Clusters) ->
         ("job echo a --ttl 20 --wait=1 -- -n", 0, "a -n\n"),  # As released versions read it.
     ],
 )
-def test_lines_of_flock(client: Client, app: Clusters, words: str, code: int, shown: str) -> None:
+def test_lines_of_flock(client: Client, app: Cluster, words: str, code: int, shown: str) -> None:
     assert run(app, f"SHELL=/bin/bash ZRAFT lock {words}") == (code, shown)
 
 
-def test_key_that_would_keep_a_job_from_ever_running_is_named(client: Client, app: Clusters) -> None:
+def test_key_that_would_keep_a_job_from_ever_running_is_named(client: Client, app: Cluster) -> None:
     client.kv.put("backup/last", b"2026")
     code, shown = run(app, "ZRAFT lock -n backup echo ran")
     assert code == 1 and shown.startswith("zraft: lock backup waits for the key backup/last") and shown.count("\n") == 1
 
 
-def test_lock_that_is_taken(client: Client, app: Clusters) -> None:
+def test_lock_that_is_taken(client: Client, app: Cluster) -> None:
     """The options of flock give its exit code, and no message that cron would mail."""
     with client.lock("/var/lock/job"):
         codes = {"-n": 1, "-w 0.1": 1, "--nb -w 600 -E 0": 0, "--wait 0 -E 75": 75}
@@ -116,20 +117,20 @@ def test_lock_that_is_taken(client: Client, app: Clusters) -> None:
         ("-q job true", "No such option: -q"),
     ],
 )
-def test_other_lines_of_flock_are_refused(app: Clusters, words: str, said: str) -> None:
+def test_other_lines_of_flock_are_refused(app: Cluster, words: str, said: str) -> None:
     code, shown = run(app, f"ZRAFT lock {words}")
     assert code == 2 and said in shown
 
 
 @pytest.mark.parametrize("closes", [True, False])
-def test_only_close_lets_a_daemon_outlive_the_lock(client: Client, app: Clusters, closes: bool) -> None:
+def test_only_close_lets_a_daemon_outlive_the_lock(client: Client, app: Cluster, closes: bool) -> None:
     code, shown = run(app, f"ZRAFT lock {'-o' * closes} job -c 'sleep 60 >&- 2>&- & echo $!'")
     assert (code, alive(int(shown)), client.kv.list("job/")) == (0, closes, [])
     if closes:
         os.kill(int(shown), 9)
 
 
-def test_time_to_live_that_is_advised_is_accepted(client: Client, app: Clusters) -> None:
+def test_time_to_live_that_is_advised_is_accepted(client: Client, app: Cluster) -> None:
     for grace in (0.5, 1):
         advised = run(app, f"ZRAFT lock job --ttl 2 --grace {grace} -- true")[1].split()[-3]
         assert run(app, f"ZRAFT lock job --ttl {advised} --grace {grace} -- true") == (0, "")
@@ -138,7 +139,7 @@ def test_time_to_live_that_is_advised_is_accepted(client: Client, app: Clusters)
 # -- kv watch ------------------------------------------------------------------------------------------------------------
 
 
-def watched(client: Client, app: Clusters, changes: list[tuple[bytes, bytes]], command: str = "") -> list[str]:
+def watched(client: Client, app: Cluster, changes: list[tuple[bytes, bytes]], command: str = "") -> list[str]:
     """Return the line that a watch, or its command, prints for each of these puts."""
     first, *_ = [client.kv.put(key, value) for key, value in changes]
     with shell(app, f"exec env ZRAFT kv watch k --prefix --from-revision {first} {command}") as process:
@@ -147,7 +148,7 @@ def watched(client: Client, app: Clusters, changes: list[tuple[bytes, bytes]], c
     return lines
 
 
-def test_watch_tells_all_keys_apart(client: Client, app: Clusters) -> None:
+def test_watch_tells_all_keys_apart(client: Client, app: Cluster) -> None:
     changes = [(b"k a", b"b"), (b"k", b"a b"), (b"k\n", b""), (rb"k\n", b""), (b"k\0", b""), (rb"k\x00", b"")]
     lines = [line.split(" ", 2)[2] for line in watched(client, app, changes)]
     assert lines == [r"k\x20a b", "k a b", r"k\n ", r"k\\n ", r"k\x00 ", r"k\\x00 "]
@@ -156,7 +157,7 @@ def test_watch_tells_all_keys_apart(client: Client, app: Clusters) -> None:
     assert keys == ["k a", "k", r"k\n", r"k\x00", r"k\\x00"]
 
 
-def test_each_run_gets_its_own_value_from_one_guard(client: Client, app: Clusters) -> None:
+def test_each_run_gets_its_own_value_from_one_guard(client: Client, app: Cluster) -> None:
     """The third run does not read its value. No run leaves a descriptor open in the guard."""
     changes = [(b"k", bytes(1 << 20)), (b"k", b""), (b"kk", bytes(1 << 20)), (b"k", b"abc")]
     counts = '[ $ZRAFT_KEY = k ] && n=$(wc -c); echo "${n:--}" $PPID $(ls -l /proc/$PPID/fd | wc -l)'
@@ -168,7 +169,7 @@ def test_each_run_gets_its_own_value_from_one_guard(client: Client, app: Cluster
     eventually("the guard has ended with the watch", lambda: not alive(int(guards[0])))
 
 
-def test_end_of_a_run_spares_what_an_earlier_one_has_left(client: Client, app: Clusters) -> None:
+def test_end_of_a_run_spares_what_an_earlier_one_has_left(client: Client, app: Cluster) -> None:
     program = "-- sh -c 'if [ $(cat) = 1 ]; then sleep 60 >&- 2>&- & echo $!; else echo $$; exec sleep 60; fi'"
     left, ended = map(int, watched(client, app, [(b"k", b"1"), (b"k", b"2")], program))
     assert (alive(left), alive(ended)) == (True, False)

@@ -10,7 +10,7 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from tests.awaiting import PATIENCE_S, eventually
-from tests.cluster.cluster_rig import Clusters
+from tests.cluster.cluster_rig import Cluster
 from tests.coordination.programs import run
 from zraft import Client
 
@@ -19,7 +19,7 @@ GEVENT = "from gevent import monkey; monkey.patch_all()\n"
 
 
 @pytest.mark.parametrize("first", ["", GEVENT], ids=["threads", "gevent"])
-def test_child_has_nothing_of_its_parent_and_harms_nothing(app: Clusters, client: Client, first: str) -> None:
+def test_child_has_nothing_of_its_parent_and_harms_nothing(app: Cluster, client: Client, first: str) -> None:
     program = """
         client = Client(CONFIG, timeout_s=30)
         kv, leases = client.kv, client.leases
@@ -54,7 +54,7 @@ def test_child_has_nothing_of_its_parent_and_harms_nothing(app: Clusters, client
 
 
 @pytest.mark.parametrize("first", ["", GEVENT], ids=["threads", "gevent"])
-def test_fork_amid_calls_applies_each_once(app: Clusters, client: Client, first: str) -> None:
+def test_fork_amid_calls_applies_each_once(app: Cluster, client: Client, first: str) -> None:
     """Each process has a session of its own. The parent's calls are answered there, and fail in the child."""
     program = """
         with Client(CONFIG, timeout_s=30) as client, client.lock("job"), client.kv.watch("parent") as changes:
@@ -74,7 +74,7 @@ def test_fork_amid_calls_applies_each_once(app: Clusters, client: Client, first:
 
 
 @pytest.mark.parametrize("first", ["", GEVENT], ids=["threads", "gevent"])
-def test_daemon_does_not_keep_the_lock_of_its_parent(app: Clusters, client: Client, first: str) -> None:
+def test_daemon_does_not_keep_the_lock_of_its_parent(app: Cluster, client: Client, first: str) -> None:
     """It closes all descriptors, as daemons do, and gets their numbers again."""
     program = """
         client = Client(CONFIG, timeout_s=30)
@@ -95,7 +95,7 @@ def test_daemon_does_not_keep_the_lock_of_its_parent(app: Clusters, client: Clie
 
 
 @pytest.mark.parametrize("method", ["fork", "spawn"])
-def test_processes_of_multiprocessing_count_under_a_lock(app: Clusters, client: Client, method: str) -> None:
+def test_processes_of_multiprocessing_count_under_a_lock(app: Cluster, client: Client, method: str) -> None:
     program = f"""
         import multiprocessing
 
@@ -144,7 +144,7 @@ def application(environment, start_response):
 @pytest.mark.parametrize(
     "options", ["--preload --workers 3", "--worker-class gevent", "--preload --worker-class gevent"]
 )
-def test_gunicorn_serves_while_a_request_waits(app: Clusters, client: Client, options: str) -> None:
+def test_gunicorn_serves_while_a_request_waits(app: Cluster, client: Client, options: str) -> None:
     (app.place / "site_of_a_user.py").write_text(APPLICATION)
     with socket.create_server(("127.0.0.1", 0)) as listener, ThreadPoolExecutor(8) as threads:
         command = [sys.executable, "-m", "gunicorn", "--bind", f"fd://{listener.fileno()}", *options.split()]

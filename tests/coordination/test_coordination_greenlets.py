@@ -5,14 +5,14 @@ import sys
 
 import pytest
 
-from tests.cluster.cluster_rig import Clusters
+from tests.cluster.cluster_rig import Cluster
 
 pytestmark = pytest.mark.processes
 
 
 @pytest.mark.parametrize("patched", ["early", "late"])
 @pytest.mark.parametrize("library", ["gevent", "eventlet"])
-def test_greenlets_share_a_client(app: Clusters, library: str, patched: str) -> None:
+def test_greenlets_share_a_client(app: Cluster, library: str, patched: str) -> None:
     pytest.importorskip("greenlet")
     words = [sys.executable, "-m", "tests.coordination.greenlets", library, patched, app.directory / "cluster.yaml"]
     done = subprocess.run(words, env=app.environment, capture_output=True, text=True, timeout=60, check=False)

@@ -13,8 +13,9 @@ from tempfile import TemporaryDirectory
 import pytest
 
 from tests.awaiting import PATIENCE_S, alive, eventually
-from tests.cluster.cluster_rig import ZRAFT, Clusters
+from tests.cluster.cluster_rig import Cluster
 from tests.relay import Relay
+from tests.sandbox import ZRAFT
 from zraft import Client, config, linux
 
 pytestmark = pytest.mark.processes
@@ -27,7 +28,7 @@ LATE_S = 4
 class Holder:
     """A process of `holder.py`; the name of its lock is its kind."""
 
-    def __init__(self, app: Clusters, kind: str, file: Path, output: Path) -> None:
+    def __init__(self, app: Cluster, kind: str, file: Path, output: Path) -> None:
         self.kind, self.output = kind, output
         program = Path(__file__).with_name("holder.py")
         command = [sys.executable, program, kind, f"held-{kind}", str(TTL_S), file, output.parent]
@@ -55,7 +56,7 @@ class Holder:
 class Line:
     """Of each kind a holder behind a relay, and one that waits."""
 
-    def __init__(self, app: Clusters, folder: Path) -> None:
+    def __init__(self, app: Cluster, folder: Path) -> None:
         self.app, self.folder = app, folder
         self.direct, self.relayed = app.directory / "cluster.yaml", folder / "cluster.yaml"
         self.relay = Relay(folder / "run", config.load(self.direct, env={}))
@@ -69,7 +70,7 @@ class Line:
 
 
 @pytest.fixture
-def line(app: Clusters) -> Iterator[Line]:
+def line(app: Cluster) -> Iterator[Line]:
     with TemporaryDirectory(prefix="zh", dir="/tmp") as folder:  # Short enough for sockets.
         made = Line(app, Path(folder))
         yield made

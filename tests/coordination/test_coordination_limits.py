@@ -9,7 +9,7 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from tests.awaiting import PATIENCE_S, eventually
-from tests.cluster.cluster_rig import Clusters, lent
+from tests.cluster.cluster_rig import Cluster, temporary_cluster
 from zraft import AsyncClient, Client, StoreFull, config, errors
 from zraft.client.transactions import Delete, Get, Nested, Put
 from zraft.client.watching import watcher
@@ -21,15 +21,15 @@ pytestmark = pytest.mark.processes
 
 
 @pytest.fixture
-def small() -> Iterator[Clusters]:
-    with lent("zq") as made:
+def small() -> Iterator[Cluster]:
+    with temporary_cluster("zq") as made:
         made.run("cluster", "up", "--nodes", "1", "--detach", ZRAFT_LIMITS_STORE_BYTES_MAX="10240")
         made.remember()
         yield made
         made.run("cluster", "down")
 
 
-def test_full_store_is_shown_and_cured(small: Clusters) -> None:
+def test_full_store_is_shown_and_cured(small: Cluster) -> None:
     file = small.directory / "cluster.yaml"
     eventually("the quota is in force", lambda: "store: 0 B of 10 KiB (0 %)\n" in small.run("status").stdout)
     with Client(file) as client, client.lock("job") as lock:
@@ -73,7 +73,7 @@ def test_errors_have_codes_and_answers_have_headers(client: Client) -> None:
         assert (future.header.revision, future.header.term) == (last, term) and client.header == future.header
 
 
-def test_no_command_loses_its_answer_to_its_neighbours(app: Clusters, client: Client) -> None:
+def test_no_command_loses_its_answer_to_its_neighbours(app: Cluster, client: Client) -> None:
     async def take_all() -> list:
         async with AsyncClient(app.directory / "cluster.yaml", timeout_s=60) as other:
             steps = ([Get(f"q/{n}"), Delete(f"q/{n}", previous=True)] for n in range(12))
@@ -109,7 +109,7 @@ def test_watch_of_a_range_with_filters(client: Client) -> None:
             kv.watch(**wrong)
 
 
-def test_progress_comes_before_the_query_ends(app: Clusters, client: Client) -> None:
+def test_progress_comes_before_the_query_ends(app: Cluster, client: Client) -> None:
     """A query without news waits for 5 s."""
     with Client(app.directory / "cluster.yaml", timeout_s=2) as other, other.kv.watch("quiet") as watch:
         for _ in range(3):
@@ -120,7 +120,7 @@ def test_progress_comes_before_the_query_ends(app: Clusters, client: Client) -> 
 
 
 def test_waiter_gets_its_turn_while_its_watched_node_hangs(
-    app: Clusters, client: Client, monkeypatch: pytest.MonkeyPatch
+    app: Cluster, client: Client, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     follower = next(name for name in app.status() if name != app.leader())
     monkeypatch.setattr(watcher, "SILENCE_S", 600)

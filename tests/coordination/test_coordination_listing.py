@@ -8,7 +8,8 @@ import subprocess
 import pytest
 
 from tests.awaiting import eventually
-from tests.cluster.cluster_rig import ZRAFT, Clusters
+from tests.cluster.cluster_rig import Cluster
+from tests.sandbox import ZRAFT
 from zraft import AsyncClient, Client
 from zraft.client.lockholders import VALUE_SHOWN_MAX, with_note
 from zraft.client.transactions import Nested, Put
@@ -24,7 +25,7 @@ def join_as_of_old(client: Client, name: bytes, number: int, value: bytes = b"")
     client.kv.put(b"%b/%x" % (name, number), value, lease=number)
 
 
-def test_holder_and_waiters_are_listed_in_order(client: Client, app: Clusters) -> None:
+def test_holder_and_waiters_are_listed_in_order(client: Client, app: Cluster) -> None:
     """The order of the keys is another one."""
     assert (app.run("locks").stdout, app.run("locks", "job", "--json").stdout) == ("", "[]\n")
     with client.lock("job", ttl_s=60) as lock:
@@ -50,7 +51,7 @@ def test_holder_and_waiters_are_listed_in_order(client: Client, app: Clusters) -
         waiting.wait()
 
 
-def test_value_of_an_election_stays_the_users(client: Client, app: Clusters) -> None:
+def test_value_of_an_election_stays_the_users(client: Client, app: Cluster) -> None:
     """Also one that looks like a note. Nothing is left of the real note afterwards."""
     election, value = client.election("e\x1b[2J"), b'{"host": "other", "pid": 1}'
     election.campaign(value)
@@ -73,7 +74,7 @@ def test_ordinary_keys_are_no_locks(client: Client) -> None:
         assert client.locks() == client.locks("workers") == client.locks("plain") == []
 
 
-def test_key_that_keeps_a_lock_taken_is_named(client: Client, app: Clusters) -> None:
+def test_key_that_keeps_a_lock_taken_is_named(client: Client, app: Cluster) -> None:
     with client.lock("job/daily"):
         join_as_of_old(client, b"job", 0xF2, b"old")
         outer, inner = client.locks()
@@ -81,7 +82,7 @@ def test_key_that_keeps_a_lock_taken_is_named(client: Client, app: Clusters) -> 
         assert f"key {inner.key.decode()} keeps job taken" in app.run("locks").stdout
 
 
-def test_more_locks_than_are_asked_for_at_once(client: Client, app: Clusters) -> None:
+def test_more_locks_than_are_asked_for_at_once(client: Client, app: Cluster) -> None:
     async def listed() -> list[bytes]:
         async with AsyncClient(app.directory / "cluster.yaml") as other:
             return [each.name for each in await other.locks()]

@@ -10,7 +10,7 @@ from contextlib import ExitStack
 import pytest
 
 from tests.awaiting import eventually
-from tests.cluster.cluster_rig import Clusters
+from tests.cluster.cluster_rig import Cluster
 from zraft import AsyncClient, Client, DistDict
 from zraft.client.transactions import Compare, Delete, Put
 from zraft.errors import Compacted, InvalidRequest, Unavailable
@@ -21,7 +21,7 @@ pytestmark = pytest.mark.processes
 
 
 @pytest.fixture
-def other(app: Clusters) -> Client:
+def other(app: Cluster) -> Client:
     with Client(app.directory / "cluster.yaml", timeout_s=20) as made:
         yield made
 
@@ -58,7 +58,7 @@ def test_release_removes_a_key_that_was_put_without_its_lease(client: Client, ot
     assert other.lock("job").acquire(timeout_s=5)
 
 
-def test_release_after_the_client_was_closed_does_nothing(app: Clusters) -> None:
+def test_release_after_the_client_was_closed_does_nothing(app: Cluster) -> None:
     with Client(app.directory / "cluster.yaml") as client:
         lock = client.lock("job")
         assert lock.acquire()
@@ -280,7 +280,7 @@ def test_block_can_be_left_by_another_thread(client: Client, other: Client) -> N
     free.release()
 
 
-def test_closed_client_ends_the_waiting(app: Clusters) -> None:
+def test_closed_client_ends_the_waiting(app: Cluster) -> None:
     failures: list[Exception] = []
 
     def wait() -> None:
@@ -340,7 +340,7 @@ def test_slow_reader_misses_nothing(client: Client, monkeypatch: pytest.MonkeyPa
             assert [int(watch.take(10).entry.value) for _ in range(300)] == [*range(300)]  # type: ignore[union-attr]
 
 
-def test_watch_goes_on_when_nodes_are_killed(client: Client, app: Clusters) -> None:
+def test_watch_goes_on_when_nodes_are_killed(client: Client, app: Cluster) -> None:
     with client.kv.watch(prefix="n/", initial=True) as watch:
         for number in range(60):
             client.kv.put("n/1", b"%d" % number)
@@ -360,7 +360,7 @@ def test_changes_of_a_dict(client: Client) -> None:
         assert next(sizes) == ("size", [1, 2])
 
 
-def test_the_same_names_with_asyncio(app: Clusters, client: Client) -> None:
+def test_the_same_names_with_asyncio(app: Cluster, client: Client) -> None:
     async def program() -> None:
         async with AsyncClient(app.directory / "cluster.yaml", timeout_s=20) as own:
             revisions = await asyncio.gather(*(own.kv.put(f"n/{number}", b"x") for number in range(50)))
@@ -392,7 +392,7 @@ def test_the_same_names_with_asyncio(app: Clusters, client: Client) -> None:
     asyncio.run(asyncio.wait_for(program(), 60))
 
 
-def test_tasks_that_share_a_lock_object_take_turns(app: Clusters, client: Client) -> None:
+def test_tasks_that_share_a_lock_object_take_turns(app: Cluster, client: Client) -> None:
     """One that is cancelled while it waits leaves the others in the line."""
 
     async def program() -> None:
@@ -423,7 +423,7 @@ def test_tasks_that_share_a_lock_object_take_turns(app: Clusters, client: Client
     asyncio.run(asyncio.wait_for(program(), 60))
 
 
-def test_watch_whose_first_reader_was_cancelled_misses_nothing(app: Clusters) -> None:
+def test_watch_whose_first_reader_was_cancelled_misses_nothing(app: Cluster) -> None:
     async def program(own: AsyncClient) -> None:
         watch = own.kv.watch("a")
         reading = asyncio.create_task(anext(watch))
@@ -454,7 +454,7 @@ async def numbers(own: AsyncClient) -> AsyncIterator[int]:
         yield 2
 
 
-def test_cancelled_tasks_leave_the_others_alone(app: Clusters, client: Client) -> None:
+def test_cancelled_tasks_leave_the_others_alone(app: Cluster, client: Client) -> None:
     async def program() -> None:
         async with AsyncClient(app.directory / "cluster.yaml", timeout_s=20) as own:
             lease = own.lease(5)

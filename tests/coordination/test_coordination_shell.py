@@ -14,7 +14,8 @@ from pathlib import Path
 import pytest
 
 from tests.awaiting import alive, eventually
-from tests.cluster.cluster_rig import ZRAFT, Clusters
+from tests.cluster.cluster_rig import Cluster
+from tests.sandbox import ZRAFT
 from zraft import Client
 from zraft.hooks.runner import GUARD
 
@@ -31,18 +32,18 @@ get ab
 """
 
 
-def start(app: Clusters, *words: str, **more: object) -> subprocess.Popen[str]:
+def start(app: Cluster, *words: str, **more: object) -> subprocess.Popen[str]:
     options = {"stdout": subprocess.PIPE, "stderr": subprocess.PIPE, "text": True} | more
     return subprocess.Popen([*ZRAFT, *words], cwd=app.place, env=app.environment, **options)  # type: ignore[call-overload]
 
 
-def txn(app: Clusters, text: str, *words: str) -> tuple[int, str]:
+def txn(app: Cluster, text: str, *words: str) -> tuple[int, str]:
     process = start(app, "kv", "txn", *words, stdin=subprocess.PIPE)
     out, error = process.communicate(text, timeout=30)
     return process.returncode, out + error
 
 
-def test_transaction_as_etcdctl_takes_it(client: Client, app: Clusters) -> None:
+def test_transaction_as_etcdctl_takes_it(client: Client, app: Cluster) -> None:
     text = TRANSACTION.removeprefix("\n")
     assert txn(app, text) == (1, "FAILURE\n\n0\n\n\n")
     client.kv.put("ab", b"1")
@@ -54,7 +55,7 @@ def test_transaction_as_etcdctl_takes_it(client: Client, app: Clusters) -> None:
         assert (code, shown[:7]) == (2, "zraft: ")
 
 
-def test_watch_prints_each_change(client: Client, app: Clusters) -> None:
+def test_watch_prints_each_change(client: Client, app: Cluster) -> None:
     first = client.kv.put("w/1", b"one")
     watching = start(app, "kv", "watch", "w/", "--prefix", "--from-revision", str(first))
     assert watching.stdout is not None
@@ -65,7 +66,7 @@ def test_watch_prints_each_change(client: Client, app: Clusters) -> None:
     assert watching.wait(20) == 130
 
 
-def test_watch_runs_a_command_for_each_change(client: Client, app: Clusters, tmp_path: Path) -> None:
+def test_watch_runs_a_command_for_each_change(client: Client, app: Cluster, tmp_path: Path) -> None:
     told = tmp_path / "told"
     program = f'echo "$ZRAFT_CHANGE $ZRAFT_KEY $(cat)" >> {told}; exit 3'
     first = client.kv.put("w/1", b"one")
@@ -77,7 +78,7 @@ def test_watch_runs_a_command_for_each_change(client: Client, app: Clusters, tmp
 
 
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGHUP, signal.SIGINT, signal.SIGKILL])
-def test_end_of_watch_ends_its_command(client: Client, app: Clusters, number: int) -> None:
+def test_end_of_watch_ends_its_command(client: Client, app: Cluster, number: int) -> None:
     """Also while the command does not read a value that is larger than a pipe."""
     first = client.kv.put("w/large", bytes(1 << 19))
     program = "trap 'echo asked; exit' TERM; sh -c 'echo $$; exec sleep 60' & wait"
@@ -90,7 +91,7 @@ def test_end_of_watch_ends_its_command(client: Client, app: Clusters, number: in
     eventually("its child has ended", lambda: not alive(child))
 
 
-def test_watch_goes_on_after_a_signal_without_a_name(client: Client, app: Clusters) -> None:
+def test_watch_goes_on_after_a_signal_without_a_name(client: Client, app: Cluster) -> None:
     first = client.kv.put("w/1", b"")
     client.kv.put("w/1", b"")
     with start(app, "kv", "watch", "w/1", "--from-revision", str(first), "--", "sh", "-c", "kill -35 $$") as watching:
@@ -99,7 +100,7 @@ def test_watch_goes_on_after_a_signal_without_a_name(client: Client, app: Cluste
     assert lines == [f"zraft: sh for revision {each}: ended by signal 35\n" for each in (first, first + 1)]
 
 
-def test_leases(client: Client, app: Clusters) -> None:
+def test_leases(client: Client, app: Cluster) -> None:
     lease = app.run("lease", "grant", "30").stdout.strip()
     app.run("kv", "put", "held", "1", "--lease", lease)
     assert app.run("lease", "show", lease).stdout.splitlines()[1:] == ["held"]
@@ -111,7 +112,7 @@ def test_leases(client: Client, app: Clusters) -> None:
     app.run("lease", "show", "xyz", code=2)
 
 
-def test_old_revisions_until_a_compaction(client: Client, app: Clusters) -> None:
+def test_old_revisions_until_a_compaction(client: Client, app: Cluster) -> None:
     first = client.kv.put("old/1", b"")
     client.kv.delete("old/1")
     assert app.run("kv", "list", "old/", "--revision", str(first)).stdout == "old/1\n"
@@ -123,7 +124,7 @@ def test_old_revisions_until_a_compaction(client: Client, app: Clusters) -> None
 
 
 @contextmanager
-def without_a_majority(app: Clusters) -> Iterator[None]:
+def without_a_majority(app: Cluster) -> Iterator[None]:
     app.run("cluster", "partition", "n1", "n2", "n3")
     try:
         yield
@@ -132,7 +133,7 @@ def without_a_majority(app: Clusters) -> Iterator[None]:
         app.leader()
 
 
-def test_keep_alive_outlasts_an_outage(client: Client, app: Clusters) -> None:
+def test_keep_alive_outlasts_an_outage(client: Client, app: Cluster) -> None:
     number, _ = client.leases.create(5)
     with start(app, "lease", "keep-alive", f"{number:x}", "--timeout", "2") as keeping:
         assert keeping.stdout.readline().endswith(" s\n")
@@ -145,7 +146,7 @@ def test_keep_alive_outlasts_an_outage(client: Client, app: Clusters) -> None:
 # -- zraft lock ----------------------------------------------------------------------------------------------------------
 
 
-def test_lock_runs_the_command(client: Client, app: Clusters) -> None:
+def test_lock_runs_the_command(client: Client, app: Cluster) -> None:
     process = start(app, "lock", "job", "--", "sh", "-c", 'echo "$ZRAFT_FENCING_TOKEN"; exit 7')
     shown, error = process.communicate(timeout=30)
     assert (process.returncode, error) == (7, "") and int(shown) > 0
@@ -166,26 +167,26 @@ def test_lock_runs_the_command(client: Client, app: Clusters) -> None:
         (["job"], 2, "CMD"),
     ],
 )
-def test_lock_refuses(app: Clusters, words: list[str], code: int, said: str) -> None:
+def test_lock_refuses(app: Cluster, words: list[str], code: int, said: str) -> None:
     done = app.run("lock", *words, code=None)
     assert done.returncode == code and said in done.stderr
 
 
-def test_lock_without_a_cluster(app: Clusters, tmp_path: Path) -> None:
+def test_lock_without_a_cluster(app: Cluster, tmp_path: Path) -> None:
     nowhere = tmp_path / "cluster.yaml"
     text = (app.directory / "cluster.yaml").read_text()
     nowhere.write_text(text.replace("ipc://", f"ipc://{tmp_path}/"))
     assert app.run("lock", "job", "--config", str(nowhere), "--", "true", code=None).returncode == 125
 
 
-def begin(app: Clusters, *command: str) -> tuple[subprocess.Popen[str], int]:
+def begin(app: Cluster, *command: str) -> tuple[subprocess.Popen[str], int]:
     """Start a command that holds the lock and prints its process id."""
     holder = start(app, "lock", "job", "--", "sh", "-c", f"echo $$; {' '.join(command)}")
     assert holder.stdout is not None
     return holder, int(holder.stdout.readline())
 
 
-def test_lock_waits_in_line(client: Client, app: Clusters) -> None:
+def test_lock_waits_in_line(client: Client, app: Cluster) -> None:
     holder, _ = begin(app, "exec sleep 60")
     late = app.run("lock", "job", "--wait", "0.2", "--", "true", code=None)
     assert late.returncode == 124 and client.kv.list("job/")[0].key.decode() in late.stderr
@@ -203,7 +204,7 @@ def test_lock_waits_in_line(client: Client, app: Clusters) -> None:
 
 
 @pytest.mark.parametrize("how", ["killed", "stopped", "guard killed", "guard stopped"])
-def test_command_ends_before_the_lock_passes_on(client: Client, app: Clusters, how: str) -> None:
+def test_command_ends_before_the_lock_passes_on(client: Client, app: Cluster, how: str) -> None:
     """Also what it has started in a session of its own, and what ignores SIGTERM."""
     holder, pid = begin(app, "trap '' TERM; setsid sleep 61 & sleep 62")
     guard, *others = descendants(holder.pid)
@@ -240,7 +241,7 @@ def test_command_does_not_begin_after_its_lock_has_ended() -> None:
     assert (done.stdout, done.stderr) == ("lost", "")
 
 
-def test_delete_of_a_prefix(client: Client, app: Clusters) -> None:
+def test_delete_of_a_prefix(client: Client, app: Cluster) -> None:
     for key in ("gone/1", "gone/2", "gone0"):
         last = client.kv.put(key, b"")
     app.run("kv", "delete", "", "--prefix", code=2)

@@ -6,14 +6,14 @@ import signal
 import pytest
 
 from tests.awaiting import PATIENCE_S, eventually
-from tests.cluster.cluster_rig import Clusters
+from tests.cluster.cluster_rig import Cluster
 from tests.coordination.programs import run, start
 from zraft import Client
 
 pytestmark = pytest.mark.processes
 
 
-def test_handler_makes_calls_wherever_it_interrupts(app: Clusters, client: Client) -> None:
+def test_handler_makes_calls_wherever_it_interrupts(app: Cluster, client: Client) -> None:
     program = """
         import random
 
@@ -39,7 +39,7 @@ def test_handler_makes_calls_wherever_it_interrupts(app: Clusters, client: Clien
     assert (client.kv.entry("handler").version, client.kv.entry("main").version) == (400, own)
 
 
-def test_handler_makes_a_call_while_the_condition_of_a_future_is_held(app: Clusters, client: Client) -> None:
+def test_handler_makes_a_call_while_the_condition_of_a_future_is_held(app: Cluster, client: Client) -> None:
     """For a moment, each `result` holds it."""
     program = """
         client = Client(CONFIG, timeout_s=30)
@@ -54,7 +54,7 @@ def test_handler_makes_a_call_while_the_condition_of_a_future_is_held(app: Clust
 
 
 @pytest.mark.parametrize("where", ["client.kv.get('a')", "next(changes, None)", "lock.lost.wait()"])
-def test_handler_releases_and_closes(app: Clusters, client: Client, where: str) -> None:
+def test_handler_releases_and_closes(app: Cluster, client: Client, where: str) -> None:
     program = f"""
         client = Client(CONFIG, timeout_s=30)
         lock, other, changes = client.lock("job", 600), client.lock("other", 600), client.kv.watch("a")
@@ -87,7 +87,7 @@ def test_program_that_is_interrupted_and_closes_nothing_leaves_the_line(app, cli
         assert len(client.kv.list("job/")) == 1
 
 
-def test_signal_that_does_not_wake_the_main_thread_is_handled(app: Clusters, client: Client) -> None:
+def test_signal_that_does_not_wake_the_main_thread_is_handled(app: Cluster, client: Client) -> None:
     program = """
         with Client(CONFIG) as client, client.lock("job") as lock, client.kv.watch("a") as changes:
             for wait in (client.lock("job").acquire, changes.__next__, lock.lost.wait):
@@ -97,7 +97,7 @@ def test_signal_that_does_not_wake_the_main_thread_is_handled(app: Clusters, cli
     run(app, program)
 
 
-def test_holder_that_stood_still_knows_at_once(app: Clusters, client: Client) -> None:
+def test_holder_that_stood_still_knows_at_once(app: Cluster, client: Client) -> None:
     """No other thread runs before it asks. The loss is logged only in a program that has set up logging."""
     program = """
         import logging

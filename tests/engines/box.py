@@ -21,7 +21,7 @@ import pytest
 from tests.awaiting import eventually
 from tests.executables import write_script
 from tests.manual import ROOT
-from tests.promises.promises_rig import SOAK
+from tests.measuring import SOAK
 
 SUITE, PYTHON = "trixie", "3.13"
 CACHE = Path(tempfile.gettempdir()) / "zraft-soak"

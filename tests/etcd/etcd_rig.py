@@ -20,7 +20,7 @@ import pytest
 from google.protobuf import json_format
 
 from tests.awaiting import PATIENCE_S, eventually
-from tests.cluster.cluster_rig import Clusters, lent
+from tests.cluster.cluster_rig import Cluster, temporary_cluster
 from tests.ports import free_port, free_ports_in_a_row
 from zraft.gateway.etcd import messages_pb2 as pb
 from zraft.gateway.etcd.api import METHODS
@@ -268,7 +268,7 @@ def answers(address: str) -> bool:
 class Served:
     """A cluster with a gateway beside each node."""
 
-    def __init__(self, clusters: Clusters, nodes: int, *words: str) -> None:
+    def __init__(self, clusters: Cluster, nodes: int, *words: str) -> None:
         first = free_ports_in_a_row(nodes)
         self.clusters = clusters
         self.addresses = {f"n{number + 1}": f"127.0.0.1:{first + number}" for number in range(nodes)}
@@ -292,6 +292,6 @@ class Served:
 @contextmanager
 def served(nodes: int = 3, *words: str, **environment: str) -> Iterator[Served]:
     """Run a cluster with gateways, with these options of ``zraft cluster up`` and these variables."""
-    with lent("ze") as clusters:
+    with temporary_cluster("ze") as clusters:
         clusters.environment |= environment
         yield Served(clusters, nodes, *words)

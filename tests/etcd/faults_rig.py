@@ -16,7 +16,7 @@ from unittest import mock
 import pytest
 
 from tests.awaiting import PATIENCE_S, alive, eventually
-from tests.cluster.cluster_rig import Clusters, lent
+from tests.cluster.cluster_rig import Cluster, temporary_cluster
 from tests.etcd.etcd_rig import Caller, Grpc, Refused, Stream, _checked, _documents, answers, text_of
 from tests.gateway import gateway_rig
 from tests.ports import free_port
@@ -44,7 +44,7 @@ runpy.run_module("zraft", run_name="__main__")
 class Gateway(gateway_rig.Gateway):
     """A gateway that begins with the usual limit of open files. `limits` replaces constants, such as ``etcd.api.CALLS_MAX``."""
 
-    def __init__(self, clusters: Clusters, *words: str, limits: dict[str, float], timeout_s: float) -> None:
+    def __init__(self, clusters: Cluster, *words: str, limits: dict[str, float], timeout_s: float) -> None:
         program = _WITH_LIMITS.format(limits=limits, timeout_s=timeout_s)
         with mock.patch.object(gateway_rig, "ZRAFT", [sys.executable, "-W", "default", "-c", program]):
             super().__init__(clusters, *words)
@@ -91,7 +91,7 @@ class Gateway(gateway_rig.Gateway):
 class Yard:
     """A cluster; its gateways and callers end with `ending`."""
 
-    def __init__(self, clusters: Clusters, ending: ExitStack) -> None:
+    def __init__(self, clusters: Cluster, ending: ExitStack) -> None:
         self.clusters, self.ending = clusters, ending
         self.config = config.load(clusters.directory / "cluster.yaml", env={})
         self.nodes = [node.id for node in self.config.nodes]
@@ -132,15 +132,15 @@ class Yard:
 
 
 @contextmanager
-def running(nodes: int) -> Iterator[Clusters]:
-    with lent("zf") as clusters:
+def running(nodes: int) -> Iterator[Cluster]:
+    with temporary_cluster("zf") as clusters:
         clusters.run("cluster", "up", "--nodes", str(nodes), "--detach")
         clusters.remember()
         yield clusters
 
 
 @contextmanager
-def yard_of(clusters: Clusters) -> Iterator[Yard]:
+def yard_of(clusters: Cluster) -> Iterator[Yard]:
     with ExitStack() as ending:
         yield Yard(clusters, ending)
 

@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from tests.awaiting import PATIENCE_S, eventually
-from tests.cluster.cluster_rig import lent
+from tests.cluster.cluster_rig import temporary_cluster
 from tests.etcd.etcd_rig import (
     OF_ETCDCTL,
     Json,
@@ -108,7 +108,7 @@ def test_saved_snapshot_is_restored(three: Served, tmp_path: Path) -> None:
     with caller.open("maintenance/snapshot", {}) as stream:
         remaining = [int(each.get("remaining_bytes", 0)) for each in iter(stream.next, None)]
     assert remaining[0] > 2_000_000 and remaining[-2:] == [0, 0] and remaining == sorted(remaining, reverse=True)
-    with lent("ze") as restored:
+    with temporary_cluster("ze") as restored:
         restored.run("snapshot", "restore", str(file), "--dir", ".zraft", "--nodes", "1")
         restored.run("cluster", "up", "--detach")
         restored.remember()

@@ -26,8 +26,9 @@ from tests.etcd.faults_rig import (
     yard_of,
 )
 from tests.etcd.frames import PREFACE
+from tests.measuring import figures, size
 from tests.promises.promises_memory import MIB
-from tests.promises.promises_rig import Worker, figures, size
+from tests.worker import Worker
 from zraft import Client as Zraft
 from zraft.simulation.checkers.linearizability import Verdict, culprit, judge
 

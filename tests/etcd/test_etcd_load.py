@@ -13,8 +13,8 @@ import pytest
 from tests.awaiting import eventually
 from tests.etcd.etcd_rig import BY_PATH, Grpc, Json, b64, under
 from tests.etcd.faults_rig import changes_of, create, revision_of, running, unread, yard_of
+from tests.measuring import figures, percentile, size
 from tests.promises.promises_memory import MIB
-from tests.promises.promises_rig import figures, percentile, size
 from zraft.client.transport.status import ask_nodes
 from zraft.gateway.etcd import messages_pb2 as pb
 from zraft.wire.requests import CountersRequest

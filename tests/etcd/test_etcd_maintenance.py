@@ -8,7 +8,7 @@ import grpc
 import pytest
 
 from tests.awaiting import eventually
-from tests.cluster.cluster_rig import lent
+from tests.cluster.cluster_rig import temporary_cluster
 from tests.cluster.faulty_store import plant_bug
 from tests.etcd.etcd_rig import Caller, Grpc, Json, Refused, Served, b64, served, under
 from tests.gateway.gateway_rig import Gateway
@@ -141,7 +141,7 @@ def test_curl_gets_json_where_it_offers_http2(three: Served) -> None:
 
 
 def test_full_store_and_a_differing_node_raise_alarms() -> None:
-    with lent("ze") as clusters:
+    with temporary_cluster("ze") as clusters:
         plant_bug(clusters)
         clusters.environment["ZRAFT_LIMITS_STORE_BYTES_MAX"] = "100000"
         cluster = Served(clusters, 3)

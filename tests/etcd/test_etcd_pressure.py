@@ -16,8 +16,8 @@ from tests.etcd import frames
 from tests.etcd.etcd_rig import Grpc, Json, b64, under
 from tests.etcd.faults_rig import EXHAUSTED, connect, posted, revision_of, running, yard_of
 from tests.gateway.certificates import authority
+from tests.measuring import figures, size
 from tests.promises.promises_memory import MIB
-from tests.promises.promises_rig import figures, size
 from zraft import AsyncClient, Client
 from zraft.client.transactions import Put
 from zraft.gateway.etcd import messages_pb2 as pb

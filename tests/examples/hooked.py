@@ -8,8 +8,9 @@ from contextlib import contextmanager
 from pathlib import Path
 
 from tests.awaiting import PATIENCE_S
-from tests.cluster.cluster_rig import ROOT, Clusters, lent
+from tests.cluster.cluster_rig import Cluster, temporary_cluster
 from tests.executables import write_script
+from tests.sandbox import ROOT
 from zraft.hooks.programs import HookSettings, Program, RunContext, run_order
 
 EXAMPLES = ROOT / "scripts" / "examples"
@@ -50,12 +51,12 @@ def run_as_hook(
 
 
 @contextmanager
-def three_nodes(**hooks: str) -> Iterator[Clusters]:
+def three_nodes(**hooks: str) -> Iterator[Cluster]:
     """Have three nodes run with these programs, each YAML in one line, and a `zraft` on their path.
 
     ``PLACE`` in them stands for a directory of their own.
     """
-    with lent("zx") as clusters:
+    with temporary_cluster("zx") as clusters:
         program = clusters.place / "bin" / "zraft"
         program.parent.mkdir()
         write_script(program, f'PYTHONPATH={ROOT} exec {sys.executable} -m zraft "$@"')

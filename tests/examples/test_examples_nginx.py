@@ -15,9 +15,10 @@ from pathlib import Path
 import pytest
 
 from tests.awaiting import PATIENCE_S, eventually
-from tests.cluster.cluster_rig import ZRAFT, Clusters
+from tests.cluster.cluster_rig import Cluster
 from tests.executables import write_script
 from tests.ports import free_port
+from tests.sandbox import ZRAFT
 
 EXAMPLE = Path(__file__).parents[2] / "scripts" / "examples" / "nginx"
 NGINX = shutil.which("nginx", path=f"{os.environ.get('PATH', '')}:/usr/sbin:/sbin")
@@ -205,7 +206,7 @@ def test_default_services_match_cluster_of_three():
 
 def test_nginx_follows_leader_of_real_cluster(site: Site):
     """Whoever leads, through a handover, the leader's death, and a pause, requests reach its service."""
-    clusters = Clusters(site.place)
+    clusters = Cluster.at(site.place)
     watch = None
     try:
         clusters.say("up", "--nodes", "3", "--detach")
@@ -241,6 +242,6 @@ def test_nginx_follows_leader_of_real_cluster(site: Site):
         clusters.destroy()
 
 
-def led_by(clusters: Clusters) -> str | None:
+def led_by(clusters: Cluster) -> str | None:
     done = clusters.run("leader", code=None)
     return done.stdout.split()[0] if done.returncode == 0 else None

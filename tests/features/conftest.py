@@ -4,7 +4,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from tests.cluster.cluster_rig import Clusters, lent
+from tests.cluster.cluster_rig import Cluster, temporary_cluster
 from tests.executables import write_script
 from tests.replica.virtual_fixtures import cluster, leader, session
 
@@ -12,9 +12,9 @@ __all__ = ["app", "cluster", "leader", "session"]
 
 
 @pytest.fixture(scope="package")
-def app() -> Iterator[Clusters]:
+def app() -> Iterator[Cluster]:
     """Start three nodes with a script for both roles and an environment file; tests must leave them running."""
-    with lent("zy") as made:
+    with temporary_cluster("zy") as made:
         script = write_script(made.place / "role.sh", f'echo "$1 $3" >> {made.place}/ran')
         (made.place / ".env").write_text(
             "ZRAFT_APP_NAME=shop\nZRAFT_LOGGING=DEBUG\nexport ZRAFT_ELECTION_TIMEOUT_UPPER_MILLIS=900  # milliseconds\n"

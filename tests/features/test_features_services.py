@@ -9,8 +9,9 @@ import pytest
 
 from tests.awaiting import PATIENCE_S, eventually
 from tests.cli.command_process import Process
-from tests.cluster.cluster_rig import ZRAFT, Clusters
+from tests.cluster.cluster_rig import Cluster
 from tests.replica.virtual_cluster import VirtualCluster
+from tests.sandbox import ZRAFT
 from zraft import Client, config, errors
 from zraft.config.schema import OPTIONS
 from zraft.raft.messages import RequestVote
@@ -22,11 +23,11 @@ ROOT = Path(__file__).parents[2]
 NODES = ["n1", "n2", "n3"]
 
 
-def leader(app: Clusters) -> str:
+def leader(app: Cluster) -> str:
     return json.loads(app.run("leader", "--json").stdout)["leader"]
 
 
-def hand_over(app: Clusters) -> tuple[str, str]:
+def hand_over(app: Cluster) -> tuple[str, str]:
     """Transfer leadership; return the old and the new leader."""
     before = leader(app)
     after = NODES[(NODES.index(before) + 1) % 3]
@@ -34,7 +35,7 @@ def hand_over(app: Clusters) -> tuple[str, str]:
     return before, after
 
 
-def test_status_has_a_row_per_node(app: Clusters) -> None:
+def test_status_has_a_row_per_node(app: Cluster) -> None:
     answer = json.loads(app.run("status", "--json", ZRAFT_APP_NAME="shop").stdout)
     assert answer["cluster"] == "shop"
     assert [row["node"] for row in answer["nodes"]] == NODES
@@ -51,7 +52,7 @@ def test_status_has_a_row_per_node(app: Clusters) -> None:
     }
 
 
-def test_errors_have_one_format(app: Clusters) -> None:
+def test_errors_have_one_format(app: Cluster) -> None:
     """Commands print one line that starts with ``zraft:`` and have documented exit codes; Python has exceptions."""
     for code, words in ((1, ("kv", "get", "missing")), (2, ("kv", "put", "", "x")), (2, ("status", "n9"))):
         app.run(*words, code=code)
@@ -62,7 +63,7 @@ def test_errors_have_one_format(app: Clusters) -> None:
     assert [kind.exit_code for kind in kinds] == [1, 2, 3, 4, 5]
 
 
-def test_role_scripts_run_at_start_and_at_each_change(app: Clusters) -> None:
+def test_role_scripts_run_at_start_and_at_each_change(app: Cluster) -> None:
     """A plain script without any use of zraft works."""
     ran = app.place / "ran"
 
@@ -76,7 +77,7 @@ def test_role_scripts_run_at_start_and_at_each_change(app: Clusters) -> None:
     eventually("both have changed roles", lambda: sorted(runs()[count:]) == [f"follower {before}", f"leader {after}"])
 
 
-def test_old_variable_names_work_in_env_file(app: Clusters) -> None:
+def test_old_variable_names_work_in_env_file(app: Cluster) -> None:
     """The cluster was started with a ``.env`` file."""
     status = app.run("status", "n1").stdout
     _, upper = map(int, re.search(r"election timeout +(\d+)/(\d+) ms", status).groups())  # type: ignore[union-attr]
@@ -98,7 +99,7 @@ def test_old_variable_names_work_in_env_file(app: Clusters) -> None:
     assert {"ZRAFT_" + option.replace(".", "_").upper() for option in OPTIONS} <= set(config.VARIABLES)
 
 
-def test_json_log_lines_have_all_fields(app: Clusters) -> None:
+def test_json_log_lines_have_all_fields(app: Cluster) -> None:
     """Each line has level, UTC time, node, role and term; votes and changes of term and leader are logged."""
     hand_over(app)
     records = [
@@ -138,7 +139,7 @@ def test_json_log_has_rejected_votes_and_lost_heartbeats() -> None:
     )
 
 
-def test_monitor_keeps_row_of_stopped_node(app: Clusters) -> None:
+def test_monitor_keeps_row_of_stopped_node(app: Cluster) -> None:
     """On a terminal the table is redrawn while a node is stopped."""
     down = next(name for name in NODES if name != leader(app))
     monitor = Process(cwd=app.place, terminal=(100, 30), XDG_RUNTIME_DIR=str(app.place))
@@ -155,7 +156,7 @@ def test_monitor_keeps_row_of_stopped_node(app: Clusters) -> None:
     assert app.leader() in NODES
 
 
-def test_three_nodes_obey_cluster_commands(app: Clusters) -> None:
+def test_three_nodes_obey_cluster_commands(app: Cluster) -> None:
     assert [row["state"] for row in app.status().values()] == ["running"] * 3
     other = next(name for name in NODES if name != leader(app))
     for verb, says in (
@@ -171,7 +172,7 @@ def test_three_nodes_obey_cluster_commands(app: Clusters) -> None:
     assert app.leader() in NODES
 
 
-def test_log_entries_are_kept(app: Clusters) -> None:
+def test_log_entries_are_kept(app: Cluster) -> None:
     """The log of a node survives SIGKILL."""
     app.run("kv", "put", "kept", "1")
     name = next(name for name in NODES if name != leader(app))
@@ -181,7 +182,7 @@ def test_log_entries_are_kept(app: Clusters) -> None:
     assert before <= _log(app, name)
 
 
-def _log(app: Clusters, name: str) -> set[tuple[int, int]]:
+def _log(app: Cluster, name: str) -> set[tuple[int, int]]:
     answer = json.loads(app.run("status", name, "--log", "1000", "--json").stdout)
     (row,) = answer["nodes"]
     return {(entry["index"], entry["term"]) for entry in row["log"]}
@@ -193,7 +194,7 @@ def roles(text: str) -> list[str]:
     return [each["node"] for each in records if (each["kind"], each["data"].get("role")) == ("role", "leader")]
 
 
-def test_monitor_shows_new_leader_at_once(app: Clusters) -> None:
+def test_monitor_shows_new_leader_at_once(app: Cluster) -> None:
     """A change of leader is printed as an event, not at the next refresh."""
     monitor = Process("--json", "--tail", "0", cwd=app.place, XDG_RUNTIME_DIR=str(app.place))
     try:
@@ -206,7 +207,7 @@ def test_monitor_shows_new_leader_at_once(app: Clusters) -> None:
         monitor.close()
 
 
-def test_command_writes_leader_address_to_nginx_file(app: Clusters) -> None:
+def test_command_writes_leader_address_to_nginx_file(app: Cluster) -> None:
     """``leader --watch`` runs any program; `scripts/examples/nginx` is a complete example."""
     place = app.place / "upstream.conf"
     script = f'echo "server ${{ZRAFT_LEADER_ENDPOINT##*/}}; # term $ZRAFT_TERM" > {place}'

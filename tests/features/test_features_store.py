@@ -8,10 +8,11 @@ from pathlib import Path
 import pytest
 
 from tests.awaiting import PATIENCE_S, eventually
-from tests.cluster.cluster_rig import ROOT, ZRAFT, Clusters
+from tests.cluster.cluster_rig import Cluster
 from tests.raft import transcript
 from tests.replica.replies import value_in
 from tests.replica.virtual_cluster import VirtualCluster
+from tests.sandbox import ROOT, ZRAFT
 from zraft import Client, DistDict, config
 from zraft.machines.kv.commands import Delete, Get, Put, encode
 from zraft.wire.requests import Commands, Outcome
@@ -40,7 +41,7 @@ def test_node_run_has_number_verbosity_and_log_file(tmp_path: Path) -> None:
 
 
 @pytest.mark.processes
-def test_status_of_node_shows_state_and_log(app: Clusters) -> None:
+def test_status_of_node_shows_state_and_log(app: Cluster) -> None:
     for key in ("a", "b"):  # With their sessions, and what every leader does first, more than ten entries.
         app.run("kv", "put", key, "x")
     shown = app.run("status", app.leader(), "--log", "10").stdout  # It has voted in this term, for itself.
@@ -57,7 +58,7 @@ def test_status_of_node_shows_state_and_log(app: Clusters) -> None:
 
 
 @pytest.mark.processes
-def test_monitor_shows_a_single_node(app: Clusters) -> None:
+def test_monitor_shows_a_single_node(app: Cluster) -> None:
     viewer = subprocess.Popen(
         [*ZRAFT, "monitor", "--node", "n2", "--plain"],
         cwd=app.place,
@@ -76,7 +77,7 @@ def test_monitor_shows_a_single_node(app: Clusters) -> None:
 
 @pytest.mark.processes
 @pytest.mark.parametrize("number", [1, 2, 3])
-def test_distdict_finds_leader_from_any_node(app: Clusters, number: int) -> None:
+def test_distdict_finds_leader_from_any_node(app: Cluster, number: int) -> None:
     servers = [config.load(app.directory / "cluster.yaml", env={}).node(f"n{number}").client]
     with DistDict(servers, prefix=f"{number}/") as data:
         data["k"] = {"a": [1, 2]}
@@ -91,7 +92,7 @@ def test_distdict_finds_leader_from_any_node(app: Clusters, number: int) -> None
 
 
 @pytest.mark.processes
-def test_distdict_retries_when_leader_dies(app: Clusters) -> None:
+def test_distdict_retries_when_leader_dies(app: Cluster) -> None:
     with Client(app.directory / "cluster.yaml", timeout_s=15) as client:
         data = DistDict(client, prefix="retry/")
         data["count"] = 0
@@ -124,7 +125,7 @@ def test_repeated_request_is_applied_once() -> None:
 
 
 @pytest.mark.processes
-def test_log_shows_puts_deletes_and_noops(app: Clusters) -> None:
+def test_log_shows_puts_deletes_and_noops(app: Cluster) -> None:
     app.run("kv", "put", "op", "1")
     assert app.run("kv", "get", "op").stdout == "1"
     app.run("kv", "delete", "op")

@@ -4,14 +4,14 @@ from collections.abc import Iterator
 
 import pytest
 
-from tests.cluster.cluster_rig import Clusters, lent
+from tests.cluster.cluster_rig import Cluster, temporary_cluster
 from tests.gateway.gateway_rig import Gateway
 
 
 @pytest.fixture(scope="package")
-def cluster() -> Iterator[Clusters]:
+def cluster() -> Iterator[Cluster]:
     """Yield a cluster of three nodes for all tests; it stays as it is."""
-    with lent("zg") as made:
+    with temporary_cluster("zg") as made:
         made.say("up", "--nodes", "3", "--detach")
         made.remember()
         yield made
@@ -19,7 +19,7 @@ def cluster() -> Iterator[Clusters]:
 
 
 @pytest.fixture(scope="package")
-def gateway(cluster: Clusters) -> Iterator[Gateway]:
+def gateway(cluster: Cluster) -> Iterator[Gateway]:
     """Yield a gateway of that cluster, which speaks for the leader."""
     made = Gateway(cluster)
     yield made

@@ -6,7 +6,7 @@ from contextlib import closing, contextmanager
 from typing import NamedTuple
 
 from tests.awaiting import PATIENCE_S
-from tests.cluster.cluster_rig import lent
+from tests.cluster.cluster_rig import temporary_cluster
 from tests.gateway.asgi import Response
 from tests.gateway.gateway_rig import Gateway
 from zraft import Client
@@ -30,7 +30,7 @@ def ask(gateway: Gateway, method: str, path: str, body: bytes | None = None, **h
 
 @contextmanager
 def site_of(nodes: int, **environment: str) -> Iterator[Site]:
-    with lent("zd") as clusters:
+    with temporary_cluster("zd") as clusters:
         clusters.environment |= environment
         clusters.say("up", "--nodes", str(nodes), "--detach")
         clusters.remember()

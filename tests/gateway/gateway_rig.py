@@ -9,7 +9,8 @@ from contextlib import ExitStack
 from typing import Any, NamedTuple
 
 from tests.awaiting import PATIENCE_S, eventually
-from tests.cluster.cluster_rig import ZRAFT, Clusters
+from tests.cluster.cluster_rig import Cluster
+from tests.sandbox import ZRAFT
 
 
 class Answer(NamedTuple):
@@ -28,7 +29,7 @@ class Answer(NamedTuple):
 class Gateway:
     """A gateway process of the cluster `clusters`, started with the options `words`."""
 
-    def __init__(self, clusters: Clusters, *words: str, **environment: str) -> None:
+    def __init__(self, clusters: Cluster, *words: str, **environment: str) -> None:
         self.clusters = clusters
         self.lines: list[str] = []
         """What it has printed."""

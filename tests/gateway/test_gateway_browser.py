@@ -5,7 +5,7 @@ from collections.abc import Iterator
 import pytest
 
 from tests.awaiting import eventually
-from tests.cluster.cluster_rig import Clusters, lent
+from tests.cluster.cluster_rig import Cluster, temporary_cluster
 from tests.executables import write_script
 from tests.gateway.browser import PROGRAM, Browser, Tab, browsing
 from tests.gateway.gateway_rig import Gateway
@@ -33,9 +33,9 @@ def browser() -> Iterator[Browser]:
 
 
 @pytest.fixture
-def harmed() -> Iterator[Clusters]:
+def harmed() -> Iterator[Cluster]:
     """Yield a place for a cluster that the test may harm."""
-    with lent("zw") as made:
+    with temporary_cluster("zw") as made:
         yield made
 
 
@@ -46,7 +46,7 @@ def opened(browser: Browser, gateway: Gateway) -> Tab:
     return tab
 
 
-def test_page_shows_new_leader_and_cut_network(browser: Browser, harmed: Clusters) -> None:
+def test_page_shows_new_leader_and_cut_network(browser: Browser, harmed: Cluster) -> None:
     harmed.say("up", "--nodes", "3", "--detach")
     harmed.remember()
     gateway = Gateway(harmed)
@@ -77,7 +77,7 @@ def test_page_shows_new_leader_and_cut_network(browser: Browser, harmed: Cluster
     harmed.end_whole(3)
 
 
-def test_failed_script_is_shown_as_text(browser: Browser, harmed: Clusters) -> None:
+def test_failed_script_is_shown_as_text(browser: Browser, harmed: Cluster) -> None:
     """What the script prints, and how it is called, is markup; it stays text."""
     script = write_script(harmed.place / "<i>lead", f'echo "{MARKUP}"\nexit 32')
     harmed.run("cluster", "up", "--nodes", "1", "--detach", "--leader-script", str(script))

@@ -85,7 +85,7 @@ def contender(site: Site, name: str) -> Iterator[subprocess.Popen[bytes]]:
     """Yield a process that holds or awaits a lock."""
     clusters = site.gateway.clusters
     program = "import sys, zraft; client = zraft.Client(sys.argv[1]); (lock := client.lock(sys.argv[2], 2)).acquire(); input()"
-    words = [clusters.zraft[0], "-c", program, clusters.directory / "cluster.yaml", name]
+    words = [clusters.command[0], "-c", program, clusters.directory / "cluster.yaml", name]
     with subprocess.Popen(words, cwd=clusters.place, env=clusters.environment, stdin=subprocess.PIPE) as process:
         try:
             yield process

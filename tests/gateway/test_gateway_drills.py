@@ -4,7 +4,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from tests.cluster.cluster_rig import lent
+from tests.cluster.cluster_rig import temporary_cluster
 from tests.gateway.gateway_rig import Gateway
 from tests.gateway.stream import Stream, leader_of
 
@@ -14,7 +14,7 @@ pytestmark = pytest.mark.processes
 @pytest.fixture(scope="module")
 def harmed() -> Iterator[Gateway]:
     """Yield the gateway of a cluster that tests may harm; each test leaves it whole."""
-    with lent("zh") as clusters:
+    with temporary_cluster("zh") as clusters:
         clusters.say("up", "--nodes", "3", "--detach")
         clusters.remember()
         gateway = Gateway(clusters)

@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from tests.awaiting import eventually
-from tests.cluster.cluster_rig import Clusters, lent
+from tests.cluster.cluster_rig import Cluster, temporary_cluster
 from tests.gateway.gateway_rig import Gateway
 from zraft import config
 from zraft.config import Config
@@ -165,7 +165,7 @@ def test_unclear_address_is_refused() -> None:
 @pytest.fixture(scope="module")
 def alone() -> Iterator[Gateway]:
     """Yield a gateway of a cluster in which only one of three nodes runs."""
-    with lent("za") as made:
+    with temporary_cluster("za") as made:
         made.say("up", "--nodes", "3", "--detach")
         made.remember()
         made.leader()
@@ -182,7 +182,7 @@ def places_of(gateway: Gateway) -> list[Any]:
     return [row["position"] for row in data(gateway, "/nodes/position")]
 
 
-def stop_all_but_one(clusters: Clusters) -> None:
+def stop_all_but_one(clusters: Cluster) -> None:
     for node in NODES[1:]:
         clusters.say("stop", node)
 

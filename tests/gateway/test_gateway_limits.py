@@ -14,7 +14,7 @@ from starlette.requests import Request
 from starlette.responses import PlainTextResponse
 from starlette.routing import Route
 
-from tests.cluster.cluster_rig import Clusters
+from tests.cluster.cluster_rig import Cluster
 from tests.gateway.access_rig import basic
 from tests.gateway.asgi import ask
 from tests.gateway.gateway_rig import Gateway
@@ -89,7 +89,7 @@ def test_route_without_a_body_refuses_a_large_one(gateway: Gateway) -> None:
 
 
 @pytest.fixture(scope="module")
-def guarded(cluster: Clusters, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Gateway]:
+def guarded(cluster: Cluster, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Gateway]:
     users = tmp_path_factory.mktemp("users") / "users"
     users.write_text(f"rita read {hash_password('secret')}")
     made = Gateway(cluster, "--users", str(users))

@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from tests.cluster.cluster_rig import Clusters, lent
+from tests.cluster.cluster_rig import Cluster, temporary_cluster
 from tests.gateway.gateway_rig import Gateway
 from tests.gateway.stream import Stream, leader_of
 from zraft.gateway.ui import live
@@ -103,7 +103,7 @@ def test_quiet_stream_has_comments(monkeypatch: pytest.MonkeyPatch) -> None:
 # -- with a cluster ----------------------------------------------------------------------------------------------------
 
 
-def test_scene_begins_with_the_words_of_status(gateway: Gateway, cluster: Clusters) -> None:
+def test_scene_begins_with_the_words_of_status(gateway: Gateway, cluster: Cluster) -> None:
     with Stream(gateway) as stream:
         assert stream.answer.getheader("content-type", "").startswith("text/event-stream")
         assert stream.next() == ("hello", {"administers": True})
@@ -123,7 +123,7 @@ def test_heartbeats_travel_from_the_leader(gateway: Gateway) -> None:
         assert {move["from"] for move in stream.moves if move["what"] == "heartbeat"} == {leader}
 
 
-def test_pages_go_on_with_the_next_gateway(cluster: Clusters) -> None:
+def test_pages_go_on_with_the_next_gateway(cluster: Cluster) -> None:
     first = Gateway(cluster)
     with Stream(first) as stream:
         stream.until("a leader", leader_of)
@@ -139,13 +139,13 @@ def test_pages_go_on_with_the_next_gateway(cluster: Clusters) -> None:
 
 
 @pytest.fixture
-def fresh() -> Iterator[Clusters]:
-    with lent("zf") as made:
+def fresh() -> Iterator[Cluster]:
+    with temporary_cluster("zf") as made:
         yield made
 
 
 @pytest.mark.long
-def test_stream_goes_on_with_a_new_cluster(fresh: Clusters) -> None:
+def test_stream_goes_on_with_a_new_cluster(fresh: Cluster) -> None:
     """``zraft cluster up --fresh`` puts another cluster into the place of the one that the page shows."""
     fresh.say("up", "--nodes", "1", "--detach")
     fresh.remember()
@@ -161,7 +161,7 @@ def test_stream_goes_on_with_a_new_cluster(fresh: Clusters) -> None:
     fresh.say("down")
 
 
-def test_gateway_with_open_pages_ends_well(cluster: Clusters) -> None:
+def test_gateway_with_open_pages_ends_well(cluster: Cluster) -> None:
     gateway = Gateway(cluster)
     with Stream(gateway) as stream:
         stream.until("a leader", leader_of)

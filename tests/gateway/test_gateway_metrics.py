@@ -9,7 +9,7 @@ import msgspec
 import pytest
 
 from tests.awaiting import eventually
-from tests.cluster.cluster_rig import Clusters, lent
+from tests.cluster.cluster_rig import Cluster, temporary_cluster
 from tests.gateway.gateway_rig import Gateway
 from tests.gateway.metrics_rig import needs_promtool, numbers, scrape
 from zraft.client.transport.voters import voters_of
@@ -48,7 +48,7 @@ def test_metrics_have_the_names_of_etcd(gateway: Gateway) -> None:
 
 
 @pytest.mark.processes
-def test_metrics_count_puts(cluster: Clusters, gateway: Gateway) -> None:
+def test_metrics_count_puts(cluster: Cluster, gateway: Gateway) -> None:
     before = scrape(gateway)
     for number in range(10):
         cluster.run("kv", "put", f"metrics/{number}", "1")
@@ -63,7 +63,7 @@ def test_metrics_count_puts(cluster: Clusters, gateway: Gateway) -> None:
 
 
 @pytest.mark.processes
-def test_metrics_are_those_of_the_chosen_node(cluster: Clusters) -> None:
+def test_metrics_are_those_of_the_chosen_node(cluster: Cluster) -> None:
     leader = cluster.leader()
     follower = next(node for node in ("n1", "n2", "n3") if node != leader)
     gateway = Gateway(cluster, "--node", follower)
@@ -78,7 +78,7 @@ def test_every_gateway_tells_which_voters_answer() -> None:
     def up(gateway: Gateway) -> str:
         return "".join(re.findall(r'^zraft_voter_up{voter="n."} (.)', gateway.get("/metrics").text, re.MULTILINE))
 
-    with lent("zm") as harmed:
+    with temporary_cluster("zm") as harmed:
         harmed.say("up", "--nodes", "3", "--detach")
         harmed.remember()
         gateway = Gateway(harmed, "--node", "n3")

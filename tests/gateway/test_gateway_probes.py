@@ -7,7 +7,7 @@ from collections.abc import Iterator
 import pytest
 
 from tests.awaiting import eventually
-from tests.cluster.cluster_rig import Clusters, lent
+from tests.cluster.cluster_rig import Cluster, temporary_cluster
 from tests.gateway.gateway_rig import Gateway
 from zraft.gateway.shared import Shared
 
@@ -41,9 +41,9 @@ def test_version_names_zraft_and_the_api_of_etcd(gateway: Gateway) -> None:
 
 
 @pytest.fixture(scope="module")
-def minority() -> Iterator[Clusters]:
+def minority() -> Iterator[Cluster]:
     """Yield a cluster of three nodes of which only n1 runs."""
-    with lent("zp") as made:
+    with temporary_cluster("zp") as made:
         made.say("up", "--nodes", "3", "--detach")
         made.remember()
         made.leader()
@@ -62,7 +62,7 @@ def ask(gateway: Gateway, path: str) -> tuple[int, str]:
 
 
 @pytest.mark.parametrize("words", [("--node", "n1"), ()], ids=["node", "leader"])
-def test_probes_without_a_quorum(minority: Clusters, words: tuple[str, ...]) -> None:
+def test_probes_without_a_quorum(minority: Cluster, words: tuple[str, ...]) -> None:
     gateway = Gateway(minority, *words)
     code, reason = eventually("not ready", lambda: (found := ask(gateway, "/readyz"))[0] == 503 and found)
     assert code == 503 and len(reason) > len("ok")
@@ -74,7 +74,7 @@ def test_probes_without_a_quorum(minority: Clusters, words: tuple[str, ...]) -> 
     assert gateway.end() == 0
 
 
-def test_livez_of_a_stopped_node(minority: Clusters) -> None:
+def test_livez_of_a_stopped_node(minority: Cluster) -> None:
     gateway = Gateway(minority, "--node", "n2")
     for path in ("/livez", "/readyz", "/health?serializable=true"):
         code, reason = ask(gateway, path)

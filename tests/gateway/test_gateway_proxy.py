@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from tests.awaiting import PATIENCE_S
-from tests.cluster.cluster_rig import Clusters, lent
+from tests.cluster.cluster_rig import Cluster, temporary_cluster
 from tests.gateway.browser import NAME, PROGRAM, Browser, browsing
 from tests.gateway.gateway_rig import Gateway
 from tests.gateway.proxy import needs_nginx, proxying
@@ -64,7 +64,7 @@ def test_page_connects_through_an_unknown_proxy(browser: Browser, gateway: Gatew
 @needs_browser
 def test_page_acts_and_updates_through_the_advertised_proxy(browser: Browser, tmp_path: Path) -> None:
     port = free_port()
-    with lent("zp") as harmed:
+    with temporary_cluster("zp") as harmed:
         harmed.say("up", "--nodes", "3", "--detach")
         harmed.remember()
         gateway = Gateway(harmed, "--advertise", f"http://{NAME}:{port}")
@@ -81,7 +81,7 @@ def test_page_acts_and_updates_through_the_advertised_proxy(browser: Browser, tm
 
 
 @needs_browser
-def test_other_site_cannot_move_the_escort_under_a_name(browser: Browser, cluster: Clusters) -> None:
+def test_other_site_cannot_move_the_escort_under_a_name(browser: Browser, cluster: Cluster) -> None:
     """Over plain HTTP to a name, a browser sends no ``Sec-Fetch-Site``, and the page can leave out the referrer."""
     gateway = Gateway(cluster, "--advertise", f"http://{NAME}:80")
     try:

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from tests.awaiting import eventually
-from tests.cluster.cluster_rig import Clusters
+from tests.cluster.cluster_rig import Cluster
 from tests.gateway.access_rig import basic
 from tests.gateway.gateway_rig import Gateway
 
@@ -31,18 +31,18 @@ def test_unknown_path_is_not_found(gateway: Gateway) -> None:
         (("--node", "n9"), "there is no node 'n9' in it; its nodes are n1, n2, n3"),
     ],
 )
-def test_wrong_option_is_refused(cluster: Clusters, words: tuple[str, ...], why: str) -> None:
+def test_wrong_option_is_refused(cluster: Cluster, words: tuple[str, ...], why: str) -> None:
     assert why in cluster.run("gateway", *words, code=2).stderr
 
 
-def test_port_in_use_is_named(cluster: Clusters, gateway: Gateway) -> None:
+def test_port_in_use_is_named(cluster: Cluster, gateway: Gateway) -> None:
     place = f"127.0.0.1:{gateway.port}"
     assert f"--listen {place}: Address already in use" in cluster.run("gateway", "--listen", place, code=2).stderr
 
 
 @pytest.mark.processes
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGINT])
-def test_signal_ends_it_with_open_connections(cluster: Clusters, number: int) -> None:
+def test_signal_ends_it_with_open_connections(cluster: Cluster, number: int) -> None:
     own = Gateway(cluster)
     with socket.create_connection((own.host, own.port)) as idle:
         idle.sendall(b"GET / HT")
@@ -62,7 +62,7 @@ AccessControl._user = fail
 
 
 @pytest.mark.processes
-def test_traceback_shows_no_values(cluster: Clusters, tmp_path: Path) -> None:
+def test_traceback_shows_no_values(cluster: Cluster, tmp_path: Path) -> None:
     (tmp_path / "sitecustomize.py").write_text(FAULT)
     own, header = Gateway(cluster, PYTHONPATH=str(tmp_path)), basic("rita", "secret")
     try:

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from tests.awaiting import PATIENCE_S
-from tests.cluster.cluster_rig import Clusters
+from tests.cluster.cluster_rig import Cluster
 from tests.gateway.certificates import authority, openssl
 from tests.gateway.gateway_rig import Gateway
 
@@ -32,7 +32,7 @@ def get(gateway: Gateway, place: Path, client: str | None) -> int:
         connection.close()
 
 
-def test_client_needs_a_certificate(cluster: Clusters, certificates: Path) -> None:
+def test_client_needs_a_certificate(cluster: Cluster, certificates: Path) -> None:
     files = ("--cert", "gateway.crt", "--key", "gateway.key", "--client-ca", "ca.crt")
     gateway = Gateway(cluster, *(word if word.startswith("--") else str(certificates / word) for word in files))
     assert gateway.url.startswith("https://")
@@ -42,7 +42,7 @@ def test_client_needs_a_certificate(cluster: Clusters, certificates: Path) -> No
     assert gateway.end() == 0
 
 
-def test_user_needs_a_password(cluster: Clusters, certificates: Path) -> None:
+def test_user_needs_a_password(cluster: Cluster, certificates: Path) -> None:
     users = certificates / "users"
     line = cluster.run("gateway", "--hash-password", code=2).stderr
     assert "1 to 1,024 bytes" in line, "the standard input is empty here"
@@ -53,12 +53,12 @@ def test_user_needs_a_password(cluster: Clusters, certificates: Path) -> None:
     assert gateway.end() == 0
 
 
-def test_unusable_certificate_is_named(cluster: Clusters, certificates: Path) -> None:
+def test_unusable_certificate_is_named(cluster: Cluster, certificates: Path) -> None:
     done = cluster.run("gateway", "--cert", str(certificates / "users"), "--key", str(certificates / "ca.key"), code=2)
     assert f"--cert {certificates}/users" in done.stderr
 
 
-def test_key_with_a_passphrase_is_refused_without_a_question(cluster: Clusters, certificates: Path) -> None:
+def test_key_with_a_passphrase_is_refused_without_a_question(cluster: Cluster, certificates: Path) -> None:
     locked = certificates / "locked.key"
     openssl("pkey", "-in", certificates / "gateway.key", "-aes256", "-passout", "pass:secret", "-out", locked)
     done = cluster.run("gateway", "--cert", str(certificates / "gateway.crt"), "--key", str(locked), code=2)

@@ -11,7 +11,7 @@ from typing import Any
 import yaml
 
 from tests.awaiting import PATIENCE_S, eventually
-from tests.cluster.cluster_rig import Clusters, lent
+from tests.cluster.cluster_rig import Cluster, temporary_cluster
 from tests.ports import free_port
 from zraft import Client, config
 from zraft.client.admin.keyfile import create_key_file
@@ -27,7 +27,7 @@ NODES = ("n1", "n2", "n3")
 class KeyedCluster:
     """Its configuration is the one that commands find by default."""
 
-    def __init__(self, shell: Clusters, ending: ExitStack, **sections: Any) -> None:
+    def __init__(self, shell: Cluster, ending: ExitStack, **sections: Any) -> None:
         self.shell, self.run, self.place, self._ending = shell, shell.run, shell.place, ending
         self.secret = new_pair()
         self._numbers = itertools.count(1)
@@ -55,7 +55,7 @@ class KeyedCluster:
         """Begin a command whose output goes to a file of that name."""
         with (self.place / f"{log}.out").open("wb") as output:
             process = subprocess.Popen(
-                [*self.shell.zraft, *words],
+                [*self.shell.command, *words],
                 cwd=self.place, env=self.shell.environment, stdin=subprocess.DEVNULL, stdout=output, stderr=output,
             )  # fmt: skip
         self.shell.pids.add(process.pid)
@@ -103,5 +103,5 @@ def call(channel: Channel, request: Any, batch: bytes | None = None) -> Reply:
 
 @contextmanager
 def keyed_cluster(**sections: Any) -> Iterator[KeyedCluster]:
-    with lent("zk") as shell, ExitStack() as ending:
+    with temporary_cluster("zk") as shell, ExitStack() as ending:
         yield KeyedCluster(shell, ending, **sections)

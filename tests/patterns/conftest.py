@@ -6,13 +6,13 @@ from contextlib import suppress
 
 import pytest
 
-from tests.cluster.cluster_rig import lent
+from tests.cluster.cluster_rig import temporary_cluster
 from tests.patterns.programs import Programs
 
 
 @pytest.fixture(scope="module")
 def three():
-    with lent("zp") as made:
+    with temporary_cluster("zp") as made:
         made.run("cluster", "up", "--nodes", "3", "--detach")
         made.remember()
         made.config = made.directory / "cluster.yaml"

@@ -11,7 +11,7 @@ from random import Random
 import pytest
 
 from tests.awaiting import PATIENCE_S, eventually
-from tests.promises.promises_rig import SOAK
+from tests.measuring import SOAK
 from zraft import Client
 
 FAULTS = 100 if SOAK else 8

@@ -4,11 +4,11 @@ from collections.abc import Generator, Iterator
 
 import pytest
 
+from tests.cluster.cluster_rig import Cluster
 from tests.compatibility.released_versions import unpack
 from tests.promises.promises_bridge import Bridge
 from tests.promises.promises_hosts import Host, Network, network_of, this_host
-from tests.promises.promises_rig import Cluster, Place
-from tests.sandbox import sandbox
+from tests.sandbox import Sandbox, sandbox
 
 LINES_SHOWN = 400
 _FAILED = pytest.StashKey[bool]()
@@ -23,10 +23,10 @@ def pytest_runtest_makereport(item: pytest.Item) -> Generator[None, pytest.TestR
 
 
 @pytest.fixture
-def place(request: pytest.FixtureRequest) -> Iterator[Place]:
+def place(request: pytest.FixtureRequest) -> Iterator[Sandbox]:
     """Yield a temporary directory with a short path; all processes started in it must have ended after the test."""
     with sandbox("zp") as path:
-        made = Place(path)
+        made = Sandbox.with_tmp(path)
         if commit := request.config.getoption("--commit"):
             made.environment["PYTHONPATH"] = str(unpack(commit, path / "code"))
         yield made
@@ -38,17 +38,17 @@ def place(request: pytest.FixtureRequest) -> Iterator[Place]:
 
 
 @pytest.fixture
-def cluster(request: pytest.FixtureRequest, place: Place) -> Iterator[Cluster]:
+def cluster(request: pytest.FixtureRequest, place: Sandbox) -> Iterator[Cluster]:
     """Yield a cluster that is not started; stop it after a successful test if it is running."""
-    made = Cluster(place)
+    made = Cluster(place, place.path / "r")
     yield made
     if place.remains() and not request.node.stash.get(_FAILED, False):
-        made.say("down")
+        made.control("down")
         place.gone(5)
 
 
 @pytest.fixture
-def here(place: Place) -> Iterator[Host]:
+def here(place: Sandbox) -> Iterator[Host]:
     with this_host(place) as made:
         yield made
 

@@ -17,8 +17,7 @@ from tests.awaiting import SOON_S, eventually
 from tests.networktools import needs_root_and
 from tests.promises.promises_bridge import Bridge, Machine
 from tests.promises.promises_hosts import Host
-from tests.promises.promises_rig import Place
-from tests.sandbox import ROOT, ZRAFT
+from tests.sandbox import ROOT, ZRAFT, Sandbox
 
 needs_name_server = needs_root_and("dnsmasq", "getent", untested="replicas that are found by a name are")
 SERVICES = yaml.safe_load((ROOT / "config/docker/compose.yaml").read_text())["services"]
@@ -28,7 +27,7 @@ NAME = SERVICES["node"]["environment"]["ZRAFT_DISCOVERY_DNS"]
 class Compose:
     """The project of the file: its network, its volumes, and the running containers of the service ``node``."""
 
-    def __init__(self, bridge: Bridge, place: Place) -> None:
+    def __init__(self, bridge: Bridge, place: Sandbox) -> None:
         self._bridge, self._place = bridge, place
         self._numbers = itertools.count(1)
         self.running: dict[Machine, subprocess.Popen[str]] = {}

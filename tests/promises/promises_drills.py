@@ -10,15 +10,13 @@ The drills are the reference: each ends the present leadership in a known way. E
 import argparse
 import json
 import random
-import subprocess
 import sys
-import tempfile
 import time
 from datetime import UTC, datetime
-from pathlib import Path
 from typing import Any, NamedTuple
 
-from tests.sandbox import clean_environment
+from tests.awaiting import eventually
+from tests.cluster.cluster_rig import Cluster, Led, temporary_cluster
 
 PATIENCE_S = 60.0
 DRILLS = {
@@ -41,48 +39,27 @@ class Asked(NamedTuple):
     began: datetime
 
 
-class Cluster:
-    """A cluster of five nodes in a directory of its own."""
+def serving_leader(cluster: Cluster, after: int = 0) -> Led:
+    """Wait for a leader of a term after `after` that a majority follows; return it."""
 
-    def __init__(self, place: Path) -> None:
-        self._place = place
-        self._environment = clean_environment(place)
+    def newest() -> Led | None:
+        status = json.loads(cluster.run("status", "--json").stdout)
+        leads = [
+            Led(row["node"], row["term"]) for row in status["nodes"] if row["role"] == "leader" and row["term"] > after
+        ]
+        return max(leads, key=lambda led: led.term) if status["verdict"]["serves"] and leads else None
 
-    def run(self, *words: str) -> str:
-        """Run a command; return what it prints."""
-        command = [sys.executable, "-m", "zraft", *words]
-        done = subprocess.run(
-            command,
-            cwd=self._place,
-            env=self._environment,
-            capture_output=True,
-            text=True,
-            timeout=PATIENCE_S,
-            check=False,
-        )
-        assert done.returncode == 0, f"{' '.join(words)}: {done.stderr}"
-        return done.stdout
-
-    def leader(self, after: int = 0) -> tuple[str, int]:
-        """Wait for a leader of a term after `after` that a majority follows; return it and its term."""
-        until = time.monotonic() + PATIENCE_S
-        while time.monotonic() < until:
-            status = json.loads(self.run("status", "--json"))
-            leads = [node for node in status["nodes"] if node["role"] == "leader" and node["term"] > after]
-            if status["verdict"]["serves"] and leads:
-                newest = max(leads, key=lambda node: int(node["term"]))
-                return newest["node"], newest["term"]
-        raise AssertionError(f"no leader after term {after}")
+    return eventually(f"a leader after term {after}", newest, PATIENCE_S)
 
 
 def play(cluster: Cluster, drill: str, dice: random.Random) -> Asked:
     """End the present leadership; return when another node leads, and all nodes are as before."""
-    node, term = cluster.leader()
+    node, term = serving_leader(cluster)
     heir = dice.choice([f"n{number}" for number in range(1, 6) if f"n{number}" != node])
     began = datetime.now(UTC)
     undo = {"stop": "start", "pause": "resume", "isolate": "heal"}.get(drill)
     cluster.run(*(("leader", "--transfer", heir) if drill == "transfer" else ("cluster", drill, node)))
-    cluster.leader(term)
+    serving_leader(cluster, term)
     if undo is not None:
         cluster.run("cluster", undo, *([] if undo == "heal" else [node]))
     cluster.run("kv", "put", "drill", drill)
@@ -115,12 +92,11 @@ def main(arguments: list[str]) -> int:
     parser.add_argument("--seed", type=int, default=int(time.time()))
     options = parser.parse_args(arguments)
     dice = random.Random(options.seed)
-    with tempfile.TemporaryDirectory(prefix="zd", dir="/tmp") as place:
-        cluster = Cluster(Path(place))
-        cluster.run("cluster", "up", "--detach", "--nodes", "5")
+    with temporary_cluster("zd") as cluster:
+        cluster.up()
         try:
             asked = [play(cluster, dice.choice(list(DRILLS)), dice) for _ in range(options.count)]
-            count, wrong = check(asked, json.loads(cluster.run("leaders", "--json")))
+            count, wrong = check(asked, json.loads(cluster.run("leaders", "--json").stdout))
         finally:
             cluster.run("cluster", "down")
     for line in wrong:

@@ -7,7 +7,7 @@ import time
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, contextmanager, suppress
 
-from tests.promises.promises_rig import Cluster
+from tests.cluster.cluster_rig import Cluster
 from zraft import linux
 from zraft.errors import OutcomeUnknown
 from zraft.raft.types import NodeId
@@ -78,15 +78,15 @@ def node_paused(victim: Victim) -> Iterator[None]:
 def node_cut_off(victim: Victim) -> Iterator[None]:
     """Isolate the node and its guard from all other nodes; the measured time includes the command."""
     victim.hurt_now()
-    victim.cluster.say("isolate", victim.node)
+    victim.cluster.control("isolate", victim.node)
     yield
-    victim.cluster.say("heal")
+    victim.cluster.control("heal")
 
 
 @contextmanager
 def disk_stalled(victim: Victim) -> Iterator[None]:
     """Block the syncs of its disk; see `faulty_disk`."""
-    stall = victim.cluster.place.path / f"{victim.node}.stall"
+    stall = victim.cluster.place / f"{victim.node}.stall"
     victim.hurt_now()
     stall.touch()
     with victim.cluster.client() as client:
@@ -98,7 +98,7 @@ def disk_stalled(victim: Victim) -> Iterator[None]:
 @contextmanager
 def disk_full(victim: Victim) -> Iterator[None]:
     """Let its log take no more data. The node ends, and cannot return before there is space again."""
-    full = victim.cluster.place.path / f"{victim.node}.full"
+    full = victim.cluster.place / f"{victim.node}.full"
     victim.hurt_now()
     full.touch()
     with victim.cluster.client() as client, suppress(OutcomeUnknown):

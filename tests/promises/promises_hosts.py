@@ -21,8 +21,8 @@ import yaml
 
 from tests.awaiting import SOON_S, eventually
 from tests.networktools import needs_root_and
-from tests.promises.promises_rig import Place, Worker
-from tests.sandbox import ZRAFT
+from tests.sandbox import ZRAFT, Sandbox
+from tests.worker import Worker
 
 needs_namespaces = needs_root_and("ip", "tc", "unshare", "nsenter", untested="several hosts are")
 needs_strace = needs_root_and("strace", untested="failing system calls are")
@@ -45,7 +45,7 @@ _HEADERS_BYTES = 80
 class Host:
     """Runs commands in a place, each behind the words `before`."""
 
-    def __init__(self, place: Place, ending: ExitStack, before: Sequence[str] = ()) -> None:
+    def __init__(self, place: Sandbox, ending: ExitStack, before: Sequence[str] = ()) -> None:
         self.place = place
         self._ending = ending
         self._before = list(before)
@@ -143,7 +143,7 @@ def local_nodes(count: int) -> list[dict[str, Any]]:
     return [{"id": f"n{n}", **{kind: f"ipc://n{n}.{kind}" for kind in kinds}} for n in range(1, count + 1)]
 
 
-def configure(place: Place, nodes: list[dict[str, Any]], name: str = "cluster.yaml", **sections: Any) -> Path:
+def configure(place: Sandbox, nodes: list[dict[str, Any]], name: str = "cluster.yaml", **sections: Any) -> Path:
     """Write a configuration; commands find that of the usual name by themselves."""
     file = place.path / "config" / name
     file.parent.mkdir(mode=0o700, exist_ok=True)
@@ -209,7 +209,7 @@ class Network:
 
 
 @contextmanager
-def this_host(place: Place) -> Iterator[Host]:
+def this_host(place: Sandbox) -> Iterator[Host]:
     """Yield this machine as it is; kill all processes of the place after the block."""
     with ExitStack() as ending:
         yield Host(place, ending)

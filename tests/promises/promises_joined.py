@@ -5,7 +5,7 @@ from typing import Any
 
 from tests.ports import free_ports_in_a_row
 from tests.promises.promises_hosts import Host
-from tests.promises.promises_rig import Place
+from tests.sandbox import Sandbox
 from zraft import Client
 
 
@@ -22,6 +22,6 @@ def on(here: Host, directory: str) -> Host:
     return here.under("env", f"ZRAFT_DIR={directory}")
 
 
-def members(place: Place, directory: str = "a") -> dict[str, str]:
+def members(place: Sandbox, directory: str = "a") -> dict[str, str]:
     with Client(place.path / directory / "cluster.yaml", timeout_s=20) as client:
         return {each.node: each.role for each in client.members.list().members}

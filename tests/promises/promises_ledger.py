@@ -7,7 +7,7 @@ from collections.abc import Callable
 from typing import NamedTuple, Self, TypeVar
 
 from tests.executables import write_script
-from tests.promises.promises_rig import Place
+from tests.sandbox import Sandbox
 from zraft.raft.types import NodeId
 
 Found = TypeVar("Found")
@@ -64,7 +64,7 @@ class Ledger:
         The text of the leader script, in which `{place}` stands for the directory.
     """
 
-    def __init__(self, place: Place, leader: str = LEADER) -> None:
+    def __init__(self, place: Sandbox, leader: str = LEADER) -> None:
         self._tokens = place.path / "tokens"
         self._tokens.touch()
         self._mode = place.path / "mode"

@@ -4,7 +4,8 @@ import os
 from pathlib import Path
 
 from tests.awaiting import PATIENCE_S
-from tests.promises.promises_rig import Cluster, size
+from tests.cluster.cluster_rig import Cluster
+from tests.measuring import size
 from zraft.client.observe.eventlog import read_past
 
 SECONDS = size(5, 60)

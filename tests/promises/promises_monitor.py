@@ -11,7 +11,7 @@ from typing import NamedTuple
 import msgspec
 
 from tests.awaiting import SOON_S, eventually
-from tests.promises.promises_rig import NODES, Cluster
+from tests.cluster.cluster_rig import NODES, Cluster
 from zraft.raft.types import NodeId
 from zraft.wire.events import Event
 
@@ -68,7 +68,7 @@ class Monitor:
 @contextlib.contextmanager
 def monitoring(cluster: Cluster) -> Iterator[Monitor]:
     """Run a monitor; yield it once it has printed an event of every node."""
-    with cluster.place.running("monitor", "--json", "--tail", "1000", "--config", cluster.file) as process:
+    with cluster.sandbox.running("monitor", "--json", "--tail", "1000", "--config", cluster.file) as process:
         monitor = Monitor(process)
         monitor.hears()
         yield monitor

@@ -23,9 +23,11 @@ from pathlib import Path
 from typing import NamedTuple
 
 from tests.awaiting import SOON_S, eventually
+from tests.cluster.cluster_rig import NODES, Cluster, Led
+from tests.measuring import median
 from tests.promises.promises_harm import GRACE_MS, HARMS, Victim
 from tests.promises.promises_ledger import MODES, Ledger, Line
-from tests.promises.promises_rig import NODES, Cluster, Led, Place, median
+from tests.sandbox import Sandbox
 from zraft.raft.types import NodeId
 
 PATIENCE_S = 30.0
@@ -127,9 +129,9 @@ class Chaos:
         return self._ledger.last(node) == "follower" or self._cluster.whole(self._nodes).node == node
 
 
-def run(place: Place, trials: int, seed: int, nodes: int, say: Callable[[str], None]) -> list[Trial]:
+def run(place: Sandbox, trials: int, seed: int, nodes: int, say: Callable[[str], None]) -> list[Trial]:
     """Run the trials on a new cluster, and print a line about each."""
-    cluster = Cluster(place)
+    cluster = Cluster(place, place.path / "r")
     done: list[Trial] = []
     with Ledger(place) as ledger:
         chaos = Chaos(cluster, ledger, nodes, seed)
@@ -140,7 +142,7 @@ def run(place: Place, trials: int, seed: int, nodes: int, say: Callable[[str], N
             after = f"{found.next_node}@{found.next_term} after {found.seconds:5.2f} s"
             what = f"{found.kind} of {found.node}@{found.term}, whose script {found.mode}"
             say(f"{number + 1:3} {after}: {what}{''.join(f'; {wrong}' for wrong in found.wrong)}")
-        cluster.say("down")
+        cluster.control("down")
         place.gone(5)
         led = {trial.node for trial in done}
         eventually(
@@ -180,7 +182,7 @@ def main(arguments: list[str]) -> int:
     if asked.dir is not None:
         asked.dir.mkdir()
     path = asked.dir or Path(tempfile.mkdtemp(prefix="zo", dir="/tmp"))
-    place = Place(path.absolute())
+    place = Sandbox.with_tmp(path.absolute())
     began = time.monotonic()
     sound = False
     try:

@@ -10,8 +10,8 @@ from contextlib import ExitStack
 import pytest
 
 from tests.awaiting import SOON_S, eventually
+from tests.measuring import LIMIT_S
 from tests.promises.promises_bridge import Bridge, Machine, needs_bridge
-from tests.promises.promises_rig import LIMIT_S
 
 pytestmark = [pytest.mark.processes, pytest.mark.timeout(LIMIT_S), needs_bridge]
 

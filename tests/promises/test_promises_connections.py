@@ -5,9 +5,9 @@ import sys
 import pytest
 
 from tests.awaiting import SOON_S, eventually
+from tests.measuring import LIMIT_S
 from tests.promises.promises_hosts import Host, Network, configure, entry, needs_namespaces
-from tests.promises.promises_rig import LIMIT_S, Place
-from tests.sandbox import ZRAFT
+from tests.sandbox import ZRAFT, Sandbox
 
 pytestmark = [pytest.mark.processes, pytest.mark.timeout(LIMIT_S), needs_namespaces]
 
@@ -46,7 +46,7 @@ def await_renewals(host: Host, count: int) -> None:
 @pytest.mark.parametrize(
     ("nodes", "fault"), [(1, "cut"), (1, "table"), pytest.param(3, "table", marks=pytest.mark.thorough)]
 )
-def test_default_lock_and_singleton_survive(network: Network, place: Place, nodes: int, fault: str) -> None:
+def test_default_lock_and_singleton_survive(network: Network, place: Sandbox, nodes: int, fault: str) -> None:
     """As in etcd-io/etcd#18052 and #8899, and yugabyte/yugabyte-db#950. The cut begins with a keep-alive."""
     *servers, holder = (network.host() for _ in range(nodes + 1))
     configure(place, [entry(n, f"10.0.0.{n}") for n in range(1, nodes + 1)])

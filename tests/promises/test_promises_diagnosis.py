@@ -6,9 +6,9 @@ import signal
 import pytest
 
 from tests.awaiting import SOON_S, eventually
+from tests.measuring import LIMIT_S
 from tests.promises.promises_bridge import Bridge, needs_bridge
 from tests.promises.promises_hosts import Host, configure, local_nodes
-from tests.promises.promises_rig import LIMIT_S
 
 pytestmark = [pytest.mark.processes, pytest.mark.timeout(LIMIT_S)]
 

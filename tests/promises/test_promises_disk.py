@@ -11,7 +11,9 @@ from pathlib import Path
 import pytest
 
 from tests.awaiting import SOON_S, eventually
-from tests.promises.promises_rig import LIMIT_S, NODES, Cluster, Led, Worker, figures, size
+from tests.cluster.cluster_rig import NODES, Cluster, Led
+from tests.measuring import LIMIT_S, figures, size
+from tests.worker import Worker
 from zraft import Client
 from zraft.raft.types import NodeId
 from zraft.storage.records import read_batches
@@ -82,7 +84,7 @@ def failed(cluster: Cluster, node: NodeId) -> str:
 
 def why_failed(cluster: Cluster, node: NodeId) -> str:
     """Return the reason from `zraft cluster status` if a node has failed, else an empty string."""
-    row = next(line for line in cluster.say("status").splitlines() if line.startswith(f"{node} "))
+    row = next(line for line in cluster.control("status").splitlines() if line.startswith(f"{node} "))
     _, state, _, _, _, _, _, *why = row.split()
     return " ".join(why) if state in ("failed", "backoff") else ""
 
@@ -100,14 +102,14 @@ def test_node_exits_after_first_failed_sync(cluster: Cluster) -> None:
     started(cluster)
     with written(cluster) as ledger:
         for node in THREE:
-            order = cluster.place.path / f"{node}.fail"
+            order = cluster.place / f"{node}.fail"
             order.touch()
             eventually(f"{node} has failed", lambda order=order: not order.exists() or None, SOON_S)
             why = failed(cluster, node)
             assert why.startswith(("cannot write ", "cannot prepare a segment "))  # Whichever syncs first.
             assert "Input/output error; find the cause" in why
             ledger.await_more(20)
-            cluster.say("start", node)
+            cluster.control("start", node)
             cluster.whole(3)
     with cluster.client() as client:
         ledger.check(client)
@@ -120,7 +122,7 @@ def test_leader_with_stalled_disk_is_replaced_in_three_seconds(cluster: Cluster)
     took = []
     for _ in range(size(2, 5)):
         with written(cluster):
-            stall = cluster.place.path / f"{led.node}.stall"
+            stall = cluster.place / f"{led.node}.stall"
             stall.touch()
             began = time.monotonic()
             before, led = led, cluster.led(led)
@@ -147,9 +149,9 @@ def test_nodes_killed_during_segment_changes_lose_no_write(cluster: Cluster) -> 
     cluster.whole(3)
     with cluster.client() as client:
         ledger.check(client)
-    cluster.say("down")
+    cluster.control("down")
     for node in THREE:
-        assert "no damage found" in cluster.place.zraft("log", "verify", cluster.directory / "data" / node)
+        assert "no damage found" in cluster.run("log", "verify", cluster.directory / "data" / node).stdout
         newest = max(serials(cluster.directory / "data" / node))
         assert newest > 10, "segments have followed each other"
     figures(
@@ -183,7 +185,7 @@ def test_flipped_bit_on_one_node_loses_no_write(cluster: Cluster) -> None:
     for number in range(FLIPS):
         with written(cluster) as ledger:
             pass
-        cluster.say("down")
+        cluster.control("down")
         hit = led.node if number % 2 == 0 else chosen.choice(THREE)
         where = flip(cluster.directory / "data" / hit, chosen, last=number % 3 != 2)
         cluster.up(nodes=3)
@@ -192,19 +194,19 @@ def test_flipped_bit_on_one_node_loses_no_write(cluster: Cluster) -> None:
         )
         with cluster.client() as client:
             ledger.check(client)
-        state = cluster.processes()[hit]["state"]
+        state = cluster.status()[hit]["state"]
         if state == "running":
             led = cluster.whole(3)
             assert "restored log entries that the disk had lost" in said(
                 cluster, hit
             ) or "no entry that this node" in said(cluster, hit)
             continue
-        cluster.say("down")  # It refuses its log: give it an empty directory, and replace the member.
-        os.rename(cluster.directory / "data" / hit, cluster.place.path / f"{hit}-{number}")
+        cluster.control("down")  # It refuses its log: give it an empty directory, and replace the member.
+        os.rename(cluster.directory / "data" / hit, cluster.place / f"{hit}-{number}")
         cluster.up(nodes=3)
         eventually(f"{hit} is found to have lost its data", lambda hit=hit: data_lost(cluster, hit) or None, SOON_S)
-        cluster.place.zraft("member", "replace", hit, "--config", cluster.file)
-        led = eventually(f"{hit} votes again", lambda: cluster._agreed(3), SOON_S)
+        cluster.run("member", "replace", hit, "--config", cluster.file)
+        led = eventually(f"{hit} votes again", lambda: cluster.agreed(3), SOON_S)
     figures("bits", f"{FLIPS} flipped on one of three nodes at rest: each was told of, and nothing lost")
 
 
@@ -227,12 +229,12 @@ def test_node_with_full_disk_returns_when_space_is_free(cluster: Cluster) -> Non
             assert "No space left on device; free some space" in failed(cluster, "n2")
             ledger.await_more(50)
         subprocess.run(["mount", "-o", "remount,size=64m", data], check=True)
-        cluster.say("start", "n2")  # Without waiting for the next automatic restart.
+        cluster.control("start", "n2")  # Without waiting for the next automatic restart.
         cluster.whole(3)
         with cluster.client() as client:
             ledger.check(client)
-        cluster.say("down")
-        assert "no damage found" in cluster.place.zraft("log", "verify", data)
+        cluster.control("down")
+        assert "no damage found" in cluster.run("log", "verify", data).stdout
     finally:
         subprocess.run(["umount", "-l", data], check=True)
     figures(

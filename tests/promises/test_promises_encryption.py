@@ -16,8 +16,8 @@ from tests.manual import blocks
 from tests.networktools import needs_root_and
 from tests.ports import free_port
 from tests.promises.promises_hosts import Host, configure, entry
-from tests.promises.promises_rig import Worker
 from tests.sandbox import ZRAFT
+from tests.worker import Worker
 from zraft import Client, config, errors
 from zraft.config.secret import read_secret
 from zraft.keys import as_bytes, fingerprint, new_pair

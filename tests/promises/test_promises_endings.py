@@ -14,10 +14,11 @@ from pathlib import Path
 import pytest
 
 from tests.awaiting import SOON_S, eventually
+from tests.cluster.cluster_rig import NODES, Cluster
 from tests.executables import write_script
+from tests.measuring import LIMIT_S, figures, size
 from tests.ports import free_port
-from tests.promises.promises_rig import LIMIT_S, NODES, Cluster, Place, figures, size
-from tests.sandbox import ROOT
+from tests.sandbox import ROOT, Sandbox
 
 pytestmark = [pytest.mark.processes, pytest.mark.timeout(LIMIT_S)]
 
@@ -76,18 +77,18 @@ def checkout(copy: Path) -> Path:
     return file
 
 
-def test_honcho_ctrl_c_leaves_no_process(place: Place):
+def test_honcho_ctrl_c_leaves_no_process(place: Sandbox):
     if importlib.util.find_spec("honcho") is None:
         pytest.skip("HONCHO IS MISSING, so `honcho start` was not tested: pip install '.[test]'")
     copy = place.path / "checkout"
-    cluster = Cluster(place, checkout(copy))
+    cluster = Cluster(place, file=checkout(copy))
     path = f"{copy / 'bin'}:{os.environ['PATH']}"
     with place.running_command([sys.executable, "-m", "honcho", "start"], copy, PATH=path) as process:
         output = Output(process)
         cluster.whole()
         eventually("one leads, and four follow", lambda: roles(cluster) == ["follower"] * 4 + ["leader"], SOON_S)
-        place.zraft("kv", "put", "greeting", "hello", "--config", cluster.file)
-        assert place.zraft("kv", "get", "greeting", "--config", cluster.file).strip() == "hello"
+        cluster.run("kv", "put", "greeting", "hello", "--config", cluster.file)
+        assert cluster.run("kv", "get", "greeting", "--config", cluster.file).stdout.strip() == "hello"
         output.printed("cluster ready: ")
         processes = len(place.remains())
         # As a terminal does: the signal reaches the process group, but not children that have left it.
@@ -107,7 +108,7 @@ def test_honcho_ctrl_c_leaves_no_process(place: Place):
 
 
 @pytest.mark.parametrize("script", SCRIPTS)
-def test_sigkill_of_up_leaves_no_process(cluster: Cluster, place: Place, script: str):
+def test_sigkill_of_up_leaves_no_process(cluster: Cluster, place: Sandbox, script: str):
     leader = write_script(place.path / "leader.sh", SCRIPTS[script])
     environment = place.path / "env"
     environment.write_text(f"ZRAFT_HOOKS_GRACE_MS={GRACE_MS}\n")
@@ -124,7 +125,7 @@ def test_sigkill_of_up_leaves_no_process(cluster: Cluster, place: Place, script:
 
 
 def roles(cluster: Cluster) -> list[str]:
-    return sorted(str(row["role"]) for row in cluster.told().values())
+    return sorted(str(row["role"]) for row in cluster.reports().values())
 
 
 def settled(processes: dict[int, str]) -> bool:

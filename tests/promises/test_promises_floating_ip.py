@@ -11,8 +11,8 @@ import time
 import pytest
 
 from tests.awaiting import FINE_PAUSE_S, SOON_S, eventually
+from tests.measuring import LIMIT_S, figures, size
 from tests.promises.promises_bridge import needs_bridge
-from tests.promises.promises_rig import LIMIT_S, figures, size
 from tests.sandbox import ROOT
 
 pytestmark = [pytest.mark.processes, pytest.mark.timeout(2 * LIMIT_S), needs_bridge]

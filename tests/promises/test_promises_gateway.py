@@ -10,8 +10,10 @@ from contextlib import suppress
 import pytest
 
 from tests.awaiting import PATIENCE_S
+from tests.cluster.cluster_rig import Cluster
+from tests.measuring import figures, size
 from tests.promises.promises_memory import MIB, SECONDS, memory, unanswered
-from tests.promises.promises_rig import Cluster, Place, figures, size
+from tests.sandbox import Sandbox
 
 pytestmark = pytest.mark.processes
 
@@ -72,7 +74,7 @@ class Load:
 
 
 @pytest.mark.timeout(120 + 2 * SECONDS)
-def test_load_on_a_gateway_leaves_the_cluster_alone(cluster: Cluster, place: Place) -> None:
+def test_load_on_a_gateway_leaves_the_cluster_alone(cluster: Cluster, place: Sandbox) -> None:
     place.environment["ZRAFT_EVENTS_HEARTBEATS"] = "true"
     cluster.up(nodes=3)
     before = cluster.whole(3)

@@ -9,19 +9,12 @@ from contextlib import contextmanager
 import pytest
 
 from tests.awaiting import SOON_S, eventually
+from tests.cluster.cluster_rig import Cluster, Led
+from tests.measuring import LIMIT_S, SOAK, figures, median, size
 from tests.promises.promises_harm import Harm, Victim, node_killed, node_stopped
 from tests.promises.promises_ledger import Ledger
-from tests.promises.promises_rig import (
-    LIMIT_S,
-    SOAK,
-    Cluster,
-    Led,
-    Place,
-    Worker,
-    figures,
-    median,
-    size,
-)
+from tests.sandbox import Sandbox
+from tests.worker import Worker
 from zraft import Client
 
 pytestmark = [pytest.mark.processes, pytest.mark.alone, pytest.mark.timeout(2 * LIMIT_S)]
@@ -45,14 +38,14 @@ BUSY = size(4, 1)
 
 
 @contextmanager
-def running(cluster: Cluster, place: Place) -> Iterator[Ledger]:
+def running(cluster: Cluster, place: Sandbox) -> Iterator[Ledger]:
     """Run five nodes with scripts."""
     # For the supervisor: with the default, nodes that are killed so often would restart after half a minute.
     place.environment["ZRAFT_SUPERVISOR_BACKOFF_UPPER_MS"] = "400"
     with Ledger(place, AT_ONCE) as ledger:
         cluster.up("--leader-script", ledger.leader, "--follower-script", ledger.follower)
         yield ledger
-        cluster.say("down")
+        cluster.control("down")
         place.gone(5)
 
 
@@ -66,7 +59,7 @@ def steady(cluster: Cluster, ledger: Ledger) -> Led:
     return eventually("the script of the leader of all runs", found, SOON_S)
 
 
-def next_scripts(cluster: Cluster, place: Place, harm: Harm) -> list[float]:
+def next_scripts(cluster: Cluster, place: Sandbox, harm: Harm) -> list[float]:
     """Give each leader a fault; return the milliseconds from the fault to the first line of the next script."""
     took = []
     with running(cluster, place) as ledger:
@@ -93,13 +86,13 @@ def told(took: list[float]) -> str:
 
 
 @pytest.mark.thorough
-def test_next_script_starts_soon_after_sigkill_of_leader(cluster: Cluster, place: Place) -> None:
+def test_next_script_starts_soon_after_sigkill_of_leader(cluster: Cluster, place: Sandbox) -> None:
     took = next_scripts(cluster, place, node_killed)
     figures("hooks, SIGKILL", told(took))
     assert median(took) <= BUSY * KILLED_MS
 
 
-def test_next_script_starts_soon_after_sigstop_of_leader(cluster: Cluster, place: Place) -> None:
+def test_next_script_starts_soon_after_sigstop_of_leader(cluster: Cluster, place: Sandbox) -> None:
     took = next_scripts(cluster, place, paused)
     figures("hooks, SIGSTOP", told(took))
     election_ms = cluster.config.election.timeout_upper_ms
@@ -130,7 +123,7 @@ class Writer:
         return 1_000 * max(gaps)
 
 
-def test_planned_stop_delays_writer_by_50_ms(cluster: Cluster, place: Place) -> None:
+def test_planned_stop_delays_writer_by_50_ms(cluster: Cluster, place: Sandbox) -> None:
     took, scripts, usual = [], [], []
     with running(cluster, place) as ledger, cluster.client() as client:
         writer = Writer(client)

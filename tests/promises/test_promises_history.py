@@ -6,8 +6,9 @@ from typing import Any
 import pytest
 
 from tests.awaiting import SOON_S, eventually
+from tests.cluster.cluster_rig import NODES, Cluster, Led
+from tests.measuring import LIMIT_S, figures, size
 from tests.promises.promises_monitor import Monitor, monitoring
-from tests.promises.promises_rig import LIMIT_S, NODES, Cluster, Led, figures, size
 
 pytestmark = [pytest.mark.processes, pytest.mark.thorough, pytest.mark.timeout(LIMIT_S)]
 
@@ -28,9 +29,9 @@ def force(cluster: Cluster, led: Led, way: str) -> Led:
         cluster.kill(led.node)
         cluster.led(after=led)
     elif way == "pause":
-        cluster.say("pause", led.node)
+        cluster.control("pause", led.node)
         cluster.led(after=led)
-        cluster.say("resume", led.node)
+        cluster.control("resume", led.node)
     else:
         cluster.transfer(led)
         cluster.led(after=led)
@@ -39,7 +40,7 @@ def force(cluster: Cluster, led: Led, way: str) -> Led:
 
 def told(cluster: Cluster, *words: str) -> list[dict[str, Any]]:
     """Return what `zraft WORDS --json` prints, without the notes on standard error."""
-    output = cluster.place.zraft(*words, "--json", "--config", cluster.file, "--timeout", "30")
+    output = cluster.run(*words, "--json", "--config", cluster.file, "--timeout", "30").stdout
     found = json.loads(output[output.index("[") :])
     assert isinstance(found, list)
     return found

@@ -6,9 +6,9 @@ import sys
 import pytest
 
 from tests.awaiting import SOON_S, eventually
+from tests.measuring import LIMIT_S
 from tests.promises.promises_hosts import Host, Network, configure, entry, needs_namespaces, needs_strace
-from tests.promises.promises_rig import LIMIT_S, Place
-from tests.sandbox import ZRAFT
+from tests.sandbox import ZRAFT, Sandbox
 
 pytestmark = [pytest.mark.processes, pytest.mark.timeout(LIMIT_S), needs_namespaces]
 
@@ -40,7 +40,7 @@ def host(network: Network) -> Host:
     return made
 
 
-def test_silent_name_server_stops_no_majority(host: Host, place: Place):
+def test_silent_name_server_stops_no_majority(host: Host, place: Sandbox):
     configure(place, NAMED)
     *_, third = map(host.node, ("n1", "n2", "n3"))
     host.leader()
@@ -52,7 +52,7 @@ def test_silent_name_server_stops_no_majority(host: Host, place: Place):
     assert "started" in host.zraft("events", code=None)
 
 
-def test_commands_wait_for_a_slow_name_server(host: Host, place: Place):
+def test_commands_wait_for_a_slow_name_server(host: Host, place: Sandbox):
     configure(place, NAMED)
     for name in ("n1", "n2", "n3"):
         host.node(name)
@@ -65,7 +65,7 @@ def test_commands_wait_for_a_slow_name_server(host: Host, place: Place):
         host.zraft(*words.split())
 
 
-def test_start_waits_for_the_name_server(host: Host, place: Place):
+def test_start_waits_for_the_name_server(host: Host, place: Sandbox):
     configure(place, [entry(1, "late")])
     node = host.node("n1")
     eventually("it has tried", lambda: "name server" in host.output or node.poll(), SOON_S)
@@ -75,7 +75,7 @@ def test_start_waits_for_the_name_server(host: Host, place: Place):
 
 
 @needs_strace
-def test_refused_thread_ends_no_node(host: Host, place: Place):
+def test_refused_thread_ends_no_node(host: Host, place: Sandbox):
     configure(place, NAMED)
     first, _ = host.node("n1"), host.node("n2")
     host.leader(2)
@@ -85,7 +85,7 @@ def test_refused_thread_ends_no_node(host: Host, place: Place):
 
 
 @pytest.mark.parametrize("name", ["[::1]", "[fe80::1%line]", "six", "both"])
-def test_ipv6(host: Host, place: Place, name: str):
+def test_ipv6(host: Host, place: Sandbox, name: str):
     """The first address of the name "both" belongs to no host."""
     for address in ("fd00::1", "fe80::1"):
         host.run("ip", "address", "add", f"{address}/64", "dev", "line", "nodad")
@@ -97,26 +97,26 @@ def test_ipv6(host: Host, place: Place, name: str):
     host.zraft("kv", "put", "a", "1")
 
 
-def test_ipv4_listener_for_an_ipv6_endpoint_is_pointed_out(host: Host, place: Place):
+def test_ipv4_listener_for_an_ipv6_endpoint_is_pointed_out(host: Host, place: Sandbox):
     configure(place, [entry(1, "[::1]", listen="0.0.0.0")])
     host.node("n1")
     eventually("it names the fix", lambda: 'set listen: "[::]"' in host.output, SOON_S)
 
 
-def test_own_name_on_loopback_is_explained(host: Host, place: Place):
+def test_own_name_on_loopback_is_explained(host: Host, place: Sandbox):
     host.replace_file("/etc/hosts", "127.0.1.1 one\n10.0.0.2 two three\n")
     configure(place, NAMED)
     assert "/etc/hosts" in host.zraft("node", "run", "--id", "n1", code=2, within_s=20)
 
 
-def test_node_behind_a_published_port(host: Host, network: Network, place: Place):
+def test_node_behind_a_published_port(host: Host, network: Network, place: Sandbox):
     configure(place, [entry(1, "10.0.0.1", 9_000)])
     published = configure(place, [entry(1, "10.0.0.9")], "published.yaml")
     host.under("env", "ZRAFT_CONTAINER_PORT=9000").node("n1", "--config", published)
     network.host().leader(1)
 
 
-def test_changed_port_is_pointed_out(host: Host, place: Place):
+def test_changed_port_is_pointed_out(host: Host, place: Sandbox):
     configure(place, NAMED)
     *_, third = map(host.node, ("n1", "n2", "n3"))
     host.leader()
@@ -128,7 +128,7 @@ def test_changed_port_is_pointed_out(host: Host, place: Place):
     )
 
 
-def test_changed_own_address_is_pointed_out(host: Host, place: Place):
+def test_changed_own_address_is_pointed_out(host: Host, place: Sandbox):
     """After a restart at the new address, a command that follows the events finds the node again."""
     configure(place, NAMED)
     node = host.node("n1")

@@ -10,15 +10,15 @@ import pytest
 
 from tests.awaiting import SOON_S, eventually
 from tests.executables import write_script
+from tests.measuring import LIMIT_S
 from tests.promises.promises_hosts import Host, configure, local_nodes
-from tests.promises.promises_rig import LIMIT_S, Place
-from tests.sandbox import ZRAFT
+from tests.sandbox import ZRAFT, Sandbox
 from zraft.linux import is_readable
 
 pytestmark = [pytest.mark.processes, pytest.mark.timeout(LIMIT_S)]
 
 
-def test_output_without_utf8(here: Host, place: Place):
+def test_output_without_utf8(here: Host, place: Sandbox):
     here.up("--leader-script", write_script(place.path / "lead", "echo ☃"), nodes=1)
     here.zraft("kv", "put", "☃é😀", "1")
     cron = here.under("env", "PYTHONIOENCODING=ascii")
@@ -45,7 +45,7 @@ def test_output_is_whole_or_fails(here: Host, unbuffered: str):
         assert (len(pipe.read()), getting.wait()) == (300_000, 0)
 
 
-def test_closed_standard_input(here: Host, place: Place):
+def test_closed_standard_input(here: Host, place: Sandbox):
     here.up(nodes=2)
     here.zraft("cluster", "down")
     shutil.rmtree(place.path / ".zraft/data/n2")
@@ -53,13 +53,13 @@ def test_closed_standard_input(here: Host, place: Place):
         assert "standard input is closed" in here.under("sh", "-c", 'exec "$@" <&-', "sh").zraft(*words.split(), code=2)
 
 
-def test_files_in_the_current_directory_replace_no_module(here: Host, place: Place):
+def test_files_in_the_current_directory_replace_no_module(here: Host, place: Sandbox):
     for name in ("secrets", "yaml", "queue"):
         (place.path / f"{name}.py").write_text("raise SystemExit('not for zraft')")
     here.up(nodes=1)
 
 
-def test_hangup_is_an_orderly_stop(here: Host, place: Place):
+def test_hangup_is_an_orderly_stop(here: Host, place: Sandbox):
     configure(place, local_nodes(1))
     node = here.under("env", "--default-signal=HUP").node("n1")
     here.leader(1)
@@ -67,13 +67,13 @@ def test_hangup_is_an_orderly_stop(here: Host, place: Place):
     assert node.wait(SOON_S) == 0 and "SIGHUP" in here.output
 
 
-def test_byte_order_mark_is_named(here: Host, place: Place):
+def test_byte_order_mark_is_named(here: Host, place: Sandbox):
     script = write_script(place.path / "lead", "")
     script.write_text("#!/bin/sh\n", "utf-8-sig")
     assert "byte order mark" in here.zraft("cluster", "up", "--detach", "--leader-script", script, code=2)
 
 
-def test_failed_start_is_in_the_log_of_the_node(here: Host, place: Place):
+def test_failed_start_is_in_the_log_of_the_node(here: Host, place: Sandbox):
     directory = configure(place, local_nodes(2)).parent
     node = here.node("n1")
     eventually("it has data", lambda: here.statuses()["n1"].get("role"), SOON_S)
@@ -93,7 +93,7 @@ def test_failed_start_is_in_the_log_of_the_node(here: Host, place: Place):
     ],
     ids=["octal", "base 60", "tab"],
 )
-def test_trap_of_yaml_is_named(here: Host, place: Place, text: str, cause: str):
+def test_trap_of_yaml_is_named(here: Host, place: Sandbox, text: str, cause: str):
     file = configure(place, local_nodes(1))
     file.write_text(f"{file.read_text()}{text}\n")
     assert cause in here.zraft("status", code=2)

@@ -11,14 +11,15 @@ import pytest
 
 from tests.awaiting import SOON_S, alive, eventually
 from tests.executables import write_script
+from tests.measuring import LIMIT_S
 from tests.promises.promises_hosts import Host, configure, local_nodes, needs_strace
-from tests.promises.promises_rig import LIMIT_S, Place
+from tests.sandbox import Sandbox
 from zraft import config, linux
 
 pytestmark = [pytest.mark.processes, pytest.mark.timeout(LIMIT_S)]
 
 
-def test_thousand_idle_clients_at_the_usual_limit(here: Host, place: Place):
+def test_thousand_idle_clients_at_the_usual_limit(here: Host, place: Sandbox):
     here.under("prlimit", "--nofile=1024:4096").up(nodes=1)
     pid = here.leader(1)["pid"]
     linux.raise_file_limit()
@@ -42,7 +43,7 @@ def test_node_is_started_again_after_a_full_quota(here: Host):
     assert here.leader(1)["pid"] != pid
 
 
-def test_terminal_that_is_not_read(here: Host, place: Place):
+def test_terminal_that_is_not_read(here: Host, place: Sandbox):
     lead = write_script(place.path / "lead", f"yes {'x' * 3_000} | head -n 80; touch {place.path}/printed")
     configure(place, local_nodes(1), hooks={"leader": str(lead)})
     screen, terminal = os.openpty()
@@ -52,7 +53,7 @@ def test_terminal_that_is_not_read(here: Host, place: Place):
         here.zraft("kv", "put", "a", "1")
 
 
-def test_log_file_is_a_pipe_without_a_reader(here: Host, place: Place):
+def test_log_file_is_a_pipe_without_a_reader(here: Host, place: Sandbox):
     configure(place, local_nodes(1))
     os.mkfifo(place.path / "pipe")
     here.node("n1", "--log-file", "pipe")
@@ -61,7 +62,7 @@ def test_log_file_is_a_pipe_without_a_reader(here: Host, place: Place):
 
 @needs_strace
 @pytest.mark.parametrize("file", ["config/log/n1.log", "output"])
-def test_log_file_that_hangs(here: Host, place: Place, file: str):
+def test_log_file_that_hangs(here: Host, place: Sandbox, file: str):
     configure(place, local_nodes(1))
     node = here.node("n1", "--verbose")
     here.leader(1)
@@ -69,7 +70,7 @@ def test_log_file_that_hangs(here: Host, place: Place, file: str):
     here.zraft("kv", "put", "a", "1")
 
 
-def test_node_exits_while_its_errors_are_not_read(here: Host, place: Place):
+def test_node_exits_while_its_errors_are_not_read(here: Host, place: Sandbox):
     configure(place, local_nodes(1))
     screen, terminal = os.openpty()
     with open(screen), open(terminal):
@@ -80,7 +81,7 @@ def test_node_exits_while_its_errors_are_not_read(here: Host, place: Place):
 
 
 @pytest.mark.thorough
-def test_suspended_supervisor_still_counts(here: Host, place: Place):
+def test_suspended_supervisor_still_counts(here: Host, place: Sandbox):
     here.up(nodes=1)
     supervisor = int(here.zraft("cluster", "status").partition("supervisor ")[2].partition(")")[0])
     os.kill(supervisor, signal.SIGSTOP)
@@ -91,13 +92,13 @@ def test_suspended_supervisor_still_counts(here: Host, place: Place):
     assert "suspended" in here.zraft("cluster", "status", code=None)
 
 
-def test_long_directory_is_found_from_cron(here: Host, place: Place):
+def test_long_directory_is_found_from_cron(here: Host, place: Sandbox):
     directory = place.path / ("long" * 30)
     here.under("env", f"XDG_RUNTIME_DIR={place.path}").up("--dir", directory, nodes=1)
     here.under("env", "-u", "XDG_RUNTIME_DIR").zraft("cluster", "down", "--dir", directory)
 
 
-def test_other_python_is_pointed_out(here: Host, place: Place):
+def test_other_python_is_pointed_out(here: Host, place: Sandbox):
     """One node pretends to have the next version, once its libraries are loaded."""
     configure(place, local_nodes(2))
     pretending = (

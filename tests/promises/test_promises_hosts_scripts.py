@@ -14,15 +14,15 @@ import pytest
 
 from tests.awaiting import SOON_S, alive, eventually
 from tests.executables import write_script
+from tests.measuring import LIMIT_S, size
 from tests.promises.promises_hosts import Host, configure, local_nodes, needs_namespaces, needs_strace
-from tests.promises.promises_rig import LIMIT_S, Place, size
-from tests.sandbox import ZRAFT
+from tests.sandbox import ZRAFT, Sandbox
 from zraft import linux
 
 pytestmark = [pytest.mark.processes, pytest.mark.timeout(LIMIT_S)]
 
 
-def noted(place: Place) -> list[str]:
+def noted(place: Sandbox) -> list[str]:
     notes = place.path / "notes"
     return notes.read_text().splitlines() if notes.exists() else []
 
@@ -30,7 +30,7 @@ def noted(place: Place) -> list[str]:
 @pytest.mark.parametrize(
     "harm", ["full disk", "guard killed", "guard stopped", "script being written", "keeper killed"]
 )
-def test_address_is_given_back_before_it_is_taken(here: Host, place: Place, harm: str):
+def test_address_is_given_back_before_it_is_taken(here: Host, place: Sandbox, harm: str):
     take, give = (
         write_script(place.path / name, f'echo "{name} $ZRAFT_NODE" >> {place.path}/notes') for name in ("take", "give")
     )
@@ -64,7 +64,7 @@ def test_address_is_given_back_before_it_is_taken(here: Host, place: Place, harm
 
 
 @pytest.mark.parametrize("victim", ["guard", "keeper", "script"])
-def test_interrupted_cleanup_runs_again(here: Host, place: Place, victim: str):
+def test_interrupted_cleanup_runs_again(here: Host, place: Sandbox, victim: str):
     """The node is stopping, and the first attempt to give the address back hangs."""
     take = write_script(place.path / "take", f"touch {place.path}/taken; echo take >> {place.path}/notes")
     give = write_script(
@@ -83,7 +83,7 @@ def test_interrupted_cleanup_runs_again(here: Host, place: Place, victim: str):
 
 @needs_strace
 @pytest.mark.parametrize("failure", ["poll,?ppoll:error=ENOMEM", "timerfd_settime:error=EINVAL", "read:error=EIO"])
-def test_cleanup_survives_an_error_of_a_guard_without_a_node(here: Host, place: Place, failure: str):
+def test_cleanup_survives_an_error_of_a_guard_without_a_node(here: Host, place: Sandbox, failure: str):
     """The cleanup prints, which keeps the guard busy, until a moment after the error."""
     take = write_script(place.path / "take", f"touch {place.path}/taken")
     waits = "until grep -s INJECTED calls; do echo waits; sleep 0.05; done; sleep 0.3"
@@ -103,7 +103,7 @@ def test_cleanup_survives_an_error_of_a_guard_without_a_node(here: Host, place: 
 
 @pytest.mark.parametrize("command", ["node", "lock"])
 @pytest.mark.parametrize("limit", ["process", pytest.param("machine", marks=needs_strace)])
-def test_job_ends_while_no_file_can_be_opened(here: Host, place: Place, command: str, limit: str):
+def test_job_ends_while_no_file_can_be_opened(here: Host, place: Sandbox, command: str, limit: str):
     """It is a grandchild in a session of its own, and ignores SIGTERM."""
     inner = write_script(place.path / "job", f"echo $$ >> {place.path}/notes; exec sleep 1000")
     script = write_script(place.path / "lead", f"trap '' TERM; (setsid {inner} & wait) & wait")
@@ -122,7 +122,7 @@ def test_job_ends_while_no_file_can_be_opened(here: Host, place: Place, command:
     eventually("the job has ended", lambda: not alive(job), SOON_S)
 
 
-def holder(here: Host, place: Place) -> subprocess.Popen[str]:
+def holder(here: Host, place: Sandbox) -> subprocess.Popen[str]:
     """Start a node, and wait until it has made the file ``taken``, which its script ``give`` removes."""
     take, give = (
         write_script(place.path / "take", f"touch {place.path}/taken"),
@@ -135,7 +135,7 @@ def holder(here: Host, place: Place) -> subprocess.Popen[str]:
     return node
 
 
-def test_cleanup_that_cannot_start_yet_outlasts_a_stop(here: Host, place: Place):
+def test_cleanup_that_cannot_start_yet_outlasts_a_stop(here: Host, place: Sandbox):
     node = holder(here, place)
     with (place.path / "give").open("a"):
         node.terminate()
@@ -145,7 +145,7 @@ def test_cleanup_that_cannot_start_yet_outlasts_a_stop(here: Host, place: Place)
 
 
 @needs_strace
-def test_node_tries_again_to_replace_its_guard(here: Host, place: Place):
+def test_node_tries_again_to_replace_its_guard(here: Host, place: Sandbox):
     node = holder(here, place)
     here.inject(node.pid, "pipe2:error=ENFILE:when=1..2", threads=False)
     os.kill(linux.descendants(node.pid)[0], signal.SIGKILL)
@@ -153,7 +153,7 @@ def test_node_tries_again_to_replace_its_guard(here: Host, place: Place):
     assert not (place.path / "taken").exists()
 
 
-def test_signal_to_all_processes_loses_no_cleanup(here: Host, place: Place):
+def test_signal_to_all_processes_loses_no_cleanup(here: Host, place: Sandbox):
     """As by pkill. It ends the node."""
     node = holder(here, place)
     for pid in (node.pid, *linux.descendants(node.pid)):
@@ -179,7 +179,7 @@ def order_pipe(keeper: int) -> Path:
 
 
 @needs_namespaces
-def test_script_ends_with_a_hidden_proc(here: Host, place: Place):
+def test_script_ends_with_a_hidden_proc(here: Host, place: Sandbox):
     """Without its capabilities and its group, root may not look at other processes of root."""
     mounted = 'mount -t proc -o hidepid=1 proc /proc && exec "$@"'
     powerless = ["setpriv", "--bounding-set=-all", "--inh-caps=-all", "--regid=65534", "--clear-groups"]
@@ -196,7 +196,7 @@ def test_script_ends_with_a_hidden_proc(here: Host, place: Place):
 
 
 @pytest.mark.alone
-def test_endless_output_costs_no_leadership(here: Host, place: Place):
+def test_endless_output_costs_no_leadership(here: Host, place: Sandbox):
     """A slow processor loses heartbeat rounds from 500 lines a second on, so that many must not reach the node on any."""
     began = time.monotonic()
     small = here.under("taskset", "-c", str(min(os.sched_getaffinity(0))))
@@ -214,7 +214,7 @@ def test_endless_output_costs_no_leadership(here: Host, place: Place):
     assert lines_per_s < 500
 
 
-def test_default_covers_a_slewed_clock(here: Host, place: Place):
+def test_default_covers_a_slewed_clock(here: Host, place: Sandbox):
     """Chrony corrects a clock by up to 83,333 ppm."""
     program = "import sys; from zraft import config; print(config.load(sys.argv[1]).hooks.clock_drift_max)"
     assert float(here.run(sys.executable, "-c", program, configure(place, local_nodes(1)))) > 0.083_333
@@ -222,7 +222,7 @@ def test_default_covers_a_slewed_clock(here: Host, place: Place):
 
 @needs_strace
 @pytest.mark.thorough
-def test_snapshot_closes_only_open_descriptors(here: Host, place: Place):
+def test_snapshot_closes_only_open_descriptors(here: Host, place: Sandbox):
     """Without close_range(2), Python closes every possible descriptor, and some containers allow a billion."""
     configure(place, local_nodes(1), storage={"snapshot_bytes": 1 << 16})
     here.under("prlimit", "--nofile=4096").failing("close_range:error=ENOSYS", also="close").node("n1")

@@ -5,9 +5,9 @@ import time
 import pytest
 
 from tests.awaiting import FINE_PAUSE_S, SOON_S, eventually
+from tests.measuring import LIMIT_S, figures, size
 from tests.promises.promises_hosts import Host, Network, configure, entry, needs_namespaces
-from tests.promises.promises_rig import LIMIT_S, Place, figures, size
-from tests.sandbox import ZRAFT
+from tests.sandbox import ZRAFT, Sandbox
 
 pytestmark = [pytest.mark.processes, pytest.mark.timeout(LIMIT_S), needs_namespaces]
 
@@ -16,7 +16,7 @@ DISTANT = {"heartbeat": {"interval_ms": 200}, "election": {"timeout_lower_ms": 1
 PATIENT = ("--timeout", "50")
 
 
-def distant_client(network: Network, place: Place, rate: str, round_trip_s: float) -> tuple[Host, Host]:
+def distant_client(network: Network, place: Sandbox, rate: str, round_trip_s: float) -> tuple[Host, Host]:
     """Start three nodes on one host; return it, and another one."""
     network.round_trip_s = round_trip_s
     near, far = network.host(rate), network.host(rate)
@@ -31,7 +31,7 @@ def distant_client(network: Network, place: Place, rate: str, round_trip_s: floa
     ("rate", "round_trip_s", "length"),
     [("12mbit", 0.0, 7_000_000), pytest.param("1mbit", 0.2, 1 << 20, marks=pytest.mark.thorough)],
 )
-def test_long_value_crosses_once(network: Network, place: Place, rate: str, round_trip_s: float, length: int):
+def test_long_value_crosses_once(network: Network, place: Sandbox, rate: str, round_trip_s: float, length: int):
     _, far = distant_client(network, place, rate, round_trip_s)
     began = time.monotonic()
     far.zraft("kv", "put", "long", "-", *PATIENT, given="x" * length)
@@ -40,7 +40,7 @@ def test_long_value_crosses_once(network: Network, place: Place, rate: str, roun
     assert network.carried < 2.5 * length
 
 
-def test_distant_client_sees_status_and_changes(network: Network, place: Place):
+def test_distant_client_sees_status_and_changes(network: Network, place: Sandbox):
     near, far = distant_client(network, place, "1mbit", 0.2)
     far.leader()
     value = "x" * size(10, 1 << 20)
@@ -50,7 +50,7 @@ def test_distant_client_sees_status_and_changes(network: Network, place: Place):
 
 
 @pytest.mark.thorough
-def test_other_commands_of_a_distant_client(network: Network, place: Place):
+def test_other_commands_of_a_distant_client(network: Network, place: Sandbox):
     near, far = distant_client(network, place, "1mbit", 0.2)
     near.zraft("kv", "put", "long", "-", given="x" * (1 << 20))
     for words in ("leader", "leaders", "elections", "events", "member list", "lock job --ttl 20 -- true"):
@@ -59,7 +59,7 @@ def test_other_commands_of_a_distant_client(network: Network, place: Place):
     assert network.carried < 1.5 * (1 << 20)
 
 
-def test_long_value_costs_no_leadership(network: Network, place: Place):
+def test_long_value_costs_no_leadership(network: Network, place: Sandbox):
     """It takes the leader several election timeouts to send it."""
     network.round_trip_s = 0.2
     hosts = {f"n{n}": network.host("1mbit") for n in (1, 2, 3)}
@@ -75,7 +75,7 @@ def test_long_value_costs_no_leadership(network: Network, place: Place):
 
 @pytest.mark.thorough
 @pytest.mark.parametrize("snapshot_bytes", [1 << 16, 1 << 24], ids=["by a snapshot", "by entries"])
-def test_distant_node_catches_up(network: Network, place: Place, snapshot_bytes: int):
+def test_distant_node_catches_up(network: Network, place: Sandbox, snapshot_bytes: int):
     network.round_trip_s = 0.2
     near, far = network.host("1mbit"), network.host("1mbit")
     nodes = [entry(1, "10.0.0.1"), entry(2, "10.0.0.1"), entry(3, "10.0.0.2", priority=0)]
@@ -96,7 +96,7 @@ def test_distant_node_catches_up(network: Network, place: Place, snapshot_bytes:
     assert network.carried - before < 1_600_000
 
 
-def test_leader_whose_long_packets_are_lost_is_replaced(network: Network, place: Place):
+def test_leader_whose_long_packets_are_lost_is_replaced(network: Network, place: Sandbox):
     """Its heartbeats are short enough."""
     hosts = {f"n{n}": network.host() for n in (1, 2, 3)}
     configure(place, [entry(n, f"10.0.0.{n}") for n in (1, 2, 3)])

@@ -15,11 +15,11 @@ import yaml
 
 from tests.awaiting import SOON_S, eventually
 from tests.executables import write_script
+from tests.measuring import LIMIT_S
 from tests.ports import free_port, free_ports_in_a_row
 from tests.promises.promises_hosts import Host
 from tests.promises.promises_joined import init, listen, members, on
-from tests.promises.promises_rig import LIMIT_S, Place
-from tests.sandbox import ZRAFT
+from tests.sandbox import ZRAFT, Sandbox
 from zraft import Client, config
 from zraft.client.admin.tokens import ask_to_join, read_token
 from zraft.config.members import read_members
@@ -38,7 +38,7 @@ def files_of(directory: Path) -> dict[Path, bytes]:
     return {path: path.read_bytes() for path in directory.rglob("*") if path.is_file()}
 
 
-def test_commands_work_while_the_own_node_is_down(here: Host, place: Place):
+def test_commands_work_while_the_own_node_is_down(here: Host, place: Sandbox):
     """The files of a were written before the others joined, both at once and with the name of the same machine."""
     token = init(here)
     joins = [here.start(*ZRAFT, "join", token, "--dir", name, *listen()) for name in "bc"]
@@ -75,7 +75,7 @@ def test_commands_work_while_the_own_node_is_down(here: Host, place: Place):
     here.zraft("join", token, "--dir", "e", "--id", "e", *listen(), "--no-start")  # The follower a names the leader.
 
 
-def test_first_node_without_data_founds_no_second_cluster(here: Host, place: Place):
+def test_first_node_without_data_founds_no_second_cluster(here: Host, place: Sandbox):
     a = on(here, "a")
     token = init(here, "--no-start")
     assert not [line for line in place.remains().values() if "zraft" in line]
@@ -98,7 +98,7 @@ def test_first_node_without_data_founds_no_second_cluster(here: Host, place: Pla
     a.zraft("kv", "put", "k", "v", "--timeout", "1", code=3)
 
 
-def test_join_can_be_repeated_at_any_point(here: Host, place: Place):
+def test_join_can_be_repeated_at_any_point(here: Host, place: Sandbox):
     token, at = init(here), listen()
     join, b = ("join", token, "--dir", "b", *at), place.path / "b"
     for lost in (("cluster.yaml", "members.json", "secret"), ("cluster.yaml",), ()):
@@ -125,7 +125,7 @@ def test_join_can_be_repeated_at_any_point(here: Host, place: Place):
     assert members(place) == {"a": "voter", name: "voter"}, "with the same name and address"
 
 
-def test_secret_leaves_only_for_a_committed_learner_that_has_never_run(here: Host, place: Place):
+def test_secret_leaves_only_for_a_committed_learner_that_has_never_run(here: Host, place: Sandbox):
     """Promotions are manual here, so b is a learner that runs, and then the voter that a needs."""
     token = init(here.under("env", "ZRAFT_MEMBERSHIP_PROMOTE=manual", "ZRAFT_ELECTION_TIMEOUT_UPPER_MS=3000"))
     assert "zraft member promote b" in here.zraft("join", token, "--dir", "b", "--id", "b", *listen())
@@ -139,7 +139,7 @@ def test_secret_leaves_only_for_a_committed_learner_that_has_never_run(here: Hos
 
 
 @pytest.mark.thorough
-def test_backup_is_restored_onto_several_machines(here: Host, place: Place):
+def test_backup_is_restored_onto_several_machines(here: Host, place: Sandbox):
     """The log has no address of the restored node, as with nodes that a configuration lists. Only b's file has it."""
     init(here)
     here.zraft("kv", "put", "k", "v", "--dir", "a")
@@ -155,7 +155,7 @@ def test_backup_is_restored_onto_several_machines(here: Host, place: Place):
         assert [each.endpoints is not None for each in client.members.list().members] == [True, True]
 
 
-def test_token_takes_over_no_member(here: Host, place: Place):
+def test_token_takes_over_no_member(here: Host, place: Sandbox):
     token = read_token(init(here), "")
     own = config.load(place.path / "a" / "cluster.yaml", env={}).nodes[0]
     first = Endpoints(own.peer, own.client, own.events)
@@ -171,7 +171,7 @@ def test_token_takes_over_no_member(here: Host, place: Place):
     assert members(place) == {"a": "voter"}
 
 
-def test_tokens_expire_and_are_revoked(here: Host, place: Place):
+def test_tokens_expire_and_are_revoked(here: Host, place: Sandbox):
     first, a = init(here), on(here, "a")
     short, other = (json.loads(a.zraft("token", "create", "--json", "--ttl", ttl)) for ttl in ("1", "600"))
     assert 3_500 < read_token(first, "").ends_s - time.time() <= 3_600
@@ -197,7 +197,7 @@ def test_tokens_expire_and_are_revoked(here: Host, place: Place):
     assert list(members(place)) == ["a", "b", "c", "d"]
 
 
-def test_init_and_join_destroy_nothing(here: Host, place: Place):
+def test_init_and_join_destroy_nothing(here: Host, place: Sandbox):
     (place.path / "a" / "lost+found").mkdir(parents=True)
     token = init(here, "--no-start")
     here.zraft("init", "--name", "prod", "--dir", "other", *listen(), "--no-start")
@@ -228,7 +228,7 @@ def test_init_and_join_destroy_nothing(here: Host, place: Place):
         ("--listen {free} --leader-script missing", "missing"),
     ],
 )
-def test_init_explains_a_mistake_and_writes_nothing(place: Place, words: str, says: str):
+def test_init_explains_a_mistake_and_writes_nothing(place: Sandbox, words: str, says: str):
     first = free_ports_in_a_row(3)
     with socket.create_server(("127.0.0.1", first + 2)):
         given = words.format(busy=f"tcp://127.0.0.1:{first}", free=listen()[1]).split()
@@ -237,7 +237,7 @@ def test_init_explains_a_mistake_and_writes_nothing(place: Place, words: str, sa
     assert not (place.path / ".zraft").exists()
 
 
-def test_leader_script_that_a_host_lacks_is_missed_aloud(here: Host, place: Place):
+def test_leader_script_that_a_host_lacks_is_missed_aloud(here: Host, place: Sandbox):
     script = write_script(place.path / "job", "exec sleep 600")
     invitation = here.zraft("init", "--name", "prod", "--dir", "a", "--id", "a", *listen(), "--leader-script", "job")
     (token,) = re.findall(rf"zraft join (\w+) --listen tcp://HOST:PORT --leader-script {script}\n", invitation)

@@ -6,9 +6,9 @@ import time
 
 import pytest
 
-from tests.cluster.cluster_rig import lent
+from tests.cluster.cluster_rig import temporary_cluster
+from tests.measuring import size
 from tests.promises import records
-from tests.promises.promises_rig import size
 from zraft import Client
 
 COUNT = size(50_000, 1_000_000)
@@ -19,7 +19,7 @@ AT_ONCE = 5_000
 @pytest.mark.alone
 @pytest.mark.timeout(900)
 def test_backup_of_a_large_class_costs_no_election_and_restores() -> None:
-    with lent("zl") as made:
+    with temporary_cluster("zl") as made:
         shutil.copy(records.__file__, made.place)
         made.run("cluster", "up", "--nodes", "3", "--detach", "--machine", "records:Records")
         made.remember()
@@ -28,7 +28,9 @@ def test_backup_of_a_large_class_costs_no_election_and_restores() -> None:
             while machine.add(AT_ONCE) < COUNT:
                 client.kv.put("load", b"x")
             terms, began, calls = {each.term for each in client.status().values()}, time.monotonic(), 0
-            saving = subprocess.Popen([*made.zraft, "snapshot", "save", "backup"], cwd=made.place, env=made.environment)
+            saving = subprocess.Popen(
+                [*made.command, "snapshot", "save", "backup"], cwd=made.place, env=made.environment
+            )
             made.pids.add(saving.pid)
             while saving.poll() is None:
                 client.kv.put("load", b"x")

@@ -12,8 +12,10 @@ import msgspec
 import pytest
 
 from tests.awaiting import SOON_S, eventually
-from tests.promises.promises_rig import LIMIT_S, Cluster, Worker, figures, size
+from tests.cluster.cluster_rig import Cluster
+from tests.measuring import LIMIT_S, figures, size
 from tests.sandbox import ZRAFT
+from tests.worker import Worker
 from zraft import Client
 from zraft.client.transactions import Compare, Delete, Get, Nested, Put, encoded
 from zraft.client.transport.status import ask_nodes
@@ -124,15 +126,15 @@ def test_heaviest_requests_cause_no_election(cluster: Cluster) -> None:
                         future.result()
                         seen[name] += 1
         assert not lock.lost.is_set() and other.kv.list("held/")[0].create_revision == lock.token
-        assert cluster.whole(3) == led and not any(row["restarts"] for row in cluster.processes().values())
+        assert cluster.whole(3) == led and not any(row["restarts"] for row in cluster.status().values())
         figures("load", f"longest turn {longest_turn_ms(cluster):.0f} ms; done in {SECONDS} s: {dict(seen)}")
         assert seen["changes"] and seen["large deletes"] and len(seen.keys() & requests.keys()) > len(requests) / 2
         other.kv.put("last", b"before")
-    cluster.say("down")
+    cluster.control("down")
     cluster.up(nodes=3)
     with cluster.client(100) as client:
         assert client.kv.get("last") == b"before" and client.kv.put("last", b"after")
-    assert not any(row["restarts"] for row in cluster.processes().values())
+    assert not any(row["restarts"] for row in cluster.status().values())
 
 
 def large_values(client: Client, numbers: Iterator[int]) -> list[Future]:
@@ -159,7 +161,7 @@ def test_writing_without_end_is_refused_in_time(cluster: Cluster) -> None:
     cap_mib = (memory.BASE_BYTES + memory.COPIES * (quota + history) + memory.PERIODS * 16 * MIB) // MIB
     up = [*ZRAFT, *map(str, cluster.up_words("--detach", nodes=3))]
     capped = ["sh", "-c", f'ulimit -d {cap_mib << 10}; exec "$@"', "sh", *up]
-    with cluster.place.running_command(capped, cluster.place.path, **limits) as process:
+    with cluster.sandbox.running_command(capped, cluster.place, **limits) as process:
         assert process.wait(90) == 0
     numbers, peaks = itertools.count(1), {}
     with cluster.client() as client:
@@ -175,10 +177,10 @@ def test_writing_without_end_is_refused_in_time(cluster: Cluster) -> None:
                     await_all([client.kv.submit_put(f"k/{first + n % 8}", bytes(MIB)) for n in range(50)])
             eventually(
                 "a warning",
-                lambda: all("% of its quota" in "".join(row["warnings"]) for row in cluster.told().values()),
+                lambda: all("% of its quota" in "".join(row["warnings"]) for row in cluster.reports().values()),
                 SOON_S,
             )
-            peaks[write.__name__] = max(peak_mib(row["pid"]) for row in cluster.processes().values())
+            peaks[write.__name__] = max(peak_mib(row["pid"]) for row in cluster.status().values())
             client.kv.transaction(then=[Delete("k/", prefix=True)])
             if write is leases:
                 await_all([client.submit_command(kv.MACHINE, kv.encode(kv.Revoke(first + n))) for n in range(3_000)])
@@ -186,5 +188,5 @@ def test_writing_without_end_is_refused_in_time(cluster: Cluster) -> None:
             client.kv.delete("again")
         assert not lock.lost.is_set()
     figures("quota", f"quota {quota // MIB} MiB, cap {cap_mib} MiB, peak of a node so far in MiB: {peaks}")
-    assert not any(row["restarts"] for row in cluster.processes().values())
-    assert not [line for line in cluster.place.log_lines() if "does not fit the memory" in line]
+    assert not any(row["restarts"] for row in cluster.status().values())
+    assert not [line for line in cluster.sandbox.log_lines() if "does not fit the memory" in line]

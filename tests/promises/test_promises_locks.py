@@ -11,10 +11,11 @@ from typing import NamedTuple
 import pytest
 
 from tests.awaiting import eventually
+from tests.cluster.cluster_rig import Cluster, Led
 from tests.executables import write_script
-from tests.promises.promises_rig import LIMIT_S, Cluster, Led, Place, figures, size
+from tests.measuring import LIMIT_S, figures, size
 from tests.relay import Relay
-from tests.sandbox import ZRAFT
+from tests.sandbox import ZRAFT, Sandbox
 
 pytestmark = [
     pytest.mark.processes,
@@ -48,7 +49,7 @@ class Line(NamedTuple):
 class Locks:
     """For each name a command that holds the lock, and one that waits."""
 
-    def __init__(self, cluster: Cluster, place: Place) -> None:
+    def __init__(self, cluster: Cluster, place: Sandbox) -> None:
         self.cluster, self.place = cluster, place
         self.script = write_script(place.path / "holder.sh", HOLDER)
         self.told = place.path / "told"
@@ -105,14 +106,14 @@ def harm_node(cluster: Cluster, fault: str, led: Led) -> Callable[[], object]:
         cluster.kill(node)
         return lambda: None
     if how == "stopped":
-        pid = cluster.processes()[node]["pid"]
+        pid = cluster.status()[node]["pid"]
         os.kill(pid, signal.SIGSTOP)
         return lambda: os.kill(pid, signal.SIGCONT)
-    cluster.say("isolate", node)
-    return lambda: cluster.say("heal")
+    cluster.control("isolate", node)
+    return lambda: cluster.control("heal")
 
 
-def test_commands_of_a_name_never_overlap(cluster: Cluster, place: Place):
+def test_commands_of_a_name_never_overlap(cluster: Cluster, place: Sandbox):
     cluster.up(nodes=3)
     locks = Locks(cluster, place)
     names = [f"job{number}" for number in range(NAMES)]

@@ -17,10 +17,10 @@ import pytest
 
 from tests.awaiting import eventually
 from tests.executables import write_script
+from tests.measuring import LIMIT_S, figures, size
 from tests.promises.promises_bridge import Bridge, Machine, needs_bridge
 from tests.promises.promises_ledger import Ledger
-from tests.promises.promises_rig import LIMIT_S, Place, figures, size
-from tests.sandbox import ROOT
+from tests.sandbox import ROOT, Sandbox
 from zraft import Client
 from zraft.errors import OutcomeUnknown, Unavailable
 from zraft.simulation.checkers.linearizability import NEVER, Call, Verdict, judge
@@ -40,7 +40,7 @@ def init(machine: Machine, *words: Any) -> str:
     return json.loads(machine.zraft("init", "--name", "prod", *listen(machine), "--json", *words))["token"]
 
 
-def test_page_of_the_manual_works_as_written(bridge: Bridge, place: Place):
+def test_page_of_the_manual_works_as_written(bridge: Bridge, place: Sandbox):
     """Each line runs on the machine that its prompt names, beside the configuration of a checkout."""
     page = (ROOT / "zraft" / "docs" / "hosts.md").read_text()
     lines = "".join(re.findall(r"^```sh\n(.*?)^```$", page, re.DOTALL | re.MULTILINE)).splitlines()
@@ -121,7 +121,7 @@ def verdict(history: list[Seen], **limits: int) -> Verdict:
     return judge([call(seen) for seen in history if seen.returned != NEVER or seen.value in read], **limits)
 
 
-def test_cuts_under_load_and_a_restart_of_all(bridge: Bridge, place: Place):
+def test_cuts_under_load_and_a_restart_of_all(bridge: Bridge, place: Sandbox):
     place.environment["ZRAFT_HOOKS_GRACE_MS"] = "500"
     *nodes, outside = a, b, c, _ = [bridge.machine(name) for name in ("a", "b", "c", "outside")]
     with Ledger(place) as ledger:

@@ -6,7 +6,8 @@ from functools import partial
 import pytest
 
 from tests.awaiting import eventually
-from tests.promises.promises_rig import LIMIT_S, Cluster, Led, figures, size
+from tests.cluster.cluster_rig import Cluster, Led
+from tests.measuring import LIMIT_S, figures, size
 from zraft import Client
 from zraft.client.escort import Step
 
@@ -22,7 +23,7 @@ Twenty steps must take longer than half a second, the time to find the leader wh
 
 def test_march_survives_death_of_leaders_and_client(cluster: Cluster):
     # For the supervisor: with the default, nodes that are killed so often would restart after half a minute.
-    cluster.place.environment["ZRAFT_SUPERVISOR_BACKOFF_UPPER_MS"] = "400"
+    cluster.environment["ZRAFT_SUPERVISOR_BACKOFF_UPPER_MS"] = "400"
     cluster.up()
     led = cluster.whole()
     took: list[float] = []
@@ -49,7 +50,7 @@ def march(cluster: Cluster, client: Client, number: int, led: Led) -> Led:
     """Start a march, kill its client and several leaders on the way, wait for its end; return the leader."""
     before, goal = number * STEPS, (0 if number % 2 else STEPS, 0)
     words = ["--to", str(goal[0]), str(goal[1]), "--every-ms", str(EVERY_MS), "--config", cluster.file]
-    with cluster.place.running("escort", "march", *words) as process:
+    with cluster.sandbox.running("escort", "march", *words) as process:
         assert process.stdout is not None
         assert process.stdout.readline().startswith(f"march {number + 1} to [{goal[0]}, 0]")
         for kill in range(1, KILLS + 1):

@@ -6,7 +6,9 @@ from contextlib import ExitStack
 import pytest
 
 from tests.awaiting import eventually
-from tests.promises.promises_rig import LIMIT_S, Cluster, Worker, figures, percentile, size
+from tests.cluster.cluster_rig import Cluster
+from tests.measuring import LIMIT_S, figures, percentile, size
+from tests.worker import Worker
 from zraft import Client
 from zraft.raft.types import NodeId
 
@@ -66,16 +68,16 @@ def voters(client: Client) -> list[NodeId]:
 
 def change(cluster: Cluster, client: Client) -> None:
     """Add nodes, replace some, and remove nodes again."""
-    cluster.say("add", str(LARGE - SMALL), "--timeout", str(STEP_S))
+    cluster.control("add", str(LARGE - SMALL), "--timeout", str(STEP_S))
     assert len(voters(client)) == LARGE
     for old in voters(client)[:REPLACED]:
-        cluster.say("add", "--timeout", str(STEP_S))
-        cluster.say("remove", old, "--timeout", str(STEP_S))
+        cluster.control("add", "--timeout", str(STEP_S))
+        cluster.control("remove", old, "--timeout", str(STEP_S))
         left = voters(client)
         assert old not in left and len(left) == LARGE
     while len(left := voters(client)) > SMALL:
-        cluster.say("remove", "leader" if len(left) % 2 else left[0], "--timeout", str(STEP_S))
-    assert set(cluster.processes()) == set(left)
+        cluster.control("remove", "leader" if len(left) % 2 else left[0], "--timeout", str(STEP_S))
+    assert set(cluster.status()) == set(left)
 
 
 def move(cluster: Cluster, client: Client) -> None:
@@ -86,7 +88,7 @@ def move(cluster: Cluster, client: Client) -> None:
             if client.members.list().leader == node:
                 continue
             try:
-                cluster.place.zraft("leader", "--transfer", node, "--config", cluster.file)
+                cluster.run("leader", "--transfer", node, "--config", cluster.file)
             except AssertionError as error:
                 assert "exit code 1" in str(error), error  # The node did not catch up in time, which is allowed.
                 continue

@@ -5,7 +5,9 @@ import time
 import pytest
 
 from tests.awaiting import FINE_PAUSE_S, SOON_S, eventually
-from tests.promises.promises_rig import LIMIT_S, NODES, Cluster, Led, Worker, figures, median, size
+from tests.cluster.cluster_rig import NODES, Cluster, Led
+from tests.measuring import LIMIT_S, figures, median, size
+from tests.worker import Worker
 from zraft import Client
 
 pytestmark = [pytest.mark.processes, pytest.mark.alone, pytest.mark.timeout(LIMIT_S)]
@@ -50,7 +52,7 @@ def test_two_stopped_followers_catch_up_in_two_seconds(cluster: Cluster):
         writes = Writes(client)
         with Worker(writes.step):
             for node in away:
-                cluster.say("stop", node)
+                cluster.control("stop", node)
             before = writes.done
             eventually(f"{WRITES} writes go on", lambda: writes.done >= before + WRITES, 120)
             assert cluster.whole(len(NODES) - 2) == led
@@ -70,7 +72,7 @@ def test_two_stopped_followers_catch_up_in_two_seconds(cluster: Cluster):
 def caught_up(cluster: Cluster, led: Led, node: str) -> float:
     """Start a node; return the seconds until it has applied all entries committed before its start."""
     began = time.monotonic()
-    with cluster.place.running("cluster", "start", node, "--dir", cluster.directory) as start:
+    with cluster.sandbox.running("cluster", "start", node, "--dir", cluster.directory) as start:
         goal = cluster.statuses(led.node)[led.node].commit_index
 
         def there() -> bool:
@@ -89,11 +91,11 @@ def test_two_paused_nodes_do_not_slow_writes_down(cluster: Cluster):
     with cluster.client() as client:
         before = put_times(client)
         for node in two_followers(led):
-            cluster.say("pause", node)
+            cluster.control("pause", node)
         during = put_times(client)
         assert cluster.whole(len(NODES) - 2) == led
         for node in two_followers(led):
-            cluster.say("resume", node)
+            cluster.control("resume", node)
         assert cluster.whole() == led
         after = put_times(client)
     ratio = median(during) / median(before)
@@ -124,9 +126,9 @@ def test_repeatedly_paused_follower_changes_no_leader(cluster: Cluster):
         writes = Writes(client)
         with Worker(writes.step):
             for _ in range(PAUSES):
-                cluster.say("pause", follower)
+                cluster.control("pause", follower)
                 time.sleep(PAUSED_S)  # The length of the pause.
-                cluster.say("resume", follower)
+                cluster.control("resume", follower)
                 time.sleep(PERIOD_S - PAUSED_S)  # The time between two.
     assert cluster.whole(MANY) == led
     figures(

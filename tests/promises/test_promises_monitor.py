@@ -3,8 +3,9 @@
 import pytest
 
 from tests.awaiting import SOON_S, eventually
+from tests.cluster.cluster_rig import Cluster, Led
+from tests.measuring import LIMIT_S, figures, median, percentile, size
 from tests.promises.promises_monitor import Monitor, monitoring
-from tests.promises.promises_rig import LIMIT_S, Cluster, Led, figures, median, percentile, size
 
 pytestmark = [pytest.mark.processes, pytest.mark.alone, pytest.mark.timeout(LIMIT_S)]
 

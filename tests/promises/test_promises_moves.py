@@ -11,12 +11,12 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from tests.awaiting import SOON_S, eventually
+from tests.measuring import LIMIT_S, figures
 from tests.ports import free_ports_in_a_row
 from tests.promises.promises_bridge import Bridge, Machine, needs_bridge
 from tests.promises.promises_hosts import Host
 from tests.promises.promises_joined import init, listen, members, on
-from tests.promises.promises_rig import LIMIT_S, Place, figures
-from tests.sandbox import ROOT
+from tests.sandbox import ROOT, Sandbox
 from zraft import Client
 from zraft.errors import OutcomeUnknown, Unavailable
 
@@ -97,7 +97,7 @@ def test_one_host_and_then_all_get_new_addresses_under_load(bridge: Bridge):
     figures("moves", f"{len(acknowledged)} acknowledged puts, none lost")
 
 
-def readdress(place: Place, directory: str) -> str:
+def readdress(place: Sandbox, directory: str) -> str:
     """Give a stopped node three other ports in its configuration; return its new address."""
     file, port = place.path / directory / "cluster.yaml", free_ports_in_a_row(3)
     ports = itertools.count(port)
@@ -105,7 +105,7 @@ def readdress(place: Place, directory: str) -> str:
     return f"tcp://127.0.0.1:{port}"
 
 
-def test_clone_counts_only_after_the_original_and_clients_follow(here: Host, place: Place):
+def test_clone_counts_only_after_the_original_and_clients_follow(here: Host, place: Sandbox):
     token = init(here)
     for name in "bc":
         here.zraft("join", token, "--dir", name, "--id", name, *listen())
@@ -132,7 +132,7 @@ def test_clone_counts_only_after_the_original_and_clients_follow(here: Host, pla
     assert c.zraft("kv", "get", "key") == "value"
 
 
-def test_two_voters_need_the_command_and_recovery_takes_the_present_address(here: Host, place: Place):
+def test_two_voters_need_the_command_and_recovery_takes_the_present_address(here: Host, place: Sandbox):
     here.zraft("join", init(here), "--dir", "b", "--id", "b", *listen())
     a, b = on(here, "a"), on(here, "b")
     a.zraft("kv", "put", "key", "value")

@@ -9,10 +9,12 @@ from functools import partial
 import pytest
 
 from tests.awaiting import FINE_PAUSE_S, SOON_S, alive, eventually
+from tests.cluster.cluster_rig import Cluster, Led
+from tests.measuring import LIMIT_S, figures, size
 from tests.promises import promises_overlaps
 from tests.promises.promises_harm import Victim
 from tests.promises.promises_ledger import ROLES, Ledger, Line
-from tests.promises.promises_rig import LIMIT_S, Cluster, Led, Place, figures, size
+from tests.sandbox import Sandbox
 from zraft import linux
 from zraft.raft.types import NodeId
 
@@ -24,13 +26,13 @@ SLEEPERS = 4
 """Processes of a leader script that leaves its group: the script, and three in other sessions."""
 
 
-def test_leader_scripts_never_overlap(place: Place) -> None:
+def test_leader_scripts_never_overlap(place: Sandbox) -> None:
     done = promises_overlaps.run(place, TRIALS, seed=1, nodes=3, say=print)
     figures("overlaps", "\n".join(promises_overlaps.summary(done)))
     assert [wrong for trial in done for wrong in trial.wrong] == []
 
 
-def test_overlap_is_detected(place: Place) -> None:
+def test_overlap_is_detected(place: Sandbox) -> None:
     """Also if only a child in another session is left of the first script."""
     with Ledger(place) as ledger, ExitStack() as scripts:
         ledger.mode("leaves its group")
@@ -49,7 +51,7 @@ def test_overlap_is_detected(place: Place) -> None:
     place.gone(SOON_S)
 
 
-def test_sigkill_of_node_and_guard_leaves_no_process(cluster: Cluster, place: Place) -> None:
+def test_sigkill_of_node_and_guard_leaves_no_process(cluster: Cluster, place: Sandbox) -> None:
     """Also no grandchild in another session. The restarted node finishes the interrupted run."""
     with Ledger(place) as ledger:
         ledger.mode("ignores SIGTERM and leaves its group")
@@ -85,6 +87,6 @@ def recovered(lines: list[Line], node: NodeId) -> bool:
     return (told[-1].what, told[-1].more) == ("follower", "recovery")
 
 
-def sleepers_live(place: Place, victim: Victim) -> bool:
+def sleepers_live(place: Sandbox, victim: Victim) -> bool:
     remains = place.remains()
     return sum("sleep 1000" in remains.get(pid, "") for pid in linux.descendants(victim.pid)) == SLEEPERS

@@ -8,7 +8,9 @@ import pytest
 import zmq
 
 from tests.awaiting import FINE_PAUSE_S, SOON_S, eventually
-from tests.promises.promises_rig import LIMIT_S, Cluster, Worker, figures, size
+from tests.cluster.cluster_rig import Cluster
+from tests.measuring import LIMIT_S, figures, size
+from tests.worker import Worker
 from zraft import Client
 from zraft.machines.kv import commands
 from zraft.wire.codec import REPLY_KINDS, Codec
@@ -118,7 +120,7 @@ def test_paused_leader_serves_no_stale_read(cluster: Cluster):
         stack.enter_context(Worker(lambda: register.write(clients[0])))
         for reader in readers:
             stack.enter_context(Worker(reader.step))
-        cluster.say("pause", old.node)
+        cluster.control("pause", old.node)
         frozen = time.monotonic()
         new = cluster.led(after=old)
         replaced_s = time.monotonic() - frozen
@@ -129,7 +131,7 @@ def test_paused_leader_serves_no_stale_read(cluster: Cluster):
             letters.send()
             time.sleep(0.005)
         assert not letters.last_answered()
-        cluster.say("resume", old.node)
+        cluster.control("resume", old.node)
         resumed = time.monotonic()
         eventually(f"{old.node} follows", lambda: follows(cluster, old.node, new.term), SOON_S, pause_s=FINE_PAUSE_S)
         yielded_s = time.monotonic() - resumed

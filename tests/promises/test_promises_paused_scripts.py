@@ -3,20 +3,22 @@
 import pytest
 
 from tests.awaiting import SOON_S
+from tests.cluster.cluster_rig import Cluster
+from tests.measuring import LIMIT_S
 from tests.promises.promises_ledger import Ledger
-from tests.promises.promises_rig import LIMIT_S, Cluster, Place
+from tests.sandbox import Sandbox
 
 pytestmark = [pytest.mark.processes, pytest.mark.timeout(LIMIT_S)]
 
 
 @pytest.fixture
-def ledger(place: Place) -> Ledger:
+def ledger(place: Sandbox) -> Ledger:
     place.environment["ZRAFT_HOOKS_GRACE_MS"] = "300"
     return Ledger(place)
 
 
 def scripts_are(cluster: Cluster, verb: str) -> None:
-    cluster.place.zraft("hooks", verb, "--config", cluster.file)
+    cluster.run("hooks", verb, "--config", cluster.file)
 
 
 @pytest.mark.parametrize(
@@ -33,11 +35,11 @@ def test_removed_node_ends_paused_leader_script(cluster: Cluster, ledger: Ledger
             cluster.transfer(led)
             cluster.led(after=led)
         elif how == "hangs":
-            cluster.say("pause", first.node)
+            cluster.control("pause", first.node)
             cluster.led(after=led)
-        cluster.place.zraft("member", "remove", first.node, "--config", cluster.file)
+        cluster.run("member", "remove", first.node, "--config", cluster.file)
         if how == "hangs":
-            cluster.say("resume", first.node)
+            cluster.control("resume", first.node)
         ledger.until("its follower script has run", lambda _: ledger.last(first.node) == "follower", SOON_S)
         scripts_are(cluster, "resume")
         second = ledger.leads(first.term, SOON_S)
@@ -53,9 +55,9 @@ def test_restarted_cluster_runs_leader_script_after_resume(cluster: Cluster, led
         first = ledger.leads(0, SOON_S)
         scripts_are(cluster, "pause")
         if how == "down":
-            cluster.say("down")
+            cluster.control("down")
         else:
-            cluster.place.clear()
+            cluster.sandbox.clear()
         cluster.up(*scripts, nodes=3)
         led = cluster.whole(3)
         while led.node == first.node:

@@ -9,7 +9,9 @@ from pathlib import Path
 import pytest
 
 from tests.awaiting import SOON_S
-from tests.promises.promises_rig import LIMIT_S, NODES, Cluster, Led, Place, figures, median, size
+from tests.cluster.cluster_rig import NODES, Cluster, Led
+from tests.measuring import LIMIT_S, figures, median, size
+from tests.sandbox import Sandbox
 
 pytestmark = [pytest.mark.processes, pytest.mark.alone, pytest.mark.timeout(LIMIT_S)]
 
@@ -17,13 +19,11 @@ RUNS = size(1, 10)
 READY = re.compile(r"cluster ready: (n\d) leads term (\d+) \(5 nodes, (\d+\.\d) s\)")
 
 
-def test_five_nodes_are_ready_within_two_seconds(place: Place):
+def test_five_nodes_are_ready_within_two_seconds(place: Sandbox):
     printed, measured = [], []
     for run in range(RUNS):
         with tempfile.TemporaryDirectory(prefix=f"{run}-", dir=place.path) as directory:
-            cluster = Cluster(place)
-            cluster.directory = Path(directory) / "r"
-            cluster.file = cluster.directory / "cluster.yaml"
+            cluster = Cluster(place, Path(directory) / "r")
             said, seconds = once(cluster)
             printed.append(said)
             measured.append(seconds)
@@ -40,7 +40,7 @@ def test_five_nodes_are_ready_within_two_seconds(place: Place):
 def once(cluster: Cluster) -> tuple[float, float]:
     """Start it in the foreground, check all roles, and stop it; return the printed and the measured seconds."""
     began = time.monotonic()
-    with cluster.place.running(*cluster.up_words()) as process:
+    with cluster.sandbox.running(*cluster.up_words()) as process:
         assert process.stdout is not None
         ready = next(found for line in process.stdout if (found := READY.search(line)))
         seconds = time.monotonic() - began
@@ -51,7 +51,7 @@ def once(cluster: Cluster) -> tuple[float, float]:
         process.send_signal(signal.SIGINT)
         process.stdout.read()
         assert process.wait(SOON_S) == 130
-    assert cluster.place.remains() == {}
+    assert cluster.sandbox.remains() == {}
     return float(ready[3]), seconds
 
 
@@ -61,20 +61,20 @@ def roles(led: Led) -> dict[str, tuple[str, int]]:
 
 
 def check_status(cluster: Cluster, led: Led) -> None:
-    rows = cluster.told()
+    rows = cluster.reports()
     assert {node: (row["role"], row["term"]) for node, row in rows.items()} == roles(led)
     assert {row["leader"] for row in rows.values()} == {led.node}
     assert all(row["healthy"] for row in rows.values())
 
 
 def check_processes(cluster: Cluster, led: Led) -> None:
-    rows = cluster.processes()
+    rows = cluster.status()
     assert {node: (row["role"], row["term"]) for node, row in rows.items()} == roles(led)
     assert {(row["state"], row["restarts"]) for row in rows.values()} == {("running", 0)}
 
 
 def check_monitor(cluster: Cluster, led: Led) -> None:
-    header, *lines = cluster.place.zraft("monitor", "--once", "--config", cluster.file).splitlines()
+    header, *lines = cluster.run("monitor", "--once", "--config", cluster.file).stdout.splitlines()
     rows, below = lines[: len(NODES)], lines[len(NODES) :]
     assert any(line.startswith("store: ") for line in below)
     assert header.split()[:4] == ["NODE", "ROLE", "TERM", "LEADER"]

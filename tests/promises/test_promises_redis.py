@@ -20,10 +20,10 @@ import pytest
 
 from tests.awaiting import SOON_S, eventually
 from tests.executables import write_script
+from tests.measuring import LIMIT_S, figures, size
 from tests.networktools import needs_root_and
 from tests.promises.promises_bridge import Bridge, Machine, needs_bridge
-from tests.promises.promises_rig import LIMIT_S, Place, figures, size
-from tests.sandbox import ROOT
+from tests.sandbox import ROOT, Sandbox
 
 pytestmark = [
     pytest.mark.processes,
@@ -278,7 +278,7 @@ def draw(count: int) -> list[tuple[Fault, str]]:
 
 
 @pytest.fixture
-def site(bridge: Bridge, place: Place) -> Iterator[Site]:
+def site(bridge: Bridge, place: Sandbox) -> Iterator[Site]:
     (place.path / "bin").mkdir()
     write_script(place.path / "bin/zraft", f'exec {sys.executable} -m zraft "$@"')
     place.environment["PATH"] = f"{place.path / 'bin'}:{place.environment['PATH']}"

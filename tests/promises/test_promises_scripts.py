@@ -9,9 +9,11 @@ from typing import NamedTuple
 import pytest
 
 from tests.awaiting import SOON_S, eventually
+from tests.cluster.cluster_rig import NODES, Cluster, Led
 from tests.executables import write_script
+from tests.measuring import LIMIT_S, figures, size
 from tests.promises.promises_monitor import Monitor, monitoring
-from tests.promises.promises_rig import LIMIT_S, NODES, Cluster, Led, Place, figures, size
+from tests.sandbox import Sandbox
 from zraft.hooks.programs import REASONS, VARIABLES
 
 pytestmark = [pytest.mark.processes, pytest.mark.thorough, pytest.mark.timeout(LIMIT_S)]
@@ -75,14 +77,14 @@ class LeaderChanges:
     def pause(self) -> None:
         """Suspend the leader until another one has led for a while, and resume it."""
         old = self.now
-        self._cluster.say("pause", old.node)
+        self._cluster.control("pause", old.node)
         self._next()
-        self._cluster.say("resume", old.node)
+        self._cluster.control("resume", old.node)
         self._cluster.whole()
 
     def restart(self) -> None:
         """Stop the leader cleanly and start it again."""
-        self._cluster.say("restart", self.now.node)
+        self._cluster.control("restart", self.now.node)
         self._next()
         self._cluster.whole()
 
@@ -92,7 +94,7 @@ class LeaderChanges:
         self._next()
 
 
-def test_scripts_run_once_per_term(cluster: Cluster, place: Place):
+def test_scripts_run_once_per_term(cluster: Cluster, place: Sandbox):
     ledger = place.path / "ledger"
     leader = write_script(place.path / "leader.sh", LEDGER.format(ledger=ledger) + "exec sleep 1000")
     follower = write_script(place.path / "follower.sh", LEDGER.format(ledger=ledger))
@@ -103,8 +105,8 @@ def test_scripts_run_once_per_term(cluster: Cluster, place: Place):
             for change in (story.kill, story.pause, story.transfer, story.restart):
                 change()
         eventually("the last leader's script has run", lambda: story.now in led_by(read(ledger)), SOON_S)
-        starts = {node: 1 + row["restarts"] for node, row in cluster.processes().items()}
-        cluster.say("down")
+        starts = {node: 1 + row["restarts"] for node, row in cluster.status().items()}
+        cluster.control("down")
     runs = read(ledger)
     for run in runs:
         check_variables(run, cluster)

@@ -7,7 +7,7 @@ import pytest
 
 from tests.awaiting import FINE_PAUSE_S, SOON_S, eventually
 from tests.executables import write_script
-from tests.promises.promises_rig import LIMIT_S, figures, size
+from tests.measuring import LIMIT_S, figures, size
 
 pytestmark = [pytest.mark.processes, pytest.mark.timeout(LIMIT_S)]
 
@@ -35,7 +35,7 @@ class Slow:
         (self.place.path / "slow").write_text(str(sync_s))
 
     def pids(self):
-        return [row["pid"] for row in self.cluster.processes().values()]
+        return [row["pid"] for row in self.cluster.status().values()]
 
 
 def test_puts_succeed_and_the_script_stays(cluster, place):

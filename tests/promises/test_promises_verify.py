@@ -4,7 +4,9 @@ import time
 
 import pytest
 
-from tests.promises.promises_rig import LIMIT_S, Cluster, Worker, figures, size
+from tests.cluster.cluster_rig import Cluster
+from tests.measuring import LIMIT_S, figures, size
+from tests.worker import Worker
 from zraft.client.admin import load
 
 pytestmark = [pytest.mark.processes, pytest.mark.alone, pytest.mark.timeout(LIMIT_S)]
@@ -24,7 +26,7 @@ def test_verify_under_load_causes_no_election(cluster: Cluster) -> None:
         with Worker(lambda: speeds.append(load.measure(client, load.Load("put", 256), 1, VALUE))):
             for _ in range(TIMES):
                 began = time.monotonic()
-                assert cluster.place.zraft("verify", "--dir", cluster.directory).startswith("all 3 nodes agree")
+                assert cluster.run("verify", "--dir", cluster.directory).stdout.startswith("all 3 nodes agree")
                 took_s.append(time.monotonic() - began)
     assert cluster.whole(3) == led
     figures(

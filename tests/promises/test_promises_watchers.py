@@ -7,8 +7,11 @@ from contextlib import ExitStack
 import pytest
 import zmq
 
+from tests.cluster.cluster_rig import Cluster
+from tests.measuring import figures, size
 from tests.promises.promises_memory import MIB, memory, unanswered
-from tests.promises.promises_rig import Cluster, Place, Worker, figures, size
+from tests.sandbox import Sandbox
+from tests.worker import Worker
 from zraft.client.watches import Watch
 from zraft.machines.kv import commands as kv
 from zraft.wire.codec import Codec, new_boot_id
@@ -74,7 +77,7 @@ def values(watch: Watch, until: int) -> Iterator[int]:
 
 
 @pytest.mark.timeout(120 + 4 * SECONDS)
-def test_every_watch_sees_all_changes(cluster: Cluster, place: Place) -> None:
+def test_every_watch_sees_all_changes(cluster: Cluster, place: Sandbox) -> None:
     place.environment |= {"ZRAFT_EVENTS_HEARTBEATS": "true", "ZRAFT_LIMITS_HISTORY_BYTES_MAX": str(20 * MIB)}
     cluster.up(nodes=3)
     led = cluster.whole(3)

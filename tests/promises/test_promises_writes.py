@@ -10,7 +10,9 @@ from functools import partial
 import pytest
 
 from tests.awaiting import eventually
-from tests.promises.promises_rig import LIMIT_S, NODES, Cluster, Led, Worker, figures, size
+from tests.cluster.cluster_rig import NODES, Cluster, Led
+from tests.measuring import LIMIT_S, figures, size
+from tests.worker import Worker
 from zraft import Client
 from zraft.errors import OutcomeUnknown, Unavailable
 from zraft.machines.kv.commands import KeyValue
@@ -117,7 +119,7 @@ def kill_leaders(cluster: Cluster, record: Record) -> Iterator[float]:
     for number in range(KILLS):
         goal = KEYS * (number + 1) // (KILLS + 1)
         eventually(f"{goal} keys are acknowledged", partial(record.has, goal), 60)
-        rows = cluster.processes()
+        rows = cluster.status()
         led = max(Led(node, row["term"]) for node, row in rows.items() if row["role"] == "leader")
         cluster.kill(led.node)
         began = time.monotonic()
@@ -181,8 +183,8 @@ def all_killed(cluster: Cluster, entries: list[KeyValue]) -> Iterator[float]:
     yield same(cluster, entries, began)
     assert cluster.whole().node in NODES
     if size(False, True):
-        cluster.place.clear()
-        cluster.place.gone(5)
+        cluster.sandbox.clear()
+        cluster.sandbox.gone(5)
         began = time.monotonic()
         cluster.up()
         yield same(cluster, entries, began)

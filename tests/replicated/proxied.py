@@ -6,7 +6,7 @@ from contextlib import contextmanager
 import msgspec
 
 import zraft
-from tests.cluster.cluster_rig import Clusters, lent
+from tests.cluster.cluster_rig import Cluster, temporary_cluster
 
 
 class Job(msgspec.Struct):
@@ -57,9 +57,9 @@ class Queue(zraft.Replicated):
 
 
 @contextmanager
-def running() -> Iterator[Clusters]:
+def running() -> Iterator[Cluster]:
     """Start three nodes with the machines ``work`` and ``board``."""
-    with lent("zp") as made:
+    with temporary_cluster("zp") as made:
         machines = "{work: 'tests.replicated.proxied:Queue', board: 'tests.replicated.plain_machine:Board'}"
         made.environment["ZRAFT_MACHINES"] = machines
         made.run("cluster", "up", "--nodes", "3", "--detach")

@@ -10,7 +10,7 @@ import pytest
 
 from tests import ports
 from tests.awaiting import eventually
-from tests.cluster.cluster_rig import Clusters, lent
+from tests.cluster.cluster_rig import Cluster, temporary_cluster
 from zraft import Client, config
 from zraft.cluster.control import listens
 from zraft.cluster.launch import UpOptions, prepare, stop
@@ -36,12 +36,12 @@ NODES = "nodes:\n  - {id: n1, peer: ipc://p, client: ipc://c, events: ipc://e}\n
 
 
 @pytest.fixture
-def here() -> Iterator[Clusters]:
+def here() -> Iterator[Cluster]:
     """Give a directory with ``tally.py``. As the installed command does, zraft does not search it by itself."""
-    with lent("zm-") as made:
+    with temporary_cluster("zm-") as made:
         (made.place / "tally.py").write_text(TALLY)
         (made.place / "other").mkdir()
-        made.zraft = [sys.executable, "-P", "-m", "zraft"]
+        made.command = [sys.executable, "-P", "-m", "zraft"]
         try:
             yield made
         finally:
@@ -50,11 +50,11 @@ def here() -> Iterator[Clusters]:
                     stop(settings)
 
 
-def elsewhere(here: Clusters) -> Clusters:
+def elsewhere(here: Cluster) -> Cluster:
     """Return a terminal in another directory, which has a wrong ``tally.py``."""
-    there = Clusters(here.place / "other")
+    there = Cluster.at(here.place / "other")
     (there.place / "tally.py").write_text("raise SystemExit('the wrong file')")
-    there.zraft, there.environment = here.zraft, here.environment | {"ZRAFT_DIR": str(here.directory)}
+    there.command, there.environment = here.command, here.environment | {"ZRAFT_DIR": str(here.directory)}
     return there
 
 
@@ -139,7 +139,7 @@ def test_fresh_says_which_machines_it_forgets(tmp_path: Path) -> None:
 
 
 @pytest.mark.processes
-def test_the_choice_is_kept_for_all_commands_in_any_directory(here: Clusters) -> None:
+def test_the_choice_is_kept_for_all_commands_in_any_directory(here: Cluster) -> None:
     for name in ("random", "queue", "zmq", "difflib", "gzip"):
         (here.place / f"{name}.py").write_text(f"raise SystemExit('the user has a {name}.py')")
     here.run("cluster", "up", "-d", "--nodes", "1", "--machine", "tally:Tally")
@@ -174,7 +174,7 @@ def test_the_choice_is_kept_for_all_commands_in_any_directory(here: Clusters) ->
     ],
     ids=["missing", "raises", "exits", "hidden"],
 )
-def test_a_class_that_cannot_be_loaded_writes_nothing(here: Clusters, word: str, text: str, said: str) -> None:
+def test_a_class_that_cannot_be_loaded_writes_nothing(here: Cluster, word: str, text: str, said: str) -> None:
     for name in ("tally.py", "queue.py"):
         (here.place / name).write_text(text)
     assert said in here.run("cluster", "up", "--machine", word, code=2).stderr
@@ -182,7 +182,7 @@ def test_a_class_that_cannot_be_loaded_writes_nothing(here: Clusters, word: str,
 
 
 @pytest.mark.processes
-def test_a_configuration_finds_the_module_beside_it_and_is_not_changed(here: Clusters) -> None:
+def test_a_configuration_finds_the_module_beside_it_and_is_not_changed(here: Cluster) -> None:
     (here.place / "test.py").write_text(TALLY)  # Python has a package of that name.
     file, text = here.place / "cluster.yaml", NODES + "machines: {tally: 'tally:Tally', test: 'test:Tally'}\n"
     file.write_text(text)
@@ -196,7 +196,7 @@ def test_a_configuration_finds_the_module_beside_it_and_is_not_changed(here: Clu
 
 
 @pytest.mark.processes
-def test_a_restart_takes_an_edit_and_stops_at_a_class_that_fails(here: Clusters) -> None:
+def test_a_restart_takes_an_edit_and_stops_at_a_class_that_fails(here: Cluster) -> None:
     here.run("cluster", "up", "-d", "--machine", "tally:Tally")
     (here.place / "tally.py").write_text("def broken(:")
     for _ in range(2):
@@ -213,7 +213,7 @@ def test_a_restart_takes_an_edit_and_stops_at_a_class_that_fails(here: Clusters)
 
 
 @pytest.mark.processes
-def test_a_restart_stops_at_a_class_that_makes_another_state_of_the_log(here: Clusters) -> None:
+def test_a_restart_stops_at_a_class_that_makes_another_state_of_the_log(here: Cluster) -> None:
     here.run("cluster", "up", "-d", "--machine", "tally:Tally")
     with Client(here.directory / "cluster.yaml", timeout_s=30) as client:
         client.command("tally", b"")
@@ -225,7 +225,7 @@ def test_a_restart_stops_at_a_class_that_makes_another_state_of_the_log(here: Cl
 
 
 @pytest.mark.processes
-def test_a_start_fails_if_the_data_of_one_node_does_not_fit(here: Clusters) -> None:
+def test_a_start_fails_if_the_data_of_one_node_does_not_fit(here: Cluster) -> None:
     """The other two have no data, and would be ready."""
     here.environment["ZRAFT_STORAGE_SNAPSHOT_BYTES"] = "1024"
     here.run("cluster", "up", "-d", "--machine", "tally:Tally")
@@ -258,11 +258,11 @@ def test_a_start_fails_if_the_data_of_one_node_does_not_fit(here: Clusters) -> N
 
 
 @pytest.mark.processes
-def test_init_takes_a_machine_and_join_finds_it_in_its_directory(here: Clusters) -> None:
+def test_init_takes_a_machine_and_join_finds_it_in_its_directory(here: Cluster) -> None:
     first, second = (f"tcp://127.0.0.1:{ports.free_ports_in_a_row(3)}" for _ in range(2))
     begun = here.run("init", "--id", "a", "--listen", first, "--machine", "tally:Tally", "--json")
     assert count(here.directory) == b"1"
-    there = Clusters(here.place / "other")
+    there = Cluster.at(here.place / "other")
     shutil.copy(here.place / "tally.py", there.place)
     there.run("join", json.loads(begun.stdout)["token"], "--id", "b", "--listen", second, "--no-start")
     joined = config.load(there.directory / "cluster.yaml", env={})

@@ -5,7 +5,7 @@ from contextlib import closing
 import pytest
 
 from tests.awaiting import eventually
-from tests.cluster.cluster_rig import lent
+from tests.cluster.cluster_rig import temporary_cluster
 from tests.replicated.mistaken import place
 from zraft import Client, config
 from zraft.client.observe.subscriptions import Subscriptions
@@ -16,7 +16,7 @@ pytestmark = pytest.mark.processes
 
 @pytest.fixture
 def clusters():
-    with lent("zm") as made:
+    with temporary_cluster("zm") as made:
         made.environment |= {"ZRAFT_MACHINES": '{tags: "tests.replicated.mistaken:Tags"}'}
         yield made
 

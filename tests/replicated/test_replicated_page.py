@@ -12,7 +12,7 @@ from collections.abc import Iterator
 import pytest
 
 from tests.awaiting import eventually
-from tests.cluster.cluster_rig import Clusters, lent
+from tests.cluster.cluster_rig import Cluster, temporary_cluster
 from tests.executables import write_script
 from tests.manual import ROOT, environment
 
@@ -22,9 +22,9 @@ EXAMPLE = ROOT / "scripts" / "examples" / "jobs"
 
 
 @pytest.fixture
-def reader() -> Iterator[Clusters]:
+def reader() -> Iterator[Cluster]:
     """Give an empty directory, with `zraft` and `python` on the path."""
-    with lent("zp-") as made:
+    with temporary_cluster("zp-") as made:
         made.place.chmod(0o755)
         (made.place / "bin").mkdir()
         for name, words in (("zraft", "-P -m zraft"), ("python", "")):
@@ -36,7 +36,7 @@ def reader() -> Iterator[Clusters]:
             made.run("cluster", "down", code=None)
 
 
-def run(reader: Clusters, *words: str) -> str:
+def run(reader: Cluster, *words: str) -> str:
     done = subprocess.run(
         words, cwd=reader.place, env=reader.environment, capture_output=True, text=True, timeout=180, check=False
     )
@@ -44,7 +44,7 @@ def run(reader: Clusters, *words: str) -> str:
     return done.stdout
 
 
-def work(reader: Clusters, producer: str, worker: str) -> str:
+def work(reader: Cluster, producer: str, worker: str) -> str:
     """Run the producer before the worker, and again while that waits; then press Ctrl-C."""
     printed = run(reader, "sh", "-c", producer)
     command = ["sh", "-c", f"exec {worker}"]
@@ -71,7 +71,7 @@ def edited(text: str, changes: str) -> str:
     return text
 
 
-def follow(reader: Clusters, language: str, block: str) -> str:
+def follow(reader: Cluster, language: str, block: str) -> str:
     if language == "sh" and "worker.py" in block:
         return work(reader, *block.splitlines())
     if language == "sh" and (warns := re.search(r"^zraft status +# warns.*\n", block, re.MULTILINE)):
@@ -93,7 +93,7 @@ def follow(reader: Clusters, language: str, block: str) -> str:
 
 
 @pytest.mark.processes
-def test_the_page_from_top_to_bottom(reader: Clusters) -> None:
+def test_the_page_from_top_to_bottom(reader: Cluster) -> None:
     printed = "".join(follow(reader, *each) for each in BLOCKS)
     assert "added job 1\nadded jobs [2, 3, 4]\nworking on resize\nworking on mail 0\n" in printed
     assert {*re.findall(r"(n\d) restarted", printed)} == {"n1", "n2", "n3"}

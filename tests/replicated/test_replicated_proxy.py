@@ -18,7 +18,7 @@ import msgspec
 import pytest
 
 from tests.awaiting import PATIENCE_S, eventually
-from tests.cluster.cluster_rig import Clusters
+from tests.cluster.cluster_rig import Cluster
 from tests.replicated.plain_machine import Board
 from tests.replicated.proxied import Job, Queue, Taken, running
 from zraft import AsyncClient, Client, InvalidRequest, Unavailable, config
@@ -32,13 +32,13 @@ pytestmark = pytest.mark.processes
 
 
 @pytest.fixture(scope="module")
-def app() -> Iterator[Clusters]:
+def app() -> Iterator[Cluster]:
     with running() as made:
         yield made
 
 
 @pytest.fixture
-def file(app: Clusters, monkeypatch: pytest.MonkeyPatch) -> Path:
+def file(app: Cluster, monkeypatch: pytest.MonkeyPatch) -> Path:
     monkeypatch.setenv("ZRAFT_MACHINES", app.environment["ZRAFT_MACHINES"])
     return app.directory / "cluster.yaml"
 
@@ -145,7 +145,7 @@ def test_name_of_the_machine(file: Path, machines: dict[str, str], given: str | 
         assert f"the state machine {name!r}" in repr(client.machine(Queue, given))
 
 
-def test_class_of_a_script_has_the_name_of_the_configuration(app: Clusters, file: Path) -> None:
+def test_class_of_a_script_has_the_name_of_the_configuration(app: Cluster, file: Path) -> None:
     (app.place / "shop.py").write_text(
         "import sys, zraft\nclass Till(zraft.Replicated): ...\nprint(zraft.Client(sys.argv[1]).machine(Till))"
     )
@@ -273,7 +273,7 @@ def test_ctrl_c_ends_a_wait_and_the_client_goes_on(jobs: Queue, pool: ThreadPool
 
 
 def test_watch_outlasts_the_timeout_of_its_client_and_a_lost_majority(
-    app: Clusters, jobs: Queue, pool: ThreadPoolExecutor, sent: Any, monkeypatch: pytest.MonkeyPatch
+    app: Cluster, jobs: Queue, pool: ThreadPoolExecutor, sent: Any, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(querywatch, "ASK_AGAIN_S", 0.0)
     leader = app.leader()
@@ -295,7 +295,7 @@ def test_watch_outlasts_the_timeout_of_its_client_and_a_lost_majority(
         assert following.result(PATIENCE_S) == [1]
 
 
-def test_watch_follows_a_killed_leader(app: Clusters, jobs: Queue, pool: ThreadPoolExecutor, sent: Any) -> None:
+def test_watch_follows_a_killed_leader(app: Cluster, jobs: Queue, pool: ThreadPoolExecutor, sent: Any) -> None:
     leader, waiting = app.leader(), pool.submit(jobs.count.watch().until, bool)
     eventually("it waits", lambda: watched(sent))
     app.run("cluster", "kill", leader)

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.cluster.cluster_rig import lent
+from tests.cluster.cluster_rig import temporary_cluster
 
 PROGRAM = """
 import time
@@ -41,7 +41,7 @@ def warnings_of(place: Path, environment: dict[str, str], step: str, more: str =
 
 @pytest.mark.processes
 def test_another_state_after_a_restart_is_warned_of_until_the_class_is_right() -> None:
-    with lent("zy") as made:
+    with temporary_cluster("zy") as made:
         here = (made.place, made.environment)
         assert warnings_of(*here, "1") == "[]\n"
         for _ in range(2):

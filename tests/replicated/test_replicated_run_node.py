@@ -15,7 +15,7 @@ import pytest
 
 import zraft
 from tests.awaiting import alive, eventually
-from tests.cluster.cluster_rig import Clusters, lent
+from tests.cluster.cluster_rig import Cluster, temporary_cluster
 from zraft.client.transport.status import ask_statuses
 from zraft.config import Config, Node
 from zraft.errors import ConfigError, StorageError, Unavailable, ZraftError
@@ -52,14 +52,14 @@ def cluster(*names: str) -> dict:
 
 
 @pytest.fixture
-def here(monkeypatch: pytest.MonkeyPatch) -> Iterator[Clusters]:
-    with lent("zn-") as made, monkeypatch.context() as patch:
+def here(monkeypatch: pytest.MonkeyPatch) -> Iterator[Cluster]:
+    with temporary_cluster("zn-") as made, monkeypatch.context() as patch:
         patch.chdir(made.place)
         yield made
 
 
 @contextmanager
-def program(here: Clusters, text: str, *words: str) -> Iterator[subprocess.Popen[str]]:
+def program(here: Cluster, text: str, *words: str) -> Iterator[subprocess.Popen[str]]:
     (here.place / "app.py").write_text(PROGRAM + text)
     pipes = dict.fromkeys(("stdin", "stdout", "stderr"), subprocess.PIPE)
     command = [sys.executable, *(words or ["app.py"])]
@@ -70,7 +70,7 @@ def program(here: Clusters, text: str, *words: str) -> Iterator[subprocess.Popen
             process.kill()
 
 
-def test_a_node_serves_without_a_leader_outlives_its_thread_and_stops_cleanly(here: Clusters, capfd) -> None:
+def test_a_node_serves_without_a_leader_outlives_its_thread_and_stops_cleanly(here: Cluster, capfd) -> None:
     node = zraft.run_node(cluster("n1", "n2", "n3"), "n1")
     thread = threading.Thread(target=node.start)
     thread.start()
@@ -88,7 +88,7 @@ def test_a_node_serves_without_a_leader_outlives_its_thread_and_stops_cleanly(he
     assert capfd.readouterr() == ("", "")
 
 
-def test_asyncio_and_a_config_from_memory(here: Clusters) -> None:
+def test_asyncio_and_a_config_from_memory(here: Cluster) -> None:
     async def main() -> None:
         config = Config((Node("n1", "ipc://p", "ipc://c", "ipc://e"),))
         async with zraft.run_node(config, "n1") as node, zraft.AsyncClient(node.config, timeout_s=30) as client:
@@ -104,7 +104,7 @@ def test_asyncio_and_a_config_from_memory(here: Clusters) -> None:
     asyncio.run(main())
 
 
-def test_a_node_that_dies_is_reported_and_one_that_is_killed_is_not(here: Clusters, caplog) -> None:
+def test_a_node_that_dies_is_reported_and_one_that_is_killed_is_not(here: Cluster, caplog) -> None:
     with (
         pytest.raises(ZraftError, match="n1 has ended: killed by SIGKILL"),
         zraft.run_node(cluster("n1"), "n1") as node,
@@ -126,7 +126,7 @@ def test_a_node_that_dies_is_reported_and_one_that_is_killed_is_not(here: Cluste
         pytest.fail("it runs with the data of another cluster")
 
 
-def test_a_start_has_a_time_limit(here: Clusters) -> None:
+def test_a_start_has_a_time_limit(here: Cluster) -> None:
     node = zraft.run_node(cluster("n1"), "n1", timeout_s=0.01)
     with pytest.raises(Unavailable, match="has not started within"):
         node.start()
@@ -143,12 +143,12 @@ def test_a_start_has_a_time_limit(here: Clusters) -> None:
         (7, "must be a path, a Config or a dict"),
     ],
 )
-def test_a_wrong_configuration_is_refused(here: Clusters, config, said: str) -> None:
+def test_a_wrong_configuration_is_refused(here: Cluster, config, said: str) -> None:
     with pytest.raises(ConfigError, match=said):
         zraft.run_node(config, "n1")
 
 
-def test_the_node_ends_with_a_killed_parent_although_a_fork_lives(here: Clusters) -> None:
+def test_the_node_ends_with_a_killed_parent_although_a_fork_lives(here: Cluster) -> None:
     text = """
     with zraft.run_node(CONFIG, "n1") as node:
         if os.fork() == 0:
@@ -166,7 +166,7 @@ def test_the_node_ends_with_a_killed_parent_although_a_fork_lives(here: Clusters
         eventually("the node has ended", lambda: not alive(pid))
 
 
-def test_ctrl_c_leaves_the_node_to_the_program(here: Clusters) -> None:
+def test_ctrl_c_leaves_the_node_to_the_program(here: Cluster) -> None:
     with program(here, GUARD + STAYS, "-m", "app") as process:
         pid = int(process.stdout.readline())
         here.pids.add(pid)
@@ -176,14 +176,14 @@ def test_ctrl_c_leaves_the_node_to_the_program(here: Clusters) -> None:
         assert not alive(pid)
 
 
-def test_a_main_file_without_a_guard_is_explained(here: Clusters) -> None:
+def test_a_main_file_without_a_guard_is_explained(here: Cluster) -> None:
     with program(here, "if True:" + STAYS) as process:
         said = process.communicate(timeout=60)[1].splitlines()[-1]
     assert said.startswith("zraft.errors.UnfitMachine: n1: the configuration: machines.counter: ")
     assert 'below if __name__ == "__main__":' in said
 
 
-def test_the_node_finds_modules_as_its_parent_does(here: Clusters, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_node_finds_modules_as_its_parent_does(here: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
     library = here.place / "lib"
     library.mkdir()
     (library / "zr_counter.py").write_text("import zr_helper\n" + PROGRAM)

@@ -11,7 +11,8 @@ from itertools import count
 import pytest
 
 from tests.awaiting import eventually
-from tests.cluster.cluster_rig import ROOT, Clusters, lent
+from tests.cluster.cluster_rig import Cluster, temporary_cluster
+from tests.sandbox import ROOT
 from zraft import Client, InvalidRequest
 
 EXAMPLE = ROOT / "scripts" / "examples" / "jobs"
@@ -21,11 +22,11 @@ OLD, NEW = (runpy.run_path(str(each / "jobs.py"))["Jobs"] for each in (EXAMPLE, 
 class Load:
     """Makes the calls of version 1 without a pause, with some class. It adds each task twice, which version 2 treats differently."""
 
-    def __init__(self, cluster: Clusters, kind: type, pool: ThreadPoolExecutor, ends: threading.Event) -> None:
+    def __init__(self, cluster: Cluster, kind: type, pool: ThreadPoolExecutor, ends: threading.Event) -> None:
         self.rounds = 0
         self.future = pool.submit(self._run, cluster, kind, ends)
 
-    def _run(self, cluster: Clusters, kind: type, ends: threading.Event) -> list[bool]:
+    def _run(self, cluster: Cluster, kind: type, ends: threading.Event) -> list[bool]:
         were_merged = []
         with Client(cluster.directory / "cluster.yaml", timeout_s=60) as client:
             jobs = client.machine(kind)
@@ -43,7 +44,7 @@ class Load:
         eventually("calls go on", lambda: self.rounds >= wanted or (self.future.done() and self.future.result()))
 
 
-def change_node_by_node(cluster: Clusters, client: Client, loads: list[Load]) -> None:
+def change_node_by_node(cluster: Cluster, client: Client, loads: list[Load]) -> None:
     shutil.copy(EXAMPLE / "version2" / "jobs.py", cluster.place)
     first = cluster.leader()
     second, third = sorted({"n1", "n2", "n3"} - {first})
@@ -72,7 +73,7 @@ def refusal(client: Client) -> str:
 @pytest.mark.processes
 @pytest.mark.timeout(400)
 def test_the_example_is_changed_under_load() -> None:
-    with lent("zv") as cluster, ThreadPoolExecutor() as pool:
+    with temporary_cluster("zv") as cluster, ThreadPoolExecutor() as pool:
         shutil.copy(EXAMPLE / "jobs.py", cluster.place)
         cluster.run("cluster", "up", "--nodes", "3", "--detach", "--machine", "jobs:Jobs")
         cluster.remember()

@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from tests.awaiting import PATIENCE_S, alive, eventually
-from tests.cluster.cluster_rig import lent
+from tests.cluster.cluster_rig import temporary_cluster
 from tests.executables import write_script
 from tests.system.posix_python import CALLS, install
 from zraft.linux import descendants
@@ -36,9 +36,9 @@ def system(request):
     is_bare = getattr(request, "param", "bare") == "bare"
     if is_bare and os.uname().machine not in CALLS:
         pytest.skip("NOT RUN: the numbers of the system calls of this processor are not known")
-    with lent("zp") as made:
+    with temporary_cluster("zp") as made:
         made.is_bare = is_bare
-        made.zraft = [str(install(made.place, is_bare=is_bare)), "-m", "zraft"]
+        made.command = [str(install(made.place, is_bare=is_bare)), "-m", "zraft"]
         yield made
 
 
@@ -73,7 +73,7 @@ def test_quick_start_lock_watch_and_snapshot(system):
     assert "all 5 nodes agree" in system.run("verify").stdout
     assert "leader" in system.run("monitor", "--once").stdout
     assert system.run("lock", "job", "--", "sh", "-c", "echo $ZRAFT_FENCING_TOKEN").stdout.strip().isdigit()
-    done = subprocess.run([system.zraft[0], "-c", PROGRAM], cwd=system.place, capture_output=True, check=False)
+    done = subprocess.run([system.command[0], "-c", PROGRAM], cwd=system.place, capture_output=True, check=False)
     assert done.stdout == b"b'a'\n", done
     eventually("a node writes a snapshot", lambda: [*(system.directory / "data" / leader).rglob("*.snap")])
     system.run("snapshot", "save", "backup")
@@ -123,7 +123,7 @@ def test_next_leader_waits_unless_there_is_proof(system, harm):
 
 def lock(system, text, **streams):
     process = subprocess.Popen(
-        [*system.zraft, "lock", "job", "--grace", "0.3", "--", "sh", "-c", text],
+        [*system.command, "lock", "job", "--grace", "0.3", "--", "sh", "-c", text],
         cwd=system.place,
         env=system.environment,
         **streams,
@@ -161,7 +161,7 @@ def on_terminal(system, text):
     """Run a line of the shell on a new terminal; return the process, and the keyboard."""
     keyboard, theirs = os.openpty()
     shell = subprocess.Popen(
-        ["setsid", "--ctty", "--wait", "sh", "-c", text.replace("zraft", " ".join(system.zraft))],
+        ["setsid", "--ctty", "--wait", "sh", "-c", text.replace("zraft", " ".join(system.command))],
         cwd=system.place, env=system.environment, stdin=theirs, stdout=theirs, stderr=theirs,
     )  # fmt: skip
     system.pids.add(shell.pid)
