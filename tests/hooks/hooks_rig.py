@@ -94,25 +94,23 @@ class GuardUnderTest:
 
     def until_ready(self) -> None:
         """Wait until the guard works."""
-        self._until(lambda: self.process.ready, "it is not ready")
+        self._until(lambda: self.process.ready, "it is ready")
 
     def until_answered(self) -> None:
         """Wait until all pings are answered."""
-        self._until(lambda: self.process.silent_ms(1e15) == 0 and self.process.misses(1e15) == 0, "it does not answer")
+        self._until(lambda: self.process.silent_ms(1e15) == 0 and self.process.misses(1e15) == 0, "it answers")
 
     def until_lines(self, seq: int, count: int) -> list[str]:
         """Wait until a script has printed so many lines, and return them."""
-        self._until(lambda: len(self.lines(seq)) >= count, f"fewer than {count} lines of run {seq}")
+        self._until(lambda: len(self.lines(seq)) >= count, f"{count} lines of run {seq}")
         return self.lines(seq)
 
-    def _until(self, condition: Callable[[], bool], complaint: str) -> None:
-        eventually(
-            lambda: f"{complaint}; the guard said {self.reports}", condition, PATIENCE_S, step=lambda: self.hear(1)
-        )
+    def _until(self, condition: Callable[[], bool], what: str) -> None:
+        eventually(lambda: f"{what}; the guard said {self.reports}", condition, PATIENCE_S, step=lambda: self.hear(1))
 
     def until_closed(self) -> str:
         """Wait until the guard is closed, and return the reason."""
-        self._until(lambda: self.process.closed is not None, "the guard is still there")
+        self._until(lambda: self.process.closed is not None, "the guard has ended")
         assert self.process.closed is not None
         return self.process.closed
 
@@ -133,7 +131,7 @@ class GuardUnderTest:
 
     def keepers(self, count: int) -> list[int]:
         """Wait until there are so many keepers, and return them, the oldest first."""
-        self._until(lambda: len(self._those("keeper.py")) == count, f"not {count} keepers")
+        self._until(lambda: len(self._those("keeper.py")) == count, f"{count} keepers")
         return self._those("keeper.py")
 
     def family(self) -> list[int]:

@@ -33,7 +33,7 @@ Load = Callable[..., Config]
 @pytest.fixture
 def load(tmp_path: Path) -> Load:
     """Load a configuration, in whose directory is a script, good.sh, that can be run."""
-    good = write_script(tmp_path / "good.sh")
+    write_script(tmp_path / "good.sh")
     tmp_path.chmod(0o755)
 
     def load(text: str, **env: str) -> Config:

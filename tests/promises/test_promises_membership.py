@@ -87,11 +87,10 @@ def move(cluster: Cluster, client: Client) -> None:
         for node in voters(client):
             if client.members.list().leader == node:
                 continue
-            try:
-                cluster.run("leader", "--transfer", node, "--config", cluster.file)
-            except AssertionError as error:
-                assert "exit code 1" in str(error), error  # The node did not catch up in time, which is allowed.
+            done = cluster.run("leader", "--transfer", node, "--config", cluster.file, code=None)
+            if done.returncode == 1:  # The node did not catch up in time, which is allowed.
                 continue
+            assert done.returncode == 0, done
             moved += 1
 
 
