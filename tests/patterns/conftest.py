@@ -15,7 +15,6 @@ def three():
     with temporary_cluster("zp") as made:
         made.run("cluster", "up", "--nodes", "3", "--detach")
         made.remember()
-        made.config = made.directory / "cluster.yaml"
         yield made
         made.run("cluster", "down")
 

@@ -109,7 +109,7 @@ def test_fork_and_copy_follow_too_and_an_unused_one_ends(zraft_client):
 
 
 def test_it_serves_through_an_outage_and_follows_afterwards(three):
-    with DistDict(three.config, "p/", cached=True, timeout_s=1) as data:
+    with DistDict(three.file, "p/", cached=True, timeout_s=1) as data:
         three.run("kv", "put", "p/a", "1", "--timeout=30")
         eventually("it follows", lambda: data.get("a") == ord("1"))
         three.remember()
@@ -124,7 +124,7 @@ def test_it_serves_through_an_outage_and_follows_afterwards(three):
 
 
 def test_election_does_not_restart_a_ttl(three):
-    with Client(three.config, timeout_s=PATIENCE_S) as client:
+    with Client(three.file, timeout_s=PATIENCE_S) as client:
         client.kv.put("long", b"", ttl_s=500)
         client.kv.put("short", b"", ttl_s=2)
         eventually("two seconds have passed", lambda: client.kv.get("short") is None)

@@ -29,7 +29,7 @@ def test_patterns_hold_under_faults(three, tmp_path):
 
     def start():
         words = [sys.executable, Path(__file__).with_name("worker.py"), log]
-        made = subprocess.Popen(words, env=three.environment | {"ZRAFT_CONFIG": str(three.config)})
+        made = subprocess.Popen(words, env=three.environment | {"ZRAFT_CONFIG": str(three.file)})
         workers[made.pid] = made
 
     def end(pid, number):
@@ -43,7 +43,7 @@ def test_patterns_hold_under_faults(three, tmp_path):
     def turns():
         return log.read_text().count(" takes job\n")
 
-    with Client(three.config, timeout_s=PATIENCE_S) as client:
+    with Client(three.file, timeout_s=PATIENCE_S) as client:
         try:
             for _ in range(5):
                 start()

@@ -57,7 +57,7 @@ def test_project_without_the_fixtures_imports_no_client(tmp_path):
 
 
 def test_no_other_node_accepts_a_reset(three):
-    with Client(three.config) as client, pytest.raises(InvalidRequest, match="is mounted"):
+    with Client(three.file) as client, pytest.raises(InvalidRequest, match="is mounted"):
         client.command(reset.MACHINE, b"")
 
 

@@ -162,7 +162,7 @@ def test_loop_that_ends_without_a_close_hands_over(zraft_client):
 
 def test_it_outlasts_an_election_and_stops_a_grace_before_the_lease_can_end(three):
     events, stopped = Events(), Events()
-    with Client(three.config) as client:
+    with Client(three.file) as client:
         job = client.singleton("job", lambda: events.put("starts"), lambda: stopped.put(time.monotonic()))
         assert events.next(1) == ["starts"]
         three.say("stop", leader := three.leader())

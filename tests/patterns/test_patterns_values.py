@@ -94,7 +94,7 @@ def test_plugin_needs_no_name_that_pytest_6_lacks():
 def test_rate_limit_counts_long_keys_and_fails_at_once_during_an_outage(three):
     from zraft.contrib.limits import ZraftStorage  # noqa: PLC0415 - slow to import
 
-    storage = ZraftStorage(f"zraft://{three.config}?timeout_s=2")
+    storage = ZraftStorage(f"zraft://{three.file}?timeout_s=2")
     with storage.client:
         keys = ["k" * 5_000, "k" * 5_001, "\ud800", "k" * 5_000]
         assert [storage.incr(key, 600, elastic_expiry=False, amount=2) for key in keys] == [2, 2, 2, 4]

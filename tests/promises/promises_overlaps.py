@@ -75,7 +75,7 @@ class Chaos:
 
     def up(self) -> None:
         """Start the cluster with scripts, a short grace time, and disks that can stall."""
-        place = self._cluster.place
+        place = self._cluster.sandbox
         place.environment |= {
             "FAULTY_DISK": str(place.path),
             "PYTHONPATH": f"{FAULTY_DISK}:{place.environment['PYTHONPATH']}",

@@ -70,7 +70,7 @@ def written(cluster: Cluster, times: int = 100) -> Iterator[Ledger]:
 
 def started(cluster: Cluster, **environment: str) -> Led:
     """Start three nodes whose disks can be made to fail; return the leader."""
-    place = cluster.place
+    place = cluster.sandbox
     place.environment |= {"FAULTY_DISK": str(place.path), "PYTHONPATH": f"{FAULTY}:{place.environment['PYTHONPATH']}"}
     place.environment |= environment
     cluster.up(nodes=3)

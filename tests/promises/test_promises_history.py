@@ -41,7 +41,7 @@ def force(cluster: Cluster, led: Led, way: str) -> Led:
 def told(cluster: Cluster, *words: str) -> list[dict[str, Any]]:
     """Return what `zraft WORDS --json` prints, without the notes on standard error."""
     output = cluster.run(*words, "--json", "--config", cluster.file, "--timeout", "30").stdout
-    found = json.loads(output[output.index("[") :])
+    found = json.loads(output)
     assert isinstance(found, list)
     return found
 
