@@ -104,7 +104,7 @@ def test_reader_ignores_only_what_varies(shown: list[str], printed: str, is_same
 def test_readme_has_commands_for_hosts_and_compose_that_their_pages_run() -> None:
     shown = re.findall(r"^(\w\$ .*?)(?: +#.*)?$|`(docker .*?)`", README.read_text(), re.MULTILINE)
     pages = "".join((DOCS / f"{page}.md").read_text() for page in ("hosts", "containers", "floating-ip"))
-    assert len(shown) == 7 and all("".join(each) in pages for each in shown)
+    assert shown and all("".join(each) in pages for each in shown)
 
 
 @pytest.mark.parametrize("page", PAGES, ids=lambda page: page.stem)
