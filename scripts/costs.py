@@ -27,7 +27,7 @@ from contextlib import ExitStack, contextmanager
 from pathlib import Path
 from typing import NamedTuple
 
-from processortime import family_of, processor_s
+from bench.processortime import family_of, processor_s
 
 from zraft import AsyncClient, Client
 from zraft.machines.kv.commands import Grant, Range, encode

@@ -3,10 +3,28 @@
 import subprocess
 import sys
 
+import pytest
+
 from tests.sandbox import ROOT, clean_environment
 
+SCRIPTS = ROOT / "scripts"
+FOLDERS = [SCRIPTS, SCRIPTS / "bench"]
 
-def test_each_python_script_can_be_imported():
-    names = sorted(path.stem for path in (ROOT / "scripts").glob("*.py"))
+
+@pytest.mark.parametrize("folder", FOLDERS, ids=lambda folder: folder.name)
+def test_each_python_script_can_be_imported(folder):
+    names = sorted(path.stem for path in folder.glob("[a-z]*.py") if not path.is_symlink())
     command = [sys.executable, "-c", f"import {', '.join(names)}"]
-    subprocess.run(command, cwd=ROOT / "scripts", env=clean_environment(), check=True)
+    subprocess.run(command, cwd=folder, env=clean_environment(), check=True)
+
+
+@pytest.mark.parametrize("link", ["bench.py", "failover.py"])
+def test_link_starts_its_benchmark(link):
+    shown = subprocess.check_output([sys.executable, SCRIPTS / link, "--help"], env=clean_environment(), text=True)
+    assert shown.startswith(f"usage: {link}")
+
+
+def test_readme_names_each_script():
+    readme = (SCRIPTS / "README.md").read_text()
+    files = [path.relative_to(SCRIPTS) for folder in FOLDERS for path in folder.glob("[a-z]*") if path.is_file()]
+    assert not [path for path in files if f"`{path}`" not in readme]

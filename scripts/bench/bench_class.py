@@ -2,9 +2,9 @@
 """Measures calls of a replicated class: the same class in zraft and in PySyncObj, on three nodes each, in turn.
 
     pip install pysyncobj
-    scripts/bench_class.py                  # one blocking caller; 256 and 5,000 calls in flight
-    scripts/bench_class.py --rounds 5 256
-    scripts/bench_class.py --against 333c29ca 256   # beside an earlier commit instead, with the CPU time of snapshots
+    scripts/bench/bench_class.py                  # one blocking caller; 256 and 5,000 calls in flight
+    scripts/bench/bench_class.py --rounds 5 256
+    scripts/bench/bench_class.py --against 333c29ca 256   # beside an earlier commit, with the CPU time of snapshots
 
 zraft has its default settings: it syncs each call to the disks of a majority, and the caller is a process of its own.
 PySyncObj ticks and sends every 2 ms (by default every 50 and 100 ms), and is called inside its leader. It is measured
@@ -46,7 +46,7 @@ BUFFER_BYTES = 1 << 20
 PATIENCE_S = 60
 TURNS = 8
 """How often two commits alternate within a round."""
-ROOT = Path(__file__).resolve().parents[1]
+ROOT = Path(__file__).resolve().parents[2]
 
 
 class Methods(NamedTuple):
@@ -198,7 +198,7 @@ def many(methods: Methods, in_flight: int, until: float) -> list[float]:
 @contextmanager
 def our_table() -> Iterator[Table]:
     """Run a cluster in a temporary directory, and give its table."""
-    os.environ["PYTHONPATH"] = os.pathsep.join([str(Path(zraft.__file__).parents[1]), str(ROOT / "scripts")])
+    os.environ["PYTHONPATH"] = os.pathsep.join([str(Path(zraft.__file__).parents[1]), str(ROOT / "scripts/bench")])
     with tempfile.TemporaryDirectory(prefix="zb-") as place, ExitStack() as stack:
         run(place, "cluster", "up", "--nodes", str(NODES), "--detach", "--machine", "bench_class:Table")
         stack.callback(run, place, "cluster", "down")

@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Measures increments, cached reads, expiry and the failover of a singleton, on three nodes with default settings.
 
-scripts/bench_patterns.py
+scripts/bench/bench_patterns.py
 """
 
 import asyncio

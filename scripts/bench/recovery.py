@@ -1,8 +1,8 @@
 #!/usr/bin/env python3
 """Measures the time and memory that a node needs to read its log: a million entries of 256 bytes, on one processor.
 
-    python scripts/recovery.py                        # a minute; 350 MB in the temporary directory
-    python scripts/recovery.py --entries 100000 --keys 1000
+    python scripts/bench/recovery.py                        # a minute; 350 MB in the temporary directory
+    python scripts/bench/recovery.py --entries 100000 --keys 1000
 
 Each entry puts one key. The log is written as a node writes it, then a node of its own starts with it, which is the
 only voter of its cluster. Prints when it had read the log ("started" in its own log), when it had applied all of it and

@@ -1,9 +1,9 @@
 #!/usr/bin/env python3
 """Measures how snapshots delay the clients of a cluster with a million keys, at half of its highest load.
 
-    python scripts/snapshots.py                       # three nodes of its own; some minutes
-    python scripts/snapshots.py --keys 100000 --rounds 2
-    TMPDIR=/dev/shm python scripts/snapshots.py       # without the disk, whose own stalls are in the figures else
+    python scripts/bench/snapshots.py                       # three nodes of its own; some minutes
+    python scripts/bench/snapshots.py --keys 100000 --rounds 2
+    TMPDIR=/dev/shm python scripts/bench/snapshots.py       # without the disk, whose own stalls are in the figures else
 
 Values have 16 bytes. Puts leave at a constant rate and are timed from when they were due, so that whoever waits delays
 nobody else's measurement. Prints, for the time in which any node wrote a snapshot and for the rest of the same minute,

@@ -1,0 +1,43 @@
+#!/usr/bin/env python3
+"""Measures failovers, on clusters of its own. Run it on a quiet host, with the Python of the tests.
+
+    etcd        writes, leader script and singleton, beside the newest etcd on the PATH
+    keepalived  the floating IP, beside keepalived
+    tuning      the settings that `zraft help leader-scripts` shows
+
+The last two need root, for network namespaces. failover_PART.py has the method of a part.
+On Debian: apt install etcd-server etcd-client keepalived iproute2 nftables
+"""
+
+import argparse
+import os
+import platform
+
+import failover_etcd
+import failover_keepalived
+import failover_tuning
+
+import zraft
+
+PARTS = {"etcd": failover_etcd.table, "keepalived": failover_keepalived.table, "tuning": failover_tuning.table}
+
+
+def main() -> None:
+    """Print the table of each part."""
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("parts", nargs="+", choices=PARTS)
+    parser.add_argument("--runs", type=int, default=9, help="for each figure; default: 9")
+    args = parser.parse_args()
+    if args.runs < 1:
+        parser.error("--runs must be at least 1")
+    if os.geteuid() and set(args.parts) != {"etcd"}:
+        parser.error("network namespaces need root")
+    host = f"{platform.system()} {platform.release()}, {os.cpu_count()} cores, load {os.getloadavg()[0]:.1f}"
+    print(f"zraft {zraft.__version__}, Python {platform.python_version()}, {host}")
+    for part in args.parts:
+        for line in PARTS[part](args.runs):
+            print(line, flush=True)
+
+
+if __name__ == "__main__":
+    main()
