@@ -1,8 +1,6 @@
 """Prints as JSON what programs and people can use of the zraft that is on the path: commands, options, variables, names, signatures.
 
-    python tests/compatibility/interface.py > tests/compatibility/interface-VERSION.json
-
-writes the file of a version that is released. The test compares all of these files with the code as it is.
+``record.py`` adds this to ``interface.json`` at a release. A test compares that file with the code as it is.
 """
 
 import ast

@@ -8,6 +8,7 @@ archive holds files of all versions before it, as the directories of an old clus
 """
 
 import argparse
+import json
 import lzma
 import subprocess
 import sys
@@ -15,6 +16,7 @@ import tarfile
 from pathlib import Path
 
 from tests.cluster.cluster_rig import Cluster, temporary_cluster
+from tests.compatibility.interface_record import RECORD, extend
 from tests.compatibility.released_versions import unpack
 from tests.sandbox import ROOT
 
@@ -49,12 +51,11 @@ def main() -> None:
         code = unpack(commit, cluster.place / "code", "tests/compatibility") if commit else ROOT
         cluster.environment["PYTHONPATH"] = str(code)
         version = cluster.run("--version").stdout.split()[-1]
-        interface, archive = HERE / f"interface-{version}.json", HERE / f"data-{version}.tar.xz"
-        if not interface.exists():  # What is recorded stays as it is.
-            command = [sys.executable, str(code / "tests" / "compatibility" / "interface.py")]
-            interface.write_bytes(subprocess.check_output(command, env=cluster.environment))
-            print(f"wrote {interface}")
-        if not archive.exists():
+        command = [sys.executable, str(code / "tests" / "compatibility" / "interface.py")]
+        if extend(RECORD, json.loads(subprocess.check_output(command, env=cluster.environment))):
+            print(f"wrote {RECORD}")
+        archive = HERE / f"data-{version}.tar.xz"
+        if not archive.exists():  # What is recorded stays as it is.
             older = [each for each in HERE.glob("data-*.tar.xz") if version_of(each) < version_of(archive)]
             record_data(cluster, max(older, key=version_of), archive)
             print(f"wrote {archive}")

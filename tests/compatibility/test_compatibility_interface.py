@@ -4,16 +4,15 @@ import json
 import subprocess
 import sys
 import warnings
-from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
 import pytest
 
 from tests.compatibility.interface import CLASSES
+from tests.compatibility.interface_record import RECORD, extend, missing
 
 HERE = Path(__file__).parent
-RELEASED = sorted(HERE.glob("interface-*.json"))
 
 
 @pytest.fixture(scope="module")
@@ -23,25 +22,18 @@ def current() -> Any:
     return json.loads(subprocess.run(program, capture_output=True, text=True, check=True, cwd=HERE.parents[1]).stdout)
 
 
-def missing(old: Any, new: Any, where: str = "") -> Iterator[str]:
-    """Yield what `old` has and `new` lacks. Names in a list must keep their order: they may be parameters."""
-    if isinstance(old, dict):
-        for key, value in old.items():
-            if key in new:
-                yield from missing(value, new[key], f"{where}/{key}")
-            else:
-                yield f"{where}/{key}"
-    elif isinstance(old, list):
-        kept = [each for each in new if each in old]
-        if kept != old:
-            yield f"{where}: {old} became {new}"
-    elif old != new:
-        yield f"{where}: {old!r} became {new!r}"
+def test_released_interface_still_exists(current: Any) -> None:
+    assert not set(missing(json.loads(RECORD.read_text()), current))
 
 
-@pytest.mark.parametrize("released", RELEASED, ids=lambda path: path.stem)
-def test_released_interface_still_exists(released: Path, current: Any) -> None:
-    assert not set(missing(json.loads(released.read_text()), current))
+def test_record_only_grows(tmp_path: Path) -> None:
+    record = tmp_path / "interface.json"
+    record.write_text('{"names": ["a"]}')
+    assert extend(record, {"names": ["a", "b"]})
+    assert not extend(record, {"names": ["a"]})
+    with pytest.raises(ValueError, match="/names"):
+        extend(record, {"names": ["a", "c"]})
+    assert json.loads(record.read_text()) == {"names": ["a", "b"]}
 
 
 def test_each_listed_class_is_recorded_with_every_kind_of_member(current: Any) -> None:
