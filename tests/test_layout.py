@@ -1,4 +1,4 @@
-"""The layout of `zraft/`: which package may import which, and what is never called.
+"""The rules for `zraft/` that import-linter and ruff cannot express; theirs are in ``pyproject.toml``.
 
 Each rule is a function that yields one line for each place that breaks it, and says what to do instead.
 """
@@ -6,7 +6,6 @@ Each rule is a function that yields one line for each place that breaks it, and 
 import ast
 import re
 import sys
-from collections import Counter
 from collections.abc import Callable, Iterator
 from functools import cache
 from pathlib import Path
@@ -52,36 +51,10 @@ Rule = Callable[[list[Module]], Iterator[str]]
 
 # -- who may import whom -----------------------------------------------------------------------------------------------
 
-RAFT_ORDER = [
-    {"types", "fitness"},
-    {"messages"},
-    {"ready", "moves"},
-    {"quorum", "membership", "log", "progress", "reads", "snapshots"},
-    {"state"},
-    {"reconfiguration", "failback"},
-    {"diskstall"},
-    {"transfer"},
-    {"follower", "candidate", "leader"},
-    {"core"},
-    {"invariants", "describe"},
-]
-"""A module of `raft/` may import those in the rows above its own."""
-
 ROOT_MODULES = {"errors", "text", "files", "keys", "logwriter", "namedfiles", "orderedset", "signals", "system"}
 """Every package may import these; they import nothing of zraft but `errors`, `system` and `namedfiles`."""
 ABOVE_ALL = {"", "__main__", "requests", "events", "linux", "pytest_plugin"}
 """The public names, `python -m zraft`, the plugin of pytest, and the modules kept for programs that import them by their old names."""
-LAYERS = [
-    {"raft", "floatingip"},
-    {"wire", "config"},
-    {"storage", "hooks", "machines", "discovery"},
-    {"replica", "client"},
-    {"node", "simulation", "cluster", "contrib"},
-    {"monitor", "testing"},
-    {"gateway"},
-    {"cli"},
-]
-"""A package imports from rows above its own, and never from its own row."""
 MAY_IMPORT = {
     "raft": "",
     "floatingip": "",
@@ -105,9 +78,7 @@ MAY_IMPORT = {
     "gateway": "raft.types raft.fitness config wire machines.*.commands machines.*.records client cluster monitor",
     "cli": "raft.types raft.fitness config wire storage machines hooks discovery replica node simulation client cluster monitor gateway",
 }
-"""What a package may import besides itself and the modules at the root."""
-NO_SOCKETS = {"raft", "config", "storage", "machines", "replica", "simulation"}
-"""These import neither `zmq` nor `wire.sockets`."""
+"""The parts of lower layers that a package may import, besides the modules at the root."""
 MAKES_SOCKETS = re.compile(r"zmq\.(\w+\.)*Context\b")
 GUARD = "hooks.guard"
 """Imports the standard library, `system` and itself."""
@@ -123,7 +94,6 @@ def imports(module: Module) -> list[tuple[str, int]]:
         if isinstance(node, ast.Import):
             found += [(alias.name, node.lineno) for alias in node.names]
         elif isinstance(node, ast.ImportFrom):
-            assert node.level == 0, f"{module.shown}:{node.lineno}: relative import; write the whole name"
             for alias in node.names:
                 whole = f"{node.module}.{alias.name}"
                 found.append((whole if whole.removeprefix("zraft.") in NAMES else str(node.module), node.lineno))
@@ -165,14 +135,6 @@ def import_directions(modules: list[Module]) -> Iterator[str]:
                 yield f"{module.shown}:{line}: {package} must not import {name}"
 
 
-def imported_by(module: Module) -> set[str]:
-    return {name for name, _ in own_imports(module) if name in NAMES and name != module.name}
-
-
-ARROWS = {module.name: imported_by(module) for module in MODULES}
-"""Which modules each module imports."""
-
-
 def import_circles(modules: list[Module]) -> Iterator[str]:
     """Follow the imports of each module, those for type checkers too, until one leads back to it."""
     known = {module.name: module for module in MODULES} | {module.name: module for module in modules}
@@ -190,45 +152,17 @@ def import_circles(modules: list[Module]) -> Iterator[str]:
             yield f"{known[start].shown}: its imports lead back to it; have the lower module say what it needs"
 
 
-def layers_and_table_agree(modules: list[Module]) -> Iterator[str]:
-    """`MAY_IMPORT` allows a package only what lies in the rows of `LAYERS` above its own."""
-    rows = {package: number for number, row in enumerate(LAYERS) for package in row}
-    for module in modules:
-        package = module.name.split(".")[0]
-        for name in MAY_IMPORT.get(package, "").split():
-            if rows[name.split(".")[0]] >= rows[package]:
-                yield f"{module.shown}: MAY_IMPORT lets {package} import {name}, which is not in a lower layer"
-
-
-def raft_order(modules: list[Module]) -> Iterator[str]:
-    """`raft/` imports the standard library, msgspec and itself, in the order of `RAFT_ORDER`."""
-    rows = {name: number for number, row in enumerate(RAFT_ORDER) for name in row}
+def raft_stands_alone(modules: list[Module]) -> Iterator[str]:
     for module in modules:
         if not module.name.startswith("raft."):
             continue
-        own = module.name.removeprefix("raft.")
-        if own not in rows:
-            yield f"{module.shown}: give it a row in RAFT_ORDER"
-            continue
         for name, line in imports(module):
-            top = name.split(".")[0]
-            if top == "zraft":
-                there = name.removeprefix("zraft.raft.")
-                if rows.get(there, len(rows)) >= rows[own]:
-                    yield f"{module.shown}:{line}: raft.{own} must not import {name}"
-            elif top != "msgspec" and not is_standard(top):
-                yield f"{module.shown}:{line}: raft imports msgspec and the standard library, not {name}"
+            if not (is_standard(name.split(".")[0]) or is_in(name, "msgspec") or name.startswith("zraft.raft.")):
+                yield f"{module.shown}:{line}: raft imports the standard library, msgspec and itself, not {name}"
 
 
 def is_standard(top: str) -> bool:
     return top in sys.stdlib_module_names
-
-
-def sockets_stay_outside(modules: list[Module]) -> Iterator[str]:
-    for module in modules:
-        for name, line in imports(module):
-            if module.name.split(".")[0] in NO_SOCKETS and (is_in(name, "zmq") or is_in(name, "zraft.wire.sockets")):
-                yield f"{module.shown}:{line}: {', '.join(sorted(NO_SOCKETS))} do without sockets, so without {name}"
 
 
 def only_wire_makes_sockets(modules: list[Module]) -> Iterator[str]:
@@ -290,16 +224,6 @@ BANNED_IN_PURE = {
     "socket": "the Network of replica/environment.py",
 }
 RANDOM_CLASS = "random.Random"
-BANNED_EVERYWHERE = {
-    "pickle": "msgspec",
-    "marshal": "msgspec",
-    "shelve": "msgspec",
-    "dill": "msgspec",
-    "yaml.load": "yaml.safe_load, or msgspec.yaml",
-    "os.system": "an argument vector, without a shell",
-    "os.popen": "an argument vector, without a shell",
-}
-BANNED_NAMES = {"eval": "msgspec", "exec": "nothing: code is not data"}
 BANNED_METHODS = {"recv_pyobj": "recv_multipart and the codec", "send_pyobj": "send_multipart and the codec"}
 
 
@@ -337,47 +261,11 @@ def uses(module: Module) -> list[tuple[str, int]]:
     return [(name, line) for name, line in names if name is not None]
 
 
-def banned_calls(modules: list[Module]) -> Iterator[str]:
+def banned_methods(modules: list[Module]) -> Iterator[str]:
     for module in modules:
-        for name, line in {*uses(module), *imports(module)}:
-            for banned, instead in BANNED_EVERYWHERE.items():
-                if is_in(name, banned):
-                    yield f"{module.shown}:{line}: {name}; use {instead}"
         for node in nodes(module):
-            yield from (f"{module.shown}:{node.lineno}: {told}" for told in bad_call(node))
-
-
-def bad_call(node: ast.AST) -> Iterator[str]:
-    if not isinstance(node, ast.Call):
-        return
-    if isinstance(node.func, ast.Name) and node.func.id in BANNED_NAMES:
-        yield f"{node.func.id}(); use {BANNED_NAMES[node.func.id]}"
-    if isinstance(node.func, ast.Attribute) and node.func.attr in BANNED_METHODS:
-        yield f"{node.func.attr}(); use {BANNED_METHODS[node.func.attr]}"
-    if any(word.arg == "shell" and not is_false(word.value) for word in node.keywords):
-        yield "shell=True; pass an argument vector"
-
-
-def is_false(node: ast.expr) -> bool:
-    return isinstance(node, ast.Constant) and node.value is False
-
-
-FORKS = {
-    "node.snapshotchild": "which is all that goes on without exec",
-    "hooks.guard.spawn": "which execs a script",
-    "cli.monitor.screen": "which only waits, and then restores the terminal",
-    "hooks.guard.command": "which execs a command",
-    "cli.commandkeeper": "which is a program of its own",
-    "simulation.own.twin": "which is a program of its own",
-}
-"""Who may fork: a copy of the node that goes on holds its ports, locks and pipes."""
-
-
-def forks(modules: list[Module]) -> Iterator[str]:
-    for module in modules:
-        for name, line in uses(module):
-            if name in {"os.fork", "os.forkpty", "multiprocessing"} and module.name not in FORKS:
-                yield f"{module.shown}:{line}: {name}; a process of its own, or one of {', '.join(sorted(FORKS))}"
+            if isinstance(node, ast.Attribute) and node.attr in BANNED_METHODS:
+                yield f"{module.shown}:{node.lineno}: {node.attr}(); use {BANNED_METHODS[node.attr]}"
 
 
 NOT_EVERYWHERE = re.compile(
@@ -418,34 +306,6 @@ def outside_world_in_pure_code(modules: list[Module]) -> Iterator[str]:
                 yield f"{module.shown}:{line}: {name}; use the seeded Random that comes in"
 
 
-OTHER_PARSERS = ("argparse", "getopt", "optparse", "click", "sys.argv", "sys.orig_argv")
-HANDS_TO_TYPER = "cli.main"
-HELPER_PROGRAMS = {
-    "hooks.guard",
-    "hooks.keeper",
-    "hooks.guard.guard",
-    "hooks.guard.command",
-    "cli.commandkeeper",
-    "cli.lockguard",
-}
-"""Only zraft starts these, with words in fixed positions. They run without site-packages, so without typer."""
-
-
-def only_typer_parses_arguments(modules: list[Module]) -> Iterator[str]:
-    """`HANDS_TO_TYPER` and the `HELPER_PROGRAMS` may hand on ``sys.argv[1:]`` as a whole, and nothing else."""
-    for module in modules:
-        may_hand_on = module.name in {HANDS_TO_TYPER, *HELPER_PROGRAMS} and module.path.name != "__init__.py"
-        whole = [
-            node.lineno
-            for node in nodes(module)
-            if may_hand_on and isinstance(node, ast.Subscript) and ast.unparse(node) == "sys.argv[1:]"
-        ]
-        found = Counter([*uses(module), *imports(module)]) - Counter(("sys.argv", line) for line in whole)
-        for name, line in found:
-            if any(is_in(name, parser) for parser in OTHER_PARSERS):
-                yield f"{module.shown}:{line}: {name}; declare a typer.Option or typer.Argument"
-
-
 # -- swallowed exceptions ----------------------------------------------------------------------------------------------
 
 
@@ -475,16 +335,12 @@ def broad_suppression(modules: list[Module]) -> Iterator[str]:
 RULES: list[Rule] = [
     import_directions,
     import_circles,
-    layers_and_table_agree,
-    raft_order,
-    sockets_stay_outside,
+    raft_stands_alone,
     only_wire_makes_sockets,
     guard_stands_alone,
-    banned_calls,
-    forks,
+    banned_methods,
     only_system_knows_the_system,
     outside_world_in_pure_code,
-    only_typer_parses_arguments,
     swallowed_exceptions,
     broad_suppression,
 ]
@@ -520,13 +376,8 @@ PLANTED: list[tuple[Rule, str, str]] = [
         "client/transport/session.py",
         "from typing import TYPE_CHECKING\nif TYPE_CHECKING:\n  from zraft.client.client import Client",
     ),
-    (raft_order, "raft/log.py", "from zraft.raft.leader import Leader"),
-    (raft_order, "raft/log.py", "from zraft.raft import reads"),
-    (raft_order, "raft/core.py", "import zmq"),
-    (raft_order, "raft/core.py", "from zraft.wire.codec import Codec"),
-    (raft_order, "raft/novelty.py", ""),
-    (sockets_stay_outside, "replica/replica.py", "def late():\n  import zmq"),
-    (sockets_stay_outside, "simulation/network.py", "from zraft.wire.sockets import SocketFactory"),
+    (raft_stands_alone, "raft/core.py", "import zmq"),
+    (raft_stands_alone, "raft/core.py", "from zraft.wire.codec import Codec"),
     (only_wire_makes_sockets, "client/transport/status.py", "import zmq\nzmq.Context.instance()"),
     (only_wire_makes_sockets, "gateway/ui/live.py", "from zmq.asyncio import Context\nContext()"),
     (only_wire_makes_sockets, "node/connectionlimit.py", "socket.context.socket(kind)"),
@@ -535,11 +386,7 @@ PLANTED: list[tuple[Rule, str, str]] = [
     (guard_stands_alone, "hooks/guard/guard.py", "import msgspec"),
     (guard_stands_alone, "hooks/guard/keeper.py", "from zraft.hooks.guard import notices"),
     (guard_stands_alone, "hooks/guard/run.py", "from zraft.hooks.programs import Program"),
-    (banned_calls, "wire/codec.py", "import pickle"),
-    (banned_calls, "wire/codec.py", "from yaml import load\nload(1)"),
-    (banned_calls, "wire/codec.py", "eval('1')"),
-    (banned_calls, "wire/codec.py", "socket.recv_pyobj()"),
-    (banned_calls, "wire/codec.py", "import subprocess as s\ns.run('ls', shell=True)"),
+    (banned_methods, "wire/codec.py", "socket.recv_pyobj()"),
     (only_system_knows_the_system, "node/server.py", "import os\nos.eventfd_read(1)"),
     (only_system_knows_the_system, "wire/poller.py", "from select import epoll\nepoll()"),
     (only_system_knows_the_system, "files.py", "import os\nos.fsync(1)"),
@@ -547,20 +394,12 @@ PLANTED: list[tuple[Rule, str, str]] = [
     (only_system_knows_the_system, "cli/lock.py", "import ctypes"),
     (import_directions, "system/clock.py", "from zraft.errors import ZraftError"),
     (import_directions, "node/server.py", "from zraft.linux import boot_ms"),
-    (forks, "node/server.py", "import os\nos.fork()"),
-    (forks, "storage/filesystem.py", "from os import fork\nfork()"),
     (outside_world_in_pure_code, "raft/core.py", "import time\ntime.time()"),
     (outside_world_in_pure_code, "raft/core.py", "from time import sleep\nsleep(1)"),
     (outside_world_in_pure_code, "machines/sessiontable.py", "import random\nrandom.random()"),
     (outside_world_in_pure_code, "storage/wal.py", "import threading"),
     (outside_world_in_pure_code, "replica/replica.py", "import os\nos.urandom(8)"),
     (outside_world_in_pure_code, "replica/pending.py", "import uuid"),
-    (only_typer_parses_arguments, "cli/node.py", "import argparse"),
-    (only_typer_parses_arguments, "hooks/guard/guard.py", "from getopt import getopt"),
-    (only_typer_parses_arguments, "node/server.py", "import optparse"),
-    (only_typer_parses_arguments, "cli/kv/__init__.py", "from sys import argv\nparse(argv[1:])"),
-    (only_typer_parses_arguments, "cli/kv/__init__.py", "import sys\nparse(sys.argv[1:])"),
-    (only_typer_parses_arguments, "cli/main.py", "import sys\nif sys.argv[1] == 'kv': run(sys.argv[1:])"),
     (swallowed_exceptions, "wire/codec.py", "try:\n  a()\nexcept OSError:\n  pass"),
     (swallowed_exceptions, "wire/codec.py", "try:\n  a()\nexcept OSError:\n  ..."),
     (broad_suppression, "wire/codec.py", "from contextlib import suppress\nwith suppress(Exception):\n  a()"),

@@ -9,10 +9,11 @@ import sys
 from contextlib import suppress
 
 if __name__ == "__main__":
-    PID, COMMAND = os.getpid(), sys.argv[1:]
-    if not os.fork():
+    PID, COMMAND = os.getpid(), sys.argv[1:]  # noqa: TID251 - runs without site-packages, so without typer
+    if not os.fork():  # noqa: TID251 - a program of its own
         signal.signal(signal.SIGTERM, signal.SIG_IGN)  # It is meant for the command.
-        if not os.fork():  # A grandchild watches, since the command may wait for all of its own children.
+        # A grandchild watches, since the command may wait for all of its own children.
+        if not os.fork():  # noqa: TID251 - a program of its own
             os.read(0, 1)
             with suppress(ProcessLookupError):  # The command has exited, and what it has left behind stays.
                 os.kill(PID, 0)

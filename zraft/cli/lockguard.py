@@ -5,4 +5,4 @@ import sys
 
 if __name__ == "__main__":
     PROGRAM = os.path.join(os.path.dirname(os.path.dirname(os.path.abspath(__file__))), "hooks", "guard", "command.py")
-    os.execv(sys.executable, [sys.executable, "-S", "-E", "-s", PROGRAM, *sys.argv[1:]])  # noqa: S606 - our own program
+    os.execv(sys.executable, [sys.executable, "-S", "-E", "-s", PROGRAM, *sys.argv[1:]])  # noqa: S606, TID251 - no shell

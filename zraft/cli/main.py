@@ -31,7 +31,7 @@ def run() -> None:
     gc.set_threshold(_NEW_OBJECTS_MAX)
     output = streams.prepare()
     try:
-        code = _guarded(sys.argv[1:], output)
+        code = _guarded(sys.argv[1:], output)  # noqa: TID251 - handed to typer
     except SystemExit as leaving:  # As after --help, whose output must be checked too.
         code = int(leaving.code or 0)
     with suppress(OSError):  # `output` keeps the error.

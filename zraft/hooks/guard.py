@@ -9,4 +9,4 @@ import sys
 
 if __name__ == "__main__":
     PROGRAM = os.path.join(os.path.dirname(os.path.abspath(__file__)), "guard", "guard.py")
-    os.execv(sys.executable, [sys.executable, "-S", "-E", "-s", PROGRAM, *sys.argv[1:]])  # noqa: S606 - no shell
+    os.execv(sys.executable, [sys.executable, "-S", "-E", "-s", PROGRAM, *sys.argv[1:]])  # noqa: S606, TID251 - no shell

@@ -95,7 +95,7 @@ class SnapshotChild:
         before = signal.pthread_sigmask(signal.SIG_BLOCK, signal.valid_signals())
         try:
             node = os.getpid()
-            self.pid = os.fork()
+            self.pid = os.fork()  # noqa: TID251 - the only copy of a node that goes on without exec
             if self.pid == 0:
                 _run(write, node, niceness, self._message, keep)
         finally:

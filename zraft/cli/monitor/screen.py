@@ -128,7 +128,7 @@ class _Restorer:
 
     def __init__(self, restore: Callable[[], None]) -> None:
         reader, self._writer = os.pipe()
-        self._pid = os.fork()
+        self._pid = os.fork()  # noqa: TID251 - the child only waits, and restores the terminal
         if self._pid == 0:
             os.close(self._writer)
             try:

@@ -184,7 +184,7 @@ class CommandGuard:
         guard = os.getpid()
         # The guard's handlers would swallow a signal that is meant for the child.
         signal.pthread_sigmask(signal.SIG_BLOCK, _ALL_SIGNALS)
-        self._pid = os.fork()
+        self._pid = os.fork()  # noqa: TID251 - the child execs the command
         if not self._pid:
             try:
                 code, reason = self._become_command(guard, stdin)
@@ -321,4 +321,4 @@ def main(arguments: list[str]) -> int:
 
 
 if __name__ == "__main__":
-    os._exit(main(sys.argv[1:]))
+    os._exit(main(sys.argv[1:]))  # noqa: TID251 - runs without site-packages, so without typer

@@ -94,7 +94,7 @@ def _fork(pipes: list[tuple[int, int]], become: Callable[[int], NoReturn]) -> in
     # A signal that arrives between fork and exec must be handled by the new program, so signals are blocked until then.
     before = signal.pthread_sigmask(signal.SIG_BLOCK, signal.valid_signals())
     try:
-        pid = os.fork()
+        pid = os.fork()  # noqa: TID251 - the child execs the script
         if pid == 0:
             become(parent)
     except OSError:

@@ -9,7 +9,7 @@ import subprocess
 import sys
 from collections.abc import Iterator
 from contextlib import suppress
-from multiprocessing.connection import Connection, Pipe
+from multiprocessing.connection import Connection, Pipe  # noqa: TID251 - no real node runs here
 from random import Random
 from typing import NoReturn, Self
 
@@ -122,7 +122,7 @@ def _serve(connection: Connection) -> None:
     decode = msgspec.msgpack.Decoder(Draw | Play).decode
     while True:
         job = decode(connection.recv_bytes())
-        if not (child := os.fork()):
+        if not (child := os.fork()):  # noqa: TID251 - a program of its own
             set_randomness(circumstances.randomness)
             _answer(connection, path, job)
         if status := os.waitstatus_to_exitcode(os.waitpid(child, 0)[1]):
