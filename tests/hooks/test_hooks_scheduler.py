@@ -5,6 +5,7 @@ from typing import Any
 import pytest
 
 from zraft import config
+from zraft.hooks.healthcheck import CheckResult
 from zraft.hooks.programs import REASONS, VARIABLES, HookSettings, Mode, OnFailure, Program
 from zraft.hooks.scheduler import RETRY_DELAY_LOWER_MS, RETRY_DELAY_UPPER_MS, HookScheduler, NodeRole, free_from
 from zraft.raft.types import Role
@@ -619,3 +620,22 @@ def test_retry_due_during_pause_runs_after_it() -> None:
     assert history(hooks, established(1)._replace(paused=True)) == []
     assert hooks.deadline == float("inf"), "and no deadline stays in the past"
     assert history(hooks, established(1), established(1)) == ["leader@1 election"]
+
+
+@pytest.mark.parametrize(
+    ("on_failure", "reason", "is_unfit"),
+    [(OnFailure.RETRY, "exit", True), (OnFailure.IGNORE, "exit", False), (OnFailure.RETRY, "replaced", False)],
+)
+def test_failed_follower_script_counts_unless_ignored_or_replaced(
+    on_failure: OnFailure, reason: str, is_unfit: bool
+) -> None:
+    hooks = scheduler({"follower": Program(("/hooks/follow",), on_failure=on_failure)})
+    (order,) = hooks.see(following(0))
+    hooks.ended(order["seq"], 1, reason)
+    assert bool(hooks.condition(CheckResult(), 1, is_drained=False).follower_failure) is is_unfit
+
+
+def test_events_of_a_bundled_script_are_marked() -> None:
+    hooks = scheduler({"follower": Program(("/hooks/follow",), is_bundled=True)})
+    (order,) = hooks.see(following(0))
+    assert hooks.hear(kind="started", seq=order["seq"], pid=1)["is_bundled"]

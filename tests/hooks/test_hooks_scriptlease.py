@@ -273,3 +273,72 @@ def test_lease_closed_by_deadline_never_opens_again() -> None:
     by_the_node = opened()
     by_the_node.close()
     assert not by_the_node.is_closed(again), "the node may try again in a lease that it has closed itself"
+
+
+# -- cleanups that fail, and processes that escape
+
+RETRIED = run_order(2, "follower", "/x", retries=True, grace_ms=5_000)
+
+
+def uncleaned() -> GuardLeases:
+    leases = opened(office=lease(1, lasting=True))
+    leases.close()
+    leases.started(RETRIED)
+    return leases
+
+
+def test_failed_cleanup_holds_the_secret_until_a_retry_succeeds() -> None:
+    leases = uncleaned()
+    for now_ms, retry_at in ((0, 250), (250, 750)):
+        leases.finished(RETRIED, 1, now_ms, by_itself=True)
+        assert (terms(leases), leases.failed_cleanup.retry_at, leases.has_unpublished) == ([], retry_at, True)
+    leases.finished(RETRIED, 0, 750, by_itself=True)
+    assert (terms(leases), leases.failed_cleanup, leases.has_unpublished) == ([1], None, False)
+
+
+@pytest.mark.parametrize(("now_ms", "published"), [(4_999, []), (5_000, [1])])
+def test_failed_cleanup_holds_the_secret_for_the_grace_period_at_most(now_ms: int, published: list[int]) -> None:
+    leases = uncleaned()
+    leases.finished(RETRIED, 1, 0, by_itself=True)
+    leases.finished(RETRIED, 1, 4_000, by_itself=True)
+    leases.expect_no_cleanup()
+    leases.give_up_retries(now_ms)
+    assert terms(leases) == published
+
+
+def test_killed_cleanup_counts_once_a_pause_removes_the_deadline() -> None:
+    leases = uncleaned()
+    leases.finished(RETRIED, None, 0, by_itself=False)
+    assert terms(leases) == []
+    leases.renew(1, None)
+    assert terms(leases) == [1]
+
+
+@pytest.mark.parametrize(
+    ("office", "deadline_ms", "published"), [(lease(1), 1_000, []), (lease(1), None, [1]), (None, 1_000, [1])]
+)
+def test_escaped_process_withholds_the_secret_of_its_lease_if_that_expires(
+    office: Any, deadline_ms: int | None, published: list[int]
+) -> None:
+    leases = opened(deadline_ms=deadline_ms)
+    leases.escaped(leader(office=office))
+    leases.close()
+    assert terms(leases) == published
+
+
+def test_cleanup_stays_pending_if_a_retry_of_the_leader_script_cannot_start() -> None:
+    leases = opened(afterwards=AFTERWARDS)
+    leases.close()
+    leases.begin(leader(2, office=lease(1), afterwards=AFTERWARDS))
+    leases.failed(2)
+    leases.close("deadline")
+    assert leases.cleanup_is_due
+
+
+def test_automatic_cleanup_that_cannot_start_may_be_ordered_again() -> None:
+    leases = opened(afterwards=AFTERWARDS)
+    leases.close("deadline")
+    order = leases.take_afterwards()
+    assert leases.has_cleaned_up(1)
+    leases.failed(order["seq"])
+    assert not leases.has_cleaned_up(1)

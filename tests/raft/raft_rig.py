@@ -370,6 +370,18 @@ class Rig:
         return f"append {describe.entry(raft.log.entry(id.index), bytes.decode)}"
 
 
+def led(count: int = 3, *, priorities: dict[str, int] | None = None, **options: int) -> Rig:
+    """Return a quiet cluster that n1 leads."""
+    rig = Rig(count, **options)
+    rig.priorities = priorities or {}
+    for id in rig.ids:
+        rig.start(id)
+    rig.campaign("n1")
+    rig.stabilize()
+    rig.elapse(100, flowing=True)
+    return rig
+
+
 def _written(write: Any) -> str:
     parts = []
     if write.truncate_from is not None:

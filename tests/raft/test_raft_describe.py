@@ -72,3 +72,8 @@ def test_describe_shows_role_changes_reads_and_notes() -> None:
     assert describe.role_change("n1", leads) == "n1@3 is leader (election)"
     assert describe.read(ReadReady(7, 12)) == "read 7 confirmed at 12"
     assert describe.note(Note("data_lost", {"node": "n2"})) == "data_lost node=n2"
+
+
+def test_membership_without_registered_directories_shows_only_its_members() -> None:
+    entry = Entry(1, 1, EntryKind.MEMBERSHIP, 0, encode_membership(Membership(("n1", "n2"))))
+    assert describe.entry(entry, bytes.decode).endswith("voters n1 n2")

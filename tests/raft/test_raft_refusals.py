@@ -4,7 +4,7 @@ import hashlib
 
 import pytest
 
-from tests.raft.raft_rig import Packet, Rig
+from tests.raft.raft_rig import Packet, led
 from zraft.raft import quorum
 from zraft.raft.membership import Change
 from zraft.raft.messages import CHUNK_BYTES_MAX, InstallSnapshot, flaw
@@ -13,17 +13,6 @@ from zraft.raft.types import Endpoints, EntryId, Membership, Snapshot
 MEMBERS = Membership(("n1", "n2", "n3"))
 NOWHERE = Endpoints("", "", "")
 LAST = EntryId(1, 9)
-
-
-def led(count: int = 3, *, priorities: dict[str, int] | None = None, **options: int) -> Rig:
-    rig = Rig(count, **options)
-    rig.priorities = priorities or {}
-    for id in rig.ids:
-        rig.start(id)
-    rig.campaign("n1")
-    rig.stabilize()
-    rig.elapse(100, flowing=True)
-    return rig
 
 
 def piece(

@@ -4,7 +4,7 @@ from typing import Any
 
 import pytest
 
-from tests.replica.virtual_cluster import VirtualCluster, VirtualNode
+from tests.replica.virtual_cluster import ELECTION_MS, HEARTBEAT_MS, VirtualCluster, VirtualNode
 from tests.replica.virtual_environment import ListGuard
 from tests.replica.virtual_leases import (
     AT_ONCE_MS,
@@ -19,11 +19,14 @@ from tests.replica.virtual_leases import (
     secret,
     successor,
 )
+from zraft.hooks.previousruns import PreviousRuns
+from zraft.hooks.programs import Program
 from zraft.hooks.scheduler import RETRY_DELAY_LOWER_MS
-from zraft.raft.messages import Message, RequestVoteResponse
-from zraft.raft.types import NodeId, Role
+from zraft.raft.membership import Change
+from zraft.raft.messages import Message, PreVote, RequestVoteResponse
+from zraft.raft.types import EntryId, NodeId, Role
 from zraft.wire.requests import HooksPause, Outcome
-from zraft.wire.scriptlease import hash_secret
+from zraft.wire.scriptlease import Notice, hash_secret
 
 STANDS_STILL_MS = 800
 """Less than an election timeout, after which it would lead no more."""
@@ -253,3 +256,65 @@ def test_pause_starts_and_ends_no_script(cluster: VirtualCluster, holder: Virtua
     assert other.guard.told == told[other.id], "nobody knows whether the other one still runs"
     cluster.heal()
     cluster.until(lambda: "leader" in other.guard.told, "its end is shown")
+
+
+# -- rare cases --------------------------------------------------------------------------------------------------------
+
+
+def test_vote_request_with_an_invalid_notice_is_logged_and_answered(cluster: VirtualCluster) -> None:
+    node = cluster["n1"]
+    node.hear("n2", PreVote(1, EntryId(0, 0), "d", notice=b"\xc1"))
+    node.turn()
+    assert any("invalid notice" in line for _, line in node.lines)
+    assert [packet.target for packet in cluster.network] == ["n2"]
+
+
+@pytest.mark.parametrize("proof", ["released", "unbounded"])
+def test_restarted_holder_proves_the_end_of_its_lease(cluster: VirtualCluster, holder: VirtualNode, proof: str) -> None:
+    past = PreviousRuns(False, [], None, None)._replace(**{proof: Notice(holder.term, secret(holder, "released"))})
+    holder.kill()
+    other = cluster.led()
+    holder.start(lambda: holder.replica.lease_holder.take_over_leases(past))
+    assert office_after(cluster, other) < HANDOVER_MS / 2
+
+
+def test_wait_for_a_paused_holder_counts_from_its_removal(cluster: VirtualCluster, holder: VirtualNode) -> None:
+    cluster.call(holder, HooksPause(0, True))
+    other = successor(cluster, holder)
+    cluster.call(other, HooksPause(0, False))
+    cluster.run(2 * STRETCHED_MS)
+    other.replica.raft.change_membership(Change(remove=(holder.id,)), cluster.now)
+    assert STRETCHED_MS <= office_after(cluster, other) <= STRETCHED_MS + HEARTBEAT_MS + AT_ONCE_MS
+
+
+def test_lease_is_requested_again_after_a_failed_transfer(cluster: VirtualCluster, holder: VirtualNode) -> None:
+    """The lease becomes free during the transfer, when the core takes no proposals."""
+    holder.kill()
+    other = cluster.led()
+    cluster.run(STRETCHED_MS - HEARTBEAT_MS)
+    assert other.replica.raft.role.transfer.begin(holder.id, "")
+    assert office_after(cluster, other) == pytest.approx(ELECTION_MS[1], abs=HEARTBEAT_MS + AT_ONCE_MS)
+
+
+def test_resumed_lease_gets_its_deadline_after_a_failed_transfer(cluster: VirtualCluster, holder: VirtualNode) -> None:
+    lost = others(cluster, holder)[0]
+    lost.kill()
+    cluster.call(holder, HooksPause(0, True))
+    resumed = cluster.ask(holder, HooksPause(0, False))
+    holder.turn()
+    assert holder.replica.raft.transfer(lost.id, cluster.now)
+    assert cluster.answered(resumed).outcome == Outcome.DONE
+    cluster.run(ELECTION_MS[1] / 2)
+    assert holder.machines.lease_state.held.unbounded
+    cluster.run(ELECTION_MS[1])
+    assert not holder.machines.lease_state.held.unbounded
+
+
+def test_script_without_a_mode_that_exits_gets_advice_in_the_log() -> None:
+    cluster = VirtualCluster(1, office=True)
+    cluster.programs["leader"] = Program(("/leader",), is_mode_given=False)
+    node = cluster.start()["n1"]
+    office_after(cluster, node)
+    node.guard.leader_ends(0)
+    node.turn()
+    assert [level for level, line in node.lines if "mode: oneshot" in line] == ["WARNING"]
