@@ -1,6 +1,6 @@
 """``zraft cluster restart``: has the supervisor read its file again, restarts nodes, and says what that has changed."""
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from functools import partial
 
 import msgspec
@@ -46,7 +46,7 @@ def restart(settings: Config, node: NodeId | None, timeout_s: float) -> Iterator
         reloaded = _reload(control, node, timeout_s)
         node, changes, timeout_s = reloaded.node, reloaded.changes, max(timeout_s, 2 * reloaded.stop_ms / 1_000)
         before = drift.reports(_ask(settings, node))
-        after_each = partial(_await_gateway, settings) if changes else lambda node: None
+        after_each: Callable[[NodeId], None] = partial(_await_gateway, settings) if changes else lambda node: None
         if node is None:
             yield from rolling.restart_all(settings, timeout_s, after_each)
         else:
