@@ -180,6 +180,9 @@ CHECKS = {
     ),
     "programs": Check(_pytest("tests/patterns/test_patterns_programs.py"), _failed_test),
     "handover": Check(_pytest("tests/patterns/test_patterns_handover.py"), _failed_test),
+    "parts": Check(
+        _pytest("tests/replica/test_replica_parts.py", "tests/replica/test_replica_generationrule.py"), _failed_test
+    ),
     "proof": Check(_pytest("tests/patterns/test_patterns_proof.py"), _failed_test),
     "failover": Check(_pytest("tests/client/test_client_probes.py"), _failed_test),
     "jobstores": Check(_pytest("tests/patterns/test_patterns_jobstores.py"), _failed_test),
