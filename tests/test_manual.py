@@ -5,6 +5,7 @@ import subprocess
 import sys
 import sysconfig
 import zipfile
+from contextlib import nullcontext
 from pathlib import Path
 
 import pytest
@@ -12,6 +13,7 @@ import pytest
 from tests.manual import PAGES, ROOT, TEXT
 from tests.reader import fits, reading
 from zraft.cli.help import TOPICS, show
+from zraft.client import Status
 from zraft.hooks.programs import REASONS, VARIABLES
 
 README, DOCS = PAGES[0], ROOT / "zraft" / "docs"
@@ -142,3 +144,10 @@ def test_help_lists_and_prints_every_page(capfd: pytest.CaptureFixture[str]) -> 
     for page in PAGES[1:]:
         show([page.stem])
         assert capfd.readouterr().out == page.read_text()
+
+
+def test_first_test_of_a_contributor_lacks_only_the_new_field() -> None:
+    exec(re.search(r"```py\n(.*?)```", (DOCS / "contributing.md").read_text(), re.DOTALL)[1], names := {})
+    (test,) = (each for name, each in names.items() if name.startswith("test_"))
+    with nullcontext() if hasattr(Status, "peer_count") else pytest.raises(AttributeError, match="peer_count"):
+        test()
