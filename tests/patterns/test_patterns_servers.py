@@ -89,8 +89,13 @@ def test_jobs_neither_overlap_nor_repeat(programs, zraft_client, kind, moment):
         )
     server.wait(PATIENCE_S)
     steps = programs.found(r"(begin|end) (\d+)\n", len(programs.found(r"(begin|end) \d+\n", 1)) + 2)
-    assert all(b == ("end", a[1]) for a, b in pairwise(steps) if a[0] == "begin" and a[1] != killed), programs.output
-    if kind != "uvicorn":
+    assert all(a == ("begin", b[1]) for a, b in pairwise(steps) if b[0] == "end"), programs.output
+    if (
+        kind != "uvicorn"
+    ):  # Its worker ends itself by SIGTERM after the lifespan, also in the middle of a thread's step.
+        assert all(b == ("end", a[1]) for a, b in pairwise(steps) if a[0] == "begin" and a[1] != killed), (
+            programs.output
+        )
         assert min(b - a for a, b in pairwise(map(float, programs.found(r"due ([\d.]+)", 2)))) > 0.99
     assert not [word for word in ("Traceback", "lazy-apps", "grace_s") if word in programs.output], programs.output
 
