@@ -61,7 +61,8 @@ def meeting(number: int, count: int) -> Meeting:
 def main() -> None:
     with zraft.Client(sys.argv[1], timeout_s=30) as client:
         agenda, number = client.machine(Agenda), 0
-        while not select.select([sys.stdin], [], [], 0.005)[0]:
+        # The calls slow down, so that on a slow host `every` does not grow into a query that nodes refuse.
+        while not select.select([sys.stdin], [], [], 0.005 + number / 20_000)[0]:
             assert agenda.book(meeting(number, 0)) == meeting(number // 2, number + 1)
             if number % 20 == 0:
                 assert agenda.book.submit(meeting(number, 0)).exception().args == (number,)

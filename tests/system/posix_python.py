@@ -14,8 +14,6 @@ import struct
 import sys
 import types
 
-from tests.executables import write_script
-
 NOT_POSIX = {
     "os": "eventfd* EFD_* pidfd_* PIDFD_* P_PIDFD memfd_create MFD_* timerfd_* TFD_* pipe2 waitid fdatasync preadv pwritev"
     " RWF_* posix_fallocate posix_fadvise sched_*affinity getrandom splice copy_file_range *xattr setns unshare"
@@ -37,7 +35,10 @@ CALLS = {
 
 def install(place, *, is_bare):
     """Write the program into a directory, and return its path. A bare one also lacks `CALLS` and ``/proc``."""
-    return write_script(place / "python", f'exec {sys.executable} -S {__file__} {int(is_bare)} "$0" "$@"')
+    program = place / "python"
+    program.write_text(f'#!/bin/sh\nexec {sys.executable} -S {__file__} {int(is_bare)} "$0" "$@"\n')
+    program.chmod(0o755)
+    return program
 
 
 def delete_names():
