@@ -112,6 +112,7 @@ def test_histories_are_linearizable_and_watches_resume_while_processes_are_kille
         gateway.end_quietly()
 
 
+@pytest.mark.thorough
 def test_progress_never_overtakes_an_event(yard):
     """Each revision changes the keys of all watches; half of these begin in the past."""
     gateway = yard.gateway(limits={"etcd.watch.NOTIFY_S": 0.01})

@@ -163,7 +163,7 @@ def slowly_over_grpc(gateway, prefix, pause):
     return [len(each.value) for each in pb.RangeResponse.FromString(bytes(client.bodies[1][5:])).kvs]
 
 
-@pytest.mark.parametrize("read", [slowly_over_json, slowly_over_grpc])
+@pytest.mark.parametrize("read", [pytest.param(slowly_over_json, marks=pytest.mark.thorough), slowly_over_grpc])
 def test_long_range_arrives_whole_at_a_slow_reader(yard, prefix, read):
     """It takes longer than the time limit of a client that reads nothing."""
     number, seconds = size(40, 200), size(6, 40)

@@ -129,7 +129,10 @@ def steps(heading: str) -> Iterator[tuple[str, str, list[str]]]:
         yield host, command, [part.strip() for part in re.split(r"\n|\.\.\.", shown) if part.strip()]
 
 
-@pytest.mark.parametrize(("ending", "value"), [("Keep the new data", b"new"), ("Keep the old data", b"hello")])
+@pytest.mark.parametrize(
+    ("ending", "value"),
+    [("Keep the new data", b"new"), pytest.param("Keep the old data", b"hello", marks=pytest.mark.thorough)],
+)
 def test_night_goes_as_the_manual_tells_it(here: Host, ending: str, value: bytes) -> None:
     hosts, token = Hosts(here), ""
     hosts.stop("abc")
@@ -159,7 +162,7 @@ def fetched(url: str) -> str:
     return ""
 
 
-@pytest.mark.parametrize("old", ["", "ab"], ids=["0.12", "0.11"])
+@pytest.mark.parametrize("old", ["", pytest.param("ab", marks=pytest.mark.thorough)], ids=["0.12", "0.11"])
 def test_clients_do_not_go_back_and_everything_tells_of_a_split_brain(here: Host, old: str) -> None:
     hosts = Hosts(here, old)
     hosts.recover_c()
@@ -213,6 +216,7 @@ def test_node_that_was_removed_while_away_runs_no_script_and_cannot_recover(here
     assert "c" not in (hosts.path / "led").read_text()
 
 
+@pytest.mark.thorough
 def test_cluster_that_the_last_release_has_recovered_serves(here: Host) -> None:
     hosts = Hosts(here, "abc")
     hosts.recover_c()

@@ -121,6 +121,7 @@ def verdict(history: list[Seen], **limits: int) -> Verdict:
     return judge([call(seen) for seen in history if seen.returned != NEVER or seen.value in read], **limits)
 
 
+@pytest.mark.thorough
 def test_cuts_under_load_and_a_restart_of_all(bridge: Bridge, place: Sandbox):
     place.environment["ZRAFT_HOOKS_GRACE_MS"] = "500"
     *nodes, outside = a, b, c, _ = [bridge.machine(name) for name in ("a", "b", "c", "outside")]

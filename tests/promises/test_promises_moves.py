@@ -54,6 +54,7 @@ def at(machine: Machine) -> str:
 
 
 @needs_bridge
+@pytest.mark.thorough
 def test_one_host_and_then_all_get_new_addresses_under_load(bridge: Bridge):
     *hosts, outside = a, b, c, _ = [bridge.machine(name) for name in ("a", "b", "c", "outside")]
     token = json.loads(a.zraft("init", "--name", "prod", "--listen", at(a), "--json"))["token"]

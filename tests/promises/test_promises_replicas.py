@@ -156,6 +156,7 @@ def test_replicas_come_back_at_other_addresses(compose, cluster):
                 assert cluster.settled().containers.keys() == nodes.keys()
 
 
+@pytest.mark.thorough
 def test_replicas_remove_nobody_while_the_name_server_is_silent(compose, cluster):
     """There are four, so one could be removed. One is killed, and the name would no longer have its address."""
     cluster.settled()

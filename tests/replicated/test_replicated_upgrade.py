@@ -72,6 +72,7 @@ def refusal(client: Client) -> str:
 
 @pytest.mark.processes
 @pytest.mark.timeout(400)
+@pytest.mark.thorough
 def test_the_example_is_changed_under_load() -> None:
     with temporary_cluster("zv") as cluster, ThreadPoolExecutor() as pool:
         shutil.copy(EXAMPLE / "jobs.py", cluster.place)

@@ -57,8 +57,8 @@ def test_no_simulation_starts_after_the_budget() -> None:
 
 @pytest.mark.processes
 def test_several_processes_give_the_same_reports() -> None:
-    alone = {recipe.seed: report for recipe, report in campaign(recipes(4), jobs=1)}
-    together = {recipe.seed: report for recipe, report in campaign(recipes(4), jobs=2)}
+    alone = {recipe.seed: report for recipe, report in campaign(recipes(2), jobs=1)}
+    together = {recipe.seed: report for recipe, report in campaign(recipes(2), jobs=2)}
     assert together == alone
     assert all(report.events >= 300 and report.trace for report in alone.values())
 

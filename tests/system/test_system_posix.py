@@ -27,7 +27,9 @@ with Client(".zraft/cluster.yaml") as client, client.lock("job"), client.kv.watc
     for number in range(100):
         client.kv.put("big", bytes(10_000))
 """
-both = pytest.mark.parametrize("system", ["without_names", "bare"], indirect=True)
+both = pytest.mark.parametrize(
+    "system", [pytest.param("without_names", marks=pytest.mark.thorough), "bare"], indirect=True
+)
 
 
 @pytest.fixture
