@@ -102,7 +102,7 @@ def await_healthy(cluster: Cluster, node: str) -> None:
     [
         (V0_1, "requires-zraft-0.2"),
         pytest.param(V0_2, "has feature level 8", marks=pytest.mark.thorough),
-        (V0_3, "has feature level 8"),
+        pytest.param(V0_3, "has feature level 8", marks=pytest.mark.thorough),
         (V0_8, "has feature level 8"),
     ],
 )
