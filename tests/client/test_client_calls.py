@@ -218,7 +218,8 @@ def test_client_connects_to_nodes_that_start_later(cluster: FakeCluster, connect
     assert future.result() == 1
 
 
-def test_client_reports_invalid_arguments() -> None:
+def test_client_reports_invalid_arguments(tmp_path, monkeypatch) -> None:
+    monkeypatch.chdir(tmp_path)  # The checkout may have a cluster in .zraft.
     with pytest.raises(ConfigError, match="either config= or endpoints="):
         Client()
     with pytest.raises(ConfigError, match="empty"):
