@@ -12,7 +12,7 @@ from collections.abc import Iterable
 from random import Random
 
 from zraft.raft.candidate import Candidate, PreCandidate
-from zraft.raft.fitness import Condition, rank_of
+from zraft.raft.fitness import Condition, Rank, rank_of
 from zraft.raft.follower import Follower
 from zraft.raft.leader import Leader
 from zraft.raft.log import Log, Writes
@@ -375,7 +375,7 @@ class Raft(Voter):
 
     def set_health(self, health: Condition) -> None:
         """Set what the caller knows of this node's condition. A new rank changes the running election timeout."""
-        before, self.health = self.health, health
+        before, self.health, self._is_healthy = self.health, health, rank_of(health) is Rank.FIT
         if rank_of(health) is not rank_of(before) and not isinstance(self.role, Leader):
             self.role.timeout_ms = self.draw_election_timeout()
 

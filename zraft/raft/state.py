@@ -153,6 +153,8 @@ class State(ABC):
     previous_leader: NodeId | None = None
     _newest_leader: NodeId | None = None
     """The last two leaders that this node has known."""
+    _is_healthy = True
+    """False while the last `Raft.set_health` has ranked this node below fit. Each heartbeat asks for that."""
     write_ms = 0.0
     """How long the newest durable write has taken."""
     rounds = 0
@@ -251,7 +253,7 @@ class State(ABC):
     @property
     def priority(self) -> int:
         """The current priority for leadership: 0 unless this node is fit. See `Settings.priority`."""
-        return self.settings.priority if rank_of(self.condition) is Rank.FIT else 0
+        return self.settings.priority if self._is_healthy and not (self.reluctant or self.differs) else 0
 
     @property
     def accepts_leadership(self) -> bool:
@@ -337,10 +339,10 @@ class State(ABC):
         """Return a new random timeout; different timeouts make split votes rare and short (paper §5.2)."""
         lower, upper = self.settings.election_timeout_lower_ms, self.settings.election_timeout_upper_ms
         sooner = self.settings.first_sooner if self.term == 0 and self.log.last_index == 0 else 1
-        timeout_ms, condition = self.random.uniform(lower, upper) / sooner, self.condition
-        rank = rank_of(condition)
-        if rank is Rank.FIT or self.memberships.current.voters == (self.id,):
+        timeout_ms = self.random.uniform(lower, upper) / sooner
+        if self.priority or self.memberships.current.voters == (self.id,):
             return timeout_ms
+        rank = rank_of(condition := self.condition)
         # An unfit node only lets the fit nodes go first: all may be unfit, and the store must not wait for that.
         return timeout_ms + (RELUCTANCE_TIMEOUTS * upper if rank is Rank.NEVER or condition.declines else upper - lower)
 

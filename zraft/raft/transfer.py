@@ -206,8 +206,8 @@ class LeadershipTransfer:
 
     def _transfer_to_preferred(self) -> None:
         """Transfer leadership to a node of higher rank at once, or to a fit node of higher priority after a while."""
-        state, own = self._state, self._state.condition
-        is_fit = rank_of(own) is Rank.FIT
+        state, own = self._state, self._state.health
+        is_fit = bool(state.priority)
         priorities = {0, own.priority, *[each.condition.priority for each in self._reconfiguration.progress.values()]}
         if is_fit and not state.setbacks and priorities == {0, own.priority}:
             return
