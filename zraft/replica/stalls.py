@@ -100,7 +100,7 @@ class StallDetector:
         else:
             mark.waited_ms += passed_ms
         mark.index, mark.offset = index, offset
-        if not mark.is_stuck and mark.waited_ms >= self._patience_ms(progress):
+        if mark.waited_ms and not mark.is_stuck and mark.waited_ms >= self._patience_ms(progress):
             mark.is_stuck = True
             self._log("WARNING", _stuck_line(node, mark))
 
