@@ -28,7 +28,7 @@ class Decision(Enum):
 
     TAKE_PART = auto()
     WAIT = auto()
-    """Neither vote nor serve for now."""
+    """Neither vote nor serve until the next decision."""
     STAY_OUT = auto()
     """Withdraw for good. The data directory records this."""
 

@@ -1,6 +1,7 @@
 """Removes the keys of ended processes from the queue of a singleton, so that a failover need not wait for the TTL.
 
 A standby watches the processes of its host that are ahead in the queue, since each of them may become the holder.
+Only processes with a `witness` are watched, which needs `fast_handover`.
 """
 
 import os

@@ -42,7 +42,7 @@ from zraft.system.ownthreads import own_thread
 _SLEEP_MAX_MS = 500
 """The longest sleep of a singleton's thread, since a sleep does not count the time in which the host is suspended."""
 running: set["Singleton"] = set()
-"""The singletons that have started and are not closed yet."""
+"""The singletons whose thread runs. A closed singleton stays here while an overdue callback keeps its lock."""
 
 
 def _close_all(caller: Caller | None = None) -> None:
@@ -295,7 +295,7 @@ class Singleton:
             log.info("singleton %s could not hand over, and its client goes on trying: %s", self._name, error)
 
     def _needs_late_handover(self) -> bool:
-        """Return whether the key must outlast `close`, or its client was closed too early to release it."""
+        """Return whether the key must outlast `close`, or the client was closed too early to release it."""
         if self._holder is None or self._other_work is None or self._holder.lease.valid_until_ms <= boot_ms():
             return False
         return self._awaits_callbacks() or not self._caller.is_open or boot_ms() < self._life.keeps_key_until_ms
