@@ -218,3 +218,11 @@ asyncio.run(main())
 def test_exit_releases_the_lock_of_an_overdue_task_that_has_ended_with_its_loop(zraft_client):
     subprocess.run([sys.executable, "-c", OVERDUE], timeout=PATIENCE_S, check=True)
     assert not zraft_client.kv.list()
+
+
+def test_program_can_still_clear_the_error(zraft_client):
+    zraft_client.kv.put("job/count", "1")
+    with Client() as client, client.singleton("job") as job:
+        job.close()
+        assert isinstance(job.error, InvalidRequest)
+        job.error = None

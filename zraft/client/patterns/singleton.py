@@ -125,6 +125,10 @@ class Singleton:
             self._caller.unread_errors.pop(self, None)
         return error
 
+    @error.setter
+    def error(self, error: ZraftError | None) -> None:
+        self._note_error(error)
+
     def uses(self, endpoint: str) -> bool:
         """Return whether the singleton's cluster has a node with this client endpoint."""
         topology = self._caller.connection.topology
