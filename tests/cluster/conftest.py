@@ -8,7 +8,7 @@ import pytest
 
 from tests.cluster.cluster_rig import Cluster, temporary_cluster
 from tests.cluster.stopped_nodes import contents, stopped
-from tests.cluster.supervisor_rig import FakeCluster
+from tests.cluster.supervisor_rig import SupervisorRig
 from tests.sandbox import sandbox
 
 __all__ = ["clusters", "contents", "fake", "place", "shared", "stopped"]
@@ -39,11 +39,11 @@ def place() -> Iterator[Path]:
 
 
 @pytest.fixture
-def fake(place: Path) -> Iterator[Callable[..., FakeCluster]]:
-    made: list[FakeCluster] = []
+def fake(place: Path) -> Iterator[Callable[..., SupervisorRig]]:
+    made: list[SupervisorRig] = []
 
-    def make(nodes: int = 3, **options: Any) -> FakeCluster:
-        made.append(FakeCluster(place, nodes, options))
+    def make(nodes: int = 3, **options: Any) -> SupervisorRig:
+        made.append(SupervisorRig(place, nodes, options))
         return made[-1]
 
     yield make

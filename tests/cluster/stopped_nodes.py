@@ -51,7 +51,7 @@ def log(count: int, term: int = 1) -> list[Entry]:
     return entries[:count]
 
 
-class Place:
+class StoppedNodes:
     """A directory with the configuration and the data directories of three nodes."""
 
     def __init__(self, path: Path) -> None:
@@ -127,8 +127,8 @@ class Place:
 
 
 @pytest.fixture
-def stopped(tmp_path: Path) -> Place:
-    return Place(tmp_path)
+def stopped(tmp_path: Path) -> StoppedNodes:
+    return StoppedNodes(tmp_path)
 
 
 @pytest.fixture

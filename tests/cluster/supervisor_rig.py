@@ -18,7 +18,7 @@ from zraft.cluster.control import ControlClient, Reply
 HERE = Path(__file__).parent
 
 
-class FakeCluster:
+class SupervisorRig:
     """A supervisor process with its nodes and its output."""
 
     def __init__(self, directory: Path, nodes: int, options: dict[str, Any]) -> None:

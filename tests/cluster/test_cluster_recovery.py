@@ -11,7 +11,7 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from tests.cluster.stopped_nodes import MEMBERSHIP, SESSION, Place, disk_id, log
+from tests.cluster.stopped_nodes import MEMBERSHIP, SESSION, StoppedNodes, disk_id, log
 from zraft.cli import recover as command
 from zraft.cli.snapshot import restore
 from zraft.cluster import recovery as recover
@@ -45,7 +45,7 @@ def least_leap() -> Iterator[None]:
 
 
 @contextmanager
-def survivors(stopped: Place) -> Iterator[list[Survivor]]:
+def survivors(stopped: StoppedNodes) -> Iterator[list[Survivor]]:
     found = find(stopped.config, lambda line: None)
     try:
         yield found
@@ -54,17 +54,17 @@ def survivors(stopped: Place) -> Iterator[list[Survivor]]:
             each.fs.close()
 
 
-def planned(stopped: Place, node: str | None = None) -> recover.Plan:
+def planned(stopped: StoppedNodes, node: str | None = None) -> recover.Plan:
     with survivors(stopped) as found:
         return recover.plan(stopped.config, found, node)
 
 
-def carried_out(stopped: Place, node: str | None = None) -> recover.Recovered:
+def carried_out(stopped: StoppedNodes, node: str | None = None) -> recover.Recovered:
     with survivors(stopped) as found:
         return recover.recover(stopped.config, recover.plan(stopped.config, found, node), {})
 
 
-def five(stopped: Place) -> None:
+def five(stopped: StoppedNodes) -> None:
     """Configure a cluster of five nodes."""
     nodes = "".join(
         f"  - {{id: n{n}, peer: ipc://{n}.p, client: ipc://{n}.c, events: ipc://{n}.e}}\n" for n in range(1, 6)
@@ -91,7 +91,7 @@ def log_of_five(count: int, term: int = 1) -> list[Entry]:
     ],
 )
 def test_plan_chooses_most_up_to_date_log(
-    stopped: Place, first: tuple[int, int], second: tuple[int, int], better: str
+    stopped: StoppedNodes, first: tuple[int, int], second: tuple[int, int], better: str
 ) -> None:
     five(stopped)
     stopped.begin("n1", log_of_five(*first))
@@ -100,7 +100,7 @@ def test_plan_chooses_most_up_to_date_log(
     assert (found.chosen.node, found.missing) == (better, ["n3", "n4", "n5"])
 
 
-def test_plan_refuses_while_quorum_exists(stopped: Place) -> None:
+def test_plan_refuses_while_quorum_exists(stopped: StoppedNodes) -> None:
     stopped.begin("n1", log(9))
     stopped.begin("n3", log(8))
     with pytest.raises(
@@ -110,14 +110,14 @@ def test_plan_refuses_while_quorum_exists(stopped: Place) -> None:
         planned(stopped)
 
 
-def damage_log(stopped: Place, node: str) -> None:
+def damage_log(stopped: StoppedNodes, node: str) -> None:
     segment = min(stopped.data(node).glob("*.wal"))
     data = bytearray(segment.read_bytes())
     data[4_110] ^= 1
     segment.write_bytes(data)
 
 
-def test_damaged_and_foreign_logs_do_not_count_for_quorum(stopped: Place) -> None:
+def test_damaged_and_foreign_logs_do_not_count_for_quorum(stopped: StoppedNodes) -> None:
     stopped.begin("n1", log(9))
     stopped.begin("n2", log(9))
     stopped.begin("n3", log(9), own="f" * 32)
@@ -129,7 +129,7 @@ def test_damaged_and_foreign_logs_do_not_count_for_quorum(stopped: Place) -> Non
     assert planned(stopped).chosen.node == "n1"
 
 
-def test_short_log_does_not_count_for_quorum(stopped: Place, capsys: pytest.CaptureFixture[str]) -> None:
+def test_short_log_does_not_count_for_quorum(stopped: StoppedNodes, capsys: pytest.CaptureFixture[str]) -> None:
     """With n2 lost, there is no quorum to start: n1 neither votes nor is elected."""
     stopped.begin("n1", log(12), term=4, lost=3)
     stopped.begin("n3", log(8))
@@ -151,7 +151,7 @@ def test_short_log_does_not_count_for_quorum(stopped: Place, capsys: pytest.Capt
         assert [(each.node, each.is_whole) for each in left] == [("n1", True)]
 
 
-def test_plan_refuses_short_log_with_whole_majority(stopped: Place) -> None:
+def test_plan_refuses_short_log_with_whole_majority(stopped: StoppedNodes) -> None:
     stopped.begin("n1", log(12), lost=3)
     stopped.begin("n2", log(9))
     stopped.begin("n3", log(9))
@@ -159,7 +159,7 @@ def test_plan_refuses_short_log_with_whole_majority(stopped: Place) -> None:
         planned(stopped)
 
 
-def test_joint_membership_needs_both_majorities(stopped: Place) -> None:
+def test_joint_membership_needs_both_majorities(stopped: StoppedNodes) -> None:
     joint = enter_joint(MEMBERSHIP, target_membership(MEMBERSHIP, Change(remove=("n3",))))
     entries = [*log(8), Entry(1, 9, EntryKind.MEMBERSHIP, 90, encode_membership(joint))]
     stopped.begin("n1", entries)
@@ -169,7 +169,7 @@ def test_joint_membership_needs_both_majorities(stopped: Place) -> None:
     assert (found.chosen.node, found.missing) == ("n1", ["n2"])
 
 
-def test_new_majority_alone_is_no_joint_quorum(stopped: Place) -> None:
+def test_new_majority_alone_is_no_joint_quorum(stopped: StoppedNodes) -> None:
     five(stopped)
     entries = log_of_five(8)
     before = msgspec.msgpack.decode(entries[1].data, type=Membership)
@@ -181,7 +181,7 @@ def test_new_majority_alone_is_no_joint_quorum(stopped: Place) -> None:
     assert found.missing == ["n3", "n4", "n5"]
 
 
-def snapshots(stopped: Place, node: str, *counts: int, term: int = 1) -> list[Path]:
+def snapshots(stopped: StoppedNodes, node: str, *counts: int, term: int = 1) -> list[Path]:
     """Write a snapshot for each number of entries into a data directory; `term` is that of their last entries."""
     OsFileSystem(stopped.data(node)).mkdir(DIRECTORY)
     home = stopped.data(node) / DIRECTORY
@@ -196,7 +196,7 @@ def snapshots(stopped: Place, node: str, *counts: int, term: int = 1) -> list[Pa
     return paths
 
 
-def test_log_older_than_snapshot_does_not_count_for_quorum(stopped: Place) -> None:
+def test_log_older_than_snapshot_does_not_count_for_quorum(stopped: StoppedNodes) -> None:
     """Its node refuses to start. If its log counted, the user could neither start the cluster nor recover it."""
     stopped.begin("n1", log(9))
     stopped.begin("n2", log(9))
@@ -206,7 +206,7 @@ def test_log_older_than_snapshot_does_not_count_for_quorum(stopped: Place) -> No
         open_storage(stopped.config, "n2")
 
 
-def test_newest_snapshot_skips_unreadable_file(stopped: Place, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_newest_snapshot_skips_unreadable_file(stopped: StoppedNodes, monkeypatch: pytest.MonkeyPatch) -> None:
     stopped.begin("n2", log(9))
     snapshots(stopped, "n2", 5, 7)
     examine, calls = snapshotfile.examine, list[File]()
@@ -222,7 +222,7 @@ def test_newest_snapshot_skips_unreadable_file(stopped: Place, monkeypatch: pyte
     assert found is not None and found.last.index == 5
 
 
-def test_newest_snapshot_skips_damaged_file(stopped: Place) -> None:
+def test_newest_snapshot_skips_damaged_file(stopped: StoppedNodes) -> None:
     stopped.begin("n2", log(9))
     _, path = snapshots(stopped, "n2", 5, 7)
     fs = OsFileSystem(stopped.data("n2"))
@@ -233,7 +233,7 @@ def test_newest_snapshot_skips_damaged_file(stopped: Place) -> None:
         assert recover.read_state(stopped.config, found[0])._machines["kv"].revision == 6, "the later log is applied"
 
 
-def test_recover_advances_state_above_all_logs(stopped: Place) -> None:
+def test_recover_advances_state_above_all_logs(stopped: StoppedNodes) -> None:
     five(stopped)
     stopped.begin("n2", log_of_five(9, term=4), term=6)
     stopped.begin("n4", log_of_five(12, term=3), term=40)
@@ -249,7 +249,9 @@ def test_recover_advances_state_above_all_logs(stopped: Place) -> None:
     assert [session.number for session in machines.sessions] == [SESSION], "repeated requests are not applied twice"
 
 
-def test_recover_sets_old_directories_aside_unchanged(stopped: Place, contents: Callable[[], dict[str, bytes]]) -> None:
+def test_recover_sets_old_directories_aside_unchanged(
+    stopped: StoppedNodes, contents: Callable[[], dict[str, bytes]]
+) -> None:
     five(stopped)
     for node, count in (("n1", 8), ("n2", 9)):
         stopped.begin(node, log_of_five(count))
@@ -264,7 +266,7 @@ def test_recover_sets_old_directories_aside_unchanged(stopped: Place, contents: 
     assert sorted(path.name for path in (stopped.path / "data").iterdir()) == ["n1.aside-1", "n2", "n2.aside-1"]
 
 
-def test_recover_leaves_only_survivor_in_configuration(stopped: Place) -> None:
+def test_recover_leaves_only_survivor_in_configuration(stopped: StoppedNodes) -> None:
     stopped.begin("n2", log(9))
     carried_out(stopped)
     assert [(node.id, node.join) for node in stopped.config.nodes] == [("n2", True)]
@@ -273,7 +275,7 @@ def test_recover_leaves_only_survivor_in_configuration(stopped: Place) -> None:
 
 
 def test_recover_changes_nothing_if_node_list_is_fixed(
-    stopped: Place, contents: Callable[[], dict[str, bytes]]
+    stopped: StoppedNodes, contents: Callable[[], dict[str, bytes]]
 ) -> None:
     stopped.begin("n2", log(9))
     unusual = "  - id: n9\n    peer: ipc://p\n    client: ipc://c\n    events: ipc://e\n    ? join\n    : false\n"
@@ -284,7 +286,7 @@ def test_recover_changes_nothing_if_node_list_is_fixed(
     assert contents() == before
 
 
-def test_recover_uses_snapshot_and_later_log(stopped: Place) -> None:
+def test_recover_uses_snapshot_and_later_log(stopped: StoppedNodes) -> None:
     """A log that begins after a snapshot: recover, append an entry, and recover again."""
     stopped.begin("n2", log(9))
     carried_out(stopped)
@@ -306,7 +308,7 @@ def test_recover_uses_snapshot_and_later_log(stopped: Place) -> None:
         assert recover.read_state(stopped.config, found[0])._machines["kv"].revision == 2_000_010
 
 
-def test_find_refuses_running_node(stopped: Place) -> None:
+def test_find_refuses_running_node(stopped: StoppedNodes) -> None:
     stopped.begin("n1", log(9))
     with (
         survivors(stopped),
@@ -315,12 +317,12 @@ def test_find_refuses_running_node(stopped: Place) -> None:
         find(stopped.config, lambda line: None)
 
 
-def test_plan_refuses_without_logs(stopped: Place) -> None:
+def test_plan_refuses_without_logs(stopped: StoppedNodes) -> None:
     with pytest.raises(NotFound, match="no readable log of a node of "):
         planned(stopped)
 
 
-def test_damaged_logs_lead_to_newest_intact_snapshot(stopped: Place, capsys: pytest.CaptureFixture[str]) -> None:
+def test_damaged_logs_lead_to_newest_intact_snapshot(stopped: StoppedNodes, capsys: pytest.CaptureFixture[str]) -> None:
     for node in ("n1", "n3"):
         stopped.begin(node, log(9))
         damage_log(stopped, node)
@@ -343,7 +345,7 @@ def test_damaged_logs_lead_to_newest_intact_snapshot(stopped: Place, capsys: pyt
     assert "with 3 nodes from entry 6" in capsys.readouterr().out
 
 
-def test_losses_name_missing_entries(stopped: Place) -> None:
+def test_losses_name_missing_entries(stopped: StoppedNodes) -> None:
     five(stopped)
     stopped.begin("n1", log_of_five(9, term=2))
     stopped.begin("n2", log_of_five(12))
@@ -367,7 +369,7 @@ STEPS = ("create_from_snapshot", "_remove_others", "set_aside 1", "set_aside 2",
 @pytest.mark.parametrize("step", STEPS)
 @pytest.mark.parametrize("after", [False, True])
 def test_repeated_recover_finishes_interrupted_one(
-    stopped: Place, step: str, after: bool, monkeypatch: pytest.MonkeyPatch
+    stopped: StoppedNodes, step: str, after: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     five(stopped)
     stopped.begin("n1", log_of_five(8))
@@ -411,7 +413,7 @@ def test_repeated_recover_finishes_interrupted_one(
 
 @pytest.mark.parametrize("typed", ["", "0123456789abcde", "yes", "fedcba9876543210"])
 def test_recover_command_refuses_wrong_cluster_id(
-    stopped: Place, typed: str, contents: Callable[[], dict[str, bytes]], capsys: pytest.CaptureFixture[str]
+    stopped: StoppedNodes, typed: str, contents: Callable[[], dict[str, bytes]], capsys: pytest.CaptureFixture[str]
 ) -> None:
     stopped.begin("n2", log(9))
     before = contents()
@@ -423,7 +425,9 @@ def test_recover_command_refuses_wrong_cluster_id(
     assert "* n2     log up to entry 9 of term 1; newest term 1" in capsys.readouterr().out
 
 
-def test_recover_command_needs_id_without_terminal(stopped: Place, contents: Callable[[], dict[str, bytes]]) -> None:
+def test_recover_command_needs_id_without_terminal(
+    stopped: StoppedNodes, contents: Callable[[], dict[str, bytes]]
+) -> None:
     stopped.begin("n2", log(9))
     before = contents()
     with pytest.raises(ConfigError, match="no terminal on which to confirm .* add --yes-lose 0123456789abcdef"):
@@ -432,7 +436,7 @@ def test_recover_command_needs_id_without_terminal(stopped: Place, contents: Cal
 
 
 def test_dry_run_shows_plan_and_changes_nothing(
-    stopped: Place, contents: Callable[[], dict[str, bytes]], capsys: pytest.CaptureFixture[str]
+    stopped: StoppedNodes, contents: Callable[[], dict[str, bytes]], capsys: pytest.CaptureFixture[str]
 ) -> None:
     stopped.begin("n2", log(9))
     before = contents()
@@ -450,7 +454,7 @@ def test_dry_run_shows_plan_and_changes_nothing(
 
 
 def test_recover_command_finishes_interrupted_last_step(
-    stopped: Place, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+    stopped: StoppedNodes, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     stopped.begin("n2", log(9))
 
@@ -475,7 +479,7 @@ def test_recover_command_finishes_interrupted_last_step(
 
 @pytest.mark.parametrize("made", ["empty", "with a log"])
 def test_blank_node_does_not_block_interrupted_recovery(
-    stopped: Place, made: str, monkeypatch: pytest.MonkeyPatch
+    stopped: StoppedNodes, made: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """As the only node of its configuration, it would found a cluster without the data."""
     stopped.file.write_text(
@@ -510,7 +514,7 @@ def test_blank_node_does_not_block_interrupted_recovery(
     open_storage(stopped.config, "n2").close()
 
 
-def test_undone_recovery_is_not_finished(stopped: Place, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_undone_recovery_is_not_finished(stopped: StoppedNodes, monkeypatch: pytest.MonkeyPatch) -> None:
     """The lost nodes have returned. If n2 loses its data later, the directory of the old recovery must not be used."""
     stopped.begin("n2", log(9))
     before = stopped.file.read_text()
@@ -530,7 +534,7 @@ def test_undone_recovery_is_not_finished(stopped: Place, monkeypatch: pytest.Mon
         command.recover(stopped.config, node=None, typed=None, dry_run=False, as_json=False)
 
 
-def test_plan_refuses_log_without_voters(stopped: Place) -> None:
+def test_plan_refuses_log_without_voters(stopped: StoppedNodes) -> None:
     """As with a node that waits to join, if the configuration names no other node."""
     stopped.file.write_text(stopped.file.read_text().replace("e}", "e, join: true}"))
     fs = OsFileSystem(stopped.data("n2"))
@@ -542,7 +546,7 @@ def test_plan_refuses_log_without_voters(stopped: Place) -> None:
         planned(stopped)
 
 
-def test_incomplete_directory_is_not_put_in_place(stopped: Place, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_incomplete_directory_is_not_put_in_place(stopped: StoppedNodes, monkeypatch: pytest.MonkeyPatch) -> None:
     """The command is killed while it writes the new directory, and the user moves the old one away."""
     stopped.begin("n2", log(9))
     monkeypatch.setattr(directories.shutil, "rmtree", lambda *given, **named: None)  # As after SIGKILL.
@@ -562,11 +566,11 @@ def test_incomplete_directory_is_not_put_in_place(stopped: Place, monkeypatch: p
 # -- generations -------------------------------------------------------------------------------------------------------
 
 
-def mark_of(stopped: Place, node: str) -> Mark:
+def mark_of(stopped: StoppedNodes, node: str) -> Mark:
     return Mark.decode((stopped.data(node) / generationfile.NAME).read_bytes())
 
 
-def test_recovery_records_former_members_with_addresses_and_disks(stopped: Place) -> None:
+def test_recovery_records_former_members_with_addresses_and_disks(stopped: StoppedNodes) -> None:
     expected = {(each.id, each.peer, disk_id(each.id)) for each in stopped.config.nodes}
     stopped.begin("n2", log(9))
     carried_out(stopped)
@@ -574,7 +578,7 @@ def test_recovery_records_former_members_with_addresses_and_disks(stopped: Place
 
 
 @pytest.mark.parametrize("why", [{"stays_out_for": ("n1",)}, {"rival": Generation(5_000_000, 7)}])
-def test_superseded_node_is_recovered_above_its_rival_though_it_has_a_quorum(stopped: Place, why: dict) -> None:
+def test_superseded_node_is_recovered_above_its_rival_though_it_has_a_quorum(stopped: StoppedNodes, why: dict) -> None:
     stopped.begin("n2", log(9))
     carried_out(stopped)
     with pytest.raises(InvalidRequest, match="the quorum is not lost"):
@@ -588,7 +592,9 @@ def test_superseded_node_is_recovered_above_its_rival_though_it_has_a_quorum(sto
 
 
 @pytest.mark.parametrize("content", [b"", b"{}", b"\xff\xfe", b'{"generation": [1'])
-def test_damaged_generation_file_stops_the_node_and_allows_a_recovery(stopped: Place, content: bytes, capsys) -> None:
+def test_damaged_generation_file_stops_the_node_and_allows_a_recovery(
+    stopped: StoppedNodes, content: bytes, capsys
+) -> None:
     stopped.begin("n2", log(9))
     carried_out(stopped)
     (stopped.data("n2") / generationfile.NAME).write_bytes(content)

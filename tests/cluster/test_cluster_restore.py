@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.cluster.stopped_nodes import SESSION, VOTERS, Place, log
+from tests.cluster.stopped_nodes import SESSION, VOTERS, StoppedNodes, log
 from zraft.cluster import recovery as restore
 from zraft.errors import ConfigError, NotFound, StorageError
 from zraft.machines.kv.commands import Get, decode_entry, encode
@@ -25,12 +25,12 @@ from zraft.storage.wal import Storage
 NEW = "fedcba9876543210"
 
 
-def restored(stopped: Place, file: Path, directory: Path | None = None) -> Snapshot:
+def restored(stopped: StoppedNodes, file: Path, directory: Path | None = None) -> Snapshot:
     with opened(file) as saved:
         return restore.restore(saved, stopped.config, directory or stopped.path / "data")
 
 
-def started(stopped: Place, node: str) -> tuple[Machines, Recovered]:
+def started(stopped: StoppedNodes, node: str) -> tuple[Machines, Recovered]:
     """Start from a data directory as a node does."""
     fs = OsFileSystem(stopped.data(node))
     storage = Storage.open(
@@ -49,7 +49,7 @@ def started(stopped: Place, node: str) -> tuple[Machines, Recovered]:
     return machines, recovered
 
 
-def test_restore_gives_all_nodes_equal_advanced_state(stopped: Place) -> None:
+def test_restore_gives_all_nodes_equal_advanced_state(stopped: StoppedNodes) -> None:
     file = stopped.save(log(9, term=7))
     stopped.write_config(NEW)
     before_us = time.time_ns() // 1_000
@@ -72,7 +72,7 @@ def test_restore_gives_all_nodes_equal_advanced_state(stopped: Place) -> None:
     assert len(set(states)) == 1
 
 
-def test_restore_registers_new_disk_id_of_each_node(stopped: Place) -> None:
+def test_restore_registers_new_disk_id_of_each_node(stopped: StoppedNodes) -> None:
     file = stopped.save(log(9))
     stopped.write_config(NEW)
     ids = restored(stopped, file).membership.disk_ids
@@ -82,7 +82,7 @@ def test_restore_registers_new_disk_id_of_each_node(stopped: Place) -> None:
         assert (found.disk_id, found.node, found.cluster_id) == (ids[node], node, int(NEW, 16))
 
 
-def test_restore_refuses_same_cluster_id(stopped: Place, contents: Callable[[], dict[str, bytes]]) -> None:
+def test_restore_refuses_same_cluster_id(stopped: StoppedNodes, contents: Callable[[], dict[str, bytes]]) -> None:
     file = stopped.save(log(9))
     before = contents()
     with pytest.raises(
@@ -93,7 +93,7 @@ def test_restore_refuses_same_cluster_id(stopped: Place, contents: Callable[[], 
 
 
 def test_restore_refuses_used_directory_and_writes_nothing(
-    stopped: Place, contents: Callable[[], dict[str, bytes]]
+    stopped: StoppedNodes, contents: Callable[[], dict[str, bytes]]
 ) -> None:
     file = stopped.save(log(9))
     stopped.write_config(NEW)
@@ -110,7 +110,9 @@ def test_restore_refuses_used_directory_and_writes_nothing(
 
 
 @pytest.mark.parametrize("offset", [0, 12, 40, 60, 520, -1])
-def test_restore_refuses_damaged_file(stopped: Place, offset: int, contents: Callable[[], dict[str, bytes]]) -> None:
+def test_restore_refuses_damaged_file(
+    stopped: StoppedNodes, offset: int, contents: Callable[[], dict[str, bytes]]
+) -> None:
     file = stopped.save(log(9))
     stopped.write_config(NEW)
     data = bytearray(file.read_bytes())
@@ -122,7 +124,7 @@ def test_restore_refuses_damaged_file(stopped: Place, offset: int, contents: Cal
     assert contents() == before
 
 
-def test_restore_refuses_missing_file(stopped: Place) -> None:
+def test_restore_refuses_missing_file(stopped: StoppedNodes) -> None:
     with pytest.raises(NotFound, match="nowhere: no such file"):
         restored(stopped, stopped.path / "nowhere")
 
@@ -145,7 +147,7 @@ class Stamped:
         list(chunks)
 
 
-def test_restore_of_a_machine_whose_snapshots_vary(stopped: Place) -> None:
+def test_restore_of_a_machine_whose_snapshots_vary(stopped: StoppedNodes) -> None:
     mounted = f'machines: {{own: "{__name__}:Stamped"}}\n'
     stopped.write_config("0123456789abcdef", mounted)
     file = stopped.save(log(9))
@@ -154,7 +156,7 @@ def test_restore_of_a_machine_whose_snapshots_vary(stopped: Place) -> None:
     assert [started(stopped, node)[1].base for node in VOTERS] == [snapshot.last] * 3
 
 
-def test_restore_refuses_unmounted_machine(stopped: Place, contents: Callable[[], dict[str, bytes]]) -> None:
+def test_restore_refuses_unmounted_machine(stopped: StoppedNodes, contents: Callable[[], dict[str, bytes]]) -> None:
     stopped.write_config("0123456789abcdef", 'machines: {own: "zraft.machines.kv.store:KeyValueStore"}\n')
     file = stopped.save(log(9))
     stopped.write_config(NEW)
@@ -165,7 +167,7 @@ def test_restore_refuses_unmounted_machine(stopped: Place, contents: Callable[[]
 
 
 def test_failed_restore_leaves_no_files(
-    stopped: Place, contents: Callable[[], dict[str, bytes]], monkeypatch: pytest.MonkeyPatch
+    stopped: StoppedNodes, contents: Callable[[], dict[str, bytes]], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     file = stopped.save(log(9))
     stopped.write_config(NEW)
@@ -194,7 +196,7 @@ class Stopped(Exception):
 
 
 @pytest.fixture
-def half_in_place(stopped: Place, monkeypatch: pytest.MonkeyPatch) -> Path:
+def half_in_place(stopped: StoppedNodes, monkeypatch: pytest.MonkeyPatch) -> Path:
     """Interrupt a restore after it has put the first directory in place; return the snapshot file."""
     file = stopped.save(log(9))
     stopped.write_config(NEW)
@@ -212,7 +214,7 @@ def half_in_place(stopped: Place, monkeypatch: pytest.MonkeyPatch) -> Path:
     return file
 
 
-def test_node_does_not_start_beside_unfinished_restore(half_in_place: Path, stopped: Place) -> None:
+def test_node_does_not_start_beside_unfinished_restore(half_in_place: Path, stopped: StoppedNodes) -> None:
     """Two such nodes would found an empty cluster and overwrite the third node."""
     for blank in (False, True):
         if blank:
@@ -225,7 +227,7 @@ def test_node_does_not_start_beside_unfinished_restore(half_in_place: Path, stop
     open_storage(stopped.config, "n1").close()
 
 
-def test_repeated_restore_finishes_interrupted_one(half_in_place: Path, stopped: Place) -> None:
+def test_repeated_restore_finishes_interrupted_one(half_in_place: Path, stopped: StoppedNodes) -> None:
     stopped.data("n3").mkdir()
     snapshot = restored(stopped, half_in_place)
     assert sorted(path.name for path in (stopped.path / "data").iterdir()) == list(VOTERS)
@@ -237,7 +239,7 @@ def test_repeated_restore_finishes_interrupted_one(half_in_place: Path, stopped:
 
 
 def test_restore_of_other_file_does_not_finish_it(
-    half_in_place: Path, stopped: Place, contents: Callable[[], dict[str, bytes]]
+    half_in_place: Path, stopped: StoppedNodes, contents: Callable[[], dict[str, bytes]]
 ) -> None:
     other = stopped.save(log(8), "other", int("0123456789abcdef", 16))
     before = contents()

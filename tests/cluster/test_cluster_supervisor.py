@@ -11,12 +11,12 @@ from collections.abc import Callable
 import pytest
 
 from tests.awaiting import alive, eventually
-from tests.cluster.supervisor_rig import FakeCluster
+from tests.cluster.supervisor_rig import SupervisorRig
 from zraft import linux
 from zraft.errors import ConfigError, InvalidRequest, NotFound, Unavailable, ZraftError
 
 pytestmark = pytest.mark.processes
-Fake = Callable[..., FakeCluster]
+Fake = Callable[..., SupervisorRig]
 
 
 def test_ctrl_c_stops_leader_last(fake: Fake):
@@ -220,7 +220,7 @@ def test_blocked_terminal_does_not_block_nodes(fake: Fake):
     assert cluster.ended() == 130
 
 
-def answers(cluster: FakeCluster) -> bool:
+def answers(cluster: SupervisorRig) -> bool:
     try:
         return cluster.rows()["n2"]["role"] == "follower"
     except Unavailable:

@@ -88,7 +88,7 @@ class Gateway(gateway_rig.Gateway):
         assert code == 0 and not noise, "\n".join([f"exit code {code}", *noise[:200]])
 
 
-class Yard:
+class ClusterWithGateways:
     """A cluster; its gateways and callers end with `ending`."""
 
     def __init__(self, clusters: Cluster, ending: ExitStack) -> None:
@@ -140,9 +140,9 @@ def running(nodes: int) -> Iterator[Cluster]:
 
 
 @contextmanager
-def yard_of(clusters: Cluster) -> Iterator[Yard]:
+def with_gateways(clusters: Cluster) -> Iterator[ClusterWithGateways]:
     with ExitStack() as ending:
-        yield Yard(clusters, ending)
+        yield ClusterWithGateways(clusters, ending)
 
 
 class Unread(NamedTuple):

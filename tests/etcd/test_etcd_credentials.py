@@ -13,7 +13,7 @@ import pytest
 
 from tests.awaiting import PATIENCE_S, eventually
 from tests.etcd.etcd_rig import Grpc, Json, b64, under
-from tests.etcd.faults_rig import UNAVAILABLE, changes_of, create, ending_of, running, yard_of
+from tests.etcd.faults_rig import UNAVAILABLE, changes_of, create, ending_of, running, with_gateways
 from tests.gateway.access_rig import basic
 from tests.gateway.certificates import authority, signed
 from zraft.gateway.users import hash_password
@@ -31,8 +31,8 @@ def clusters():
 
 
 @pytest.fixture
-def yard(clusters):
-    with yard_of(clusters) as made:
+def rig(clusters):
+    with with_gateways(clusters) as made:
         yield made
 
 
@@ -43,8 +43,8 @@ def logged(gateway, text):
 # -- TLS ---------------------------------------------------------------------------------------------------------------
 
 
-def with_tls(yard, place, *words, limits=QUICK):
-    return yard.gateway("n1", f"--cert={place}/gateway.crt", f"--key={place}/gateway.key", *words, limits=limits)
+def with_tls(rig, place, *words, limits=QUICK):
+    return rig.gateway("n1", f"--cert={place}/gateway.crt", f"--key={place}/gateway.key", *words, limits=limits)
 
 
 def get(gateway, place, path="/version", client=None):
@@ -59,11 +59,11 @@ def get(gateway, place, path="/version", client=None):
 
 
 @pytest.mark.parametrize("limits", [QUICK, NEVER], ids=["by itself", "at SIGHUP"])
-def test_certificate_is_renewed_under_a_watch_and_a_keep_alive(yard, tmp_path, prefix, limits):
-    gateway = with_tls(yard, authority(tmp_path, "gateway"), limits=limits)
-    caller = yard.keep(Grpc(gateway.address, grpc.ssl_channel_credentials((tmp_path / "ca.crt").read_bytes())))
+def test_certificate_is_renewed_under_a_watch_and_a_keep_alive(rig, tmp_path, prefix, limits):
+    gateway = with_tls(rig, authority(tmp_path, "gateway"), limits=limits)
+    caller = rig.keep(Grpc(gateway.address, grpc.ssl_channel_credentials((tmp_path / "ca.crt").read_bytes())))
     lease, old = {"ID": caller.lease(60)}, get(gateway, tmp_path)[0]
-    watch, alive = yard.keep(caller.watch(key=b64(prefix))), yard.keep(caller.open("lease/keepalive", lease))
+    watch, alive = rig.keep(caller.watch(key=b64(prefix))), rig.keep(caller.open("lease/keepalive", lease))
     assert alive.next()["TTL"] == "60"
     logged(gateway, "the certificate expires soon")
 
@@ -79,8 +79,8 @@ def test_certificate_is_renewed_under_a_watch_and_a_keep_alive(yard, tmp_path, p
     assert float(end) == ssl.cert_time_to_seconds(shown["notAfter"]) > time.time() + 19_999 * 86_400
 
 
-def test_bad_files_leave_the_old_certificate_in_force(yard, tmp_path):
-    gateway = with_tls(yard, authority(tmp_path, "gateway", "other"))
+def test_bad_files_leave_the_old_certificate_in_force(rig, tmp_path):
+    gateway = with_tls(rig, authority(tmp_path, "gateway", "other"))
     old = get(gateway, tmp_path)[0]
     for harm, reason in [
         (lambda: (tmp_path / "other.key").replace(tmp_path / "gateway.key"), "the private key that belongs to it"),
@@ -92,11 +92,11 @@ def test_bad_files_leave_the_old_certificate_in_force(yard, tmp_path):
         assert get(gateway, tmp_path)[0] == old
 
 
-def test_intermediate_authority_is_trusted_by_itself_and_can_be_replaced(yard, tmp_path):
+def test_intermediate_authority_is_trusted_by_itself_and_can_be_replaced(rig, tmp_path):
     authority(tmp_path, "gateway")
     trusted, _ = signed(tmp_path, "team", is_authority=True)
     inside, beside = signed(tmp_path, "inside", by="team"), signed(tmp_path, "beside")
-    gateway = with_tls(yard, tmp_path, f"--client-ca={trusted}")
+    gateway = with_tls(rig, tmp_path, f"--client-ca={trusted}")
     assert "etcdserver" in get(gateway, tmp_path, client=inside)[1]
     with pytest.raises(ssl.SSLError, match="UNKNOWN_CA"):
         get(gateway, tmp_path, client=beside)
@@ -105,9 +105,9 @@ def test_intermediate_authority_is_trusted_by_itself_and_can_be_replaced(yard, t
     assert "etcdserver" in get(gateway, tmp_path, client=beside)[1], "its root has no keyUsage"
 
 
-def test_failed_handshake_is_told_to_the_client_and_logged_once(yard, tmp_path):
+def test_failed_handshake_is_told_to_the_client_and_logged_once(rig, tmp_path):
     expired = signed(authority(tmp_path, "gateway"), "late", days=-1)
-    gateway = with_tls(yard, tmp_path, f"--client-ca={tmp_path}/ca.crt")
+    gateway = with_tls(rig, tmp_path, f"--client-ca={tmp_path}/ca.crt")
     for client, alert in [(expired, "CERTIFICATE_EXPIRED"), (None, "CERTIFICATE_REQUIRED")] * 3:
         with pytest.raises(ssl.SSLError, match=alert):
             get(gateway, tmp_path, client=client)
@@ -127,17 +127,17 @@ def write_users(file, **users):
     return file
 
 
-def as_user(yard, encoding, gateway, name):
+def as_user(rig, encoding, gateway, name):
     token = Json(gateway.address).call("auth/authenticate", {"name": name, "password": "pw"})["token"]
-    return yard.caller(encoding, gateway, token=token)
+    return rig.caller(encoding, gateway, token=token)
 
 
-def test_streams_of_a_removed_or_changed_user_end(yard, tmp_path, encoding, prefix):
+def test_streams_of_a_removed_or_changed_user_end(rig, tmp_path, encoding, prefix):
     users = write_users(tmp_path / "users", gone="read", changed="read", stays="write")
-    gateway = yard.gateway("n1", f"--users={users}", limits=QUICK)
-    callers = [as_user(yard, encoding, gateway, name) for name in ("gone", "changed", "stays")]
-    gone, changed, stays = (yard.keep(each.watch(key=b64(prefix))) for each in callers)
-    page = yard.keep(http.client.HTTPConnection(gateway.address, timeout=PATIENCE_S))
+    gateway = rig.gateway("n1", f"--users={users}", limits=QUICK)
+    callers = [as_user(rig, encoding, gateway, name) for name in ("gone", "changed", "stays")]
+    gone, changed, stays = (rig.keep(each.watch(key=b64(prefix))) for each in callers)
+    page = rig.keep(http.client.HTTPConnection(gateway.address, timeout=PATIENCE_S))
     page.request("GET", "/live", headers=basic("gone", "pw"))
     live = page.getresponse()
 
@@ -152,19 +152,19 @@ def test_streams_of_a_removed_or_changed_user_end(yard, tmp_path, encoding, pref
         callers[0].refusal("kv/range", under(prefix))[0] == 16
         and callers[1].refusal("kv/range", under(prefix)) == DENIED
     )
-    assert as_user(yard, encoding, gateway, "new").get(prefix) == "1"
+    assert as_user(rig, encoding, gateway, "new").get(prefix) == "1"
 
 
 @pytest.fixture(scope="module")
 def two(clusters, tmp_path_factory):
     """Yield two gateways with the same users."""
     users = write_users(tmp_path_factory.mktemp("two") / "users", ann="write a/ c/", bob="write b/", root="administer")
-    with yard_of(clusters) as yard:
-        yield [yard.gateway("n1", f"--users={users}") for _ in range(2)]
+    with with_gateways(clusters) as rig:
+        yield [rig.gateway("n1", f"--users={users}") for _ in range(2)]
 
 
-def test_user_with_prefixes_gets_no_other_key_by_any_call(yard, two, encoding):
-    ann, bob = (as_user(yard, encoding, two[0], name) for name in ("ann", "bob"))
+def test_user_with_prefixes_gets_no_other_key_by_any_call(rig, two, encoding):
+    ann, bob = (as_user(rig, encoding, two[0], name) for name in ("ann", "bob"))
     bob.put("b/secret", "hidden")
     ann.put("a/1", "mine")
     ann.put("c/1")
@@ -200,9 +200,9 @@ def test_user_with_prefixes_gets_no_other_key_by_any_route(two):
     assert any("b/locked" in gateway.get(path, **root).text for path in shown)
 
 
-def test_refused_watch_ends_alone(yard, two):
-    ann = as_user(yard, Grpc, two[0], "ann")
-    stream = yard.keep(ann.watch(**under("a/watched/")))
+def test_refused_watch_ends_alone(rig, two):
+    ann = as_user(rig, Grpc, two[0], "ann")
+    stream = rig.keep(ann.watch(**under("a/watched/")))
     for request in (under("b/"), under("a"), {"key": b64("b/1"), "start_revision": 1}):
         stream.send(create(**request))
         refused = stream.next()
@@ -211,9 +211,9 @@ def test_refused_watch_ends_alone(yard, two):
     assert changes_of(stream.next()) == [(revision, "a/watched/1")]
 
 
-def test_lease_is_its_users_at_every_gateway(yard, two, encoding):
-    own, of_root = (as_user(yard, encoding, two[0], name).lease() for name in ("ann", "root"))
-    ann, bob, root = (as_user(yard, encoding, two[1], name) for name in ("ann", "bob", "root"))
+def test_lease_is_its_users_at_every_gateway(rig, two, encoding):
+    own, of_root = (as_user(rig, encoding, two[0], name).lease() for name in ("ann", "root"))
+    ann, bob, root = (as_user(rig, encoding, two[1], name) for name in ("ann", "bob", "root"))
     for caller, key, lease in [(bob, "b/1", own), (ann, "a/1", of_root)]:
         assert caller.refusal("kv/put", {"key": b64(key), "lease": lease}) == DENIED
         assert caller.refusal("lock/lock", {"name": b64(key), "lease": lease}) == DENIED

@@ -23,7 +23,7 @@ from tests.etcd.faults_rig import (
     revision_of,
     running,
     unread,
-    yard_of,
+    with_gateways,
 )
 from tests.etcd.frames import PREFACE
 from tests.measuring import figures, size
@@ -50,16 +50,16 @@ def clusters():
 
 
 @pytest.fixture
-def yard(clusters):
-    with yard_of(clusters) as made:
+def rig(clusters):
+    with with_gateways(clusters) as made:
         made.whole()
         yield made
 
 
-def test_histories_are_linearizable_and_watches_resume_while_processes_are_killed(yard):
+def test_histories_are_linearizable_and_watches_resume_while_processes_are_killed(rig):
     """Each round kills the leader, a gateway, and then a follower with the next gateway."""
     limits = {"etcd.watch.NOTIFY_S": 0.01}
-    gateways = [yard.gateway(node, limits=limits) for node in yard.nodes]
+    gateways = [rig.gateway(node, limits=limits) for node in rig.nodes]
     addresses = [each.address for each in gateways]
     history, first = History(addresses), Json(addresses[0]).put("/before")
     followers = [Follower(addresses, encoding, first) for encoding in ENCODINGS]
@@ -72,7 +72,7 @@ def test_histories_are_linearizable_and_watches_resume_while_processes_are_kille
         gateways[at].end(signal.SIGKILL)
         assert gateways[at].noise() == []
         goes_on()
-        gateways[at] = yard.gateway(yard.nodes[at], port=gateways[at].port, limits=limits)
+        gateways[at] = rig.gateway(rig.nodes[at], port=gateways[at].port, limits=limits)
 
     with ExitStack() as watching:
         for follower in followers:
@@ -83,10 +83,10 @@ def test_histories_are_linearizable_and_watches_resume_while_processes_are_kille
                 calling.enter_context(Worker(client.step))
             for turn in range(ROUNDS):
                 goes_on()
-                yard.kill(yard.whole().leader)
+                rig.kill(rig.whole().leader)
                 kill_gateway(2 * turn % 3)
-                leader = yard.whole().leader
-                yard.kill(next(node for node in yard.nodes if node != leader))
+                leader = rig.whole().leader
+                rig.kill(next(node for node in rig.nodes if node != leader))
                 kill_gateway((2 * turn + 1) % 3)
             goes_on()
         last = Json(addresses[0]).put(KEYS[0], "last")
@@ -113,10 +113,10 @@ def test_histories_are_linearizable_and_watches_resume_while_processes_are_kille
 
 
 @pytest.mark.thorough
-def test_progress_never_overtakes_an_event(yard):
+def test_progress_never_overtakes_an_event(rig):
     """Each revision changes the keys of all watches; half of these begin in the past."""
-    gateway = yard.gateway(limits={"etcd.watch.NOTIFY_S": 0.01})
-    caller, keys = yard.caller(Grpc, gateway), [b64(f"/progress/{number}") for number in range(8)]
+    gateway = rig.gateway(limits={"etcd.watch.NOTIFY_S": 0.01})
+    caller, keys = rig.caller(Grpc, gateway), [b64(f"/progress/{number}") for number in range(8)]
 
     def write():
         body = {"success": [{"request_put": {"key": key, "value": b64("x" * 500)}} for key in keys]}
@@ -144,10 +144,10 @@ def test_progress_never_overtakes_an_event(yard):
     gateway.end_quietly()
 
 
-def test_progress_is_not_told_to_a_watch_that_begins_later(yard):
+def test_progress_is_not_told_to_a_watch_that_begins_later(rig):
     """Its client would resume before the revision that it has asked for."""
-    gateway = yard.gateway(limits={"etcd.watch.NOTIFY_S": 0.01})
-    caller = yard.caller(Grpc, gateway)
+    gateway = rig.gateway(limits={"etcd.watch.NOTIFY_S": 0.01})
+    caller = rig.caller(Grpc, gateway)
     now = caller.put("/later")
     with caller.watch(key=b64("/later"), start_revision=now + 3, progress_notify=True) as stream:
         stream.send({"progress_request": {}})
@@ -161,27 +161,27 @@ def test_progress_is_not_told_to_a_watch_that_begins_later(yard):
     gateway.end_quietly()
 
 
-def test_without_quorum_only_what_needs_a_leader_fails(yard):
+def test_without_quorum_only_what_needs_a_leader_fails(rig):
     """The gateway's own node has led. Another gateway begins and ends in that time, with calls that wait."""
-    own = yard.whole()
-    others = [node for node in yard.nodes if node != own.leader]
-    gateway, ended = yard.gateway(own.leader, timeout_s=2), yard.gateway(own.leader)
-    callers, patient = [yard.caller(each, gateway) for each in ENCODINGS], yard.caller(Json, ended)
+    own = rig.whole()
+    others = [node for node in rig.nodes if node != own.leader]
+    gateway, ended = rig.gateway(own.leader, timeout_s=2), rig.gateway(own.leader)
+    callers, patient = [rig.caller(each, gateway) for each in ENCODINGS], rig.caller(Json, ended)
     key, lease = {"key": b64("/quorum")}, patient.lease()
     patient.put("/quorum", "before")
-    plain = [yard.keep(caller.watch(**key)) for caller in callers]
-    strict = [yard.keep(yard.caller(each, gateway, hasleader="true").watch(**key)) for each in ENCODINGS]
+    plain = [rig.keep(caller.watch(**key)) for caller in callers]
+    strict = [rig.keep(rig.caller(each, gateway, hasleader="true").watch(**key)) for each in ENCODINGS]
     patient.call("lock/lock", {"name": b64("/quorum-lock"), "lease": lease})
-    waiting = [yard.keep(unread(patient, "lock/lock", {"name": b64("/quorum-lock")}))]
+    waiting = [rig.keep(unread(patient, "lock/lock", {"name": b64("/quorum-lock")}))]
     eventually("a call waits for the lock", lambda: len(patient.keys("/quorum-lock/")) == 2)
 
     with ExitStack() as mending:
         for node in others:
-            yard.clusters.say("stop", node)
-            mending.callback(yard.clusters.say, "start", node)
-        waiting += [yard.keep(unread(yard.caller(each, ended), "kv/put", {"key": b64("/lost")})) for each in ENCODINGS]
+            rig.clusters.say("stop", node)
+            mending.callback(rig.clusters.say, "start", node)
+        waiting += [rig.keep(unread(rig.caller(each, ended), "kv/put", {"key": b64("/lost")})) for each in ENCODINGS]
         calls = [("kv/range", key), ("kv/put", {"key": b64("/lost")}), ("lease/keepalive", {"ID": lease})]
-        failing = [yard.keep(unread(caller, *call)) for caller in callers for call in calls]
+        failing = [rig.keep(unread(caller, *call)) for caller in callers for call in calls]
         assert [ending_of(each) for each in strict] == [NO_LEADER] * 2
         timed_out = (UNAVAILABLE, "etcdserver: request timed out")
         assert [ending_of(each) for each in failing] == [timed_out, timed_out, NO_LEADER] * 2
@@ -189,46 +189,46 @@ def test_without_quorum_only_what_needs_a_leader_fails(yard):
             assert caller.get("/quorum", serializable=True) == "before"
             status, members = caller.call("maintenance/status"), caller.call("cluster/member/list")
             assert status["errors"] == [NO_LEADER[1]] and "leader" not in status
-            assert [each["name"] for each in members["members"]] == yard.nodes
+            assert [each["name"] for each in members["members"]] == rig.nodes
             assert own.term <= int(status["header"]["raft_term"]) <= int(members["header"]["raft_term"])
-        plain.append(yard.keep(callers[0].watch(**key)))
+        plain.append(rig.keep(callers[0].watch(**key)))
         ended.end_quietly()
         assert [ending_of(each) for each in waiting] == [STOPPED] * 3
 
-    yard.whole()
-    yard.wait_for(gateway)
-    plain += [yard.keep(yard.caller(each, gateway, hasleader="true").watch(**key)) for each in ENCODINGS]
+    rig.whole()
+    rig.wait_for(gateway)
+    plain += [rig.keep(rig.caller(each, gateway, hasleader="true").watch(**key)) for each in ENCODINGS]
     revision = callers[0].put("/quorum", "after")
     assert [changes_of(each.next()) for each in plain] == [[(revision, "/quorum")]] * 5
     assert [caller.get("/quorum") for caller in callers] == ["after"] * 2
     gateway.end_quietly()
 
 
-def test_without_quorum_a_fresh_gateway_refuses_hasleader_at_once_and_serves_watches(yard, prefix):
+def test_without_quorum_a_fresh_gateway_refuses_hasleader_at_once_and_serves_watches(rig, prefix):
     """Its time limit is longer than that of the calls."""
-    own = yard.whole().leader
-    with Zraft(yard.config, timeout_s=PATIENCE_S) as client:
+    own = rig.whole().leader
+    with Zraft(rig.config, timeout_s=PATIENCE_S) as client:
         before = client.kv.put(prefix, b"")
     with ExitStack() as mending:
-        for node in {*yard.nodes} - {own}:
-            yard.clusters.say("stop", node)
-            mending.callback(yard.clusters.say, "start", node)
-        gateway = yard.gateway(own, timeout_s=2 * PATIENCE_S)
-        for strict in (yard.caller(each, gateway, hasleader="true") for each in ENCODINGS):
+        for node in {*rig.nodes} - {own}:
+            rig.clusters.say("stop", node)
+            mending.callback(rig.clusters.say, "start", node)
+        gateway = rig.gateway(own, timeout_s=2 * PATIENCE_S)
+        for strict in (rig.caller(each, gateway, hasleader="true") for each in ENCODINGS):
             for path, body in [("kv/put", {"key": b64(prefix)}), ("kv/range", under(prefix)), ("watch", create())]:
                 assert strict.refusal(path, body) == NO_LEADER
         streams = [
-            yard.keep(yard.caller(each, gateway).watch(key=b64(prefix), start_revision=before)) for each in ENCODINGS
+            rig.keep(rig.caller(each, gateway).watch(key=b64(prefix), start_revision=before)) for each in ENCODINGS
         ]
         assert [changes_of(each.next()) for each in streams] == [[(before, prefix)]] * 2
-    yard.wait_for(gateway)
-    revision = yard.caller(Grpc, gateway, hasleader="true").put(prefix)
+    rig.wait_for(gateway)
+    revision = rig.caller(Grpc, gateway, hasleader="true").put(prefix)
     assert [changes_of(each.next()) for each in streams] == [[(revision, prefix)]] * 2
 
 
-def test_health_of_grpc_follows_the_node_and_the_quorum(yard):
-    own = yard.whole().leader
-    channel = yard.caller(Grpc, yard.gateway(own, timeout_s=2)).channel
+def test_health_of_grpc_follows_the_node_and_the_quorum(rig):
+    own = rig.whole().leader
+    channel = rig.caller(Grpc, rig.gateway(own, timeout_s=2)).channel
     check, watch = (
         channel.unary_unary("/grpc.health.v1.Health/Check"),
         channel.unary_stream("/grpc.health.v1.Health/Watch"),
@@ -238,30 +238,30 @@ def test_health_of_grpc_follows_the_node_and_the_quorum(yard):
     with pytest.raises(grpc.RpcError, match="unknown service"):
         check(b"\n\x05other")
     with ExitStack() as mending:
-        for node in sorted(yard.nodes, key=own.__eq__):
+        for node in sorted(rig.nodes, key=own.__eq__):
             assert check(b"") == SERVING
-            yard.clusters.say("stop", node)
-            mending.callback(yard.clusters.say, "start", node)
+            rig.clusters.say("stop", node)
+            mending.callback(rig.clusters.say, "start", node)
         assert next(alive) == next(ready) == NOT_SERVING
     assert next(alive) == next(ready) == SERVING
 
 
-def test_keep_alive_watch_and_waiting_lock_outlast_the_leader(yard):
-    before = yard.whole()
-    gateway = yard.gateway(before.leader)
-    callers = [yard.caller(each, gateway, hasleader="true") for each in ENCODINGS]
+def test_keep_alive_watch_and_waiting_lock_outlast_the_leader(rig):
+    before = rig.whole()
+    gateway = rig.gateway(before.leader)
+    callers = [rig.caller(each, gateway, hasleader="true") for each in ENCODINGS]
     caller, name = callers[0], {"name": b64("/outlast-lock")}
     lease = caller.lease(60)
     held = caller.call("lock/lock", {**name, "lease": lease})
-    watches = [yard.keep(each.watch(**under("/outlast/"))) for each in callers]
-    renewals = yard.keep(caller.open("lease/keepalive", {"ID": lease}))
+    watches = [rig.keep(each.watch(**under("/outlast/"))) for each in callers]
+    renewals = rig.keep(caller.open("lease/keepalive", {"ID": lease}))
     assert renewals.next()["TTL"] == "60"
     waiting = []
     for each in callers:
-        waiting.append(yard.keep(unread(each, "lock/lock", name)))
+        waiting.append(rig.keep(unread(each, "lock/lock", name)))
         eventually("it stands in line", lambda: len(caller.keys("/outlast-lock/")) == 1 + len(waiting))
 
-    yard.kill(before.leader)
+    rig.kill(before.leader)
     renewals.send({"ID": lease})
     revision = caller.put("/outlast/key")
     renewed = renewals.next()
@@ -275,7 +275,7 @@ def test_keep_alive_watch_and_waiting_lock_outlast_the_leader(yard):
     gateway.end_quietly()
 
 
-def begin_all(yard, caller, prefix):
+def begin_all(rig, caller, prefix):
     """Return a watch, an observer, and calls that wait for a lock and an election, once they all wait."""
     name = {"name": b64(f"{prefix}line")}
     caller.call("election/campaign", {**name, "lease": caller.lease()})
@@ -284,40 +284,40 @@ def begin_all(yard, caller, prefix):
         next(each.answers)
     streams += [unread(caller, path, name) for path in ("lock/lock", "election/campaign")]
     eventually("they stand in line", lambda: len(caller.keys(f"{prefix}line/")) == 3)
-    return [*map(yard.keep, streams)]
+    return [*map(rig.keep, streams)]
 
 
-def stop_reading(yard, gateway, prefix):
+def stop_reading(rig, gateway, prefix):
     """Return a watch in each encoding, for which the gateway has more than the sockets take."""
-    streams = [unread(yard.caller(each, gateway), "watch", create(key=b64(prefix))) for each in ENCODINGS]
+    streams = [unread(rig.caller(each, gateway), "watch", create(key=b64(prefix))) for each in ENCODINGS]
     for each in streams:
         next(each.answers)
-    caller = yard.caller(Grpc, gateway)
+    caller = rig.caller(Grpc, gateway)
     with caller.watch(key=b64(prefix)) as reader:
         for _ in range(20):
             caller.put(prefix, "x" * MIB)
             reader.events(1)
-    return [*map(yard.keep, streams)]
+    return [*map(rig.keep, streams)]
 
 
-def test_sigterm_ends_streams_and_waiting_calls_with_unavailable(yard):
+def test_sigterm_ends_streams_and_waiting_calls_with_unavailable(rig):
     """They all end before the gateway would cut anything off, and the calls leave their lines."""
-    gateway = yard.gateway(limits={"server.ENDING_S": 600})
-    callers = [yard.caller(each, gateway) for each in ENCODINGS]
-    streams = [each for at, caller in enumerate(callers) for each in begin_all(yard, caller, f"/sigterm/{at}/")]
-    renewals = yard.keep(callers[0].open("lease/keepalive", {"ID": callers[0].lease()}))
+    gateway = rig.gateway(limits={"server.ENDING_S": 600})
+    callers = [rig.caller(each, gateway) for each in ENCODINGS]
+    streams = [each for at, caller in enumerate(callers) for each in begin_all(rig, caller, f"/sigterm/{at}/")]
+    renewals = rig.keep(callers[0].open("lease/keepalive", {"ID": callers[0].lease()}))
     renewals.next()
     with ThreadPoolExecutor(1) as threads:
         endings = threads.map(ending_of, [*streams, renewals])
         gateway.end_quietly()
         assert [*endings] == [STOPPED] * 9
-    with Zraft(yard.config) as client:
+    with Zraft(rig.config) as client:
         assert len(client.kv.list("/sigterm/")) == 2
 
 
-def test_stream_whose_request_is_completed_after_sigterm_is_refused(yard):
-    gateway = yard.gateway(limits={"server.ENDING_S": 600})
-    late = yard.keep(connect(gateway.address))
+def test_stream_whose_request_is_completed_after_sigterm_is_refused(rig):
+    gateway = rig.gateway(limits={"server.ENDING_S": 600})
+    late = rig.keep(connect(gateway.address))
     late.sendall(b"POST /v3/watch HTTP/1.1\r\nHost: localhost\r\nContent-Length: 2\r\n\r\n{")
     with Json(gateway.address).watch(key=b64("/late")) as early:
         gateway.process.terminate()
@@ -327,26 +327,26 @@ def test_stream_whose_request_is_completed_after_sigterm_is_refused(yard):
     assert gateway.process.wait(PATIENCE_S) == 0 and gateway.noise() == []
 
 
-def test_sigterm_does_not_wait_for_clients_that_are_stuck(yard):
-    gateway = yard.gateway()
-    stuck = stop_reading(yard, gateway, "/stuck")
+def test_sigterm_does_not_wait_for_clients_that_are_stuck(rig):
+    gateway = rig.gateway()
+    stuck = stop_reading(rig, gateway, "/stuck")
     for first in (b"", PREFACE[:5], PREFACE, HALF_A_BODY):
-        yard.keep(connect(gateway.address)).sendall(first)
-    yard.wait_for(gateway)
+        rig.keep(connect(gateway.address)).sendall(first)
+    rig.wait_for(gateway)
     gateway.end_quietly()
     assert ending_of(stuck[0])[0] == UNAVAILABLE
 
 
 @pytest.mark.thorough
-def test_clients_that_vanish_leave_no_trace(yard):
+def test_clients_that_vanish_leave_no_trace(rig):
     """Not in the log, not in a line, and no connection."""
-    gateway = yard.gateway()
+    gateway = rig.gateway()
     caller = Json(gateway.address)
     with closing(Grpc(gateway.address)) as first, first.watch(key=b64("/vanish")) as stream:
         first.put("/vanish")
         stream.events(1)
     descriptors = gateway.descriptors + 11  # A watch that lags may start the one thread that catches up.
-    with yard_of(yard.clusters) as short:
+    with with_gateways(rig.clusters) as short:
         for at, encoding in enumerate(ENCODINGS):
             for stream in begin_all(short, short.caller(encoding, gateway), f"/vanish/{at}/cancelled/"):
                 stream.close()

@@ -19,7 +19,7 @@ from tests.etcd.faults_rig import (
     ending_of,
     running,
     unread,
-    yard_of,
+    with_gateways,
 )
 from tests.etcd.frames import PREFACE
 from zraft import Client
@@ -49,15 +49,15 @@ def clusters():
 
 
 @pytest.fixture
-def yard(clusters):
-    with yard_of(clusters) as made:
+def rig(clusters):
+    with with_gateways(clusters) as made:
         yield made
 
 
 @pytest.fixture(scope="module")
 def shared(clusters):
-    with yard_of(clusters) as yard:
-        made = yard.gateway(limits=LIMITS)
+    with with_gateways(clusters) as rig:
+        made = rig.gateway(limits=LIMITS)
         yield made
         made.end_quietly()
 
@@ -88,8 +88,8 @@ def succeeds(attempt):
 
 
 @contextmanager
-def frozen(yard):
-    pid = ask_statuses(yard.config, ["n1"])["n1"].pid
+def frozen(rig):
+    pid = ask_statuses(rig.config, ["n1"])["n1"].pid
     os.kill(pid, signal.SIGSTOP)
     try:
         yield
@@ -104,14 +104,14 @@ def put_of(size):
     return {"key": b64(request.key), "value": b64(request.value)}
 
 
-def test_request_has_the_size_limit_of_etcd(yard, small, encoding):
-    caller = yard.caller(encoding, small)
+def test_request_has_the_size_limit_of_etcd(rig, small, encoding):
+    caller = rig.caller(encoding, small)
     assert caller.call("kv/put", put_of(REQUEST_BYTES_MAX))
     assert caller.refusal("kv/put", put_of(REQUEST_BYTES_MAX + 1)) == (3, "etcdserver: request is too large")
 
 
-def test_longer_message_is_refused_unread(yard, small):
-    caller = yard.caller(Grpc, small)
+def test_longer_message_is_refused_unread(rig, small):
+    caller = rig.caller(Grpc, small)
     assert caller.refusal("kv/put", put_of(MESSAGE_BYTES_MAX)) == (3, "etcdserver: request is too large")
     code, message = caller.refusal("kv/put", put_of(MESSAGE_BYTES_MAX + 1))
     assert code == EXHAUSTED and str(MESSAGE_BYTES_MAX) in message
@@ -120,36 +120,36 @@ def test_longer_message_is_refused_unread(yard, small):
 @pytest.mark.parametrize(
     ("size", "fitting"), [(1 << 15, 3), (REQUEST_BYTES_MAX // 2, 2), (REQUEST_BYTES_MAX // 2 + 1, 1)]
 )
-def test_calls_that_wait_are_limited_in_number_and_size(yard, small, size, fitting):
-    caller = yard.caller(Grpc, small)
+def test_calls_that_wait_are_limited_in_number_and_size(rig, small, size, fitting):
+    caller = rig.caller(Grpc, small)
     for _ in range(2):
-        with frozen(yard):
+        with frozen(rig):
             calls = [caller.start("kv/put", iter([put_of(size)])) for _ in range(fitting + 1)]
             refused = eventually("one is refused", lambda calls=calls: [each for each in calls if each.done()])
         assert [(each.code().value[0], each.details()) for each in refused] == [TOO_MANY]
         assert [len([*each]) for each in calls if each not in refused] == [1] * fitting
 
 
-def test_streams_and_waiting_calls_share_a_limit(yard, small, encoding, prefix):
-    caller, name = yard.caller(encoding, small), {"name": b64(f"{prefix}lock")}
+def test_streams_and_waiting_calls_share_a_limit(rig, small, encoding, prefix):
+    caller, name = rig.caller(encoding, small), {"name": b64(f"{prefix}lock")}
     caller.call("lock/lock", {**name, "lease": caller.lease()})
-    streams = [yard.keep(caller.watch(key=b64(prefix))) for _ in range(2)]
-    waiting = yard.keep(unread(caller, "lock/lock", name))
+    streams = [rig.keep(caller.watch(key=b64(prefix))) for _ in range(2)]
+    waiting = rig.keep(unread(caller, "lock/lock", name))
     eventually("it waits", lambda: len(caller.keys(f"{prefix}lock/")) == 2)
     for path, body in [("watch", create()), ("lease/keepalive", {"ID": 1}), ("lock/lock", name)]:
-        assert ending_of(yard.keep(unread(caller, path, body))) == TOO_MANY
+        assert ending_of(rig.keep(unread(caller, path, body))) == TOO_MANY
     revision = caller.put(prefix)
     assert [changes_of(each.next()) for each in streams] == [[(revision, prefix)]] * 2
     waiting.close()
     eventually("there is room again", lambda: succeeds(lambda: caller.call("lease/keepalive", {"ID": 1})))
 
 
-def test_watches_of_all_streams_share_a_limit(yard, small, prefix):
+def test_watches_of_all_streams_share_a_limit(rig, small, prefix):
     """A watch that is refused, cancelled or compacted takes no room, and the stream goes on."""
-    caller, request = yard.caller(Grpc, small), create(key=b64(prefix))
+    caller, request = rig.caller(Grpc, small), create(key=b64(prefix))
     forgotten = caller.put(prefix)
     caller.call("kv/compaction", {"revision": caller.put(prefix)})
-    yard.keep(yard.caller(Json, small).watch(key=b64(prefix)))
+    rig.keep(rig.caller(Json, small).watch(key=b64(prefix)))
     with caller.open("watch", create(key=b64(prefix), start_revision=forgotten)) as stream:
         assert stream.next()["created"] and stream.next()["compact_revision"] == str(forgotten + 1)
         for each in [create(key=b64("x" * 65_537)), *[request] * 4, {"cancel_request": {"watch_id": 2}}, request]:
@@ -163,9 +163,9 @@ def test_watches_of_all_streams_share_a_limit(yard, small, prefix):
         assert {stream.next()["watch_id"] for _ in range(3)} == {each["watch_id"] for each in [*created, again]} - {"2"}
 
 
-def test_long_revision_comes_in_fragments_only_on_request(yard, small, encoding, prefix):
-    caller, keys = yard.caller(encoding, small), {"key": b64(prefix), "range_end": b64(f"{prefix}z")}
-    whole, parted = yard.keep(caller.watch(**keys)), yard.keep(caller.watch(**keys, fragment=True))
+def test_long_revision_comes_in_fragments_only_on_request(rig, small, encoding, prefix):
+    caller, keys = rig.caller(encoding, small), {"key": b64(prefix), "range_end": b64(f"{prefix}z")}
+    whole, parted = rig.keep(caller.watch(**keys)), rig.keep(caller.watch(**keys, fragment=True))
     sizes = [3_000, 1_000, 1_000, 1_000, 1_000, 1_000]
     puts = [{"request_put": {"key": b64(f"{prefix}{at}"), "value": b64(bytes(size))}} for at, size in enumerate(sizes)]
     caller.call("kv/txn", {"success": puts})
@@ -186,28 +186,28 @@ def greeted(address):
     return end, end.recv(1_024)
 
 
-def test_connections_of_both_kinds_share_a_limit(yard):
+def test_connections_of_both_kinds_share_a_limit(rig):
     """So many need more descriptors than the gateway is started with."""
     most = 400
-    gateway = yard.gateway(limits={"accepted.CONNECTIONS_MAX": most, "connection.HEADERS_S": 600})
-    ends = [yard.keep(connect(gateway.address))]
+    gateway = rig.gateway(limits={"accepted.CONNECTIONS_MAX": most, "connection.HEADERS_S": 600})
+    ends = [rig.keep(connect(gateway.address))]
     for _ in range(most - 1):
         end, first = greeted(gateway.address)
-        ends.append(yard.keep(end))
+        ends.append(rig.keep(end))
         assert first[3] == 4, "its settings"
     with connect(gateway.address) as refused:
         assert refused.recv(1_024).startswith(b"HTTP/1.1 503 ")
-    assert yard.caller(Grpc, gateway).refusal("kv/range", {"key": b64("key")})[0] == UNAVAILABLE
+    assert rig.caller(Grpc, gateway).refusal("kv/range", {"key": b64("key")})[0] == UNAVAILABLE
     ends.pop().close()
-    yard.wait_for(gateway)
+    rig.wait_for(gateway)
     for end in ends:
         end.close()
     gateway.end_quietly()
 
 
 @pytest.mark.thorough
-def test_call_beyond_the_streams_of_a_connection_waits_for_its_turn(yard):
-    gateway = yard.gateway()
+def test_call_beyond_the_streams_of_a_connection_waits_for_its_turn(rig):
+    gateway = rig.gateway()
 
     async def run():
         async with grpc.aio.insecure_channel(gateway.address, [("grpc.enable_http_proxy", 0)]) as channel:
@@ -230,9 +230,9 @@ def test_call_beyond_the_streams_of_a_connection_waits_for_its_turn(yard):
     gateway.end_quietly()
 
 
-def test_watches_that_share_a_backlog_go_on_when_the_one_that_fills_it_is_closed(yard, monkeypatch):
+def test_watches_that_share_a_backlog_go_on_when_the_one_that_fills_it_is_closed(rig, monkeypatch):
     monkeypatch.setattr(watches, "BEHIND_MAX", 2)
-    with Client(yard.config, timeout_s=PATIENCE_S) as client:
+    with Client(rig.config, timeout_s=PATIENCE_S) as client:
         backlog = watches.Backlog()
         filling, other = (
             client.kv.watch("/backlog/filling", backlog=backlog),

@@ -12,7 +12,7 @@ import pytest
 
 from tests.awaiting import eventually
 from tests.etcd.etcd_rig import BY_PATH, Grpc, Json, b64, under
-from tests.etcd.faults_rig import changes_of, create, revision_of, running, unread, yard_of
+from tests.etcd.faults_rig import changes_of, create, revision_of, running, unread, with_gateways
 from tests.measuring import figures, percentile, size
 from tests.promises.promises_memory import MIB
 from zraft.client.transport.status import ask_nodes
@@ -34,8 +34,8 @@ def clusters():
 
 
 @pytest.fixture
-def yard(clusters):
-    with yard_of(clusters) as made:
+def rig(clusters):
+    with with_gateways(clusters) as made:
         yield made
 
 
@@ -132,10 +132,10 @@ def test_many_watches_and_clients_cause_no_election_and_memory_stays_flat():
                 await keep_busy(SECONDS / 4)
             return gateway.blocks() - blocks
 
-    with running(3) as three, yard_of(three) as yard:
-        before, gateway = yard.whole(), yard.gateway()
+    with running(3) as three, with_gateways(three) as rig:
+        before, gateway = rig.whole(), rig.gateway()
         kept = asyncio.run(run(gateway))
-        after = yard.whole()
+        after = rig.whole()
         gateway.end_quietly()
     figures(
         "etcd: load",
@@ -150,10 +150,10 @@ def test_many_watches_and_clients_cause_no_election_and_memory_stays_flat():
 
 
 @pytest.mark.thorough
-def test_streams_watches_and_connections_that_come_and_go_leak_nothing(yard):
+def test_streams_watches_and_connections_that_come_and_go_leak_nothing(rig):
     """The limits are far below the numbers, so that what is still counted makes the gateway refuse."""
     limits = {"etcd.watch.WATCHES_MAX": 400, "etcd.api.STREAMS_MAX": 200, "accepted.CONNECTIONS_MAX": 200}
-    gateway, turns, numbers = yard.gateway(limits=limits), size(20, 500), count()
+    gateway, turns, numbers = rig.gateway(limits=limits), size(20, 500), count()
 
     async def visit(encoding):
         keys = [f"/visit/{next(numbers)}/{'x' * 3_000}" for _ in range(2)]
@@ -186,16 +186,16 @@ def test_streams_watches_and_connections_that_come_and_go_leak_nothing(yard):
 @pytest.mark.parametrize(
     ("written", "is_forgotten"), [(40, False), pytest.param(300, True, marks=pytest.mark.thorough)]
 )
-def test_readers_that_stop_or_lag_cost_bounded_memory_and_lose_nothing(yard, written, is_forgotten):
+def test_readers_that_stop_or_lag_cost_bounded_memory_and_lose_nothing(rig, written, is_forgotten):
     """In each encoding, one watch and a hundred on one stream are not read while so many MiB are written.
 
     One more stream of a hundred is read at a tenth of the rate. The history of the store has 64 MiB.
     """
-    gateway, prefix = yard.gateway(limits={"accepted.UNREAD_S": 600}), f"/slow/{written}/"
-    keys, writer = [f"{prefix}{number}" for number in range(100)], yard.caller(Grpc, gateway)
+    gateway, prefix = rig.gateway(limits={"accepted.UNREAD_S": 600}), f"/slow/{written}/"
+    keys, writer = [f"{prefix}{number}" for number in range(100)], rig.caller(Grpc, gateway)
     one, many = [create(**under(prefix))], [create(key=b64(key)) for key in keys]
     kinds = [(Grpc, one), (Grpc, many), (Json, one), (Json, many), (Grpc, many)]
-    streams = [yard.keep(unread(yard.caller(each, gateway), "watch", *requests)) for each, requests in kinds]
+    streams = [rig.keep(unread(rig.caller(each, gateway), "watch", *requests)) for each, requests in kinds]
     for stream, (_, requests) in zip(streams, kinds, strict=True):
         assert all(answer["created"] for answer in islice(stream.answers, len(requests)))
     put = writer.channel.unary_unary(BY_PATH["kv/put"].name, None, pb.PutResponse.FromString)
@@ -239,10 +239,10 @@ def read_rest(answers, due):
 
 
 @pytest.mark.parametrize("path", ["watch", "lease/keepalive"])
-def test_requests_of_a_client_that_never_reads_are_held_back(yard, path):
+def test_requests_of_a_client_that_never_reads_are_held_back(rig, path):
     """It offers 300 MiB of requests, of which each has an answer, and takes next to no answer."""
-    gateway = yard.gateway()
-    other, sent, total = yard.caller(Grpc, gateway), Counter(), 3_000
+    gateway = rig.gateway()
+    other, sent, total = rig.caller(Grpc, gateway), Counter(), 3_000
     request = pb.WatchRequest(create_request={"start_revision": -1}) if path == "watch" else pb.LeaseRequest(ID=1)
     padded = (
         request.SerializeToString() + pb.WatchResponse(events=[{"kv": {"value": bytes(100 << 10)}}]).SerializeToString()
@@ -271,13 +271,13 @@ def test_requests_of_a_client_that_never_reads_are_held_back(yard, path):
     gateway.end_quietly()
 
 
-def test_watches_of_one_stream_begin_in_order_and_in_batches(yard):
-    total, caller = size(600, 4_000), yard.caller(Grpc, yard.gateway())
+def test_watches_of_one_stream_begin_in_order_and_in_batches(rig):
+    total, caller = size(600, 4_000), rig.caller(Grpc, rig.gateway())
     requests = [create(key=b64(f"/many/{number}"), watch_id=number) for number in range(1, total + 1)]
     requests[300:300] = [{"cancel_request": {"watch_id": 7}}, create(key=b64("/many/again"), watch_id=7)]
 
     def reads():
-        (reply,) = ask_nodes(yard.config, CountersRequest).values()
+        (reply,) = ask_nodes(rig.config, CountersRequest).values()
         return reply.result["requests"].get("Queries", {"received": 0})["received"]
 
     before, began = reads(), time.monotonic()
@@ -291,11 +291,11 @@ def test_watches_of_one_stream_begin_in_order_and_in_batches(yard):
     assert told == {"7": b64("/many/again"), str(total): b64(f"/many/{total}")}
 
 
-def test_compaction_cancels_no_watch_that_begins(yard, prefix):
+def test_compaction_cancels_no_watch_that_begins(rig, prefix):
     """The first watch is announced while the gateway still creates the others, and no node knows it yet."""
-    caller, watches = yard.caller(Grpc, yard.gateway()), 600
+    caller, watches = rig.caller(Grpc, rig.gateway()), 600
     caller.put(prefix)
-    stream = yard.keep(caller.open("watch", *[{"create_request": {"key": b64(prefix)}}] * watches))
+    stream = rig.keep(caller.open("watch", *[{"create_request": {"key": b64(prefix)}}] * watches))
     for number in range(watches):
         assert "created" in stream.next()
         if not number % 30:

@@ -14,7 +14,7 @@ import pytest
 from tests.awaiting import PATIENCE_S
 from tests.etcd import frames
 from tests.etcd.etcd_rig import Grpc, Json, b64, under
-from tests.etcd.faults_rig import EXHAUSTED, connect, posted, revision_of, running, yard_of
+from tests.etcd.faults_rig import EXHAUSTED, connect, posted, revision_of, running, with_gateways
 from tests.gateway.certificates import authority
 from tests.measuring import figures, size
 from tests.promises.promises_memory import MIB
@@ -35,13 +35,13 @@ def clusters():
 
 
 @pytest.fixture
-def yard(clusters):
-    with yard_of(clusters) as made:
+def rig(clusters):
+    with with_gateways(clusters) as made:
         yield made
 
 
-def fill(yard, prefix, number, value_bytes):
-    with Client(yard.config, timeout_s=PATIENCE_S) as client:
+def fill(rig, prefix, number, value_bytes):
+    with Client(rig.config, timeout_s=PATIENCE_S) as client:
         step = max(1, min(100, MIB // max(1, value_bytes)))
         for first in range(0, number, step):
             keys = range(first, min(number, first + step))
@@ -80,42 +80,42 @@ def bystander(what, gateway, tls=None):
     assert not [line for line in gateway.lines if "Traceback" in line or "MemoryError" in line]
 
 
-def test_ranges_that_nobody_reads_are_cut_off_for_those_who_read(yard, encoding, prefix):
-    fill(yard, prefix, 15, MIB - 100)
-    gateway, number = yard.gateway(limits={"budget.STALLED_S": size(1, 5)}), size(80, 200)
+def test_ranges_that_nobody_reads_are_cut_off_for_those_who_read(rig, encoding, prefix):
+    fill(rig, prefix, 15, MIB - 100)
+    gateway, number = rig.gateway(limits={"budget.STALLED_S": size(1, 5)}), size(80, 200)
     request = pb.RangeRequest(key=prefix.encode(), range_end=prefix.encode() + b"z").SerializeToString()
     with bystander(f"{number} unread ranges of 15 MiB over {encoding.__name__}", gateway):
         for _ in range(number // 20):
             if encoding is Json:
                 for _ in range(20):
-                    yard.keep(posted(gateway.address, "kv/range", json.dumps(under(prefix))))
+                    rig.keep(posted(gateway.address, "kv/range", json.dumps(under(prefix))))
                 continue
             client = frames.Client()
             calls = [client.request(at, RANGE) + frames.data(at, frames.message(request)) for at in range(1, 40, 2)]
-            yard.keep(connect(gateway.address)).sendall(frames.GREETING + b"".join(calls))
+            rig.keep(connect(gateway.address)).sendall(frames.GREETING + b"".join(calls))
         for _ in range(size(2, 5)):
-            assert len(yard.caller(Grpc, gateway).call("kv/range", under(prefix), 4 * PATIENCE_S)["kvs"]) == 15
-    yard.caller(Grpc, gateway).call("kv/deleterange", under(prefix))
+            assert len(rig.caller(Grpc, gateway).call("kv/range", under(prefix), 4 * PATIENCE_S)["kvs"]) == 15
+    rig.caller(Grpc, gateway).call("kv/deleterange", under(prefix))
 
 
-def test_silent_connections_keep_out_no_client_with_a_certificate(yard, tmp_path):
+def test_silent_connections_keep_out_no_client_with_a_certificate(rig, tmp_path):
     number, limit = size(600, 4_000), resource.getrlimit(resource.RLIMIT_NOFILE)
     authority(tmp_path, "gateway")
     limits = {"accepted.CONNECTIONS_MAX": number // 2, "tlsconnection.HANDSHAKE_S": size(3, 10)}
-    gateway = yard.gateway("n1", f"--cert={tmp_path}/gateway.crt", f"--key={tmp_path}/gateway.key", limits=limits)
+    gateway = rig.gateway("n1", f"--cert={tmp_path}/gateway.crt", f"--key={tmp_path}/gateway.key", limits=limits)
     tls = grpc.ssl_channel_credentials((tmp_path / "ca.crt").read_bytes())
     with bystander(f"{number} silent connections", gateway, tls), ExitStack() as ending:
         resource.setrlimit(resource.RLIMIT_NOFILE, (limit[1], limit[1]))
         ending.callback(resource.setrlimit, resource.RLIMIT_NOFILE, limit)
         ends = [ending.enter_context(connect(gateway.address)) for _ in range(number)]
-        assert yard.keep(Grpc(gateway.address, tls)).put("/late") and gateway.descriptors < number // 2 + 100
+        assert rig.keep(Grpc(gateway.address, tls)).put("/late") and gateway.descriptors < number // 2 + 100
         for end in ends:
             with suppress(ConnectionResetError):
                 assert end.recv(1) == b""
 
 
-def test_flood_of_resets_is_told_to_go_away(yard):
-    gateway, client = yard.gateway(), frames.Client()
+def test_flood_of_resets_is_told_to_go_away(rig):
+    gateway, client = rig.gateway(), frames.Client()
     body = frames.message(pb.RangeRequest(key=b"/flood").SerializeToString())
     flood = b"".join(client.request(at, RANGE) + frames.data(at, body) + frames.reset(at) for at in range(1, 40_000, 2))
     with bystander(f"{size(5, 100)} connections of 20,000 streams that are reset", gateway):
@@ -127,9 +127,9 @@ def test_flood_of_resets_is_told_to_go_away(yard):
 
 
 @pytest.mark.parametrize("compression", [grpc.Compression.NoCompression, grpc.Compression.Gzip])
-def test_huge_message_is_refused_before_it_takes_memory(yard, compression):
-    gateway, length = yard.gateway(), size(100, 300) * 1_000_000
-    login = yard.caller(Grpc, gateway).channel.unary_unary("/etcdserverpb.Auth/Authenticate")
+def test_huge_message_is_refused_before_it_takes_memory(rig, compression):
+    gateway, length = rig.gateway(), size(100, 300) * 1_000_000
+    login = rig.caller(Grpc, gateway).channel.unary_unary("/etcdserverpb.Auth/Authenticate")
     with bystander(f"a message of {length:,} bytes, {compression.name}", gateway):
         before = gateway.memory
         with pytest.raises(grpc.RpcError) as refused:
@@ -164,34 +164,34 @@ def slowly_over_grpc(gateway, prefix, pause):
 
 
 @pytest.mark.parametrize("read", [pytest.param(slowly_over_json, marks=pytest.mark.thorough), slowly_over_grpc])
-def test_long_range_arrives_whole_at_a_slow_reader(yard, prefix, read):
+def test_long_range_arrives_whole_at_a_slow_reader(rig, prefix, read):
     """It takes longer than the time limit of a client that reads nothing."""
     number, seconds = size(40, 200), size(6, 40)
-    fill(yard, prefix, number, 999_999)
-    gateway = yard.gateway(limits=size({"accepted.UNREAD_S": 4, "etcd.http2.UNREAD_S": 4}, {}))
+    fill(rig, prefix, number, 999_999)
+    gateway = rig.gateway(limits=size({"accepted.UNREAD_S": 4, "etcd.http2.UNREAD_S": 4}, {}))
     with bystander(f"{number} MB, {read.__name__}", gateway):
         lengths = read(gateway, prefix, lambda length: time.sleep(seconds * length / number / 1e6))  # The slow line.
     assert lengths == [999_999] * number
-    yard.caller(Grpc, gateway).call("kv/deleterange", under(prefix))
+    rig.caller(Grpc, gateway).call("kv/deleterange", under(prefix))
 
 
-def test_many_keys_and_many_operations_as_json_stop_nobody(yard, prefix):
+def test_many_keys_and_many_operations_as_json_stop_nobody(rig, prefix):
     number = size(30_000, 100_000)
-    fill(yard, prefix, number, 0)
-    gateway = yard.gateway()
+    fill(rig, prefix, number, 0)
+    gateway = rig.gateway()
     caller, puts = Json(gateway.address), [{"request_put": {"key": b64(str(each))}} for each in range(50_000)]
     with bystander(f"{number:,} keys and 50,000 operations as JSON", gateway):
         assert len(caller.keys(prefix)) == number
         assert caller.refusal("kv/txn", {"success": puts}) == (3, "etcdserver: too many operations in txn request")
 
 
-def test_watches_from_far_back_leave_the_current_one_alone(yard, prefix):
-    gateway, number = yard.gateway(), size(30_000, 150_000)
-    caller = yard.caller(Grpc, gateway)
+def test_watches_from_far_back_leave_the_current_one_alone(rig, prefix):
+    gateway, number = rig.gateway(), size(30_000, 150_000)
+    caller = rig.caller(Grpc, gateway)
     first = caller.put(prefix)
 
     async def write():
-        async with AsyncClient(yard.config, timeout_s=PATIENCE_S) as client:
+        async with AsyncClient(rig.config, timeout_s=PATIENCE_S) as client:
             for _ in range(number // 1_000):
                 await asyncio.gather(*(client.kv.put("/busy", b"") for _ in range(1_000)))
 

@@ -24,14 +24,14 @@ def test_random_nights_keep_the_generations_apart() -> None:
     for seed in range(SEEDS):
         drawn = draw(seed, nodes=(3, 3, 5, 2, 4)[seed % 5])
         faults = drawn.faults | dict.fromkeys(DISASTER_FAULTS, 1.0)
-        night = Night(disaster_plan(msgspec.structs.replace(drawn, faults=faults)))
+        night = RecoveryScenario(disaster_plan(msgspec.structs.replace(drawn, faults=faults)))
         night.run()
         seen += night.context.hits + Counter(split=len(night.leaders()) > 1, out=bool(night.out()))
     print({kind: seen[kind] for kind in (*DISASTER_FAULTS, "split", "out")})
     assert all(seen[kind] for kind in (*DISASTER_FAULTS, "split", "out", "kill", "loss"))
 
 
-class Night(Disasters):
+class RecoveryScenario(Disasters):
     def process(self, id: str):
         return self.simulation.nodes[id].process
 
@@ -55,16 +55,16 @@ class Night(Disasters):
 
 
 @pytest.fixture(params=[False, True], ids=["listed", "joined"])
-def night(request) -> Night:
+def night(request) -> RecoveryScenario:
     """Three voters that serve, and the spare hosts n4 and n5."""
     changes = {"spare": 2, "priorities": (1,) * 5, "leader_mode": "any", "has_joined_hosts": request.param}
-    made = Night(msgspec.structs.replace(plan(3), **changes))
+    made = RecoveryScenario(msgspec.structs.replace(plan(3), **changes))
     made.wait(5)
     return made
 
 
 @pytest.fixture
-def recovered(night: Night) -> Night:
+def recovered(night: RecoveryScenario) -> RecoveryScenario:
     """Return the same after n1 and n2 have died, and n3 serves alone."""
     night.halt(*ALL)
     night.recover("n3")
@@ -75,7 +75,7 @@ def recovered(night: Night) -> Night:
 
 
 @pytest.fixture
-def split(recovered: Night) -> Night:
+def split(recovered: RecoveryScenario) -> RecoveryScenario:
     heal = recovered.cut(["n3"], ["n1", "n2"])
     recovered.boot("n1", "n2")
     recovered.wait(4)
@@ -84,7 +84,7 @@ def split(recovered: Night) -> Night:
     return recovered
 
 
-def test_old_members_stay_out_also_after_a_restart_without_the_new_side(recovered: Night) -> None:
+def test_old_members_stay_out_also_after_a_restart_without_the_new_side(recovered: RecoveryScenario) -> None:
     """Users of k3s have reported old servers that form a cluster again after a reset."""
     terms = recovered.old_terms()
     recovered.boot("n1", "n2")
@@ -98,7 +98,7 @@ def test_old_members_stay_out_also_after_a_restart_without_the_new_side(recovere
     assert "on n1, zraft cluster recover" in recovered.verdict("n1", "n2").advice
 
 
-def test_old_members_let_the_newer_side_go_first_when_all_boot_at_once(recovered: Night) -> None:
+def test_old_members_let_the_newer_side_go_first_when_all_boot_at_once(recovered: RecoveryScenario) -> None:
     terms = recovered.old_terms()
     recovered.halt("n3")
     recovered.boot("n1", "n2")
@@ -108,7 +108,7 @@ def test_old_members_let_the_newer_side_go_first_when_all_boot_at_once(recovered
     assert (recovered.out(), recovered.leading(), recovered.old_terms()) == (["n1", "n2"], ["n3"], terms)
 
 
-def test_joined_nodes_find_old_members_without_the_survivor(recovered: Night) -> None:
+def test_joined_nodes_find_old_members_without_the_survivor(recovered: RecoveryScenario) -> None:
     for id in ("n4", "n5"):
         recovered.join(recovered.process("n3"), id)
         recovered.wait(4)
@@ -120,7 +120,7 @@ def test_joined_nodes_find_old_members_without_the_survivor(recovered: Night) ->
     assert recovered.out() == ["n1", "n2"] and recovered.leading() in (["n4"], ["n5"])
 
 
-def test_hosts_join_again_under_their_names_and_are_no_longer_asked(recovered: Night) -> None:
+def test_hosts_join_again_under_their_names_and_are_no_longer_asked(recovered: RecoveryScenario) -> None:
     """Users of RKE2 have reported members with different data after they had joined a reset cluster again."""
     for id in ("n1", "n2"):
         recovered.join(recovered.process("n3"), id)
@@ -133,7 +133,7 @@ def test_hosts_join_again_under_their_names_and_are_no_longer_asked(recovered: N
     assert heard and not heard[Presence]
 
 
-def test_member_that_is_added_with_its_old_data_gets_nothing(split: Night) -> None:
+def test_member_that_is_added_with_its_old_data_gets_nothing(split: RecoveryScenario) -> None:
     """Users of etcd have reported a member that joins again with its old data and id."""
     split.join(split.process("n3"), "n1", keeps_data=True)
     split.wait()
@@ -141,7 +141,7 @@ def test_member_that_is_added_with_its_old_data_gets_nothing(split: Night) -> No
     assert split.process("n1").raft.term < 100
 
 
-def test_recovery_by_mistake_stays_out_and_leaves_the_majority_alone(night: Night) -> None:
+def test_recovery_by_mistake_stays_out_and_leaves_the_majority_alone(night: RecoveryScenario) -> None:
     (leader,), terms = night.leading(), {*night.checker.leaders}
     mistaken = next(id for id in ALL if id != leader)
     night.halt(mistaken)
@@ -158,7 +158,7 @@ def test_recovery_by_mistake_stays_out_and_leaves_the_majority_alone(night: Nigh
 
 
 @pytest.mark.parametrize(("later_s", "winner"), [(0, "n3"), (5, "n2")])
-def test_of_two_recovered_hosts_one_serves(night: Night, later_s: float, winner: str) -> None:
+def test_of_two_recovered_hosts_one_serves(night: RecoveryScenario, later_s: float, winner: str) -> None:
     night.halt(*ALL)
     for id in ("n2", "n3"):
         night.recover(id)
@@ -170,7 +170,7 @@ def test_of_two_recovered_hosts_one_serves(night: Night, later_s: float, winner:
     assert night.leading() == [winner] and len(night.out()) == 1
 
 
-def test_fresh_cluster_at_the_former_addresses_is_a_stranger(recovered: Night) -> None:
+def test_fresh_cluster_at_the_former_addresses_is_a_stranger(recovered: RecoveryScenario) -> None:
     for id in ("n1", "n2"):
         recovered.simulation.nodes[id].wipe()
     recovered.checker.leaders.clear()  # The stranger begins with term 1 again.
@@ -185,7 +185,7 @@ def test_fresh_cluster_at_the_former_addresses_is_a_stranger(recovered: Night) -
         assert recovered.verdict(*ALL).level is not Level.SPLIT_BRAIN
 
 
-def test_split_brain_is_told_by_each_node_until_a_side_stops(split: Night) -> None:
+def test_split_brain_is_told_by_each_node_until_a_side_stops(split: RecoveryScenario) -> None:
     for id in ALL:
         found = split.verdict(id)
         assert (found.level, found.text, found.serves) == (Level.SPLIT_BRAIN, "2 clusters serve: n3 | n1 n2.", False)
@@ -197,7 +197,7 @@ def test_split_brain_is_told_by_each_node_until_a_side_stops(split: Night) -> No
     assert split.verdict("n3").level is Level.OK
 
 
-def test_restart_of_one_node_does_not_stop_a_side_that_serves(split: Night) -> None:
+def test_restart_of_one_node_does_not_stop_a_side_that_serves(split: RecoveryScenario) -> None:
     """The newer side answers first here."""
     for id in ("n1", "n2"):
         split.halt(id)
@@ -210,7 +210,7 @@ def test_restart_of_one_node_does_not_stop_a_side_that_serves(split: Night) -> N
         assert len(split.leading()) == 2 and not split.out()
 
 
-def test_old_data_wins_by_another_recovery(split: Night) -> None:
+def test_old_data_wins_by_another_recovery(split: RecoveryScenario) -> None:
     highest = max(split.checker.scripts.tokens)
     split.halt(*ALL)
     split.recover("n1")
