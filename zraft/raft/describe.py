@@ -25,11 +25,9 @@ from zraft.raft.messages import (
     Message,
     PreVote,
     PreVoteResponse,
-    ReadIndex,
     ReadIndexResponse,
     RequestVote,
     RequestVoteResponse,
-    TimeoutNow,
 )
 from zraft.raft.progress import Progress, ProgressState
 from zraft.raft.ready import Note, ReadReady, RoleChange
@@ -187,6 +185,4 @@ def _fields(message: Message) -> str:
             said = f" last={entry_id(message.snapshot.last)} offset={message.offset} of {message.snapshot.size}"
         case InstallSnapshotResponse():
             said = f" last={entry_id(message.last)} offset={message.offset}"
-        case TimeoutNow() | ReadIndex():
-            pass
     return said

@@ -85,8 +85,8 @@ class Follower:
             self._ask()
 
     def _ask(self) -> None:
-        if self.leader is not None:
-            self.state.send(self.leader, ReadIndex(self.state.term, self.reads.ask(self.state.now)))
+        assert self.leader is not None, "only a follower that knows its leader accepts reads"
+        self.state.send(self.leader, ReadIndex(self.state.term, self.reads.ask(self.state.now)))
 
     def step(self, source: NodeId, message: Message) -> None:
         """Handle a message from the leader of this term; `core.Raft` handles requests for votes."""
