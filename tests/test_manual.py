@@ -4,12 +4,12 @@ import re
 import subprocess
 import sys
 import sysconfig
-import zipfile
 from contextlib import nullcontext
 from pathlib import Path
 
 import pytest
 
+from tests.distributions import build
 from tests.manual import PAGES, ROOT, TEXT
 from tests.reader import fits, reading
 from zraft.cli.help import TOPICS, show
@@ -25,9 +25,7 @@ ELSEWHERE = {"README", "tutorial", "containers", "hosts", "gateway"}
 
 @pytest.fixture(scope="module")
 def wheel(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    folder = tmp_path_factory.mktemp("wheel")
-    subprocess.run([sys.executable, "-m", "hatchling", "build", "-t", "wheel", "-d", folder], cwd=ROOT, check=True)
-    return next(folder.glob("*.whl"))
+    return build("wheel", tmp_path_factory.mktemp("wheel"))
 
 
 @pytest.fixture(scope="module")
@@ -65,12 +63,6 @@ def test_readme_works_from_a_wheel(installed: Path) -> None:
 def test_tutorial_works_from_a_wheel(installed: Path) -> None:
     with reading(installed, from_checkout=False) as reader:
         reader.follow(DOCS / "tutorial.md")
-
-
-@pytest.mark.processes
-def test_wheel_has_the_pages_and_no_pictures(wheel: Path) -> None:
-    names = {name for name in zipfile.ZipFile(wheel).namelist() if name.startswith("zraft/docs/")}
-    assert names == {str(page.relative_to(ROOT)) for page in PAGES[1:]}
 
 
 @pytest.mark.processes
