@@ -17,7 +17,7 @@ from pathlib import Path
 
 from tests.cluster.cluster_rig import Cluster, temporary_cluster
 from tests.compatibility.interface_record import RECORD, extend
-from tests.compatibility.released_versions import unpack
+from tests.compatibility.released_versions import unpack, unpack_data
 from tests.sandbox import ROOT
 
 HERE = Path(__file__).parent
@@ -30,8 +30,7 @@ def version_of(archive: Path) -> tuple[int, ...]:
 
 def record_data(cluster: Cluster, before: Path, archive: Path) -> None:
     """Run the cluster of the archive `before`, and pack what it leaves."""
-    with tarfile.open(before) as files:
-        files.extractall(cluster.directory, filter="data")
+    unpack_data(before, cluster.directory)
     cluster.run("cluster", "up", "--detach")
     cluster.remember()
     cluster.run("kv", "put", "last", archive.name)

@@ -1,5 +1,6 @@
-"""The code of released versions, taken from this repository's history."""
+"""The code of released versions, taken from this repository's history, and their recorded data."""
 
+import lzma
 import os
 import shutil
 import subprocess
@@ -50,6 +51,12 @@ def unpack(commit: str, place: Path, *more: str) -> Path:
         ["tar", "-x", "--no-same-owner", "--no-same-permissions"], input=archive.stdout, cwd=place, check=True
     )
     return place
+
+
+def unpack_data(archive: Path, place: Path) -> None:
+    """Put the recorded data of a release into `place`, owned by this user. `tarfile` has filters only from 3.11.4."""
+    place.mkdir(exist_ok=True)
+    subprocess.run(["tar", "-x", "--no-same-owner"], input=lzma.decompress(archive.read_bytes()), cwd=place, check=True)
 
 
 def _has(commit: str) -> bool:

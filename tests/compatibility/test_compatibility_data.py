@@ -1,13 +1,13 @@
 """Data directories and snapshot files of released versions open, with all that is in them."""
 
 import json
-import tarfile
 from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 
 from tests.cluster.cluster_rig import Cluster, temporary_cluster
+from tests.compatibility.released_versions import unpack_data
 
 HERE = Path(__file__).parent
 RELEASED = sorted(HERE.glob("data-*.tar.xz"))
@@ -18,9 +18,7 @@ RELEASED = sorted(HERE.glob("data-*.tar.xz"))
 def old(request: pytest.FixtureRequest) -> Iterator[Cluster]:
     """Unpack the data of one version."""
     with temporary_cluster("zd") as made:
-        made.directory.mkdir()
-        with tarfile.open(request.param) as files:
-            files.extractall(made.directory, filter="data")
+        unpack_data(request.param, made.directory)
         yield made
 
 
