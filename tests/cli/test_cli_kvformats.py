@@ -49,6 +49,7 @@ def read(text: str | bytes, named: Format | None = None, **limits: int) -> Conte
 
 
 @given(st.dictionaries(st.binary(min_size=1) | st.text(min_size=1).map(str.encode), st.binary()))
+@pytest.mark.long
 def test_export_is_ascii_json_and_gives_the_same_bytes_back(values: dict[bytes, bytes]) -> None:
     entries = [KeyValue(key, value, 2, 2, 1) for key, value in values.items()]
     text = "".join(formats.exported(entries))

@@ -161,6 +161,7 @@ def test_backup_without_a_leader_is_unavailable(cluster: FakeCluster, fetch: Cal
 
 
 @pytest.mark.parametrize("first", [0, 2])
+@pytest.mark.long
 def test_timeout_counts_from_the_last_sign_of_progress(
     cluster: FakeCluster, fetch: Callable[..., BackupPiece], first: int
 ) -> None:

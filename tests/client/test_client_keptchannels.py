@@ -31,6 +31,7 @@ def test_questions_share_one_connection_to_each_node(cluster, ask, monkeypatch):
     assert [ask() for _ in range(5)] == [{"n1", "n2", "n3"}] * 5 and len(senders) == 3
 
 
+@pytest.mark.long
 def test_slow_node_is_awaited_and_a_silent_one_only_once(cluster, ask, monkeypatch):
     monkeypatch.setattr(keptchannels, "PATIENCE_S", 2.4)
     take = FakeNode.take

@@ -46,6 +46,7 @@ def test_call_fails_with_the_cause_before_its_timeout(cluster, connect, monkeypa
 
 
 @pytest.mark.parametrize("call", ["put", "members", "status"])
+@pytest.mark.long
 def test_node_without_a_leader_speaks_against_a_replacement(cluster, connect, monkeypatch, call) -> None:
     monkeypatch.setattr(link, "ABSENT_S", 0.1)
     cluster.leader = None

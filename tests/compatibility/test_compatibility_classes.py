@@ -114,6 +114,7 @@ def test_class_is_upgraded_under_load_without_an_alarm(commit: str) -> None:
 
 @pytest.mark.processes
 @pytest.mark.timeout(400)
+@pytest.mark.thorough
 def test_nodes_that_have_lost_a_zone_take_the_leaders_state() -> None:
     with released_nodes() as nodes:
         nodes.restart("n1")

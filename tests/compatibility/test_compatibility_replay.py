@@ -50,6 +50,7 @@ def test_log_gives_the_same_answers_and_snapshots(commit: str, level: int, tmp_p
 
 @pytest.mark.processes
 @pytest.mark.timeout(300)
+@pytest.mark.thorough
 def test_log_with_an_entry_that_hangs_old_nodes_opens() -> None:
     """To apply it takes several times as long as a node may be silent."""
     with old_cluster("zh", V0_3, nodes=1) as (cluster, _):

@@ -46,7 +46,7 @@ def install_over(code: Path) -> None:
 
 @pytest.mark.processes
 @pytest.mark.timeout(400)
-@pytest.mark.parametrize("commit", [V0_1, V0_10])
+@pytest.mark.parametrize("commit", [V0_1, pytest.param(V0_10, marks=pytest.mark.thorough)])
 def test_installing_over_a_running_version(commit: str) -> None:
     with old_cluster("zi", commit) as (cluster, code):
         writer = Writer(cluster.directory / "cluster.yaml")
@@ -103,7 +103,7 @@ def await_healthy(cluster: Cluster, node: str) -> None:
         (V0_1, "requires-zraft-0.2"),
         pytest.param(V0_2, "has feature level 8", marks=pytest.mark.thorough),
         pytest.param(V0_3, "has feature level 8", marks=pytest.mark.thorough),
-        (V0_8, "has feature level 8"),
+        pytest.param(V0_8, "has feature level 8", marks=pytest.mark.thorough),
     ],
 )
 def test_upgrade_node_by_node(commit: str, last_words: str) -> None:

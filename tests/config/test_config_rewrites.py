@@ -161,6 +161,7 @@ def update_clients(file: Path, model: dict, random: Random) -> None:
     "command",
     [script_flags, machine_flag, http_flag, cluster_add, cluster_remove_and_recover, member_move, update_clients],
 )
+@pytest.mark.long
 def test_comments_other_keys_line_ends_and_owner_stay(command, tmp_path: Path) -> None:
     file = tmp_path / "cluster.yaml"
     owner = (4321, 4322) if os.geteuid() == 0 else (os.geteuid(), os.getegid())

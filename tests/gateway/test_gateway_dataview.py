@@ -282,6 +282,7 @@ def test_single_character_is_shown_as_a_number_of_msgpack_too() -> None:
     )
 
 
+@pytest.mark.processes
 def test_keys_of_locks_are_marked(site: Site) -> None:
     election = site.client.election("vote")
     with site.client.lock("job"), site.client.lease() as lease:

@@ -123,6 +123,7 @@ def test_heartbeats_travel_from_the_leader(gateway: Gateway) -> None:
         assert {move["from"] for move in stream.moves if move["what"] == "heartbeat"} == {leader}
 
 
+@pytest.mark.processes
 def test_pages_go_on_with_the_next_gateway(cluster: Cluster) -> None:
     first = Gateway(cluster)
     with Stream(first) as stream:
@@ -161,6 +162,7 @@ def test_stream_goes_on_with_a_new_cluster(fresh: Cluster) -> None:
     fresh.say("down")
 
 
+@pytest.mark.processes
 def test_gateway_with_open_pages_ends_well(cluster: Cluster) -> None:
     gateway = Gateway(cluster)
     with Stream(gateway) as stream:

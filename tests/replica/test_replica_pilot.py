@@ -462,6 +462,7 @@ def test_random_history_keeps_the_rules_and_ends_with_the_running_replicas(seed)
     cluster.until_members({*cluster.ids} - {*leaving}, within_ms=LONG_MS)
 
 
+@pytest.mark.long
 def test_partial_answers_cost_only_the_member_that_is_gone():
     """Each answer has three addresses. One member is listed but silent, and another one is stopped for good."""
     cluster, answers, random = running(5), RecentAnswers(), Random(1)

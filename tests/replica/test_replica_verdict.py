@@ -134,6 +134,7 @@ def promised(found: Verdict) -> int:
     return int(words[words.index("more") - 1]) if "more" in words else 0
 
 
+@pytest.mark.long
 def test_cluster_commits_after_as_many_failures_as_the_verdict_allows() -> None:
     """The voters to stop are drawn from all that run, also from those that the verdict does not count."""
     seen = set()

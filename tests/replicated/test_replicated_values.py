@@ -217,6 +217,7 @@ def test_query_may_return_a_set() -> None:
     assert picture(call(holding(Any, (frozenset({1}),)), "look")) == picture((frozenset({1}),))
 
 
+@pytest.mark.long
 def test_long_chain_is_kept() -> None:
     chain = functools.reduce(lambda link, _: Link(link), range(5_000), None)
     link, length = restarted(holding(Link, chain)), 0

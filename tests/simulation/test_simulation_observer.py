@@ -14,6 +14,7 @@ def watch(recipe: Recipe) -> tuple[running.Report, list[Event]]:
     return running.run(recipe.plan(), lambda at_ms, event: events.append(event)), events
 
 
+@pytest.mark.long
 def test_watched_run_is_the_same_run() -> None:
     recipe = Recipe(7, 3, None, 2, 3_000)
     report, events = watch(recipe)
