@@ -3,10 +3,11 @@
 Each test does that to a lock of Python, an election and ``zraft lock`` at once, since most of its time is waiting.
 """
 
+import os
 import signal
 import subprocess
 import sys
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
@@ -16,9 +17,10 @@ from tests.awaiting import PATIENCE_S, alive, eventually
 from tests.cluster.cluster_rig import Cluster
 from tests.relay import Relay
 from tests.sandbox import ZRAFT
-from zraft import Client, config, linux
+from zraft import Client, linux
 
 pytestmark = pytest.mark.processes
+as_root = pytest.mark.skipif(os.getuid() != 0, reason="NOT RUN: only root can cut off single commands")
 KINDS = ("lock", "election", "command")
 TTL_S, GRACE_S = 7, 0.3
 LATE_S = 4
@@ -28,15 +30,17 @@ LATE_S = 4
 class Holder:
     """A process of `holder.py`; the name of its lock is its kind."""
 
-    def __init__(self, app: Cluster, kind: str, file: Path, output: Path) -> None:
-        self.kind, self.output = kind, output
+    def __init__(self, app: Cluster, kind: str, wrapper: Sequence[str], output: Path) -> None:
+        self.kind, self.output, file = kind, output, app.file
         program = Path(__file__).with_name("holder.py")
         command = [sys.executable, program, kind, f"held-{kind}", str(TTL_S), file, output.parent]
         if kind == "command":
             options = ["--ttl", str(TTL_S), "--grace", str(GRACE_S), "--config", file]
             command = [*ZRAFT, "lock", f"held-{kind}", *options, "--", *command]
         with output.open("ab") as told:
-            self.process = subprocess.Popen(command, env=app.environment, stdin=subprocess.PIPE, stdout=told)
+            self.process = subprocess.Popen(
+                [*wrapper, *command], env=app.environment, stdin=subprocess.PIPE, stdout=told
+            )
 
     def told(self, what: str) -> list[tuple[float, float]]:
         """Return value and time of each such line."""
@@ -54,18 +58,16 @@ class Holder:
 
 
 class Line:
-    """Of each kind a holder behind a relay, and one that waits."""
+    """Of each kind a holder, which may be behind the relay, and one that waits."""
 
     def __init__(self, app: Cluster, folder: Path) -> None:
         self.app, self.folder = app, folder
-        self.direct, self.relayed = app.directory / "cluster.yaml", folder / "cluster.yaml"
-        self.relay = Relay(folder / "run", config.load(self.direct, env={}))
-        self.relayed.write_text(self.direct.read_text())  # Its sockets are in `run` beside the file.
+        self.relay = Relay(folder / "run", app.config)
         self.holders: list[Holder] = []
 
-    def join(self, file: Path) -> list[Holder]:
+    def join(self, wrapper: Sequence[str] = ()) -> list[Holder]:
         for kind in KINDS:
-            self.holders.append(Holder(self.app, kind, file, self.folder / f"told{len(self.holders)}"))
+            self.holders.append(Holder(self.app, kind, wrapper, self.folder / f"told{len(self.holders)}"))
         return self.holders[-len(KINDS) :]
 
 
@@ -79,12 +81,13 @@ def line(app: Cluster) -> Iterator[Line]:
         made.relay.close()
 
 
-@pytest.mark.parametrize("fault", ["cut off", "frozen", "killed"])
+@pytest.mark.parametrize("fault", [pytest.param("cut off", marks=as_root), "frozen", "killed"])
 def test_lock_passes_on_when_its_holder_fails(client: Client, line: Line, fault: str) -> None:
     """A frozen program of Python cannot stop its work. It has promised nothing for that time, and learns of it at once."""
-    first = line.join(line.relayed)
+    # A file that names the relay is not enough: clients learn the real endpoints of nodes that they cannot reach.
+    first = line.join(line.relay.command if fault == "cut off" else ())
     tokens = [holder.tells("begins")[0] for holder in first]
-    following = line.join(line.direct)
+    following = line.join()
     eventually("all are in line", lambda: len(client.kv.list("held-")) == 2 * len(KINDS))
     eventually("the leases were kept alive", lambda: all(len(holder.told("certain")) > 1 for holder in first[:2]))
     assert not any(holder.told("lost") for holder in first) and not any(each.told("begins") for each in following)
