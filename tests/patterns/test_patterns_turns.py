@@ -2,6 +2,7 @@
 
 import asyncio
 import json
+import os
 import subprocess
 import sys
 import threading
@@ -12,6 +13,7 @@ import pytest
 from tests.awaiting import PATIENCE_S, eventually
 from zraft import AsyncClient
 from zraft.errors import InvalidRequest, LockLost
+from zraft.system.descriptors import is_readable
 
 pytestmark = pytest.mark.processes
 
@@ -198,6 +200,23 @@ def test_shell_waits_for_the_work_of_another_or_gives_up(zraft_client):
             assert "not free in time" in zraft("once", "a", "--wait", "0.1", "--", "true", code=124)
             in_line(zraft_client, "a", 2)
         assert waiting.result() == ""
+
+
+@pytest.mark.parametrize("command", ["lock", "once"])
+def test_shell_names_the_holder_only_on_a_terminal(zraft_client, command):
+    words = [sys.executable, "-m", "zraft", command, "a", "--", "true"]
+    ours, theirs = os.openpty()
+    with open(ours, "rb", 0) as screen, open(theirs, "wb") as terminal:
+        with zraft_client.lock("a"):
+            piped = subprocess.Popen(words, stderr=subprocess.PIPE)
+            holder, _ = in_line(zraft_client, "a", 2)
+            zraft_client.kv.put(holder.key, b'{"host":"web\\n\\u001b[2J","pid":7}', lease=holder.lease)
+            watched = subprocess.Popen(words, stderr=terminal)
+            assert is_readable(ours, PATIENCE_S)
+            assert screen.readline() == b"zraft: waiting for a, held by web\\n\\x1b[2J, pid 7\r\n"
+        assert (piped.communicate(timeout=PATIENCE_S)[1], piped.returncode, watched.wait(PATIENCE_S)) == (b"", 0, 0)
+        subprocess.run(words, stderr=terminal, check=True, timeout=PATIENCE_S)
+        assert not is_readable(ours, 0), "it is said once, and not for a free lock"
 
 
 @pytest.mark.parametrize(("end", "code"), [("done", 0), ("signal", 143), ("lost", 124)])

@@ -6,10 +6,12 @@ import shutil
 import signal
 import threading
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, contextmanager
+from functools import partial
 from math import inf
+from queue import SimpleQueue
 from typing import Annotated, NamedTuple
 
 import typer
@@ -30,12 +32,16 @@ from zraft.machines.kv.commands import printable
 from zraft.system import family
 from zraft.system.execute import NOT_FOUND, NOT_RUNNABLE
 from zraft.system.signalqueue import SignalQueue
+from zraft.text import fit, one_line
 
 app = typer.Typer(add_completion=False)
 
 FAILED, LOST = 125, 124
 FORWARDED = {signal.SIGINT, signal.SIGTERM, signal.SIGHUP, signal.SIGQUIT, signal.SIGUSR1, signal.SIGUSR2}
 """Signals that the command gets."""
+QUIET_S = 2.0
+"""How long a command on a terminal waits for a lock before it names the holder."""
+_HOST_SHOWN_MAX = 64
 Ttl = Annotated[
     float, typer.Option("--ttl", min=1, metavar="SECONDS", help="When others get the lock if this host vanishes.")
 ]
@@ -81,7 +87,7 @@ def lock(
 
     Exit codes: that of CMD, or 128 and the number of the signal that ended it; 124 the lock was lost, or not free in
     time; 125 zraft failed; 126 CMD cannot be run; 127 CMD does not exist; 2 a mistake in these options or the
-    configuration. With -n or -w, a lock that is not free gives 1 and no message.
+    configuration. With -n or -w, a lock that is not free gives 1 and no error message.
     """
     if not name:
         raise ConfigError("NAME: is empty; name what the lock is for")
@@ -94,7 +100,7 @@ def lock(
         released(guard.client.lock(name, ttl)) as held,
     ):
         began = time.monotonic()
-        if not guard.wait(held, min(waits, default=None)):
+        if not guard.wait(name, held, min(waits, default=None)):
             if conflict_code is None or verbose:
                 say_not_free(held)
             raise typer.Exit(LOST if conflict_code is None else conflict_code)
@@ -118,9 +124,9 @@ class Guard(NamedTuple):
     times: LockTimes
     signals: SignalQueue
 
-    def wait(self, lock: Lock, wait_s: float | None) -> bool:
-        """Return whether the lock came in time."""
-        return _wait(lock, wait_s, self.signals)
+    def wait(self, name: str, lock: Lock, wait_s: float | None) -> bool:
+        """Return whether the lock of that name came in time."""
+        return _wait(lock, wait_s, self.signals, partial(_waiting_text, self.client, os.fsencode(name)))
 
     def run(self, lock: Lock, leftovers: Leftovers) -> int:
         """Run the command while the lock is held; return the exit code."""
@@ -159,18 +165,55 @@ def _not_runnable(program: str) -> int:
     return NOT_RUNNABLE if exists else NOT_FOUND
 
 
-def _wait(lock: Lock, wait_s: float | None, signals: SignalQueue) -> bool:
+def _wait(lock: Lock, wait_s: float | None, signals: SignalQueue, describe: Callable[[], str]) -> bool:
     """Return whether the lock came in time. A thread waits for it, so that a signal can end this program meanwhile."""
     given_up, main = threading.Event(), threading.get_ident()
-    with ThreadPoolExecutor(1, "zraft-lock") as thread:
+    with _notices(describe) as notices, ThreadPoolExecutor(1, "zraft-lock") as thread:
         joining = thread.submit(_join, lock, wait_s, given_up)
         joining.add_done_callback(lambda _: signal.pthread_kill(main, signal.SIGCHLD))
         while not joining.done():
+            if not notices.empty():
+                say(notices.get())
             got = signals.take()
             if got is not None and got.number != signal.SIGCHLD:
                 lock.give_up(given_up)
                 raise typer.Exit(128 + got.number)
     return joining.result()
+
+
+@contextmanager
+def _notices(describe: Callable[[], str]) -> Iterator[SimpleQueue[str]]:
+    """Give a queue that gets the result of `describe` after `QUIET_S`, if standard error is a terminal.
+
+    SIGCHLD then wakes the calling thread. The block does not wait for `describe`, which may need the cluster.
+    """
+    notices: SimpleQueue[str] = SimpleQueue()
+    caller = threading.get_ident()
+
+    def notify() -> None:
+        notices.put(describe())
+        signal.pthread_kill(caller, signal.SIGCHLD)
+
+    timer = threading.Timer(QUIET_S, notify)
+    timer.daemon = True
+    if os.isatty(2):
+        timer.start()
+    try:
+        yield notices
+    finally:
+        timer.cancel()
+
+
+def _waiting_text(client: Client, name: bytes) -> str:
+    """Return the line that names a lock and its holder."""
+    waiting = f"waiting for {printable(name)}"
+    try:
+        holder = next((each for each in client.locks(name) if each.holds), None)
+    except ZraftError as error:
+        return f"{waiting}; its holder is unknown: {one_line(str(error))}"
+    if holder is None or holder.host is None:
+        return f"{waiting}; see zraft locks"
+    return f"{waiting}, held by {fit(one_line(holder.host), _HOST_SHOWN_MAX)}, pid {holder.pid}"
 
 
 def _join(lock: Lock, wait_s: float | None, given_up: threading.Event) -> bool:

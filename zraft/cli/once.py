@@ -48,7 +48,7 @@ def once(
         if work.is_done():
             return
         with released(work.lock) as held:
-            has_acquired = guard.wait(held, 0.0 if nonblock else wait)
+            has_acquired = guard.wait(name, held, 0.0 if nonblock else wait)
             if work.is_done() or (nonblock and not has_acquired):
                 return
             if not has_acquired:
