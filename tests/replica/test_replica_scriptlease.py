@@ -241,6 +241,34 @@ def test_status_names_lease_holder_and_reason_for_wait(cluster: VirtualCluster, 
     assert view.waits_for.startswith(f"the script of {holder.id} (term {holder.term}) to end, 1.8 s at most")
 
 
+def test_status_names_no_wait_for_the_bundled_script() -> None:
+    cluster = VirtualCluster(office=True)
+    cluster.programs["leader"] = Program(("/leader.sh",), is_bundled=True)
+    holder = cluster.start().led()
+    office_after(cluster, holder)
+    other = successor(cluster, holder)
+    view = cluster.status(other).office
+    assert view is not None and (view.node, view.waits_for) == (holder.id, "")
+    assert not any(published_waits(holder) + published_waits(other))
+
+
+def test_leader_publishes_each_change_of_its_wait(cluster: VirtualCluster, holder: VirtualNode) -> None:
+    """Monitors show the newest status, and the periodic one can be a second away."""
+    assert published_waits(holder)[-1] == ""
+    other = successor(cluster, holder)
+    assert published_waits(other)[-1].startswith(f"the script of {holder.id}")
+    office_after(cluster, other)
+    waits = published_waits(other)
+    assert waits[-1] == ""
+    cluster.run(2 * HANDOVER_MS)
+    assert published_waits(other) == waits
+
+
+def published_waits(node: VirtualNode) -> list[str]:
+    leases = [event.data["office"] for event in node.events if event.kind == "status"]
+    return [lease["waits_for"] for lease in leases if lease]
+
+
 def test_pause_starts_and_ends_no_script(cluster: VirtualCluster, holder: VirtualNode) -> None:
     assert cluster.call(holder, HooksPause(0, True)).outcome == Outcome.DONE
     cluster.settled()

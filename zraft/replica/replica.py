@@ -195,6 +195,7 @@ class Replica:
             secrets=environment.secrets,
             check=host.check_result,
             log=log,
+            publish_status=self.publish_status,
         )
         self.comparison = Comparison(
             self.raft,

@@ -51,11 +51,15 @@ class LeaseHolder:
     """Acquires, renews and releases the script lease, which lets one node run the `leader` script.
 
     `secrets` generates the secrets of a lease, and must be unpredictable. `check` returns what the health check has
-    found.
+    found. `publish_status` is called when a leader with a script of the user gets a step closer to the lease.
     """
 
+    _reason = "startup"
+    """Reason for the current role and term."""
     _lease_seen = 0, 0.0
     """The term of the newest lease, and when this node first saw it."""
+    _published = 0, False
+    """The term in which `publish_status` was last called, and whether this node held the lease then."""
 
     def __init__(
         self,
@@ -69,6 +73,7 @@ class LeaseHolder:
         secrets: Random,
         check: Callable[[], CheckResult],
         log: Callable[[str, str], None],
+        publish_status: Callable[[], None],
     ) -> None:
         self._raft = raft
         self._machines = machines
@@ -79,9 +84,8 @@ class LeaseHolder:
         self._secrets = secrets
         self._check = check
         self._log = log
+        self._publish_status = publish_status
         self.start_stop = StartStopWatch(scheduler.settings)
-        self._reason = "startup"
-        """Reason for the current role and term."""
         self._handover: tuple[Term, str] = (0, "")
         """The term that the newest transfer from this node begins, and the reason that its scripts get for that."""
         self._may_start = False
@@ -233,6 +237,14 @@ class LeaseHolder:
         self.deadline = min(self.deadline, self._scheduler.deadline)
         if isinstance(raft.role, Leader) and self._guard_has_lease:
             self.deadline = min(self.deadline, self._guard_deadline)
+        self._publish_progress()
+
+    def _publish_progress(self) -> None:
+        """Publish the status when the leader's wait changes. Otherwise monitors show the old one for up to a second."""
+        progress = self._raft.term, self.holds_lease
+        if self._raft.is_established and self.has_script and progress != self._published:
+            self._published = progress
+            self._publish_status()
 
     def _report_health(self) -> None:
         """Tell the core the drains, and the results of this node's check and scripts."""
@@ -556,10 +568,11 @@ def lease_view(
     """Return the lease holder for `zraft status`, and what a leader without the lease waits for; None without either.
 
     `left_ms` is the time until this node may acquire the lease. `unfit` is why it should not lead; empty if it may.
+    A wait is reported only for a script of the user: the bundled one just prints a line.
     """
     lease_state, role = machines.lease_state, raft.role
     waits_for = ""
-    if isinstance(role, Leader) and "leader" in scheduler.settings.programs:
+    if isinstance(role, Leader) and scheduler.has_script:
         waits_for = _waits_for(raft, machines, scheduler, now, left_ms=left_ms, unfit=unfit)
     held, paused = lease_state.held, lease_state.paused
     if held is None:

@@ -89,7 +89,10 @@ class LeaseView(msgspec.Struct, frozen=True):
     held: bool
     """Whether that node still leads that term, as far as is known."""
     waits_for: str = ""
-    """What the leader waits for before it can acquire the lease, as text; empty if it does not wait."""
+    """What the leader waits for before it can acquire the lease, as text.
+
+    Empty if it does not wait, or has no leader script of the user.
+    """
     paused: bool = False
     """Whether role changes start and stop no scripts."""
 
