@@ -1,11 +1,20 @@
 """The page of a user who has given no leader script."""
 
+import json
+
+import msgspec
 import pytest
 
-from zraft.gateway.ui.scene import script_state
+from zraft.config import Config
+from zraft.config.schema import Node
+from zraft.gateway.ui.scene import NO_SCRIPT, Picture, script_state
+from zraft.monitor.feed import Arrival
 from zraft.monitor.noderow import NodeRow
+from zraft.wire.events import Event
 from zraft.wire.requests import Status
-from zraft.wire.scriptlease import ScriptRun
+from zraft.wire.scriptlease import LeaseView, ScriptRun
+
+LEADER = Status("n1", "", "leader", 1, "n1", None, 1, 1, 1, 0, 9, True, 1.0, 1)
 
 
 @pytest.mark.parametrize(
@@ -19,5 +28,20 @@ from zraft.wire.scriptlease import ScriptRun
     ],
 )
 def test_page_says_how_to_add_a_script(run, has_script, text) -> None:
-    status = Status("n1", "", "leader", 1, "n1", None, 1, 1, 1, 0, 9, True, 1.0, 1, script=run, has_script=has_script)
+    status = msgspec.structs.replace(LEADER, script=run, has_script=has_script)
     assert text in script_state([NodeRow("n1", "*", "LEADER", None, 0, status, "")])[1]
+
+
+def test_page_does_not_wait_for_the_bundled_script_of_a_silent_node() -> None:
+    status = msgspec.structs.replace(LEADER, script=ScriptRun("runs", 1, 0, is_bundled=True), has_script=False)
+    assert script_state([NodeRow("n1", " ", "paused", None, 0, status, "")])[1] == NO_SCRIPT
+
+
+@pytest.mark.parametrize(("is_bundled", "output"), [(True, []), (False, ["hello"])])
+def test_page_shows_only_the_output_of_a_script_of_the_user(is_bundled: bool, output: list[str]) -> None:
+    status = msgspec.structs.replace(LEADER, office=LeaseView("n1", 1, 0, True, paused=True))
+    printed = {"event": "leader", "state": "output", "line": "hello", "is_bundled": is_bundled}
+    picture = Picture(Config((Node("n1", "", "", ""),)))
+    for seq, (kind, data) in enumerate([("status", msgspec.to_builtins(status)), ("hook", printed)]):
+        picture.add(Arrival(0.0, 0, Event(1, "zraft", "n1", "b", seq, 0, 1, "leader", kind, data)))
+    assert json.loads(picture.parts(0.0, 0)["script"])["output"] == output

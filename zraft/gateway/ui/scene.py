@@ -85,7 +85,7 @@ class Picture:
         """Whether any node has told its status."""
         self._has_supervisor = False
         self._output: deque[str] = deque(maxlen=OUTPUT_MAX)
-        """The last lines of the leader script, on any node."""
+        """The last lines of the user's leader script, on any node."""
         self._output_of: tuple[NodeId, Term] = "", 0
         """The run that printed them."""
         self._program = ""
@@ -176,7 +176,7 @@ class Picture:
             self._output.clear()
         self._output_of = run
         self._program = "" if event.data.get("is_bundled") else str(event.data.get("hook", ""))
-        if event.data.get("state") == "output" and event.data.get("line"):
+        if event.data.get("state") == "output" and event.data.get("line") and not event.data.get("is_bundled"):
             self._output.append(one_line(str(event.data["line"])))
 
     def _script(self, scene: Scene) -> dict[str, Any]:
@@ -251,7 +251,7 @@ def script_state(nodes: Iterable[NodeRow]) -> tuple[NodeId, str, bool, str]:
     newest = max(runs, key=lambda name: (runs[name].term, -runs[name].ago_ms), default=None)
     if leader is not None and leader.office is not None and leader.office.paused:
         return leader.node, "Scripts are paused: there is no failover.", False, ""
-    if newest in silent and runs[newest].state == "runs":
+    if newest in silent and runs[newest].state == "runs" and not runs[newest].is_bundled:
         waits = " It ends there before another one begins." if leader is not None else ""
         return newest, f"Ran on {newest}, which does not answer.{waits}", False, ""
     if newest is not None and runs[newest].state == "failed":
