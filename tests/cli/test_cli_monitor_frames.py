@@ -6,11 +6,14 @@ To write the frames anew: ``python -m tests.cli.test_cli_monitor_frames``
 from collections.abc import Iterator
 from pathlib import Path
 
+import msgspec
 import pytest
 
 from zraft.cli.monitor.layout import Look, frame
 from zraft.cli.monitor.recording import read
+from zraft.client.observe.elections import UNKNOWN, Candidacy, ElectionRecord
 from zraft.monitor.model import MonitorModel, Scene
+from zraft.raft.types import Role
 
 FRAMES = Path(__file__).parent / "frames"
 STATES = {
@@ -48,6 +51,25 @@ def frames(state: str) -> Iterator[tuple[Path, list[str]]]:
 def test_frame(state: str) -> None:
     for file, lines in frames(state):
         assert lines == file.read_text().splitlines(), file.name
+
+
+@pytest.mark.parametrize("host", ["", "a-container"])
+def test_narrow_screen_leaves_room_for_the_note(host: str) -> None:
+    shown = scene("cut")
+    nodes = [node._replace(host=host) for node in shown.nodes]
+    lines = frame(shown._replace(nodes=nodes, rows=nodes), Look(), 40, 24)
+    assert "! n1    CUT OFF        serves nothing; …" in lines
+
+
+@pytest.mark.parametrize(("is_up", "verb"), [(True, "asks"), (False, "asked")])
+def test_votes_show_only_a_running_candidate_as_asking(is_up: bool, verb: str) -> None:
+    shown = scene("minority")
+    node = next(node for node in shown.nodes if node.is_up == is_up)
+    node = node._replace(status=msgspec.structs.replace(node.status, role=Role.CANDIDATE, term=9))
+    election = ElectionRecord(9, None, (Candidacy(node.name, UNKNOWN),))
+    text = "\n".join(frame(shown._replace(nodes=[node], rows=[node], elections=[election]), Look("votes"), 120, 40))
+    assert f"{node.name} {verb} for votes" in text
+    assert (node.name in text.partition("ELECTION TIMERS")[2]) == is_up
 
 
 if __name__ == "__main__":

@@ -35,6 +35,8 @@ class NodeRow(NamedTuple):
     """What a person should know of it."""
     host: str = ""
     """The container or pod of a replica; empty for a listed node."""
+    is_up: bool = True
+    """Whether it answers. If not, `status` describes the past."""
 
 
 class Cluster(NamedTuple):
@@ -75,7 +77,8 @@ def node_row(name: NodeId, seen: Seen, cluster: Cluster) -> NodeRow:
     behind = None if state == "LEADER" else seen.behind
     hosts = hosts_of([seen.status, *cluster.statuses.values()])
     about = with_hosts(about, hosts)
-    return NodeRow(name, mark, state, behind, seen.age_s, status or seen.status, about, hosts.get(name, ""))
+    host = hosts.get(name, "")
+    return NodeRow(name, mark, state, behind, seen.age_s, status or seen.status, about, host, status is not None)
 
 
 def _with_fitness(name: NodeId, mark: str, about: str, cluster: Cluster) -> tuple[str, str]:

@@ -6,18 +6,19 @@ script that fails.
 """
 
 import time
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from textwrap import wrap
 from typing import NamedTuple
 
 from zraft.cli.status import block
-from zraft.cli.terminal import duration, paint
-from zraft.client.observe.elections import Candidacy, ElectionRecord
+from zraft.cli.terminal import duration, paint, text_or_dash
+from zraft.client.observe.elections import UNKNOWN, Candidacy, ElectionRecord
 from zraft.client.observe.verdict import Level
 from zraft.client.transport.status import StoreUse, machine_texts
 from zraft.monitor.model import Scene
 from zraft.monitor.noderow import NodeRow
 from zraft.monitor.timeline import Happening
+from zraft.raft.types import Role
 from zraft.text import fit, one_line
 
 WIDE, TALL = 100, 32
@@ -45,6 +46,7 @@ _STYLES = {
     Level.NO_LEADER: "down",
     Level.SPLIT_BRAIN: "down",
 }
+_NOTE_WIDTH_MIN = 14
 _TIMER_WIDTH = 30
 _ELECTIONS_MAX = 2
 
@@ -109,16 +111,10 @@ def _verdict(scene: Scene, look: Look, columns: int, style: _Style) -> list[str]
 
 
 def _table(scene: Scene, look: Look, columns: int, style: _Style) -> list[str]:
-    width = min(max([4, *(len(node.name) for node in scene.nodes)]), max(4, columns // 4))
-    is_wide = columns >= WIDE
-    more = f"{'TERM':<6}{'VOTED':<{width + 2}}{'UP FOR':<9}" if is_wide else ""
-    host_width = min(max([0, *(max(4, len(node.host)) for node in scene.nodes if node.host)]), columns // 3)
-    header = (
-        f"  {'NODE':<{width}}  {_host_cell('HOST', host_width)}{'STATE':<13}  {'BEHIND':<6}  {'SEEN':<5}  {more}NOTE"
-    )
-    lines = [style(fit(header, columns), "header")]
+    widths = _widths(scene.nodes, columns)
+    lines = [style(fit(f"  {_padded({title: title for title in widths}, widths)}NOTE", columns), "header")]
     for place, node in enumerate(scene.rows):
-        line = fit(_row(node, width, host_width, is_wide=is_wide), columns)
+        line = fit(one_line(f"{node.mark} {_padded(_cells(node, widths), widths)}{node.about}").rstrip(), columns)
         if place == look.chosen:
             lines.append(style(f">{line[1:]}", "chosen"))
         else:
@@ -137,25 +133,38 @@ def _machines(scene: Scene, columns: int) -> list[str]:
     return [fit(f"  state machines: {', '.join(texts)}", columns)] if texts else []
 
 
-def _host_cell(text: str, width: int) -> str:
-    return f"{fit(text or '-', width):<{width}}  " if width else ""
+def _widths(nodes: Sequence[NodeRow], columns: int) -> dict[str, int]:
+    """Return the width of each column before NOTE. A narrow screen drops columns until a note can be read."""
+    name = min(max([4, *(len(node.name) for node in nodes)]), max(4, columns // 4))
+    host = min(max([0, *(max(4, len(node.host)) for node in nodes if node.host)]), columns // 3)
+    widths = {"NODE": name, "HOST": host, "STATE": 13, "BEHIND": 6, "SEEN": 5}
+    if columns >= WIDE:
+        widths |= {"TERM": 4, "VOTED": name, "UP FOR": 7}
+    for title in ("SEEN", "BEHIND", "HOST"):
+        if columns - 2 - sum(width + 2 for width in widths.values() if width) < _NOTE_WIDTH_MIN:
+            widths[title] = 0
+    return {title: width for title, width in widths.items() if width}
 
 
-def _row(node: NodeRow, width: int, host_width: int, *, is_wide: bool) -> str:
-    seen = "-" if node.seen_s is None else duration(node.seen_s)
-    behind = "-" if node.behind is None else str(node.behind)
-    status, more = node.status, ""
-    if is_wide:
-        term = "-" if status is None else str(status.term)
-        voted = "-" if status is None or status.voted_for is None else fit(status.voted_for, width)
-        up_for = (
-            "-"
-            if status is None or node.state in ("DOWN", "stopped", "FAILED", "restarting")
-            else duration(status.uptime_s)
-        )
-        more = f"{term:<6}{voted:<{width + 2}}{up_for:<9}"
-    name = f"{fit(node.name, width):<{width}}  {_host_cell(node.host, host_width)}"
-    return one_line(f"{node.mark} {name}{node.state:<13}  {behind:<6}  {seen:<5}  {more}{node.about}").rstrip()
+def _cells(node: NodeRow, widths: Mapping[str, int]) -> dict[str, str]:
+    """Return the text of each column before NOTE, by its title; long names are shortened."""
+    status = node.status
+    has_ended = node.state in ("DOWN", "stopped", "FAILED", "restarting")
+    return {
+        "NODE": fit(node.name, widths["NODE"]),
+        "HOST": fit(node.host or "-", widths.get("HOST", 0)),
+        "STATE": node.state,
+        "BEHIND": text_or_dash(node.behind),
+        "SEEN": "-" if node.seen_s is None else duration(node.seen_s),
+        "TERM": "-" if status is None else str(status.term),
+        "VOTED": "-" if status is None else fit(status.voted_for or "-", widths["NODE"]),
+        "UP FOR": "-" if status is None or has_ended else duration(status.uptime_s),
+    }
+
+
+def _padded(cells: Mapping[str, str], widths: Mapping[str, int]) -> str:
+    """Return the cells side by side. A long number takes the room that it needs."""
+    return "".join(f"{cells[title]:<{width + 1}} " for title, width in widths.items())
 
 
 # -- the lower part ----------------------------------------------------------------------------------------------------
@@ -243,7 +252,7 @@ def _votes(scene: Scene) -> list[str]:
     """Return the last elections, or the one that goes on, and what it needs."""
     if scene.verdict.level is not Level.NO_LEADER:
         shown: Iterable[ElectionRecord] = reversed(scene.elections[-_ELECTIONS_MAX:])
-        return ["LAST ELECTIONS", *(_election(each.term, one) for each in shown for one in each.candidacies)]
+        return ["LAST ELECTIONS", *(_election(each.term, one, scene) for each in shown for one in each.candidacies)]
     asks = [node.name for node in scene.nodes if node.mark == "?"]
     down = [node.name for node in scene.nodes if node.state in ("DOWN", "stopped", "paused", "FAILED")]
     newest = scene.elections[-1:] if scene.elections and scene.elections[-1].leader is None else []
@@ -251,11 +260,11 @@ def _votes(scene: Scene) -> list[str]:
         "ELECTION IN PROGRESS",
         f"  ask for votes: {' '.join(asks) or '-'}   down: {' '.join(down) or '-'}",
         f"  needed: {scene.majority} votes of {scene.voters}",
-        *(_election(each.term, one) for each in newest for one in each.candidacies),
+        *(_election(each.term, one, scene) for each in newest for one in each.candidacies),
     ]
 
 
-def _election(term: int, candidacy: Candidacy) -> str:
+def _election(term: int, candidacy: Candidacy, scene: Scene) -> str:
     took = "" if candidacy.duration_ms is None else f" in {candidacy.duration_ms} ms"
     against = f"   against: {' '.join(candidacy.votes_against)}" if candidacy.votes_against else ""
     cause = {
@@ -263,7 +272,12 @@ def _election(term: int, candidacy: Candidacy) -> str:
         "notice": "the leader's process ended",
         "transfer": "leadership transfer",
     }.get(str(candidacy.cause), "unknown")
-    outcome = "asks for votes" if candidacy.outcome == "unknown" else candidacy.outcome
+    outcome = candidacy.outcome
+    if outcome == UNKNOWN:  # A candidate that exits does not report the end of its candidacy.
+        present = {
+            (node.name, node.status.role, node.status.term) for node in scene.nodes if node.is_up and node.status
+        }
+        outcome = "asks for votes" if (candidacy.node, Role.CANDIDATE, term) in present else "asked for votes"
     return (
         f"  term {term}  {candidacy.node} {outcome}{took}"
         f"   for: {' '.join(candidacy.votes_for)}{against}   cause: {cause}"
@@ -275,7 +289,7 @@ def _timers(nodes: Iterable[NodeRow]) -> list[str]:
     lines = ["ELECTION TIMERS (full: the node asks for votes)"]
     for node in nodes:
         status = node.status
-        if status is None or not status.election_timeout_ms:
+        if status is None or not node.is_up or not status.election_timeout_ms:
             continue
         share = min(1.0, status.election_timer_ms / status.election_timeout_ms)
         bar = "#" * round(share * _TIMER_WIDTH)
