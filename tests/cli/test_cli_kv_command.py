@@ -103,7 +103,7 @@ def test_invalid_size_is_exit_code_2(cluster: FakeCluster, shell: Shell) -> None
 
 def test_no_cluster_is_exit_code_3(shell: Shell) -> None:
     shell.kv("get", "a", "--timeout", "0.3", code=3)
-    assert "n1 not connected" in shell.said
+    assert "n1 n2 n3: not connected" in shell.said
 
 
 def test_unanswered_put_is_exit_code_4(cluster: FakeCluster, shell: Shell) -> None:

@@ -13,6 +13,8 @@ import pytest
 from tests.client.fake_cluster import MUTE, SERVE, SWALLOW, FakeCluster
 from zraft.client.client import Client
 from zraft.client.kv import KeyValueClient
+from zraft.client.transport.failures import unavailable_error
+from zraft.client.transport.route import NO_MAJORITY_ADVICE, Route
 from zraft.errors import OutcomeUnknown, SessionExpired, Unavailable
 from zraft.wire import requests
 from zraft.wire.requests import Outcome, Reply
@@ -41,9 +43,7 @@ def test_calls_without_a_connection_are_unavailable(cluster: FakeCluster, connec
     started = time.monotonic()
     futures = [client.kv.submit_put("a", b"1"), client.kv.submit_get("a")]
     for future in futures:
-        with pytest.raises(
-            Unavailable, match="n1 not connected, n2 not connected, n3 not connected.*nothing happened.*cluster up"
-        ):
+        with pytest.raises(Unavailable, match="n1 n2 n3: not connected.*nothing happened.*cluster up"):
             future.result()
     assert SHORT_S <= time.monotonic() - started < SHORT_S + 5
 
@@ -58,8 +58,24 @@ def test_waiting_for_a_connection_uses_no_processor_time(cluster: FakeCluster, c
 
 def test_error_names_endpoints_without_a_node(connect: Connect) -> None:
     kv = connect(endpoints=["tcp://127.0.0.1:1"], timeout_s=SHORT_S).kv
-    with pytest.raises(Unavailable, match="tcp://127.0.0.1:1 not connected"):
+    with pytest.raises(Unavailable, match="tcp://127.0.0.1:1: not connected"):
         kv.get("a")
+
+
+def test_missing_majority_names_each_reason_once() -> None:
+    route, refusal = (
+        Route(["n1", "n2", "n3", "n4", "n5"], 1.0),
+        "this node does not lead, or is transferring leadership",
+    )
+    for node in ("n1", "n3", "n5"):
+        route.unreachable(node, 0.0)
+    for node in ("n2", "n4"):
+        route.refused(node, None, refusal, 0.0)
+    assert str(unavailable_error(route, 0.0)).endswith(
+        f"(n1 n3 n5: not connected; n2 n4: does not lead); nothing happened; {NO_MAJORITY_ADVICE}"
+    )
+    route.refused("n4", "n4", refusal, 0.0)
+    assert route.reasons().endswith("n2: does not lead; n4: does not lead, or is transferring leadership")
 
 
 def test_calls_that_all_nodes_refuse_are_unavailable(cluster: FakeCluster, connect: Connect) -> None:
@@ -69,7 +85,7 @@ def test_calls_that_all_nodes_refuse_are_unavailable(cluster: FakeCluster, conne
     cluster.leader = None
     kv = within(0.5, client)  # Enough time for several pauses, which double.
     for future in (kv.submit_put("a", b"1"), kv.submit_get("a")):
-        with pytest.raises(Unavailable, match="n1 does not lead"):
+        with pytest.raises(Unavailable, match="n1 n2 n3: does not lead"):
             future.result()
     assert {seen.node for seen in cluster.of(requests.OpenSession)} == {"n1", "n2", "n3"}
 

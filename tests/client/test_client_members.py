@@ -89,21 +89,21 @@ def test_unanswered_change_is_unknown_and_read_unavailable(cluster: FakeCluster,
     cluster.start()
     client = connect(timeout_s=0.5)
     Script(cluster, SWALLOW)
-    with pytest.raises(OutcomeUnknown, match=r"n1 silent.*zraft member list"):
+    with pytest.raises(OutcomeUnknown, match=r"n1: silent.*zraft member list"):
         client.members.remove("n3")
-    with pytest.raises(Unavailable, match="n1 silent"):
+    with pytest.raises(Unavailable, match="n1: silent"):
         client.members.list()
 
 
 def test_change_without_any_node_is_unavailable(cluster: FakeCluster, connect: Connect) -> None:
-    with pytest.raises(Unavailable, match="n1 not connected, n2 not connected, n3 not connected"):
+    with pytest.raises(Unavailable, match="n1 n2 n3: not connected"):
         connect(timeout_s=0.2).members.remove("n3")
 
 
 def test_timeout_error_lists_the_refusals(cluster: FakeCluster, brisk: None, connect: Connect) -> None:
     cluster.start()
     Script(cluster, Reply(0, Outcome.REFUSED, None, None, "another change is under way"))
-    with pytest.raises(Unavailable, match="n1 another change is under way"):
+    with pytest.raises(Unavailable, match="n1: another change is under way"):
         connect(timeout_s=0.4).members.remove("n3")
 
 

@@ -57,7 +57,7 @@ def test_node_without_a_leader_speaks_against_a_replacement(cluster, connect, mo
     if call == "status":
         assert [node for node, status in client.status().items() if status] == ["n2"]
         return
-    with pytest.raises(Unavailable, match="n1 [^,]*belongs to another cluster") as raised:
+    with pytest.raises(Unavailable, match="n1[^;]*belongs to another cluster") as raised:
         CALLS[call](client)
     assert raised.type is Unavailable
 

@@ -97,7 +97,7 @@ def test_wrong_answer_is_named_everywhere(faulty: Cluster) -> None:
     assert f"\nzraft_difference{{{labels}," in text and "\nzraft_machines_differing 1.0\n" in text
     with (
         client_of(faulty, node="n1", timeout_s=1) as client,
-        pytest.raises(Unavailable, match="n1 has diverged from the majority"),
+        pytest.raises(Unavailable, match="n1: has diverged from the majority"),
     ):
         client.kv.get("lost", stale=True)
 

@@ -145,7 +145,7 @@ def test_client_for_one_node_waits_for_that_node(rotated: Addresses) -> None:
     leader = rotated.rig.settled()
     meant = next(node for node, reached in ROTATED.items() if reached == leader)
     with Client(rotated.file(), node=meant, timeout_s=1) as client:
-        with pytest.raises(Unavailable, match=f"{meant} has an address that leads to {leader}.*nothing happened"):
+        with pytest.raises(Unavailable, match=f"{meant}: has an address that leads to {leader}.*nothing happened"):
             client.kv.put("misdirected", b"1")
         rotated.point(RIGHT)
 

@@ -10,7 +10,7 @@ from typing import TypeVar
 
 import msgspec
 
-from zraft.client.transport.route import NO_MAJORITY_ADVICE, SILENT, about_unreached_leader
+from zraft.client.transport.route import NO_MAJORITY_ADVICE, SILENT, about_unreached_leader, grouped_reasons
 from zraft.client.transport.topology import Topology, read_endpoints, read_moved
 from zraft.errors import OutcomeUnknown, Unavailable
 from zraft.raft.types import NodeId
@@ -182,13 +182,13 @@ class LeaderClient:
         return None
 
     def _timeout_error(self, changes: bool, check_with: str) -> Unavailable | OutcomeUnknown:
-        reasons = ", ".join(f"{node} {reason}" for node, reason in self.reasons.items())
+        named = {node: link.named for node, link in self._links.items()}
+        reasons = grouped_reasons(named, self.reasons)
         if changes and any(link.unresolved for link in self._links.values()):
             return OutcomeUnknown(
                 f"the request was sent and not answered in time ({reasons}); it may still be carried out; "
                 f"check with {check_with}, or repeat it, which does no harm"
             )
-        named = {node: link.named for node, link in self._links.items()}
         endpoints = {node: link.endpoint for node, link in self._links.items()}
         advice = about_unreached_leader(named, self.reasons, endpoints) or NO_MAJORITY_ADVICE
         return Unavailable(f"no node served the request in time ({reasons}); nothing happened; {advice}")

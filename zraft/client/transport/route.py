@@ -9,8 +9,21 @@ from zraft.wire.names import present
 
 SILENT, _LOST = "silent", "connection lost"
 _NOT_CONNECTED = "not connected"
+_OR_TRANSFERS = ", or is transferring leadership"
 NO_MAJORITY_ADVICE = "is a majority of the nodes up? zraft status"
 _log = logging.getLogger("zraft.client")
+
+
+def grouped_reasons(named: Mapping[NodeId, NodeId | None], reasons: Mapping[NodeId, str]) -> str:
+    """Return each reason once, after its nodes: ``n1 n2: not connected; n3: does not lead``.
+
+    `named` has the leader in each node's last refusal, and `reasons` why each node did not serve.
+    """
+    nodes_by_reason: dict[str, list[NodeId]] = {}
+    for node, reason in sorted(reasons.items()):
+        short = reason if named.get(node) == node else reason.removesuffix(_OR_TRANSFERS)
+        nodes_by_reason.setdefault(short.removeprefix("this node "), []).append(node)
+    return "; ".join(f"{' '.join(nodes)}: {reason}" for reason, nodes in nodes_by_reason.items())
 
 
 def about_unreached_leader(
@@ -219,6 +232,4 @@ class Route:
 
     def reasons(self) -> str:
         """Return why each node did not serve the request, for error messages."""
-        return (
-            ", ".join(f"{node} {reason}" for node, reason in sorted(self._reasons.items())) or "no node was asked yet"
-        )
+        return grouped_reasons(self._named, self._reasons) or "no node was asked yet"
