@@ -75,9 +75,10 @@ def test_shell_lists_a_class_and_calls_it_with_json():
         assert "12.3456789012345678910" in machine("call", "shop", "all")
         for words, said in {
             ("add", 'item={"price": 1, "dew": null}'): "has no field 'dew'",
-            ("add", "item=apple"): "double quotes",
+            ("add", "item=apple"): "got `str`",
+            ("add", 'item={"price": 1'): "not JSON",
             ("add",): "missing required argument `item`",
-            ("ad",): "the class has add, take, all",
+            ("ad",): "the class has add, take, all; after an edit of the class, run zraft cluster restart",
         }.items():
             assert said in machine("call", "shop", *words, code=2)
         assert json.loads(machine("call", "shop", "all"))[:-1] == [item]

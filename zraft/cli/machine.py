@@ -9,8 +9,8 @@ import typer
 from zraft.cli.options import AsJson, ConfigFile, Timeout
 from zraft.cli.target import client_config, unanswered
 from zraft.client.client import Client
-from zraft.errors import ConfigError, OutcomeUnknown, Unavailable, ZraftError
-from zraft.machines.replicated.shell import Decode, Encode, ListMethods, Outcome, Signature, query_of
+from zraft.errors import ConfigError, InvalidRequest, OutcomeUnknown, Unavailable, ZraftError
+from zraft.machines.replicated.shell import NO_METHOD, Decode, Encode, ListMethods, Outcome, Signature, query_of
 from zraft.text import one_line
 
 app = typer.Typer(help="List replicated classes, and call their methods.", add_completion=False, no_args_is_help=True)
@@ -46,7 +46,7 @@ def list_machines(*, config_file: ConfigFile = None, timeout: Timeout = 5.0, as_
 def call(
     name: Annotated[str, typer.Argument(metavar="NAME")],
     method: Annotated[str, typer.Argument(metavar="METHOD")],
-    words: Annotated[list[str] | None, typer.Argument(metavar="[ARGUMENT=JSON]...")] = None,
+    words: Annotated[list[str] | None, typer.Argument(metavar="[ARGUMENT=VALUE]...")] = None,
     *,
     config_file: ConfigFile = None,
     timeout: Timeout = 5.0,
@@ -54,15 +54,16 @@ def call(
 ) -> None:
     """Call a command or query; print the result as JSON.
 
-    As in: zraft machine call jobs add task='"resize"' priority=3
+    As in: zraft machine call jobs add task=resize priority=3
 
-    Arguments are converted to their annotated types: an object to its dataclass, a text to a date or a Decimal.
+    A value is JSON, or else plain text. Arguments are converted to their annotated types: an object to its dataclass, a
+    text to a date or a Decimal.
 
     Exit code 1: the method has raised an exception that its class declares.
     """
     arguments = _json_object(words or [])
     with Client(client_config(config_file), timeout_s=timeout) as client:
-        is_command, request = _ask(client, name, Encode(method, arguments), tuple[bool, bytes])
+        is_command, request = _encoded(client, name, Encode(method, arguments))
         answer = client.command(name, request) if is_command else client.query(name, request)
         try:
             outcome = _ask(client, name, Decode(method, answer), Outcome)
@@ -78,16 +79,34 @@ def _ask(client: Client, name: str, asked: ListMethods | Encode | Decode, kind: 
     return client.query(name, query_of(asked), msgspec.msgpack.Decoder(kind).decode)
 
 
+def _encoded(client: Client, name: str, asked: Encode) -> Any:
+    """Return whether a method is a command, and the request that calls it."""
+    try:
+        return _ask(client, name, asked, tuple[bool, bytes])
+    except InvalidRequest as error:
+        if NO_METHOD not in str(error):
+            raise
+        raise InvalidRequest(f"{error}; after an edit of the class, run zraft cluster restart") from error
+
+
 def _json_object(words: list[str]) -> str:
-    """Return the arguments as one object, with each value as it was written."""
+    """Return the arguments as one object, with each JSON value as it was written."""
     found: dict[str, str] = {}
     for word in words:
         name, equals, text = word.partition("=")
         if not (name and equals) or name in found:
-            raise ConfigError(f"{one_line(word)}: write each argument once, as ARGUMENT=JSON")
-        try:
-            msgspec.json.decode(text, type=msgspec.Raw)
-        except (msgspec.MsgspecError, ValueError, RecursionError):
-            raise ConfigError(f"""{one_line(name)}: not JSON; text needs double quotes, as in {name}='"a"'""") from None
-        found[name] = text
+            raise ConfigError(f"{one_line(word)}: write each argument once, as ARGUMENT=VALUE")
+        found[name] = _json_value(name, text)
     return "{" + ",".join(f"{json.dumps(name)}:{text}" for name, text in found.items()) + "}"
+
+
+def _json_value(name: str, text: str) -> str:
+    """Return JSON unchanged, and plain text in quotes. Broken JSON must not pass as text."""
+    try:
+        msgspec.json.decode(text, type=msgspec.Raw)
+    except (msgspec.MsgspecError, ValueError, RecursionError):
+        if text.lstrip().startswith(("{", "[", '"')):
+            advice = f"""text that begins like JSON needs double quotes, as in {name}='"[a]"'"""
+            raise ConfigError(one_line(f"{name}: not JSON; {advice}")) from None
+        return json.dumps(text)
+    return text

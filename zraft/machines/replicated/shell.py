@@ -23,6 +23,8 @@ from zraft.machines.replicated.codec.shapes import ANY, Shape, shape_of
 from zraft.machines.replicated.codec.sharing import require_size
 from zraft.machines.replicated.interface import Interface, Method
 
+NO_METHOD = "there is no method"
+"""The beginning of the refusal of a method that the node's class lacks."""
 _SHOWN_MAX = 6 << 20
 """The most values that a result may have to be shown as JSON; more would not fit the largest answer."""
 
@@ -64,6 +66,7 @@ class Outcome(msgspec.Struct):
 
 _encode = msgspec.msgpack.encode
 _decode = msgspec.msgpack.Decoder(ListMethods | Encode | Decode).decode
+_decode_as_written = msgspec.json.Decoder(dict[str, msgspec.Raw]).decode
 
 
 def query_of(asked: ListMethods | Encode | Decode) -> bytes:
@@ -82,7 +85,7 @@ def answer(interface: Interface | None, query: bytes) -> bytes:
     if interface is None:
         raise InvalidRequest("this machine is no Replicated class, and takes only bytes; use client.command")
     if (method := interface.methods.get(asked.method)) is None:
-        raise InvalidRequest(f"there is no method {asked.method!r:.80}; the class has {', '.join(interface.methods)}")
+        raise InvalidRequest(f"{NO_METHOD} {asked.method!r:.80}; the class has {', '.join(interface.methods)}")
     if isinstance(asked, Decode):
         return _encode(_outcome(method, asked.answer))
     return _encode((method.is_command, _request(method, asked.arguments)))
@@ -96,6 +99,9 @@ def _signature(method: Method) -> Signature:
 def _request(method: Method, text: str) -> bytes:
     try:
         given = dict(json.loads(text, parse_float=Decimal))
+        for name, value in given.items():
+            if _is_unquoted(value, method.annotations.get(name)):
+                given[name] = bytes(_decode_as_written(text)[name]).decode()
         arguments = {
             name: _from_json(each, [shape_of(method.annotations.get(name, Any))]) for name, each in given.items()
         }
@@ -106,6 +112,11 @@ def _request(method: Method, text: str) -> bytes:
     except RecursionError:
         raise WrongArgument("the arguments are nested too deep for JSON; call the method from Python") from None
     return method.encode((), arguments)
+
+
+def _is_unquoted(value: Any, annotation: Any) -> bool:
+    """Return whether an argument takes only text, and has got text that is valid JSON of another type, such as 7."""
+    return annotation in (str, str | None) and not isinstance(value, annotation)
 
 
 def _from_json(value: Any, shapes: list[Shape], in_model: bool = False) -> Any:
