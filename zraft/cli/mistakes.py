@@ -1,6 +1,7 @@
 """Mistakes in a command line, as one sentence that says what to type instead."""
 
 import difflib
+import os
 import re
 import shlex
 from collections.abc import Iterable, Mapping, Sequence
@@ -32,6 +33,8 @@ _QUESTIONS = {"health": "status", "top": "monitor", "watch": "monitor"}
 """Commands of other tools that ask how the whole thing is."""
 _OFTEN_LEFT_OUT = ("cluster", "kv")
 """Groups whose commands people also type without the name of the group, such as ``zraft start``."""
+_ALIKE_ABOVE = 0.8
+"""The share of matching letters above which a word with several mistakes is still a typo."""
 NOT_NAN = "must be a number, not nan"
 _WORDINGS = (
     (r"(?i)[-+]?nan is not in the range .*", NOT_NAN),
@@ -49,8 +52,10 @@ def _unknown_command(context: Any, arguments: Sequence[str]) -> ConfigError:
     word = [each for each in arguments if each != "--"][len(path.split()) - 1]
     known = group.list_commands(context)
     inner = {name: group.get_command(context, name).list_commands(context) for name in _OFTEN_LEFT_OUT if name in known}
-    found = _similar(word, known, inner)
-    hint = f"; did you mean: {path} {found}" if found else ""
+    options = [name for each in group.get_params(context) for name in each.opts if name.startswith("--")]
+    meant = {name.removeprefix("--"): name for name in options} | {name: name for name in known}
+    found = _similar(word, list(meant), inner)
+    hint = f"; did you mean: {path} {meant.get(found, found)}" if found else ""
     return ConfigError(f"No such command {word!r}{hint}; see {path} --help")
 
 
@@ -66,10 +71,30 @@ def _similar(word: str, known: Sequence[str], inner: Mapping[str, Sequence[str]]
     begun = [verb for verb in known if verb.startswith(word)]
     if len(begun) == 1:
         return begun[0]
-    close = difflib.get_close_matches(word, [*known, *(verb for commands in inner.values() for verb in commands)], n=1)
-    if not close or close[0] in known:
-        return close[0] if close else None
-    return next(f"{group} {close[0]}" for group, commands in inner.items() if close[0] in commands)
+    # A typo in a command whose group is also missing is a long guess, so the first letter must be right.
+    verbs = [verb for commands in inner.values() for verb in commands if verb[0] == word[:1]]
+    close = _closest(word, [verb for verb in (*known, *verbs) if _is_typo(word, verb)])
+    if close is None or close in known:
+        return close
+    return next(f"{group} {close}" for group, commands in inner.items() if close in commands)
+
+
+def _similar_option(option: str, known: Iterable[str]) -> str | None:
+    """Return the option of which `option` is a part or a typo; None if there is none."""
+    word = option.lstrip("-")
+    return _closest(option, [each for each in known if word in each or _is_typo(word, each.lstrip("-"))])
+
+
+def _closest(word: str, names: Sequence[str]) -> str | None:
+    return next(iter(difflib.get_close_matches(word, names, n=1, cutoff=0)), None)
+
+
+def _is_typo(word: str, name: str) -> bool:
+    """Return whether `word` is `name` with one letter missing, added, wrong or swapped, or else is very much alike."""
+    same = len(os.path.commonprefix([word, name]))
+    typed, right = word[same:], name[same:]
+    is_slip = right in (typed[1:], typed[:2][::-1] + typed[2:]) or right[1:] in (typed, typed[1:])
+    return is_slip or difflib.SequenceMatcher(None, word, name).ratio() > _ALIKE_ABOVE
 
 
 def usage_error(error: Any, arguments: Sequence[str]) -> ConfigError:
@@ -83,8 +108,8 @@ def usage_error(error: Any, arguments: Sequence[str]) -> ConfigError:
     if context is not None and type(error).__name__ == "NoSuchOption":
         text = f"No such option: {option}"
         hint = _moved_option(context, arguments) or _as_value(context, option, arguments)
-        if not hint and error.possibilities:
-            hint = f"did you mean {difflib.get_close_matches(option, error.possibilities, n=1, cutoff=0)[0]}"
+        if not hint and (similar := _similar_option(option, error.possibilities or ())):
+            hint = f"did you mean {similar}"
         text += f"; {hint}" if hint else ""
     for said, meant in _WORDINGS:
         text = re.sub(said, meant, text)
