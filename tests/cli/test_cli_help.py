@@ -79,6 +79,7 @@ def test_help_shows_sections(capsys: pytest.CaptureFixture[str]) -> None:
     lines = capsys.readouterr().out.splitlines()
     assert [line for line in lines if line.endswith(":") and line != "Options:"] == [f"{t}:" for t in commands.SECTIONS]
     assert not any(line.endswith("...") for line in lines[2:])
+    assert not {"bench", "completion"} & commands.SECTIONS["Learning"].keys()
 
 
 @pytest.mark.parametrize("line", ["", "kv", "kv get", "status", "cluster up", "snapshot restore", "catalog topic list"])
@@ -91,6 +92,12 @@ def test_short_help_option_works_everywhere(line: str, capsys: pytest.CaptureFix
     ("typed", "meant"),
     [
         ("stauts", "zraft status"),
+        ("version", "zraft --version"),
+        ("verison", "zraft --version"),
+        ("kv help", "zraft kv --help"),
+        ("monitoring", "zraft monitor"),
+        ("isloate n1", "zraft cluster isolate"),
+        ("kv pit a b", "zraft kv put"),
         ("stop n1", "zraft cluster stop"),
         ("start", "zraft cluster start"),
         ("logs", "zraft cluster logs"),
@@ -120,6 +127,11 @@ def test_unknown_command_without_similar_one_names_help(says: Says) -> None:
     assert says("xyzzy") == "No such command 'xyzzy'; see zraft --help"
 
 
+@pytest.mark.parametrize("typed", ["demo", "move", "fill", "restore", "cluster demo", "cluster up --force"])
+def test_other_word_gets_no_guess(says: Says, typed: str) -> None:
+    assert "did you mean" not in says(typed)
+
+
 @pytest.mark.parametrize(
     ("typed", "right"),
     [
@@ -131,6 +143,8 @@ def test_unknown_command_without_similar_one_names_help(says: Says) -> None:
         ("kv put a -5.5 --json", "-- goes before a value with a dash: zraft kv put a --json -- -5.5"),
         ("kv get -x", "-- goes before a value with a dash: zraft kv get -- -x"),
         ("kv get a --nod n1", "did you mean --node"),
+        ("kv get a --jsno", "did you mean --json"),
+        ("cluster up --script x", "did you mean --leader-script"),
         ("kv get a -j", "No such option: -j; see zraft kv get --help"),
     ],
 )

@@ -53,9 +53,11 @@ SECTIONS = {
     },
     "Learning": {
         "help": "Print a page of the manual, or a command's help.",
-        "bench": "Measure throughput and latency.",
         "simulate": "Test zraft in simulated clusters with faults.",
         "escort": "Move the formation of the nodes, and show it.",
+    },
+    "Tools": {
+        "bench": "Measure throughput and latency.",
         "completion": "Print a script that completes commands with Tab.",
     },
 }
