@@ -55,6 +55,23 @@ def test_node_that_never_starts_holds_nothing_back():
     assert reader.after(5_100) == ["n1 started"]
 
 
+def test_record_of_the_supervisor_does_not_end_the_wait_for_the_nodes():
+    reader, lines = Reader(), []
+    for node in NODES:
+        reader.add(node, "process", what="started")
+    for node in NODES:
+        lines += reader.after(1_000)
+        reader.add(node, "started")
+    assert lines + reader.after(1_000) == ["-- 3 nodes started"]
+
+
+def test_nodes_that_start_again_are_each_told_once(reader):
+    reader.after(10_000)
+    for node in ("n2", "n3"):
+        reader.add(node, "started")
+        assert reader.after(1_000) == [f"{node} started"]
+
+
 def test_output_comes_before_the_end_of_a_quick_script(reader):
     reader.script("started")
     assert reader.after(500) == []

@@ -31,6 +31,26 @@ def settled(tail: int = 20) -> Feed:
     return feed
 
 
+def test_feed_of_some_kinds_waits_for_a_slow_answer():
+    feed = Feed(20, is_whole=False)
+    feed.connected(0)
+    assert feed.live(event(7), 1) + feed.expire(10 * PATIENCE_MS) == []
+    assert numbers(feed.recent(events(2, 7))) == [("b1", 2), ("b1", 7)]
+
+
+@pytest.mark.parametrize("answer_comes_first", [True, False])
+def test_feed_of_some_kinds_asks_for_what_came_before_its_subscription(answer_comes_first):
+    """The node publishes 3 after its first answer, and before it knows of the subscription."""
+    feed = Feed(20, is_whole=False)
+    feed.connected(0)
+    feed.wants_recent = False
+    steps = [lambda: feed.recent(events(1, 2)), lambda: feed.live(event(4), 1)]
+    delivered = [each for step in steps[:: 1 if answer_comes_first else -1] for each in step()]
+    assert feed.wants_recent
+    delivered += feed.recent(events(1, 2, 3, 4)) + feed.live(event(9), 2)
+    assert [seq for _, seq in numbers(delivered)] == [1, 2, 3, 4, 9]
+
+
 def test_first_delivery_hides_events_before_the_tail():
     feed = Feed(2)
     feed.connected(0)

@@ -57,7 +57,8 @@ class Chronicle:
 
     def add(self, event: Event, now_ms: float) -> None:
         """Take in an event."""
-        self._unheard.discard(event.node)
+        if event.kind != "process":  # The supervisor records a start before the node has one to report.
+            self._unheard.discard(event.node)
         self._patient_until_ms = min(self._patient_until_ms, now_ms + TOGETHER_MS)
         self._held_until_ms = min(
             self._held_until_ms, self._patient_until_ms if self._unheard else now_ms + 2 * SETTLE_MS

@@ -69,7 +69,7 @@ def happenings(events: Iterable[Event], *, folds: bool = True) -> list[Happening
         *_of_links(ordered),
         *_of_members(ordered),
         *(_fold_restarts(restarts) if folds else restarts),
-        *_of_starts(others),
+        *_of_starts(others, folds=folds),
         *(_of_difference(event) for event in ordered if event.kind == "difference"),
         *(line for event in others if (line := _of_node(event, event.node in supervised)) is not None),
     ]
@@ -288,16 +288,20 @@ def _of_difference(event: Event) -> Happening:
     return Happening(event.wall_ms, event.node, f"DIVERGED: {event.data.get('text')}", is_bad=True)
 
 
-def _of_starts(events: Iterable[Event]) -> Iterator[Happening]:
-    """Yield the starts of nodes; those that start together are one line."""
+def _of_starts(events: Iterable[Event], *, folds: bool) -> Iterator[Happening]:
+    """Yield the starts of nodes; those that start together are one line. Without `folds`, only first starts are."""
     groups: list[list[Event]] = []
+    known: set[NodeId] = set()
     for event in events:
         if event.kind != "started":
             continue
-        if groups and event.wall_ms - groups[-1][0].wall_ms < TOGETHER_MS:
+        if event.node in known and not folds:
+            yield Happening(event.wall_ms, event.node, "started", "started")
+        elif groups and event.wall_ms - groups[-1][0].wall_ms < TOGETHER_MS:
             groups[-1].append(event)
         else:
             groups.append([event])
+        known.add(event.node)
     for group in groups:
         nodes = {event.node for event in group}
         if len(nodes) == 1:

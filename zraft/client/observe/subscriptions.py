@@ -34,6 +34,8 @@ if TYPE_CHECKING:
 
 PATIENCE_MS = 100
 """How long to hold back events while waiting for past ones: each event should be shown within 200 ms."""
+PARTIAL_PATIENCE_MS = 2_000
+"""The same for a subscription to some kinds only. It sees no gaps, so it would lose the past events in silence."""
 ASK_EVERY_MS = 1_000
 """The minimum interval between requests for missed events, so that a slow subscriber does not load the node."""
 
@@ -273,9 +275,12 @@ class Feed:
         """The first event in `_held` that came from the subscription."""
         self._is_first = True
         """Whether nothing has been delivered yet."""
+        self._is_in_place = False
+        """Whether an event has come from the subscription since it has connected."""
 
     def connected(self, now_ms: float) -> None:
         """Record a new connection of the subscription: earlier events must be asked for."""
+        self._is_in_place = False
         self._ask(now_ms)
 
     def live(self, event: Event, now_ms: float) -> list[Delivery]:
@@ -285,6 +290,9 @@ class Feed:
             return deliveries
         self._held[event.seq] = event
         self._live_from = event.seq if self._live_from is None else min(self._live_from, event.seq)
+        if not (self._is_whole or self._is_in_place):
+            self._is_in_place = True
+            self._ask(now_ms)  # The node may have answered before it knew of the subscription.
         if self.deadline is not None:
             return deliveries
         if self._is_whole and event.seq != self._last + 1 and now_ms - self._asked_at >= ASK_EVERY_MS:
@@ -306,6 +314,8 @@ class Feed:
             numbers.append(event.seq)
             if event.seq > self._last:
                 self._held.setdefault(event.seq, event)
+        if not self._is_whole and self._live_from is not None and self._live_from > max(numbers, default=0):
+            return deliveries  # This answer is older than the subscription. The next one has what came between.
         self.deadline = None
         if self._held:
             deliveries.append(self._release(numbers))
@@ -321,7 +331,7 @@ class Feed:
     def _ask(self, now_ms: float) -> None:
         self.wants_recent = True
         self._asked_at = now_ms
-        self.deadline = now_ms + PATIENCE_MS
+        self.deadline = now_ms + (PATIENCE_MS if self._is_whole else PARTIAL_PATIENCE_MS)
 
     def _enter(self, boot_id: str) -> list[Delivery]:
         """Switch to a new process of the node, if `boot_id` is one; deliver what is held of the previous process."""
