@@ -10,6 +10,7 @@ from zraft.cli.events import print_note
 from zraft.cli.options import AsJson, ConfigFile
 from zraft.cli.target import chosen, find_config, unanswered
 from zraft.client.observe import drift
+from zraft.client.observe.roles import resolve_role
 from zraft.client.transport.status import ask_all
 from zraft.config import Config
 from zraft.config.effective import Report
@@ -41,6 +42,7 @@ def show(
     client key needs the role admin.
     """
     config, everyone = ask_all(find_config(config_file), settings=True)
+    node = node and resolve_role(config, node)
     answers = {name: everyone[name] for name in chosen(config, [] if node is None else [node])}
     if not any(answers.values()):
         raise unanswered(config, node)

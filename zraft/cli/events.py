@@ -13,6 +13,7 @@ from zraft.cli.awaited import awaited
 from zraft.cli.options import SINCE_HELP, AsJson, ConfigFile, Timeout, since_ms
 from zraft.cli.target import chosen, client_config
 from zraft.client.observe.eventlog import completed, follow, merged, read_past, readings
+from zraft.client.observe.roles import resolve_roles
 from zraft.client.transport.status import refreshed
 from zraft.cluster.localrecords import LocalRecords
 from zraft.config.secret import keyring_of
@@ -58,7 +59,7 @@ def events(
     if (located := awaited(config) if follows else refreshed(config)) is None:
         return
     config = located
-    records, wanted = LocalRecords(config), node or []
+    records, wanted = LocalRecords(config), resolve_roles(config, node or [])
     removed = records.former(wanted)
     others = [name for name in wanted if name not in removed]
     present = chosen(config, others) if others or not wanted else []

@@ -8,9 +8,11 @@ import typer
 
 from zraft.cli.awaited import awaited
 from zraft.cli.leaderwatch import watch
+from zraft.cli.nearby import note_which
 from zraft.cli.options import AsJson, ConfigFile
 from zraft.cli.target import client_config, find_config
 from zraft.client.observe.leader import Leader, find_leader, transfer
+from zraft.client.observe.roles import resolve_role
 from zraft.client.observe.service import failback_warning
 from zraft.client.transport.status import ask_all
 from zraft.errors import ConfigError, NotFound
@@ -58,6 +60,8 @@ def leader(
     if watches:
         raise typer.Exit(watch(config, lambda found: _print(found, as_json=as_json), command or (), warn=_warn))
     if transfer_to is not None:
+        note_which(config, config_file)
+        transfer_to = resolve_role(config, transfer_to)
         found: Leader | None = transfer(config, transfer_to, timeout)
         if warning := failback_warning(ask_all(config)[1], transfer_to):
             _warn(warning)

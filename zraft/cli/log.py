@@ -19,6 +19,7 @@ from zraft import config as configuration
 from zraft.cli.options import AsJson, ConfigFile, Timeout
 from zraft.cli.streams import say
 from zraft.cli.target import chosen, config_here, find_config
+from zraft.client.observe.roles import resolve_role
 from zraft.client.transport.status import ask_nodes, read_status
 from zraft.config import Config
 from zraft.errors import ConfigError, NotFound, StorageError, Unavailable
@@ -137,7 +138,7 @@ def _open_source(target: str, config_file: Path | None, timeout_s: float) -> _So
         return _directory_source(Path(target), config_file)
     try:
         config = find_config(config_file)
-        (node,) = chosen(config, [target])
+        (node,) = chosen(config, [target if Path(target).is_dir() else resolve_role(config, target)])
     except (ConfigError, Unavailable):
         if Path(target).is_dir():
             return _directory_source(Path(target), config_file)

@@ -17,10 +17,11 @@ from zraft import config as configuration
 from zraft.cli.drain import set_drained
 from zraft.cli.events import print_note
 from zraft.cli.options import AsJson, ConfigFile, Timeout, Yes, confirm_removal
-from zraft.cli.target import client_config, find_config, load_config
+from zraft.cli.target import client_config, config_to_change, find_config, load_config
 from zraft.cli.terminal import Line, grid, text_or_dash
 from zraft.client.client import Client
 from zraft.client.members import absolute
+from zraft.client.observe.roles import resolve_role, resolve_roles
 from zraft.client.transport.status import ask_all, newest, other_node_at
 from zraft.cluster import moving, resize
 from zraft.cluster.control import listens
@@ -146,13 +147,15 @@ def drain(node: Name, config_file: ConfigFile = None, timeout: Timeout = 60.0, a
     Exit code 2: no other node could run the script. Exit code 1: the member is drained, but the script has not moved
     in time.
     """
-    show(set_drained(find_config(config_file), node, timeout, is_drained=True), as_json=as_json)
+    config = config_to_change(config_file)
+    show(set_drained(config, resolve_role(config, node), timeout, is_drained=True), as_json=as_json)
 
 
 @app.command()
 def undrain(node: Name, config_file: ConfigFile = None, timeout: Timeout = 5.0, as_json: AsJson = False) -> None:
     """Let a drained member run the leader script again."""
-    show(set_drained(find_config(config_file), node, timeout, is_drained=False), as_json=as_json)
+    config = find_config(config_file)
+    show(set_drained(config, resolve_role(config, node), timeout, is_drained=False), as_json=as_json)
 
 
 @app.command()
@@ -171,7 +174,8 @@ def remove(
 
     Exit code 2: one of the nodes is not a member; none is removed.
     """
-    config = client_config(config_file)
+    config = config_to_change(config_file)
+    nodes = resolve_roles(config, nodes)
     with _client(config, timeout) as client:
         warning = resize.failures_after_removal(_check_members(client, nodes), nodes)
         said = confirm_removal(warning, yes=yes) if warning else ""
@@ -193,8 +197,9 @@ def _note_secret(config: Config, removed: Sequence[NodeId]) -> None:
 @app.command()
 def promote(nodes: Names, config_file: ConfigFile = None, timeout: Timeout = 5.0, as_json: AsJson = False) -> None:
     """Promote learners to voters, all in one change."""
-    with _client(client_config(config_file), timeout) as client:
-        show(client.members.promote(*nodes), as_json=as_json)
+    config = client_config(config_file)
+    with _client(config, timeout) as client:
+        show(client.members.promote(*resolve_roles(config, nodes)), as_json=as_json)
 
 
 @app.command()
@@ -220,7 +225,8 @@ def replace(
     changed. A node of zraft cluster up whose data is damaged, or whose state has diverged from the majority, is started
     without its data; that is kept in another directory.
     """
-    config = find_config(config_file, strict=True)  # It may start a node.
+    config = config_to_change(config_file, strict=True)  # It may start a node.
+    old = resolve_role(config, old)
     if new is None and (peer or for_clients or for_monitors):
         raise ConfigError("--peer, --client and --events are addresses of NEW; name it: zraft member replace OLD NEW")
     has_addresses = peer or for_clients or for_monitors or new in [each.id for each in config.nodes]

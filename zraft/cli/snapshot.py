@@ -19,6 +19,7 @@ from zraft.cli.events import print_note
 from zraft.cli.options import AsJson, ConfigFile, Machines
 from zraft.cli.target import config_here, find_config, load_config, suggesting_stale, unanswered
 from zraft.client.admin.backup import fetch_state
+from zraft.client.observe.roles import resolve_role
 from zraft.client.transport.sides import main_side
 from zraft.client.transport.status import ask_all, ask_statuses
 from zraft.cluster.backup import write_pieces
@@ -76,7 +77,11 @@ def save(
     """
     config, path = find_config(config_file), namedfiles.path_of(file)
     fetch = partial(
-        fetch_state, config, node=node or _sender(config, is_stale=stale), timeout_s=timeout, is_stale=stale
+        fetch_state,
+        config,
+        node=resolve_role(config, node) if node else _sender(config, is_stale=stale),
+        timeout_s=timeout,
+        is_stale=stale,
     )
     report = namedfiles.report_stream(path)
     with failures.as_storage_error("write", namedfiles.output_name(path)), suggesting_stale("saves", is_stale=stale):

@@ -14,6 +14,7 @@ from zraft.cli.supervised import processes as ask_supervisor
 from zraft.cli.target import chosen, find_config, unanswered
 from zraft.cli.terminal import Line, duration, grid, text_or_dash
 from zraft.client.observe import drift
+from zraft.client.observe.roles import resolve_role
 from zraft.client.observe.service import conditions_of, priorities_differ
 from zraft.client.observe.verdict import Level, ProcessState, Verdict, judge
 from zraft.client.observe.votercount import STAYS_OUT
@@ -117,6 +118,7 @@ def status(
     if log is not None and node is None:
         raise ConfigError("--log: name the node whose log to show: zraft status NODE --log N")
     config = find_config(config_file)
+    node = node and resolve_role(config, node)
     count = 0 if node is None else _LOG_DEFAULT if log is None and not json else log or 0
     verdict = None
     if node is None or check or node not in (each.id for each in config.nodes):

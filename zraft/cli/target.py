@@ -11,18 +11,19 @@ from contextlib import contextmanager
 from pathlib import Path
 
 from zraft import config
+from zraft.cli.nearby import cluster_above, is_named, note_which
+from zraft.client.observe.roles import resolve_role
 from zraft.client.transport.ownnodes import use_own_nodes
 from zraft.client.transport.route import NO_MAJORITY_ADVICE
 from zraft.client.transport.status import ask_nodes, refreshed
 from zraft.config import Config
 from zraft.config.environment import read_text
 from zraft.config.members import with_members
-from zraft.config.places import FILE, run_directory
+from zraft.config.places import CHECKOUT, FILE, run_directory
 from zraft.errors import ConfigError, Unavailable
 from zraft.namedfiles import STANDARD
 from zraft.wire.requests import Hello
 
-_CHECKOUT = Path("config") / FILE
 _PROBE_S = 0.4
 
 
@@ -32,7 +33,7 @@ def places(option: str | Path | None) -> tuple[Path, ...]:
     if named:
         return (Path(named),)
     own = run_directory() / FILE
-    return (own,) if os.environ.get("ZRAFT_DIR") else (own, _CHECKOUT)
+    return (own,) if os.environ.get("ZRAFT_DIR") else (own, CHECKOUT)
 
 
 def find_path(option: str | Path | None) -> Path:
@@ -51,6 +52,8 @@ def find_path(option: str | Path | None) -> Path:
         raise ConfigError(
             f"{candidates[0]}: ZRAFT_DIR names a directory without a cluster: zraft cluster up, or unset it"
         )
+    if above := cluster_above():
+        raise ConfigError(f"no cluster here; {above}")
     raise ConfigError(
         f"no cluster here (neither {' nor '.join(map(str, candidates))}): name the run directory of yours with --dir"
         " DIR, or its file with --config FILE; or start a new one with zraft cluster up"
@@ -111,7 +114,7 @@ def find_coming(option: str | Path | None) -> Config | None:
     if there == candidates[0]:
         return client_config(option)
     found = load_file(there, strict=False)
-    return found if _answers(found) else None
+    return found if is_answering(found) else None
 
 
 def _is_missing(path: Path) -> bool:
@@ -146,17 +149,23 @@ def client_config(option: str | Path | None, *, strict: bool = False) -> Config:
     path = find_path(option)
     found = with_members(load_file(path, strict=strict, text=read_text(path, "the configuration", once=True)))
     use_own_nodes(found)
-    named = option or os.environ.get("ZRAFT_CONFIG") or os.environ.get("ZRAFT_DIR")
-    if named or path == _CHECKOUT or not _CHECKOUT.exists() or _answers(found):
+    if is_named(option) or path == CHECKOUT or not CHECKOUT.exists() or is_answering(found):
         return found
     try:
-        other = load_file(_CHECKOUT, strict=strict)
+        other = load_file(CHECKOUT, strict=strict)
     except ConfigError:
         return found
-    if not _answers(other):
+    if not is_answering(other):
         return found
-    print(f"zraft: note: the cluster of {path} does not run; using {_CHECKOUT}, which does", file=sys.stderr)
+    print(f"zraft: note: the cluster of {path} does not run; using {CHECKOUT}, which does", file=sys.stderr)
     return other
+
+
+def config_to_change(option: Path | None, *, strict: bool = False) -> Config:
+    """Return `find_config` for a command that can harm a cluster; say which one that is if two run here."""
+    found = find_config(option, strict=strict)
+    note_which(found, option)
+    return found
 
 
 def unanswered(config: Config, node: str | None = None) -> Unavailable:
@@ -199,7 +208,7 @@ def local_node(settings: Config, option: Path | None, node: str | None) -> str |
         from zraft.client.observe.health import node_here  # noqa: PLC0415 - few commands need it
 
         return node_here(settings)
-    return listed_node(settings, option, node)
+    return listed_node(settings, option, node and resolve_role(settings, node))
 
 
 def chosen(config: Config, wanted: list[str]) -> list[str]:
@@ -211,7 +220,8 @@ def chosen(config: Config, wanted: list[str]) -> list[str]:
     return [name for name in known if name in wanted or not wanted]
 
 
-def _answers(candidate: Config) -> bool:
+def is_answering(candidate: Config) -> bool:
+    """Return whether a node of a cluster answers at once."""
     if candidate.discovery.dns is not None:
         return True  # Whether it does is said in detail later.
     return any(reply is not None for reply in ask_nodes(candidate, Hello, timeout_s=_PROBE_S).values())

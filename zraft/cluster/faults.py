@@ -8,9 +8,10 @@ from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from typing import Any
 
+from zraft.client.observe.roles import resolve_role, resolve_roles
 from zraft.client.transport.status import ask_all, ask_nodes
 from zraft.config import Config
-from zraft.errors import InvalidRequest, NotFound, Unavailable
+from zraft.errors import InvalidRequest, Unavailable
 from zraft.raft.types import NodeId
 from zraft.wire.requests import LinkFaults, Outcome, Reply
 
@@ -23,9 +24,11 @@ _UNDO = "undo with: zraft cluster heal"
 
 
 def partition(settings: Config, rows: Rows, groups: Sequence[str], *, one_way: bool) -> str:
-    """Cut the links between groups of nodes, each given as ``n1,n2``; return a line about it."""
+    """Cut the links between groups of nodes, each given as ``n1,n2`` or by roles; return a line about it."""
     nodes = _all_nodes(settings)
     sides = [[name.strip() for name in group.split(",") if name.strip()] for group in groups]
+    resolved = iter(resolve_roles(settings, [name for side in sides for name in side]))
+    sides = [[next(resolved) for _ in side] for side in sides]
     note = _apply(settings, rows, links_between(nodes, sides, one_way=one_way))
     if len(sides) == 1:
         sides.append([node for node in nodes if node not in sides[0]])
@@ -37,11 +40,7 @@ def partition(settings: Config, rows: Rows, groups: Sequence[str], *, one_way: b
 
 def isolate(settings: Config, rows: Rows, node: str) -> str:
     """Cut all links of one node, which may be given by its role; return a line about it."""
-    if node in ("leader", "follower"):
-        found = next((name for name, row in rows.items() if row["role"] == node), None)
-        if found is None:
-            raise NotFound(f"no node is {node} now")
-        node = found
+    node = resolve_role(settings, node)
     note = _apply(settings, rows, links_between(_all_nodes(settings), [[node]]))
     return f"isolated {node}; all other links are intact; {_UNDO}{note}"
 

@@ -5,6 +5,8 @@ from pathlib import Path
 
 FILE = "cluster.yaml"
 """Name of the configuration in a run directory."""
+CHECKOUT = Path("config") / FILE
+"""The configuration in a clone of zraft, which its Procfile runs."""
 
 
 def run_directory() -> Path:

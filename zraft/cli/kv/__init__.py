@@ -11,9 +11,11 @@ import typer
 
 from zraft.cli.kv import txn_text
 from zraft.cli.kv.formats import Format, field, shown
+from zraft.cli.nearby import note_which
 from zraft.cli.options import NUMBER_MAX, AsJson, ConfigFile, Timeout
 from zraft.cli.target import client_config, suggesting_stale
 from zraft.client.client import Client
+from zraft.client.observe.roles import resolve_role
 from zraft.client.transactions import Delete, end_of_prefix, milliseconds
 from zraft.errors import Compacted, ConfigError, InvalidRequest, NotFound, TooLarge
 from zraft.machines.kv.commands import (
@@ -164,7 +166,7 @@ def delete(
     expected = _expected(if_value, if_revision)
     if prefix and (expected is not None or not key):
         raise ConfigError("--prefix needs a KEY that is not empty, and has no conditions; use zraft kv txn")
-    with _client(config_file, timeout, node) as client:
+    with _client(config_file, timeout, node, harms=True) as client:
         if prefix:
             (removed,) = client.kv.transaction(then=[Delete(_raw(key), prefix=True)]).results
             existed = isinstance(removed, Removed) and removed.count > 0
@@ -362,8 +364,11 @@ def _compacted_as_wrong_argument() -> Iterator[None]:
         raise InvalidRequest(str(error)) from error
 
 
-def _client(config_file: Path | None, timeout_s: float, node: str | None) -> Client:
-    return Client(client_config(config_file), timeout_s=timeout_s, node=node)
+def _client(config_file: Path | None, timeout_s: float, node: str | None, *, harms: bool = False) -> Client:
+    config = client_config(config_file)
+    if harms:
+        note_which(config, config_file)
+    return Client(config, timeout_s=timeout_s, node=node and resolve_role(config, node))
 
 
 def _expected(value: str | None, revision: int | None, absent: bool = False) -> bytes | int | None:

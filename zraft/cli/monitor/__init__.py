@@ -21,6 +21,7 @@ from zraft.cli.monitor.screen import Screen
 from zraft.cli.options import SINCE_HELP, ConfigFile, since_ms
 from zraft.cli.status import table
 from zraft.cli.target import chosen, find_coming, find_config, places, unanswered
+from zraft.client.observe.roles import resolve_roles
 from zraft.client.transport.status import ask_all
 from zraft.config import Config
 from zraft.errors import ConfigError
@@ -94,6 +95,7 @@ def monitor(
     config = find_config(config_file) if once or since else wait_for_config(config_file)
     if config is None or (config := awaited(config)) is None:
         return
+    only = resolve_roles(config, only)
     if once:
         print_once(config, only)
     elif since is not None:
