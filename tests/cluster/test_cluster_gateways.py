@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.awaiting import alive, eventually
+from tests.awaiting import SOON_S, alive, eventually
 from tests.cluster.cluster_rig import Cluster
 from tests.ports import free_port
 from zraft import linux
@@ -27,7 +27,7 @@ def three_ports() -> int:
 
 def answers(port: int) -> bool:
     try:
-        with urllib.request.urlopen(f"http://127.0.0.1:{port}/openapi.json", timeout=5) as answer:
+        with urllib.request.urlopen(f"http://127.0.0.1:{port}/openapi.json", timeout=SOON_S) as answer:
             return "paths" in json.load(answer)
     except OSError:
         return False
@@ -49,8 +49,11 @@ def test_gateways_run_beside_the_nodes(clusters: Cluster) -> None:
     up = clusters.run("cluster", "up", "--nodes", "3", "--detach", "--http", str(port)).stdout
     assert f"http://127.0.0.1:{port} (n1)" in up
     assert f"http://127.0.0.1:{port + 2} (n3)" in up
-    for each in range(port, port + 3):
-        eventually(f"the gateway on port {each} answers", lambda each=each: answers(each))
+    assert all(map(answers, (port + 2, port + 1, port))), "each at the first try, also if it was not started yet"
+    other = clusters.run("cluster", "up", "--dir", "other", "--detach", "--http", str(port + 1), code=2).stderr
+    assert (
+        f"the cluster of {clusters.file} has it, and stops with: zraft cluster down --config {clusters.file}" in other
+    )
     before = gateways(clusters)
     os.kill(before[f"127.0.0.1:{port}"], signal.SIGKILL)
     eventually(
@@ -60,7 +63,7 @@ def test_gateways_run_beside_the_nodes(clusters: Cluster) -> None:
     clusters.end_whole(3)
 
     assert f"http://127.0.0.1:{port} (n1)" in clusters.run("cluster", "up", "--detach").stdout
-    eventually("it runs again", lambda: answers(port))
+    eventually("all run again, without a client", lambda: len(gateways(clusters)) == 3)
     pids = list(gateways(clusters).values())
     clusters.end_whole(3)
     assert not any(map(alive, pids))
@@ -86,7 +89,7 @@ def test_start_that_is_refused_changes_nothing(clusters: Cluster) -> None:
     port = free_port()
     assert answers(port) is False
     clusters.run("cluster", "up", "--detach", "--http", str(port))
-    assert answers(port), "the command waits until the gateways listen"
+    assert answers(port), "the command waits until the first gateway serves"
     clusters.run("cluster", "down")
     assert "http:" not in clusters.run("cluster", "up", "--detach", "--http", "0").stdout
     assert not gateways(clusters)

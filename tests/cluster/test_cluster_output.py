@@ -5,8 +5,9 @@ import os
 import pytest
 
 from zraft.cluster.launch import next_steps
-from zraft.cluster.output import OWN_NAME, BriefPrinter, Prefixer, Printer
+from zraft.cluster.output import OWN_NAME, BriefPrinter, Prefixer, Printer, QuietPrinter
 from zraft.cluster.process import LineSplitter
+from zraft.hooks.echo import line_of
 from zraft.text import wants_colour
 
 NOON = 1_000_000_000.0 - (1_000_000_000 % 86_400) + 43_200 + 7 * 60 + 5
@@ -93,12 +94,14 @@ def test_brief_printer_leaves_out_the_nodes():
     printer = BriefPrinter(writing, prefixer())
     printer.next_steps = next_steps("--dir 'my shop'", is_detached=False)
     printer.line("n1", "a line of its log")
+    printer.line("n1", line_of({"state": "output", "line": "tick \x1b[2J"}).removesuffix("\n"))
     printer.line(OWN_NAME, "n1 is down (\x1b[2J)")
     printer.ready("cluster ready: n1 leads term 1")
     printer.close(5)
     os.close(writing)
     with open(reading) as file:
         assert file.read().splitlines() == [
+            "n1    | tick \\x1b[2J",
             "n1 is down (\\x1b[2J)",
             "cluster ready: n1 leads term 1",
             "Ctrl-C stops it. In another terminal:",
@@ -106,3 +109,24 @@ def test_brief_printer_leaves_out_the_nodes():
             "  zraft kv put greeting hello --dir 'my shop'",
             "  zraft monitor --dir 'my shop'",
         ]
+
+
+def test_only_the_output_of_the_users_scripts_is_echoed():
+    assert line_of({"state": "output", "line": "leader: n1 leads", "is_bundled": True}) is None
+    assert line_of({"state": "started"}) is None
+    assert line_of({"state": "output", "line": "(the script has exited; still running)", "signal": 15}) is None
+
+
+def test_quiet_printer_leaves_events_to_the_monitor_once_the_cluster_is_ready():
+    reading, writing = os.pipe()
+    printer = QuietPrinter(writing, prefixer())
+    printer.line("n1", "a line of its log")
+    printer.progress("all nodes run")
+    printer.event("n2 has failed")
+    printer.ready("cluster ready")
+    printer.event("n1 is down")
+    printer.line(OWN_NAME, "the gateway of n1 is down")
+    printer.close(5)
+    os.close(writing)
+    with open(reading) as file:
+        assert file.read().splitlines() == ["n2 has failed", "the gateway of n1 is down"]

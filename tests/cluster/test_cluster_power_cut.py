@@ -22,6 +22,7 @@ def new_list(file: Path) -> None:
 
 
 def new_cluster(file: Path) -> None:
+    file.with_name(".gitignore").touch()
     RunDirectory(file.parent).write(TEXT)
 
 

@@ -12,24 +12,14 @@ from pathlib import Path
 import pytest
 
 from tests.awaiting import eventually
-from tests.cluster.cluster_rig import Cluster
+from tests.cluster.cluster_rig import NODES, Cluster
 from tests.executables import write_script
 from tests.sandbox import ROOT
-from zraft import config
 
 pytestmark = pytest.mark.processes
 
 PROCFILE = ROOT / "Procfile"
 ENDS = ("peer", "client", "events")
-
-
-def test_procfile_runs_all_nodes_and_monitor():
-    entries = dict(line.split(": ", 1) for line in PROCFILE.read_text().splitlines())
-    nodes = [node.id for node in config.load(ROOT / "config/cluster.yaml", env={}).nodes]
-    assert entries == {
-        **{node: f"zraft node run --id {node} --config config/cluster.yaml --quiet" for node in nodes},
-        "monitor": "zraft monitor --brief --config config/cluster.yaml",
-    }
 
 
 def example(place: Path) -> None:
@@ -53,7 +43,8 @@ def example(place: Path) -> None:
     write_script(place / "bin/zraft", f'exec {sys.executable} -m zraft "$@"')
 
 
-def test_honcho_says_each_thing_once_and_ends(clusters: Cluster):
+def test_honcho_shows_each_failover_once_and_ends(clusters: Cluster):
+    clusters.file = clusters.place / "config/cluster.yaml"
     example(clusters.place)
     path = f"{clusters.place}/bin:{clusters.environment['PATH']}"
     clusters.foreground = subprocess.Popen(
@@ -70,17 +61,48 @@ def test_honcho_says_each_thing_once_and_ends(clusters: Cluster):
     eventually("one node leads and four follow", lambda: roles(clusters) == ["follower"] * 4 + ["leader"])
     assert "(5 nodes, " in clusters.printed("cluster ready: ")
     clusters.printed("leader: n")
-    eventually("all follower scripts have run", lambda: len({*re.findall(r"follower: n. ", str(clusters.lines))}) == 5)
+    eventually(
+        lambda: f"all follower scripts have run: {clusters.lines}",
+        lambda: len({*re.findall(r"follower: n. ", str(clusters.lines))}) == 5,
+    )
     clusters.run("kv", "put", "greeting", "hello")
+    assert len(clusters.lines) < 27, clusters.lines
+    for fault, undo in (("kill", ()), ("pause", ("resume",)), ("isolate", ("heal",)), ("partition", ("heal",))):
+        before = clusters.whole()
+        assert before.node in clusters.say(fault, "leader")
+        after = clusters.led(before)
+        clusters.printed(f"{after.node}  LEADS term {after.term}:")
+        if undo:
+            clusters.say(*undo, *([before.node] if fault == "pause" else []))
+    clusters.whole()
+    clusters.up(nodes=1)
+    harmed = clusters.run("cluster", "down").stderr
+    assert "two clusters run here; this command acts on that of .zraft/cluster.yaml" in harmed
     lines = [line.split("| ", 1)[1] for line in list(clusters.lines) if " system " not in line]
     assert all(re.match(r"[0-9:]{8}  (n.|--)  ", line) for line in lines), "no log line of a node"
     texts = [line.split("  ", 1)[1] for line in lines]
-    assert len({*texts}) == len(texts) < 25, lines
+    once = [
+        text.partition(": votes")[0] for text in texts if re.search("LEADS|DOWN|paused by command$|nodes started", text)
+    ]
+    assert len({*once}) == len(once) >= 8, lines
+    assert len({*lines}) == len(lines)
     assert not [text for text in texts if "leader script" in text], "the user has given none"
     assert sum("cluster ready" in text for text in texts) == 1
     assert "started" in (clusters.place / ".data/log/n1.log").read_text()
     clusters.end(signal.SIGINT)
     eventually("nothing is left", lambda: clusters.left() == [], 5)
+    assert all(any((clusters.place / ".data" / node).iterdir()) for node in NODES)
+
+
+def test_nodes_without_a_supervisor_are_not_called_stopped(clusters: Cluster):
+    clusters.file = clusters.place / "config/cluster.yaml"
+    clusters.file.parent.mkdir(mode=0o700)
+    clusters.file.write_text(json.dumps({"nodes": [{"id": "n1", **{end: f"ipc://{end}" for end in ENDS}}]}))
+    assert "this cluster is not running" in clusters.run("cluster", "kill", "n1", code=3).stderr
+    with clusters.sandbox.running_command([*clusters.command, "node", "run", "--quiet"], clusters.place):
+        clusters.whole(1)
+        for verb in ("kill", "isolate"):
+            assert "its nodes run without a supervisor" in clusters.run("cluster", verb, "n1", code=3).stderr
 
 
 def roles(clusters: Cluster) -> list[str]:

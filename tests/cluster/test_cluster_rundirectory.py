@@ -32,6 +32,7 @@ def test_new_directory_is_complete_and_private(place: Path):
     assert stat.S_IMODE((place / "d").stat().st_mode) == 0o700
     assert stat.S_IMODE((place / "d/cluster.yaml").stat().st_mode) == 0o600
     assert {name for name in os.listdir(place / "d") if name != "supervisor.lock"} == {
+        ".gitignore",
         "cluster.yaml",
         "data",
         "log",
@@ -125,7 +126,7 @@ def test_fresh_deletes_only_files_of_zraft(place: Path):
     assert launch.settings.cluster.id != first.settings.cluster.id
     assert len(launch.settings.nodes) == 5
     left = {str(path.relative_to(place / "d")) for path in (place / "d").rglob("*")}
-    assert left == {"cluster.yaml", "supervisor.lock", "data", "data/mine", "log", "run", "mine.txt"}
+    assert left == {".gitignore", "cluster.yaml", "supervisor.lock", "data", "data/mine", "log", "run", "mine.txt"}
 
 
 def test_fresh_without_confirmation_deletes_nothing(place: Path):
@@ -309,7 +310,7 @@ def test_default_scripts_yield_to_environment(place: Path):
     ours, other = packaged_scripts(), write_script(place / "other.sh")
     launch = prepared(UpOptions(directory=place / "d"), env={"ZRAFT_SCRIPT_FOLLOWER_PATH": str(other)})
     hooks = config.load(launch.settings.path, env=launch.environment).hooks
-    assert (hooks.leader, hooks.follower) == (str(ours.leader), str(other))
+    assert (hooks.leader, hooks.follower) == (ours["hooks.leader"], str(other))
 
 
 def test_env_file_overrides_environment(place: Path):
@@ -356,6 +357,7 @@ def test_full_disk_is_reported_with_file(place: Path, monkeypatch: pytest.Monkey
     def full(descriptor: int) -> None:
         raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
 
+    (place / ".gitignore").touch()
     monkeypatch.setattr(os, "fsync", full)
     with pytest.raises(ConfigError) as refused:
         RunDirectory(place).create(1, Scripts())

@@ -7,7 +7,7 @@ import yaml
 
 from zraft import config
 from zraft.config.edit import with_option
-from zraft.config.hooklist import set_programs
+from zraft.config.hooklist import save_flags
 
 NODES = "nodes:  # ours\n  - {id: n1, peer: 'ipc://p', client: 'ipc://c', events: 'ipc://e'}\n"
 CASES = {
@@ -49,7 +49,7 @@ def test_program_is_written_and_the_rest_stays(tmp_path: Path, before: str, afte
     file = tmp_path / "cluster.yaml"
     file.write_text(NODES + before)
     stop = config.load(file, env={}).hooks.stop
-    assert set_programs(file, {"leader": Path("/new")})
+    assert save_flags(file, {"hooks.leader": "/new"})
     assert file.read_text() == NODES + after
     hooks = config.load(file, env={}).hooks
     assert (hooks.program("leader").run, hooks.stop) == (("/new",), stop)
@@ -59,7 +59,7 @@ def test_program_is_written_and_the_rest_stays(tmp_path: Path, before: str, afte
 def test_file_of_unusual_format_is_not_changed(tmp_path: Path, section: str) -> None:
     file = tmp_path / "cluster.yaml"
     file.write_text(NODES + section)
-    assert not set_programs(file, {"leader": Path("/new")})
+    assert not save_flags(file, {"hooks.leader": "/new"})
     assert file.read_text() == NODES + section
 
 
@@ -67,7 +67,7 @@ def test_file_from_windows_keeps_its_line_ends(tmp_path: Path) -> None:
     file = tmp_path / "cluster.yaml"
     file.write_bytes(f"\ufeff{NODES}hooks:\n  stop: /s\n".replace("\n", "\r\n").encode())
     before = file.read_bytes()
-    assert set_programs(file, {"leader": Path("/new")})
+    assert save_flags(file, {"hooks.leader": "/new"})
     assert file.read_bytes() == before + b'  leader: "/new"\r\n'
 
 
@@ -80,6 +80,6 @@ def test_many_comments_from_windows_after_the_heading_take_no_time() -> None:
 def test_empty_file_gets_the_program(tmp_path: Path, text: str) -> None:
     file = tmp_path / "cluster.yaml"
     file.write_text(text, encoding="utf-8")
-    assert set_programs(file, {"leader": Path("/new")}, "service")
+    assert save_flags(file, {"hooks.leader": "/new", "hooks.leader.mode": "service"})
     assert yaml.safe_load(file.read_bytes()) == {"hooks": {"leader": {"run": "/new", "mode": "service"}}}
     assert file.read_text(encoding="utf-8").startswith(text)

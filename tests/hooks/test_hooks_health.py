@@ -38,6 +38,7 @@ def test_check_runs_at_each_interval_and_never_twice() -> None:
     assert flaw(first, ORDERS) is None
     assert first["env"] == {
         "PATH": "/bin",
+        "PYTHONUNBUFFERED": "1",
         "ZRAFT_NODE": "n1",
         "ZRAFT_CLUSTER": "demo",
         "ZRAFT_ROLE": "follower",

@@ -226,6 +226,7 @@ def test_script_gets_exact_environment() -> None:
     (order,) = hooks.see(established(3))
     assert order["env"] == PASSED | {
         "COLOR": "blue",
+        "PYTHONUNBUFFERED": "1",
         "ZRAFT_HOOK_API": "1",
         "ZRAFT_EVENT": "leader",
         "ZRAFT_ROLE": "leader",
@@ -245,7 +246,7 @@ def test_script_gets_exact_environment() -> None:
         "ZRAFT_GRACE_MS": "5000",
         "ZRAFT_CONFIG": "/etc/zraft.yaml",
     }
-    assert set(order["env"]) - set(PASSED) - {"COLOR"} == set(VARIABLES)
+    assert set(order["env"]) - set(PASSED) - {"COLOR", "PYTHONUNBUFFERED"} == set(VARIABLES)
 
 
 def test_deposed_leader_gets_old_and_new_leader() -> None:

@@ -96,7 +96,13 @@ def test_slow_stop_script_is_reported_after_the_restart(tmp_path: Path, ending, 
 )
 def test_command_for_a_shell_gets_an_example(tmp_path: Path, run: str, line: str) -> None:
     (error,), _ = check_hooks(load(tmp_path, f"leader: {{run: {run}}}"))
-    assert error.endswith(f'[/bin/sh, -c, "{line}"]')
+    assert error.endswith(f'[/bin/sh, -c, "{line}"], and its directory as cwd: "{tmp_path}"')
+
+
+def test_example_of_a_command_keeps_its_path_in_the_directory(tmp_path: Path) -> None:
+    (tmp_path / "lead.sh").touch()
+    (error,), _ = check_hooks(load(tmp_path, "leader: ./lead.sh --fast"))
+    assert '[/bin/sh, -c, "./lead.sh --fast"]' in error
 
 
 @pytest.mark.parametrize(

@@ -207,6 +207,16 @@ CHECKS = {
         ),
         _failed_test,
     ),
+    "first-job": Check(
+        _pytest(
+            "tests/cluster/test_cluster_scriptflags.py",
+            "tests/cluster/test_cluster_gateway_restarts.py",
+            "tests/hooks/test_hooks_shellcheck.py",
+            "tests/client/test_client_roles.py",
+            "tests/system/test_system_ports.py",
+        ),
+        _failed_test,
+    ),
     "settings": Check(
         _pytest(
             "tests/cluster/test_cluster_nodestate.py",

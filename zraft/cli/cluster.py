@@ -7,6 +7,7 @@ import json
 import os
 import shlex
 import sys
+from functools import partial
 from pathlib import Path
 from typing import Annotated, Any
 
@@ -14,19 +15,21 @@ import typer
 
 from zraft import config
 from zraft.cli.events import print_note
-from zraft.cli.hostoptions import LeaderMode
+from zraft.cli.hostoptions import FollowerScript, LeaderMode, LeaderScript, ScriptEnvFile
+from zraft.cli.nearby import cluster_above, is_named, note_which, other_cluster
 from zraft.cli.options import TWO_CLUSTERS, AsJson, Machines, Yes, confirm_removal
 from zraft.cli.requirements import check_file_limit, check_system
-from zraft.cli.target import find_path, load_file
-from zraft.cluster import faults, launch, output
+from zraft.cli.target import find_path, is_answering, load_file
+from zraft.client.observe.roles import resolve_role, resolve_roles
+from zraft.cluster import faults, launch, output, scriptnotes
 from zraft.cluster.control import ControlClient, listens
 from zraft.cluster.rundirectory import FILE, with_recorded_control
 from zraft.cluster.scriptflags import Scripts
 from zraft.config import Config
 from zraft.config.loading import refuse_discovery
 from zraft.config.machinelist import Choice
-from zraft.config.places import run_directory
-from zraft.errors import ConfigError, InvalidRequest, Unavailable
+from zraft.config.places import CHECKOUT, run_directory
+from zraft.errors import ConfigError, InvalidRequest, KeyRefused, Unavailable
 from zraft.namedfiles import standard_input
 from zraft.system.clock import boot_ms, process_start_ms
 from zraft.text import wants_colour
@@ -36,7 +39,6 @@ app = typer.Typer(help="Run a cluster on this host, and inject faults.", add_com
 _KEYS = ("node", "pid", "guard_pid", "state", "restarts", "role", "term")
 _COLUMNS = ("node", "state", "role", "term", "pid", "guard", "restarts")
 _FOLLOW_TAIL = 20
-_CHECKOUT = Path("config") / FILE
 
 Directory = Annotated[
     Path | None, typer.Option("--dir", metavar="DIR", help="Run directory; default: ZRAFT_DIR, else .zraft.")
@@ -45,8 +47,12 @@ ConfigFile = Annotated[
     Path | None, typer.Option("--config", metavar="FILE", help="Configuration, instead of a run directory.")
 ]
 NodeName = Annotated[str, typer.Argument(metavar="NODE", help="Node name, leader, or follower.", show_default=False)]
-OwnNode = Annotated[
-    str | None, typer.Argument(metavar="[NODE]", help="Node name, leader, or follower; default: the only node here.")
+NodeNames = Annotated[
+    list[str], typer.Argument(metavar="NODE...", help="Node names, leader, or follower.", show_default=False)
+]
+OwnNodes = Annotated[
+    list[str] | None,
+    typer.Argument(metavar="[NODE...]", help="Node names, leader, or follower; default: the only node here."),
 ]
 StepTimeout = Annotated[float, typer.Option("--timeout", metavar="SECONDS", min=0.1, help="Time limit of each step.")]
 
@@ -65,17 +71,14 @@ def up(
     ] = 30,
     fresh: Annotated[bool, typer.Option("--fresh", help="Delete the cluster's data first.")] = False,
     yes: Annotated[bool, typer.Option("--yes", "-y", help="With --fresh: do not ask.")] = False,
-    leader_script: Annotated[
-        Path | None,
-        typer.Option(metavar="PROGRAM", help="Run it on a node that becomes leader; kept for later starts."),
-    ] = None,
-    follower_script: Annotated[
-        Path | None, typer.Option(metavar="PROGRAM", help="Run it on a node that starts, or stops leading.")
-    ] = None,
+    leader_script: LeaderScript = None,
+    follower_script: FollowerScript = None,
     leader_mode: LeaderMode = None,
+    script_env_file: ScriptEnvFile = None,
     machine: Machines = None,
     env_file: Annotated[
-        Path | None, typer.Option(metavar="FILE", help="Environment of the nodes, as KEY=VALUE lines.")
+        Path | None,
+        typer.Option(metavar="FILE", help="Variables of the nodes, not of their scripts, as KEY=VALUE lines."),
     ] = None,
     http: Annotated[
         int | None,
@@ -88,46 +91,53 @@ def up(
         ),
     ] = None,
     logs: Annotated[bool, typer.Option("--logs", help="Also print what the nodes log.")] = False,
+    quiet: Annotated[
+        bool, typer.Option("--quiet", "-q", help="Print only what zraft monitor --brief does not, as for a Procfile.")
+    ] = False,
     log: Annotated[Path | None, typer.Option(hidden=True)] = None,
 ) -> None:
     """Start a cluster and keep its nodes running.
 
     No configuration is needed: the cluster and its data are kept in a run directory, and used again at the next start.
 
-    On a terminal it prints little; the logs of the nodes are in their files: zraft cluster logs. With --logs, or if the
-    output is not a terminal, it prints them too.
+    On a terminal it prints little, and the output of your scripts. The logs of the nodes are in their files: zraft
+    cluster logs. With --logs, or if the output is not a terminal, it prints them too.
 
     Ctrl-C stops all nodes cleanly; a second Ctrl-C kills them.
     """
     check_system()
     check_file_limit()
+    if quiet and (logs or detach):
+        raise ConfigError(f"--quiet and {'--logs' if logs else '--detach'} exclude each other")
     file = _configuration(config_file, wants_directory=directory is not None or nodes is not None)
     if file is not None and directory is not None:
         raise ConfigError(TWO_CLUSTERS)
     place = None if file else directory or run_directory()
-    scripts = Scripts(leader_script, follower_script, leader_mode)
+    scripts = Scripts.of(leader_script, follower_script, leader_mode, script_env_file)
     options = launch.UpOptions(nodes, place, file, fresh, scripts, env_file, http, Choice.of(machine), log is None)
     prepared = launch.prepare(options, dict(os.environ), lambda question: yes or _confirm(question))
     if env_file is not None:
         _note_env_file(env_file, prepared.settings)
     began_ms = boot_ms() if fresh and not yes else process_start_ms()  # A question takes as long as a person takes.
-    steps: tuple[str, ...] = ()
-    if sys.stdout.isatty() and not logs:
-        named = ("--config", file) if file else ("--dir", directory)
-        where = f"{named[0]} {shlex.quote(str(named[1]))}" if named[1] else ""
-        steps = launch.next_steps(where, is_detached=detach)
+    named = ("--config", file) if file else ("--dir", directory)
+    where = f"{named[0]} {shlex.quote(str(named[1]))}" if named[1] else ""
+    steps = launch.next_steps(where, is_detached=detach) if sys.stdout.isatty() and not (logs or quiet) else ()
     if not detach:
-        raise typer.Exit(launch.supervise(prepared, log=log, process_start_ms=began_ms, steps=steps))
+        raise typer.Exit(launch.supervise(prepared, log=log, process_start_ms=began_ms, steps=steps, quiet=quiet))
+    say = partial(print, flush=True)
     for line in (*prepared.notes, *([launch.starting_line(prepared.settings)] if steps else [])):
-        print(line, flush=True)
-    for line in (launch.detach(prepared, timeout_s=timeout, process_start_ms=began_ms), *steps):
-        print(line)
+        say(line)
+    ready = launch.detach(prepared, timeout_s=timeout, process_start_ms=began_ms, progress=say if steps else None)
+    print(ready, *scriptnotes.output_lines(prepared.settings, where), *steps, sep="\n")
 
 
 def _note_env_file(env_file: Path, settings: Config) -> None:
-    """Say that later starts lack the settings of ``--env-file``."""
-    if given := config.read_env_file(env_file).keys() & settings.origins.values():
+    """Say that later starts lack the settings of ``--env-file``, and that scripts lack its other variables."""
+    variables = config.read_env_file(env_file)
+    if given := variables.keys() & settings.origins.values():
         print_note(f"{', '.join(sorted(given))} of {env_file}: for this start only, and not for zraft service unit")
+    for note in scriptnotes.missing_variables(settings, variables, env_file):
+        print_note(note)
 
 
 def _configuration(option: Path | None, *, wants_directory: bool) -> Path | None:
@@ -154,7 +164,7 @@ def down(directory: Directory = None, config_file: ConfigFile = None) -> None:
 @app.command()
 def status(*, directory: Directory = None, config_file: ConfigFile = None, as_json: AsJson = False) -> None:
     """Show the process of each node."""
-    settings = _load_running(directory, config_file)
+    settings = _find_running(directory, config_file)
     with ControlClient.of(settings) as control:
         reply = control.ask("status", timeout_s=5)
     rows = reply.result["nodes"]
@@ -184,7 +194,8 @@ def _table(rows: list[dict[str, Any]]) -> list[str]:
 def logs(
     *,
     node: Annotated[
-        str | None, typer.Argument(metavar="[NODE]", help="Only this node, or supervisor for its own log.")
+        str | None,
+        typer.Argument(metavar="[NODE]", help="Only this node, leader or follower; or supervisor for its own log."),
     ] = None,
     follow: Annotated[bool, typer.Option("--follow", "-f", help="Also print new lines, until Ctrl-C.")] = False,
     tail: Annotated[
@@ -198,7 +209,8 @@ def logs(
     The cluster need not run.
     """
     settings = _load(directory, config_file)
-    names = [member.id for member in settings.nodes]
+    settings = _supervised(settings, is_named(directory, config_file)) or settings
+    names, node = [member.id for member in settings.nodes], node and resolve_role(settings, node)
     if node is not None and node not in (*names, "supervisor"):
         raise InvalidRequest(f"{node}: no such node; there are {', '.join(names)}, and supervisor")
     shown = names if node is None else [node]
@@ -217,7 +229,7 @@ def logs(
 
 
 @app.command()
-def start(node: OwnNode = None, directory: Directory = None, config_file: ConfigFile = None) -> None:
+def start(node: OwnNodes = None, directory: Directory = None, config_file: ConfigFile = None) -> None:
     """Start a node that was stopped or has failed.
 
     A node that waits for its next automatic start is started at once.
@@ -226,7 +238,7 @@ def start(node: OwnNode = None, directory: Directory = None, config_file: Config
 
 
 @app.command()
-def stop(node: OwnNode = None, directory: Directory = None, config_file: ConfigFile = None) -> None:
+def stop(node: OwnNodes = None, directory: Directory = None, config_file: ConfigFile = None) -> None:
     """Stop a node cleanly.
 
     It stays stopped until zraft cluster start.
@@ -257,13 +269,13 @@ def restart(
 
 
 @app.command()
-def kill(node: NodeName, directory: Directory = None, config_file: ConfigFile = None) -> None:
+def kill(node: NodeNames, directory: Directory = None, config_file: ConfigFile = None) -> None:
     """Kill a node with SIGKILL; it is restarted after 0.2 s."""
     _request("kill", node, directory, config_file, strict=True)
 
 
 @app.command()
-def pause(node: NodeName, directory: Directory = None, config_file: ConfigFile = None) -> None:
+def pause(node: NodeNames, directory: Directory = None, config_file: ConfigFile = None) -> None:
     """Freeze a node with SIGSTOP.
 
     It stays frozen until zraft cluster resume.
@@ -272,18 +284,22 @@ def pause(node: NodeName, directory: Directory = None, config_file: ConfigFile =
 
 
 @app.command()
-def resume(node: NodeName, directory: Directory = None, config_file: ConfigFile = None) -> None:
+def resume(node: NodeNames, directory: Directory = None, config_file: ConfigFile = None) -> None:
     """Continue a paused node."""
     _request("resume", node, directory, config_file)
 
 
 def _request(
-    verb: str, node: str | None, directory: Path | None, config_file: Path | None, *, strict: bool = False
+    verb: str, names: list[str] | None, directory: Path | None, config_file: Path | None, *, strict: bool = False
 ) -> None:
-    """Send a request to the supervisor, and print its answer."""
+    """Send the supervisor a request for each node, and print its answers."""
     settings = _load_running(directory, config_file, strict=strict)
     with ControlClient.of(settings) as control:
-        print(control.ask(verb, node, timeout_s=launch.patience_s(settings)).message)
+        ask = partial(control.ask, timeout_s=launch.patience_s(settings))
+        if names and names[1:]:  # Roles change as nodes stop, and a mistyped name must harm no other node.
+            names = [ask("which", name).result["node"] for name in dict.fromkeys(resolve_roles(settings, names))]
+        for name in names or [""]:
+            print(ask(verb, name or None).message, flush=True)
 
 
 # -- network faults ----------------------------------------------------------------------------------------------------
@@ -439,28 +455,22 @@ def _read(directory: Path | None, config_file: Path | None, *, strict: bool = Fa
 
 
 def _load_running(directory: Path | None, config_file: Path | None, *, strict: bool = False) -> Config:
-    """Load the configuration of the cluster; raise Unavailable unless it runs.
+    """Return `_find_running` for a command that changes the cluster; say which one that is if two run here."""
+    settings = _find_running(directory, config_file, strict=strict)
+    note_which(settings, directory, config_file)
+    return settings
 
-    If no cluster is named and the one in the run directory does not run, use that of ``config/cluster.yaml`` if it
-    runs.
-    """
+
+def _find_running(directory: Path | None, config_file: Path | None, *, strict: bool = False) -> Config:
+    """Load the configuration of the cluster; raise Unavailable unless its supervisor runs."""
     refuse_discovery(os.environ.get("ZRAFT_DISCOVERY_DNS"), "zraft cluster")
-    named = directory or config_file or os.environ.get("ZRAFT_CONFIG") or os.environ.get("ZRAFT_DIR")
-    if not named and not (run_directory() / FILE).exists() and not _CHECKOUT.exists():
-        raise Unavailable(
-            f"no cluster is running here ({run_directory()} does not exist); name its run directory with"
-            " --dir, or start one: zraft cluster up"
-        )
+    named = is_named(directory, config_file)
+    if not named and not (run_directory() / FILE).exists() and not CHECKOUT.exists():
+        advice = cluster_above() or "name its run directory with --dir, or start one: zraft cluster up"
+        raise Unavailable(f"no cluster is running here ({run_directory()} does not exist); {advice}")
     settings = _load(directory, config_file, strict=strict)
-    if listens(settings.supervisor.control):
-        return settings
-    if listens((started := with_recorded_control(settings)).supervisor.control):
-        return started
-    if not named and _CHECKOUT.exists():
-        other = load_file(_CHECKOUT, strict=strict)
-        if listens(other.supervisor.control):
-            print(f"zraft: note: {settings.path} is not running; using {_CHECKOUT}, which is", file=sys.stderr)
-            return other
+    if (found := _supervised(settings, named, strict=strict)) is not None:
+        return found
     if settings.security.key is not None:
         raise ConfigError(
             f"{settings.path}: is the file of a client; give zraft cluster commands on the host of a node"
@@ -470,4 +480,33 @@ def _load_running(directory: Path | None, config_file: Path | None, *, strict: b
             f"{settings.path}: no supervisor is running here;"
             " if systemd runs the node, use systemctl, and otherwise start it with: zraft cluster up"
         )
+    for each in (settings, *([] if named else other_cluster(settings))):
+        if _has_nodes(each):
+            raise Unavailable(
+                f"{each.path}: its nodes run without a supervisor here, and zraft cluster needs one;"
+                f" end them, and start them with: zraft cluster up --config {shlex.quote(each.path)}"
+            )
     raise Unavailable(f"{settings.path}: this cluster is not running; start it with: zraft cluster up")
+
+
+def _has_nodes(settings: Config) -> bool:
+    try:
+        return is_answering(settings)
+    except KeyRefused:  # These are the nodes of another cluster.
+        return False
+
+
+def _supervised(settings: Config, named: bool, *, strict: bool = False) -> Config | None:
+    """Return the configuration of the supervisor that a command means; None if none runs.
+
+    If no cluster is `named` and the one in the run directory does not run, that of ``config/cluster.yaml`` counts.
+    """
+    if listens(settings.supervisor.control):
+        return settings
+    if listens((started := with_recorded_control(settings)).supervisor.control):
+        return started
+    for other in [] if named else other_cluster(settings):
+        if listens(other.supervisor.control):
+            print(f"zraft: note: {settings.path} is not running; using {CHECKOUT}, which is", file=sys.stderr)
+            return load_file(CHECKOUT, strict=True) if strict else other
+    return None

@@ -9,6 +9,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Annotated
 
 import typer
+from msgspec.structs import replace
 
 from zraft import namedfiles
 from zraft.cli.awaited import awaited, awaited_file, has_ended_within, say_waiting
@@ -16,7 +17,8 @@ from zraft.cli.events import print_note
 from zraft.cli.options import ConfigFile
 from zraft.cli.requirements import check_file_limit
 from zraft.cli.target import client_config
-from zraft.cluster.gateways import HOW_TO_INSTALL
+from zraft.client.observe.roles import resolve_role
+from zraft.cluster.gateways import SERVING, how_to_install
 from zraft.config import Config, endpoints
 from zraft.errors import ClusterReplaced, ConfigError, KeyRefused
 from zraft.namedfiles import standard_input
@@ -65,6 +67,7 @@ def gateway(
         bool, typer.Option("--wait", help="Listen at once, and say for what it waits: --config, or the cluster.")
     ] = False,
     supervised: Annotated[int | None, typer.Option(hidden=True)] = None,
+    listen_fd: Annotated[int | None, typer.Option(hidden=True)] = None,
 ) -> None:
     """Speak HTTP for a cluster: a page, etcd's API, metrics.
 
@@ -79,7 +82,7 @@ def gateway(
         from zraft.gateway.settings import PORT, Settings  # noqa: PLC0415
         from zraft.gateway.users import hash_password as hashed  # noqa: PLC0415
     except ModuleNotFoundError as error:
-        raise ConfigError(f"{error.name} is missing; {HOW_TO_INSTALL}") from error
+        raise ConfigError(f"{error.name} is missing; {how_to_install()}") from error
     if hash_password:
         print(hashed(_read_password()))
         return
@@ -103,9 +106,13 @@ def gateway(
     config = awaited(client_config(config_file)) if listener is None else _awaited_at(listener, settings, config_file)
     if config is None:
         return
+    if settings.node is not None:
+        settings = replace(settings, node=resolve_role(config, settings.node))
     if unknown := _unknown_url(config, settings.node, settings.advertise):
         print_note(unknown)
-    raise typer.Exit(server.run(config, settings, lambda url: print(f"gateway: {url}", flush=True), listener))
+    if listen_fd is not None:  # The supervisor listens already.
+        listener = socket.socket(fileno=listen_fd)
+    raise typer.Exit(server.run(config, settings, lambda url: print(f"{SERVING}{url}", flush=True), listener))
 
 
 def _awaited_at(listener: socket.socket, settings: "Settings", config_file: Path | None) -> Config | None:

@@ -13,6 +13,7 @@ import msgspec
 import typer
 
 from zraft.cli.events import print_note
+from zraft.cli.nearby import note_which
 from zraft.cli.options import AsJson, ConfigFile, Timeout
 from zraft.cli.target import client_config, find_config, load_config
 from zraft.cli.terminal import Line, grid, text_or_dash
@@ -20,6 +21,7 @@ from zraft.client.client import Client
 from zraft.client.history import HookRun, hook_runs
 from zraft.client.observe import drift
 from zraft.client.observe.leader import Leader, find_leader
+from zraft.client.observe.roles import resolve_role
 from zraft.client.transport.status import refreshed
 from zraft.cluster.localrecords import LocalRecords
 from zraft.config import Config
@@ -37,6 +39,7 @@ from zraft.hooks.programs import (
     with_bundled,
 )
 from zraft.hooks.scheduler import parts, sentence, waits_ms
+from zraft.hooks.shellcheck import check_commands
 from zraft.hooks.startstop import describe_bound
 from zraft.system import family
 from zraft.text import iso, one_line, wants_colour
@@ -85,6 +88,7 @@ def check(config_file: ConfigFile = None, as_json: AsJson = False) -> None:
     written = load_config(config_file)
     found = with_bundled(written)
     mistakes, warnings = check_hooks(found)
+    warnings += [] if mistakes else check_commands(found)[1]
     warnings += [] if family.can_find_descendants() else [_ONLY_GROUPS]
     settings = None if mistakes else hook_settings(found, found.nodes[0].id if found.nodes else "n1", {})
     warnings += [] if settings is None else _of_running_nodes(written, settings)
@@ -226,7 +230,7 @@ def run(
     if event not in HOOK_EVENTS:
         raise ConfigError(f"EVENT: must be one of {', '.join(HOOK_EVENTS)}, not {event!r}")
     found = with_bundled(refreshed(load_config(config_file)))
-    names = [each.id for each in found.nodes]
+    names, node = [each.id for each in found.nodes], node and resolve_role(found, node)
     if node is not None and node not in names:
         raise ConfigError(f"{found.source}: there is no node {node!r} in it; its nodes are {', '.join(names)}")
     leader = _current_leader(found)
@@ -288,7 +292,7 @@ def history(
     found = find_config(config_file)
     with Client(found, timeout_s=timeout) as client:
         client.history.records = LocalRecords(found)
-        names = None if node is None else [node]
+        names = None if node is None else [resolve_role(found, node)]
         runs = hook_runs(client.history.events(names, kinds=["hook"], note=print_note))
     if as_json:
         print(json.dumps([_run_keys(each) for each in runs]))
@@ -335,7 +339,9 @@ def resume(config_file: ConfigFile = None, timeout: Timeout = 5.0, as_json: AsJs
 
 
 def _set_paused(paused: bool, config_file: ConfigFile, timeout: float, as_json: bool) -> None:
-    with Client(client_config(config_file), timeout_s=timeout) as client:
+    config = client_config(config_file)
+    note_which(config, config_file)
+    with Client(config, timeout_s=timeout) as client:
         (client.pause_hooks if paused else client.resume_hooks)()
     text = _PAUSED if paused else "hooks are active"
     print(json.dumps({"paused": paused}) if as_json else text)

@@ -40,9 +40,20 @@ Priority = Annotated[
     ),
 ]
 NoStart = Annotated[bool, typer.Option("--no-start", help="Only write the files.")]
-LeaderScript = Annotated[Path | None, typer.Option(metavar="PROGRAM", help="Run it when this node becomes leader.")]
+LeaderScript = Annotated[
+    str | None,
+    typer.Option(
+        metavar="SCRIPT",
+        help='A file, or a command such as "python3 job.py", to run on the leader; kept for later starts until'
+        " --leader-script none.",
+    ),
+]
 FollowerScript = Annotated[
-    Path | None, typer.Option(metavar="PROGRAM", help="Run it when this node starts, or stops leading.")
+    str | None, typer.Option(metavar="SCRIPT", help="The same, to run on a node that starts, or stops leading.")
+]
+ScriptEnvFile = Annotated[
+    str | None,
+    typer.Option(metavar="FILE", help="Variables of the scripts, as KEY=VALUE lines; kept like the scripts."),
 ]
 LeaderMode = Annotated[
     Mode | None,

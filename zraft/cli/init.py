@@ -10,7 +10,7 @@ from zraft.cli.events import print_note
 from zraft.cli.options import AsJson, Machines
 from zraft.cli.requirements import check_file_limit, check_system
 from zraft.cli.token import invitation, token_keys
-from zraft.cluster import firstnode, floatingip
+from zraft.cluster import firstnode, floatingip, scriptnotes
 from zraft.cluster.host import Machine
 from zraft.cluster.scriptflags import Scripts
 from zraft.config.endpoints import is_private
@@ -35,6 +35,7 @@ def init(
     leader_script: options.LeaderScript = None,
     follower_script: options.FollowerScript = None,
     leader_mode: options.LeaderMode = None,
+    script_env_file: options.ScriptEnvFile = None,
     floating_ip: options.FloatingIp = None,
     machines: Machines = None,
     no_start: options.NoStart = False,
@@ -51,7 +52,7 @@ def init(
     """
     check_system()
     check_file_limit()
-    scripts = Scripts(leader_script, follower_script, leader_mode)
+    scripts = Scripts.of(leader_script, follower_script, leader_mode, script_env_file)
     machine = Machine.of(
         directory or run_directory(),
         node,
@@ -80,5 +81,6 @@ def init(
         return
     options.note_unsaved(settings)
     again = f" --floating-ip {machine.floating_ip}" if machine.floating_ip else machine.scripts.words
+    output = [] if no_start else scriptnotes.output_lines(settings, where.strip())
     created = f"created the cluster {name} in {machine.directory.path}"
-    print(created, state, *hostloss.start_lines(settings), invitation(token, again), sep="\n")
+    print(created, state, *hostloss.start_lines(settings), *output, invitation(token, again), sep="\n")

@@ -14,7 +14,7 @@ from zraft.cli.events import print_note
 from zraft.cli.options import AsJson, Machines
 from zraft.cli.requirements import check_file_limit, check_system
 from zraft.client.admin.tokens import Token, looks_like_token, read_token
-from zraft.cluster import joining, resize
+from zraft.cluster import joining, resize, scriptnotes
 from zraft.cluster.host import Machine
 from zraft.cluster.scriptflags import Scripts
 from zraft.config import Config
@@ -49,6 +49,7 @@ def join(
     leader_script: options.LeaderScript = None,
     follower_script: options.FollowerScript = None,
     leader_mode: options.LeaderMode = None,
+    script_env_file: options.ScriptEnvFile = None,
     floating_ip: options.FloatingIp = None,
     machines: Machines = None,
     no_start: options.NoStart = False,
@@ -64,7 +65,7 @@ def join(
     """
     check_system()
     check_file_limit()
-    scripts = Scripts(leader_script, follower_script, leader_mode)
+    scripts = Scripts.of(leader_script, follower_script, leader_mode, script_env_file)
     machine = Machine.of(
         directory or run_directory(),
         node,
@@ -83,7 +84,8 @@ def join(
         lines = [_joined(settings, known), resize.failures_allowed(known)]
     if not as_json:
         options.note_unsaved(settings)
-        print(*lines, *hostloss.start_lines(settings), sep="\n")
+        output = [] if no_start else scriptnotes.output_lines(settings, options.where(settings, directory).strip())
+        print(*lines, *hostloss.start_lines(settings), *output, sep="\n")
         return
     keys = options.node_keys(settings, started=not no_start)
     if known is not None:

@@ -15,6 +15,8 @@ Reading order:
 `control`, `commands`
     Commands such as ``zraft cluster kill``: a JSON frame to the supervisor, a generator that acts and waits for the
     effect, and a JSON frame back.
+`scriptflags`, `scriptnotes`, `gateways`
+    The flags for scripts, and what a start says about the scripts. The gateways of ``--http``.
 `ownmachines`, `embedded`
     The user's classes at a start, and ``--machine``. `zraft.run_node`: one node as the child of any program.
 `resize`, `rolling`, `faults`

@@ -7,7 +7,8 @@ for, and the loop of the supervisor resumes it.
 from collections.abc import Callable, Generator, Mapping
 from typing import Any, NamedTuple, Protocol
 
-from zraft.client.transport.status import Elected, leading
+from zraft.client.observe.roles import ROLES, by_role
+from zraft.client.transport.status import Elected
 from zraft.cluster.control import ReceivedRequest, Request
 from zraft.cluster.nodestate import ManagedNode, State
 from zraft.config import Config, nodelist
@@ -15,7 +16,6 @@ from zraft.errors import InvalidRequest, NotFound, Unavailable, ZraftError
 from zraft.raft.types import NodeId, Role
 from zraft.wire.requests import Status
 
-_ROLES = (Role.LEADER, Role.FOLLOWER)
 _ELECTION_MS = 10_000
 """How long a command for the leader or a follower waits until there is one."""
 _ELECTIONS_ALONE = 3
@@ -73,6 +73,12 @@ class SupervisedCluster(Protocol):
 
     def elected(self) -> Elected | None:
         """Return the leader, once the cluster is ready."""
+
+    def have_answered(self) -> bool:
+        """Return whether the start is past the loading of the nodes."""
+
+    def gateway_lines(self) -> tuple[list[str], bool]:
+        """Return where the gateways listen, and whether the first one serves or all have failed."""
 
     def diagnosis(self) -> str:
         """Return why the cluster is not ready."""
@@ -167,6 +173,18 @@ def _wait(cluster: SupervisedCluster, request: Request) -> Steps:
     if found is None or cluster.stopping:
         raise Unavailable(cluster.diagnosis())
     return Answer("", {"leader": found.leader, "term": found.term, "agreeing": list(found.agreeing)})
+
+
+def _answering(cluster: SupervisedCluster, request: Request) -> Steps:
+    """Wait until all nodes have answered; return whether they have."""
+    yield Wait(lambda: cluster.have_answered() or cluster.stopping, request.timeout_ms)
+    return Answer("", cluster.have_answered())
+
+
+def _gateways(cluster: SupervisedCluster, request: Request) -> Steps:
+    """Wait until the first gateway serves; return the lines that say where they all listen."""
+    yield Wait(lambda: cluster.gateway_lines()[1] or cluster.stopping, request.timeout_ms)
+    return Answer("", cluster.gateway_lines()[0])
 
 
 def _down(cluster: SupervisedCluster, request: Request) -> Steps:
@@ -316,6 +334,8 @@ def _forget(cluster: SupervisedCluster, request: Request) -> Steps:
 COMMANDS: dict[str, Callable[[SupervisedCluster, Request], Steps]] = {
     "status": _status,
     "wait": _wait,
+    "answering": _answering,
+    "gateways": _gateways,
     "down": _down,
     "kill": _kill,
     "stop": _stop,
@@ -339,33 +359,26 @@ def _node(cluster: SupervisedCluster, request: Request) -> Generator[Wait, bool,
     known = ", ".join(cluster.nodes)
     if not name and len(cluster.nodes) == 1:
         return cluster.nodes[known]
+    if not name:
+        raise InvalidRequest(
+            f"name a node: {known}, leader or follower; the whole cluster has zraft cluster up and down"
+        )
     if cluster.config.spans_hosts:
-        found = _by_role((yield from _poll(cluster)), name) if name == Role.LEADER else None
+        found = next(by_role((yield from _poll(cluster)), name), None) if name == Role.LEADER else None
         if found is None:
             raise InvalidRequest(f"{name}: this host runs only {known}; give this command on the host of that node")
         return cluster.nodes[found]
-    if name not in _ROLES:
-        raise InvalidRequest(f"{name or 'no name'}: no such node; there are {known}, and leader and follower")
+    if name not in ROLES:
+        raise InvalidRequest(f"{name}: no such node; there are {known}, and leader and follower")
     deadline_ms = cluster.now_ms() + min(_ELECTION_MS, request.timeout_ms)
     while True:
         statuses = yield from _poll(cluster)
-        found = _by_role(statuses, name)
+        found = next(by_role(statuses, name), None)
         if found is not None:
             return cluster.nodes[found]
         if cluster.now_ms() >= deadline_ms:
             raise Unavailable(f"no node is {name} now: {cluster.diagnosis()}")
         yield Wait(lambda: False, 20)
-
-
-def _by_role(statuses: dict[NodeId, Status], role: str) -> NodeId | None:
-    """Return the leader of the newest term, or the first node that follows it."""
-    leader = leading(statuses)
-    if leader is None:
-        return None
-    if role == Role.LEADER:
-        return leader.node
-    followers = (s.node for s in statuses.values() if s.role == Role.FOLLOWER and s.leader == leader.node)
-    return next(followers, None)
 
 
 def _poll(cluster: SupervisedCluster) -> Generator[Wait, bool, dict[NodeId, Status]]:

@@ -27,6 +27,8 @@ GRACE_S = 1.0
 """How much longer the client waits for an answer than the supervisor has to carry out the command."""
 STARTING_GRACE_S = 20.0
 """The same for a supervisor that is still starting: its time begins when it has read the request."""
+QUESTIONS = ("status", "wait", "answering", "gateways", "which")
+"""The verbs that change nothing."""
 _SERVER: SocketOptions = {
     zmq.ROUTER_MANDATORY: 1,
     zmq.LINGER: 1_000,
@@ -241,7 +243,7 @@ class ControlClient:
                 stopped = not listens(self._endpoint)  # Its last reply may still arrive: poll once more.
         if stopped:
             raise Unavailable("the cluster was stopped before it answered")
-        if request.verb in ("status", "wait"):
+        if request.verb in QUESTIONS:
             raise Unavailable("the supervisor is running but does not answer; if it is suspended, resume it with fg")
         raise OutcomeUnknown(f"the supervisor did not answer; {request.verb} may or may not have been carried out")
 

@@ -33,6 +33,7 @@ from zraft.files import why_unwritable
 from zraft.floatingip.address import FloatingIp
 from zraft.keys import KeyPair
 from zraft.raft.types import Endpoints, NodeId
+from zraft.system.ports import describe_holder
 from zraft.wire import names
 from zraft.wire.sockets import own_address
 
@@ -98,7 +99,7 @@ class Machine(NamedTuple):
             _names(node),
             endpoints_at(listen),
             bind,
-            scripts.absolute(),
+            scripts,
             {**os.environ},
             choice,
             priority,
@@ -175,6 +176,7 @@ class Machine(NamedTuple):
 
     def write(self, text: str, secret: list[KeyPair], members: Mapping[NodeId, Endpoints]) -> None:
         """Write the secret, the members, and then the configuration."""
+        self.directory.hide_from_git()
         write_secret(self.directory.path / SECRET, secret)
         try:
             write_members(config.load(self.directory.file, text=text, env={}), members)
@@ -246,7 +248,8 @@ def _check_ports(settings: Config, environment: Mapping[str, str]) -> None:
             )
         if (error := bind_error(host.strip("[]"), int(port))) is not None:
             fix = _FIXES.get(error.errno or 0, f"{error.strerror}; choose another address")
-            raise ConfigError(f"cannot listen on {address}: {fix}")
+            holder = describe_holder(host.strip("[]"), int(port)) if error.errno == errno.EADDRINUSE else ""
+            raise ConfigError(f"cannot listen on {address}: {fix}{holder and f'; {holder}'}")
 
 
 _FIXES = {

@@ -16,15 +16,13 @@ from zraft import config
 from zraft.client.transport.status import Elected
 from zraft.cluster.control import ControlClient, Reply, error_of, listens
 from zraft.cluster.gateways import (
-    addresses,
-    are_open,
     check_gateways,
     describe_unsupervised,
+    is_complete,
     supervised,
-    wait_until_open,
 )
 from zraft.cluster.nodestate import NOT_RESTARTED
-from zraft.cluster.output import LOG_BYTES_MAX, OWN_NAME, BriefPrinter, Prefixer, Printer
+from zraft.cluster.output import LOG_BYTES_MAX, OWN_NAME, BriefPrinter, Prefixer, Printer, QuietPrinter
 from zraft.cluster.ownmachines import check_machines, describe_forgotten, keep, pass_on
 from zraft.cluster.process import with_own_code
 from zraft.cluster.processlog import ProcessLog
@@ -40,7 +38,8 @@ from zraft.cluster.rundirectory import (
     record_control,
 )
 from zraft.cluster.scriptflags import Scripts
-from zraft.cluster.status import ready_text
+from zraft.cluster.scriptnotes import logs_output
+from zraft.cluster.status import electing_line, ready_text
 from zraft.cluster.supervisor import Supervisor
 from zraft.cluster.verdictlines import VerdictLines
 from zraft.config import Config
@@ -50,7 +49,7 @@ from zraft.config.nodelist import has_own_gateway, set_gateways
 from zraft.config.upoptions import Additions
 from zraft.errors import ConfigError, StorageError, Unavailable, ZraftError
 from zraft.files import Lock, LockWatch, Release
-from zraft.hooks import hostloss
+from zraft.hooks import echo, hostloss
 from zraft.logwriter import RotatingFile
 from zraft.namedfiles import is_special
 from zraft.system.clock import boot_ms
@@ -112,7 +111,6 @@ def prepare(options: UpOptions, environment: dict[str, str], confirm: Callable[[
         The options, the configuration or the scripts are invalid, or the cluster is already running.
     """
     _check_options(options)
-    options = options._replace(scripts=options.scripts.absolute())
     environment = _environment(options, environment)
     if options.file is None:
         assert options.directory is not None, "the options name neither a run directory nor a file"
@@ -120,7 +118,7 @@ def prepare(options: UpOptions, environment: dict[str, str], confirm: Callable[[
     settings = load_supervised(options.file, environment)
     if listens(settings.supervisor.control):
         raise ConfigError(already_running(str(options.file)))
-    warnings = check_scripts(settings)
+    warnings = check_scripts(settings, options.scripts.commands)
     check_gateways(settings)
     warnings += _check_machines(settings, options, environment)
     notes = _notes(settings, options, warnings) + _pass_on_flags(options.file, options, environment)
@@ -143,7 +141,7 @@ def _prepare_directory(
         settings = load_supervised(directory.file, environment)
         if reused:
             warnings += _check_machines(settings, options, environment)
-        warnings += check_scripts(settings)
+        warnings += check_scripts(settings, options.scripts.commands)
         if options.http is not None:
             settings = set_gateways(settings, options.http, environment, check_gateways)
         else:
@@ -180,21 +178,28 @@ def next_steps(where: str, *, is_detached: bool) -> tuple[str, ...]:
 
 
 def supervise(
-    launch: Launch, *, log: Path | None = None, process_start_ms: float | None = None, steps: tuple[str, ...] = ()
+    launch: Launch,
+    *,
+    log: Path | None = None,
+    process_start_ms: float | None = None,
+    steps: tuple[str, ...] = (),
+    quiet: bool = False,
 ) -> int:
     """Run the supervisor in this process until the cluster is stopped; return the exit code.
 
-    With `steps`, print only the supervisor's own lines, and these once the cluster is ready. An output that cannot be
-    written does not stop the cluster.
+    With `steps`, leave out the logs of the nodes, and print these lines once the cluster is ready. With `quiet`, print
+    only what the monitor does not. An output that cannot be written does not stop the cluster.
     """
     record_control(launch.lock, launch.settings)
     fd = sys.stdout.fileno()
     names = [node.id for node in launch.settings.nodes]
     prefixer = Prefixer(names, colour=wants_colour(fd, launch.environment))
     output = RotatingFile(log, LOG_BYTES_MAX, (fd, 2)) if log else fd
-    printer = (BriefPrinter if steps else Printer)(output, prefixer)
+    printer = (QuietPrinter if quiet else BriefPrinter if steps else Printer)(output, prefixer)
     for note in launch.notes:
-        printer.plain(note)
+        if not (quiet and note.removeprefix("note: ") in launch.settings.warnings):
+            printer.plain(note)
+    echoes = bool(steps) or not (quiet or log or logs_output(launch.settings))
     if isinstance(printer, BriefPrinter):
         printer.next_steps = steps
         printer.plain(starting_line(launch.settings))
@@ -207,7 +212,7 @@ def supervise(
             supervisor = Supervisor(
                 launch.settings,
                 printer,
-                environment=launch.environment,
+                environment=launch.environment | ({echo.VARIABLE: "1"} if echoes else {}),
                 process_start_ms=process_start_ms,
                 record=processes.add,
                 report=VerdictLines(printer.plain).look if steps and not launch.settings.spans_hosts else None,
@@ -220,8 +225,12 @@ def supervise(
         printer.close(_FLUSH_S)
 
 
-def detach(launch: Launch, *, timeout_s: float, process_start_ms: float) -> str:
+def detach(
+    launch: Launch, *, timeout_s: float, process_start_ms: float, progress: Callable[[str], None] | None = None
+) -> str:
     """Start the supervisor as a separate process; return the line that says that the cluster is ready.
+
+    `progress` gets a line for each step. The first gateway serves by then, and the ports of the others take clients.
 
     Raises
     ------
@@ -234,7 +243,9 @@ def detach(launch: Launch, *, timeout_s: float, process_start_ms: float) -> str:
     try:
         exited = ExitWatch(child.wait)
         with ControlClient.of(settings) as client:
-            reply = client.ask("wait", timeout_s=timeout_s, starting=exited.fileno())
+            if progress and client.ask("answering", timeout_s=timeout_s, starting=exited.fileno()).result:
+                progress(electing_line(settings))
+            reply = client.ask("wait", timeout_s=_left_s(deadline), starting=exited.fileno())
     except Unavailable as error:
         if time.monotonic() < deadline and is_readable(exited.fileno(), patience_s(settings)):
             _raise_logged_error(exited.wait(), log, begin)  # It has exited on its own.
@@ -245,13 +256,20 @@ def detach(launch: Launch, *, timeout_s: float, process_start_ms: float) -> str:
     except BaseException:
         _stop_child(child, settings)
         raise
-    found = _elected(reply)
-    if supervised(settings.nodes):
-        wait_until_open(settings, max(0.0, deadline - time.monotonic()))
-        found = _leader_now(settings) or found  # This has taken seconds, and the leader may have changed.
+    found, gateways = _elected(reply), []
+    if first := supervised(settings.nodes)[:1]:
+        if progress:
+            progress(f"starting the gateway of {first[0].id} ...")
+        with ControlClient.of(settings) as client:
+            gateways = client.ask("gateways", timeout_s=_left_s(deadline)).result
+        found = _leader_now(settings) or found  # The leader may have changed meanwhile.
     seconds = (boot_ms() - process_start_ms) / 1_000
-    lines = [reply.message if found is None else ready_text(settings, found, seconds), *addresses(settings)]
-    return "\n".join(lines if are_open(settings) else [*lines, f"if that lasts, see {log}"])
+    lines = [reply.message if found is None else ready_text(settings, found, seconds), *gateways]
+    return "\n".join(lines if is_complete(gateways) else [*lines, f"if that lasts, see {log}"])
+
+
+def _left_s(deadline: float) -> float:
+    return max(0.0, deadline - time.monotonic())
 
 
 def _elected(reply: Reply) -> Elected | None:
@@ -343,14 +361,14 @@ def _check_machines(settings: Config, options: UpOptions, environment: dict[str,
 def check_text(file: Path, environment: dict[str, str], flags: Scripts, text: str) -> Config:
     """Return the configuration that `file` would have with `text`; raise `ConfigError` if it could not be started."""
     settings = load_supervised(file, Additions(flags.by_key).added_to(environment), text)
-    check_scripts(settings)
+    check_scripts(settings, flags.commands)
     return settings
 
 
 def _environment(options: UpOptions, own: dict[str, str]) -> dict[str, str]:
     """Return the variables of the nodes, still with all flags. A detached supervisor inherits those of its command."""
     inherited, file = Additions.of(own), options.env_file
-    defaults = {"cluster.faults": "enabled", **({} if options.file else packaged_scripts().by_key)}
+    defaults = {"cluster.faults": "enabled", **({} if options.file else packaged_scripts())}
     env_file = inherited.env_file if file is None or is_special(file) else str(file.absolute())
     additions = Additions(options.scripts.by_key or inherited.flags, defaults, env_file)
     return additions.added_to(own | ({} if file is None else config.read_env_file(file)))

@@ -14,6 +14,7 @@ from pathlib import Path
 from typing import BinaryIO, NamedTuple
 
 from zraft import namedfiles
+from zraft.hooks import echo
 from zraft.logwriter import LogWriter, RotatingFile
 from zraft.raft.types import NodeId
 from zraft.text import one_line
@@ -62,7 +63,14 @@ class Printer:
 
     def line(self, name: str, text: str) -> None:
         """Print a line of `name`."""
-        self._writer.write(self._prefixer.line(name, text).encode("utf-8", "replace"))
+        self._writer.write(self._prefixer.line(name, text.removeprefix(echo.MARK)).encode("utf-8", "replace"))
+
+    def event(self, text: str) -> None:
+        """Print a command of the user, or what has happened to the process of a node."""
+        self.line(OWN_NAME, text)
+
+    def progress(self, text: str) -> None:
+        """Take in how far the start has come; among the logs of the nodes, that needs no line."""
 
     def plain(self, text: str) -> None:
         """Print a line without a prefix."""
@@ -78,23 +86,49 @@ class Printer:
 
 
 class BriefPrinter(Printer):
-    """Prints what a person wants to see of a cluster that runs on his terminal: the supervisor's own lines.
+    """Prints what a person wants to see on a terminal: the supervisor's own lines, and those of the user's scripts.
 
-    The lines of the nodes are in their log files.
+    The other lines of the nodes are in their log files.
     """
 
     next_steps: tuple[str, ...] = ()
     """Printed once the cluster is ready."""
 
     def line(self, name: str, text: str) -> None:
-        """Print a line of the supervisor; leave out those of the nodes."""
+        """Print a line of the supervisor or of a script; leave out all others."""
         if name == OWN_NAME:
             self.plain(one_line(text))
+        elif text.startswith(echo.MARK):
+            self.plain(self._prefixer.head(name) + one_line(text.removeprefix(echo.MARK)))
+
+    def progress(self, text: str) -> None:
+        """Print how far the start has come."""
+        self.plain(text)
 
     def ready(self, text: str) -> None:
         """Print that the cluster is ready, and what one can do now."""
         for line in (text, *self.next_steps):
             self.plain(line)
+
+
+class QuietPrinter(Printer):
+    """Prints only what ``zraft monitor --brief`` does not, for a screen that shows both."""
+
+    _is_ready = False
+
+    def line(self, name: str, text: str) -> None:
+        """Print a line of the supervisor; leave out those of the nodes."""
+        if name == OWN_NAME:
+            self.plain(one_line(text))
+
+    def event(self, text: str) -> None:
+        """Print a failure of the start. The monitor may start too late for it, or be ended before it prints."""
+        if not self._is_ready:
+            super().event(text)
+
+    def ready(self, text: str) -> None:
+        """Leave this line, and later events, to the monitor."""
+        self._is_ready = True
 
 
 # -- log files ---------------------------------------------------------------------------------------------------------

@@ -29,13 +29,21 @@ _ERROR_PREFIX = "zraft: "
 class NodeProcess:
     """One process of one node; calls `deliver` with each line of its output.
 
+    The process inherits the descriptors `passed`.
+
     Raises
     ------
     OSError
         The process could not be started.
     """
 
-    def __init__(self, command: Sequence[str], environment: Mapping[str, str], deliver: Callable[[str], None]) -> None:
+    def __init__(
+        self,
+        command: Sequence[str],
+        environment: Mapping[str, str],
+        deliver: Callable[[str], None],
+        passed: Sequence[int] = (),
+    ) -> None:
         self._deliver = deliver
         self._error_lines: deque[str] = deque(maxlen=_ERROR_LINES_KEPT)
         """The newest lines on standard error."""
@@ -44,7 +52,7 @@ class NodeProcess:
         with suppress(OSError):  # Without one, a node in a long call counts as hung.
             self._record = callrecord.create()
         try:
-            self._popen = _start(command, environment, self._record)
+            self._popen = _start(command, environment, self._record, passed)
         except OSError:
             self._close_record()
             raise
@@ -105,11 +113,13 @@ class NodeProcess:
         self._deliver(line)
 
 
-def _start(command: Sequence[str], environment: Mapping[str, str], record: int | None) -> subprocess.Popen[bytes]:
+def _start(
+    command: Sequence[str], environment: Mapping[str, str], record: int | None, passed: Sequence[int]
+) -> subprocess.Popen[bytes]:
     return subprocess.Popen(  # noqa: S603
         command,
         env=environment if record is None else {**environment, callrecord.VARIABLE: str(record)},
-        pass_fds=() if record is None else (record,),
+        pass_fds=passed if record is None else (*passed, record),
         stdin=subprocess.DEVNULL,
         stdout=subprocess.PIPE,
         stderr=subprocess.PIPE,

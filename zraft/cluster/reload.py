@@ -14,6 +14,7 @@ from zraft.config.secret import node_keyring
 from zraft.config.upoptions import Additions
 from zraft.errors import ConfigError
 from zraft.hooks.programs import check_hooks, with_bundled
+from zraft.hooks.shellcheck import check_commands
 
 _AGAIN = "zraft cluster down, then zraft cluster up"
 _KEPT_BY_SUPERVISOR = ("supervisor.control", "log.directory", "storage.directory", "security.secret_file")
@@ -31,9 +32,15 @@ def load_supervised(file: Path, environment: Mapping[str, str], text: str | None
     return config.apply_container_port(settings, settings.nodes[0].id, env=environment)
 
 
-def check_scripts(settings: Config) -> list[str]:
-    """Return the warnings about the scripts; raise `ConfigError` if a node could not run one."""
+def check_scripts(settings: Config, flags: Mapping[str, str] = {}) -> list[str]:
+    """Return the warnings about the scripts; raise `ConfigError` if a node could not run one.
+
+    `flags` is as for `check_commands`.
+    """
     mistakes, warnings = check_hooks(with_bundled(settings))
+    if not mistakes:
+        mistakes, more = check_commands(settings, flags)
+        warnings += more
     if mistakes:
         raise ConfigError(*mistakes)
     return warnings

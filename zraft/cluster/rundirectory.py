@@ -1,7 +1,7 @@
 """The run directory ``.zraft/``, in which `zraft cluster up` creates a cluster without any configuration.
 
 It holds ``cluster.yaml``, ``data/`` and ``log/`` with an entry for each node, the sockets in ``run/``, and a lock that
-prevents a second supervisor. Only its owner can access it (mode 0700).
+prevents a second supervisor. Only its owner can access it (mode 0700), and git ignores it.
 """
 
 import json
@@ -17,10 +17,13 @@ from msgspec.structs import replace
 
 from zraft import config
 from zraft.cluster.scriptflags import Scripts
-from zraft.config import Config
+from zraft.config import Config, Hooks
+from zraft.config.edit import in_one_line
 from zraft.config.environment import read_text
+from zraft.config.hooklist import as_written
 from zraft.config.machinelist import Choice
 from zraft.config.nodelist import NUMBERED, read_node_names
+from zraft.config.upoptions import with_flags
 from zraft.errors import ConfigError
 from zraft.files import Lock, make_directory, replace_text
 from zraft.hooks import bundled
@@ -34,7 +37,8 @@ MEMBERS, SECRET = "members.json", "secret"
 RUNNING = "this cluster is already running"
 _LOCK = "supervisor.lock"
 _DRAFT = f"{FILE}.draft"
-_OWN_ENTRIES = frozenset((FILE, _DRAFT, _LOCK, "data", "log", "run"))
+IGNORE = ".gitignore"
+_OWN_ENTRIES = frozenset((FILE, _DRAFT, _LOCK, IGNORE, f"{IGNORE}.draft", "data", "log", "run"))
 _NAMES = tuple(f"n{number}" for number in range(1, NODES_MAX + 1))
 """Names of the nodes of a new run directory; nodes that are added later may have other names."""
 
@@ -108,12 +112,27 @@ class RunDirectory:
 
     def write(self, text: str) -> None:
         """Create the subdirectories, then the configuration file; without that file the directory holds no cluster."""
+        self.hide_from_git()
         try:
             for name in ("data", "log", "run"):
                 (self.path / name).mkdir(mode=0o700, exist_ok=True)
             replace_text(self.file, text, 0o600)
         except OSError as error:
-            raise ConfigError(f"{self.path}: cannot create a cluster: {error.strerror}: {error.filename}") from error
+            raise self._cannot_create(error) from error
+
+    def hide_from_git(self) -> None:
+        """Keep ``git add`` from taking the secret and the data of a new cluster; never hide a user's own files."""
+        try:
+            names = {name for name in os.listdir(self.path) if not name.startswith((FILE, SECRET, MEMBERS))}
+            if IGNORE not in names and names <= {*_OWN_ENTRIES, "lost+found"}:
+                replace_text(
+                    self.path / IGNORE, "# Created by zraft: secrets and data do not belong in git.\n*\n", 0o644
+                )
+        except OSError as error:
+            raise self._cannot_create(error) from error
+
+    def _cannot_create(self, error: OSError) -> ConfigError:
+        return ConfigError(f"{self.path}: cannot create a cluster: {error.strerror}: {error.filename}")
 
     def is_generated(self, scripts: Scripts) -> bool:
         """Return whether the user has set nothing in the file but state machines and these scripts."""
@@ -223,11 +242,10 @@ def already_running(where: str) -> str:
     return f"{where}: {RUNNING}; see zraft cluster status, or stop it with zraft cluster down"
 
 
-def packaged_scripts() -> Scripts:
-    """Return the scripts that come with zraft."""
-    places = (bundled.DIRECTORY / name for name in ("leader.sh", "follower.sh"))
-    leader, follower = (place if place.is_file() else None for place in places)
-    return Scripts(leader, follower)
+def packaged_scripts() -> dict[str, str]:
+    """Return the paths of the scripts that come with zraft, by their keys in the configuration."""
+    places = {f"hooks.{event}": bundled.DIRECTORY / f"{event}.sh" for event in ("leader", "follower")}
+    return {key: str(place) for key, place in places.items() if place.is_file()}
 
 
 def _configuration(names: tuple[NodeId, ...], cluster_id: str, scripts: Scripts) -> str:
@@ -249,8 +267,7 @@ def _configuration(names: tuple[NodeId, ...], cluster_id: str, scripts: Scripts)
 
 def places_and_scripts(scripts: Scripts) -> list[str]:
     """Return the last lines of the configuration in a run directory."""
-    leader = json.dumps(str(scripts.leader))
-    leader = f"{{run: {leader}, mode: {scripts.mode}}}" if scripts.mode else leader
+    given = with_flags(Hooks(), scripts.by_key).scripts()
     return [
         "storage:",
         "  directory: data",
@@ -259,7 +276,11 @@ def places_and_scripts(scripts: Scripts) -> list[str]:
         "supervisor:",
         "  control: ipc://run/supervisor.sock",
         "# Without entries here, `zraft cluster up` runs the scripts that come with zraft; /usr/bin/true does nothing.",
-        "hooks:" if any(scripts) else "# hooks:",
-        f"  leader: {leader}" if scripts.leader else "#   leader: /path/to/a/program",
-        f"  follower: {json.dumps(str(scripts.follower))}" if scripts.follower else "#   follower: /path/to/a/program",
+        "hooks:" if given else "# hooks:",
+        *(
+            f"  {event}: {in_one_line(as_written(given[event]))}"
+            if event in given
+            else f"#   {event}: /path/to/a/program"
+            for event in ("leader", "follower")
+        ),
     ]

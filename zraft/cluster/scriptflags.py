@@ -1,71 +1,151 @@
-"""``--leader-script``, ``--follower-script`` and ``--leader-mode``: a run directory keeps them in its file."""
+"""The flags for scripts, from the text that was typed to the file of a run directory, which keeps them.
+
+They are ``--leader-script``, ``--follower-script``, ``--leader-mode`` and ``--script-env-file``.
+"""
 
 import os
 import shlex
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from pathlib import Path
+from shutil import which
 from typing import NamedTuple
 
 from zraft import config
-from zraft.config.hooklist import set_programs
+from zraft.config import HookCheck, HookProgram, Hooks
+from zraft.config.hooklist import save_flags
 from zraft.config.loading import load_file_alone
-from zraft.config.upoptions import FLAGS, LEADER_MODE, Additions
+from zraft.config.upoptions import ENV_FILE, FLAGS, LEADER_MODE, NONE, Additions, Command, command_line, with_flags
+from zraft.errors import ConfigError
+from zraft.hooks.shellwords import is_plain_word
+
+Script = Path | Command | str
+"""A file, a command line, or `NONE`."""
 
 
 class Scripts(NamedTuple):
-    """The leader and the follower script, and the mode of the first; None for what is not given."""
+    """The leader and the follower script, the mode of the first, and their variables; None for what is not given."""
 
-    leader: Path | None = None
-    follower: Path | None = None
+    leader: Script | None = None
+    follower: Script | None = None
     mode: str | None = None
+    env_file: Path | str | None = None
+    """A file, or `NONE`."""
 
-    def absolute(self) -> "Scripts":
-        """Return the same with absolute paths."""
-        leader, follower = (path and Path(os.path.abspath(path)) for path in (self.leader, self.follower))
-        return Scripts(leader, follower, self.mode)
+    @classmethod
+    def of(cls, leader: str | None, follower: str | None, mode: str | None, env_file: str | None) -> "Scripts":
+        """Return what the texts of the flags mean in the working directory; raise `ConfigError` if nothing."""
+        return cls(
+            None if leader is None else _script(leader, "--leader-script"),
+            None if follower is None else _script(follower, "--follower-script"),
+            mode,
+            None if env_file is None else NONE if _is_none(env_file) else Path(env_file),
+        )
 
     @property
-    def by_key(self) -> dict[str, str]:
-        """What is given, by its key in the configuration."""
-        return {key: str(value) for key, value in zip(FLAGS, self, strict=True) if value is not None}
+    def by_key(self) -> dict[str, str | Command]:
+        """What is given, by its key in the configuration; paths are absolute."""
+        return {key: _plain(value) for key, value in zip(FLAGS, self, strict=True) if value is not None}
+
+    @property
+    def commands(self) -> dict[str, str]:
+        """The flags that give a command line, by event."""
+        return {key.split(".")[1]: FLAGS[key] for key, value in self.by_key.items() if isinstance(value, Command)}
 
     @property
     def words(self) -> str:
         """The flags for a command line, each after a blank."""
-        return "".join(f" {FLAGS[key]} {shlex.quote(value)}" for key, value in self.by_key.items())
+        return "".join(f" {FLAGS[key]} {shlex.quote(_typed(value))}" for key, value in self.by_key.items())
 
     def save(self, file: Path) -> tuple[str, ...]:
-        """Write the scripts into a configuration file, if its format allows that.
-
-        Returns a note for each script whose arguments are dropped.
-        """
+        """Write the scripts into a configuration file, if its format allows that; return notes on what is dropped."""
         if not any(self):
             return ()
-        paths = {event: path for event, path in (("leader", self.leader), ("follower", self.follower)) if path}
         before = load_file_alone(str(file)).hooks
-        is_saved = set_programs(file, paths, self.mode and str(self.mode))
-        return tuple(
-            f"note: {event} script: {path} replaces {shlex.join(old.run)} in {file}"
-            for event, path in paths.items()
-            if is_saved and (old := before.program(event)) and old.run[1:] and old.run[0] != str(path)
-        )
+        if not save_flags(file, self.by_key):
+            return ()
+        after = with_flags(before, self.by_key)
+        notes = (*(f"{each} in {file}" for each in _losses(before, after)), *_without_variables(before, after))
+        return tuple(f"note: {each}" for each in notes)
 
     def unkept(self, file: Path, environment: Mapping[str, str]) -> dict[str, str]:
         """Return a note, by key, for each flag that a start without flags would not follow."""
         if not any(self):
             return {}
         plain, notes = config.load(file, env=Additions().added_to(environment)), {}
+        hooks = plain.hooks
         for key, value in self.by_key.items():
-            event = key.split(".")[1]
-            program = plain.hooks.program(event)
-            words = () if program is None else (program.mode or "none",) if key == LEADER_MODE else program.run
-            if words[:1] != (value,):
-                what, other = "mode" if key == LEADER_MODE else "script", shlex.join(words) or "none"
-                variable = plain.origins.get(f"hooks.{event}")
-                why = (
-                    f"but without the flag, {variable} beats the file, and"
-                    if variable
-                    else f"for this start only; {file}"
-                )
-                notes[key] = f"note: {event} {what}: {value}, {why} names {other}"
+            before, hooks = hooks.scripts(), with_flags(hooks, {key: value})
+            changed = [event for event in before | hooks.scripts() if before.get(event) != hooks.scripts().get(event)]
+            if not changed:
+                continue
+            what, other = _setting(key, plain.hooks.scripts().get(changed[0]))
+            variable = plain.origins.get(f"hooks.{changed[0]}")
+            why = (
+                f"but without the flag, {variable} beats the file, and" if variable else f"for this start only; {file}"
+            )
+            notes[key] = f"note: {what}: {_typed(value)}, {why} names {other or NONE}"
         return notes
+
+
+def _script(text: str, flag: str) -> Script:
+    """Return what a flag names. A file comes first, then a path that lacks its file; all else is for the shell."""
+    if _is_none(text):
+        return NONE
+    if not text.strip():
+        raise ConfigError(f"{flag}: is empty; give a file, a command, or {NONE} to remove the script")
+    is_word = is_plain_word(text)
+    hides_program = is_word and os.path.isdir(text) and which(text)
+    if (os.path.lexists(text) and not hides_program) or (is_word and "/" in text):
+        return Path(text)
+    command = Command(text, os.getcwd())
+    if any("\ud800" <= each <= "\udfff" for each in "".join(command)):
+        raise ConfigError(f"{flag}: the command or this directory's name is not UTF-8; put the command into a file")
+    return command
+
+
+def _is_none(text: str) -> bool:
+    return text == NONE and not os.path.isfile(text)
+
+
+def _plain(value: Script) -> str | Command:
+    return value if isinstance(value, Command) else os.path.abspath(value) if isinstance(value, Path) else str(value)
+
+
+def _typed(value: str | Command) -> str:
+    return value.line if isinstance(value, Command) else value
+
+
+def _shown(script: HookProgram | HookCheck) -> str:
+    return command_line(script) or shlex.join(script.run)
+
+
+def _setting(key: str, script: HookProgram | HookCheck | None) -> tuple[str, str | None]:
+    """Return the name of what a flag sets, and the value that `script` has for it."""
+    if key == ENV_FILE:
+        return "env_file of the scripts", None if script is None else script.env_file
+    if key == LEADER_MODE:
+        return "leader mode", script.mode if isinstance(script, HookProgram) else None
+    return f"{key.removeprefix('hooks.')} script", None if script is None else _shown(script)
+
+
+def _losses(before: Hooks, after: Hooks) -> Iterator[str]:
+    """Yield what flags take from the saved scripts, apart from a plain path that another script replaces."""
+    for event, old in before.scripts().items():
+        new = after.scripts().get(event)
+        if new is None:
+            yield f"{event} script: {_shown(old)} is no longer"
+            continue
+        if old.run[1:] and new.run != old.run:
+            yield f"{event} script: {_shown(new)} replaces {_shown(old)}"
+        for name in ("cwd", "env_file"):
+            if (was := getattr(old, name, None)) not in (None, now := getattr(new, name, None)):
+                yield f"{event} script: {name}: {now or NONE} replaces {was}"
+
+
+def _without_variables(before: Hooks, after: Hooks) -> Iterator[str]:
+    """Yield a line for each added script that lacks the `env_file` of an earlier one."""
+    scripts = after.scripts()
+    shared = next((each.env_file for each in scripts.values() if each.env_file), None)
+    for event, script in scripts.items():
+        if shared and script.env_file is None and event not in before.scripts():
+            yield f"the {event} script does not get the variables of {shared}; for that, repeat --script-env-file"

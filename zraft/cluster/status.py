@@ -198,6 +198,12 @@ def _row(node: ManagedNode, status: Status | None, leader: Status | None) -> dic
     }
 
 
+def electing_line(config: Config) -> str:
+    """Return the progress of a start once the nodes of this host answer."""
+    count = len(config.nodes)
+    return f"{f'all {count} nodes run' if count > 1 else f'{config.nodes[0].id} runs'}; waiting for a leader ..."
+
+
 def ready_text(config: Config, found: Elected, seconds: float) -> str:
     """Return the line that says that the nodes of a configuration are ready, whether they are all or not."""
     if config.spans_hosts:

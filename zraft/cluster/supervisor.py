@@ -16,7 +16,7 @@ from zraft.client.observe.verdict import ProcessState, Verdict, judge
 from zraft.client.transport.status import Elected, leading
 from zraft.cluster import status
 from zraft.cluster.commands import Task, steps
-from zraft.cluster.control import ControlServer, ReceivedRequest
+from zraft.cluster.control import QUESTIONS, ControlServer, ReceivedRequest
 from zraft.cluster.gateways import Announcement, Gateways, gateway_command
 from zraft.cluster.nodestate import Backoff, ManagedNode, State
 from zraft.cluster.output import OWN_NAME, Printer
@@ -105,7 +105,11 @@ class Supervisor:
         self._random = random or Random()  # noqa: S311 - jitter
         self.nodes: dict[NodeId, ManagedNode] = {}
         self._gateways = Gateways(self._spawn_gateway, self._log, self._random)
+        self._listeners: set[int] = set()
+        """The sockets of the gateways that the poller has."""
         self._announcement: Announcement | None = None
+        self._have_answered = False
+        """Whether all nodes have answered at least once."""
         self.set_config(config)
 
     def run(self) -> int:
@@ -156,6 +160,14 @@ class Supervisor:
         if self.config.spans_hosts:
             return status.followed_leader(self.nodes, self._statuses())
         return status.ready_leader(self.nodes, self._statuses())
+
+    def have_answered(self) -> bool:
+        """Return whether the start is past the loading of the nodes."""
+        return self._have_answered or self._ready
+
+    def gateway_lines(self) -> tuple[list[str], bool]:
+        """Return where the gateways listen, and whether the first one serves or all have failed."""
+        return self._gateways.lines(), self._gateways.is_settled
 
     def diagnosis(self) -> str:
         """Return why the cluster is not ready."""
@@ -219,6 +231,7 @@ class Supervisor:
     # -- one turn of the loop ------------------------------------------------------------------------------------------
 
     def _turn(self, wakeup: Wakeup) -> None:
+        self._poll_listeners()
         timeout_ms = self._timeout_ms()
         events = dict(self._poller.poll(math.ceil(timeout_ms)))
         before_ms, self._now_ms = self._now_ms, boot_ms()
@@ -228,6 +241,7 @@ class Supervisor:
         self._read_output(events)
         self._reap()
         self._read_statuses()
+        self._report_answers()
         for number in wakeup.read():
             if number in _STOP_SIGNALS:
                 self._handle_stop_signal(number)
@@ -236,13 +250,22 @@ class Supervisor:
         self._report_readiness()
         self._advance_tasks()
 
+    def _poll_listeners(self) -> None:
+        """Let a client wake the loop when it connects to a gateway that is not started yet."""
+        wanted = self._gateways.listeners
+        for fd in self._listeners - wanted - self._streams.keys():  # A new pipe may have got its number.
+            self._poller.unregister(fd)
+        for fd in wanted - self._listeners:
+            self._poller.register(fd, zmq.POLLIN)
+        self._listeners = wanted
+
     def _timeout_ms(self) -> float:
         due = [self._now_ms + SLOW_MS, self._status_poller.deadline_ms(node.id for node in self._polled_nodes())]
         due += [node.deadline_ms for node in self.nodes.values() if node.deadline_ms is not None]
         due += [task.deadline_ms for task in self._tasks]
         if self._shutdown is not None:
             due.append(self._shutdown.deadline_ms)
-        if self._runs_gateways:
+        if self.have_answered():
             due.append(self._gateways.deadline_ms)
         if self._announcement is not None and self._shutdown is None:
             due.append(self._announcement.deadline_ms)
@@ -317,8 +340,8 @@ class Supervisor:
 
     def _start_task(self, received: ReceivedRequest) -> None:
         request = received.request
-        if request.verb not in ("status", "wait"):
-            self._log(f"command: {request.verb} {request.node or ''}".rstrip())
+        if request.verb not in QUESTIONS:
+            self._printer.event(f"command: {request.verb} {request.node or ''}".rstrip())
         try:
             self._tasks.append(Task(received, steps(self, request)))
         except ZraftError as error:
@@ -330,7 +353,7 @@ class Supervisor:
                 node.tick(self._now_ms)
         if self._shutdown is not None:
             self._shutdown.tick(self._now_ms, has_children=self._has_children)
-        elif self._runs_gateways:
+        elif self.have_answered():
             self._gateways.tick(self._now_ms)
             self._announce_gateways()
         for node in self._polled_nodes():
@@ -338,16 +361,14 @@ class Supervisor:
 
     def _announce_gateways(self) -> None:
         if self._announcement is not None:
-            for line in self._announcement.lines(self.config, self._gateways.failures, self._now_ms):
+            for line in self._announcement.lines(self._gateways, self._now_ms):
                 self._printer.plain(line)
 
-    @property
-    def _runs_gateways(self) -> bool:
-        """Whether gateways should run: once the cluster is ready, since starting nodes need the processor.
-
-        On several hosts, an answer of the local node is enough: the others may stay down for long.
-        """
-        return self._ready or (self.config.spans_hosts and any(node.answered for node in self.nodes.values()))
+    def _report_answers(self) -> None:
+        """Note when all nodes run. Until then they need the processor; gateways may load during the election."""
+        if not self.have_answered() and all(node.answered for node in self.nodes.values()):
+            self._have_answered = True
+            self._printer.progress(status.electing_line(self.config))
 
     def _report_readiness(self) -> None:
         """Print once that the cluster is ready, or log why it is not.
@@ -368,6 +389,7 @@ class Supervisor:
             seconds = (self._now_ms - self._born_ms) / 1_000
             self._printer.ready(ready_text(self.config, found, seconds))
             self._announcement = Announcement(self._now_ms)
+            self._announce_gateways()
         elif all(node.state is State.FAILED for node in self.nodes.values()):
             self._exit_code = next(iter(self.nodes.values())).exit_code or 1
             self._log("all nodes have failed; stopping")
@@ -400,14 +422,14 @@ class Supervisor:
             Backoff(limits.backoff_lower_ms, limits.backoff_upper_ms, self._random),
             hung_after_ms=limits.hung_after_ms,
             stop_ms=self.config.hooks.stopping_ms + STOP_MARGIN_MS,
-            log=self._log,
+            log=self._printer.event,
             record=partial(self._record, node_id),
         )
 
     def _spawn(self, node_id: NodeId) -> NodeProcess:
         if self.nodes[node_id].exit_code is not None:
             self._follow_file(self.nodes[node_id])
-        process = self._run(self._command(self.config, node_id), node_id)
+        process = self._run(self._command(self.config, node_id), partial(self._printer.line, node_id))
         self._status_poller.connect(node_id, self._now_ms)
         return process
 
@@ -420,12 +442,18 @@ class Supervisor:
         node.set_limits(self.config.supervisor, self.config.hooks.stopping_ms + STOP_MARGIN_MS)
         self._gateways.renew(node.id)
 
-    def _spawn_gateway(self, node_id: NodeId) -> NodeProcess:
-        return self._run(gateway_command(self.config, node_id), f"{node_id} http")
+    def _spawn_gateway(self, node_id: NodeId, listener: int | None) -> NodeProcess:
+        def deliver(line: str) -> None:
+            self._gateways.handle_output(node_id, line)
+            self._printer.line(f"{node_id} http", line)
 
-    def _run(self, command: list[str], name: str) -> NodeProcess:
-        """Start a process; print its output with `name` before each line."""
-        process = NodeProcess(command, self.environment, partial(self._printer.line, name))
+        return self._run(
+            gateway_command(self.config, node_id, listener), deliver, *([] if listener is None else [listener])
+        )
+
+    def _run(self, command: list[str], deliver: Callable[[str], None], *passed: int) -> NodeProcess:
+        """Start a process that inherits the descriptors `passed`; `deliver` gets each line of its output."""
+        process = NodeProcess(command, self.environment, deliver, passed)
         for stream in process.streams:
             self._streams[stream.fd] = stream
             self._poller.register(stream.fd, zmq.POLLIN)

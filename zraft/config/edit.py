@@ -19,6 +19,8 @@ from zraft.files import keep_owner, replace_text, why_unwritable
 
 _PLAIN_KEY = re.compile(r"(?!(?:yes|no|on|off|true|false|null)$)[a-z][a-z_]*")
 """YAML reads such a key as text without quotes."""
+_NOT_LITERAL = re.compile(r"[\x7f-\x9f\u2028\u2029\ud800-\udfff\ufeff\ufffe\uffff]")
+"""JSON leaves these characters as they are, but YAML refuses them or takes them for line breaks."""
 _COMMENT = re.compile(r"#[^\r\n]*")
 _REST_OF_LINE = re.compile(r"[^\r\n]*")
 
@@ -124,7 +126,7 @@ class _Source:
             at = self._line_end(self._end(node))
             self._text = self._insert(at, _block(value), self._key.start_mark.column + 2)
             return self._replace(self._key.end_mark.index, self._end(node), ":")
-        return self._replace(self._key.end_mark.index, self._end(node), f": {_flow(value)}")
+        return self._replace(self._key.end_mark.index, self._end(node), f": {in_one_line(value)}")
 
     def remove(self) -> str:
         begin, end = (self._key or self._node).start_mark.index, self._end(self._node)
@@ -145,11 +147,11 @@ class _Source:
         if getattr(node, "flow_style", False):
             at = self._end(_children(node)[-1]) if node.value else node.start_mark.index + 1
             gap = " " * self._text.endswith(":", 0, at)  # After a key without a value.
-            return self._replace(at, at, f"{gap}{', ' * bool(node.value)}{_flow(entry)[1:-1]}")
+            return self._replace(at, at, f"{gap}{', ' * bool(node.value)}{in_one_line(entry)[1:-1]}")
         if isinstance(node, yaml.SequenceNode):
             dash = self._syntax.rindex("-", 0, node.value[0].start_mark.index)
             return self._insert(
-                self._line_end(self._end(node)), [f"- {_flow(entry[0])}"], dash - self._line_start(dash)
+                self._line_end(self._end(node)), [f"- {in_one_line(entry[0])}"], dash - self._line_start(dash)
             )
         column = node.start_mark.column if isinstance(node, yaml.MappingNode) else 0
         if self._parent is not None or column or "\n..." in self._syntax:
@@ -214,10 +216,13 @@ def _key(key: str) -> str:
     return key if _PLAIN_KEY.fullmatch(key) else json.dumps(key)
 
 
-def _flow(value: Any) -> str:
+def in_one_line(value: Any) -> str:
+    """Return a value as YAML in flow style."""
     if isinstance(value, dict):
-        return "{" + ", ".join(f"{_key(key)}: {_flow(each)}" for key, each in value.items()) + "}"
-    return f"[{', '.join(map(_flow, value))}]" if isinstance(value, list) else json.dumps(value, ensure_ascii=False)
+        return "{" + ", ".join(f"{_key(key)}: {in_one_line(each)}" for key, each in value.items()) + "}"
+    if isinstance(value, list):
+        return f"[{', '.join(map(in_one_line, value))}]"
+    return _NOT_LITERAL.sub(lambda found: f"\\u{ord(found[0]):04x}", json.dumps(value, ensure_ascii=False))
 
 
 def _block(pairs: dict[str, Any]) -> list[str]:
@@ -226,5 +231,5 @@ def _block(pairs: dict[str, Any]) -> list[str]:
         if isinstance(value, dict):
             lines += [f"{_key(key)}:", *(f"  {line}" for line in _block(value))]
         else:
-            lines.append(f"{_key(key)}: {_flow(value)}")
+            lines.append(f"{_key(key)}: {in_one_line(value)}")
     return lines

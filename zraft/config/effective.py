@@ -8,7 +8,7 @@ from typing import Any
 import msgspec
 
 from zraft.config.environment import read_env_file, read_text
-from zraft.config.schema import HOOK_EVENTS, OPTIONS, SHARED_SECTIONS, Config, HookCheck, HookProgram
+from zraft.config.schema import OPTIONS, PROGRAMS, SHARED_SECTIONS, Config, HookCheck, HookProgram
 from zraft.config.upoptions import DEFAULT_OF_UP
 from zraft.config.yamlreader import Place, read
 from zraft.errors import ConfigError
@@ -19,7 +19,6 @@ SHARED_KEYS = tuple(key for key in OPTIONS if key.partition(".")[0] in SHARED_SE
 """The options that ``zraft init`` saves and ``zraft join`` copies."""
 MUST_AGREE = (*SHARED_KEYS, "cluster.name", "discovery.expect", "discovery.remove_after_ms")
 """If nodes differ in one of these, the cluster changes its behavior at a failover."""
-_PROGRAMS = (*HOOK_EVENTS, "check")
 _CHECKSUM_DIGITS = 5
 """Enough to notice an edit, and too few to identify a password."""
 
@@ -113,7 +112,7 @@ def _values(config: Config, node: NodeId | None) -> Iterator[tuple[str, Place, A
     for key in OPTIONS:
         section, _, name = key.partition(".")
         value = getattr(getattr(config, section), name)
-        if section == "hooks" and name in _PROGRAMS:
+        if section == "hooks" and name in PROGRAMS:
             yield from _program_values(name, HookProgram((value,)) if isinstance(value, str) else value)
             if name != "check" and (on_failure := config.hooks.on_failure_of(name)):
                 yield f"{key}.on_failure", (section, name, "on_failure"), on_failure

@@ -1,20 +1,20 @@
-"""Writes the flags for scripts into a configuration file. Each changes only the key that it names."""
+"""Writes the flags for scripts into a configuration file. Each changes only the keys that it names."""
 
-from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
 
-from zraft.config.edit import UnusualLayout, rewrite, with_value
+from zraft.config.edit import UnusualLayout, rewrite, with_value, without
 from zraft.config.environment import read_text
 from zraft.config.loading import load_file_alone
+from zraft.config.schema import HookCheck, HookProgram
+from zraft.config.upoptions import Flags, with_flags
 from zraft.config.yamlreader import read
 
+_Script = HookProgram | HookCheck
 
-def set_programs(file: Path, programs: Mapping[str, Path], mode: str | None = None) -> bool:
-    """Write the programs into the file; return False if its format does not allow that, and leave the file as it is.
 
-    `file` must be a valid configuration. `programs` has an absolute path for each event, such as ``leader``; an
-    unchanged path keeps its arguments. `mode` is the mode of the leader script; None keeps it.
+def save_flags(file: Path, flags: Flags) -> bool:
+    """Write the flags into a valid file; return False if its format does not allow that, and leave the file as it is.
 
     Raises
     ------
@@ -22,17 +22,13 @@ def set_programs(file: Path, programs: Mapping[str, Path], mode: str | None = No
         The file cannot be read or written.
     """
     hooks = load_file_alone(str(file)).hooks
+    old, new = hooks.scripts(), with_flags(hooks, flags).scripts()
     text = before = read_text(file, "the configuration")
     try:
-        for event, path in programs.items():
-            if (old := hooks.program(event)) is None or old.run[0] != str(path):
-                is_map = isinstance(_written(text, event), dict)
-                text = with_value(text, ("hooks", event, "run") if is_map else ("hooks", event), str(path))
-        leader = _written(text, "leader")
-        if mode is not None and isinstance(leader, dict):
-            text = with_value(text, ("hooks", "leader", "mode"), mode)
-        elif mode is not None and leader is not None:
-            text = with_value(text, ("hooks", "leader"), {"run": leader, "mode": mode})
+        for event, script in new.items():
+            text = _with_script(text, event, old.get(event), script)
+        for event in old.keys() - new.keys():
+            text = without(text, ("hooks",) if [*_section(text)] == [event] else ("hooks", event))
     except UnusualLayout:
         return False
     if text != before:
@@ -40,5 +36,30 @@ def set_programs(file: Path, programs: Mapping[str, Path], mode: str | None = No
     return True
 
 
-def _written(text: str, event: str) -> Any:
-    return ((read(text).value or {}).get("hooks") or {}).get(event)
+def as_written(script: _Script) -> Any:
+    """Return a script in the shortest form of the file: a path, or a map without defaults."""
+    fields = _changes(type(script)(()), script)
+    return fields["run"] if fields == {"run": script.run[0]} else fields
+
+
+def _with_script(text: str, event: str, old: _Script | None, new: _Script) -> str:
+    if old == new:
+        return text
+    written = _section(text).get(event)
+    if old is None or not isinstance(written, dict):
+        keeps_path = old is not None and old.run == new.run  # It may be a relative one.
+        return with_value(text, ("hooks", event), as_written(new) | {"run": written} if keeps_path else as_written(new))
+    for name, value in _changes(old, new).items():
+        place = ("hooks", event, name)
+        text = without(text, place) if value is None else with_value(text, place, value)
+    return text
+
+
+def _changes(old: _Script, new: _Script) -> dict[str, Any]:
+    """Return the fields of `new` that differ, as a file has them."""
+    found = {name: getattr(new, name) for name in new.__struct_fields__ if getattr(new, name) != getattr(old, name)}
+    return found | ({"run": [*new.run] if new.run[1:] else new.run[0]} if "run" in found else {})
+
+
+def _section(text: str) -> dict[str, Any]:
+    return (read(text).value or {}).get("hooks") or {}

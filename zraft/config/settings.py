@@ -14,7 +14,7 @@ import msgspec
 
 from zraft.config import endpoints
 from zraft.config.environment import PREFIX, nearest
-from zraft.config.schema import HOOK_EVENTS, OPTIONS, RETRIED_EVENTS, SECTIONS, Config, HookCheck, HookProgram, Node
+from zraft.config.schema import OPTIONS, PROGRAMS, RETRIED_EVENTS, SECTIONS, Config, HookCheck, HookProgram, Node
 from zraft.config.typos import is_misplaced, may_affect_connection
 from zraft.config.yamlreader import Place, missing_space, read
 from zraft.keys import is_secret
@@ -33,7 +33,7 @@ _DOTTED = r"[^\W\d]\w*(?:\.[^\W\d]\w*)*"
 CLASS_PATH = re.compile(f"{_DOTTED}:{_DOTTED}")
 _CHECK = "hooks.check"
 _LEADER = "hooks.leader"
-_PROGRAM_KEYS = frozenset((*(f"hooks.{event}" for event in HOOK_EVENTS), _CHECK))
+_PROGRAM_KEYS = frozenset(f"hooks.{event}" for event in PROGRAMS)
 """Options whose value is a program."""
 _RETRIED = tuple(f"hooks.{event}" for event in RETRIED_EVENTS)
 _ONLY_FOR = {"mode": (_LEADER,), "on_failure": (_LEADER, *_RETRIED)}

@@ -6,26 +6,46 @@ from a restart.
 
 import json
 from collections.abc import Mapping
-from pathlib import Path
 from typing import NamedTuple
 
-import msgspec
+from msgspec.structs import replace
 
-from zraft.config.schema import HookProgram
-from zraft.config.settings import Layer, Settings
+from zraft.config.schema import PROGRAMS, HookCheck, HookProgram, Hooks
+from zraft.config.settings import Settings
 
 VARIABLE = "_ZRAFT_UP"
 DEFAULT_OF_UP = "default of zraft cluster up"
 """The origin of such a default."""
-LEADER_MODE = "hooks.leader.mode"
-FLAGS = {"hooks.leader": "--leader-script", "hooks.follower": "--follower-script", LEADER_MODE: "--leader-mode"}
+LEADER_MODE, ENV_FILE = "hooks.leader.mode", "hooks.*.env_file"
+FLAGS = {
+    "hooks.leader": "--leader-script",
+    "hooks.follower": "--follower-script",
+    LEADER_MODE: "--leader-mode",
+    ENV_FILE: "--script-env-file",
+}
+"""The flags for scripts by the key that each sets, in the order in which they are applied."""
+NONE = "none"
+"""The value that removes a script or an `env_file`. Paths are absolute here, so none is mistaken for it."""
+SHELL = ("/bin/sh", "-c")
+
+
+class Command(NamedTuple):
+    """A command line for the shell, and the directory in which it was typed."""
+
+    line: str
+    cwd: str
+
+
+Flags = Mapping[str, str | Command]
+"""Values by the keys of `FLAGS`."""
+Hook = str | HookProgram | HookCheck | None
 
 
 class Additions(NamedTuple):
     """The defaults and flags of one ``zraft cluster up``."""
 
-    flags: Mapping[str, str] = {}
-    """Values by the keys of `FLAGS`. They beat variables."""
+    flags: Mapping[str, str | Command] = {}
+    """They beat variables."""
     defaults: Mapping[str, str] = {}
     """Values of options that nothing else sets."""
     env_file: str | None = None
@@ -34,20 +54,27 @@ class Additions(NamedTuple):
     @classmethod
     def of(cls, env: Mapping[str, str]) -> "Additions":
         """Return the additions that an environment carries."""
-        return cls(*json.loads(env.get(VARIABLE) or "[]"))
+        found = cls(*json.loads(env.get(VARIABLE) or "[]"))
+        flags = {key: value if isinstance(value, str) else Command(*value) for key, value in found.flags.items()}
+        return found._replace(flags=flags)
 
     def added_to(self, env: Mapping[str, str]) -> dict[str, str]:
         """Return an environment that carries these additions, and no others."""
         return {**env, VARIABLE: json.dumps(self)}
 
     def put_flags(self, settings: Settings) -> None:
-        """Set what the flags say. A script that has this path already keeps its arguments."""
+        """Set what the flags say."""
         for key, value in self.flags.items():
-            before = settings.values.get(key)
-            if key == LEADER_MODE:
-                _put_mode(settings, value)
-            elif not (isinstance(before, HookProgram) and before.run[0] == value):
-                settings.put(key, value, Layer(FLAGS[key], Path("/"), strict=False))
+            hooks = Hooks(**{event: settings.values[f"hooks.{event}"] for event in PROGRAMS})
+            changed = set_by(key, value, hooks)
+            if not changed and value != NONE:
+                script = "leader script" if key == LEADER_MODE else "script"
+                settings.mistakes.append(f"{FLAGS[key]}: there is no {script}; add --leader-script")
+            for event, hook in changed.items():
+                settings.values[f"hooks.{event}"] = hook
+                settings.origins[key.replace("*", event)] = FLAGS[key]
+            if isinstance(value, Command):
+                settings.origins[f"{key}.cwd"] = FLAGS[key]
 
     def put_defaults(self, settings: Settings) -> None:
         """Set the options that still have no value."""
@@ -56,11 +83,38 @@ class Additions(NamedTuple):
                 settings.values[key], settings.origins[key] = value, DEFAULT_OF_UP
 
 
-def _put_mode(settings: Settings, mode: str) -> None:
-    leader = settings.values["hooks.leader"]
-    if leader is None:
-        settings.mistakes.append("--leader-mode: there is no leader script; add --leader-script")
-        return
-    program = HookProgram((leader,)) if isinstance(leader, str) else leader
-    settings.values["hooks.leader"] = msgspec.structs.replace(program, mode=mode)
-    settings.origins[LEADER_MODE] = FLAGS[LEADER_MODE]
+def with_flags(hooks: Hooks, flags: Flags) -> Hooks:
+    """Return the hooks as the flags leave them."""
+    for key, value in flags.items():
+        hooks = replace(hooks, **set_by(key, value, hooks))
+    return hooks
+
+
+def set_by(key: str, value: str | Command, hooks: Hooks) -> dict[str, Hook]:
+    """Return the hooks that one flag sets, by event. It changes only the fields that it names."""
+    scripts = hooks.scripts()
+    if key == ENV_FILE:
+        return {event: replace(each, env_file=None if value == NONE else value) for event, each in scripts.items()}
+    if key == LEADER_MODE:
+        return {"leader": replace(scripts["leader"], mode=value)} if "leader" in scripts else {}
+    event = key.removeprefix("hooks.")
+    return {event: _with_script(getattr(hooks, event), value)}
+
+
+def _with_script(before: str | HookProgram | None, script: str | Command) -> Hook:
+    if script == NONE:
+        return None
+    if isinstance(script, Command):
+        kept = before if isinstance(before, HookProgram) else HookProgram(())
+        return replace(kept, run=(*SHELL, script.line), cwd=script.cwd)
+    if not isinstance(before, HookProgram):
+        return script
+    if before.run[0] == script:
+        return before  # With its arguments.
+    # The directory of a command belongs to that command.
+    return replace(before, run=(script,), cwd=None if command_line(before) else before.cwd)
+
+
+def command_line(program: HookProgram | HookCheck) -> str | None:
+    """Return the command line that a hook passes to the shell; None if it runs another program."""
+    return program.run[2] if program.run[:2] == SHELL and program.run[2:] else None

@@ -2,6 +2,7 @@
 
 import asyncio
 import contextlib
+import errno
 import functools
 import logging
 import signal
@@ -34,18 +35,11 @@ from zraft.gateway.settings import Settings
 from zraft.gateway.tls import Tls
 from zraft.gateway.tlsconnection import TlsConnection
 from zraft.raft.types import NodeId
-from zraft.system import journal
+from zraft.system import journal, ports
 from zraft.system.resources import raise_file_limit
 
-UNSENT_BYTES_MAX = 128 << 10
-"""Limit for the unsent bytes in a socket's kernel buffer.
-
-With megabytes there, a slow client would seem to read nothing.
-"""
 KEEP_ALIVE_S = 75
 """How long an idle connection stays open."""
-TCP_KEEP_ALIVE = {"TCP_KEEPIDLE": 15, "TCP_KEEPINTVL": 15, "TCP_KEEPCNT": 9}
-"""Keeps a quiet watch in the tables of firewalls, and closes that of a vanished host after 150 s."""
 ENDING_S = 2
 """How long requests in flight may take after the signal that ends the gateway."""
 CALLS_SHARE, STUCK_SHARE = 0.5, 0.75
@@ -204,21 +198,11 @@ def _with_node(config: Config, node: NodeId | None) -> Config:
 def listen(settings: Settings) -> socket.socket:
     """Return the listening socket; raise `ConfigError` if there can be none."""
     try:
-        family, kind, protocol, _, address = socket.getaddrinfo(
-            settings.host, settings.port, type=socket.SOCK_STREAM, flags=socket.AI_PASSIVE
-        )[0]
-        listener = socket.socket(family, kind, protocol)
-        listener.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-        listener.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)  # Accepted sockets inherit the options.
-        for name, value in (TCP_KEEP_ALIVE | {"TCP_NOTSENT_LOWAT": UNSENT_BYTES_MAX}).items():
-            if hasattr(socket, name):
-                with contextlib.suppress(OSError):  # Some sandboxes lack it.
-                    listener.setsockopt(socket.IPPROTO_TCP, getattr(socket, name), value)
-        listener.bind(address)
-        listener.listen(1_024)
+        return ports.listen(settings.host, settings.port)
     except OSError as error:
-        raise ConfigError(f"--listen {_name(settings.host, settings.port)}: {error.strerror or error}") from error
-    return listener
+        holder = ports.describe_holder(settings.host, settings.port) if error.errno == errno.EADDRINUSE else ""
+        why = f"{error.strerror or error}{holder and f'; {holder}'}"
+        raise ConfigError(f"--listen {_name(settings.host, settings.port)}: {why}") from error
 
 
 def _name(host: str, port: int) -> str:

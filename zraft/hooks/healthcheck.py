@@ -15,7 +15,7 @@ from zraft.hooks.guard.protocol import EndReport, RunOrder, as_end_report
 from zraft.hooks.guard.reports import CHECK
 from zraft.hooks.guardprocess import GuardProcess
 from zraft.hooks.lastrun import OUTPUT_MAX
-from zraft.hooks.programs import PASSED_THROUGH
+from zraft.hooks.programs import base_environment
 from zraft.raft.types import NodeId
 from zraft.text import one_line
 
@@ -197,8 +197,7 @@ class CheckState:
             return None
         self._seq += 1
         self._running, self._run_context, self._output = True, self._context, ""
-        env = {name: text for name, text in settings.base_env.items() if name in PASSED_THROUGH or name[:3] == "LC_"}
-        env |= settings.env
+        env = base_environment(settings.base_env) | dict(settings.env)
         env |= {
             "ZRAFT_NODE": settings.node,
             "ZRAFT_CLUSTER": settings.cluster,

@@ -73,6 +73,7 @@ PASSED_THROUGH = ("PATH", "HOME", "USER", "LOGNAME", "LANG", "TZ", "TMPDIR")
 FINDING = ("ZRAFT_DISCOVERY_DNS", "ZRAFT_DISCOVERY_PORT", "ZRAFT_SECURITY_SECRET_FILE")
 """The DNS discovery variables, passed on if the first is set, so that a script's zraft commands find the cluster."""
 _CALLS_ZRAFT = re.compile(rb"^[^#\n]*\bzraft}?\"? +[a-z](?!.*--config)", re.MULTILINE)
+_NO_INTERPRETER = "has no interpreter in its first line; begin it with: #!/bin/sh"
 _SEARCHED_BYTES = 1 << 14
 _FIRST_LINE_BYTES = 256
 """Length of the first line that the kernel reads."""
@@ -301,14 +302,19 @@ def _environment(settings: HookSettings, event: str, seq: int, now: RunContext) 
         "ZRAFT_GRACE_MS": settings.grace_ms,
         "ZRAFT_CONFIG": settings.config_path,
     }
-    passed = {name: text for name, text in settings.base_env.items() if _is_passed_on(name)}
+    passed = base_environment(settings.base_env)
     if settings.base_env.get(FINDING[0]):
         passed |= {name: settings.base_env[name] for name in FINDING if name in settings.base_env}
     return passed | dict(program.env) | dict(program.path_env) | {name: str(value) for name, value in own.items()}
 
 
-def _is_passed_on(name: str) -> bool:
-    return name in PASSED_THROUGH or name.startswith("LC_")
+def base_environment(of_node: Mapping[str, str]) -> dict[str, str]:
+    """Return the variables that each script starts with, given those of its node.
+
+    The output of a script is a pipe. Python would keep the lines in a buffer, and lose that at SIGTERM.
+    """
+    passed = {name: text for name, text in of_node.items() if name in PASSED_THROUGH or name.startswith("LC_")}
+    return passed | {"PYTHONUNBUFFERED": "1"}
 
 
 def with_bundled(config: Config) -> Config:
@@ -337,11 +343,9 @@ def check_hooks(config: Config) -> tuple[list[str], list[str]]:
     errors: list[str] = []
     warnings: list[str] = []
     scripts: list[_Script] = []
-    for event in (*HOOK_EVENTS, "check"):
-        program = config.hooks.check if event == "check" else config.hooks.program(event)
-        if program is not None:
-            script = _Script(program.run[0], *_origin(config, f"hooks.{event}"), arguments=program.run[1:])
-            scripts.append(_check_environment(program, config.path, script, errors, warnings))
+    for event, program in config.hooks.scripts().items():
+        script = _Script(program.run[0], *_origin(config, f"hooks.{event}"), arguments=program.run[1:])
+        scripts.append(_check_environment(program, config.path, script, errors, warnings))
     script_errors, script_warnings = _check_scripts(scripts, checks_permissions=config.hooks.check_permissions)
     return errors + script_errors, script_warnings + warnings
 
@@ -409,7 +413,7 @@ def _check_scripts(scripts: list[_Script], *, checks_permissions: bool) -> tuple
     flaws: list[Flaw] = []
     for script in scripts:
         found = _flaws(script) if checks_permissions else []
-        error = _command_line_error(script) or _start_error(script.path)
+        error = _command_line_error(script) or start_error(script.path)
         if error is not None and found and not os.access(script.path, os.X_OK, effective_ids=True):
             found.append(Flaw(f"{script.path} is not executable", script.path, MAKE_EXECUTABLE))
         elif error is not None:
@@ -440,18 +444,21 @@ def _command_line_error(script: _Script) -> str | None:
         return None
     from shutil import which  # noqa: PLC0415 - needed only after a mistake
 
-    written = script.path.removeprefix((os.path.dirname(script.config_path) or os.getcwd()).rstrip("/") + "/")
+    base = os.path.dirname(script.config_path) or os.getcwd()
+    written = script.path.removeprefix(base.rstrip("/") + "/")
     if " " not in written and ("/" in written or not (script.arguments or which(written))):
         return None
-    line = json.dumps(" ".join([written, *map(shlex.quote, script.arguments)]), ensure_ascii=False)
+    first = written.split()[0] if written.strip() else written
+    here = "./" if not os.path.isabs(first) and os.path.isfile(os.path.join(base, first)) else ""  # The path lost it.
+    line = json.dumps(" ".join([here + written, *map(shlex.quote, script.arguments)]), ensure_ascii=False)
     return (
         "there is no such file; zraft uses no shell or PATH, and adds arguments, so correct the path,"
-        f" or write a command as run: [/bin/sh, -c, {line}]"
+        f" or write a command as run: [/bin/sh, -c, {line}], and its directory as cwd: {json.dumps(base)}"
     )
 
 
-def _start_error(path: str) -> str | None:
-    """Return why `path` cannot be executed at all, or None."""
+def start_error(path: str, *, through_shell: bool = False) -> str | None:
+    """Return why `path` cannot be executed at all, or None. A shell also runs a text without an interpreter."""
     try:
         info = os.stat(path)
     except OSError as error:
@@ -463,7 +470,8 @@ def _start_error(path: str) -> str | None:
         return f"is {kind}; name an executable file"
     if not os.access(path, os.X_OK, effective_ids=True):
         return f"is not executable; run: chmod +x {shlex.quote(path)}"
-    return _interpreter_error(path)
+    why = _interpreter_error(path)
+    return None if through_shell and why == _NO_INTERPRETER else why
 
 
 def _interpreter_error(path: str) -> str | None:
@@ -477,7 +485,7 @@ def _interpreter_error(path: str) -> str | None:
         # Either a binary program or a text file. The kernel refuses a text file, although a shell would run it.
         if start.startswith((codecs.BOM_UTF8, codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)):
             return "begins with a byte order mark, so its first line is not read; save it as UTF-8 without one"
-        return None if b"\0" in start else "has no interpreter in its first line; begin it with: #!/bin/sh"
+        return None if b"\0" in start else _NO_INTERPRETER
     # Only blanks and tabs separate words. A carriage return is part of the interpreter's name.
     words = start[2:].split(b"\n")[0].replace(b"\t", b" ").strip(b" ").split(b" ")
     interpreter = os.fsdecode(words[0])

@@ -11,7 +11,7 @@ import os
 import sys
 import threading
 from collections import deque
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager, suppress
 from datetime import UTC
 from functools import cached_property, partial
@@ -23,6 +23,7 @@ from loguru import logger
 
 from zraft.config import Config
 from zraft.errors import ConfigError
+from zraft.hooks import echo
 from zraft.logwriter import LogWriter, RotatingFile
 from zraft.namedfiles import is_standard_output, is_stream
 from zraft.replica.confidential import shown
@@ -86,6 +87,7 @@ def configure(
     writers = [(for_output if is_output else render, to_file)]
     if sys.stdout is not None and not quiet and not is_output:
         writers.insert(0, (for_output, LogWriter(sys.stdout.fileno())))
+        _live.echo = writers[0][1] if os.environ.pop(echo.VARIABLE, "") else None
     _live.writers += [writer for _, writer in writers]
     logger.remove()
     logger.configure(patcher=_live.patch)
@@ -107,6 +109,12 @@ def flush(within_s: float = _CLOSE_S) -> None:
 def log(level: str, line: str, trace: str = "") -> None:
     """Log a line that may be `Confidential`. A traceback is never published."""
     logger.bind(public=shown(line, with_values=False), trace=trace).log(level, "{}", line)
+
+
+def echo_output(event: Mapping[str, Any]) -> None:
+    """Pass the line in the data of a `hook` event to the supervisor, if that shows the output of scripts."""
+    if _live is not None and _live.echo is not None and (line := echo.line_of(event)):
+        _live.echo.write(line.encode("utf-8", "backslashreplace"))
 
 
 def shows(level: str) -> bool:
@@ -178,6 +186,8 @@ class _Live:
         self._pending: deque[tuple[str, str]] = deque(maxlen=_PENDING_MAX)
         """Level and message of records that are not published yet."""
         self.writers: list[LogWriter] = []
+        self.echo: LogWriter | None = None
+        """Standard output, if the supervisor wants the output of scripts there."""
 
     @cached_property
     def _standard_error(self) -> LogWriter:

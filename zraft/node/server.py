@@ -305,6 +305,10 @@ class Node:
         self._counters.record(event)
         self._event_file.record(event)
 
+    def _guard_reported(self, report: dict[str, Any]) -> None:
+        if (event := self._replica.guard_reported(report)) is not None:
+            logsinks.echo_output(event)
+
     def _new_scheduler(self) -> HookScheduler:
         """Return the scheduler of the leader scripts; publish what the previous guard did after its node had exited."""
         cleans = any(self._config.hooks.program(event) for event in CLEANERS)
@@ -391,7 +395,7 @@ class Node:
             self._turn()
         self._clean_stop.check_guard()
         self._transport.leave_clients()
-        self._guard.close(self._config.hooks.stopping_ms / 1_000, self._replica.guard_reported, self._signals)
+        self._guard.close(self._config.hooks.stopping_ms / 1_000, self._guard_reported, self._signals)
         self._disk.flush_commit()
         self._keep_digests()
         return 128 + signal.SIGINT if signal.SIGINT in self._signals.numbers else 0
@@ -432,7 +436,7 @@ class Node:
             for client, reply in self._event_file.answers():
                 transport.reply(client, reply)
         for report in reports:
-            replica.guard_reported(report)
+            self._guard_reported(report)
         if self._checkup is not None and self._checkup.turn(began, self._scheduler.check_context):
             replica.lease_holder.fitness_changed()
         replica.turn()
@@ -552,7 +556,7 @@ class Node:
         self._digester.cancel()
         self._replay_digester.cancel()
         self._replica.pending.close()
-        self._guard.close(0, self._replica.guard_reported)
+        self._guard.close(0, self._guard_reported)
         if self._checkup is not None:
             self._checkup.close()
         with closing(self._storage), closing(self._transport), closing(self._event_file):

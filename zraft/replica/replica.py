@@ -413,12 +413,13 @@ class Replica:
                 self._send(write.responses)
             self.raft.written(id, self._environment.clock.now_ms())
 
-    def guard_reported(self, report: dict[str, Any]) -> None:
-        """Handle a report of the guard: publish and log the event that it describes."""
+    def guard_reported(self, report: dict[str, Any]) -> dict[str, Any] | None:
+        """Handle a report of the guard: publish, log and return the `hook` event that it describes, if any."""
         event = self.lease_holder.reported(report)
         if event is not None:
             self._publisher.publish("hook", **event)
             self._log(*logtext.hook_line(event))
+        return event
 
     def stop_hooks(self) -> None:
         """Order the scripts of a clean stop: `leader` is ended, then `stop` or `follower` runs."""

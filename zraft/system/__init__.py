@@ -20,6 +20,7 @@ module         what                                  without the calls of Linux
 `terminal`     give a process group the terminal     the same
 `disk`         write and sync files                  F_FULLFSYNC on macOS, else `fsync`
 `resources`    limits, memory and priority           children keep a raised limit; the use of memory is unknown
+`ports`        listen, find who listens on a port    a port in use names no cluster
 `traffic`      the bytes in flight on a connection   unknown; a slow network counts as a silent node
 `neighbours`   ask for an IP address, announce it    none: a floating IP is refused
 =============  ====================================  ==========================================================

@@ -296,8 +296,13 @@ def _check_path(path: Path, endpoint: str, purpose: str) -> None:
 
 def _why(error: zmq.ZMQError, endpoint: str, purpose: str) -> str:
     if error.errno == errno.EADDRINUSE:
+        from zraft.system.ports import describe_holder  # noqa: PLC0415 - needed only after this error
+
+        host, _, port = endpoint.partition("://")[2].rpartition(":")
+        holder = describe_holder(host.strip("[]"), int(port)) if port.isdecimal() else ""
         return (
             f"{endpoint}: the {purpose}'s port is in use by another process; stop that one, or configure another port"
+            + (holder and f"; {holder}")
         )
     if error.errno in (errno.EADDRNOTAVAIL, errno.ENODEV):
         return f"{endpoint}: this host does not have the address of the {purpose}; correct it in the configuration"

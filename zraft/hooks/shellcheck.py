@@ -1,0 +1,153 @@
+"""Checks the scripts that are command lines for the shell, so that a typo shows at the start and not at a failover.
+
+Nothing of a command is run. So the check follows a line only as far as it can know the directory and the PATH, and
+skips words with variables or patterns. A node itself checks only the shell: see `programs`.
+"""
+
+import os
+import re
+import subprocess
+from collections.abc import Mapping, Sequence
+from pathlib import Path
+
+from zraft.config import Config, HookCheck, HookProgram
+from zraft.config.upoptions import SHELL, command_line
+from zraft.hooks.permissions import Flaw, describe, flaws_of
+from zraft.hooks.programs import start_error
+from zraft.hooks.scriptenv import ScriptEnvironment
+from zraft.hooks.shellwords import SimpleCommand, simple_commands
+
+_OPAQUE = (".", "eval", "alias", "case", "command", "type", "which", "hash", "[", "test")
+"""After these, a program may be found in another way, or may be missing on purpose."""
+_WITHOUT_EFFECT = (":", "cd", "date", "echo", "export", "for", "printf", "set", "sleep", "trap", "true", "umask")
+"""Without a redirection, these create no file for a later command."""
+_INTERPRETER = re.compile(r"(python|pypy|ruby|perl|php)[0-9.]*|(ba|da|z)?sh|node")
+_SWITCH = re.compile(r"-[uBOvwx]+")
+"""Options that take no value in any interpreter, and leave its first operand a file."""
+
+
+def check_commands(config: Config, flags: Mapping[str, str] = {}) -> tuple[list[str], list[str]]:
+    """Return the errors and the warnings for the command lines of a configuration that has passed `check_hooks`.
+
+    `flags` has the flag that gives a command, by event. Only such a command can have errors: one in a file may be
+    meant for programs that are installed later.
+    """
+    errors: list[str] = []
+    warnings: list[str] = []
+    for event, script in config.hooks.scripts().items():
+        if (line := command_line(script)) is not None:
+            found = _Walk(script, config)
+            found.follow(line)
+            option = flags.get(event) or config.origins.get(f"hooks.{event}", f"hooks.{event}")
+            (errors if event in flags else warnings).extend(f"{option}: {each}" for each in found.mistakes[:1])
+            warnings += [f"{option}: {each}" for each in found.doubts]
+            warnings += [f"{option}: {describe(found.flaws)}"] if found.flaws and config.hooks.check_permissions else []
+    return errors, warnings
+
+
+class _Walk:
+    """Goes through one command line, with the directory and the PATH that the shell will have."""
+
+    def __init__(self, script: HookProgram | HookCheck, config: Config) -> None:
+        found = ScriptEnvironment.of(script, config.path)
+        self._cwd = found.cwd or os.path.dirname(config.path) or "/"
+        self._path = found.path_env["PATH"]
+        self._trusted = (0, os.geteuid(), *([found.account.uid] if found.account else []))
+        self._may_create = False
+        """Whether an earlier program of the line may create the files of a later one."""
+        self.mistakes: list[str] = []
+        self.doubts: list[str] = []
+        self.flaws: list[Flaw] = []
+        """How other users could replace the files that the line runs."""
+
+    def follow(self, line: str) -> None:
+        if (parsed := self._ask_shell("-n", "-c", line)).returncode:
+            why = parsed.stderr.strip().removeprefix(f"{SHELL[0]}: ")
+            self.mistakes.append(f"{line}: is no file, and no command for {SHELL[0]}: line {why}")
+            return
+        for command in simple_commands(line):
+            if not self._step(command, line):
+                return
+
+    def _step(self, command: SimpleCommand, line: str) -> bool:
+        """Check one command; return whether the next one can be checked too."""
+        words = command.words
+        settings = [*command.assignments, *(word or "PATH=" for word in words if words[0] == "export")]
+        if any(each.startswith("PATH=") for each in settings) or (words and command.end == "("):
+            return False  # The second is the definition of a function.
+        if not words:
+            return command.end != ")"
+        name, *arguments = words
+        if name == "." and arguments and "/" in (arguments[0] or ""):
+            self._check_operand("the shell", arguments)
+        if name is None or name in _OPAQUE or name.startswith("-"):
+            return False
+        if name == "cd":
+            return self._change_directory(arguments) and command.end in ("&&", "||", ";", "\n")
+        self._check_program(name, line)
+        if _INTERPRETER.fullmatch(os.path.basename(name)):
+            self._check_operand(name, arguments)
+        self._may_create |= command.end != "|" and (name not in _WITHOUT_EFFECT or ">" in line)
+        return command.end != ")"  # A subshell may have changed the directory.
+
+    def _change_directory(self, arguments: Sequence[str | None]) -> bool:
+        if len(arguments) != 1 or not arguments[0] or arguments[0].startswith("-"):
+            return False
+        self._cwd = self._whole(arguments[0])
+        if not os.path.isdir(self._cwd):
+            self._missing(f"cd {arguments[0]}: there is no directory {self._cwd}")
+        return os.path.isdir(self._cwd)
+
+    def _check_program(self, name: str, line: str) -> None:
+        if "/" not in name:
+            if not self._is_known(name):
+                local = f"for the file in {self._cwd}, write ./{name}" if os.path.isfile(self._whole(name)) else ""
+                self.mistakes.append(
+                    f"{name}: {'there is no such file, and ' * (name == line)}no such program is on the PATH;"
+                    f" {local or 'correct the name, or install the program'}"
+                )
+        elif not os.path.exists(path := self._whole(name)):
+            self._missing(f"{path}: there is no such file")
+        elif why := start_error(path, through_shell=True):
+            self._missing(f"{path}: {why}", fix="")
+        else:
+            self.flaws += flaws_of(path, self._trusted)
+
+    def _check_operand(self, interpreter: str, arguments: Sequence[str | None]) -> None:
+        """Check the file that an interpreter is to run."""
+        operand = next((each for each in arguments if each is None or not _SWITCH.fullmatch(each)), None)
+        if not operand or operand[0] in "-+":
+            return
+        path, name = self._whole(operand), os.path.basename(interpreter)
+        if os.path.exists(path):
+            self.flaws += flaws_of(path, self._trusted)
+        elif name == "node" and not os.path.splitext(operand)[1]:
+            return  # Node tries several suffixes, and has commands of its own.
+        elif name != "bash" or "/" in operand or not self._is_known(operand):
+            self._missing(f"{path}: there is no such file for {name}")  # Only bash also searches the PATH.
+
+    def _missing(self, what: str, fix: str = "; correct the command") -> None:
+        if self._may_create:
+            self.doubts.append(f"{what}; the script fails unless its earlier commands change that")
+        else:
+            self.mistakes.append(what + fix)
+
+    def _whole(self, path: str) -> str:
+        whole = Path(self._cwd, path)
+        return os.path.realpath(whole) if ".." in whole.parts else str(whole)
+
+    def _is_known(self, name: str) -> bool:
+        """Return whether a name is a command of the shell, or a program on the PATH."""
+        return not self._ask_shell("-c", 'command -v -- "$0"', name).returncode
+
+    def _ask_shell(self, *arguments: str) -> subprocess.CompletedProcess[str]:
+        return subprocess.run(  # noqa: S603 - the shell only parses the line, or looks a name up
+            [SHELL[0], *arguments],
+            cwd=self._cwd if os.access(self._cwd, os.X_OK) else "/",
+            env={"PATH": self._path},
+            stdin=subprocess.DEVNULL,
+            capture_output=True,
+            text=True,
+            errors="replace",
+            check=False,
+        )

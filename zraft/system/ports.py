@@ -1,0 +1,109 @@
+"""TCP ports: listens on one for a gateway, and finds the cluster that listens on one."""
+
+import os
+import socket
+import sys
+from collections.abc import Iterator
+from contextlib import suppress
+from ipaddress import IPv4Address, IPv6Address, ip_address
+from itertools import pairwise
+from pathlib import Path
+from shlex import quote
+
+from zraft.system.procfs import UNREADABLE
+
+UNSENT_BYTES_MAX = 128 << 10
+"""Limit for the unsent bytes in a socket's kernel buffer.
+
+With megabytes there, a slow client would seem to read nothing.
+"""
+TCP_KEEP_ALIVE = {"TCP_KEEPIDLE": 15, "TCP_KEEPINTVL": 15, "TCP_KEEPCNT": 9}
+"""Keeps a quiet watch in the tables of firewalls, and closes that of a vanished host after 150 s."""
+_LISTENING = "0A"
+"""TCP_LISTEN in ``/proc/net/tcp``."""
+
+
+def listen(host: str, port: int) -> socket.socket:
+    """Return a listening socket for a gateway; raise OSError if there can be none."""
+    family, kind, protocol, _, address = socket.getaddrinfo(
+        host, port, type=socket.SOCK_STREAM, flags=socket.AI_PASSIVE
+    )[0]
+    listener = socket.socket(family, kind, protocol)
+    try:
+        listener.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+        listener.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)  # Accepted sockets inherit the options.
+        for name, value in (TCP_KEEP_ALIVE | {"TCP_NOTSENT_LOWAT": UNSENT_BYTES_MAX}).items():
+            if hasattr(socket, name):
+                with suppress(OSError):  # Some sandboxes lack it.
+                    listener.setsockopt(socket.IPPROTO_TCP, getattr(socket, name), value)
+        listener.bind(address)
+        listener.listen(1_024)
+    except OSError:
+        listener.close()
+        raise
+    return listener
+
+
+def describe_holder(host: str, port: int) -> str:
+    """Return which cluster listens at an address, and how to stop it; empty if no visible process of zraft does."""
+    for process in _listeners(host, port):
+        with suppress(*UNREADABLE):
+            if text := _describe(process):
+                return text
+    return ""
+
+
+def _describe(process: Path) -> str:
+    words = [os.fsdecode(word) for word in (process / "cmdline").read_bytes().split(b"\0")]
+    if not any(os.path.basename(word) == "zraft" for word in words[:4]):
+        return ""
+    named = {option: value for option, value in pairwise(words) if option in ("--config", "--dir")}
+    here = (process / "cwd").readlink()
+    if "--config" in named or "--dir" in named:
+        file = here / named["--config"] if "--config" in named else here / named["--dir"] / "cluster.yaml"
+    elif locks := [each for each in _open_files(process) if each.endswith("/supervisor.lock")]:
+        file = Path(locks[0]).with_name("cluster.yaml")
+    else:
+        file = None
+    if file is None or not file.is_file():
+        return f"zraft (pid {process.name}) in {here} has it"
+    if "--supervised" in words or "up" in words:
+        return f"the cluster of {file} has it, and stops with: zraft cluster down --config {quote(str(file))}"
+    return f"the cluster of {file} has it (pid {process.name})"
+
+
+def _listeners(host: str, port: int) -> Iterator[Path]:
+    """Yield the directories in ``/proc`` of the processes whose sockets keep others from listening at an address."""
+    try:
+        found = socket.getaddrinfo(host, port, type=socket.SOCK_STREAM)
+    except OSError:
+        found = socket.getaddrinfo("0.0.0.0", port)  # noqa: S104 - ZeroMQ also takes * and the name of an interface
+    wanted = [ip_address(each[4][0]) for each in found]
+    sockets = {
+        f"socket:[{inode}]"
+        for address, inode in _listening(port)
+        if address in wanted or any(each.is_unspecified for each in (address, *wanted))
+    }
+    for process in Path("/proc").glob("[0-9]*") if sockets else ():
+        if sockets & _open_files(process):
+            yield process
+
+
+def _listening(port: int) -> Iterator[tuple[IPv4Address | IPv6Address, str]]:
+    """Yield the address and the inode of each socket that listens on a port."""
+    for table in ("tcp", "tcp6"):
+        with suppress(*UNREADABLE), open(f"/proc/net/{table}") as file:
+            for _, local, _, state, *rest in map(str.split, file):
+                if state == _LISTENING and local.endswith(f":{port:04X}"):
+                    # The address is printed as numbers of 32 bits.
+                    words = (int(local[at : at + 8], 16) for at in range(0, local.index(":"), 8))
+                    yield ip_address(b"".join(word.to_bytes(4, sys.byteorder) for word in words)), rest[5]
+
+
+def _open_files(process: Path) -> set[str]:
+    found = set()
+    with suppress(*UNREADABLE):
+        for descriptor in (process / "fd").iterdir():
+            with suppress(*UNREADABLE):  # It was just closed.
+                found.add(os.readlink(descriptor))
+    return found
