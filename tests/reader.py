@@ -38,7 +38,9 @@ VARYING = {
     rf"\b({re.escape(socket.gethostname())}|web1)\b": "HOST",
 }
 """What differs from run to run. In the rows of a table, so do numbers, lists of nodes, and which node leads."""
-ONLY_LOOKS = re.compile(r"(cat|curl|etcdctl|zraft (status|leaders|elections|locks|hooks history))\b")
+ONLY_LOOKS = re.compile(
+    r"((sleep \d && )?cat|curl|etcdctl|zraft (status|cluster logs|leaders|elections|locks|hooks history))\b"
+)
 """A person types more slowly than a test, so these commands are repeated until their output is there."""
 
 
@@ -62,7 +64,7 @@ class Reader:
 
     def __init__(self, clusters: Cluster) -> None:
         self.clusters = clusters
-        self._port = free_ports_in_a_row(5)
+        self._port = free_ports_in_a_row(8)
         self._names: dict[str, object] = {}
         self._count = 0
         self._shell = subprocess.Popen(
@@ -90,9 +92,13 @@ class Reader:
                 self._run_program(block)
 
     def localised(self, text: str) -> str:
-        """Return a text with free ports in place of those of etcd."""
-        text = re.sub(r"--http(?= )", f"--http {self._port}", text)
-        return re.sub(r":(2379|238[01])\b", lambda port: f":{self._port + int(port[1]) - 2379}", text)
+        """Return a text with free ports in place of those of etcd, and of those of the tutorial."""
+        text = re.sub(r"--http(?= \D)", "--http 2379", text)
+        return re.sub(
+            r"(?:(?<=:)|(?<=--http ))2([34])(79|8[01])\b",
+            lambda port: str(self._port + 5 * (port[1] == "4") + int(port[2]) - 79),
+            text,
+        )
 
     def type(self, command: str, shown: list[str]) -> None:
         if command.startswith("etcdctl") and not shutil.which("etcdctl"):

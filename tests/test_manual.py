@@ -61,7 +61,9 @@ def test_readme_works_from_a_wheel(installed: Path) -> None:
 
 @pytest.mark.processes
 def test_tutorial_works_from_a_wheel(installed: Path) -> None:
+    """A gateway of the README's cluster is still up."""
     with reading(installed, from_checkout=False) as reader:
+        reader.type(reader.localised("zraft cluster up --dir readme --nodes 1 --http --detach"), [])
         reader.follow(DOCS / "tutorial.md")
 
 
