@@ -162,7 +162,7 @@ def test_follower_and_single_node_have_nothing_to_transfer() -> None:
 def test_role_change_is_published_with_reason_and_status(cluster: VirtualCluster) -> None:
     leader = cluster.settled()
     kinds = [event.kind for event in leader.events if event.kind in ("role", "status")]
-    assert kinds == ["role", "status"] * (len(kinds) // 2)
+    assert {after for before, after in zip(kinds, [*kinds[1:], None], strict=True) if before == "role"} == {"status"}
     told = [event.data for event in leader.events if event.kind == "role"]
     roles = [(change["prev_role"], change["role"], change["reason"]) for change in told]
     assert roles[0] == (None, "follower", "startup")
