@@ -117,6 +117,22 @@ def test_only_the_output_of_the_users_scripts_is_echoed():
     assert line_of({"state": "output", "line": "(the script has exited; still running)", "signal": 15}) is None
 
 
+@pytest.mark.parametrize(
+    ("end", "shown"),
+    [
+        ({"state": "ended", "reason": "exit", "exit_code": 1}, "exit code 1"),
+        ({"state": "ended", "reason": "exit", "signal": 9}, "killed by signal 9"),
+        ({"state": "killed", "reason": "timeout", "signal": 15}, "timeout, killed by signal 15"),
+        ({"state": "failed", "reason": "no such file"}, "cannot be run: no such file"),
+        ({"state": "ended", "reason": "exit", "exit_code": 0}, None),
+        ({"state": "killed", "reason": "replaced", "signal": 15}, None),
+    ],
+)
+def test_terminal_says_when_a_script_has_failed(end, shown) -> None:
+    line = line_of({"event": "leader", **end})
+    assert (line and line[1:]) == (shown and f"(the leader script has failed: {shown})\n")
+
+
 def test_quiet_printer_leaves_events_to_the_monitor_once_the_cluster_is_ready():
     reading, writing = os.pipe()
     printer = QuietPrinter(writing, prefixer())

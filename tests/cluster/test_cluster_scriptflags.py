@@ -112,7 +112,7 @@ def test_path_drops_the_directory_of_a_command_but_not_that_of_a_path(here: Path
 def test_none_removes_a_script_for_later_starts_too(here: Path) -> None:
     up("sh lead.sh", "./lead.sh", "service", ".env")
     launch = up("none")
-    assert any("sh lead.sh is no longer in" in note for note in launch.notes)
+    assert any(f"sh lead.sh, with env_file {here}/.env, is no longer in" in note for note in launch.notes)
     assert [*saved()] == ["follower"]
     assert all(bundled.is_default(of_nodes(each).program("leader").run) for each in (launch, up(), up("none")))
     up(follower="none")

@@ -320,6 +320,7 @@ def test_roles_are_accepted_as_node_names(fake: Fake):
     cluster.ready()
     assert cluster.ask("restart", "leader").message.startswith("n1 ")
     assert cluster.ask("stop", "follower").message.startswith("n2 ")
+    assert cluster.ask("start", "follower").message.endswith("; stopped, and so without a role: n2")
     assert cluster.ask("stop", "follower").message.startswith("n3 ")
 
 

@@ -320,6 +320,10 @@ SAID = {"hook": "/hooks/follow", "seq": 1, "event": "follower", "term": 4}
             },
         ),
         (
+            {"kind": "exited", "seq": 1, "exit_code": None, "signal": 15, "left": [8]},
+            {"state": "output", "stream": "guard", "signal": 15, "line": "(waiting for process 8 to end)"},
+        ),
+        (
             {"kind": "stuck", "seq": 1, "pids": [8]},
             {"state": "output", "stream": "guard", "line": "(not ended by SIGKILL yet: process 8)"},
         ),

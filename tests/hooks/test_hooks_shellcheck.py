@@ -6,6 +6,7 @@ The real shell is the model: a line passes exactly if it runs without an error.
 import json
 import os
 import subprocess
+import sys
 from pathlib import Path
 
 import pytest
@@ -44,6 +45,9 @@ SOUND = [
     "cat <<END\nrare words\nEND",
     "./tool \\\n  rare",
     "./too?",
+    "nice -n 5 nice ./tool rare",
+    "nice -5 ./tool",
+    "nice",
 ]
 MISTYPED = {
     "shh job.sh": "shh: no such program is on the PATH",
@@ -66,6 +70,8 @@ MISTYPED = {
     "cd app && ./tool": "/app/tool: there is no such file",
     "echo start; ~/toll": "/toll: there is no such file",
     "echo 'open": "no command for /bin/sh",
+    "nice -n 5 caat": "caat: no such program",
+    "nice sh jbo.sh": "/jbo.sh: there is no such file for sh",
 }
 
 
@@ -105,6 +111,23 @@ def test_command_that_cannot_run_is_refused(place: Path, line: str, why: str) ->
     (error,), _ = checked(place, line)
     assert error.startswith("--leader-script: ") and why in error
     assert not runs(place, line)
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="needs the programs of GNU")
+@pytest.mark.parametrize("wrapper", ["stdbuf -oL", "stdbuf -o L -e0", "timeout 1.5m", "timeout 9 stdbuf -oL"])
+def test_program_behind_a_wrapper_is_checked(place: Path, wrapper: str) -> None:
+    assert checked(place, f"{wrapper} ./tool rare") == ([], []) and runs(place, f"{wrapper} ./tool rare")
+    assert "caat: no such program" in checked(place, f"{wrapper} caat")[0][0]
+
+
+def test_source_is_refused_with_the_word_that_the_shell_knows(place: Path) -> None:
+    errors, _ = checked(place, "source ./activate && true")
+    assert ["(a dot)" in each for each in errors] == ([] if runs(place, "source ./activate") else [True])
+
+
+def test_path_with_a_variable_is_named_as_the_cause(place: Path) -> None:
+    (place / ".env").write_text("PATH=/opt/x:$PATH\n")
+    assert "not expanded" in checked(place, "sh job.sh", env_file=str(place / ".env"))[0][0]
 
 
 def test_check_runs_nothing(place: Path) -> None:

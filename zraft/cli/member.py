@@ -155,7 +155,11 @@ def drain(node: Name, config_file: ConfigFile = None, timeout: Timeout = 60.0, a
 def undrain(node: Name, config_file: ConfigFile = None, timeout: Timeout = 5.0, as_json: AsJson = False) -> None:
     """Let a drained member run the leader script again."""
     config = find_config(config_file)
-    show(set_drained(config, resolve_role(config, node), timeout, is_drained=False), as_json=as_json)
+    name = resolve_role(config, node)
+    members = set_drained(config, name, timeout, is_drained=False)
+    show(members, as_json=as_json)
+    if name != node and (drained := [each.node for each in members.members if each.drained]):
+        print_note(f"{node} was {name}; still drained: {' '.join(drained)}")
 
 
 @app.command()

@@ -228,7 +228,7 @@ def _start(cluster: SupervisedCluster, request: Request) -> Steps:
     if node.state is State.PAUSED:
         raise NotFound(f"{node.id} is paused, not stopped; resume it with: zraft cluster resume {node.id}")
     if node.process is not None:
-        return Answer(f"{node.id} is already running (pid {_pid(node)})")
+        return Answer(f"{node.id} is already running (pid {_pid(node)}){_meant(cluster, request, State.STOPPED)}")
     node.start(cluster.now_ms())
     yield from _until_answered(cluster, node, request)
     return Answer(f"{node.id} started (pid {_pid(node)})")
@@ -273,10 +273,16 @@ def _pause(cluster: SupervisedCluster, request: Request) -> Steps:
 def _resume(cluster: SupervisedCluster, request: Request) -> Steps:
     node = yield from _running_node(cluster, request)
     if node.state is not State.PAUSED:
-        return Answer(f"{node.id} is not paused")
+        return Answer(f"{node.id} is not paused{_meant(cluster, request, State.PAUSED)}")
     node.resume(cluster.now_ms())
     yield from _until_answered(cluster, node, request)
     return Answer(f"{node.id} (pid {_pid(node)}) resumed")
+
+
+def _meant(cluster: SupervisedCluster, request: Request, state: State) -> str:
+    """Return the nodes in `state` for an answer, if the request has named a role: only a running node has one."""
+    found = [name for name, each in cluster.nodes.items() if each.state is state and request.node not in cluster.nodes]
+    return f"; {state}, and so without a role: {' '.join(found)}" if found else ""
 
 
 def _which(cluster: SupervisedCluster, request: Request) -> Steps:

@@ -133,7 +133,8 @@ def _losses(before: Hooks, after: Hooks) -> Iterator[str]:
     for event, old in before.scripts().items():
         new = after.scripts().get(event)
         if new is None:
-            yield f"{event} script: {_shown(old)} is no longer"
+            variables = f", with env_file {old.env_file}," if old.env_file else ""
+            yield f"{event} script: {_shown(old)}{variables} is no longer"
             continue
         if old.run[1:] and new.run != old.run:
             yield f"{event} script: {_shown(new)} replaces {_shown(old)}"

@@ -29,6 +29,7 @@ This needs neither synchronised clocks nor leader leases. It does need votes to 
 
 import math
 from collections.abc import Collection, Mapping
+from signal import SIGTERM
 from typing import Any, NamedTuple
 
 import msgspec
@@ -472,6 +473,8 @@ def _report_text(report: Mapping[str, Any]) -> str:
     if report["kind"] == "dropped":
         return f"({report['lines']} lines of output dropped)"
     pids = ", ".join(map(str, report["left"] if report["kind"] == "exited" else report["pids"]))
+    if report["kind"] == "exited" and report.get("signal") == SIGTERM:  # A shell ends before its command does.
+        return f"(waiting for process {pids} to end)"
     if report["kind"] == "exited":
         return f"(the script has exited; still running: process {pids})"
     return f"(not ended by SIGKILL yet: process {pids})"

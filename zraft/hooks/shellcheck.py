@@ -24,6 +24,12 @@ _WITHOUT_EFFECT = (":", "cd", "date", "echo", "export", "for", "printf", "set", 
 _INTERPRETER = re.compile(r"(python|pypy|ruby|perl|php)[0-9.]*|(ba|da|z)?sh|node")
 _SWITCH = re.compile(r"-[uBOvwx]+")
 """Options that take no value in any interpreter, and leave its first operand a file."""
+_WRAPPERS = {
+    "stdbuf": re.compile(r"(-[ioe] ?\w+ )+"),
+    "timeout": re.compile(r"[0-9.]+[smhd]? "),
+    "nice": re.compile(r"(-n ?-?[0-9]+ )?"),
+}
+"""Programs that run another one, with the usual forms of the words before that one."""
 
 
 def check_commands(config: Config, flags: Mapping[str, str] = {}) -> tuple[list[str], list[str]]:
@@ -43,6 +49,14 @@ def check_commands(config: Config, flags: Mapping[str, str] = {}) -> tuple[list[
             warnings += [f"{option}: {each}" for each in found.doubts]
             warnings += [f"{option}: {describe(found.flaws)}"] if found.flaws and config.hooks.check_permissions else []
     return errors, warnings
+
+
+def _wrapped(program: str, arguments: list[str | None]) -> list[str | None]:
+    """Return the command that a wrapper such as ``timeout 60`` runs; empty for other programs, or unusual options."""
+    words = "".join(f"{each} " if each and " " not in each else "$ " for each in arguments)
+    found = _WRAPPERS[program].match(words) if program in _WRAPPERS else None
+    inner = arguments[found[0].count(" ") :] if found else []
+    return [] if inner and (inner[0] or "").startswith("-") else inner
 
 
 class _Walk:
@@ -85,6 +99,9 @@ class _Walk:
         if name == "cd":
             return self._change_directory(arguments) and command.end in ("&&", "||", ";", "\n")
         self._check_program(name, line)
+        while (inner := _wrapped(name, arguments)) and inner[0]:
+            name, arguments = inner[0], inner[1:]
+            self._check_program(name, line)
         if _INTERPRETER.fullmatch(os.path.basename(name)):
             self._check_operand(name, arguments)
         self._may_create |= command.end != "|" and (name not in _WITHOUT_EFFECT or ">" in line)
@@ -101,17 +118,23 @@ class _Walk:
     def _check_program(self, name: str, line: str) -> None:
         if "/" not in name:
             if not self._is_known(name):
-                local = f"for the file in {self._cwd}, write ./{name}" if os.path.isfile(self._whole(name)) else ""
-                self.mistakes.append(
-                    f"{name}: {'there is no such file, and ' * (name == line)}no such program is on the PATH;"
-                    f" {local or 'correct the name, or install the program'}"
-                )
+                no_file = "there is no such file, and " if name == line else ""
+                self.mistakes.append(f"{name}: {no_file}no such program is on the PATH; {self._advice(name)}")
         elif not os.path.exists(path := self._whole(name)):
             self._missing(f"{path}: there is no such file")
         elif why := start_error(path, through_shell=True):
             self._missing(f"{path}: {why}", fix="")
         else:
             self.flaws += flaws_of(path, self._trusted)
+
+    def _advice(self, program: str) -> str:
+        if program == "source":
+            return f"{SHELL[0]} calls that command . (a dot); for a virtual environment, just name its bin/python"
+        if "$" in self._path:
+            return "the PATH of the script has a $, but variables in an env_file are not expanded; write it out"
+        if os.path.isfile(self._whole(program)):
+            return f"for the file in {self._cwd}, write ./{program}"
+        return "correct the name, or install the program"
 
     def _check_operand(self, interpreter: str, arguments: Sequence[str | None]) -> None:
         """Check the file that an interpreter is to run."""
