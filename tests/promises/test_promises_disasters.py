@@ -115,7 +115,7 @@ def test_returning_members_start_no_script_and_serve_nothing(here: Host) -> None
         hosts.start("ab")
         hosts.until("ab", "they stay out", lambda seen: seen.stays_out)
     for words in (["put", "k", "v"], ["get", "greeting", "--stale"]):
-        assert "a stays out" in hosts["a"].zraft("kv", *words, "--node", "a", "--timeout", "1", code=3)
+        assert "a: stays out" in hosts["a"].zraft("kv", *words, "--node", "a", "--timeout", "1", code=3)
     assert "stays out" in hosts["a"].zraft("health", "--ready", "--timeout", "1", code=None)
     assert "greeting" in hosts["a"].zraft("log", "show", "a")
     assert [row["stays_out"] for row in hosts["a"].statuses().values()] == [True, True, False]
