@@ -88,6 +88,7 @@ CHECKS = {
     "service": Check(
         _pytest(
             "tests/hooks/test_hooks_runqueue.py",
+            "tests/hooks/test_hooks_executor.py",
             "tests/hooks/test_hooks_scheduler.py",
             "tests/replica/test_replica_service.py",
         ),

@@ -6,6 +6,7 @@ from collections.abc import Callable, Iterable, Iterator
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from zraft.errors import StorageError
+from zraft.hooks.guard.runqueue import Action, End, Release, RunEnd, RunQueue, Skip, Start
 from zraft.machines.user.chunks import SnapshotFailed
 from zraft.raft.messages import (
     AppendEntriesResponse,
@@ -210,10 +211,13 @@ def ended(seq: object, reason: str) -> dict[str, Any]:
 
 
 class ListGuard:
-    """The guard: stores the orders. Cleanup scripts end at once; a `leader` script ends at the next order."""
+    """The guard's real queue, with scripts that take no time; it stores the orders.
+
+    A `leader` script runs until it is ended. No deadline ends it: the guard's clock stands still.
+    """
 
     cleaning = False
-    """Whether cleanup scripts never end."""
+    """Whether the other scripts never end."""
     failing: tuple[str, ...] = ()
     """The events whose scripts exit with 1."""
     reports_starts = False
@@ -226,30 +230,48 @@ class ListGuard:
         """The successors named in the newest renewal."""
         self.reports: list[dict[str, Any]] = []
         """Reports that the guard has ready."""
-        self._leads: dict[str, Any] | None = None
-        """The order of the `leader` script whose lease has not ended."""
-        self._runs = False
-        """Whether that script still runs."""
+        self._queue = RunQueue()
 
-    def tell(self, order: dict[str, object]) -> None:
+    def tell(self, order: Any) -> None:
         self.orders.append(order)
-        (leads, self._leads), (runs, self._runs) = (self._leads, None), (self._runs, False)
-        office = None if leads is None else leads["office"]
-        if leads is not None and runs:
-            self.reports.append(ended(leads["seq"], "replaced"))
-        if office is not None and order.get("office") != office:  # Else the program is tried again.
-            self.reports.append({"kind": "released", "term": office["term"], "secret": office["released"]})
-        if order.get("event") == "leader":
-            self._leads, self._runs = dict(order), True
-            self.reports += [{"kind": "started", "seq": order["seq"], "pid": 1}] * self.reports_starts
-        elif order["kind"] == "run" and not self.cleaning:
-            self.reports.append(ended(order["seq"], "exit") | {"exit_code": int(order["event"] in self.failing)})
+        if order["kind"] == "run":
+            self._queue.take(order, 0)
+        else:
+            self._queue.end_leader("end")
+        self._turn()
 
     def leader_ends(self, code: int) -> None:
         """Let the `leader` script exit by itself."""
-        assert self._leads is not None and self._runs, "none runs"
-        self.reports.append(ended(self._leads["seq"], "exit") | {"exit_code": code})
-        self._runs = False
+        assert self._queue.active is not None and self._queue.active["event"] == "leader", "none runs"
+        self._end("exit", code)
+        self._turn()
+
+    def _turn(self) -> None:
+        while True:
+            self._queue.tick(0)
+            self._queue.release()
+            self._queue.start_next(0)
+            if not (actions := self._queue.take_actions()):
+                return
+            for action in actions:
+                self._perform(action)
+
+    def _perform(self, action: Action) -> None:
+        match action:
+            case Start(order) if order["event"] == "leader":
+                self.reports += [{"kind": "started", "seq": order["seq"], "pid": 1}] * self.reports_starts
+            case Start(order) if not self.cleaning:
+                self._end("exit", int(order["event"] in self.failing))
+            case End(reason):
+                self._end(reason, 0)
+            case Skip(seq, reason):
+                self.reports.append({"kind": "skipped", "seq": seq, "reason": reason})
+            case Release(claim):
+                self.reports.append({"kind": "released", "term": claim["term"], "secret": claim["released"]})
+
+    def _end(self, reason: str, code: int) -> None:
+        self.reports.append(ended(self._queue.active["seq"], reason) | {"exit_code": code})
+        self._queue.ended(RunEnd(code, is_done=reason == "exit", has_exited=reason == "exit"), 0)
 
     def renew(self, seq: int, deadline_ms: int | None, order: Iterable[NodeId], now_ms: float) -> None:
         self.renewed.append(deadline_ms)

@@ -3,8 +3,8 @@
 Like the real guard, it takes the orders and sends the reports of `hooks.guard.protocol`, and is independent of its
 node. It continues while the node is paused, and ends the script lease at its deadline by the host's clock. When the
 node has exited, it ends the running script and runs the cleanup script. When nothing of a script is left, it sends a
-notice to all other nodes. It may miss a deadline by as much as the configuration allows. The product's
-`GuardLeases` decides when a lease has ended and which cleanup is due.
+notice to all other nodes. It may miss a deadline by as much as the configuration allows. The product's `RunQueue`
+makes all decisions; this module carries out its actions.
 
 Scripts run for a while and end by themselves, fail, or ignore SIGTERM until they are killed.
 """
@@ -14,8 +14,7 @@ from random import Random
 from typing import Any, cast
 
 from zraft.hooks.guard.protocol import LeaseClaim, RunOrder
-from zraft.hooks.guard.runqueue import NOTIFICATION_MS
-from zraft.hooks.guard.scriptlease import CLEANERS, GuardLeases
+from zraft.hooks.guard.runqueue import End, Release, RunEnd, RunQueue, Skip, Start
 from zraft.hooks.programs import Mode
 from zraft.raft.types import NodeId
 from zraft.simulation.context import Context
@@ -64,18 +63,16 @@ class SimulatedGuard:
         self._predecessor = predecessor
         self._when_idle: list[Action] = []
         """Actions of the next guard, which waits for this one."""
-        self._running: RunOrder | None = None
-        """The order whose script runs, or has descendants left."""
+        self._queue = RunQueue()
+        self._planned_ms: float | None = None
+        """The newest time at which the queue has asked for a turn."""
         self._stubborn = False
         """Whether the running script ignores SIGTERM."""
         self._ending = ""
         """Why the running script is being ended; empty if it is not."""
-        self._waiting: RunOrder | None = None
-        """The newest order that has not started."""
-        self._leases = GuardLeases()
         self._candidates: tuple[NodeId, ...] = ()
         """Preferred next leaders if the node exits."""
-        self._orphaned = self._stopping = self._killed = False
+        self._orphaned = self._killed = False
         self._asleep = False
         """Whether the host is suspended."""
         self._missed: list[Action] = []
@@ -99,23 +96,21 @@ class SimulatedGuard:
         """React to an unexpected exit of the node: end its script, and then run only the cleanup script."""
         if self._killed or self._orphaned:
             return STALE
-        self._orphaned, self._waiting = True, None
-        self._leases.orphan()
-        self._end_unless_cleanup("node_died")
+        self._orphaned = True
+        self._queue.orphan()
         self._turn()
         return None
 
     def retire(self) -> object:
         """React to a clean stop of the node: carry out the orders that are left."""
         if not (self._killed or self._orphaned):
-            self._stopping = True
-            self._end_leader("stop")
+            self._queue.stop(self._clock.now_ms())
             self._turn()
         return None
 
     def kill(self) -> None:
         """Kill the guard. Its keeper then kills the running script at once."""
-        self._killed, self._running = True, None
+        self._killed = True
         self._scripts.guard_killed(self)
         self._notify_next_guard()
 
@@ -136,83 +131,60 @@ class SimulatedGuard:
     def _take(self, order: dict[str, Any]) -> object:
         if self._killed or self._orphaned:
             return STALE
-        self._expire()  # First, so that no late order renews an expired lease.
+        queue, now_ms = self._queue, self._clock.now_ms()
+        queue.expire(now_ms)  # First, so that no late order renews an expired lease.
         match order["kind"]:
             case "renew":
                 self._candidates = tuple(order["order"])
-                self._leases.renew(order["seq"], order["deadline_ms"])
-                self._watch_deadline()
+                queue.renew(order["seq"], order["deadline_ms"])
             case "end":
-                self._end_leader("end")
+                queue.end_leader("end")
             case "run":
-                self._take_run(cast("RunOrder", order))
-        return self._turn()
-
-    def _take_run(self, order: RunOrder) -> None:
-        leases, running = self._leases, self._running
-        if leases.has_cleaned_up(order["follows"]):
-            self._report({"kind": "skipped", "seq": order["seq"], "reason": "done"})
-            return
-        if leases.is_closed(order):
-            self._report({"kind": "skipped", "seq": order["seq"], "reason": "deadline"})
-            return
-        self._skip("newer")
-        if order["event"] in ("leader", *CLEANERS):
-            self._end_leader("replaced")
-            if running is not None and running["event"] not in ("leader", *CLEANERS):
-                self._after(NOTIFICATION_MS if order["follows"] is None else 0, lambda: self._end(running, "replaced"))
-        if order["event"] == "leader":
-            leases.begin(order)
+                queue.take(cast("RunOrder", order), now_ms)
+        self._carry_out()
+        if order["kind"] == "renew" or order.get("event") == "leader":
             self._watch_deadline()
-        leases.cancel_afterwards(order["follows"])
-        self._waiting = order
-        self._expire()
-
-    def _skip(self, reason: str) -> None:
-        """Drop the order that waits."""
-        if self._waiting is not None:
-            self._report({"kind": "skipped", "seq": self._waiting["seq"], "reason": reason})
-            self._waiting = None
-
-    # -- the script lease ----------------------------------------------------------------------------------------------
-
-    def _watch_deadline(self) -> None:
-        """Plan the end of the lease at its deadline, or slightly later with the fault `guard_late`."""
-        deadline = self._leases.due_ms()
-        if deadline is None:
-            return
-        late_ms = KILL_MARGIN_MS * self._random.random() if self._fault_happens("guard_late") else 0.0
-        self._at(deadline + late_ms, lambda: self._turn() if self._leases.due_ms() == deadline else STALE)
-
-    def _expire(self) -> None:
-        if self._leases.expired(self._clock.now_ms()) is not None:
-            self._leases.close("quorum_lost")
-            self._end_leader("deadline")
-            self._end_unless_cleanup("deadline")
-
-    def _end_leader(self, why: str) -> None:
-        """Close the script lease, and end or drop its script."""
-        self._leases.close()
-        if self._waiting is not None and self._waiting["event"] == "leader":
-            self._skip(why)
-        if self._running is not None and self._running["event"] == "leader":
-            self._end(self._running, why)
+        return self._turn()
 
     def _turn(self) -> object:
         """Continue after any event: release the leases that have ended, and start the next script."""
         if self._killed:
             return STALE
-        self._expire()
-        self._leases.give_up_retries(self._clock.now_ms())
+        queue, now_ms = self._queue, self._clock.now_ms()
+        queue.expire(now_ms)
+        queue.tick(now_ms)
         if self._has_lock():
-            leader_runs = self._running is not None and self._running["event"] == "leader"
-            for lease in self._leases.over(leader_runs):
-                assert lease.claim is not None, "only runs under a lease are returned"
-                self._release(lease.claim)
-            if self._running is None and (order := self._take_next()) is not None:
-                self._run(order)
+            queue.release()
+            queue.start_next(now_ms)
+        self._carry_out()
+        if (due_ms := queue.due_ms()) is not None and due_ms != self._planned_ms:
+            self._planned_ms = due_ms
+            self._at(due_ms, self._turn)
         self._notify_next_guard()
         return None
+
+    def _carry_out(self) -> None:
+        """Carry out the actions of the queue. The others are for keepers, and for shortages of the host."""
+        for action in self._queue.take_actions():
+            match action:
+                case Start(order):
+                    self._run(order)
+                case End(reason, grace_ms):
+                    self._end(self._queue.active, reason, grace_ms)
+                case Skip(seq, reason):
+                    self._report({"kind": "skipped", "seq": seq, "reason": reason})
+                case Release(claim):
+                    self._release(claim)
+
+    # -- the script lease ----------------------------------------------------------------------------------------------
+
+    def _watch_deadline(self) -> None:
+        """Plan the end of the lease at its deadline, or slightly later with the fault `guard_late`."""
+        deadline = self._queue.leases.due_ms()
+        if deadline is None:
+            return
+        late_ms = KILL_MARGIN_MS * self._random.random() if self._fault_happens("guard_late") else 0.0
+        self._at(deadline + late_ms, lambda: self._turn() if self._queue.leases.due_ms() == deadline else STALE)
 
     def _release(self, lease: LeaseClaim) -> None:
         """Report that the lease has ended, and send the notice that proves it."""
@@ -244,19 +216,9 @@ class SimulatedGuard:
             self._predecessor = before._predecessor
         return True
 
-    def _take_next(self) -> RunOrder | None:
-        """Return the run to start: a cleanup that is due, the order that waits, or a retry without the node."""
-        if self._leases.cleanup_is_due:
-            return self._leases.take_afterwards()
-        order, self._waiting, failed = self._waiting, None, self._leases.failed_cleanup
-        if order is None and failed is not None and (self._orphaned or self._stopping):
-            return failed.order if self._clock.now_ms() >= failed.retry_at else None
-        return order
-
     def _run(self, order: RunOrder) -> None:
-        self._leases.started(order)
         self._checker.started(order)
-        self._running, self._ending = order, ""
+        self._ending = ""
         self._stubborn = self._random.random() < STUBBORN_SHARE
         if order["event"] == "leader":
             lasting = bool(order["office"] and order["office"]["lasting"])
@@ -265,7 +227,7 @@ class SimulatedGuard:
         runs_ms = self._random.expovariate(1 / RUN_MS) * (20 if order["event"] == "leader" else 1)
         limit_ms = order["timeout_ms"] or runs_ms
         if limit_ms < runs_ms and self._fails(order):
-            self._after(limit_ms, lambda: self._end(order, "timeout"))
+            self._after(limit_ms, lambda: self._end(order, "timeout", order["grace_ms"]))
         else:
             self._after(min(runs_ms, limit_ms), lambda: self._exit(order))
 
@@ -275,44 +237,34 @@ class SimulatedGuard:
     def _exit(self, order: RunOrder) -> object:
         """Let a script exit by itself. For a service that is a failure, so it ends with the other faults."""
         is_service = order["event"] == "leader" and self._context.plan.leader_mode == Mode.SERVICE
-        if self._running is not order or self._ending or (is_service and self._context.healed):
+        if self._queue.active is not order or self._ending or (is_service and self._context.healed):
             return STALE
         return self._ended(order, "exit", int(self._fails(order)))
 
-    def _end_unless_cleanup(self, why: str) -> None:
-        if self._running is not None and self._running["event"] not in CLEANERS:
-            self._end(self._running, why)
-
-    def _end(self, order: RunOrder, why: str) -> object:
+    def _end(self, order: RunOrder | None, why: str, grace_ms: int) -> object:
         """Send SIGTERM to a script if it still runs, and SIGKILL after the grace period."""
-        if self._running is not order or self._ending:
+        if order is None or self._queue.active is not order or self._ending:
             return STALE
         self._ending = why
         delay = order["grace_ms"] if self._stubborn else self._random.uniform(0, order["grace_ms"])
-        self._after(delay, lambda: self._ended(order, why, None))
+        self._after(min(delay, grace_ms), lambda: self._ended(order, why, None))
         return None
 
     def _ended(self, order: RunOrder, why: str, exit_code: int | None) -> object:
-        if self._running is not order:
+        if self._killed or self._queue.active is not order:
             return STALE
-        self._running, now_ms, by_itself = None, self._clock.now_ms(), why == "exit"
+        now_ms, by_itself = self._clock.now_ms(), why == "exit"
         self._scripts.ended(self, order["event"])
         self._checker.ended(order["event"], exit_code, now_ms)
         result = {"exit_code": exit_code, "signal": None if by_itself else 15}
         self._report({"kind": "ended", "seq": order["seq"], **result, "duration_ms": 1, "reason": why, "late_ms": 0})
-        if by_itself and order["office"] is not None and order["office"]["lasting"] is None:
-            self._leases.exited(order["seq"])
-        self._leases.finished(order, exit_code, now_ms, by_itself=by_itself)
-        if (failed := self._leases.failed_cleanup) is not None:
-            self._at(failed.retry_at, self._turn)
-            self._at(failed.until_ms, self._turn)
+        self._queue.ended(RunEnd(exit_code, is_done=by_itself, has_exited=by_itself), now_ms)
         return self._turn()
 
     @property
     def is_busy(self) -> bool:
         """Whether a script runs, or may still start."""
-        at_work = bool(self._running or self._waiting or self._leases.failed_cleanup)
-        return not self._killed and (at_work or not (self._orphaned or self._stopping))
+        return not self._killed and not (self._queue.closed and self._queue.idle)
 
     def _notify_next_guard(self) -> None:
         """Let the next guard start its script if this one has finished."""

@@ -8,9 +8,9 @@ Read in this order:
 
 1. `guard`: the program of the guard, and what it guarantees.
 2. `protocol`: the messages between node, guard and keeper.
-3. `runqueue`: which run is next.
+3. `runqueue`: which run is next, without I/O. The simulator runs it too.
 4. `scriptlease`: deadlines and secrets of script leases, and the cleanup after them.
-5. `keeperprocess`: the guard's handle of a keeper.
+5. `executor` carries out the actions of that queue; `keeperprocess` is its handle of a keeper.
 6. `keeper` and `run`: the program of a keeper, and the script that it runs.
 7. `spawn` and `children`: how processes are started, and how all of them are ended.
 8. `reports`, `lock` and `notices`: reports to the node, the lock between two guards, and notices to the peers.

@@ -49,8 +49,9 @@ if __name__ == "__main__":
     gc.set_threshold(50_000)  # The imports make fewer objects, and they all stay.
 
 from zraft.hooks.guard import children
+from zraft.hooks.guard.executor import Executor
 from zraft.hooks.guard.lock import HookLock
-from zraft.hooks.guard.protocol import ORDERS, Decoder, RunOrder, Writer
+from zraft.hooks.guard.protocol import ORDERS, Decoder, LeaseClaim, RunOrder, Writer
 from zraft.hooks.guard.reports import Reporter
 from zraft.hooks.guard.runqueue import RunQueue
 from zraft.system import family, resources
@@ -96,7 +97,8 @@ class Guard:
         self._wakeup = children.wakeup()
         """A descriptor that becomes readable when a child process or the node has exited."""
         self._poll = children.poll(orders, self._wakeup)
-        self._queue = RunQueue(lock, self._reporter, self._poll)
+        self._queue = RunQueue()
+        self._executor = Executor(self._queue, lock, self._reporter, self._poll, self._publish)
         self._notices: Notices | None = None
         """Tells the peers when a script lease has ended; None until the node has named them."""
         self._secret: list[str] = []
@@ -116,11 +118,11 @@ class Guard:
         """Work until the node has exited or ordered a stop, and no process of a script is left."""
         locked, nice = resources.lock_memory(), resources.raise_priority(NICE)
         self._reporter.put({"kind": "ready", "pid": os.getpid(), "locked": locked, "nice": nice})
-        self._queue.prepare_keeper(boot_ms())
+        self._executor.prepare_keeper(boot_ms())
         while not self._may_exit():
             self._wait()
             self._turn()
-        self._queue.leave()
+        self._executor.leave()
         if self._notices is not None:
             self._notices.close()
 
@@ -152,17 +154,19 @@ class Guard:
         """
         notices_ms = None if self._notices is None else self._notices.due_ms()
         looks = self._orphaned and self._node is not None and not self._is_told_of_exit
-        moments = [self._queue.due_ms(), notices_ms, self._exit_at, boot_ms() + NODE_LOOK_MS if looks else None]
+        moments = [self._executor.due_ms(), notices_ms, self._exit_at, boot_ms() + NODE_LOOK_MS if looks else None]
         due_ms = min((moment for moment in moments if moment is not None), default=None)
         self._timer.set(due_ms)
         if not self._orphaned:
             self._poll.modify(self._reports, select.POLLOUT if self._writer.backlog_bytes else 0)
-        self._queue.prepare_poll()
+        if self._executor.run is not None:
+            self._executor.run.prepare_poll()
         found = self._ready()
         now_ms = boot_ms()
         if due_ms is not None:
             self._late_ms = max(self._late_ms, int(now_ms - due_ms))
         self._queue.expire(now_ms)
+        self._executor.carry_out()
         for descriptor, events in found:
             self._handle(descriptor, events)
         if self._node not in (None, os.getppid()):
@@ -182,7 +186,8 @@ class Guard:
         if descriptor == self._wakeup:
             os.read(self._wakeup, READ_BYTES)
         elif descriptor not in (self._orders, self._reports):
-            self._queue.ready(descriptor)
+            if self._executor.run is not None:
+                self._executor.run.ready(descriptor)
         elif self._orphaned:
             return  # Without the node, its last orders are not carried out.
         elif descriptor == self._orders:
@@ -195,15 +200,15 @@ class Guard:
     def _turn(self) -> None:
         """Continue after any event: handle the active run, release ended leases, then start the next run."""
         now_ms = boot_ms()
-        self._queue.act(now_ms)
+        self._executor.act(now_ms)
         if self._writer.broken:
             self._orphan()
         if self._notices is not None:
             self._notices.act(now_ms)
-        self._publish_ended(now_ms)
-        self._queue.next(now_ms)
+        self._executor.release(now_ms)
+        self._executor.start_next(now_ms)
         self._reporter.write_journal()
-        self._queue.prepare_keeper(now_ms)
+        self._executor.prepare_keeper(now_ms)
 
     def _may_exit(self) -> bool:
         """Return whether to exit: nothing runs or will run, and all reports and notices are sent."""
@@ -233,16 +238,18 @@ class Guard:
         for error in errors:
             self._reporter.put({"kind": "rejected", "reason": error})
         for order in orders:
-            self._carry_out(order)
+            self._take(order)
+            self._executor.carry_out()
 
-    def _carry_out(self, order: dict[str, Any]) -> None:
+    def _take(self, order: dict[str, Any]) -> None:
         kind = order["kind"]
         if kind == "ping":
             self._reporter.answer({"kind": "pong", "n": order["n"]})
         elif kind == "renew":
             self._renew(order)
         elif kind == "run":
-            self._queue.take(cast("RunOrder", order))  # The decoder has checked its fields.
+            self._queue.take(cast("RunOrder", order), boot_ms())  # The decoder has checked its fields.
+            self._executor.start_next(boot_ms())
         elif kind == "end":
             self._queue.end_leader("end")
         elif kind == "secret":
@@ -251,7 +258,7 @@ class Guard:
             self._set_peers(order)
         else:
             assert kind == "stop", f"unknown order: {kind}"
-            self._queue.stop()
+            self._queue.stop(boot_ms())
 
     def _renew(self, order: dict[str, Any]) -> None:
         lease = self._queue.renew(order["seq"], order["deadline_ms"])
@@ -277,13 +284,10 @@ class Guard:
 
     # End of a lease, and of the node
 
-    def _publish_ended(self, now_ms: float) -> None:
-        """Publish the secrets of ended leases: `released`, or `died` if the node has exited too."""
-        for lease in self._queue.over(now_ms):
-            assert lease.claim is not None, "only runs under a lease are returned"
-            term, secret = lease.claim["term"], lease.claim["released"]
-            self._reporter.show(term, secret)
-            self._announce(term, lease.claim["died"] if self._node_ended else secret, now_ms)
+    def _publish(self, claim: LeaseClaim) -> None:
+        """Publish a secret of an ended lease: `released`, or `died` if the node has exited too."""
+        self._reporter.show(claim["term"], claim["released"])
+        self._announce(claim["term"], claim["died"] if self._node_ended else claim["released"], boot_ms())
 
     def _announce(self, term: int, secret: str, now_ms: float) -> None:
         if self._notices is not None:
@@ -305,6 +309,7 @@ class Guard:
         self._poll.unregister(self._reports)
         self._reporter.continue_alone()
         self._queue.orphan()
+        self._executor.carry_out()
 
 
 def main(arguments: list[str]) -> int:

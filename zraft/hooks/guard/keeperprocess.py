@@ -8,6 +8,7 @@ from typing import Any
 from zraft.hooks.guard.children import KillRounds
 from zraft.hooks.guard.protocol import KEEPER_REPORTS, KEEPER_WAIT_MS, Decoder, RunOrder, Writer
 from zraft.hooks.guard.reports import Reporter
+from zraft.hooks.guard.runqueue import RunEnd
 from zraft.hooks.guard.spawn import spawn_keeper
 from zraft.system import family
 from zraft.system.clock import boot_ms
@@ -50,20 +51,16 @@ class ActiveRun:
     def __init__(
         self, order: RunOrder, keeper: KeeperProcess, nice: int, reporter: Reporter, poll: select.poll
     ) -> None:
-        self.order = order
         self.seq: int = order["seq"]
         self.event: str = order["event"]
         self.started = False
         """The script has been started."""
         self.keeper_pid = keeper.pid
-        self.failed = False
-        """The script could not be started."""
         self.has_escaped = False
         """Whether the script may have left a process that cannot be killed. Then nothing proves its lease's end."""
         self.has_exited = False
         """The script has exited by itself, even if processes of it were left."""
         self._keeper = keeper
-        self._grace_ms: int = order["grace_ms"]
         self._reporter = reporter
         self._poll = poll
         self._decoder = Decoder(KEEPER_REPORTS)
@@ -127,13 +124,8 @@ class ActiveRun:
             self._keeper_deadline_ms = deadline_ms
             self._writer.put({"kind": "until", "deadline_ms": deadline_ms})
 
-    def end(self, reason: str, grace_ms_max: int | None = None, late_ms: int = 0) -> None:
-        """End the script: SIGTERM, the grace period, SIGKILL.
-
-        If called again, the first reason and the shortest grace period apply. What comes late shortens the period,
-        since the next leader does not wait longer.
-        """
-        grace_ms = max(0, (self._grace_ms if grace_ms_max is None else min(self._grace_ms, grace_ms_max)) - late_ms)
+    def end(self, reason: str, grace_ms: int, late_ms: int) -> None:
+        """End the script: SIGTERM, the grace period, SIGKILL. See `runqueue.End`."""
         if self._reason is None:
             self._reason, self._late_ms = reason, late_ms
         if self._keeper_gone:
@@ -171,22 +163,22 @@ class ActiveRun:
             return False
         return self._final is not None or not set(family.own_descendants()) - {*spared}
 
-    @property
-    def is_done(self) -> bool:
-        """Whether the script exited without being ended."""
-        return self._final is not None and self._final.get("reason") == "exit" and not self.was_interrupted
-
-    @property
-    def exit_code(self) -> int | None:
-        """The exit code of the script; None if it has none, or not yet."""
-        return None if self._final is None else self._final["exit_code"]
-
-    @property
-    def lacked_process(self) -> str | None:
-        """Why the script could not start, if a later attempt may succeed; else None."""
+    def outcome(self) -> RunEnd:
+        """Return how the run has ended, once it is `over`."""
         final = self._final
-        lacked = final is not None and final["kind"] == "failed" and final["exit_code"] is None and self._reason is None
-        return final["reason"] if final is not None and lacked else None
+        if final is None:  # Only the keeper could have told whether a process has escaped.
+            is_unknown = family.knows_only_groups()
+            return RunEnd(has_exited=self.has_exited, was_interrupted=self.was_interrupted, has_escaped=is_unknown)
+        has_failed = final["kind"] == "failed"
+        return RunEnd(
+            exit_code=final["exit_code"],
+            is_done=final.get("reason") == "exit" and not self.was_interrupted,
+            has_exited=self.has_exited,
+            has_failed=has_failed,
+            lacked=final["reason"] if has_failed and final["exit_code"] is None and self._reason is None else None,
+            was_interrupted=self.was_interrupted,
+            has_escaped=self.has_escaped,
+        )
 
     @property
     def was_interrupted(self) -> bool:
@@ -201,7 +193,6 @@ class ActiveRun:
         if self._dropped:
             self._reporter.put({"kind": "dropped", "seq": self.seq, "lines": self._dropped})
         if self._final is None:
-            self.has_escaped = family.knows_only_groups()  # Only the keeper could have told.
             reason = self._reason or "keeper_died"
             self._final = {"kind": "ended", "seq": self.seq, **self._result, "reason": reason, "late_ms": 0}
         if self._final["kind"] == "ended" and self._final["reason"] == "deadline":
@@ -233,7 +224,6 @@ class ActiveRun:
             self.has_escaped = True
         elif kind in ("ended", "failed"):
             self._final = report
-            self.failed = kind == "failed"
         elif kind == "output":
             self._pass_on(report)
         elif kind == "dropped":

@@ -1,0 +1,180 @@
+"""Carries out the actions of the guard's queue with processes: the active run, and the keeper started in advance."""
+
+import os
+import select
+from collections.abc import Callable
+
+from zraft.hooks.guard.keeperprocess import ActiveRun, KeeperProcess
+from zraft.hooks.guard.lock import HookLock
+from zraft.hooks.guard.protocol import LeaseClaim, RunOrder
+from zraft.hooks.guard.reports import Reporter
+from zraft.hooks.guard.runqueue import Action, End, Finish, PutOff, Release, RunEnd, RunQueue, SetDeadline, Skip, Start
+from zraft.hooks.guard.scriptlease import CLEANERS
+from zraft.system import family
+from zraft.system.clock import boot_ms
+
+KEEPER_DELAY_MS = 200.0
+"""Delay between the start of a run and the start of the next keeper.
+Most runs start while leadership changes, and clients wait for that; other work must not compete for the processors."""
+KEEPER_RETRY_MS = 1_000.0
+"""Delay after a keeper could not be started."""
+LOCK_RETRY_MS = 20.0
+"""How often to try to take a lock that another guard holds."""
+
+
+class Executor:
+    """Starts and ends the scripts of `queue`. Takes `lock` before the first script. `publish` gets each ended lease."""
+
+    def __init__(
+        self,
+        queue: RunQueue,
+        lock: HookLock,
+        reporter: Reporter,
+        poll: select.poll,
+        publish: Callable[[LeaseClaim], None],
+    ) -> None:
+        self._queue, self._lock, self._reporter, self._poll, self._publish = queue, lock, reporter, poll, publish
+        self._nice = os.getpriority(os.PRIO_PROCESS, 0)
+        """Nice value of the scripts."""
+        self.run: ActiveRun | None = None
+        """The processes of the queue's active run."""
+        self._unstarted: dict[str, object] = {}
+        """The report for an active run that has got no keeper."""
+        self._next_keeper: KeeperProcess | None = None
+        """The keeper for the next run, started in advance."""
+        self._next_keeper_at = 0.0
+        """When to start the keeper process for the next run, if there is none yet."""
+        self._retry_at: float | None = None
+        """When to try to take the lock again."""
+        self._lock_missed = False
+        """The node was told that another guard holds the lock."""
+
+    def due_ms(self) -> float | None:
+        """Return when the guard must take its next turn, if nothing else happens before."""
+        moments = [
+            self._queue.leases.due_ms(),
+            self._retry_at or self._queue.due_ms(),  # Without the lock, a run that is due cannot start.
+            self._next_keeper_at if self._wants_keeper else None,
+            None if self.run is None else self.run.due_ms(),
+        ]
+        return min((moment for moment in moments if moment is not None), default=None)
+
+    def act(self, now_ms: float) -> None:
+        """Continue the active run, and tell the queue of its end."""
+        self._retry_at = None
+        self._queue.tick(now_ms)
+        self.carry_out()
+        if self.run is not None:
+            self.run.act(now_ms, self._spared())
+        self._reap()
+        if self.run is not None and self.run.over(self._spared()):
+            family.forget_groups()
+            self._queue.ended(self.run.outcome(), boot_ms())
+            self.carry_out()
+
+    def release(self, now_ms: float) -> None:
+        """Publish the leases that have ended. Another guard of this node may still run the script of an older one."""
+        if self._queue.leases.has_unpublished and self._has_lock(now_ms):
+            self._queue.release()
+            self.carry_out()
+
+    def start_next(self, now_ms: float) -> None:
+        """Start the next run if none is active."""
+        if self._queue.active is None and not self._queue.idle and self._has_lock(now_ms):
+            self._queue.start_next(now_ms)
+        self.carry_out()
+
+    def carry_out(self) -> None:
+        """Carry out the actions of the queue. Call this after each event of the queue."""
+        while actions := self._queue.take_actions():
+            for action in actions:
+                self._perform(action)
+
+    def _perform(self, action: Action) -> None:
+        match action:
+            case Start(order):
+                self._start(order)
+            case End(reason, grace_ms, late_ms) if self.run is not None:
+                self.run.end(reason, grace_ms, late_ms)
+            case SetDeadline(deadline_ms) if self.run is not None:
+                self.run.set_deadline(deadline_ms)
+            case Skip(seq, reason):
+                self._reporter.put({"kind": "skipped", "seq": seq, "reason": reason})
+            case Finish():
+                self._finish()
+            case PutOff(why):
+                self.run = None
+                self._reporter.put({"kind": "waiting", "what": f"another attempt to start the cleanup: {why}"})
+            case Release(claim):
+                self._publish(claim)
+
+    def _has_lock(self, now_ms: float) -> bool:
+        """Take the lock if it is free. Otherwise report this once, and try again soon."""
+        if self._lock.take():
+            return True
+        self._retry_at = now_ms + LOCK_RETRY_MS
+        if not self._lock_missed:
+            self._reporter.put({"kind": "waiting", "what": f"a script of another guard still runs: {self._lock.path}"})
+        self._lock_missed = True
+        return False
+
+    def _start(self, order: RunOrder) -> None:
+        self._next_keeper_at = boot_ms() + KEEPER_DELAY_MS
+        if order["env"].get("ZRAFT_REASON") == "recovery" and self._reporter.was_cleaned_up():
+            # The previous guard has cleaned up since the node read the journal, so nothing is left to recover.
+            order["env"]["ZRAFT_REASON"] = "startup"
+        self._reporter.begin(order)
+        self._reap()  # Finds out whether the prepared keeper has been killed; the run would be lost with it.
+        keeper, self._next_keeper = self._next_keeper, None
+        try:
+            keeper = keeper or KeeperProcess(self._lock.fd)
+        except OSError as error:
+            reason = f"{order['argv'][0]}: cannot start a keeper process: {error.strerror}"
+            self._unstarted = {"kind": "failed", "seq": order["seq"], "exit_code": None, "reason": reason}
+            self._queue.ended(RunEnd(has_failed=True, lacked=reason), boot_ms())
+            return
+        self.run = ActiveRun(order, keeper, self._nice, self._reporter, self._poll)
+
+    def _finish(self) -> None:
+        run, self.run = self.run, None
+        if run is None:
+            self._reporter.put(self._unstarted)
+            return
+        run.finish()
+        if run.event in CLEANERS and run.started and not run.was_interrupted:
+            self._reporter.cleaned()
+
+    # The keeper for the next run
+
+    @property
+    def _wants_keeper(self) -> bool:
+        """Whether a keeper is missing, and no script is about to start. A keeper's start would slow that down."""
+        queue = self._queue
+        is_calm = queue.waiting is None and not queue.leases.cleanup_is_due if self.run is None else self.run.started
+        return self._next_keeper is None and not queue.closed and is_calm
+
+    def prepare_keeper(self, now_ms: float) -> None:
+        """Start a keeper in advance when it is time to."""
+        if self._wants_keeper and now_ms >= self._next_keeper_at:
+            try:
+                self._next_keeper = KeeperProcess(self._lock.fd)
+            except OSError:
+                # The next run starts its own keeper, and reports the error if that fails.
+                self._next_keeper_at = now_ms + KEEPER_RETRY_MS
+
+    def leave(self) -> None:
+        """Stop the unused keeper."""
+        if self._next_keeper is not None:
+            self._next_keeper.stop_keeper()
+            self._next_keeper = None
+
+    def _reap(self) -> None:
+        for pid, status in family.ended_children():
+            if pid is not None and self._next_keeper is not None and pid == self._next_keeper.pid:
+                self._next_keeper.close_pipes()
+                self._next_keeper = None
+            elif pid is not None and self.run is not None:
+                self.run.child_ended(pid, status)
+
+    def _spared(self) -> list[int]:
+        return [] if self._next_keeper is None else [self._next_keeper.pid]
