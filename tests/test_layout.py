@@ -59,24 +59,24 @@ MAY_IMPORT = {
     "raft": "",
     "floatingip": "",
     "config": "raft.types",
-    "wire": "raft.types raft.fitness raft.messages",
+    "wire": "raft.types raft.policy raft.messages",
     "storage": "raft.types raft.messages raft.ready",
     "machines": "raft.types config wire",
-    "hooks": "raft.types raft.fitness config wire",
+    "hooks": "raft.types config wire",
     "discovery": "raft.types config wire",
     "replica": "raft config.endpoints wire storage.writequeue machines hooks discovery.lookup",
     "node": "raft config wire storage machines hooks discovery replica",
     "simulation": "raft config.machinelist wire storage machines hooks discovery replica"
     " client.calls.operations client.calls.call client.transport.session client.transport.retries"
     " client.transactions client.leases client.locks client.watches",
-    "client": "raft.types raft.fitness config wire discovery machines.*.commands machines.*.records machines.kv.rangeindex"
+    "client": "raft.types raft.policy config wire discovery machines.*.commands machines.*.records machines.kv.rangeindex"
     " machines.replicated",
     "cluster": "raft.types config wire storage machines hooks floatingip client",
     "contrib": "machines.*.commands client",
     "testing": "raft.types config machines client cluster.embedded",
-    "monitor": "raft.types raft.fitness config wire discovery client cluster",
-    "gateway": "raft.types raft.fitness config wire machines.*.commands machines.*.records client cluster monitor",
-    "cli": "raft.types raft.fitness config wire storage machines hooks discovery replica node simulation client cluster monitor gateway",
+    "monitor": "raft.types config wire discovery client cluster",
+    "gateway": "raft.types config wire machines.*.commands machines.*.records client cluster monitor",
+    "cli": "raft.types raft.policy config wire storage machines hooks discovery replica node simulation client cluster monitor gateway",
 }
 """The parts of lower layers that a package may import, besides the modules at the root."""
 MAKES_SOCKETS = re.compile(r"zmq\.(\w+\.)*Context\b")

@@ -4,9 +4,10 @@ from typing import Any
 
 import pytest
 
-from zraft.client.observe.leaderperiods import RELUCTANT, leader_periods
+from zraft.client.observe.leaderperiods import leader_periods
 from zraft.machines.history.commands import Leadership
 from zraft.wire.events import Event
+from zraft.wire.fitness import RELUCTANT
 
 
 def event(at: int, node: str, kind: str, **data: Any) -> Event:

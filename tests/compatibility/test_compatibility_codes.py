@@ -4,7 +4,8 @@ import pytest
 
 from zraft.machines.kv.commands import UNKNOWN_COMMAND, UNKNOWN_QUERY
 from zraft.raft.messages import REMOVED
-from zraft.raft.types import RELUCTANT, STOPPING
+from zraft.raft.types import STOPPING
+from zraft.wire.fitness import RELUCTANT
 from zraft.wire.requests import FOREIGN_SESSION, OVERTAKEN, REVOKED
 from zraft.wire.splitbrain import SPLIT_BRAIN
 

@@ -300,7 +300,7 @@ def test_leader_script_starts_once_per_term() -> None:
     )
     leader = cluster.settled()
     for reason in ("again", "and again"):
-        leader.replica.lease_holder.role_changed(reason)
+        leader.replica.placement.role_changed(reason)
         leader.replica.turn()
     assert leader.guard.told == ["follower", "leader"]
 

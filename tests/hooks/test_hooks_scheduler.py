@@ -5,9 +5,11 @@ from typing import Any
 import pytest
 
 from zraft import config
+from zraft.hooks.handover import free_from
 from zraft.hooks.healthcheck import CheckResult
+from zraft.hooks.lifecycle import RETRY_DELAY_LOWER_MS, RETRY_DELAY_UPPER_MS
 from zraft.hooks.programs import REASONS, VARIABLES, HookSettings, Mode, OnFailure, Program
-from zraft.hooks.scheduler import RETRY_DELAY_LOWER_MS, RETRY_DELAY_UPPER_MS, HookScheduler, NodeRole, free_from
+from zraft.hooks.scheduler import HookScheduler, NodeRole
 from zraft.raft.types import Role
 from zraft.wire.scriptlease import HeldLease, ScriptLease
 

@@ -7,6 +7,8 @@ from collections.abc import Callable
 from random import Random
 from typing import Any, NamedTuple
 
+from msgspec.structs import replace
+
 from tests.raft.raft_disk import Disk, contents, snapshot_of
 from tests.raft.raft_witness import Witness
 from zraft.raft import describe
@@ -16,6 +18,7 @@ from zraft.raft.messages import InstallSnapshot, Message, PreVote, flaw
 from zraft.raft.ready import Note, Ready, Write
 from zraft.raft.state import EndedLeader, Settings
 from zraft.raft.types import EntryId, EntryKind, Membership, NodeId
+from zraft.wire.fitness import Condition, with_condition
 
 TURNS_MAX = 20_000
 """A cluster that is busy for so many steps without any time passing never becomes quiet."""
@@ -43,6 +46,15 @@ class Packet(NamedTuple):
     source: NodeId
     target: NodeId
     message: Message
+
+
+def set_policy(raft: Raft, **changes: Any) -> None:
+    raft.set_policy(replace(raft.policy, **changes))
+
+
+def set_condition(raft: Raft, **facts: Any) -> None:
+    """Rank a node as a replica would, if these are the facts of its `Condition`."""
+    raft.set_policy(with_condition(raft.policy, Condition(priority=raft.settings.priority, **facts)))
 
 
 class Rig:
@@ -116,6 +128,7 @@ class Rig:
         settings = Settings(id, disk.disk_id, **self._settings, **own)
         bootstrap = self.bootstrap if id in self.bootstrap.voters else Membership(())
         raft = Raft(settings, disk.recovered, bootstrap, random, self.now)
+        set_condition(raft)
         self.rafts[id] = raft
         self.witness.started(raft)
         self._carry_out_all(raft)

@@ -5,11 +5,10 @@ from random import Random
 
 import pytest
 
-from tests.raft.raft_rig import Rig, led
+from tests.raft.raft_rig import Rig, led, set_condition, set_policy
 from zraft.raft import moves
 from zraft.raft.core import Raft
 from zraft.raft.failback import FORGET_AFTER_MS, Failback
-from zraft.raft.fitness import Condition, Rank
 from zraft.raft.membership import Change, Refused
 from zraft.raft.messages import (
     AppendEntriesResponse,
@@ -20,14 +19,15 @@ from zraft.raft.messages import (
     RequestVote,
     RequestVoteResponse,
 )
+from zraft.raft.policy import Standing
 from zraft.raft.progress import SLOW_BYTES_PER_MS
 from zraft.raft.state import EndedLeader, Settings
 from zraft.raft.transfer import LAST_RESORT_TIMEOUTS
 from zraft.raft.types import Cause, Endpoints, EntryId, HardState, Membership, Recovered, Role, Schema, Snapshot
+from zraft.replica.successors import why_not_leader
 
 MEMBERS = Membership(("n1", "n2", "n3"))
 OLD, NEW = Endpoints("old", "", ""), Endpoints("new", "", "")
-SICK = Condition(check_failure="exit code 1")
 
 
 def alone(**settings) -> Raft:
@@ -60,7 +60,7 @@ def test_pre_candidate_that_votes_ignores_its_late_pre_votes():
 def test_node_that_abstains_ends_its_campaign_and_starts_no_other():
     raft = alone()
     raft.tick(1_000)
-    raft.abstain(1_000)
+    set_policy(raft, abstains=True)
     assert (raft.role.name, raft.deadline) == (Role.FOLLOWER, inf)
 
 
@@ -132,7 +132,7 @@ def test_member_may_lead_again_when_its_data_directory_returns():
     rig = led()
     leader = rig.rafts["n1"]
     leader.step("n2", HeartbeatResponse(1, 0, "blank"), rig.now)
-    assert "lost its data" in leader.role.transfer.why_not("n2")
+    assert "lost its data" in why_not_leader("n2", leader.role)
     rig.elapse(200, flowing=True)
     assert rig.transfer("n1", "n2") == "n2"
 
@@ -142,7 +142,7 @@ def test_learner_replaces_a_lost_voter_unless_no_voter_could_lead_then(priority,
     rig = Rig(3, spare=1)
     rig.priorities = {"n1": 0, "n2": 0, "n4": priority}
     for id in rig.ids:
-        rig.start(id).is_busy = True  # So that n1 stays the leader.
+        set_policy(rig.start(id), is_busy=True)  # So that n1 stays the leader.
     rig.campaign("n1")
     rig.stabilize()
     rig.elapse(200, flowing=True)
@@ -222,18 +222,18 @@ def test_transfer_without_a_target_joins_the_one_in_flight():
 
 def test_transfer_to_an_unfit_or_busy_node_is_refused_with_the_reason():
     rig = led()
-    rig.rafts["n2"].set_health(SICK)
-    rig.rafts["n3"].is_busy = True
+    set_condition(rig.rafts["n2"], check_failure="exit code 1")
+    set_policy(rig.rafts["n3"], is_busy=True)
     rig.elapse(200, flowing=True)
-    transfer = rig.rafts["n1"].role.transfer
-    assert "exit code 1" in transfer.why_not("n2") and "cleaning up" in transfer.why_not("n3")
+    leader = rig.rafts["n1"].role
+    assert "exit code 1" in why_not_leader("n2", leader) and "cleaning up" in why_not_leader("n3", leader)
     assert rig.transfer("n1", None) is None
 
 
 def test_unfit_leader_begins_one_transfer_and_says_why():
     rig = led()
     leader = rig.rafts["n1"]
-    leader.set_health(SICK)
+    set_condition(leader, check_failure="exit code 1")
     rig.elapse(300, flowing=False)
     assert leader.role.transfer.current.why == "health check fails"
     assert sum(leader.failed_transfers.values()) == 1
@@ -242,15 +242,15 @@ def test_unfit_leader_begins_one_transfer_and_says_why():
 def test_unfit_leader_does_not_wait_for_ever_for_a_better_node():
     rig = led(2, heartbeat_interval_ms=400)
     leader = rig.rafts["n1"]
-    rig.rafts["n2"].is_busy = True
+    set_policy(rig.rafts["n2"], is_busy=True)
     rig.elapse(1_000, flowing=True)
-    leader.set_health(SICK)
+    set_condition(leader, check_failure="exit code 1")
     assert not leader.role.transfer.is_last_resort()
     rig.elapse(LAST_RESORT_TIMEOUTS * 1_000, flowing=True)
     assert leader.role.transfer.is_last_resort()
 
 
-PREFERRED = {"n1": Condition(), "n2": Condition(priority=2)}
+PREFERRED = {"n1": Standing(), "n2": Standing(priority=2)}
 
 
 def test_setbacks_are_forgotten_after_a_long_time_without_one():
@@ -265,8 +265,9 @@ def test_setbacks_are_forgotten_after_a_long_time_without_one():
 
 def test_drain_clears_setbacks():
     raft = alone()
-    raft.setbacks, raft.drained = {"n2": 3}, ("n2",)
-    Failback(raft, None).observe({"n1": Condition()})
+    raft.setbacks = {"n2": 3}
+    set_policy(raft, excluded=("n2",))
+    Failback(raft, None).observe({"n1": Standing()})
     assert not raft.setbacks
 
 
@@ -276,23 +277,19 @@ def test_failback_can_be_turned_off():
     assert failback.due_at("n2") == inf
 
 
-def test_users_see_three_ranks():
-    assert [rank.word for rank in Rank] == ["never", "unfit", "unfit", "unfit", "fit"]
-
-
 def test_follower_gets_no_entries_while_it_lacks_a_name_of_a_machine():
     rig = led()
     leader, follower = rig.rafts["n1"], rig.rafts["n3"]
-    leader.lacks_any = lambda offered, required: bool(required["jobs"].all_names - offered["jobs"].all_names)
+    set_policy(leader, lacks_any=lambda offered, required: bool(required["jobs"].all_names - offered["jobs"].all_names))
     for raft in rig.rafts.values():
-        raft.machines = {"jobs": Schema(names=("add",), extras=() if raft is follower else ("take",))}
+        set_policy(raft, machines={"jobs": Schema(names=("add",), extras=() if raft is follower else ("take",))})
     rig.elapse(200, flowing=True)
-    leader.required_machines = leader.machines
+    set_policy(leader, required_machines=leader.policy.machines)
     rig.elapse(200, flowing=True)
     entry = rig.propose("n1", b"take")
     rig.elapse(200, flowing=True)
     assert follower.log.last < entry
-    follower.machines = leader.machines
+    set_policy(follower, machines=leader.policy.machines)
     rig.elapse(200, flowing=True)
     assert follower.log.last == entry
 

@@ -4,7 +4,7 @@ import hashlib
 
 import pytest
 
-from tests.raft.raft_rig import Packet, led
+from tests.raft.raft_rig import Packet, led, set_policy
 from zraft.raft import quorum
 from zraft.raft.membership import Change
 from zraft.raft.messages import CHUNK_BYTES_MAX, InstallSnapshot, flaw
@@ -53,14 +53,14 @@ def test_change_without_possible_leader_is_refused() -> None:
     rig.say = said.append
     assert rig.change("n1", Change(remove=("n1",))) is None
     assert said[-1].endswith(
-        "none of the remaining voters may lead: n2, n3 have priority 0, are drained, or cannot run the leader script now"
+        "none of the remaining voters may lead: n2, n3 have priority 0, or cannot take over now; zraft status says why"
     )
 
 
 def test_leader_is_removable_while_others_are_busy() -> None:
     rig = led()
     for id in ("n2", "n3"):
-        rig.rafts[id].is_busy = True
+        set_policy(rig.rafts[id], is_busy=True)
     rig.elapse(200, flowing=True)
     assert rig.transfer("n1", "n2") is None
     assert rig.change("n1", Change(remove=("n1",))) is not None
@@ -78,7 +78,7 @@ def test_only_possible_leader_is_not_removable_after_data_loss() -> None:
     said: list[str] = []
     rig.say = said.append
     assert rig.change(leader, Change(remove=("n1",))) is None
-    assert said[-1].endswith("have priority 0, are drained, or cannot run the leader script now")
+    assert said[-1].endswith("have priority 0, or cannot take over now; zraft status says why")
     assert rig.change(leader, Change(renew=("n1",))) is not None
 
 

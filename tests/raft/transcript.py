@@ -45,7 +45,7 @@ from typing import Any
 
 import msgspec
 
-from tests.raft.raft_rig import Packet, Rig
+from tests.raft.raft_rig import Packet, Rig, set_condition
 from zraft.raft import describe, messages
 from zraft.raft.membership import Change
 from zraft.raft.state import EndedLeader
@@ -183,10 +183,10 @@ class Player:
         self.rig.resign(_id(node), reason)
 
     def do_reluctant(self, node: str) -> None:
-        self.rig.rafts[_id(node)].reluctant = True
+        set_condition(self.rig.rafts[_id(node)], declines=True)
 
     def do_willing(self, node: str) -> None:
-        self.rig.rafts[_id(node)].reluctant = False
+        set_condition(self.rig.rafts[_id(node)])
 
     def do_campaign(self, node: str) -> None:
         self.rig.campaign(_id(node))

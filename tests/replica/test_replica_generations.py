@@ -7,6 +7,7 @@ import pytest
 
 from tests.storage.crashfs import CrashFS
 from zraft.raft.core import Raft
+from zraft.raft.policy import Policy
 from zraft.raft.state import Settings
 from zraft.raft.types import Entry, EntryId, EntryKind, HardState, Membership, Recovered
 from zraft.replica.generations import Generations
@@ -31,7 +32,7 @@ def test_generation_marks_replies_only_once_it_has_served(last_index: int, has_s
 def test_node_that_abstains_gives_no_vote() -> None:
     raft = core(3)
     assert not raft.may_vote_for(EntryId(1, 3), "d")
-    raft.abstain(0)
+    raft.set_policy(Policy(abstains=True))
     assert raft.may_vote_for(EntryId(1, 3), "d")
 
 

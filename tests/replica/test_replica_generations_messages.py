@@ -80,12 +80,12 @@ def test_node_that_was_never_recovered_probes_only_while_it_starts():
 def test_old_node_stays_out_once_its_members_have_answered_and_after_a_restart():
     node = Node()
     node.hears("n3", NEWER)
-    assert node.raft.abstains and not node.stored.stays_out_for
+    assert node.raft.policy.abstains and not node.stored.stays_out_for
     node.hears("n2", ORIGINAL, serves=False)
     assert (node.stored.stays_out_for, node.stored.rival) == (("n3",), NEWER)
     again = Node(node.stored)
     again.generations.turn(0)
-    assert again.raft.abstains
+    assert again.raft.policy.abstains
     assert [(level, "n1 stays out" in line) for level, line in again.lines] == [("WARNING", True)]
 
 
@@ -142,7 +142,7 @@ def test_side_that_serves_goes_on_and_reports_a_split_brain_while_it_lasts():
 def test_relative_is_answered_and_a_stranger_is_ignored():
     node = Node()
     node.hears("n4", NEWER, disk_id="disk-of-a-stranger", asks=True)
-    assert (node.sent, node.stored, node.raft.abstains) == ([], UNMARKED, False)
+    assert (node.sent, node.stored, node.raft.policy.abstains) == ([], UNMARKED, False)
     node.hears("n3", NEWER, asks=True)
     assert [(address, message.asks) for address, message in node.sent] == [("at-n3", False)]
 

@@ -110,7 +110,7 @@ def test_node_joins_as_learner_and_is_promoted(cluster: VirtualCluster, leader: 
 
 def test_gateway_of_a_joining_node_is_known_to_all(cluster: VirtualCluster, leader: VirtualNode) -> None:
     url = "http://10.0.0.4:2379"
-    cluster.until(lambda: leader.replica.raft.required_level, "the feature level that the membership needs")
+    cluster.until(lambda: leader.replica.raft.policy.required_level, "the feature level that the membership needs")
     after = members_in(cluster.call(leader, change(add=(Joining("n4", at("n4"), http=url),))))
     assert {each.node: each.http for each in after.members} == {"n1": None, "n2": None, "n3": None, "n4": url}
     until_voting(cluster, "n1", "n2", "n3", "n4")

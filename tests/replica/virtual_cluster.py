@@ -160,7 +160,7 @@ class VirtualNode:
     def set_check(self, **result: Any) -> None:
         """Change what the health check has found; no arguments mean that it passes."""
         self.cluster.checks[self.id] = CheckResult(**result)
-        self.replica.lease_holder.fitness_changed()
+        self.replica.placement.fitness_changed()
         self.turn()
 
     def health(self) -> dict[str, Any]:

@@ -452,7 +452,7 @@ def test_change_that_comes_with_a_snapshot_is_required_of_others_too() -> None:
     cluster.leave_behind("n3")
     cluster.heal()
     cluster.agree()
-    assert cluster["n3"].replica.raft.required_machines == {"own": Adapter(SECOND).schema}
+    assert cluster["n3"].replica.raft.policy.required_machines == {"own": Adapter(SECOND).schema}
 
 
 def test_proposal_that_was_overwritten_is_made_again() -> None:

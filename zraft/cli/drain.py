@@ -9,9 +9,9 @@ from zraft.client.transport.status import ask_all
 from zraft.config import Config
 from zraft.errors import InvalidRequest, ZraftError
 from zraft.machines.featurelevel import DRAINS
-from zraft.raft.fitness import fault_of
 from zraft.raft.types import NodeId
 from zraft.system.clock import monotonic
+from zraft.wire.fitness import fault_of
 from zraft.wire.requests import Members
 
 _POLL_S = 0.1

@@ -27,6 +27,7 @@ from zraft.cluster.localrecords import LocalRecords
 from zraft.config import Config
 from zraft.config.schema import HOOK_EVENTS
 from zraft.errors import ConfigError, Unavailable
+from zraft.hooks.handover import parts, sentence, waits_ms
 from zraft.hooks.programs import (
     HookSettings,
     Mode,
@@ -38,7 +39,6 @@ from zraft.hooks.programs import (
     run_order,
     with_bundled,
 )
-from zraft.hooks.scheduler import parts, sentence, waits_ms
 from zraft.hooks.shellcheck import check_commands
 from zraft.hooks.startstop import describe_bound
 from zraft.system import family

@@ -33,9 +33,10 @@ from zraft.config import Config
 from zraft.discovery.hostnames import hosts_of, with_hosts
 from zraft.errors import ConfigError, KeyRefused, Unavailable
 from zraft.hooks import hostloss
-from zraft.raft.fitness import Condition, Rank, rank_of, why_not_fit
+from zraft.raft.policy import Rank
 from zraft.text import ascii_json, one_line, wants_colour
 from zraft.wire import splitbrain
+from zraft.wire.fitness import Condition, rank_of, rank_word, why_not_fit
 from zraft.wire.generations import ORIGINAL
 from zraft.wire.names import present
 from zraft.wire.requests import StallReason, Status
@@ -210,7 +211,7 @@ def as_json(config: Config, answers: Answers, *, with_log: bool = False, verdict
         shown["warnings"] = answer and _warnings(answer, answers)
         condition = conditions.get(name)
         shown["priority"], shown["drained"] = condition and condition.priority, condition and condition.is_drained
-        shown["fitness"] = condition and rank_of(condition).word
+        shown["fitness"] = condition and rank_word(rank_of(condition))
         shown["fitness_reason"] = condition and why_not_fit(condition)
         shown["host_loss_ms"] = answer and answer.host_loss and answer.host_loss.pause_ms
         if with_log:
@@ -347,7 +348,7 @@ def block(status: Status) -> list[str]:
     if status.condition is not None and status.condition.priority != 1:
         facts["priority"] = str(status.condition.priority)
     if status.condition is not None and (rank := rank_of(status.condition)) is not Rank.FIT:
-        facts["fitness"] = f"{rank.word}: {why_not_fit(status.condition)}"
+        facts["fitness"] = f"{rank_word(rank)}: {why_not_fit(status.condition)}"
     width = max(map(len, facts))
     lines = [f"{status.node} {status.endpoint}", *(f"  {name:<{width}}  {value}" for name, value in facts.items())]
     lines += [f"  warning: {warning}" for warning in status.warnings]

@@ -28,10 +28,10 @@ from zraft.errors import AccessDenied, Unavailable
 from zraft.gateway.backend import FRESH_S, Backend, Statuses
 from zraft.gateway.shared import Shared
 from zraft.gateway.tls import Tls
-from zraft.raft.fitness import fault_of
 from zraft.raft.types import Role
 from zraft.wire.comparison import Difference
 from zraft.wire.counters import WATCH, Counters, Histogram
+from zraft.wire.fitness import fault_of
 from zraft.wire.requests import CountersRequest, Reply, Status
 
 CONTENT_TYPE = "text/plain; version=0.0.4; charset=utf-8"

@@ -3,8 +3,8 @@
 from collections import Counter
 
 from zraft.config import Config
+from zraft.hooks.handover import parts, waits_ms
 from zraft.hooks.programs import HookSettings, hook_settings
-from zraft.hooks.scheduler import parts, waits_ms
 from zraft.wire.scriptlease import HostLoss
 
 LONG_MS = 15_000

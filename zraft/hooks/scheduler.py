@@ -5,30 +5,11 @@ when the node starts and whenever it stops leading. `leader` is due when the nod
 per term. A term has one leader, and a node that leads again does so in a newer term. So at most one `leader` script is
 started per term in the whole cluster. A failed `follower` or `leader_changed` script is repeated on followers.
 
-The **script lease** of a term prevents two `leader` scripts from running at once. Elections alone cannot do this:
-leadership moves within milliseconds, but a script needs seconds to end. Why the lease is safe:
-
-1. The guard ends a `leader` script ``yield_after_ms`` after the *sending* of the last heartbeat round that a quorum
-   answered in its term. At most ``grace_ms + kill_margin_ms`` later, it has killed the script and everything that the
-   script has started.
-2. A voter that has voted in a newer term answers no heartbeat round of an older one. The quorum that answers a round
-   and the quorum that elects a leader have a voter in common. So every round that counted for an old leader was sent
-   before the next leader won.
-3. Hence, once a leader has won and ``handover_ms`` (the sum of these times) has passed, the scripts of all earlier
-   leaders are gone. Clock rates may differ, so the leader waits longer by the largest permitted difference
-   (`free_from`).
-4. By then the leader has applied an entry of its own term, so its log contains every lease ever committed (leader
-   completeness). No script runs under an uncommitted lease, because the guard gets its order only after the entry is
-   committed and applied.
-5. Only the last lease matters: its holder had waited for the one before. By induction this covers all earlier leases.
-6. A notice ends the wait earlier. It proves that the guard has found no process of the script left, and it cannot be
-   forged.
-
-This needs neither synchronised clocks nor leader leases. It does need votes to survive a crash (step 2).
+`lifecycle` has the states of the `leader` script, and `handover` proves that two of them never run at once.
 """
 
 import math
-from collections.abc import Collection, Mapping
+from collections.abc import Mapping
 from signal import SIGTERM
 from typing import Any, NamedTuple
 
@@ -39,19 +20,17 @@ from zraft.hooks.guard.protocol import EndReport, RunOrder, ScriptOrder, as_end_
 from zraft.hooks.guard.scriptlease import CLEANERS
 from zraft.hooks.healthcheck import CheckContext, CheckResult
 from zraft.hooks.lastrun import LastRun, ending
-from zraft.hooks.programs import HookSettings, Mode, OnFailure, RunContext, run_order
+from zraft.hooks.lifecycle import HOLDING, Ended, Lifecycle, Observed, Outcome, State, Stop
+from zraft.hooks.programs import HookSettings, Mode, OnFailure, Program, RunContext, run_order
 from zraft.hooks.retries import Retry
-from zraft.raft.fitness import Condition
 from zraft.raft.types import Index, NodeId, Role, Term
-from zraft.wire.scriptlease import HeldLease, ScriptRun
+from zraft.wire.fitness import Condition
+from zraft.wire.scriptlease import ScriptRun
 
 RUN_AGAIN = 75
 """Exit code of a script that asks to be run again (EX_TEMPFAIL of sysexits)."""
 CANNOT_RUN = (126, 127)
 """Exit codes of a script that cannot be run at all."""
-RETRY_DELAY_LOWER_MS = 1_000.0
-RETRY_DELAY_UPPER_MS = 300_000.0
-"""The backoff after a failure of the `leader` script; doubles from the lower to the upper value."""
 _STATES = {"started": "started", "output": "output", "exited": "output", "dropped": "output", "stuck": "output"}
 _NOT_FAILURES = ("end", "replaced", "stop", "deadline", "node_died")
 """Reasons for ending a script that are not failures of the script."""
@@ -74,7 +53,7 @@ class NodeRole(NamedTuple):
     paused: bool = False
     """Scripts are paused: no script is started or ended for a change of role."""
     may_start: bool = True
-    """As leader, this node may start the `leader` script, by the rule of `zraft.raft.fitness`."""
+    """As leader, this node may start the `leader` script, by the rule of `zraft.wire.fitness`."""
 
 
 class _OrderedRun(NamedTuple):
@@ -103,10 +82,7 @@ class HookScheduler:
 
     def __init__(self, settings: HookSettings) -> None:
         self.settings = settings
-        self._role: str | None = None
-        """The role that scripts were last run for, `leader` or `follower`; None before the first run."""
-        self._leader_term: Term = 0
-        """The newest term in which `leader` was due here."""
+        self._life = Lifecycle()
         self._leader_run: int | None = None
         """Number of the newest `leader` run, until its `follower` run is ordered."""
         self._leader: NodeId | None = None
@@ -128,20 +104,8 @@ class HookScheduler:
         """The newest term in which `candidate` was due."""
         self.is_stopping = False
         """Whether the node is stepping down to shut down. The `stop` script then runs when its leadership ends."""
-        self._stopped = False
-        """`stop` was called; later changes of role have no effect."""
-        self._retry_delay_ms = RETRY_DELAY_LOWER_MS
-        """The backoff after the next failure of the `leader` script."""
-        self._retry_at: float | None = None
-        """When the failed `leader` script may run again; infinite if it cannot be run at all."""
-        self._retries_here = False
-        """The failed script is to run again on this node, not on another one."""
-        self._retry_is_due = False
-        """Whether the backoff has passed, and the failed `leader` script has not run since."""
         self._wants_transfer = False
         """The script has failed, and leadership should be transferred."""
-        self._failed_term: Term = 0
-        """The term in which a failed `leader` script asked for a transfer; 0 if the script has run again since."""
         self.failure = ""
         """How the `leader` script failed last, such as ``exit code 1``."""
         self.cleanup_failure = ""
@@ -157,7 +121,7 @@ class HookScheduler:
 
     def condition(self, check: CheckResult, priority: int, *, is_drained: bool) -> Condition:
         """Return what decides whether this node may run the `leader` script."""
-        follower, is_holder = self._retries["follower"], self._role == "leader"
+        follower, is_holder = self._retries["follower"], self._is_holder
         unfinished = {*self._notifications, *(run.event for run in self._active.values())}
         awaits_leader = self._leader is None and "leader_changed" in self.settings.programs
         is_unconfirmed = check.confirmed_run < self.check_context.role_run
@@ -183,8 +147,8 @@ class HookScheduler:
         before, self._check = self._check, check
         passes_again = before.confirmed_run < 0 <= check.confirmed_run and not before.is_unchecked
         has_followed = "leader_changed" in self._first_tries and self.settings.retries("leader_changed")
-        if self._role == "leader":
-            self._check_failed_term = self._leader_term if check.failure else 0
+        if self._is_holder:
+            self._check_failed_term = self._life.term if check.failure else 0
         elif passes_again and check.is_required and has_followed:
             # A database that has restarted may have forgotten its primary.
             self._retries["leader_changed"].due_at = -math.inf
@@ -200,37 +164,38 @@ class HookScheduler:
     @property
     def lease_term(self) -> Term:
         """The term whose `leader` script runs here, or may run again; 0 if there is none."""
-        return self._leader_term if self._role == "leader" else 0
+        return self._life.term if self._is_holder else 0
 
     def wants_lease(self, now: NodeRole, now_ms: float) -> bool:
         """Return whether this node should acquire the script lease as soon as it is free."""
-        leads = now.role == Role.LEADER and now.established and not now.paused and not self._stopped
-        able = "leader" in self.settings.programs and not self.is_cleaning and not self._is_delayed(now_ms)
-        return leads and able and now.may_start and now.term > self._leader_term
+        leads = now.role == Role.LEADER and now.established and not now.paused and not self._is_stopped
+        able = "leader" in self.settings.programs and not self.is_cleaning and not self._life.is_delayed(now_ms)
+        return leads and able and now.may_start and now.term > self._life.term
 
     def is_reluctant(self, now_ms: float) -> bool:
-        """Return whether another node should lead, because the `leader` script failed here recently.
+        """Return whether another node should lead, because the `leader` script failed here recently."""
+        return self._life.is_delayed(now_ms) and self._life.state is not State.RETRYING
 
-        Not while this node holds the lease and will run the script again.
-        """
-        return self._is_delayed(now_ms) and not (self._retries_here and self._role == "leader")
+    @property
+    def _is_holder(self) -> bool:
+        return self._life.state in HOLDING
 
-    def _is_delayed(self, now_ms: float) -> bool:
-        return self._retry_at is not None and now_ms < self._retry_at
+    @property
+    def _is_stopped(self) -> bool:
+        return self._life.state is State.STOPPED
 
     def retry_text(self, now_ms: float) -> str:
         """Return what must happen before the `leader` script runs again, as text; empty if nothing must."""
-        if not self._is_delayed(now_ms) or self._retry_at is None:
+        retry_at = self._life.retry_at
+        if retry_at is None or retry_at <= now_ms:
             return ""
-        if self._retry_at == float("inf"):
+        if retry_at == math.inf:
             return "a repair of its leader script, which cannot be run; see its log, then restart the node"
-        return (
-            f"the next attempt to run its leader script, which has failed, in {(self._retry_at - now_ms) / 1_000:.1f} s"
-        )
+        return f"the next attempt to run its leader script, which has failed, in {(retry_at - now_ms) / 1_000:.1f} s"
 
     def last_run(self, now_ms: float) -> ScriptRun | None:
         """Return the newest run of the `leader` script at this node, for people; None if there was none."""
-        return self._last_run.view(now_ms, self._retry_at, is_bundled=not self.has_script)
+        return self._last_run.view(now_ms, self._life.retry_at, is_bundled=not self.has_script)
 
     @property
     def has_script(self) -> bool:
@@ -250,36 +215,25 @@ class HookScheduler:
     @property
     def deadline(self) -> float:
         """When the backoff of a failed script ends, so that `observe` must be called; otherwise infinite."""
-        leader_retry_at = math.inf if self._retry_at is None else self._retry_at
-        return math.inf if self._stopped else min(leader_retry_at, self._role_retry_at)
+        leader_retry_at = math.inf if self._life.retry_at is None else self._life.retry_at
+        return math.inf if self._is_stopped else min(leader_retry_at, self._role_retry_at)
 
     def observe(self, now: NodeRole, now_ms: float) -> list[ScriptOrder]:
         """Return the guard's orders to run or end scripts for this role: none after `stop`, hardly any in a pause."""
-        if self._stopped:
+        if self._is_stopped:
             return []
         self._observe_leader(now)
-        orders: list[ScriptOrder] = []
         self._role_retry_at = math.inf
-        if self._role is None:
-            reason = "recovery" if self.settings.interrupted else "startup"
-            orders += self._change("follower", now._replace(reason=reason))
-        if self._retry_at is not None and now_ms >= self._retry_at:
-            self._retry_at, self._retry_is_due = None, True
-        if now.paused:
+        has_lease = now.holds_lease if "leader" in self.settings.programs else now.established
+        led_term = now.term if now.role == Role.LEADER else 0
+        event = Observed(now_ms, led_term, has_lease, now.may_start, now.paused, self.is_stopping)
+        orders: list[ScriptOrder] = []
+        before = self._life.state
+        while self._life.advance(event):
+            orders += self._enter(before, now)
+            before = self._life.state
+        if now.paused or self._is_stopped:
             return orders
-        leads = now.role == Role.LEADER
-        if self._role == "leader" and not (leads and now.term == self._leader_term):
-            if self.is_stopping:
-                return orders + self.stop(now)
-            failed = self._failed_term == self._leader_term
-            orders += self._change("follower", now._replace(reason="hook_failed") if failed else now)
-        serves = now.holds_lease if "leader" in self.settings.programs else now.established
-        if leads and serves and now.may_start and now.term > self._leader_term:
-            self._leader_term = now.term
-            orders += self._change("leader", now)
-        elif self._retry_is_due and now.may_start and self._role == "leader":
-            self._failed_term, self._retry_is_due = 0, False
-            orders += [self._run("leader", "leader", now)]
         return orders or self._next_notification(now) or self._next_retry(now, now_ms)
 
     def stop(self, now: NodeRole) -> list[ScriptOrder]:
@@ -287,15 +241,27 @@ class HookScheduler:
 
         Only one of them runs, because the guard skips all waiting runs but the newest.
         """
-        if self._stopped:
+        before = self._life.state
+        if not self._life.advance(Stop()):
             return []
-        self._stopped = True
-        last = now._replace(reason="shutdown")
-        self._observe_leader(last)
-        if "stop" in self.settings.programs:
-            previous, self._role = self._role, "follower"
-            return [self._run("stop", previous, last)]
-        return self._change("follower", last) if self._role == "leader" else []
+        self._observe_leader(now)
+        return self._enter(before, now)
+
+    def _enter(self, before: State, now: NodeRole) -> list[ScriptOrder]:
+        """Return the orders for the transition from `before` to the present state."""
+        previous, state = _role_in(before), self._life.state
+        if state is State.STOPPED:
+            now = now._replace(reason="shutdown")
+        elif before is State.NEW:
+            now = now._replace(reason="recovery" if self.settings.interrupted else "startup")
+        elif before is State.FAILED and state is not State.SERVING:
+            now = now._replace(reason="hook_failed")
+        if state is State.STOPPED and "stop" in self.settings.programs:
+            return [self._run("stop", previous, now)]
+        if state is State.SERVING:
+            return [self._run("leader", previous, now)] if before in HOLDING else self._change("leader", previous, now)
+        is_due = before in HOLDING or (before is State.NEW and state is State.STANDBY)
+        return self._change("follower", previous, now) if is_due else []
 
     def reported(self, report: Mapping[str, Any], now_ms: float) -> dict[str, Any] | None:
         """Handle a report of the guard; return the data of the `hook` event for it, or None."""
@@ -309,7 +275,7 @@ class HookScheduler:
         if kind == "started" and run.event == "leader":
             self.cleanup_failure = ""  # What was not undone is in use again.
             self._owes_cleanup = True
-            self._set_leader_run(seq if self._role == "leader" else 0)
+            self._set_leader_run(seq if self._is_holder else 0)
         output = self._last_run.reported(seq, run.event, run.term, report, now_ms)
         if kind in ("ended", "skipped", "failed"):
             self._active.pop(seq, None)
@@ -347,7 +313,7 @@ class HookScheduler:
 
     def _next_retry(self, now: NodeRole, now_ms: float) -> list[ScriptOrder]:
         """Return the order that repeats a failed role script, if that is due and holds up no other script."""
-        if self._role == "leader" or self._active or (now.role == Role.LEADER and now.may_start):
+        if self._is_holder or self._active or (now.role == Role.LEADER and now.may_start):
             return []
         events = RETRIED_EVENTS if now.leader not in (None, self.settings.node) else ("follower",)
         event = min(events, key=lambda each: self._retries[each].due_at)
@@ -359,40 +325,22 @@ class HookScheduler:
         return [self._order(event, self._context(first.previous, now._replace(reason=first.reason)), None)]
 
     def _handle_leader_end(self, run: _OrderedRun, report: EndReport, now_ms: float) -> None:
-        program = self.settings.programs["leader"]
-        if (
-            report["reason"] in _NOT_FAILURES
-            or self._role != "leader"
-            or run.term != self._leader_term
-            or self._stopped
-        ):
+        if report["reason"] in _NOT_FAILURES or run.term != self.lease_term:
             return
-        code = report["exit_code"]
-        if code == 0 and program.mode is not Mode.SERVICE:
-            self._retry_delay_ms = RETRY_DELAY_LOWER_MS
-            return
-        self.failure = ending(report)
-        self._last_run.failed()
-        if report.get("duration_ms", 0) > RETRY_DELAY_UPPER_MS:
-            self._retry_delay_ms = RETRY_DELAY_LOWER_MS  # The script had worked for longer than the longest delay.
-        retries = code == RUN_AGAIN or (program.on_failure is OnFailure.RETRY and code not in CANNOT_RUN)
-        if program.on_failure is OnFailure.IGNORE and not retries and code not in CANNOT_RUN:
-            return
-        self._set_leader_run(0)
-        self._retry_at = float("inf") if code in CANNOT_RUN else now_ms + self._retry_delay_ms
-        self._retry_delay_ms = min(RETRY_DELAY_UPPER_MS, 2 * self._retry_delay_ms)
-        self._retries_here, self._wants_transfer = retries, not retries
-        if self._wants_transfer:
-            self._failed_term = run.term
+        outcome = _outcome(self.settings.programs["leader"], report["exit_code"])
+        if outcome is not Outcome.DONE:
+            self.failure = ending(report)
+            self._last_run.failed()
+        if self._life.advance(Ended(now_ms, outcome, report.get("duration_ms", 0))):
+            self._set_leader_run(0)
+            self._wants_transfer = self._life.state is State.FAILED
 
     def _set_leader_run(self, seq: int) -> None:
         self.check_context = self.check_context._replace(leader_run=seq)
 
     # Orders
 
-    def _change(self, role: str, now: NodeRole) -> list[ScriptOrder]:
-        previous, self._role = self._role, role
-        self._retry_is_due = False
+    def _change(self, role: str, previous: str | None, now: NodeRole) -> list[ScriptOrder]:
         self._set_leader_run(now.term if role == "leader" and role not in self.settings.programs else 0)
         if role == "leader":
             self._retries["leader_changed"] = Retry()
@@ -431,7 +379,7 @@ class HookScheduler:
 
     def _context(self, previous: str | None, now: NodeRole, role: str | None = None) -> RunContext:
         before = self._leader_before if now.leader else self._leader
-        new_role = role or self._role or "follower"
+        new_role = role or _role_in(self._life.state) or "follower"
         return RunContext(new_role, previous, now.term, now.reason, now.leader, before, now.commit_index)
 
     # Notifications: `candidate` and `leader_changed`
@@ -449,8 +397,8 @@ class HookScheduler:
             self._add_notification("candidate", now)
 
     def _add_notification(self, event: str, now: NodeRole) -> None:
-        if event in self.settings.programs and self._role is not None:
-            self._notifications[event] = self._context(self._role, now)
+        if event in self.settings.programs and self._life.state is not State.NEW:
+            self._notifications[event] = self._context(_role_in(self._life.state), now)
 
     def _next_notification(self, now: NodeRole) -> list[ScriptOrder]:
         """Return the order for a `candidate` or `leader_changed` script, but only if it would replace no run."""
@@ -458,6 +406,22 @@ class HookScheduler:
         if event is None or self._active:
             return []
         return [self._first_try(event, self._notifications.pop(event), None)]
+
+
+def _role_in(state: State) -> str | None:
+    """Return the role that scripts are told in a state; None before the first."""
+    return None if state is State.NEW else "leader" if state in HOLDING else "follower"
+
+
+def _outcome(program: Program, exit_code: int | None) -> Outcome:
+    """Return what the exit code of a `leader` script asks for; None is the end by a signal."""
+    if exit_code == 0 and program.mode is not Mode.SERVICE:
+        return Outcome.DONE
+    if exit_code in CANNOT_RUN:
+        return Outcome.BROKEN
+    if exit_code == RUN_AGAIN or program.on_failure is OnFailure.RETRY:
+        return Outcome.RETRY
+    return Outcome.IGNORED if program.on_failure is OnFailure.IGNORE else Outcome.TRANSFER
 
 
 def _state(report: Mapping[str, Any]) -> str:
@@ -478,57 +442,3 @@ def _report_text(report: Mapping[str, Any]) -> str:
     if report["kind"] == "exited":
         return f"(the script has exited; still running: process {pids})"
     return f"(not ended by SIGKILL yet: process {pids})"
-
-
-def free_from(held: HeldLease | None, since_ms: float, shown: bool, others: Collection[NodeId], drift: float) -> float:
-    """Return the time from which a leader may acquire the script lease, given the last lease in the log, `held`.
-
-    `since_ms` is when that lease ended at the latest, by this leader's clock: when this leader won, or later, when it
-    noticed that the holder was removed. `shown` says that a notice proves that nothing is left of the lease's script.
-    `drift` is `clock_drift_max`.
-
-    `others` are the other members. An old lease of this node itself never causes an endless wait, because the lock of
-    its guards keeps its scripts apart.
-    """
-    if held is None or shown:
-        return since_ms
-    if held.unbounded and held.lease.node in others:
-        # The script may run without a deadline. Only a notice or the removal of its node ends the wait.
-        return float("inf")
-    return since_ms + held.lease.handover_ms * (1 + drift) / (1 - drift)
-
-
-class Part(NamedTuple):
-    """One named part of the longest time that the next leader waits before it runs its script."""
-
-    what: str
-    ms: int
-
-
-def parts(settings: HookSettings) -> list[Part]:
-    """Return the parts that add up to `HookSettings.handover_ms`."""
-    end = [Part("grace", settings.grace_ms), Part("kill margin", settings.kill_margin_ms)]
-    found = [Part("yield after", settings.yield_after_ms), *end]
-    if settings.cleaner is not None:
-        found += [Part(settings.cleaner, settings.programs[settings.cleaner].timeout_ms or 0), *end]
-    assert sum(part.ms for part in found) == settings.handover_ms, "the parts do not add up to handover_ms"
-    return found
-
-
-def waits_ms(settings: HookSettings) -> int:
-    """Return how long the next leader waits at most before it runs its script, allowing for clock drift."""
-    drift = settings.clock_drift_max
-    return math.ceil(settings.handover_ms * (1 + drift) / (1 - drift))
-
-
-def sentence(settings: HookSettings) -> str:
-    """Return a sentence that explains how long the next leader waits before it runs its script."""
-    total = " + ".join(f"{part.what} {part.ms:,} ms" for part in parts(settings))
-    handover, drift = settings.handover_ms, settings.clock_drift_max
-    unless = "unless a notice proves earlier that nothing is left"
-    if drift == 0:
-        return f"{total} = handover {handover:,} ms; the next leader waits that long, {unless}"
-    return (
-        f"{total} = handover {handover:,} ms; if clock rates deviate by {100 * drift:g} % the next leader waits"
-        f" {waits_ms(settings):,} ms ({handover:,} x {1 + drift:g} / {1 - drift:g}), {unless}"
-    )

@@ -9,9 +9,9 @@ from math import inf
 from typing import Any
 
 from zraft.hooks.guard.scriptlease import CLEANERS
+from zraft.hooks.handover import waits_ms
 from zraft.hooks.previousruns import OVER
 from zraft.hooks.programs import HookSettings
-from zraft.hooks.scheduler import waits_ms
 
 _FIX = "set mode: oneshot in hooks.leader (--leader-mode oneshot)"
 _INTERRUPTED = (

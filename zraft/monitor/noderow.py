@@ -8,9 +8,9 @@ from zraft.client.observe.verdict import ProcessState, brief
 from zraft.client.observe.votercount import OTHER_GENERATION, STAYS_OUT, VoterCount
 from zraft.client.transport.sides import main_side, split_brain
 from zraft.discovery.hostnames import hosts_of, with_hosts
-from zraft.raft.fitness import fault_of
 from zraft.raft.types import NodeId, Role
 from zraft.text import spoken
+from zraft.wire.fitness import fault_of
 from zraft.wire.requests import Status
 from zraft.wire.splitbrain import SPLIT_BRAIN
 

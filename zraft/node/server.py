@@ -361,7 +361,7 @@ class Node:
             mark=self._mark,
         )
         replica.lease_holder.take_over_leases(self._past)
-        replica.lease_holder.start_stop.take_over([*(each.data for each in self._event_file.hooks), *self._past.alone])
+        replica.placement.start_stop.take_over([*(each.data for each in self._event_file.hooks), *self._past.alone])
         bootstrap.check_repairable(replica.raft, self._storage)
         bootstrap.check_movable(replica.raft, self._peer_membership.addresses)
         return replica
@@ -438,7 +438,7 @@ class Node:
         for report in reports:
             self._guard_reported(report)
         if self._checkup is not None and self._checkup.turn(began, self._scheduler.check_context):
-            replica.lease_holder.fitness_changed()
+            replica.placement.fitness_changed()
         replica.turn()
         self._peer_membership.connect_new(replica.raft)
         self._guard.flush()
@@ -478,7 +478,7 @@ class Node:
     def _status_with_settings(self, request: StatusRequest) -> Reply:
         replica = self._replica
         self.report = self.report or Report("", settings_of(msgspec.structs.replace(self._config, path=""), self._id))
-        report = msgspec.structs.replace(self.report, advice=replica.lease_holder.start_stop.advice)
+        report = msgspec.structs.replace(self.report, advice=replica.placement.start_stop.advice)
         status = msgspec.to_builtins(replica.status(request.log, request.until, with_values=True, with_private=True))
         return Reply(request.id, Outcome.DONE, status | {"settings": msgspec.to_builtins(report)}, replica.raft.leader)
 

@@ -18,7 +18,7 @@ Reading order
 3. Small modules with one idea each: `quorum` (majorities), `membership` (which nodes belong to the cluster), `log`,
    `snapshots`, `moves` (a member at a new address), `progress` (what a leader knows about one follower) and `reads`.
 4. `state` holds what all roles share. `follower`, `candidate` and `leader` are the roles. A leader has two helpers:
-   `reconfiguration` (changes of membership) and `transfer` (leadership transfer, with `fitness` and `failback`).
+   `reconfiguration` (changes of membership) and `transfer` (leadership transfer, with `policy` and `failback`).
 5. `core` again: it checks the term of every message, answers requests for votes, and changes the role of the node.
 6. `invariants` states what must be true of one node, and `describe` turns entries, messages and state into text.
 
@@ -223,7 +223,7 @@ Leadership transfer and priority
 
 A leader transfers leadership on request (thesis §3.10), and in three cases by itself (`transfer`):
 
-- To a node that is fitter to run the leader script (`fitness`).
+- To a node of a higher *rank*. The caller ranks the nodes, and keeps its reasons to itself (`policy`).
 - To a node of higher *priority* that has been fit and connected for a while (`failback`).
 - To any able node when its own disk stalls, and the disks of a majority do not (`diskstall`). Its heartbeats would
   continue forever, while nothing that needs its disk would finish.

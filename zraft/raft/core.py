@@ -12,7 +12,6 @@ from collections.abc import Iterable
 from random import Random
 
 from zraft.raft.candidate import Candidate, PreCandidate
-from zraft.raft.fitness import Condition, Rank, rank_of
 from zraft.raft.follower import Follower
 from zraft.raft.leader import Leader
 from zraft.raft.log import Log, Writes
@@ -31,6 +30,7 @@ from zraft.raft.messages import (
     RequestVote,
     RequestVoteResponse,
 )
+from zraft.raft.policy import Policy
 from zraft.raft.ready import Ready, RoleChange, Write
 from zraft.raft.snapshots import Snapshots
 from zraft.raft.state import EndedLeader, Settings, State
@@ -369,14 +369,16 @@ class Raft(Voter):
         transfer = self.role.transfer
         if target is None and transfer.current is not None:
             return transfer.current.target
-        able = [peer for peer in transfer.successors() if is_leaving or not transfer.why_not(peer)]
+        able = [peer for peer in transfer.successors() if is_leaving or transfer.is_as_good(peer)]
         chosen = next(iter(able), None) if target is None else target
         return chosen if chosen in able and transfer.begin(chosen, why) else None
 
-    def set_health(self, health: Condition) -> None:
-        """Set what the caller knows of this node's condition. A new rank changes the running election timeout."""
-        before, self.health, self._is_healthy = self.health, health, rank_of(health) is Rank.FIT
-        if rank_of(health) is not rank_of(before) and not isinstance(self.role, Leader):
+    def set_policy(self, policy: Policy) -> None:
+        """Take the caller's new decisions. A new rank changes the running election timeout."""
+        before, self.policy, self.standing = self.standing, policy, policy.applied_to(self.id, policy.standing)
+        if policy.abstains and not isinstance(self.role, Follower):
+            self.become_follower(self.term, None, "startup")
+        elif self.standing.rank is not before.rank and not isinstance(self.role, Leader):
             self.role.timeout_ms = self.draw_election_timeout()
 
     def step_down(self, reason: str, now: float) -> None:
@@ -384,12 +386,6 @@ class Raft(Voter):
         self.now = now
         if isinstance(self.role, Leader):
             self.become_follower(self.term, None, reason)
-
-    def abstain(self, now: float) -> None:
-        """Neither vote nor stand for election, until the caller clears `abstains`. A leader must not call this."""
-        self.now, self.abstains = now, True
-        if not isinstance(self.role, Follower):
-            self.become_follower(self.term, None, "startup")
 
     def election_order(self) -> list[NodeId]:
         """Return the nodes that should stand for election if this leader ends, in this order.
@@ -464,15 +460,30 @@ class Raft(Voter):
         return self.role.deadline
 
     @property
+    def role_name(self) -> Role:
+        """The role of this node."""
+        return self.role.name
+
+    @property
+    def commit_index(self) -> Index:
+        """The last entry that this node knows to be committed."""
+        return self.log.commit_index
+
+    @property
     def leader(self) -> NodeId | None:
         """The leader of the current term, as far as this node knows."""
         return self.role.leader
 
     @property
     def confirmed_leader(self) -> NodeId | None:
-        """The leader of the current term, once it is known to be no interim leader; see `State.is_interim`."""
-        is_confirmed = not self.is_interim if isinstance(self.role, Leader) else self.confirmed_term == self.term
+        """The leader of the current term, once it is known to be no interim leader; see `Policy.is_interim`."""
+        is_confirmed = not self.policy.is_interim if isinstance(self.role, Leader) else self.confirmed_term == self.term
         return self.role.leader if is_confirmed else None
+
+    @property
+    def confirmed_at(self) -> float:
+        """When this leader sent the newest heartbeat round that a quorum has answered; -inf if it does not lead."""
+        return self.role.rounds.confirmed_sent_at if isinstance(self.role, Leader) else float("-inf")
 
     @property
     def leader_hint(self) -> NodeId | None:

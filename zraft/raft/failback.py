@@ -8,7 +8,7 @@ carry the counts, so that the next leader continues with them.
 from collections.abc import Mapping
 from math import inf
 
-from zraft.raft.fitness import Condition, Rank, rank_of
+from zraft.raft.policy import Rank, Standing
 from zraft.raft.state import State
 from zraft.raft.types import NodeId
 
@@ -36,7 +36,7 @@ class Failback:
         self._lost = {failed_leader}
         """The nodes whose next recovery completes a setback."""
 
-    def observe(self, connected: Mapping[NodeId, Condition]) -> None:
+    def observe(self, connected: Mapping[NodeId, Standing]) -> None:
         """Update times and counts. `connected` has the leader, and the voters that answer it."""
         state = self._state
         lowest = min((each.priority for each in connected.values() if each.priority), default=0)
@@ -44,19 +44,19 @@ class Failback:
         all_were_asked = state.now >= self._elected_at + state.settings.election_timeout_upper_ms
         setbacks = dict(state.setbacks or {})  # Heartbeats that wait to be sent refer to the old dict.
         for node in dict.fromkeys((*setbacks, *preferred)):
-            condition = connected.get(node)
-            if condition is not None and rank_of(condition) is Rank.FIT:
+            standing = connected.get(node)
+            if standing is not None and standing.rank is Rank.FIT:
                 setbacks[node] = setbacks[node] + (node in self._lost) if node in setbacks else 0
                 self._lost.discard(node)
-                # The node has reported its condition in the answer to the last heartbeat.
+                # The node has reported its standing in the answer to the last heartbeat.
                 since = self._ready_since.setdefault(node, state.now - state.settings.heartbeat_interval_ms)
                 if state.now >= since + self._first_wait_ms + FORGET_AFTER_MS:
                     setbacks[node] = 0
                 continue
             self._ready_since.pop(node, None)
-            if node in state.drained or node not in state.memberships.current.voters:
+            if node in state.policy.excluded or node not in state.memberships.current.voters:
                 setbacks.pop(node, None)  # Planned maintenance is no setback.
-            elif condition is not None or all_were_asked:
+            elif standing is not None or all_were_asked:
                 self._lost.add(node)
         state.setbacks = setbacks or None
 

@@ -145,11 +145,16 @@ class Follower:
         if (promised := message.promised) and message.promised_by == settings.disk_id and not state.log.holds(promised):
             state.rolled_back(promised)
             lost_from = min(state.log.last_index + 1, promised.index)  # Leftovers may stand in its place.
-        standing = (state.priority, lost_from, state.is_busy)
+        standing = (state.priority, lost_from, state.policy.is_busy)
         software = (settings.version, settings.python, FEATURE_LEVEL)
         sender = (settings.disk_id, *standing, *software)
         answer = HeartbeatResponse(
-            state.term, message.round, *sender, compares=True, machines=state.machines, condition=state.condition
+            state.term,
+            message.round,
+            *sender,
+            compares=True,
+            machines=state.policy.machines,
+            report=state.policy.report,
         )
         state.send(source, answer)
 

@@ -4,7 +4,6 @@ import msgspec
 
 from zraft.raft import quorum
 from zraft.raft.diskstall import DiskStall
-from zraft.raft.fitness import Condition
 from zraft.raft.messages import (
     AppendEntries,
     AppendEntriesResponse,
@@ -16,6 +15,7 @@ from zraft.raft.messages import (
     ReadIndex,
     ReadIndexResponse,
 )
+from zraft.raft.policy import Rank, Standing
 from zraft.raft.progress import SLOW_BYTES_PER_MS, Progress, ProgressState
 from zraft.raft.reads import Context, RemoteRead, Rounds
 from zraft.raft.ready import ReadReady
@@ -25,6 +25,7 @@ from zraft.raft.transfer import LeadershipTransfer
 from zraft.raft.types import ENTRY_BYTES, Ballot, Cause, Entry, EntryId, EntryKind, Index, NodeId, Role
 
 _encode = msgspec.msgpack.Encoder().encode
+_DECLINING = Standing(Rank.UNFIT, declines=True)
 
 
 class Leader:
@@ -122,7 +123,7 @@ class Leader:
                 if known and message.lost_from:
                     progress = self.reconfiguration.entries_lost(source, message.lost_from)
                 progress.heard(min(message.round, self.rounds.sent))
-                progress.condition, progress.is_busy = message.condition or _older_condition(message), message.busy
+                self._judge(progress, message)
                 progress.python, progress.feature_level = message.python, message.feature_level
                 progress.compares, progress.machines = message.compares, message.machines
                 self._confirm_rounds()
@@ -140,6 +141,13 @@ class Leader:
                 self.read(RemoteRead(source, message.attempt))
             case AppendEntries() | Heartbeat() | InstallSnapshot():
                 self.state.note("strange", source=source, reason=f"this node leads term {self.state.term}")
+
+    def _judge(self, progress: Progress, answer: HeartbeatResponse) -> None:
+        if answer.report is None:  # A node before version 0.13 reports priority 0 whenever it accepts no transfer.
+            progress.standing = Standing(priority=answer.priority) if answer.priority else _DECLINING
+        elif answer.report != progress.report:
+            progress.standing = self.state.policy.judge(answer.report)
+        progress.report, progress.is_busy = answer.report, answer.busy
 
     def unreachable(self, peer: NodeId) -> None:
         """Stop sending ahead to a peer whose socket refused a message, or whose snapshot has been deleted."""
@@ -238,18 +246,18 @@ class Leader:
                 self._send_entries(peer, progress)
 
     def _start_round(self) -> None:
-        state = self.state
+        state, policy = self.state, self.state.policy
         number = self.rounds.start(state.now)
         self.next_heartbeat_at = state.now + state.settings.heartbeat_interval_ms
         state.heard_time_ms = self.time_ms
         for peer, progress in self.progress.items():
             known = min(progress.match_index, state.log.commit_index)
             required = (
-                state.required_machines if state.required_machines and state.is_unfit(progress.machines) else None
+                policy.required_machines if policy.required_machines and state.is_unfit(progress.machines) else None
             )
             promise = (progress.promised, self.reconfiguration.disk_id_of(peer) or "")
             heartbeat = Heartbeat(
-                state.term, known, number, required, state.heard_time_ms, *promise, state.is_interim, state.setbacks
+                state.term, known, number, required, state.heard_time_ms, *promise, policy.is_interim, state.setbacks
             )
             state.send(peer, heartbeat)
         self._confirm_rounds()
@@ -270,9 +278,9 @@ class Leader:
 
     def _send_entries(self, peer: NodeId, progress: Progress) -> None:
         """Send `peer` the entries that it lacks, as far as its window allows."""
-        if not self.reconfiguration.counts(peer) or progress.is_too_old(self.state.required_level):
+        if not self.reconfiguration.counts(peer) or progress.is_too_old(self.state.policy.required_level):
             return
-        if self.state.required_machines and self.state.is_unfit(progress.machines):
+        if self.state.policy.required_machines and self.state.is_unfit(progress.machines):
             return
         snapshot = self.state.snapshots.newest
         waits = progress.state is ProgressState.SNAPSHOT or progress.probe_sent
@@ -319,8 +327,3 @@ class Leader:
         prev_term = log.term_at(next_index - 1)
         assert prev_term is not None, f"entry {next_index - 1} is asked for, and the log begins at {log.first_index}"
         return EntryId(prev_term, next_index - 1), log.commit_index
-
-
-def _older_condition(answer: HeartbeatResponse) -> Condition:
-    """Return the condition of a node before version 0.13. It reports priority 0 whenever it accepts no transfer."""
-    return Condition(priority=answer.priority or 1, declines=not answer.priority, has_script=True)

@@ -10,8 +10,19 @@ New fields are only appended, and have defaults, so that nodes of different vers
 
 import msgspec
 
-from zraft.raft.fitness import Condition
-from zraft.raft.types import Ballot, Entry, EntryId, EntryKind, Index, Membership, NodeId, Schemas, Snapshot, Term
+from zraft.raft.types import (
+    Ballot,
+    Entry,
+    EntryId,
+    EntryKind,
+    Index,
+    Membership,
+    NodeId,
+    Report,
+    Schemas,
+    Snapshot,
+    Term,
+)
 
 CHUNK_BYTES_MAX = 256 << 10
 """Maximum data in one `InstallSnapshot`."""
@@ -135,7 +146,7 @@ class Heartbeat(msgspec.Struct, frozen=True, array_like=True):
     promised_by: str = ""
     """The data directory that has done so. A blank one has promised nothing."""
     is_interim: bool = False
-    """See `State.is_interim`."""
+    """See `Policy.is_interim`."""
     setbacks: dict[NodeId, Index] | None = None
     """See `State.setbacks`."""
 
@@ -163,8 +174,8 @@ class HeartbeatResponse(msgspec.Struct, frozen=True, array_like=True):
     """Whether it understands the messages by which nodes compare their states; from version 0.4.0 on."""
     machines: Schemas | None = None
     """The users' machines that it has; None before version 0.9.0."""
-    condition: Condition | None = None
-    """What decides whether the sender may run the leader script; None before version 0.13.0."""
+    report: Report | None = None
+    """See `Policy.report`; None before version 0.13.0."""
 
 
 class TimeoutNow(msgspec.Struct, frozen=True, array_like=True):

@@ -10,9 +10,9 @@ from collections import deque
 from enum import StrEnum
 from math import inf
 
-from zraft.raft.fitness import Condition
 from zraft.raft.messages import CHUNK_BYTES_MAX
-from zraft.raft.types import EntryId, Index, Schemas, Snapshot
+from zraft.raft.policy import Standing
+from zraft.raft.types import EntryId, Index, Report, Schemas, Snapshot
 
 SLOW_BYTES_PER_MS = 50
 """The speed of a slow network, 0.4 Mbit/s.
@@ -66,8 +66,9 @@ class Progress:
         """Highest heartbeat round that it has answered."""
         self.heard_at = -inf
         """When it last answered anything."""
-        self.condition = Condition()
-        """Its priority and fitness, from its heartbeat answers."""
+        self.report: Report | None = None
+        self.standing = Standing()
+        """What its newest heartbeat answer has reported, and how the caller judges that."""
         self.is_busy = False
         """Whether it asks not to get leadership now, from its heartbeat answers."""
         self.python = ""

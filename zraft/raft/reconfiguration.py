@@ -13,8 +13,8 @@ from typing import NamedTuple
 import msgspec
 
 from zraft.raft import moves, quorum
-from zraft.raft.fitness import can_take_over
 from zraft.raft.membership import Change, NotYet, Refused, enter_joint, leave_joint, target_membership
+from zraft.raft.policy import can_take_over
 from zraft.raft.progress import Progress
 from zraft.raft.state import State
 from zraft.raft.types import Endpoints, EntryId, EntryKind, Index, Membership, NodeId, encode_membership
@@ -294,7 +294,7 @@ class Reconfiguration:
         if any(map(self._may_lead, known)) and not any(map(self._may_lead, (*goal.voters, *renewed))):
             return (
                 f"none of the remaining voters may lead: {', '.join(goal.voters)} have priority 0, "
-                "are drained, or cannot run the leader script now"
+                "or cannot take over now; zraft status says why"
             )
         if len(alive) >= needed:
             return ""
@@ -307,7 +307,7 @@ class Reconfiguration:
         progress = self.progress.get(node)
         if node == self._state.id:
             return bool(self._state.settings.priority)
-        return progress is None or can_take_over(progress.condition)
+        return progress is None or can_take_over(self._state.policy.applied_to(node, progress.standing))
 
     def _has_met(self, node: NodeId) -> bool:
         return node == self._state.id or node in self.lost or self.progress[node].heard_at > -inf

@@ -4,17 +4,16 @@
 """
 
 from abc import ABC, abstractmethod
-from collections.abc import Callable
 from math import inf
 from random import Random
 from typing import NamedTuple, Protocol
 
 import msgspec
 
-from zraft.raft.fitness import Condition, Rank, can_take_over, rank_of
 from zraft.raft.log import Log
 from zraft.raft.membership import Memberships
 from zraft.raft.messages import InstallSnapshot, Message
+from zraft.raft.policy import Policy, Rank, Standing, can_take_over
 from zraft.raft.ready import Note, ReadReady
 from zraft.raft.snapshots import Snapshots
 from zraft.raft.types import (
@@ -130,22 +129,6 @@ class State(ABC):
     term that is durable (`send`).
     """
 
-    differs = False
-    """Whether this node's state differs from the majority's; set by the caller.
-
-    Other nodes should lead then, as with `reluctant`.
-    """
-    abstains = False
-    """Whether this node takes no part in elections, for a reason outside the protocol; see `Raft.abstain`."""
-    is_ordered_here = False
-    """Whether the operator has declared this process the member, although the log has another address.
-
-    Set by the caller.
-    """
-    drained: tuple[NodeId, ...] = ()
-    """Set by the caller: the members that must not run the leader script."""
-    is_interim = False
-    """Set by the caller: as leader, this node may not start the leader script now. No script is told it leads."""
     confirmed_term: Term = 0
     """The term of the newest heartbeat that this node has received; 0 if its sender was an interim leader."""
     setbacks: dict[NodeId, int] | None = None
@@ -153,19 +136,12 @@ class State(ABC):
     previous_leader: NodeId | None = None
     _newest_leader: NodeId | None = None
     """The last two leaders that this node has known."""
-    _is_healthy = True
-    """False while the last `Raft.set_health` has ranked this node below fit. Each heartbeat asks for that."""
     write_ms = 0.0
     """How long the newest durable write has taken."""
     rounds = 0
     """How many terms this node has begun since it last knew a leader."""
     started_at = 0.0
     """When this process started."""
-    is_busy = False
-    """Set by the caller: leadership must not be transferred to this node now. It may still win elections."""
-
-    lacks_any: Callable[[Schemas, Schemas], bool] = staticmethod(lambda offered, required: False)
-    """Set by the caller: judges whether a node's machines lack something of `required_machines`."""
 
     def __init__(
         self,
@@ -195,18 +171,12 @@ class State(ABC):
         """An entry that this node may have acknowledged and that its disk has lost; (0, 0) if nothing is lost."""
         self.writing_since: float = inf
         """When the oldest unreported write was created; infinity if there is none."""
-        self.reluctant = False
-        """Set by the caller: other nodes should lead, as if this node's priority were 0."""
-        self.health = Condition(priority=settings.priority)
-        """What the caller knows of this node's `condition`; see `Raft.set_health`."""
-        self.required_level = 0
-        """Set by the caller: nodes that know only older feature levels get no entries."""
+        self.standing = Standing(Rank.FIT if settings.priority else Rank.NEVER, settings.priority)
+        """This node's standing under `policy`."""
+        self.policy = Policy(self.standing)
+        """The newest decisions of the caller; see `Raft.set_policy`."""
         self.heard_time_ms = 0
         """The cluster time of the newest heartbeat, received or sent."""
-        self.required_machines: Schemas = {}
-        """Set by the caller: nor do nodes that lack something of these users' machines."""
-        self.machines: Schemas = {}
-        """Set by the caller: the users' machines of this node, which it tells its leader."""
         self.gone = EndedLeader(0, b"")
         """The newest leader that is known to have ended."""
         self.failed_transfers: dict[NodeId, int] = {}
@@ -246,19 +216,14 @@ class State(ABC):
         return [node for node in self.memberships.current.members if node != self.id]
 
     @property
-    def condition(self) -> Condition:
-        """What decides whether this node may run the leader script; see `fitness`."""
-        return msgspec.structs.replace(self.health, declines=True) if self.reluctant or self.differs else self.health
-
-    @property
     def priority(self) -> int:
         """The current priority for leadership: 0 unless this node is fit. See `Settings.priority`."""
-        return self.settings.priority if self._is_healthy and not (self.reluctant or self.differs) else 0
+        return self.settings.priority if self.standing.rank is Rank.FIT else 0
 
     @property
     def accepts_leadership(self) -> bool:
-        """Whether this node stands for election when a leader asks it to. The leader has the newer list of drains."""
-        return can_take_over(msgspec.structs.replace(self.condition, is_drained=False))
+        """Whether this node stands for election when a leader asks it to. The leader knows better whom to exclude."""
+        return can_take_over(self.policy.standing)
 
     @property
     def is_voter(self) -> bool:
@@ -286,7 +251,7 @@ class State(ABC):
     @property
     def waits_for_move(self) -> bool:
         """Whether only a move in the log can make the others and their clients find this process."""
-        return self.settings.is_joined_host and not self.is_ordered_here and self.is_displaced
+        return self.settings.is_joined_host and not self.policy.is_ordered_here and self.is_displaced
 
     @property
     def may_stand(self) -> bool:
@@ -300,7 +265,7 @@ class State(ABC):
         """
         if self.lacks_entries or self.waits_for_move:
             return False
-        if self.abstains:
+        if self.policy.abstains:
             return False
         if self.log.last_index == 0:
             return self.is_voter
@@ -314,7 +279,7 @@ class State(ABC):
 
     def is_unfit(self, offered: Schemas | None) -> bool:
         """Return whether a node with these machines is known to lack a required one. It would stop at their entries."""
-        return offered is not None and self.lacks_any(offered, self.required_machines)
+        return offered is not None and self.policy.lacks_any(offered, self.policy.required_machines)
 
     def may_vote_for(self, candidate_last: EntryId, registered_as: str | None) -> str:
         """Return why a candidate with that last entry can't get this node's vote; empty if it can (paper §5.4.1).
@@ -323,7 +288,7 @@ class State(ABC):
         present data directory, a leader has seen that directory, so no promise made under it is lost. Otherwise nodes
         could not elect a new leader if the first one failed before they received their registration.
         """
-        if self.abstains:
+        if self.policy.abstains:
             return "another generation of the cluster may serve"
         ours = max(self.log.last, self.acknowledged)
         if candidate_last < ours:
@@ -342,9 +307,9 @@ class State(ABC):
         timeout_ms = self.random.uniform(lower, upper) / sooner
         if self.priority or self.memberships.current.voters == (self.id,):
             return timeout_ms
-        rank = rank_of(condition := self.condition)
+        is_unwilling = self.standing.rank is Rank.NEVER or self.standing.declines
         # An unfit node only lets the fit nodes go first: all may be unfit, and the store must not wait for that.
-        return timeout_ms + (RELUCTANCE_TIMEOUTS * upper if rank is Rank.NEVER or condition.declines else upper - lower)
+        return timeout_ms + (RELUCTANCE_TIMEOUTS * upper if is_unwilling else upper - lower)
 
     @property
     def is_storing_vote(self) -> bool:

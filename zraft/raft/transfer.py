@@ -9,14 +9,12 @@ import msgspec
 
 from zraft.raft.diskstall import DiskStall
 from zraft.raft.failback import PREFERENCE_DOUBLINGS, PREFERENCE_TIMEOUTS, Failback
-from zraft.raft.fitness import Condition, Rank, can_take_over, goes_before, is_downgrade, rank_of, why_not_fit
 from zraft.raft.messages import TimeoutNow
+from zraft.raft.policy import Rank, Standing, can_take_over, goes_before, is_downgrade
 from zraft.raft.reconfiguration import Reconfiguration
 from zraft.raft.state import State
-from zraft.raft.types import RELUCTANT, Cause, NodeId
+from zraft.raft.types import Cause, NodeId
 
-DIFFERS = "its state differs"
-"""Why a leader gives way to any other node although their priorities are equal; see `State.differs`."""
 DISK_TIMEOUTS_MAX = 15
 """How many election timeouts slow disks add to a transfer at most."""
 COLD_START_TIMEOUTS = 5
@@ -90,16 +88,16 @@ class LeadershipTransfer:
         self._state.note("transfer", target=peer, done=True, why=transfer.why)
         self._state.send(peer, TimeoutNow(self._state.term, transfer.why))
 
-    def condition_of(self, node: NodeId) -> Condition:
-        """Return the condition that a member has last reported, with the drain as this leader's log has it."""
+    def standing_of(self, node: NodeId) -> Standing:
+        """Return the standing of a member, by its last report and this leader's policy."""
         state = self._state
-        told = state.condition if node == state.id else self._reconfiguration.progress[node].condition
-        is_drained = node in state.drained
-        return told if told.is_drained is is_drained else msgspec.structs.replace(told, is_drained=is_drained)
+        if node == state.id:
+            return state.standing
+        return state.policy.applied_to(node, self._reconfiguration.progress[node].standing)
 
-    def connected(self) -> dict[NodeId, Condition]:
-        """Return the condition of this leader, and of each voter that answers its heartbeats."""
-        return {node: self.condition_of(node) for node in (self._state.id, *self._answering())}
+    def connected(self) -> dict[NodeId, Standing]:
+        """Return the standing of this leader, and of each voter that answers its heartbeats."""
+        return {node: self.standing_of(node) for node in (self._state.id, *self._answering())}
 
     def _answering(self) -> list[NodeId]:
         known = self._reconfiguration
@@ -110,39 +108,26 @@ class LeadershipTransfer:
         """Return the other voters that answer and may lead, the best first: by rank, then log, then priority."""
         progress, merits = self._reconfiguration.progress, {}
         for peer in self._answering():
-            condition = self.condition_of(peer)
-            if can_take_over(condition) and not progress[peer].is_busy:
-                merits[peer] = rank_of(condition), progress[peer].match_index, condition.priority
+            standing = self.standing_of(peer)
+            if can_take_over(standing) and not progress[peer].is_busy:
+                merits[peer] = standing.rank, progress[peer].match_index, standing.priority
         return sorted(merits, key=merits.__getitem__, reverse=True)
 
     def better_successors(self) -> list[NodeId]:
         """Return the successors that go before this leader by their rank."""
-        own = self.condition_of(self._state.id)
-        return [peer for peer in self.successors() if goes_before(self.condition_of(peer), own)]
+        return [peer for peer in self.successors() if goes_before(self.standing_of(peer), self._state.standing)]
 
-    def why_not(self, target: NodeId) -> str:
-        """Return why `target` can't become leader on request; empty if it can."""
-        reconfiguration = self._reconfiguration
-        if target == self._state.id:
-            return f"{target} is already the leader"
-        if target not in reconfiguration.current.voters:
-            return f"{target} is not a voter; the voters are {', '.join(reconfiguration.current.voters)}"
-        if not reconfiguration.counts(target):
-            return f"{target} has lost its data, or is not registered yet"
-        condition = self.condition_of(target)
-        if not can_take_over(condition) or is_downgrade(condition, self.condition_of(self._state.id)):
-            return f"{target} may not lead: {why_not_fit(condition)}"
-        if reconfiguration.progress[target].is_busy:
-            return f"{target} is still cleaning up; wait until its script has ended"
-        return "" if target in self._answering() else f"{target} does not answer"
+    def is_as_good(self, peer: NodeId) -> bool:
+        """Return whether a successor may get leadership on request: it has its data, and no lower rank."""
+        return self._reconfiguration.counts(peer) and not is_downgrade(self.standing_of(peer), self._state.standing)
 
     @property
     def awaits_first_answers(self) -> bool:
         """Whether this leader is so new that a voter may be well although it has not answered yet."""
         return self._state.now < self._elected_at + self._state.settings.election_timeout_lower_ms
 
-    def awaits_condition(self, target: NodeId | None) -> bool:
-        """Return whether `target`, or any member for None, answers but has not reported its condition yet."""
+    def awaits_standing(self, target: NodeId | None) -> bool:
+        """Return whether `target`, or any member for None, answers but has not reported its standing yet."""
         known = self._reconfiguration
         return any(
             target in (None, peer) and not each.round and known.answers(peer) for peer, each in known.progress.items()
@@ -154,7 +139,7 @@ class LeadershipTransfer:
         timeout_ms, own = state.settings.election_timeout_upper_ms, connected[state.id]
         if state.now >= self._elected_at + LAST_RESORT_TIMEOUTS * timeout_ms:
             return True
-        if any(goes_before(each, own) or (each.is_unchecked and each.priority) for each in connected.values()):
+        if any(goes_before(each, own) or (each.is_undecided and each.priority) for each in connected.values()):
             return False
         is_early = self.awaits_first_answers or state.now < state.started_at + COLD_START_TIMEOUTS * timeout_ms
         return not is_early or connected.keys() >= {*self._reconfiguration.current.voters}
@@ -206,9 +191,9 @@ class LeadershipTransfer:
 
     def _transfer_to_preferred(self) -> None:
         """Transfer leadership to a node of higher rank at once, or to a fit node of higher priority after a while."""
-        state, own = self._state, self._state.health
+        state, own = self._state, self._state.standing
         is_fit = bool(state.priority)
-        priorities = {0, own.priority, *[each.condition.priority for each in self._reconfiguration.progress.values()]}
+        priorities = {0, own.priority, *[each.standing.priority for each in self._reconfiguration.progress.values()]}
         if is_fit and not state.setbacks and priorities == {0, own.priority}:
             return
         connected = self.connected()
@@ -222,11 +207,11 @@ class LeadershipTransfer:
         if able:
             best = max(able, key=lambda peer: _merit(connected[peer]))
             state.failed_transfers[best] = min(state.failed_transfers.get(best, 0) + 1, PREFERENCE_DOUBLINGS)
-            self.begin(best, self._why_preferred(best))
+            self.begin(best, state.policy.why or f"{best} has a higher priority")
 
     def _due_for_failback(self) -> list[NodeId]:
         """Return the fit nodes of the highest priority above this leader's, once they have waited long enough."""
-        fit = {peer: each for peer in self.successors() if rank_of(each := self.condition_of(peer)) is Rank.FIT}
+        fit = {peer: each for peer in self.successors() if (each := self.standing_of(peer)).rank is Rank.FIT}
         highest = max((each.priority for each in fit.values()), default=0)
         best = [peer for peer, each in fit.items() if each.priority == highest > self._state.settings.priority]
         return [peer for peer in best if not fit[peer].is_pending and self._state.now >= self._failback.due_at(peer)]
@@ -238,22 +223,14 @@ class LeadershipTransfer:
         # leader for a moment. So the waiting time doubles until that node has led.
         failed = state.failed_transfers.get(peer, 0)
         wait_ms = (PREFERENCE_TIMEOUTS << failed) * state.settings.election_timeout_upper_ms if failed else 0
-        # Under load a slow node is always a little behind. A service that must move is worth a pause of the writes.
-        is_urgent = state.health.is_holder and not state.priority
+        # Under load a slow node is always a little behind. Work that must move is worth a pause of the writes.
+        is_urgent = state.standing.is_working and not state.priority
         is_up_to_date = self._reconfiguration.progress[peer].match_index >= state.log.commit_index
         return state.now >= self._tried_at + wait_ms and (is_urgent or is_up_to_date)
-
-    def _why_preferred(self, peer: NodeId) -> str:
-        state, own = self._state, self._state.condition
-        if own.declines:
-            return DIFFERS if state.differs else RELUCTANT
-        if state.priority or not own.priority:
-            return f"{peer} has a higher priority"
-        return "drained" if own.is_drained else "health check fails" if own.check_failure else why_not_fit(own)
 
     def _has_all(self, peer: NodeId) -> bool:
         return self._reconfiguration.progress[peer].match_index == self._state.log.last_index
 
 
-def _merit(node: Condition) -> tuple[Rank, int, int]:
-    return rank_of(node), -node.check_failed_term, node.priority
+def _merit(node: Standing) -> tuple[Rank, int, int]:
+    return node.rank, -node.failed_term, node.priority

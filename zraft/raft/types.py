@@ -1,7 +1,7 @@
 """The data types of the protocol: terms, entries, roles, memberships and ballots."""
 
 from enum import IntEnum, StrEnum
-from typing import Annotated, NamedTuple
+from typing import Annotated, Any, NamedTuple
 
 import msgspec
 
@@ -70,14 +70,16 @@ class EntryKind(IntEnum):
     OFFICE = 4
     """The released name of `SCRIPT_LEASE`, which ``zraft log show`` prints."""
     SCRIPT_LEASE = OFFICE
-    """A change of the script lease: the leader acquires it, scripts are paused or resumed, or a node is drained."""
+    """A change of the script lease; see `wire.scriptlease`. The core does not read it."""
     TICK = 5
     """Changes only the cluster time: appended when data is due to expire and nothing else is written. With `data`, a
     `wire.comparison.DigestOrder`, it marks the place at which nodes compare their states."""
 
 
-RELUCTANT, STOPPING = "unable to run its scripts", "stopping"
-"""Why a leader transfers leadership: see `State.reluctant`; before a clean stop. Event files keep these as codes."""
+Report = dict[str, Any]
+"""What a node's caller tells the leader's caller with each answer to a heartbeat; see `policy`."""
+STOPPING = "stopping"
+"""Why a leader transfers leadership before a clean stop. Event files keep this text as a code."""
 ENTRY_BYTES = 64
 """Approximate size of an entry without its data, so that limits also hold for many empty entries."""
 

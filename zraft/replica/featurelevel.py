@@ -6,6 +6,7 @@ See `zraft.machines.featurelevel`.
 from math import inf
 
 import msgspec
+from msgspec.structs import replace
 
 from zraft.machines import featurelevel
 from zraft.machines.catalog.commands import NOT_A_SIMPLE_NAME
@@ -61,7 +62,7 @@ class LevelRaiser:
         """The users' machines whose schema on this node has more than the enabled schema."""
         self.is_done = False
         """Whether this node's feature level and schemas are all enabled, so that there is nothing to propose."""
-        raft.machines, raft.lacks_any = machines.own.offered, lacks_any
+        raft.set_policy(replace(raft.policy, machines=machines.own.offered, lacks_any=lacks_any))
         self.applied()
 
     def is_open(self, now: float) -> bool:
@@ -113,7 +114,7 @@ class LevelRaiser:
         From then on, nodes that lack them get no entries.
         """
         level, own = self._machines.feature_level, self._machines.own
-        self._raft.required_level, self._raft.required_machines = level, own.enabled
+        self._raft.set_policy(replace(self._raft.policy, required_level=level, required_machines=own.enabled))
         offered = {name: lasting(each, own.replayed(name)) for name, each in own.offered.items()}
         self._ahead = {name for name, each in merged(own.enabled, offered).items() if each != own.enabled.get(name)}
         self.is_done = level >= FEATURE_LEVEL and not self._ahead

@@ -14,6 +14,7 @@ from math import inf
 from typing import NamedTuple
 
 import msgspec
+from msgspec.structs import replace
 
 from zraft.raft.core import Raft
 from zraft.raft.messages import Heartbeat, ReadIndexResponse
@@ -82,7 +83,7 @@ class Generations:
         self.deadline = raft.now if self._address else inf
         """When to call `turn` next."""
         if mark.stays_out_for or self._has_never_served:
-            raft.abstain(raft.now)
+            _set_abstains(raft, abstains=True)
         self._mark_messages()
 
     @property
@@ -108,7 +109,8 @@ class Generations:
 
     def found_leader(self, now: float) -> None:
         """Note that this node leads, or has heard its leader."""
-        self._has_had_leader, self._raft.abstains = True, False
+        self._has_had_leader = True
+        _set_abstains(self._raft, abstains=False)
         self._mark_messages()
         self._asked_at.clear()
         if self.deadline < inf:
@@ -193,9 +195,9 @@ class Generations:
             assert rival is not None, "a node stays out only for a side that serves"
             self._stay_out(rival, now)
         elif decision is Decision.WAIT:
-            self._raft.abstain(now)
+            _set_abstains(self._raft, abstains=True)
         else:
-            self._raft.abstains = False
+            _set_abstains(self._raft, abstains=False)
 
     def _record_rival(self, rival: Side, serving: list[Presence], now: float) -> None:
         """Store the newest generation that serves, and the hosts of all. A node that stays out names the newest."""
@@ -223,7 +225,7 @@ class Generations:
     def _stay_out(self, rival: Side, now: float) -> None:
         others = tuple(node for node in rival.members if node != self._raft.id) or (self._raft.id,)
         self._store(msgspec.structs.replace(self.mark, stays_out_for=others))
-        self._raft.abstain(now)
+        _set_abstains(self._raft, abstains=True)
         self._asked_at.clear()
 
     # -- asking --------------------------------------------------------------------------------------------------------
@@ -231,7 +233,7 @@ class Generations:
     def _ask(self, now: float) -> float:
         """Send the due probes for other generations; return the milliseconds until the next call."""
         raft = self._raft
-        is_urgent = self._is_undecided and (now < self._starts_until or raft.abstains)
+        is_urgent = self._is_undecided and (now < self._starts_until or raft.policy.abstains)
         every_ms = self._knock_ms if is_urgent else self._timeout_ms
         if self.mark.generation == ORIGINAL and not (self._heard or self._callers or self.mark.stays_out_for):
             for peer in raft.peers if is_urgent and not raft.is_displaced else ():  # A displaced node sends claims.
@@ -327,7 +329,7 @@ class Generations:
         """Return why this node serves no client; empty if it does."""
         if self.mark.stays_out_for:
             return splitbrain.why_out(self.mark)
-        return "asks whether another generation of the cluster serves" if self._raft.abstains else ""
+        return "asks whether another generation of the cluster serves" if self._raft.policy.abstains else ""
 
     def stays_out(self) -> str:
         """Return why this node has withdrawn in favour of another generation, with the fix; empty if it has not."""
@@ -364,3 +366,7 @@ class Generations:
 
 def _places(hosts: tuple[MemberHost, ...]) -> list[tuple[NodeId, str]]:
     return [(host.node, host.endpoints.peer) for host in hosts if host.endpoints is not None]
+
+
+def _set_abstains(raft: Raft, *, abstains: bool) -> None:
+    raft.set_policy(replace(raft.policy, abstains=abstains))

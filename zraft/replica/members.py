@@ -127,7 +127,7 @@ class MembershipRequests:
             self._check(each, joining)
         return Change(
             add={each.node: each.endpoints for each in joining},
-            http={each.node: each.http for each in joining if each.http and self._raft.required_level},
+            http={each.node: each.http for each in joining if each.http and self._raft.policy.required_level},
             manual=request.manual and bool(joining),
             replacing={each.node: each.replaces for each in joining if each.replaces is not None},
             promote=tuple(node for node in request.promote if node not in current.voters),
@@ -224,11 +224,11 @@ class MembershipRequests:
             answers=own or leader.reconfiguration.answers(node),
             lost_data=node in leader.reconfiguration.lost,
             endpoints=endpoints,
-            too_old=progress is not None and progress.is_too_old(raft.required_level),
+            too_old=progress is not None and progress.is_too_old(raft.policy.required_level),
             http=self._addresses.http_of(node, current),
             host=self._hosts().get(node),
-            priority=leader.transfer.condition_of(node).priority if own or (progress and progress.round) else None,
-            drained=node in raft.drained,
+            priority=leader.transfer.standing_of(node).priority if own or (progress and progress.round) else None,
+            drained=node in raft.policy.excluded,
         )
 
     def _refuse(self, caller: _Caller, outcome: Outcome, message: str) -> None:

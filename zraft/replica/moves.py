@@ -20,6 +20,7 @@ from math import inf
 from random import Random
 
 import msgspec
+from msgspec.structs import replace
 
 from zraft.machines import featurelevel
 from zraft.raft.core import Raft
@@ -231,14 +232,14 @@ class Moves:
         raft, own = self._raft, self._own
         if own is None:
             return
-        if raft.abstains:
+        if raft.policy.abstains:
             self.deadline = inf
             return
         if raft.hears_leader():
             self.led_at = now
         if self._ahead:
             self._forget_ahead(now)
-        if self._addresses.orders or raft.is_ordered_here:
+        if self._addresses.orders or raft.policy.is_ordered_here:
             self._follow_orders(now)
         if now >= self._claim_at:
             self._claim_at = now + raft.settings.election_timeout_lower_ms
@@ -248,7 +249,8 @@ class Moves:
 
     def _follow_orders(self, now: float) -> None:
         raft = self._raft
-        raft.is_ordered_here = self._addresses.ordered(raft.id, raft.memberships.current) == self._own
+        is_ordered_here = self._addresses.ordered(raft.id, raft.memberships.current) == self._own
+        raft.set_policy(replace(raft.policy, is_ordered_here=is_ordered_here))
         for node in self._addresses.orders if raft.is_established else ():
             current = raft.memberships.current
             if node in current.members and (to := self._addresses.ordered(node, current)) is not None:

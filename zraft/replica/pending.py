@@ -35,12 +35,12 @@ from zraft.replica.access import CONTEXTS, Access
 from zraft.replica.addresses import Addresses
 from zraft.replica.backup import Backups
 from zraft.replica.budget import Budget, IsLate
-from zraft.replica.drain import drain_refusal
 from zraft.replica.environment import Exporter, InstantExport, Network
 from zraft.replica.expiry import Expiry
 from zraft.replica.featurelevel import LevelRaiser
 from zraft.replica.loglimit import LogLimit
 from zraft.replica.members import HostsNow, MembershipRequests
+from zraft.replica.successors import drain_refusal, why_not_leader
 from zraft.replica.usage import Usage
 from zraft.replica.watches import Watches
 from zraft.wire.requests import (
@@ -530,11 +530,11 @@ class PendingRequests:
             return
         target = self._raft.transfer(request.target, now, "transferred by command")
         if target is None:
-            why = "no node can take over" if request.target is None else role.transfer.why_not(request.target)
+            why = "no node can take over" if request.target is None else why_not_leader(request.target, role)
             in_flight = role.transfer.current
             if not why and in_flight is not None:
                 why = f"leadership is being transferred to {in_flight.target}; wait for up to one election timeout"
-            is_early = role.transfer.awaits_condition(request.target)
+            is_early = role.transfer.awaits_standing(request.target)
             self._refuse(client, request.id, Outcome.REFUSED if is_early else Outcome.INVALID, why)
         else:
             self._network.reply(client, Reply(request.id, Outcome.DONE, target, self._raft.leader))

@@ -105,7 +105,7 @@ class QueryWatches:
         is_full = self._count + len(watched) > WATCHED_MAX or self._size + client.size > WATCHED_BYTES_MAX
         if is_full or len(self._clients) >= WAITING_MAX:
             return f"busy: {len(self._clients):,} clients watch {self._count:,} queries"
-        return next(filter(None, (self._distrust(each.machine) for each in watched if self._raft.differs)), "")
+        return next(filter(None, map(self._distrust, dict.fromkeys(each.machine for each in watched))), "")
 
     def _add(self, client: _Client, watched: list[Watched]) -> None:
         for each in watched:

@@ -52,6 +52,7 @@ from zraft.replica.logtext import Describer
 from zraft.replica.moves import Moves
 from zraft.replica.parts import Part, Schedule
 from zraft.replica.pending import PendingRequests
+from zraft.replica.placement import Placement
 from zraft.replica.querywatches import QueryWatches
 from zraft.replica.scriptlease import LeaseHolder
 from zraft.replica.stalls import StallDetector
@@ -190,9 +191,17 @@ class Replica:
             machines,
             scheduler,
             clock=environment.clock,
-            network=environment.network,
+            send=environment.network.send,
             guard=environment.guard,
-            secrets=environment.secrets,
+            draw_secret=environment.secrets.randbytes,
+            log=log,
+        )
+        self.placement = Placement(
+            self.raft,
+            machines,
+            scheduler,
+            self.lease_holder,
+            clock=environment.clock,
             check=host.check_result,
             log=log,
             publish_status=self.publish_status,
@@ -206,6 +215,7 @@ class Replica:
             log=log,
             on_change=self._difference_changed,
         )
+        self.placement.set_differs(differs=bool(self.comparison.refusal()))
         self._stalls = StallDetector(self.raft, log)
         self._leaderless = Leaderless(
             self.raft,
@@ -238,7 +248,7 @@ class Replica:
             addresses=self._addresses,
             generations=self.generations,
             moves=self.moves,
-            lease_holder=self.lease_holder,
+            placement=self.placement,
             comparison=self.comparison,
             stalls=self._stalls,
             compaction=self._compaction,
@@ -277,7 +287,7 @@ class Replica:
             # Long polls time out by the start of the turn, so that slow jobs do not count against a client.
             Part(lambda _: pending.turn(self._now), lambda _: watches.deadline),
             Part(lambda _: queries.turn(self._now), lambda _: queries.deadline),
-            Part(self.lease_holder.turn, None),  # Like the core, the script lease has its deadline in quiet turns too.
+            Part(self.placement.turn, None),  # Like the core, the script lease has its deadline in quiet turns too.
             Part(lambda now: poll.turn(now, is_watched=watches.is_waiting), lambda _: poll.deadline),
             Part(record.turn, lambda _: record.deadline),
         ]
@@ -339,7 +349,7 @@ class Replica:
         if isinstance(message, Heartbeat):
             self._heartbeat("received", source, message.round)
             if self.raft.confirmed_term != (0 if message.is_interim else message.term):
-                self.lease_holder.is_stale = True
+                self.placement.is_stale = True
             if message.required:
                 self._machines.own.require(message.required)
         if isinstance(message, AppendEntries) and self._compaction.is_overrun and _has_commands(message):
@@ -363,7 +373,7 @@ class Replica:
                 self._environment.network.reply(client, Reply(request.id, Outcome.DONE, recent, self.raft.leader))
             case BackupRequest() if self.generations.mark.stays_out_for and request.source != From.LEADER:
                 self.pending.request(client, msgspec.structs.replace(request, is_stale=True), batch, self._now, key)
-            case _ if self.raft.abstains:
+            case _ if self.raft.policy.abstains:
                 why = self.generations.refusal()
                 self._environment.network.reply(client, Reply(request.id, Outcome.REFUSED, None, None, why))
             case Queries() if _reads_own_state(request) and (why := self._commit_record.refusal()):
@@ -375,7 +385,7 @@ class Replica:
             case Commands() if self._compaction.is_overrun:
                 why = "busy: its log grows faster than it can write snapshots"
                 self._environment.network.reply(client, Reply(request.id, Outcome.REFUSED, None, self.raft.leader, why))
-            case _ if self.raft.differs and (why := self._distrust(request)):
+            case _ if self.placement.differs and (why := self._distrust(request)):
                 self._environment.network.reply(client, Reply(request.id, Outcome.REFUSED, None, self.raft.leader, why))
             case _:
                 self.pending.request(client, request, batch, self._now, key)
@@ -415,7 +425,7 @@ class Replica:
 
     def guard_reported(self, report: dict[str, Any]) -> dict[str, Any] | None:
         """Handle a report of the guard: publish, log and return the `hook` event that it describes, if any."""
-        event = self.lease_holder.reported(report)
+        event = self.placement.reported(report)
         if event is not None:
             self._publisher.publish("hook", **event)
             self._log(*logtext.hook_line(event))
@@ -431,7 +441,7 @@ class Replica:
 
     def transfer_leadership(self) -> bool:
         """Start a leadership transfer before a clean stop; return False if that is not needed or not possible."""
-        self.lease_holder.expect_stop()
+        self.placement.expect_stop()
         return self.raft.transfer(None, self._environment.clock.now_ms(), STOPPING, is_leaving=True) is not None
 
     # -- one turn ------------------------------------------------------------------------------------------------------
@@ -464,10 +474,10 @@ class Replica:
         """Finish a turn that concerned only the core: renew the script lease, and set the next deadline."""
         invariants.check(self.raft)
         self._compaction.after_heartbeat = False
-        lease = self.lease_holder
-        if self._led or lease.is_stale or self._now >= lease.deadline:
-            self.busy = lease.turn(self._environment.clock.now_ms())
-        self.deadline = min(self.raft.deadline, lease.deadline, self._parts_deadline)
+        placement = self.placement
+        if self._led or placement.is_stale or self._now >= placement.deadline:
+            self.busy = placement.turn(self._environment.clock.now_ms())
+        self.deadline = min(self.raft.deadline, placement.deadline, self._parts_deadline)
 
     def _work(self, is_late: IsLate) -> None:
         """Carry out what the core has decided, run the jobs, and plan the next turn."""
@@ -483,7 +493,7 @@ class Replica:
         now, parts = now_ms(), self._schedules[self._led]
         self.busy = parts.run_late(now) or self.busy
         due = self._parts_deadline = parts.deadline(now)
-        self.deadline = min(due, self.raft.deadline, self.lease_holder.deadline)
+        self.deadline = min(due, self.raft.deadline, self.placement.deadline)
         if self.busy or self.raft.role.leader is None:
             self._quiet_until = -inf
         else:
@@ -511,7 +521,7 @@ class Replica:
         if ready.lost_reads:
             self.pending.reads_lost([context for context in ready.lost_reads if context != ROUND])
         for note in ready.notes:
-            self.lease_holder.noted(note)
+            self.placement.noted(note)
             self._report(note)
         if ready.role_change is not None:
             self._change_role(ready.role_change)
@@ -612,7 +622,7 @@ class Replica:
         if change.leader is not None:
             self._leaderless.end()
             self.generations.found_leader(self._now)
-        self.lease_holder.role_changed(change.reason)
+        self.placement.role_changed(change.reason)
         self.publish_status()
 
     def _report(self, note: Note) -> None:
@@ -632,6 +642,7 @@ class Replica:
             self._publisher.publish(event[0], **event[1])
 
     def _difference_changed(self, difference: Difference) -> None:
+        self.placement.set_differs(differs=bool(self.comparison.refusal()))
         standing = self.comparison.differences
         self._publisher.publish(
             "difference",

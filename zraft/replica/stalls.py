@@ -122,7 +122,7 @@ class StallDetector:
 
     def _why_unfit(self, progress: Progress) -> StallReason | None:
         """Return why the leader sends no entries to a follower."""
-        if progress.is_too_old(self._raft.required_level):
+        if progress.is_too_old(self._raft.policy.required_level):
             return StallReason.TOO_OLD
         return StallReason.LACKS_MACHINE if self._raft.is_unfit(progress.machines) else None
 

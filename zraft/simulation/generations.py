@@ -79,7 +79,7 @@ class GenerationChecker(InvariantChecker):
         if raft.leader is not None:
             self.led.add(process)
         self.checked["I31"] += 1
-        if process in self.led and (raft.abstains or _stays_out(process)):
+        if process in self.led and (raft.policy.abstains or _stays_out(process)):
             raise Violation("I31", f"{process.id} has had a leader since its start, and stays out")
         own = self.side_of(raft.term)
         if _stays_out(process) and not any(side > own or own not in self.served for side in self.served):

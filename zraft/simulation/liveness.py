@@ -14,8 +14,8 @@ from functools import partial
 from typing import Protocol
 
 from zraft.hooks.guard.scriptlease import RETRY_DOUBLINGS_MAX, retry_delay_ms
+from zraft.hooks.lifecycle import RETRY_DELAY_UPPER_MS
 from zraft.hooks.programs import Mode
-from zraft.hooks.scheduler import RETRY_DELAY_UPPER_MS
 from zraft.raft.leader import Leader
 from zraft.raft.state import RELUCTANCE_TIMEOUTS, ROUND_DOUBLINGS_MAX
 from zraft.raft.types import EntryKind, Membership, NodeId, decode_membership

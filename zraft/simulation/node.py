@@ -584,7 +584,7 @@ class Process:
             while self._reports:
                 replica.guard_reported(self._reports.popleft())
             if self._check is not None and self._check.turn(self.clock.now_ms(), self._scheduler.check_context):
-                replica.lease_holder.fitness_changed()
+                replica.placement.fitness_changed()
             replica.turn()
         except StorageError as error:
             self.node.disk_failed(error)

@@ -1,6 +1,6 @@
 """Checks the scripts of one process (I32 to I34).
 
-It knows the plan, the committed log and how scripts have ended. It uses neither `raft.fitness` nor `GuardLeases`, so
+It knows the plan, the committed log and how scripts have ended. It uses neither `wire.fitness` nor `GuardLeases`, so
 that it does not share their mistakes. `invariants.LeaderScripts` compares the scripts of different processes.
 """
 

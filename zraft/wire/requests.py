@@ -11,9 +11,9 @@ from typing import Annotated, Any
 import msgspec
 
 from zraft import errors
-from zraft.raft.fitness import Condition
 from zraft.raft.types import Endpoints, EntryId, Index, Membership, NodeId, Term
 from zraft.wire.comparison import Difference
+from zraft.wire.fitness import Condition
 from zraft.wire.generations import ORIGINAL, Generation, Side
 from zraft.wire.scriptlease import HostLoss, LeaseView, ScriptRun
 from zraft.wire.slowness import describe_slowness

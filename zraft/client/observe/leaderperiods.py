@@ -12,8 +12,9 @@ from math import inf
 from typing import Any, NamedTuple
 
 from zraft.machines.history.commands import Leadership
-from zraft.raft.types import RELUCTANT, STOPPING, Cause, NodeId, Role, Term
+from zraft.raft.types import STOPPING, Cause, NodeId, Role, Term
 from zraft.wire.events import Event
+from zraft.wire.fitness import RELUCTANT
 
 PERIOD_KINDS = ["candidacy", "vote", "role", "hook", "transfer", "stopping", "started", "fault", "process"]
 """The kinds of events from which `leader_periods` learns."""

@@ -1,4 +1,4 @@
-"""Judges the user's service for the verdict: health checks, role scripts and drains, by `zraft.raft.fitness`."""
+"""Judges the user's service for the verdict: health checks, role scripts and drains, by `zraft.wire.fitness`."""
 
 from collections.abc import Iterable, Mapping
 from typing import NamedTuple
@@ -6,8 +6,9 @@ from typing import NamedTuple
 import msgspec
 
 from zraft.client.observe.votercount import VoterCount
-from zraft.raft.fitness import Condition, Rank, fault_of, rank_of, why_not_fit
+from zraft.raft.policy import Rank
 from zraft.raft.types import NodeId
+from zraft.wire.fitness import Condition, fault_of, rank_of, why_not_fit
 from zraft.wire.requests import Status
 
 

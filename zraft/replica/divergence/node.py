@@ -81,7 +81,6 @@ class Comparison:
         """When to give up the digests that are being made; infinite if none are."""
         self._is_automatic = False
         """Whether the leader ordered the digests without a client's request. Then no client learns of a failure."""
-        raft.differs = bool(self.refusal())
         for difference in self.differences.values():
             log("ERROR", f"{difference.text}; {difference.advice}")
 
@@ -195,7 +194,7 @@ class Comparison:
             self._log(
                 "INFO", f"agrees with the majority again in the state machine {finding.machine}, at entry {finding.at}"
             )
-            self._changed(known)
+            self._on_change(known)
 
     def _differ(self, found: Difference) -> None:
         """Record a divergence. A known one keeps its entry range, since later entries say less about the cause."""
@@ -207,11 +206,7 @@ class Comparison:
         if found != known:
             self.differences[found.machine] = found
             self._log("ERROR", f"{found.text}; {found.advice}")
-            self._changed(found)
-
-    def _changed(self, difference: Difference) -> None:
-        self._raft.differs = bool(self.refusal())
-        self._on_change(difference)
+            self._on_change(found)
 
 
 def groups_of(values: Mapping[NodeId, bytes]) -> list[tuple[NodeId, ...]]:

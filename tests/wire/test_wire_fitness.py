@@ -2,7 +2,8 @@
 
 import pytest
 
-from zraft.raft.fitness import Condition, Rank, can_take_over, goes_before, is_downgrade, rank_of, why_not_fit
+from zraft.raft.policy import Policy, Rank, can_take_over, goes_before, is_downgrade
+from zraft.wire.fitness import Condition, rank_of, rank_word, why_not_fit, with_condition
 
 FACTS = {
     "zero": {"priority": 0},
@@ -26,6 +27,22 @@ def node(facts):
     )
 
 
+def judged(facts):
+    """Return the standing of a node, as its leader sees it."""
+    policy = with_condition(Policy(), node(facts), ("n1",) if "drained" in facts else ())
+    return policy.applied_to("n1", policy.judge(policy.report))
+
+
+def test_users_see_three_ranks():
+    assert [rank_word(rank) for rank in Rank] == ["never", "unfit", "unfit", "unfit", "fit"]
+
+
+def test_report_of_a_newer_node_is_read_and_an_invalid_one_gets_no_leadership():
+    judge = with_condition(Policy(), node("")).judge
+    assert judge({"priority": 7, "unknown": [1]}).priority == 7
+    assert not can_take_over(judge({"priority": "high"}))
+
+
 @pytest.mark.parametrize(
     ("facts", "rank", "takes_over", "why"),
     [
@@ -47,7 +64,7 @@ def node(facts):
     ],
 )
 def test_rank_of_a_node(facts, rank, takes_over, why):
-    assert (rank_of(node(facts)), can_take_over(node(facts))) == (rank, takes_over)
+    assert (rank_of(node(facts)), can_take_over(judged(facts))) == (rank, takes_over)
     assert why in why_not_fit(node(facts)) and bool(why) == bool(why_not_fit(node(facts)))
 
 
@@ -73,5 +90,5 @@ def test_rank_of_a_node(facts, rank, takes_over, why):
     ],
 )
 def test_leadership_moves(leader, other, moves):
-    on_request = can_take_over(node(other)) and not is_downgrade(node(other), node(leader))
-    assert (goes_before(node(other), node(leader)), on_request) == (moves == "by itself", moves != "never")
+    on_request = can_take_over(judged(other)) and not is_downgrade(judged(other), judged(leader))
+    assert (goes_before(judged(other), judged(leader)), on_request) == (moves == "by itself", moves != "never")

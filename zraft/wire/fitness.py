@@ -17,28 +17,17 @@ A check that has not passed since the node's start counts as failing. Failed rol
 has the leader script. ``UNCLEAN`` is above ``UNFIT`` because some follower scripts fail whenever there is nothing to
 stop, as ``pkill`` does. Such a standby must still take over from a leader whose check fails.
 
-The rank never decides a vote, so the safety of Raft does not depend on it. A node of any rank can win an election, and
-must if it alone has the whole log. That leader then transfers leadership to a node of a higher rank.
+The core sees none of these reasons, only the `Standing` that `standing_of` makes of them.
 """
-
-from enum import IntEnum
 
 import msgspec
 
+from zraft.raft.policy import Policy, Rank, Standing
+from zraft.raft.types import NodeId, Report
 
-class Rank(IntEnum):
-    """How well a node is suited to run the leader script; the module's table has the cases."""
-
-    NEVER = 0
-    BARRED = 1
-    UNFIT = 2
-    UNCLEAN = 3
-    FIT = 4
-
-    @property
-    def word(self) -> str:
-        """The rank as users see it: ``fit``, ``unfit`` or ``never``."""
-        return self.name.lower() if self in (Rank.NEVER, Rank.FIT) else "unfit"
+RELUCTANT = "unable to run its scripts"
+"""Why a leader that declines transfers leadership. Event files keep this text as a code."""
+DIFFERS = "its state differs"
 
 
 class Condition(msgspec.Struct, frozen=True, omit_defaults=True, gc=False):
@@ -86,29 +75,55 @@ def rank_of(node: Condition) -> Rank:
     return Rank.UNFIT if node.declines else Rank.FIT
 
 
-def can_take_over(node: Condition) -> bool:
-    """Return whether a node may get leadership to run the leader script, at least as the last resort."""
-    return not node.declines and rank_of(node) > Rank.BARRED
+def rank_word(rank: Rank) -> str:
+    """Return a rank as users see it: ``fit``, ``unfit`` or ``never``."""
+    return rank.name.lower() if rank in (Rank.NEVER, Rank.FIT) else "unfit"
 
 
-def can_replace(node: Condition, other: Condition) -> bool:
-    """Return whether the service of `other` could run on `node`. A node without a leader script runs no service."""
-    return can_take_over(node) and node.has_script >= other.has_script
+def standing_of(node: Condition) -> Standing:
+    """Return what the core needs of a condition. The drain is left out: the leader's log has the newer drains."""
+    return Standing(
+        rank=rank_of(msgspec.structs.replace(node, is_drained=False)),
+        priority=node.priority,
+        declines=node.declines,
+        is_equipped=node.has_script,
+        is_working=node.is_holder,
+        is_undecided=node.is_unchecked,
+        is_pending=node.is_pending,
+        failed_term=node.check_failed_term,
+        # So that transfers work where the follower script fails on all nodes.
+        floor=Rank.UNCLEAN if node.follower_failure else Rank.FIT,
+    )
 
 
-def goes_before(node: Condition, leader: Condition) -> bool:
-    """Return whether `leader` must transfer leadership to `node`, whatever their priorities are."""
-    own = rank_of(leader)
-    must_leave = own is Rank.NEVER or leader.declines
-    return rank_of(node) > own and (can_take_over(node) if must_leave else can_replace(node, leader))
+def condition_in(report: Report) -> Condition:
+    """Return the condition that a node has reported. A node with an invalid report gets no leadership."""
+    try:
+        return msgspec.convert(report, Condition)
+    except msgspec.ValidationError:
+        return Condition(declines=True)
 
 
-def is_downgrade(node: Condition, leader: Condition) -> bool:
-    """Return whether a transfer from `leader` to `node` would move the leader script to a worse node.
+def _judge(report: Report) -> Standing:
+    return standing_of(condition_in(report))
 
-    The failed follower script of the leader counts here, so that transfers work where that script fails on all nodes.
-    """
-    return rank_of(node) < min(rank_of(leader), Rank.UNCLEAN if leader.follower_failure else Rank.FIT)
+
+def with_condition(
+    policy: Policy, own: Condition, drained: tuple[NodeId, ...] = (), *, differs: bool = False
+) -> Policy:
+    """Return `policy` for a node in the condition `own`. `differs` says that the node declines for its state."""
+    if own.declines:
+        why = DIFFERS if differs else RELUCTANT
+    else:
+        why = "drained" if own.is_drained else "health check fails" if own.check_failure else why_not_fit(own)
+    return msgspec.structs.replace(
+        policy,
+        standing=standing_of(own),
+        report=msgspec.to_builtins(own),
+        judge=_judge,
+        why=why if own.priority or own.declines else "",
+        excluded=drained,
+    )
 
 
 def fault_of(node: Condition) -> str:

@@ -1,13 +1,39 @@
-"""Decides whether a leader accepts ``zraft member drain`` and ``undrain``."""
+"""Tells the operator why no other node can take over: the refusals of a transfer and of a drain."""
+
+from msgspec.structs import replace
 
 from zraft.machines import featurelevel
 from zraft.machines.state import Machines, Result
 from zraft.raft.core import Raft
-from zraft.raft.fitness import Rank, can_replace, rank_of, why_not_fit
 from zraft.raft.leader import Leader
+from zraft.raft.policy import Rank, can_replace, can_take_over
 from zraft.raft.types import EntryKind, NodeId
 from zraft.replica.featurelevel import LevelRaiser
+from zraft.wire.fitness import condition_in, why_not_fit
 from zraft.wire.requests import DrainRequest, Outcome
+
+
+def why_not_leader(target: NodeId, leader: Leader) -> str:
+    """Return why `target` can't become leader on request; empty if it can."""
+    members, transfer = leader.reconfiguration, leader.transfer
+    if target == leader.state.id:
+        return f"{target} is already the leader"
+    if target not in members.current.voters:
+        return f"{target} is not a voter; the voters are {', '.join(members.current.voters)}"
+    if not members.counts(target):
+        return f"{target} has lost its data, or is not registered yet"
+    if not can_take_over(transfer.standing_of(target)) or not transfer.is_as_good(target):
+        return f"{target} may not lead: {_why_not_fit(target, leader)}"
+    if leader.progress[target].is_busy:
+        return f"{target} is still cleaning up; wait until its script has ended"
+    return "" if target in transfer.connected() else f"{target} does not answer"
+
+
+def _why_not_fit(node: NodeId, leader: Leader) -> str:
+    policy = leader.state.policy
+    report = policy.report if node == leader.state.id else leader.progress[node].report
+    declines = leader.transfer.standing_of(node).declines  # A node before version 0.13 has no report.
+    return why_not_fit(replace(condition_in(report or {}), is_drained=node in policy.excluded, declines=declines))
 
 
 def drain_refusal(
@@ -24,7 +50,7 @@ def drain_refusal(
     members, why = raft.memberships.current.members, ""
     if node not in members:
         why = f"{node} is not a member; the members are {', '.join(members)}"
-    elif request.is_drained and node not in raft.drained:
+    elif request.is_drained and node not in raft.policy.excluded:
         if lease_state.paused and lease_state.held is not None and lease_state.held.lease.node == node:
             why = f"scripts are paused, so the leader script cannot leave {node}; first run: zraft hooks resume"
         elif (why := _why_last(node, raft, leader)) and leader.transfer.awaits_first_answers:
@@ -34,12 +60,12 @@ def drain_refusal(
 
 def _why_last(node: NodeId, raft: Raft, leader: Leader) -> str:
     """Return why no other voter could run the leader script in place of `node`; empty if one could."""
-    connected, drained = leader.transfer.connected(), leader.transfer.condition_of(node)
+    connected, drained = leader.transfer.connected(), leader.transfer.standing_of(node)
     others = {each: connected.get(each) for each in raft.memberships.current.voters if each != node}
-    if rank_of(drained) is Rank.NEVER or any(each and can_replace(each, drained) for each in others.values()):
+    if drained.rank is Rank.NEVER or any(each and can_replace(each, drained) for each in others.values()):
         return ""
     reasons = "; ".join(
-        f"{name}: {'it does not answer' if each is None else why_not_fit(each) or 'it has no leader script'}"
+        f"{name}: {'it does not answer' if each is None else _why_not_fit(name, leader) or 'it has no leader script'}"
         for name, each in others.items()
     )
     return (

@@ -1,0 +1,86 @@
+"""Why two `leader` scripts never run at once, and how long the next leader waits for that. No I/O.
+
+The **script lease** of a term prevents two `leader` scripts from running at once. Elections alone cannot do this:
+leadership moves within milliseconds, but a script needs seconds to end. Why the lease is safe:
+
+1. The guard ends a `leader` script ``yield_after_ms`` after the *sending* of the last heartbeat round that a quorum
+   answered in its term. At most ``grace_ms + kill_margin_ms`` later, it has killed the script and everything that the
+   script has started.
+2. A voter that has voted in a newer term answers no heartbeat round of an older one. The quorum that answers a round
+   and the quorum that elects a leader have a voter in common. So every round that counted for an old leader was sent
+   before the next leader won.
+3. Hence, once a leader has won and ``handover_ms`` (the sum of these times) has passed, the scripts of all earlier
+   leaders are gone. Clock rates may differ, so the leader waits longer by the largest permitted difference
+   (`free_from`).
+4. By then the leader has applied an entry of its own term, so its log contains every lease ever committed (leader
+   completeness). No script runs under an uncommitted lease, because the guard gets its order only after the entry is
+   committed and applied.
+5. Only the last lease matters: its holder had waited for the one before. By induction this covers all earlier leases.
+6. A notice ends the wait earlier. It proves that the guard has found no process of the script left, and it cannot be
+   forged.
+
+This needs neither synchronised clocks nor leader leases. It does need votes to survive a crash (step 2).
+`zraft.simulation.explorer` checks the code against this proof, for every order of events within its bounds.
+"""
+
+import math
+from collections.abc import Collection
+from typing import NamedTuple
+
+from zraft.hooks.programs import HookSettings
+from zraft.raft.types import NodeId
+from zraft.wire.scriptlease import HeldLease
+
+
+def free_from(held: HeldLease | None, since_ms: float, shown: bool, others: Collection[NodeId], drift: float) -> float:
+    """Return the time from which a leader may acquire the script lease, given the last lease in the log, `held`.
+
+    `since_ms` is when that lease ended at the latest, by this leader's clock: when this leader won, or later, when it
+    noticed that the holder was removed. `shown` says that a notice proves that nothing is left of the lease's script.
+    `drift` is `clock_drift_max`.
+
+    `others` are the other members. An old lease of this node itself never causes an endless wait, because the lock of
+    its guards keeps its scripts apart.
+    """
+    if held is None or shown:
+        return since_ms
+    if held.unbounded and held.lease.node in others:
+        # The script may run without a deadline. Only a notice or the removal of its node ends the wait.
+        return float("inf")
+    return since_ms + held.lease.handover_ms * (1 + drift) / (1 - drift)
+
+
+class Part(NamedTuple):
+    """One named part of the longest time that the next leader waits before it runs its script."""
+
+    what: str
+    ms: int
+
+
+def parts(settings: HookSettings) -> list[Part]:
+    """Return the parts that add up to `HookSettings.handover_ms`."""
+    end = [Part("grace", settings.grace_ms), Part("kill margin", settings.kill_margin_ms)]
+    found = [Part("yield after", settings.yield_after_ms), *end]
+    if settings.cleaner is not None:
+        found += [Part(settings.cleaner, settings.programs[settings.cleaner].timeout_ms or 0), *end]
+    assert sum(part.ms for part in found) == settings.handover_ms, "the parts do not add up to handover_ms"
+    return found
+
+
+def waits_ms(settings: HookSettings) -> int:
+    """Return how long the next leader waits at most before it runs its script, allowing for clock drift."""
+    drift = settings.clock_drift_max
+    return math.ceil(settings.handover_ms * (1 + drift) / (1 - drift))
+
+
+def sentence(settings: HookSettings) -> str:
+    """Return a sentence that explains how long the next leader waits before it runs its script."""
+    total = " + ".join(f"{part.what} {part.ms:,} ms" for part in parts(settings))
+    handover, drift = settings.handover_ms, settings.clock_drift_max
+    unless = "unless a notice proves earlier that nothing is left"
+    if drift == 0:
+        return f"{total} = handover {handover:,} ms; the next leader waits that long, {unless}"
+    return (
+        f"{total} = handover {handover:,} ms; if clock rates deviate by {100 * drift:g} % the next leader waits"
+        f" {waits_ms(settings):,} ms ({handover:,} x {1 + drift:g} / {1 - drift:g}), {unless}"
+    )

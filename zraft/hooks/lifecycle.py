@@ -1,0 +1,137 @@
+"""The states of the `leader` script on one node, and their one function of transitions. No I/O.
+
+::
+
+    NEW -> STANDBY -> SERVING <-> RETRYING
+             ^ ^        | ^          |
+             | +--------+ v          |
+             |          FAILED       |
+             |            |          |
+             +-------- BACKOFF <-----+        any state -> STOPPED
+
+`HookScheduler` gives the guard its orders on entering a state. `handover` explains why no two nodes serve at once.
+"""
+
+from enum import Enum, auto
+from math import inf
+from typing import NamedTuple
+
+from zraft.raft.types import Term
+
+RETRY_DELAY_LOWER_MS = 1_000.0
+RETRY_DELAY_UPPER_MS = 300_000.0
+"""The backoff after a failure of the `leader` script; doubles from the lower to the upper value."""
+
+
+class State(Enum):
+    """What the `leader` script does on a node."""
+
+    NEW = auto()
+    """The node has just started."""
+    STANDBY = auto()
+    """The `follower` script was ordered. As leader, the node may acquire the script lease."""
+    SERVING = auto()
+    """The `leader` script was ordered under the script lease: it runs, or has done its work."""
+    RETRYING = auto()
+    """The script has failed. The node keeps the lease, and runs the script again after the backoff."""
+    FAILED = auto()
+    """The script has failed, and another node should lead. If none does, it runs again after the backoff."""
+    BACKOFF = auto()
+    """Like ``STANDBY``, but the node declines to lead until the backoff has passed."""
+    STOPPED = auto()
+
+
+HOLDING = (State.SERVING, State.RETRYING, State.FAILED)
+"""The states in which the guard holds a script lease for the node."""
+
+
+class Observed(NamedTuple):
+    """The event that recurs: what the node knows of its role now."""
+
+    now_ms: float
+    led_term: Term = 0
+    """The term that the node leads; 0 if it follows."""
+    has_lease: bool = False
+    """Whether the script lease of that term is committed, or none is needed."""
+    may_start: bool = True
+    is_paused: bool = False
+    is_stopping: bool = False
+
+
+class Outcome(Enum):
+    """What the end of a `leader` script asks for."""
+
+    DONE = auto()
+    RETRY = auto()
+    TRANSFER = auto()
+    BROKEN = auto()
+    """The script cannot be run at all, so its backoff has no end."""
+    IGNORED = auto()
+
+
+class Ended(NamedTuple):
+    """The `leader` script has ended by itself."""
+
+    now_ms: float
+    outcome: Outcome
+    duration_ms: float = 0
+
+
+class Stop(NamedTuple):
+    """The node shuts down."""
+
+
+Event = Observed | Ended | Stop
+
+
+class Lifecycle:
+    """Decides the next state of the `leader` script."""
+
+    def __init__(self) -> None:
+        self.state = State.NEW
+        self.term: Term = 0
+        """The newest term in which the node has served."""
+        self.retry_at: float | None = None
+        """When the backoff of the failed script ends; None if there is none."""
+        self._delay_ms = RETRY_DELAY_LOWER_MS
+
+    def advance(self, event: Event) -> bool:
+        """Make at most one transition; return whether the state has changed."""
+        if isinstance(event, Observed) and not self.is_delayed(event.now_ms):
+            self.retry_at = None
+        before, self.state = self.state, self._next(event)
+        return self.state is not before
+
+    def is_delayed(self, now_ms: float) -> bool:
+        """Return whether the backoff of a failed script lasts."""
+        return self.retry_at is not None and now_ms < self.retry_at
+
+    def _next(self, event: Event) -> State:  # noqa: PLR0911 - a return for each transition
+        match self.state, event:
+            case (State.STOPPED, _) | (_, Stop()):
+                return State.STOPPED
+            case State.SERVING, Ended() as ended:
+                return self._after(ended)
+            case State.NEW, Observed():
+                return State.STANDBY
+            case State.BACKOFF, Observed() if self.retry_at is None:
+                return State.STANDBY
+            case _, Observed(is_paused=True):
+                return self.state
+            case state, Observed(led_term=term, is_stopping=is_stopping) if state in HOLDING and term != self.term:
+                return State.STOPPED if is_stopping else State.STANDBY if self.retry_at is None else State.BACKOFF
+            case State.STANDBY, Observed(led_term=term, has_lease=True, may_start=True) if term > self.term:
+                self.term = term
+                return State.SERVING
+            case State.RETRYING | State.FAILED, Observed(may_start=True) if self.retry_at is None:
+                return State.SERVING
+        return self.state
+
+    def _after(self, ended: Ended) -> State:
+        if ended.outcome is Outcome.DONE or ended.duration_ms > RETRY_DELAY_UPPER_MS:
+            self._delay_ms = RETRY_DELAY_LOWER_MS
+        if ended.outcome in (Outcome.DONE, Outcome.IGNORED):
+            return State.SERVING
+        self.retry_at = inf if ended.outcome is Outcome.BROKEN else ended.now_ms + self._delay_ms
+        self._delay_ms = min(RETRY_DELAY_UPPER_MS, 2 * self._delay_ms)
+        return State.RETRYING if ended.outcome is Outcome.RETRY else State.FAILED

@@ -1,0 +1,100 @@
+"""What the caller decides for the core: which nodes should lead, and which may take part.
+
+The caller hands the core one immutable `Policy` by `Raft.set_policy`. Its heart is the node's `Standing`: a rank, and
+no reasons. Each follower tells its leader a *report*, which the core carries without reading it. The caller's `judge`
+turns a report into the standing of that follower.
+
+The rank never decides a vote, so the safety of Raft does not depend on it. A node of any rank can win an election, and
+must if it alone has the whole log. That leader then transfers leadership to a node of a higher rank.
+"""
+
+from collections.abc import Callable
+from enum import IntEnum
+
+import msgspec
+
+from zraft.raft.types import NodeId, Report, Schemas
+
+
+class Rank(IntEnum):
+    """How well a node is suited to lead. Above ``BARRED``, a node leads if no node has a higher rank."""
+
+    NEVER = 0
+    BARRED = 1
+    UNFIT = 2
+    UNCLEAN = 3
+    FIT = 4
+
+
+class Standing(msgspec.Struct, frozen=True, gc=False):
+    """All that the core knows of a node when it chooses a successor."""
+
+    rank: Rank = Rank.FIT
+    priority: int = 1
+    declines: bool = False
+    """Whether the node accepts no transfer, and as leader leaves for any better node."""
+    is_equipped: bool = True
+    """Whether the node has work to do as leader, beyond Raft. Only such a node replaces another."""
+    is_working: bool = False
+    """Whether the node does that work now."""
+    is_undecided: bool = False
+    """Whether the rank may rise in a moment."""
+    is_pending: bool = False
+    """Whether a failback to the node must wait."""
+    failed_term: int = 0
+    """The term in which the node has last lost its rank as leader. Other nodes are tried first."""
+    floor: Rank = Rank.FIT
+    """A transfer from the node may go to this rank, even if its own is higher."""
+
+
+class Policy(msgspec.Struct, frozen=True):
+    """The decisions of the caller that may change while a node runs."""
+
+    standing: Standing = Standing()
+    report: Report | None = None
+    """What this node tells its leader, for the leader's `judge`."""
+    judge: Callable[[Report], Standing] = lambda report: Standing()
+    why: str = ""
+    """The text of a transfer that this node begins for its rank; empty if its priority is the cause."""
+    excluded: tuple[NodeId, ...] = ()
+    """The members whose rank is ``NEVER``, whatever they report."""
+    is_busy: bool = False
+    """Leadership must not be transferred to this node now. It may still win elections."""
+    is_interim: bool = False
+    """As leader, this node may soon leave for a better one; see `Raft.confirmed_leader`."""
+    abstains: bool = False
+    """This node neither votes nor stands for election. A leader must not abstain."""
+    is_ordered_here: bool = False
+    """The operator has declared this process the member, although the log has another address."""
+    machines: Schemas = {}
+    """The users' machines of this node, which it tells its leader."""
+    required_level: int = 0
+    """Nodes that know only older feature levels get no entries."""
+    required_machines: Schemas = {}
+    """Nor do nodes that lack something of these machines, as `lacks_any` judges."""
+    lacks_any: Callable[[Schemas, Schemas], bool] = lambda offered, required: False
+
+    def applied_to(self, node: NodeId, reported: Standing) -> Standing:
+        """Return the standing of a member, given the one that it has reported."""
+        return msgspec.structs.replace(reported, rank=Rank.NEVER) if node in self.excluded else reported
+
+
+def can_take_over(node: Standing) -> bool:
+    """Return whether a node may get leadership by a transfer, at least as the last resort."""
+    return not node.declines and node.rank > Rank.BARRED
+
+
+def can_replace(node: Standing, other: Standing) -> bool:
+    """Return whether `node` could do the work of `other`."""
+    return can_take_over(node) and node.is_equipped >= other.is_equipped
+
+
+def goes_before(node: Standing, leader: Standing) -> bool:
+    """Return whether `leader` must transfer leadership to `node`, whatever their priorities are."""
+    must_leave = leader.rank is Rank.NEVER or leader.declines
+    return node.rank > leader.rank and (can_take_over(node) if must_leave else can_replace(node, leader))
+
+
+def is_downgrade(node: Standing, leader: Standing) -> bool:
+    """Return whether a transfer from `leader` to `node` would go to a worse node."""
+    return node.rank < min(leader.rank, leader.floor)

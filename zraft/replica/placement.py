@@ -1,0 +1,279 @@
+"""Decides whether this node should run the `leader` script, tells the core its rank, and reports the result.
+
+`zraft.wire.fitness` has the rule. The safety of the script does not depend on this module, only on `scriptlease`.
+"""
+
+from collections.abc import Callable
+from math import inf
+from typing import Any
+
+from msgspec.structs import replace
+
+from zraft.hooks.healthcheck import CheckResult
+from zraft.hooks.scheduler import HookScheduler
+from zraft.hooks.startstop import StartStopWatch
+from zraft.machines.state import Machines
+from zraft.raft.core import Raft
+from zraft.raft.leader import Leader
+from zraft.raft.policy import Rank
+from zraft.raft.ready import Note
+from zraft.raft.types import Term
+from zraft.replica.environment import Clock
+from zraft.replica.scriptlease import LeaseHolder
+from zraft.wire.fitness import Condition, why_not_fit, with_condition
+from zraft.wire.scriptlease import LeaseView, ScriptRun
+
+REASONS = {"disk_stalled": "check_failed", "membership": "election"}
+"""Maps reasons of the core to values of ZRAFT_REASON, where they differ."""
+ASK_AGAIN_MS = 1_000.0
+"""How often a leader that should not lead tries to transfer leadership."""
+
+
+class Placement:
+    """Drives the `LeaseHolder` of a node, and moves leadership away while the node cannot serve.
+
+    `check` returns what the health check has found. `publish_status` is called when a leader with a script of the user
+    gets a step closer to the lease.
+    """
+
+    differs = False
+    """Whether this node's state differs from the majority's. Other nodes should lead then."""
+    _is_reluctant = False
+    """Whether other nodes should lead, because the script has failed here or the node stops."""
+    _lease_seen = 0, 0.0
+    """The term of the newest lease, and when this node first saw it."""
+    _published = 0, False
+    """The term in which `publish_status` was last called, and whether this node held the lease then."""
+
+    def __init__(
+        self,
+        raft: Raft,
+        machines: Machines,
+        scheduler: HookScheduler,
+        lease: LeaseHolder,
+        *,
+        clock: Clock,
+        check: Callable[[], CheckResult],
+        log: Callable[[str, str], None],
+        publish_status: Callable[[], None],
+    ) -> None:
+        self._raft, self._machines, self._scheduler, self._lease = raft, machines, scheduler, lease
+        self._clock, self._check, self._log, self._publish_status = clock, check, log, publish_status
+        self.start_stop = StartStopWatch(scheduler.settings)
+        self._handover: tuple[Term, str] = (0, "")
+        """The term that the newest transfer from this node begins, and the reason that its scripts get for that."""
+        self._may_start = False
+        """Whether this node leads, and may start the `leader` script by its fitness."""
+        self._cleanup_since = inf
+        """Start of a cleanup script at this node; infinite if none runs."""
+        self.is_stale = True
+        """Whether the next `turn` must re-evaluate the lease, after a role change, a report or a health change."""
+        self._last_seen: tuple[object, ...] = ()
+        """State of core and log at the last update."""
+        self.deadline = inf
+        """When to call `turn` next, if nothing happens before."""
+        self.condition = Condition(priority=raft.settings.priority)
+        """What decides whether this node may run the `leader` script."""
+        raft.set_policy(replace(raft.policy, is_interim=True))
+        self._report_condition()
+
+    # -- input ---------------------------------------------------------------------------------------------------------
+
+    def role_changed(self, reason: str) -> None:
+        """Handle a new role or term."""
+        raft, self.is_stale = self._raft, True
+        if reason == "higher_term" and raft.term == self._handover[0]:
+            reason = self._handover[1]
+        raft.set_policy(replace(raft.policy, is_interim=True))  # Until `turn` has judged the new role.
+        self._lease.role_changed(REASONS.get(reason, reason))
+
+    def noted(self, note: Note) -> None:
+        """Handle a note of the core: a transfer explains the higher term that follows."""
+        next_term = self._lease.elected[0] + 1
+        if note.kind == "disk_stalled":
+            self._handover = next_term, note.kind
+        elif note.kind == "transfer" and not note.data["done"]:
+            self._handover = 0, ""
+        elif note.kind == "transfer" and self._handover[0] != next_term:
+            health = self.condition
+            self._handover = next_term, "check_failed" if health.check_failure and not health.is_drained else "transfer"
+
+    def fitness_changed(self) -> None:
+        """Handle a change in the health check, which no report or message announces."""
+        self._scheduler.check_changed(self._check())
+        self.is_stale = True
+
+    def set_differs(self, *, differs: bool) -> None:
+        """Record whether this node's state differs from the majority's."""
+        self.differs = differs
+        self._report_condition()
+
+    def reported(self, report: dict[str, Any]) -> dict[str, Any] | None:
+        """Handle a report of the guard; return the data of the event that it describes, if any."""
+        self.is_stale = True
+        event = self._lease.reported(report)
+        if event and (line := self.start_stop.observe(event, self._clock.now_ms(), leads=self._lease.holds_lease)):
+            self._log("WARNING", line)
+        return event
+
+    def expect_stop(self) -> None:
+        """Note that the node stops once it no longer leads."""
+        self._scheduler.is_stopping = self.is_stale = True
+
+    # -- one turn ------------------------------------------------------------------------------------------------------
+
+    def turn(self, now: float) -> bool:
+        """Judge this node and let its lease follow, late in a turn; return whether the core was called."""
+        raft, lease, lease_state = self._raft, self._lease, self._machines.lease_state
+        changes = (lease_state.changes, raft.memberships.changed_at)
+        seen = (raft.is_established, *changes, raft.is_removed, lease_state.drained)
+        if self.is_stale or lease.notices.has_news or seen != self._last_seen or now >= self.deadline:
+            self.is_stale, self._last_seen = False, seen
+            return self._update(now)
+        lease.renew_if_due()
+        return False
+
+    def _update(self, now: float) -> bool:
+        raft, scheduler, lease = self._raft, self._scheduler, self._lease
+        lease.settle()
+        slow_from = self._cleanup_slow_from(now)
+        self.deadline = inf if now >= slow_from else slow_from
+        self._is_reluctant = scheduler.is_reluctant(now) or scheduler.is_stopping
+        self._report_condition()
+        self._judge_fitness(now)
+        is_interim = not (self._may_start or (raft.is_established and scheduler.lease_term == raft.term))
+        raft.set_policy(replace(raft.policy, is_busy=now >= slow_from, is_interim=is_interim))
+        is_leaving = isinstance(raft.role, Leader) and self._leave_if_unable(raft.role, now)
+        lease.advance(now, may_start=self._may_start)
+        self._report_condition()
+        self.deadline = min(self.deadline, lease.deadline)
+        self._publish_progress()
+        return is_leaving or lease.has_called_core
+
+    def _cleanup_slow_from(self, now: float) -> float:
+        """Return from when on another node should lead, because this node's cleanup takes long."""
+        self._cleanup_since = since = min(self._cleanup_since, now) if self._scheduler.is_cleaning else inf
+        if isinstance(self._raft.role, Leader):
+            since = max(since, self._lease.elected[1])
+        return since + self._raft.settings.election_timeout_upper_ms
+
+    def _report_condition(self) -> None:
+        """Tell the core the drains, and the rank that follows from this node's check and scripts."""
+        raft, drained = self._raft, self._machines.lease_state.drained or ()
+        found = self._scheduler.condition(self._check(), raft.settings.priority, is_drained=raft.id in drained)
+        self.condition = replace(found, declines=self._is_reluctant or self.differs)
+        raft.set_policy(with_condition(raft.policy, self.condition, drained, differs=self.differs))
+
+    def _judge_fitness(self, now: float) -> None:
+        """Decide whether this node may start the `leader` script."""
+        raft, role, self._may_start = self._raft, self._raft.role, False
+        if not isinstance(role, Leader) or not raft.is_established:  # Until then it may not know of its own drain.
+            return
+        rank = raft.standing.rank
+        if rank > Rank.BARRED and not self._scheduler.is_cleaning:  # The cleanup may still fail.
+            self._may_start = rank is Rank.FIT or role.transfer.is_last_resort()
+        if Rank.BARRED < rank < Rank.FIT:  # The answers to each heartbeat may change the decision.
+            self.deadline = min(self.deadline, now + raft.settings.heartbeat_interval_ms)
+
+    def _leave_if_unable(self, role: Leader, now: float) -> bool:
+        """Transfer leadership if the script has just failed, or the cleanup takes long; return whether that began."""
+        raft, successor = self._raft, None
+        if self._scheduler.take_transfer_request() and (better := role.transfer.better_successors()):
+            successor = raft.transfer(better[0], now, f"leader script failed ({self._scheduler.failure})")
+        if raft.is_established and raft.policy.is_busy:
+            successor = raft.transfer(None, now, "cleanup script takes long")
+            self.deadline = min(self.deadline, now + ASK_AGAIN_MS)
+        return successor is not None
+
+    def _publish_progress(self) -> None:
+        """Publish the status when the leader's wait changes. Otherwise monitors show the old one for up to a second."""
+        progress = self._raft.term, self._lease.holds_lease
+        if self._raft.is_established and self.has_script and progress != self._published:
+            self._published = progress
+            self._publish_status()
+
+    # -- status --------------------------------------------------------------------------------------------------------
+
+    def view(self) -> LeaseView | None:
+        """Return the lease holder, and what this node waits for if it leads without the lease; None without either."""
+        now = self._clock.now_ms()
+        left_ms = self._lease.free_from() - now
+        unfit = "" if self._may_start else why_not_fit(replace(self.condition, declines=False))
+        view = lease_view(self._raft, self._machines, self._scheduler, now, left_ms=left_ms, unfit=unfit)
+        if view is None or isinstance(self._raft.role, Leader):
+            return view
+        # Cluster time stands still while nothing is committed, as without a leader.
+        if view.term != self._lease_seen[0]:
+            is_first = self._lease_seen[0] == 0
+            self._lease_seen = view.term, now - view.since_ms if is_first else now
+        return replace(view, since_ms=max(0, int(now - self._lease_seen[1])))
+
+    @property
+    def has_script(self) -> bool:
+        """Whether this node has a `leader` script other than the bundled one."""
+        return self._scheduler.has_script
+
+    @property
+    def is_cleaning(self) -> bool:
+        """Whether a cleanup script runs here, or waits to run."""
+        return self._scheduler.is_cleaning
+
+    def last_run(self) -> ScriptRun | None:
+        """Return the newest run of the `leader` script at this node; None if there was none."""
+        return self._scheduler.last_run(self._clock.now_ms())
+
+    def warnings(self) -> list[str]:
+        """Return the warnings about this node's scripts, such as a failed cleanup."""
+        health = self.condition
+        failures = {"follower": self._scheduler.cleanup_failure, "leader_changed": health.leader_changed_failure}
+        found = [
+            f"the {event} script has failed ({how}): zraft hooks history" for event, how in failures.items() if how
+        ]
+        found += [f"its health check fails: {health.check_failure}"] if health.check_failure else []
+        return [each for each in (*found, self.start_stop.warning(self._clock.now_ms())) if each]
+
+
+def lease_view(
+    raft: Raft, machines: Machines, scheduler: HookScheduler, now: float, *, left_ms: float, unfit: str
+) -> LeaseView | None:
+    """Return the lease holder for `zraft status`, and what a leader without the lease waits for; None without either.
+
+    `left_ms` is the time until this node may acquire the lease. `unfit` is why it should not lead; empty if it may.
+    A wait is reported only for a script of the user: the bundled one just prints a line.
+    """
+    lease_state, role = machines.lease_state, raft.role
+    waits_for = ""
+    if isinstance(role, Leader) and scheduler.has_script:
+        waits_for = _waits_for(raft, machines, scheduler, now, left_ms=left_ms, unfit=unfit)
+    held, paused = lease_state.held, lease_state.paused
+    if held is None:
+        return LeaseView(None, 0, 0, False, waits_for, paused) if waits_for or paused else None
+    now_ms = role.time_ms if isinstance(role, Leader) else machines.time_ms
+    holds = role.leader is not None and lease_state.is_held_by(role.leader, raft.term)
+    since_ms = max(0, now_ms - held.since_ms)
+    return LeaseView(held.lease.node, held.lease.term, since_ms, holds, waits_for, paused)
+
+
+def _waits_for(
+    raft: Raft, machines: Machines, scheduler: HookScheduler, now: float, *, left_ms: float, unfit: str
+) -> str:
+    lease_state, trouble = machines.lease_state, scheduler.retry_text(now)
+    held = lease_state.held
+    if lease_state.is_held_by(raft.id, raft.term):
+        return trouble
+    if unfit:
+        return f"another node that can lead: {unfit}"
+    if lease_state.paused:
+        return "scripts are paused: zraft hooks resume"
+    if not raft.is_established or scheduler.is_cleaning or held is None or left_ms <= 0:
+        own = "its own cleanup script to end" if scheduler.is_cleaning else "its log entry to be committed"
+        return trouble or own
+    node = held.lease.node
+    whose = f"the script of {node} (term {held.lease.term})"
+    if left_ms == inf:
+        return (
+            f"proof that {whose} has ended; it has no deadline because scripts were paused."
+            f" Run zraft leader --transfer {node}, which does not wait for itself;"
+            f" or zraft member remove {node}, if its host is off for good"
+        )
+    return f"{whose} to end, {left_ms / 1_000:.1f} s at most"
