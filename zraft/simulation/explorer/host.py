@@ -1,0 +1,304 @@
+"""One host of the explorer: the real script lease and the real queue of its guard, with an oracle for Raft."""
+
+from collections.abc import Iterable, Mapping
+from math import inf
+from typing import Any, NamedTuple, cast
+
+from zraft.hooks.guard.protocol import LeaseClaim, RunOrder
+from zraft.hooks.guard.runqueue import End, Release, RunEnd, RunQueue, Skip, Start
+from zraft.hooks.programs import HookSettings, Mode, Program
+from zraft.hooks.scheduler import HookScheduler
+from zraft.raft.state import EndedLeader, Settings
+from zraft.raft.types import EntryId, EntryKind, NodeId, Role, Term
+from zraft.replica.scriptlease import LeaseHolder
+from zraft.wire.scriptlease import LeaseState, Notice
+
+TICK_MS = 1_000
+HOSTS = ("a", "b")
+Log = tuple[tuple[Term, bytes], ...]
+"""Entries of the script lease, each with its term."""
+
+
+def settings_of(node: NodeId, mode: Mode) -> HookSettings:
+    """Return the settings of a host whose `leader` script has this mode."""
+    programs = {"leader": Program(("leader",), mode=mode), "follower": Program(("follower",), timeout_ms=TICK_MS)}
+    return HookSettings(
+        node, "", programs, TICK_MS, {}, "", {}, yield_after_ms=TICK_MS, kill_margin_ms=0, clock_drift_max=0
+    )
+
+
+class Oracle:
+    """What one process knows of Raft; implements `Consensus` and `AppliedLog`. The search sets its attributes."""
+
+    gone = EndedLeader(0, b"")
+    is_removed = False
+    commit_index = 0
+
+    def __init__(self, node: NodeId) -> None:
+        self.id, self.settings = node, Settings(node, "", heartbeat_interval_ms=TICK_MS)
+        self.term: Term = 0
+        self.leader: NodeId | None = None
+        self.confirmed_at = -inf
+        self.lease_state = LeaseState()
+        self.applied = 0
+        self.proposal: bytes | None = None
+        """The entry that this leader has appended, and does not know to be committed."""
+
+    @property
+    def is_established(self) -> bool:
+        """Whether this node leads. The search gives a new leader all committed entries at once."""
+        return self.leader == self.id
+
+    @property
+    def role_name(self) -> Role:
+        """Leader or follower."""
+        return Role.LEADER if self.is_established else Role.FOLLOWER
+
+    @property
+    def confirmed_leader(self) -> NodeId | None:
+        """No leader is an interim leader."""
+        return self.leader
+
+    @property
+    def peers(self) -> list[NodeId]:
+        """The other host."""
+        return [node for node in HOSTS if node != self.id]
+
+    def propose(self, kind: EntryKind, data: bytes, now: float) -> EntryId | None:
+        """Append an entry, unless another one waits for its commit."""
+        if self.proposal is not None:
+            return None
+        self.proposal = data
+        return EntryId(self.term, self.applied + 1)
+
+    def step_down(self, reason: str, now: float) -> None:
+        """Stop leading."""
+        if self.is_established:
+            self.leader, self.confirmed_at, self.proposal = None, -inf, None
+
+    def election_order(self) -> list[NodeId]:
+        """Return no order: any host may win the next election, at any time."""
+        return []
+
+    def leader_ended(self, gone: EndedLeader, wait_ms: float | None, now: float) -> None:
+        """Do nothing, for the same reason."""
+
+
+class Script(NamedTuple):
+    """The process of a script."""
+
+    order: RunOrder
+    timeout_at: float
+    reason: str = ""
+    """Why it has got SIGTERM; empty if it has not."""
+    kill_at: float = inf
+
+
+class Host:
+    """A node with its guard, and the guards of its earlier processes that still work. Each event is a method."""
+
+    def __init__(self, settings: HookSettings) -> None:
+        self._settings = settings
+        self._now_ms = 0
+        self.script: Script | None = None
+        """The script of the oldest guard, which has the lock."""
+        self.is_in_effect = False
+        """Whether a `leader` script runs here, or has left effects."""
+        self.notices: frozenset[Notice] = frozenset()
+        """All notices that this host has sent."""
+        self.is_frozen = False
+        self.late_reports: list[dict[str, Any]] | None = None
+        """The reports that the node has not read; None while it reads each at once."""
+        self._reports: list[dict[str, Any]] = []
+        self._queues: list[RunQueue] = []
+        self.node: Node | None = None
+        self.start()
+
+    # -- events --------------------------------------------------------------------------------------------------------
+
+    def start(self) -> None:
+        """Start a process of the node, with a new guard."""
+        self._queues.append(RunQueue())
+        self.node = Node(self, self._settings)
+
+    def crash(self) -> None:
+        """End the node without notice."""
+        self.node, self.is_frozen, self.late_reports, self._reports = None, False, None, []
+        self._queues[-1].orphan()
+
+    def crash_guard(self) -> None:
+        """End the guard. Its keeper kills the script; the node starts a guard for the cleanup, and exits."""
+        if len(self._queues) == 1:
+            self._kill_script()
+        cleanup, self._queues[-1] = self._queues[-1].abandon(), RunQueue()
+        if cleanup is not None:
+            self._queues[-1].inherit(cleanup)
+        self.crash()
+
+    def freeze(self) -> None:
+        """Stop the node, as SIGSTOP does. Its guard goes on."""
+        self.is_frozen = True
+
+    def wake(self) -> None:
+        """Let a frozen node continue."""
+        self.is_frozen = False
+
+    def delay_reports(self) -> None:
+        """Let the node act before it has read the reports of its guard."""
+        self.late_reports = []
+
+    def read_reports(self) -> None:
+        """Deliver the late reports."""
+        self._reports, self.late_reports = self.late_reports or [], None
+
+    def learn(self, term: Term, leader: NodeId, log: Log) -> None:
+        """Let the node win or follow in `term`, and apply the committed entries."""
+        assert self.node is not None, "the node is down"
+        raft = self.node.raft
+        if term > raft.term:
+            raft.term, raft.leader, raft.proposal = term, leader, None
+            raft.confirmed_at = self._now_ms if raft.is_established else -inf
+            self.node.lease.role_changed("election")
+        for entry_term, data in log[raft.applied :]:
+            raft.lease_state.apply(data, entry_term, 0)
+            raft.proposal = None if data == raft.proposal else raft.proposal
+        raft.applied = len(log)
+
+    def confirm(self) -> None:
+        """Let a quorum answer a heartbeat round that the leader sends now."""
+        assert self.node is not None, "the node is down"
+        self.node.raft.confirmed_at = self._now_ms
+
+    def receive(self, notice: Notice) -> None:
+        """Deliver a notice of the other host."""
+        assert self.node is not None, "the node is down"
+        self.node.lease.notices.take(self.node.raft.peers[0], notice)
+
+    def end_script(self, exit_code: int | None) -> None:
+        """Let the script exit by itself, or by the signal that it has got."""
+        assert self.script is not None, "no script runs"
+        order, reason = self.script.order, self.script.reason or "exit"
+        self._kill_script()
+        report = {"kind": "ended", "seq": order["seq"], "exit_code": exit_code, "reason": reason}
+        self._report(self._queues[0], report)
+        self._queues[0].ended(RunEnd(exit_code, reason == "exit", reason == "exit"), self._now_ms)
+
+    def tick(self) -> None:
+        """Let a second pass. The guards do what is due before the node can."""
+        self._now_ms += TICK_MS
+        self._run_guards()
+        if self.script is not None and self._now_ms >= self.script.timeout_at:
+            self._terminate("timeout", self._settings.grace_ms)
+        if self.script is not None and self._now_ms >= self.script.kill_at:
+            self.end_script(None)
+
+    def settle(self) -> None:
+        """Let guards and node react to an event, and to each other."""
+        self._run_guards()
+        while self.node is not None and not self.is_frozen:
+            reports, self._reports = self._reports, []
+            self.node.turn(reports)
+            if not self._reports:
+                break
+
+    # -- the interfaces Clock and Guard --------------------------------------------------------------------------------
+
+    def now_ms(self) -> float:
+        """Return the time."""
+        return self._now_ms
+
+    def wall_ms(self) -> int:
+        """Return the same time."""
+        return self._now_ms
+
+    def tell(self, order: Mapping[str, object]) -> None:
+        """Give the guard an order."""
+        if order["kind"] == "run":
+            self._queues[-1].take(cast("RunOrder", order), self._now_ms)
+        else:
+            self._queues[-1].end_leader("end")
+        self._run_guards()
+
+    def renew(self, seq: int, deadline_ms: int | None, order: Iterable[NodeId], now_ms: float) -> None:
+        """Move the deadline of the lease."""
+        self._queues[-1].renew(seq, deadline_ms)
+        self._run_guards()
+
+    def send(self, peer: NodeId, notice: Notice) -> None:
+        """Send a notice. The search delivers it at any later time, or never."""
+        self.notices |= {notice}
+
+    # -- the guards ----------------------------------------------------------------------------------------------------
+
+    def _run_guards(self) -> None:
+        for queue in [*self._queues]:
+            queue.expire(self._now_ms)
+            queue.tick(self._now_ms)
+            self._carry_out(queue)
+            if queue is self._queues[0]:
+                queue.release()
+                queue.start_next(self._now_ms)
+                self._carry_out(queue)
+                if queue.closed and queue.idle:
+                    del self._queues[0]
+
+    def _carry_out(self, queue: RunQueue) -> None:
+        for action in queue.take_actions():
+            match action:
+                case Start(order):
+                    self.script = Script(order, self._now_ms + (order["timeout_ms"] or inf))
+                    self.is_in_effect |= order["event"] == "leader"
+                    self._report(queue, {"kind": "started", "seq": order["seq"]})
+                case End(reason, grace_ms):
+                    self._terminate(reason, grace_ms)
+                case Skip(seq, reason):
+                    self._report(queue, {"kind": "skipped", "seq": seq, "reason": reason})
+                case Release(claim):
+                    self._release(queue, claim)
+
+    def _terminate(self, reason: str, grace_ms: int) -> None:
+        if (script := self.script) is not None:
+            kill_at = min(script.kill_at, self._now_ms + grace_ms)
+            self.script = script._replace(reason=script.reason or reason, kill_at=kill_at)
+
+    def _kill_script(self) -> None:
+        script, self.script = self.script, None
+        if script is not None and (script.order["event"] != "leader" or not self._settings.lasting):
+            self.is_in_effect = False
+
+    def _release(self, queue: RunQueue, claim: LeaseClaim) -> None:
+        self.notices |= {Notice(claim["term"], bytes.fromhex(claim["died" if queue.closed else "released"]))}
+        self._report(queue, {"kind": "released", "term": claim["term"], "secret": claim["released"]})
+
+    def _report(self, queue: RunQueue, report: dict[str, Any]) -> None:
+        if not queue.closed:
+            (self._reports if self.late_reports is None else self.late_reports).append(report)
+
+
+class Node:
+    """One process of a node."""
+
+    def __init__(self, host: Host, settings: HookSettings) -> None:
+        self._host, self._secrets = host, 0
+        self.raft, self.scheduler = Oracle(settings.node), HookScheduler(settings)
+        self.lease = LeaseHolder(
+            self.raft,
+            self.raft,
+            self.scheduler,
+            clock=host,
+            send=host.send,
+            guard=host,
+            draw_secret=self._draw_secret,
+            log=print,
+        )
+
+    def turn(self, reports: list[dict[str, Any]]) -> None:
+        """Read the reports of the guard, and let the lease follow, as `Placement` does."""
+        for report in reports:
+            self.lease.reported(report)
+        self.lease.settle()
+        self.lease.advance(self._host.now_ms(), may_start=True)
+
+    def _draw_secret(self, size: int) -> bytes:
+        self._secrets = 1 - self._secrets
+        return bytes([self.raft.term, self._secrets]).ljust(size, b"\0")

@@ -1,0 +1,209 @@
+"""The breadth-first search over both hosts, and the promises that Raft keeps as its oracle."""
+
+from collections import deque
+from collections.abc import Iterator
+from typing import NamedTuple
+
+from zraft.hooks.programs import Mode
+from zraft.raft.types import Term
+from zraft.simulation.explorer.host import HOSTS, Host, Log, settings_of
+from zraft.simulation.explorer.states import Event, HostStates, View
+from zraft.wire.scriptlease import Pause, entry_data
+
+_PAUSE, _RESUME = entry_data(Pause(paused=True)), entry_data(Pause(paused=False))
+
+
+class Bounds(NamedTuple):
+    """How far the search goes."""
+
+    mode: Mode
+    ticks: int
+    faults: int
+    terms: int = 3
+
+
+SHORT = (
+    Bounds(Mode.SERVICE, ticks=2, faults=0),
+    Bounds(Mode.SERVICE, ticks=0, faults=1),
+    Bounds(Mode.ONESHOT, ticks=0, faults=1),
+    Bounds(Mode.SERVICE, ticks=2, faults=1, terms=2),
+    Bounds(Mode.ONESHOT, ticks=4, faults=0, terms=2),
+)
+"""The searches of continuous integration. The handover takes 2 ticks for a service, and 4 for a oneshot."""
+LONG = (
+    Bounds(Mode.SERVICE, ticks=2, faults=1),
+    Bounds(Mode.SERVICE, ticks=2, faults=2, terms=2),
+    Bounds(Mode.ONESHOT, ticks=4, faults=1, terms=2),
+)
+
+
+class Result(NamedTuple):
+    """What a search has found."""
+
+    states: int
+    serving: frozenset[Term]
+    """The terms in which a `leader` script has started in some state. A search without starts would prove nothing."""
+    trace: list[str]
+    """A shortest way to two `leader` scripts at once; empty if there is none."""
+
+
+class World(NamedTuple):
+    """One state: both hosts, and the truth about Raft."""
+
+    hosts: tuple[int, ...]
+    ticks: int
+    faults: int
+    """How many ticks and faults are left."""
+    term: Term = 0
+    leader: int = 0
+    """The newest term, and the host that has won it."""
+    log: Log = ()
+    """The committed entries."""
+    proposal: bytes | None = None
+    """The entry that the newest leader has appended. The next leader may commit it, or lose it."""
+
+
+Step = tuple[int | None, str, World]
+"""The host of an event, if it has one; the event as text; and the state after it."""
+
+
+def explore(bounds: Bounds) -> Result:
+    """Visit every state within the bounds, or stop at the first overlap."""
+    return _Search(bounds).run()
+
+
+class _Search:
+    def __init__(self, bounds: Bounds) -> None:
+        self._bounds = bounds
+        self._states = []
+        for node in HOSTS:
+            host = Host(settings_of(node, bounds.mode))
+            host.settle()
+            host.end_script(0)
+            host.settle()
+            self._states.append(HostStates(host))
+
+    def run(self) -> Result:
+        first = World((0, 0), self._bounds.ticks, self._bounds.faults)
+        parents: dict[World, World | None] = {first: None}
+        waiting, serving = deque([first]), set()
+        while waiting:
+            world = waiting.popleft()
+            for _, _, after in self._steps(world):
+                if after in parents:
+                    continue
+                parents[after] = world
+                waiting.append(after)
+                views = self._views(after)
+                serving |= {each.term for each in views if each.script == "leader" and each.leads}
+                if all(each.is_in_effect for each in views):
+                    return Result(len(parents), frozenset(serving), self._trace(after, parents))
+        return Result(len(parents), frozenset(serving), [])
+
+    def _trace(self, world: World, parents: dict[World, World | None]) -> list[str]:
+        lines = []
+        while (before := parents[world]) is not None:
+            host, text = next((host, text) for host, text, after in self._steps(before) if after == world)
+            who = "" if host is None else f"{HOSTS[host]}: "
+            scripts = [
+                f"{name} runs {each.script}"
+                for name, each in zip(HOSTS, self._views(world), strict=True)
+                if each.script
+            ]
+            lines.append(f"{self._bounds.ticks - world.ticks} s  {who + text:56}{', '.join(scripts)}".rstrip())
+            world = before
+        return lines[::-1]
+
+    def _views(self, world: World) -> list[View]:
+        return [states.views[state] for states, state in zip(self._states, world.hosts, strict=True)]
+
+    def _at(self, world: World, host: int, event: Event) -> World:
+        """Return the state after an event at one host."""
+        state = self._states[host].after(world.hosts[host], event)
+        view, hosts = self._states[host].views[state], (world.hosts[0], state) if host else (state, world.hosts[1])
+        is_new = (
+            view.proposal is not None
+            and view.term == world.term
+            and (view.term, view.proposal) != (*world.log[-1:], None)[0]
+        )
+        return world._replace(hosts=hosts, proposal=view.proposal if is_new else world.proposal)
+
+    def _steps(self, world: World) -> Iterator[Step]:
+        if world.ticks and world.term:
+            yield (
+                None,
+                "a second passes",
+                self._at(self._at(world._replace(ticks=world.ticks - 1), 0, ("tick",)), 1, ("tick",)),
+            )
+        views = self._views(world)
+        for host, view in enumerate(views if world.term else views[:1]):  # The hosts are alike, so a leads first.
+            if view.is_up and not view.is_frozen:
+                yield from self._steps_of_raft(world, host, view, views[1 - host])
+            for text, event in _free_events(view, self._bounds.mode):
+                yield host, text, self._at(world, host, event)
+            for text, event in _faults(view) if world.faults else ():
+                yield host, text, self._at(world._replace(faults=world.faults - 1), host, event)
+
+    def _steps_of_raft(self, world: World, host: int, view: View, other: View) -> Iterator[Step]:
+        def tell(after: World) -> World:
+            return self._at(after, host, ("learn", after.term, HOSTS[after.leader], after.log))
+
+        def commit(data: bytes) -> World:
+            return world._replace(log=(*world.log, (world.term, data)), proposal=None)
+
+        if world.term < self._bounds.terms:
+            won = world._replace(term=world.term + 1, leader=host, proposal=None)
+            yield host, f"wins term {won.term}", tell(won)
+            if world.proposal is not None:
+                yield (
+                    host,
+                    f"wins term {won.term}, and commits the last lease",
+                    tell(won._replace(log=commit(world.proposal).log)),
+                )
+        if view.leads and not view.is_holder:  # A notice that came earlier would have been kept until now.
+            for notice in sorted(other.notices, key=lambda each: each.secret):
+                yield host, f"gets the notice for term {notice.term}", self._at(world, host, ("receive", notice))
+        if view.leads and view.term == world.term:
+            yield host, "a quorum answers its heartbeat", self._at(world, host, ("confirm",))
+            is_paused = next((data == _PAUSE for _, data in world.log[::-1] if data in (_PAUSE, _RESUME)), False)
+            if world.proposal is not None:
+                yield host, "its lease is committed", tell(commit(world.proposal))
+            elif is_paused:
+                yield host, "the operator resumes scripts", tell(commit(_RESUME))
+            elif world.faults:
+                yield host, "the operator pauses scripts", tell(commit(_PAUSE)._replace(faults=world.faults - 1))
+        elif (view.leads or view.is_holder) and world.leader != host:
+            yield host, f"hears the leader of term {world.term}", tell(world)
+        own = tuple(entry for entry in world.log if entry[0] <= view.term)
+        if view.leads and view.term < world.term and len(own) > view.applied:
+            yield (
+                host,
+                "learns late that its lease is committed",
+                self._at(world, host, ("learn", view.term, HOSTS[host], own)),
+            )
+
+
+def _free_events(view: View, mode: Mode) -> Iterator[tuple[str, Event]]:
+    if view.is_terminated:
+        yield f"its {view.script} script ends by the signal", ("end_script", None)
+    elif view.script == "follower" or (view.script and mode is Mode.ONESHOT):
+        yield f"its {view.script} script exits with 0", ("end_script", 0)
+    if not view.is_up:
+        yield "the node starts", ("start",)
+    elif view.is_frozen:
+        yield "the node wakes", ("wake",)
+    elif view.has_late_reports:
+        yield "the node reads its late reports", ("read_reports",)
+
+
+def _faults(view: View) -> Iterator[tuple[str, Event]]:
+    """Yield the faults of a host. One that neither leads nor runs a script just takes no part, as in a partition."""
+    if view.script and not view.is_terminated:
+        yield f"its {view.script} script fails", ("end_script", 1)
+    if view.is_up and (view.leads or view.is_holder or view.script):
+        yield "the node crashes", ("crash",)
+        yield "the guard crashes", ("crash_guard",)
+        if not view.is_frozen:
+            yield "the node freezes", ("freeze",)
+        if not view.has_late_reports:
+            yield "reports are late from now on", ("delay_reports",)

@@ -1,0 +1,134 @@
+"""Numbers the states of a host, and computes each of its transitions once.
+
+The search meets the same state of one host beside many states of the other, so most steps are a lookup.
+"""
+
+from collections.abc import Hashable
+from copy import copy
+from enum import Enum
+from types import BuiltinFunctionType, MethodType
+from typing import Any, NamedTuple
+
+import msgspec
+
+from zraft.hooks.healthcheck import CheckContext
+from zraft.hooks.lastrun import LastRun
+from zraft.hooks.programs import HookSettings, RunContext
+from zraft.raft.state import Settings
+from zraft.raft.types import Term
+from zraft.simulation.explorer.host import Host
+from zraft.wire.scriptlease import LeaseState, Notice
+
+Event = tuple[str, *tuple[Hashable, ...]]
+"""The name of a method of `Host`, and its arguments."""
+_PLAIN = frozenset({int, float, bool, str, bytes, type(None), frozenset, msgspec.UnsetType})
+_WITHOUT_EFFECT = (HookSettings, Settings, BuiltinFunctionType, RunContext, CheckContext, LastRun)
+"""What is constant, or only told to scripts and people. States that differ only there count as one."""
+
+
+class View(NamedTuple):
+    """What the search must know of a host to list the possible events."""
+
+    is_in_effect: bool
+    script: str
+    """The event of the script that runs; empty if none does."""
+    is_terminated: bool
+    notices: frozenset[Notice]
+    is_up: bool
+    is_frozen: bool
+    has_late_reports: bool
+    term: Term = 0
+    leads: bool = False
+    is_holder: bool = False
+    applied: int = 0
+    proposal: bytes | None = None
+
+
+class HostStates:
+    """The known states of one host. The first has the number 0."""
+
+    def __init__(self, first: Host) -> None:
+        self._hosts: list[Host] = []
+        self._numbers: dict[Hashable, int] = {}
+        self._parts: dict[Hashable, tuple[int]] = {}
+        """A short stand-in for each value that is part of a state."""
+        self._steps: dict[tuple[int, Event], int] = {}
+        self.views: list[View] = []
+        self._add(first)
+
+    def after(self, state: int, event: Event) -> int:
+        """Return the state after an event."""
+        if (found := self._steps.get((state, event))) is None:
+            host = _copy(self._hosts[state], {})
+            getattr(host, event[0])(*event[1:])
+            host.settle()
+            found = self._steps[state, event] = self._add(host)
+        return found
+
+    def _add(self, host: Host) -> int:
+        number = self._numbers.setdefault(self._value_of(host, {}), len(self._hosts))
+        if number == len(self._hosts):
+            self._hosts.append(host)
+            self.views.append(_view_of(host))
+        return number
+
+    def _value_of(self, item: Any, seen: dict[int, int]) -> Hashable:
+        """Return a value that is equal for two objects if all their attributes are, at any depth."""
+        kind = type(item)
+        if kind is dict:
+            parts = [*item, *({**item, "env": None, "argv": None} if "env" in item else item).values()]
+        elif isinstance(item, _WITHOUT_EFFECT):
+            return None
+        elif isinstance(item, list | tuple | set):
+            parts = sorted(item) if kind is set else [*item]
+        elif isinstance(item, Enum):
+            return item
+        elif isinstance(item, msgspec.Struct):
+            parts = [*msgspec.structs.astuple(item)]
+        elif kind is MethodType:
+            parts = [item.__self__]
+        elif id(item) in seen:
+            return "same", seen[id(item)]
+        else:
+            seen[id(item)] = len(seen)
+            parts = [" ".join(vars(item)), *vars(item).values()]
+        value = tuple([each if type(each) in _PLAIN else self._value_of(each, seen) for each in parts])
+        return self._parts.setdefault(value, (len(self._parts),))
+
+
+def _copy(item: Any, made: dict[int, Any]) -> Any:
+    """Return a deep copy that shares what never changes, such as orders. `copy.deepcopy` takes ten times as long."""
+    kind = type(item)
+    if kind is dict and "kind" not in item:
+        return {key: each if type(each) in _PLAIN else _copy(each, made) for key, each in item.items()}
+    if kind is list or kind is set:
+        return kind([_copy(each, made) for each in item])
+    if kind is MethodType:
+        return MethodType(item.__func__, _copy(item.__self__, made))
+    if kind is LeaseState:
+        return copy(item)
+    if kind in _PLAIN or isinstance(item, tuple | dict | Enum | msgspec.Struct | BuiltinFunctionType):
+        return item
+    if id(item) not in made:
+        twin = made[id(item)] = object.__new__(kind)
+        vars(twin).update(_copy(vars(item), made))
+    return made[id(item)]
+
+
+def _view_of(host: Host) -> View:
+    script, node = host.script, host.node
+    view = View(
+        is_in_effect=host.is_in_effect,
+        script="" if script is None else script.order["event"],
+        is_terminated=bool(script and script.reason),
+        notices=host.notices,
+        is_up=node is not None,
+        is_frozen=host.is_frozen,
+        has_late_reports=host.late_reports is not None,
+    )
+    if node is None:
+        return view
+    raft, is_holder = node.raft, bool(node.scheduler.lease_term)
+    return view._replace(
+        term=raft.term, leads=raft.is_established, is_holder=is_holder, applied=raft.applied, proposal=raft.proposal
+    )
