@@ -356,12 +356,19 @@ def test_broken_script_is_known_by_its_field_and_from_old_nodes_by_its_ending(en
     assert ("repair it" in verdict(n2=status("n2", script=run))[2]) == advised
 
 
+@pytest.mark.parametrize(("led_s", "run_term", "level"), [(2, 1, Level.OK), (4, 1, Level.DEGRADED), (4, 99, Level.OK)])
+def test_script_that_runs_nowhere_for_seconds_is_not_ok(led_s, run_term, level) -> None:
+    run = ScriptRun("ended" if run_term == 1 else "runs", run_term, 0)
+    found, _, advice = verdict(n2=status("n2", has_script=True, role_s=led_s, script=run))
+    assert (found, "the leader script runs nowhere" in advice) == (level, level is Level.DEGRADED)
+
+
 @pytest.mark.parametrize(
     ("leader", "other", "level"),
     [(False, True, Level.DEGRADED), (True, False, Level.OK), (False, False, Level.OK), (None, True, Level.OK)],
 )
 def test_leader_without_the_script_that_others_have_is_not_ok(leader, other, level) -> None:
-    found, _, advice = verdict(n2=status("n2", has_script=leader), n4=status("n4", has_script=other))
+    found, _, advice = verdict(n2=status("n2", has_script=leader, role_s=1), n4=status("n4", has_script=other))
     assert (found, "script of n4 runs nowhere, since n2 has none" in advice) == (level, level is Level.DEGRADED)
 
 

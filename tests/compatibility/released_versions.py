@@ -28,8 +28,10 @@ V0_10 = "333c29ca"
 """Its data format is number 6."""
 V0_11 = "ac530597"
 """Its data format is number 7."""
-V0_12 = LATEST = "2cbaa31a"
+V0_12 = "2cbaa31a"
 """Its data format is number 8."""
+V0_13 = LATEST = "39034eb8"
+"""Its data format is number 9."""
 NEW = {"PYTHONPATH": str(ROOT)}
 """For commands of this checkout."""
 

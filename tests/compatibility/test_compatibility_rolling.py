@@ -9,9 +9,10 @@ import pytest
 
 from tests.awaiting import PATIENCE_S, eventually
 from tests.cluster.cluster_rig import temporary_cluster
-from tests.compatibility.released_versions import LATEST, NEW, ROOT, unpack
+from tests.compatibility.released_versions import LATEST, NEW, ROOT, V0_12, unpack
 from tests.compatibility.writer import Writer
 from tests.discovery.conftest import name  # noqa: F401 - a fixture
+from tests.executables import write_program
 from tests.ports import free_ports_in_a_row
 from zraft import Client
 from zraft.config.secret import write_secret
@@ -20,9 +21,13 @@ from zraft.keys import new_pair
 pytestmark = [pytest.mark.processes, pytest.mark.timeout(200)]
 
 
-def old_code(place: Path) -> dict[str, str]:
-    """Return the variables with which a process runs the latest release, and finds the rigs of this checkout."""
-    code = unpack(LATEST, place / "code")
+LEADS = """cd {place}; mkdir held || touch overlap
+trap 'rmdir held; exit' TERM; echo "$ZRAFT_TERM" >> terms; sleep 600 & wait"""
+
+
+def old_code(place: Path, release: str = LATEST) -> dict[str, str]:
+    """Return the variables with which a process runs a release, and finds the rigs of this checkout."""
+    code = unpack(release, place / "code")
     variables = {"PYTHONPATH": f"{code}:{ROOT}"}
     words = [sys.executable, "-c", "import zraft; print(zraft.__file__)"]
     assert subprocess.check_output(words, cwd=place, env=variables, text=True).startswith(str(code))
@@ -41,15 +46,19 @@ def await_three_voters(config: Path | None) -> set[str]:
         return eventually(lambda: f"three voters, not {client.status()}", found)
 
 
-def test_encrypted_cluster_of_joined_hosts_is_upgraded() -> None:
+@pytest.mark.parametrize("release", [LATEST, pytest.param(V0_12, marks=pytest.mark.thorough)])
+def test_encrypted_cluster_of_joined_hosts_is_upgraded(release: str) -> None:
+    """A leader script runs all the while: after each step again, and never twice."""
     with temporary_cluster("zj") as hosts:
-        old, port = old_code(hosts.place), free_ports_in_a_row(3)
+        old, port = old_code(hosts.place, release), free_ports_in_a_row(3)
+        script = write_program(hosts.place / "lead", f"#!/bin/sh\n{LEADS.format(place=hosts.place)}\n")
 
         def on(host: str, code: dict[str, str], *words: str) -> str:
             hosts.environment |= code | {"ZRAFT_DIR": host}
             return hosts.run(*words).stdout
 
         def start(host: str, code: dict[str, str], *words: str) -> str:
+            words += ("--leader-script", str(script), "--leader-mode", "service")
             said = on(host, code, *words, "--id", host, "--listen", f"tcp://127.0.34.{ord(host)}:{port}")
             hosts.remember()
             return said
@@ -63,16 +72,18 @@ def test_encrypted_cluster_of_joined_hosts_is_upgraded() -> None:
         for host in "abc":
             writer.goes_on()
             hosts.environment |= NEW
-            assert "needs zraft 0.13" in hosts.run("member", "drain", "b", code=2).stderr
+            assert release != V0_12 or "needs zraft 0.13" in hosts.run("member", "drain", "b", code=2).stderr
             on(host, NEW, "cluster", "down")
             writer.goes_on()
             on(host, NEW, "cluster", "up", "--detach")
             hosts.remember()
             assert await_three_voters(hosts.place / host / "cluster.yaml") == {*"abc"}
+            eventually("the leader script runs", (hosts.place / "held").exists)
         assert "zraft member undrain b" in on("a", NEW, "member", "drain", "b")
         writer.goes_on()
         writer.finish()
         assert on("a", NEW, "verify").startswith("all 3 nodes agree")
+        assert (hosts.place / "terms").read_text().split()[1:] and not (hosts.place / "overlap").exists()
 
 
 def test_cluster_of_replicas_is_upgraded(name, monkeypatch) -> None:  # noqa: F811

@@ -191,6 +191,22 @@ def test_remaining_processes_run_until_script_would_end(guard: Any) -> None:
     assert guard.kinds() == [("started", 1), ("exited", 1), ("ended", 1), ("started", 2), ("ended", 2)]
 
 
+@pytest.mark.parametrize(("end", "result"), [("exit 4", (4, None)), ("kill -KILL $$", (None, 9))])
+def test_failed_service_takes_its_helpers_with_it(guard: Any, gone: Any, end: str, result: tuple) -> None:
+    """As in keepalived#731, where the address stayed although nginx had died."""
+    guard.shell(1, "leader", f"trap '' TERM; sleep 60 & echo $!; {end}", is_service=True, grace_ms=200)
+    ended = guard.until("ended", seq=1)
+    assert (ended["exit_code"], ended["signal"], ended["reason"]) == (*result, "exit")
+    gone(int(guard.lines(1)[0]))
+
+
+def test_service_that_exits_with_0_keeps_its_daemon(guard: Any) -> None:
+    guard.shell(1, "leader", "sleep 60 &", is_service=True)
+    assert guard.until("exited", seq=1)["left"]
+    guard.process.tell({"kind": "end"})
+    assert guard.until("ended", seq=1)["reason"] == "end"
+
+
 def test_timeout_ends_script(guard: Any) -> None:
     guard.shell(1, "follower", "exec sleep 60", timeout_ms=200)
     ended = guard.until("ended", seq=1)

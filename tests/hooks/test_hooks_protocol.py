@@ -166,7 +166,8 @@ def test_keeper_gets_neither_lease_nor_deadline() -> None:
 def test_docstring_table_has_all_kinds_and_fields() -> None:
     assert wire.__doc__ is not None
     documented = {}
-    for kind, fields in re.findall(r"^(\w+)  +((?:[\w, ]|no fields)+)(?::|$)", wire.__doc__, re.MULTILINE):
+    text = re.sub(r",\n +", ", ", wire.__doc__)
+    for kind, fields in re.findall(r"^(\w+)  +((?:[\w, ]|no fields)+)(?::|$)", text, re.MULTILINE):
         documented[kind] = set() if fields == "no fields" else set(fields.split(", "))
     defined = {kind: set(fields) for kind, fields in {**wire.ORDERS, **wire.REPORTS}.items()}
     assert documented == defined

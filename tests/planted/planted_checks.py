@@ -94,6 +94,7 @@ CHECKS = {
         ),
         _failed_test,
     ),
+    "rest": Check(_pytest("tests/hooks/test_hooks_recoveries.py", "tests/replica/test_replica_rest.py"), _failed_test),
     "floating-ip": Check(
         _pytest(
             "tests/cluster/test_cluster_floatingip.py",
@@ -274,6 +275,8 @@ CHECKS = {
     "supervisor": Check(_pytest("tests/cluster", "-m", "not processes"), _failed_test),
     "coordination": Check(_pytest("tests/coordination", f"--ignore={_LOCK_GUARD}"), _failed_test),
     "simulated-service": Check(_pytest("tests/simulation/test_simulation_service.py"), _failed_test),
+    "simulated-rest": Check(_pytest("tests/simulation/test_simulation_rest.py"), _failed_test),
+    "explorer": Check(_pytest("tests/simulation/test_simulation_explorer.py", "-k", "not shortest"), _failed_test),
     "simulator": Check([sys.executable, "tests/planted/planted_simulator.py", str(BUDGET_S)], _failed_seed),
 }
 """By name, the cheapest first."""

@@ -123,11 +123,13 @@ def test_leader_with_stalled_disk_stays_if_the_others_are_no_majority() -> None:
     assert rig.rafts["n1"].role.name == "leader"
 
 
-def test_leader_with_stalled_disk_steps_down_without_successor() -> None:
+def test_leader_without_successor_steps_down_only_when_its_disk_hangs() -> None:
     rig = led(3, priorities={"n2": 0, "n3": 0})
     rig.disks["n1"].held = True
     rig.propose("n1", b"x")
-    rig.elapse(1_500, flowing=True)
+    rig.elapse(9_500, flowing=True)
+    assert rig.rafts["n1"].role.name == "leader"
+    rig.elapse(1_000, flowing=True)
     assert rig.rafts["n1"].role.name != "leader"
 
 

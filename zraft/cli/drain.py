@@ -39,7 +39,11 @@ def _await_handover(config: Config, node: NodeId, until: float) -> None:
     """Return once another node has the leader script, and no cleanup runs on `node`."""
     while True:
         statuses = ask_all(config)[1]
-        holders = {name: each for name, each in conditions_of(statuses.values()).items() if each.is_holder}
+        conditions = conditions_of(statuses.values())
+        needs_script = node in conditions and conditions[node].has_script
+        holders = {
+            name: each for name, each in conditions.items() if each.is_holder and each.has_script >= needs_script
+        }
         if holders and node not in holders and not ((own := statuses.get(node)) and own.is_cleaning):
             break
         if monotonic() >= until:

@@ -77,6 +77,11 @@ def with_hooks(text: str, settings: Config, floating: FloatingIp) -> str:
         }
         if (settings.election.timeout_upper_ms, settings.heartbeat) == (Election().timeout_upper_ms, Heartbeat()):
             values["yield_after_ms",] = YIELD_AFTER_MS
+    check = settings.hooks.check
+    if check is None and not is_configured(settings):
+        values["check",] = {"run": [*run, "check"]}
+    elif check is not None and check.run[:2] == SCRIPT:
+        values["check", "run"] = [*run, "check"]
     try:
         for place, value in values.items():
             text = with_value(text, ("hooks", *place), value)

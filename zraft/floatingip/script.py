@@ -1,7 +1,9 @@
 """The program ``zraft-floating-ip [--oneshot] ADDRESS/PREFIX[@INTERFACE] EVENT ...``.
 
 As the `leader` script in ``mode: service``, the program holds the address until SIGTERM. As the script of any other
-event, it removes the address. Two hosts do not have the address at once:
+event, it removes the address. With the word ``check`` as the event, it only fails if the interface is down.
+
+Two hosts do not have the address at once:
 
 * The program removes the address before it exits, and the next leader script starts after that exit.
 * If the program alone is killed, the next leader starts at once. So the program first waits until no neighbour answers
@@ -43,7 +45,9 @@ def main(arguments: list[str]) -> int:
         return _CANNOT_RUN
     signals = SignalQueue(_STOP)  # Blocks them also for ip: the guard signals all processes of the script.
     try:
-        if event != "leader":
+        if event == "check":
+            _usable_interface(floating)
+        elif event != "leader":
             floating.remove(expires=expires)
             _say(f"{floating.address} is not here")
         elif expires:
@@ -56,12 +60,17 @@ def main(arguments: list[str]) -> int:
     return 0
 
 
-def _lead(floating: FloatingIp, signals: SignalQueue) -> None:
+def _usable_interface(floating: FloatingIp) -> Interface:
     interfaces = read_interfaces()
     floating.refuse_own(interfaces)
     interface = floating.choose(interfaces)
     if not interface.is_up:
         raise ZraftError(f"{interface.name} is down")
+    return interface
+
+
+def _lead(floating: FloatingIp, signals: SignalQueue) -> None:
+    interface = _usable_interface(floating)
     until = time.monotonic() + FREE_WITHIN_S
     while is_in_use(floating.address.ip, interface):
         if _is_stopped(signals, PROBE_WAIT_S):

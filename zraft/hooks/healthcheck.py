@@ -4,6 +4,7 @@ It has its own guard, so that the check and the other scripts never wait for eac
 """
 
 from collections.abc import Mapping
+from enum import IntEnum
 from math import inf
 from pathlib import Path
 from typing import Any, NamedTuple
@@ -57,9 +58,19 @@ class CheckContext(NamedTuple):
     leader_run: int = 0
     """The number of the run of the leader script that is in effect; 0 if none is."""
     role_run: int = 0
-    """The number of the newest successful run of `follower` or `leader_changed`."""
+    """The number of the newest successful run of the user's `follower` or `leader_changed` script."""
     leader: NodeId = ""
     leader_host: str = ""
+
+
+class Recovery(IntEnum):
+    """What may explain that a failing check passes again. Only the last is sure evidence of a repair."""
+
+    OTHER_QUESTION = 0
+    """The check has not failed since a script changed the node's role: it may have been asked something easier."""
+    AFTER_SCRIPT = 1
+    """The check has not passed between a script and this failure, so the script may have caused the failure."""
+    BY_ITSELF = 2
 
 
 class CheckResult(NamedTuple):
@@ -78,6 +89,10 @@ class CheckResult(NamedTuple):
     """The `CheckContext.role_run` of the newest run of the check; -1 if that has failed."""
     recoveries: int = 0
     """How often a run has passed after a failed run, or has made the node fit."""
+    recovery: Recovery = Recovery.BY_ITSELF
+    """The kind of the newest recovery."""
+    output: str = ""
+    """The last line that the failing check has printed. It may hold secrets."""
 
 
 class HealthCheck:
@@ -159,7 +174,12 @@ class CheckState:
         """The context now, and at the start of the newest run."""
         self._start_period_until = -inf
         self._output = ""
-        """The last line that the newest run has printed. It may hold secrets, so only the log gets it."""
+        """The last line that the newest run has printed."""
+        self._failed_output = ""
+        """The same for the newest run that has failed."""
+        self._results: set[bool] = set()
+        """Whether runs have passed, and whether runs have failed, since a script last changed the context."""
+        self._recovery = Recovery.BY_ITSELF
         self._confirmed_run = -1
         self._recoveries = 0
         self._proven_run = 0
@@ -176,6 +196,8 @@ class CheckState:
             is_unproven=self._context.leader_run not in (0, self._proven_run),
             confirmed_run=self._confirmed_run,
             recoveries=self._recoveries,
+            recovery=self._recovery,
+            output="" if self.fit else self._failed_output,
         )
 
     def observe(self, context: CheckContext, now_ms: float) -> None:
@@ -183,6 +205,8 @@ class CheckState:
         if context.leader_run != self._context.leader_run:
             self._streak = 0  # Runs for another role have asked another question.
             self._start_period_until = now_ms + self._settings.start_period_ms if context.leader_run else -inf
+        if (context.leader_run, context.role_run) != (self._context.leader_run, self._context.role_run):
+            self._results = set()
         if now_ms >= self._start_period_until:
             self._start_period_until = -inf
         self._context = context
@@ -225,6 +249,8 @@ class CheckState:
         """Handle a report of the guard; return a log line if the fitness has changed, else an empty string."""
         if report["kind"] == "output":
             self._output = one_line(report["line"].strip()[:OUTPUT_MAX]) or self._output
+        elif report["kind"] == "exited":
+            self._output = "(the check has exited, but has left processes)"
         end = as_end_report(report)
         if end is None or end["seq"] != self._seq:
             return ""
@@ -235,12 +261,13 @@ class CheckState:
         self._streak = 0 if good is self.fit else self._streak + 1
         needed = self._settings.fall if self.fit else 1 if before.is_starting else self._settings.rise
         changes = before.is_unchecked or self._streak >= needed
+        self._classify(good=good)
         self._recoveries += good and (changes or self._confirmed_run < 0)
         self._confirmed_run, self._start_period_until = self._run_context.role_run if good else -1, -inf
         if good:
             self._proven_run = self._context.leader_run
         else:
-            self._last_failure = _failure_text(end)
+            self._last_failure, self._failed_output = _failure_text(end), self._output
         if not changes:
             return ""
         self.fit, self._streak = good, 0
@@ -248,6 +275,15 @@ class CheckState:
             return "health check passed: this node is fit to lead"
         output = self._output and f": {self._output}"
         return f"health check failed: this node is not fit to lead: {self._last_failure}{output}"
+
+    def _classify(self, *, good: bool) -> None:
+        """Record the result of a run, and the kind of the recovery if it is one."""
+        if good and self._confirmed_run < 0:
+            is_unprompted = True in self._results or not (self._context.role_run or self._context.leader_run)
+            kind = Recovery.BY_ITSELF if is_unprompted else Recovery.AFTER_SCRIPT
+            self._recovery = kind if False in self._results else Recovery.OTHER_QUESTION
+        if self._run_context.role_run == self._context.role_run:
+            self._results.add(good)
 
 
 def _failure_text(report: EndReport) -> str:

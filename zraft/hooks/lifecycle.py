@@ -77,11 +77,15 @@ class Ended(NamedTuple):
     duration_ms: float = 0
 
 
+class Cleared(NamedTuple):
+    """The cause of a failure may be gone: the health check has recovered, or an operator asks this node to lead."""
+
+
 class Stop(NamedTuple):
     """The node shuts down."""
 
 
-Event = Observed | Ended | Stop
+Event = Observed | Ended | Cleared | Stop
 
 
 class Lifecycle:
@@ -97,7 +101,9 @@ class Lifecycle:
 
     def advance(self, event: Event) -> bool:
         """Make at most one transition; return whether the state has changed."""
-        if isinstance(event, Observed) and not self.is_delayed(event.now_ms):
+        if isinstance(event, Cleared):
+            self.retry_at, self._delay_ms = None, RETRY_DELAY_LOWER_MS
+        elif isinstance(event, Observed) and not self.is_delayed(event.now_ms):
             self.retry_at = None
         before, self.state = self.state, self._next(event)
         return self.state is not before

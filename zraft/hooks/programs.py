@@ -277,6 +277,7 @@ def run_order(settings: HookSettings, event: str, seq: int, now: RunContext, *, 
         "follows": follows,
         "afterwards": None,
         "retries": settings.retries(event),
+        "is_service": program.mode is Mode.SERVICE,
     }
 
 

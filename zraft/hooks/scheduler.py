@@ -18,9 +18,11 @@ import msgspec
 from zraft.config.schema import RETRIED_EVENTS
 from zraft.hooks.guard.protocol import EndReport, RunOrder, ScriptOrder, as_end_report
 from zraft.hooks.guard.scriptlease import CLEANERS
-from zraft.hooks.healthcheck import CheckContext, CheckResult
+from zraft.hooks.healthcheck import CheckContext, CheckResult, Recovery
 from zraft.hooks.lastrun import LastRun, ending
-from zraft.hooks.lifecycle import HOLDING, Ended, Lifecycle, Observed, Outcome, State, Stop
+from zraft.hooks.leftovers import Leftovers
+from zraft.hooks.lifecycle import HOLDING, Cleared, Ended, Lifecycle, Observed, Outcome, State, Stop
+from zraft.hooks.probation import Probation
 from zraft.hooks.programs import HookSettings, Mode, OnFailure, Program, RunContext, run_order
 from zraft.hooks.retries import Retry
 from zraft.raft.types import Index, NodeId, Role, Term
@@ -31,6 +33,8 @@ RUN_AGAIN = 75
 """Exit code of a script that asks to be run again (EX_TEMPFAIL of sysexits)."""
 CANNOT_RUN = (126, 127)
 """Exit codes of a script that cannot be run at all."""
+SERVED_AFTER_MS = 30_000
+"""A `leader` script that fails sooner has never served, so no node is to blame for failing to follow its leader."""
 _STATES = {"started": "started", "output": "output", "exited": "output", "dropped": "output", "stuck": "output"}
 _NOT_FAILURES = ("end", "replaced", "stop", "deadline", "node_died")
 """Reasons for ending a script that are not failures of the script."""
@@ -54,6 +58,8 @@ class NodeRole(NamedTuple):
     """Scripts are paused: no script is started or ended for a change of role."""
     may_start: bool = True
     """As leader, this node may start the `leader` script, by the rule of `zraft.wire.fitness`."""
+    is_leader_unproven: bool = False
+    """The leader says that its `leader` script has not served in this term."""
 
 
 class _OrderedRun(NamedTuple):
@@ -80,8 +86,19 @@ class HookScheduler:
     _role_retry_at = math.inf
     """When the next retry of a `follower` or `leader_changed` script is due, if only time holds it back."""
 
+    _serving_since = 0.0
+    """When the `leader` script was last ordered."""
+    _served_term: Term = 0
+    """The newest term in which the `leader` script has succeeded here, or run for `SERVED_AFTER_MS`."""
+    _followed = 0, False
+    """The newest term whose leader was another node, and whether its script has served."""
+    _has_failed_to_follow = False
+    """Whether `leader_changed` has failed for an earlier leader that served, and has not succeeded since."""
+
     def __init__(self, settings: HookSettings) -> None:
         self.settings = settings
+        self.probation = Probation()
+        self.leftovers = Leftovers()
         self._life = Lifecycle()
         self._leader_run: int | None = None
         """Number of the newest `leader` run, until its `follower` run is ordered."""
@@ -125,6 +142,7 @@ class HookScheduler:
         unfinished = {*self._notifications, *(run.event for run in self._active.values())}
         awaits_leader = self._leader is None and "leader_changed" in self.settings.programs
         is_unconfirmed = check.confirmed_run < self.check_context.role_run
+        is_busy = not unfinished.isdisjoint(RETRIED_EVENTS)
         return Condition(
             priority=priority,
             is_drained=is_drained,
@@ -135,9 +153,10 @@ class HookScheduler:
             is_unproven=check.is_unproven,
             check_failed_term=self._check_failed_term,
             follower_failure=follower.failure,
-            leader_changed_failure=self._retries["leader_changed"].failure,
+            leader_changed_failure=self._failure_to_follow,
+            probation=self.probation.cause,
             is_cleanup_stuck=self._owes_cleanup and follower.count > 1 and not is_holder,
-            is_pending=awaits_leader or is_unconfirmed or not unfinished.isdisjoint(RETRIED_EVENTS),
+            is_pending=is_busy or awaits_leader or is_unconfirmed or bool(self.probation.cause),
             is_holder=is_holder,
             has_script=self.has_script,
         )
@@ -149,12 +168,31 @@ class HookScheduler:
         has_followed = "leader_changed" in self._first_tries and self.settings.retries("leader_changed")
         if self._is_holder:
             self._check_failed_term = self._life.term if check.failure else 0
-        elif passes_again and check.is_required and has_followed:
-            # A database that has restarted may have forgotten its primary.
+        elif passes_again and check.recovery is Recovery.BY_ITSELF and check.is_required and has_followed:
+            # A database that has restarted may have forgotten its primary, unless `leader_changed` has restarted it.
             self._retries["leader_changed"].due_at = -math.inf
-        if check.recoveries != before.recoveries:
+        if check.recoveries != before.recoveries or (before.failure and not check.failure):
             for retry in self._retries.values():
                 retry.hurry()
+            self.probation.check_recovered(check.recovery)
+            if check.recovery is not Recovery.OTHER_QUESTION:
+                self.end_backoff()
+
+    def end_backoff(self) -> None:
+        """Let a failed `leader` script run again at once, and its next backoff begin anew."""
+        self._life.advance(Cleared())
+
+    @property
+    def _failure_to_follow(self) -> str:
+        """How `leader_changed` has failed; empty also if only for a leader that never served."""
+        return self._retries["leader_changed"].failure if self._has_failed_to_follow or self._followed[1] else ""
+
+    def is_unproven(self, term: Term) -> bool:
+        """Return whether this node, as the leader of `term`, has a script of the user that has not served so far."""
+        if not self.has_script or self._served_term == term:
+            return False
+        runs = self._life.state is State.SERVING and self._life.term == term and self.check_context.leader_run > 0
+        return not runs or self._check.is_unproven or self.settings.programs["leader"].mode is Mode.ONESHOT
 
     @property
     def is_cleaning(self) -> bool:
@@ -230,6 +268,7 @@ class HookScheduler:
         orders: list[ScriptOrder] = []
         before = self._life.state
         while self._life.advance(event):
+            self._judge_service(before, now_ms)
             orders += self._enter(before, now)
             before = self._life.state
         if now.paused or self._is_stopped:
@@ -246,6 +285,15 @@ class HookScheduler:
             return []
         self._observe_leader(now)
         return self._enter(before, now)
+
+    def _judge_service(self, before: State, now_ms: float) -> None:
+        """Put this node on probation if it has given the script up by its own fault."""
+        if self._life.state is State.SERVING:
+            self._serving_since = now_ms
+            self.probation.serves()
+        elif before in HOLDING:
+            fault = "script" if before is not State.SERVING else "check" if self._check.failure else ""
+            self.probation.served(now_ms - self._serving_since, fault)
 
     def _enter(self, before: State, now: NodeRole) -> list[ScriptOrder]:
         """Return the orders for the transition from `before` to the present state."""
@@ -276,6 +324,7 @@ class HookScheduler:
             self.cleanup_failure = ""  # What was not undone is in use again.
             self._owes_cleanup = True
             self._set_leader_run(seq if self._is_holder else 0)
+        self.leftovers.reported(run.event, report, has_timeout=self.settings.programs[run.event].timeout_ms is not None)
         output = self._last_run.reported(seq, run.event, run.term, report, now_ms)
         if kind in ("ended", "skipped", "failed"):
             self._active.pop(seq, None)
@@ -306,7 +355,9 @@ class HookScheduler:
             self._failed_cleanup = {report["seq"]: run} if failure else {}
         elif run.leader != self._leader or run.leader == self.settings.node:
             return  # Such a run does not show whether this node follows the current leader.
-        if not failure:
+        if not failure and run.event == "leader_changed":
+            self._has_failed_to_follow = False
+        if not failure and not self.settings.programs[run.event].is_bundled:
             self.check_context = self.check_context._replace(role_run=report["seq"])
         if self.settings.retries(run.event):
             self._retries[run.event].finished(failure, now_ms)
@@ -328,6 +379,8 @@ class HookScheduler:
         if report["reason"] in _NOT_FAILURES or run.term != self.lease_term:
             return
         outcome = _outcome(self.settings.programs["leader"], report["exit_code"])
+        if outcome is Outcome.DONE or (report.get("duration_ms", 0) >= SERVED_AFTER_MS and not self._check.is_unproven):
+            self._served_term = run.term
         if outcome is not Outcome.DONE:
             self.failure = ending(report)
             self._last_run.failed()
@@ -343,7 +396,7 @@ class HookScheduler:
     def _change(self, role: str, previous: str | None, now: NodeRole) -> list[ScriptOrder]:
         self._set_leader_run(now.term if role == "leader" and role not in self.settings.programs else 0)
         if role == "leader":
-            self._retries["leader_changed"] = Retry()
+            self._retries["leader_changed"], self._has_failed_to_follow = Retry(), False
         if role in self.settings.programs:
             return [self._run(role, previous, now)]
         # No run replaces the leader script, so it is ended explicitly.
@@ -388,6 +441,10 @@ class HookScheduler:
         if (now.leader or "") != self.check_context.leader:
             host = self.settings.host_of(now.leader)
             self.check_context = self.check_context._replace(leader=now.leader or "", leader_host=host)
+        if now.leader not in (None, self.settings.node):
+            if now.term != self._followed[0]:
+                self._has_failed_to_follow = bool(self._failure_to_follow)
+            self._followed = now.term, not now.is_leader_unproven
         if now.leader is not None and now.leader != self._leader:
             self._retries["leader_changed"].ordered(is_retry=False)
             self._leader_before, self._leader = self._leader, now.leader

@@ -225,8 +225,8 @@ A leader transfers leadership on request (thesis §3.10), and in three cases by 
 
 - To a node of a higher *rank*. The caller ranks the nodes, and keeps its reasons to itself (`policy`).
 - To a node of higher *priority* that has been fit and connected for a while (`failback`).
-- To any able node when its own disk stalls, and the disks of a majority do not (`diskstall`). Its heartbeats would
-  continue forever, while nothing that needs its disk would finish.
+- To a node that is as good when its own disk stalls, and the disks of a majority do not (`diskstall`). Its heartbeats
+  would continue forever, while nothing that needs its disk would finish.
 
 A node of priority 0 votes, but leaves leadership to others: it waits much longer before it stands for election. So it
 leads only if no other node can be elected, for example when it alone holds entries that may be committed. It then leads

@@ -369,7 +369,7 @@ class Raft(Voter):
         transfer = self.role.transfer
         if target is None and transfer.current is not None:
             return transfer.current.target
-        able = [peer for peer in transfer.successors() if is_leaving or transfer.is_as_good(peer)]
+        able = [peer for peer in transfer.successors(named=target) if is_leaving or transfer.is_as_good(peer)]
         chosen = next(iter(able), None) if target is None else target
         return chosen if chosen in able and transfer.begin(chosen, why) else None
 

@@ -18,6 +18,10 @@ SLOWER = 8
 """With equal disks a write can still take several times as long: it may wait for the syncs of a new log segment."""
 LIMITS_MAX = 60
 """How many times `Settings.disk_stall_ms` the limit grows to at most."""
+HANG_LIMITS = 10
+"""A write that has taken so many times `Settings.disk_stall_ms` hangs. The leader then leaves without a successor."""
+IDLE_TIMEOUTS = 2
+"""After how many election timeouts without a write an idle leader gives a follower's disk something to store."""
 
 
 class DiskStall:
@@ -38,6 +42,18 @@ class DiskStall:
         """When the leader should leave; infinite unless the others have stored a probe that the leader has not."""
         is_overtaken = self._state.log.stable_index < self._probe and self._probed_at is None
         return self._state.writing_since + self._limit_ms if is_overtaken else inf
+
+    @property
+    def hangs_at(self) -> float:
+        """When the leader must leave, even if no other node could do its work."""
+        return max(self.stalled_at, self._state.writing_since + HANG_LIMITS * self._state.settings.disk_stall_ms)
+
+    def write_now_and_then(self) -> None:
+        """Append an empty entry if the cluster is idle, so that a follower can show that its disk is fast again."""
+        state = self._state
+        is_idle = state.now >= self._written_at + IDLE_TIMEOUTS * state.settings.election_timeout_upper_ms
+        if is_idle and state.log.stable_index == state.log.last_index:
+            self._append(EntryKind.TICK, b"")
 
     def probe_if_late(self) -> None:
         """Append a probe if a write is late, and the last probe is over. A probe does not cause another."""

@@ -60,6 +60,13 @@ class Failback:
                 self._lost.add(node)
         state.setbacks = setbacks or None
 
+    def awaits_writes(self, connected: Mapping[NodeId, Standing]) -> bool:
+        """Return whether a failback waits for a node that has no writes by which to judge its disk."""
+        own = self._state.settings.priority
+        return self._first_wait_ms < inf and any(
+            each.wants_writes and each.priority > own for each in connected.values()
+        )
+
     def due_at(self, node: NodeId) -> float:
         """Return when `node` may get leadership for its priority; infinite if it is not ready, or for no failback."""
         if self._first_wait_ms == inf:

@@ -14,6 +14,7 @@ from zraft.raft.messages import (
     ReadIndexResponse,
     TimeoutNow,
 )
+from zraft.raft.policy import can_take_over
 from zraft.raft.reads import ForwardedReads
 from zraft.raft.ready import ReadReady
 from zraft.raft.state import State
@@ -100,7 +101,7 @@ class Follower:
             case ReadIndexResponse() if source == self.leader:
                 confirmed = self.reads.answered(message.attempt)
                 self.state.reads.extend(ReadReady(context, message.index) for context in confirmed)
-            case TimeoutNow() if self.state.may_stand and self.state.accepts_leadership:
+            case TimeoutNow() if self.state.may_stand and can_take_over(self.state.policy.standing.on_request):
                 # Thesis §3.10: at once, without a pre-vote.
                 self.state.note("told_to_stand", leader=source, why=message.why)
                 self.state.become_candidate(Cause.TRANSFER, self.state.now)
@@ -141,6 +142,7 @@ class Follower:
             state.commit(min(message.commit_index, state.log.last_index))
         state.heard_time_ms = max(state.heard_time_ms, message.time_ms)
         state.confirmed_term, state.setbacks = 0 if message.is_interim else state.term, message.setbacks
+        state.is_leader_unproven = message.is_unproven
         lost_from = state.log.last_index + 1 if state.lacks_entries else 0
         if (promised := message.promised) and message.promised_by == settings.disk_id and not state.log.holds(promised):
             state.rolled_back(promised)

@@ -144,7 +144,8 @@ class Leader:
 
     def _judge(self, progress: Progress, answer: HeartbeatResponse) -> None:
         if answer.report is None:  # A node before version 0.13 reports priority 0 whenever it accepts no transfer.
-            progress.standing = Standing(priority=answer.priority) if answer.priority else _DECLINING
+            known = Standing(priority=answer.priority) if answer.priority else _DECLINING
+            progress.standing = msgspec.structs.replace(known, is_equipped=self.state.standing.is_equipped)
         elif answer.report != progress.report:
             progress.standing = self.state.policy.judge(answer.report)
         progress.report, progress.is_busy = answer.report, answer.busy
@@ -257,7 +258,15 @@ class Leader:
             )
             promise = (progress.promised, self.reconfiguration.disk_id_of(peer) or "")
             heartbeat = Heartbeat(
-                state.term, known, number, required, state.heard_time_ms, *promise, policy.is_interim, state.setbacks
+                state.term,
+                known,
+                number,
+                required,
+                state.heard_time_ms,
+                *promise,
+                policy.is_interim,
+                state.setbacks,
+                policy.is_unproven,
             )
             state.send(peer, heartbeat)
         self._confirm_rounds()

@@ -149,6 +149,8 @@ class Heartbeat(msgspec.Struct, frozen=True, array_like=True):
     """See `Policy.is_interim`."""
     setbacks: dict[NodeId, Index] | None = None
     """See `State.setbacks`."""
+    is_unproven: bool = False
+    """See `Policy.is_unproven`."""
 
 
 class HeartbeatResponse(msgspec.Struct, frozen=True, array_like=True):

@@ -33,18 +33,30 @@ class Standing(msgspec.Struct, frozen=True, gc=False):
     priority: int = 1
     declines: bool = False
     """Whether the node accepts no transfer, and as leader leaves for any better node."""
-    is_equipped: bool = True
-    """Whether the node has work to do as leader, beyond Raft. Only such a node replaces another."""
+    is_equipped: bool = False
+    """Whether the node has work to do as leader, beyond Raft. Such a node goes before one without."""
     is_working: bool = False
     """Whether the node does that work now."""
     is_undecided: bool = False
     """Whether the rank may rise in a moment."""
     is_pending: bool = False
     """Whether a failback to the node must wait."""
+    is_on_probation: bool = False
+    """Whether the node has lost leadership by its own fault, and not recovered. Other nodes are tried first."""
+    wants_writes: bool = False
+    """Whether the node needs entries to store, to show that its disk has recovered."""
     failed_term: int = 0
     """The term in which the node has last lost its rank as leader. Other nodes are tried first."""
     floor: Rank = Rank.FIT
     """A transfer from the node may go to this rank, even if its own is higher."""
+    rank_on_request: Rank | None = None
+    """The rank that a node which `declines` would have if a transfer named it; None if it would still decline."""
+
+    @property
+    def on_request(self) -> "Standing":
+        """The standing of the node for a transfer that names it."""
+        rank = self.rank_on_request
+        return self if rank is None else msgspec.structs.replace(self, rank=rank, declines=False)
 
 
 class Policy(msgspec.Struct, frozen=True):
@@ -55,13 +67,15 @@ class Policy(msgspec.Struct, frozen=True):
     """What this node tells its leader, for the leader's `judge`."""
     judge: Callable[[Report], Standing] = lambda report: Standing()
     why: str = ""
-    """The text of a transfer that this node begins for its rank; empty if its priority is the cause."""
+    """The text of a transfer that this node begins since another goes before it; empty for its priority."""
     excluded: tuple[NodeId, ...] = ()
     """The members whose rank is ``NEVER``, whatever they report."""
     is_busy: bool = False
     """Leadership must not be transferred to this node now. It may still win elections."""
     is_interim: bool = False
     """As leader, this node may soon leave for a better one; see `Raft.confirmed_leader`."""
+    is_unproven: bool = False
+    """As leader, this node has not shown that it can do its work. Heartbeats tell the followers."""
     abstains: bool = False
     """This node neither votes nor stands for election. A leader must not abstain."""
     is_ordered_here: bool = False
@@ -76,7 +90,11 @@ class Policy(msgspec.Struct, frozen=True):
 
     def applied_to(self, node: NodeId, reported: Standing) -> Standing:
         """Return the standing of a member, given the one that it has reported."""
-        return msgspec.structs.replace(reported, rank=Rank.NEVER) if node in self.excluded else reported
+        return (
+            msgspec.structs.replace(reported, rank=Rank.NEVER, rank_on_request=None)
+            if node in self.excluded
+            else reported
+        )
 
 
 def can_take_over(node: Standing) -> bool:
@@ -91,10 +109,12 @@ def can_replace(node: Standing, other: Standing) -> bool:
 
 def goes_before(node: Standing, leader: Standing) -> bool:
     """Return whether `leader` must transfer leadership to `node`, whatever their priorities are."""
+    if node.is_equipped > leader.is_equipped:
+        return can_take_over(node)
     must_leave = leader.rank is Rank.NEVER or leader.declines
     return node.rank > leader.rank and (can_take_over(node) if must_leave else can_replace(node, leader))
 
 
 def is_downgrade(node: Standing, leader: Standing) -> bool:
     """Return whether a transfer from `leader` to `node` would go to a worse node."""
-    return node.rank < min(leader.rank, leader.floor)
+    return node.rank < min(leader.rank, leader.floor) and node.is_equipped <= leader.is_equipped

@@ -131,6 +131,8 @@ class State(ABC):
 
     confirmed_term: Term = 0
     """The term of the newest heartbeat that this node has received; 0 if its sender was an interim leader."""
+    is_leader_unproven = False
+    """What the newest heartbeat that this node has received says; see `Policy.is_unproven`."""
     setbacks: dict[NodeId, int] | None = None
     """How often each preferred node has failed lately, by the leader's count; see `failback`."""
     previous_leader: NodeId | None = None
@@ -222,7 +224,7 @@ class State(ABC):
 
     @property
     def accepts_leadership(self) -> bool:
-        """Whether this node stands for election when a leader asks it to. The leader knows better whom to exclude."""
+        """Whether this node stands for election in place of a leader that has ended. That one knew whom to exclude."""
         return can_take_over(self.policy.standing)
 
     @property

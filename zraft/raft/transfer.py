@@ -10,7 +10,7 @@ import msgspec
 from zraft.raft.diskstall import DiskStall
 from zraft.raft.failback import PREFERENCE_DOUBLINGS, PREFERENCE_TIMEOUTS, Failback
 from zraft.raft.messages import TimeoutNow
-from zraft.raft.policy import Rank, Standing, can_take_over, goes_before, is_downgrade
+from zraft.raft.policy import Rank, Standing, can_replace, can_take_over, goes_before, is_downgrade
 from zraft.raft.reconfiguration import Reconfiguration
 from zraft.raft.state import State
 from zraft.raft.types import Cause, NodeId
@@ -48,6 +48,8 @@ class LeadershipTransfer:
         """The transfer in progress; proposals are refused meanwhile."""
         self._for_disk = False
         """Whether a transfer has begun because the disk has stalled."""
+        self._stays_with_disk = False
+        """Whether the disk has stalled, but no other node could do this leader's work."""
         self._failback = Failback(state, failed_leader)
         self._elected_at = self._tried_at = state.now
         """When this leader was elected, and when it last had a transfer in progress."""
@@ -55,7 +57,9 @@ class LeadershipTransfer:
     @property
     def deadline(self) -> float:
         """When to call `tick` next."""
-        return self.current.deadline if self.current else self._disk.stalled_at
+        if self.current:
+            return self.current.deadline
+        return self._disk.hangs_at if self._stays_with_disk else self._disk.stalled_at
 
     @property
     def successor(self) -> NodeId | None:
@@ -104,13 +108,16 @@ class LeadershipTransfer:
         voters = known.current.voters
         return [peer for peer, each in known.progress.items() if peer in voters and each.round and known.answers(peer)]
 
-    def successors(self) -> list[NodeId]:
-        """Return the other voters that answer and may lead, the best first: by rank, then log, then priority."""
+    def successors(self, named: NodeId | None = None) -> list[NodeId]:
+        """Return the other voters that answer and may lead, the best first: by merit, then log, then priority.
+
+        `named` is the node that a request for a transfer names.
+        """
         progress, merits = self._reconfiguration.progress, {}
         for peer in self._answering():
-            standing = self.standing_of(peer)
+            standing = self.standing_of(peer).on_request if peer == named else self.standing_of(peer)
             if can_take_over(standing) and not progress[peer].is_busy:
-                merits[peer] = standing.rank, progress[peer].match_index, standing.priority
+                merits[peer] = _merit(standing), progress[peer].match_index, standing.priority
         return sorted(merits, key=merits.__getitem__, reverse=True)
 
     def better_successors(self) -> list[NodeId]:
@@ -119,7 +126,8 @@ class LeadershipTransfer:
 
     def is_as_good(self, peer: NodeId) -> bool:
         """Return whether a successor may get leadership on request: it has its data, and no lower rank."""
-        return self._reconfiguration.counts(peer) and not is_downgrade(self.standing_of(peer), self._state.standing)
+        standing = self.standing_of(peer).on_request
+        return self._reconfiguration.counts(peer) and not is_downgrade(standing, self._state.standing)
 
     @property
     def awaits_first_answers(self) -> bool:
@@ -152,7 +160,7 @@ class LeadershipTransfer:
         if self.current is None:
             self._disk.probe_if_late()
         if state.now < self._disk.stalled_at:
-            self._for_disk = False
+            self._for_disk = self._stays_with_disk = False
         elif self.current is None and not self._leave_stalled_disk():
             return False
         self._transfer_to_preferred()
@@ -178,42 +186,63 @@ class LeadershipTransfer:
         return not transfer.told
 
     def _leave_stalled_disk(self) -> bool:
-        """Transfer leadership once because the disk has stalled; step down if that fails or there is no successor."""
-        # Otherwise our heartbeats would continue forever, while nothing that needs our disk would finish.
-        able = self.successors()
+        """Transfer leadership once because the disk has stalled, if another node can do this leader's work as well.
+
+        A disk that hangs is left for any node, and without one. Otherwise our heartbeats would continue forever, while
+        nothing that needs our disk would finish.
+        """
+        state, able = self._state, self.successors()
+        if state.now < self._disk.hangs_at:
+            able = [
+                peer for peer in able if can_replace(self.standing_of(peer), state.standing) and self.is_as_good(peer)
+            ]
+            self._stays_with_disk = not (able or self._for_disk)
+            if self._stays_with_disk:
+                return True
         if self._for_disk or not able:
-            self._state.become_follower(self._state.term, None, "disk_stalled")
+            state.become_follower(state.term, None, "disk_stalled")
             return False
         self._for_disk = True
-        self._state.note("disk_stalled", target=able[0])
+        state.note("disk_stalled", target=able[0])
         self.begin(able[0], "disk has stalled")
         return True
 
     def _transfer_to_preferred(self) -> None:
-        """Transfer leadership to a node of higher rank at once, or to a fit node of higher priority after a while."""
+        """Transfer leadership at once to a node that goes before, or to a fit node of higher priority after a while."""
         state, own = self._state, self._state.standing
         is_fit = bool(state.priority)
-        priorities = {0, own.priority, *[each.standing.priority for each in self._reconfiguration.progress.values()]}
-        if is_fit and not state.setbacks and priorities == {0, own.priority}:
+        if is_fit and not state.setbacks and not self._has_unequal_peer(own):
             return
         connected = self.connected()
         self._failback.observe(connected)
         if self.current is not None:
             self._tried_at = state.now
             return
-        able = [
-            peer for peer in (self._due_for_failback() if is_fit else self.better_successors()) if self._may_try(peer)
-        ]
+        if self._failback.awaits_writes(connected):
+            self._disk.write_now_and_then()
+        better = self.better_successors()
+        able = [peer for peer in better or (self._due_for_failback() if is_fit else []) if self._may_try(peer)]
         if able:
-            best = max(able, key=lambda peer: _merit(connected[peer]))
+            best = max(able, key=lambda peer: (_merit(each := connected[peer]), -each.failed_term, each.priority))
             state.failed_transfers[best] = min(state.failed_transfers.get(best, 0) + 1, PREFERENCE_DOUBLINGS)
-            self.begin(best, state.policy.why or f"{best} has a higher priority")
+            self.begin(best, (state.policy.why if better else "") or f"{best} has a higher priority")
+
+    def _has_unequal_peer(self, own: Standing) -> bool:
+        for each in self._reconfiguration.progress.values():  # A plain loop, since each heartbeat asks this.
+            if each.standing.priority not in (0, own.priority) or each.standing.is_equipped > own.is_equipped:
+                return True
+        return False
 
     def _due_for_failback(self) -> list[NodeId]:
         """Return the fit nodes of the highest priority above this leader's, once they have waited long enough."""
-        fit = {peer: each for peer in self.successors() if (each := self.standing_of(peer)).rank is Rank.FIT}
+        own, able = self._state.standing, {peer: self.standing_of(peer) for peer in self.successors()}
+        fit = {
+            peer: each
+            for peer, each in able.items()
+            if each.rank is Rank.FIT and can_replace(each, own) and not each.is_on_probation
+        }
         highest = max((each.priority for each in fit.values()), default=0)
-        best = [peer for peer, each in fit.items() if each.priority == highest > self._state.settings.priority]
+        best = [peer for peer, each in fit.items() if each.priority == highest > own.priority]
         return [peer for peer in best if not fit[peer].is_pending and self._state.now >= self._failback.due_at(peer)]
 
     def _may_try(self, peer: NodeId) -> bool:
@@ -232,5 +261,5 @@ class LeadershipTransfer:
         return self._reconfiguration.progress[peer].match_index == self._state.log.last_index
 
 
-def _merit(node: Standing) -> tuple[Rank, int, int]:
-    return node.rank, -node.failed_term, node.priority
+def _merit(node: Standing) -> tuple[bool, Rank, bool]:
+    return node.is_equipped, node.rank, not node.is_on_probation

@@ -20,6 +20,7 @@ class Consensus(Protocol):
     term: Term
     settings: Settings
     gone: EndedLeader
+    is_leader_unproven: bool
 
     @property
     def role_name(self) -> Role:

@@ -24,7 +24,7 @@ class LeaseNotices:
         raft: Consensus,
         machines: AppliedLog,
         clock: Clock,
-        send: Callable[[NodeId, Notice], None],
+        send: Callable[[NodeId, Notice], object],
         log: Callable[[str, str], None],
     ) -> None:
         self._raft = raft

@@ -43,6 +43,7 @@ from zraft.replica.members import HostsNow, MembershipRequests
 from zraft.replica.successors import drain_refusal, why_not_leader
 from zraft.replica.usage import Usage
 from zraft.replica.watches import Watches
+from zraft.wire.fitness import BY_COMMAND
 from zraft.wire.requests import (
     BATCH_BYTES_MAX,
     CALLS_MAX,
@@ -173,6 +174,8 @@ class PendingRequests:
         """Tracks the machines whose states need a comparison."""
         self.log_limit = LogLimit(machines)
         """Refuses commands if a machine has written no snapshot for too long."""
+        self.asked_to_lead: Callable[[], None] = lambda: None
+        """Called when an operator transfers leadership to this node while it leads."""
 
     @property
     def count(self) -> int:
@@ -528,7 +531,9 @@ class PendingRequests:
         if not isinstance(role, Leader):
             self._refuse(client, request.id, Outcome.REFUSED, "this node does not lead")
             return
-        target = self._raft.transfer(request.target, now, "transferred by command")
+        if request.target == self._raft.id:
+            self.asked_to_lead()
+        target = self._raft.transfer(request.target, now, BY_COMMAND)
         if target is None:
             why = "no node can take over" if request.target is None else why_not_leader(request.target, role)
             in_flight = role.transfer.current

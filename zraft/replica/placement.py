@@ -18,13 +18,16 @@ from zraft.raft.leader import Leader
 from zraft.raft.policy import Rank
 from zraft.raft.ready import Note
 from zraft.raft.types import Term
+from zraft.replica.confidential import Confidential
 from zraft.replica.environment import Clock
 from zraft.replica.scriptlease import LeaseHolder
-from zraft.wire.fitness import Condition, why_not_fit, with_condition
+from zraft.wire.fitness import BY_COMMAND, Condition, why_not_fit, with_condition
 from zraft.wire.scriptlease import LeaseView, ScriptRun
 
 REASONS = {"disk_stalled": "check_failed", "membership": "election"}
 """Maps reasons of the core to values of ZRAFT_REASON, where they differ."""
+FAST_WRITE_SHARE = 0.25
+"""A write is fast if it takes less than this share of the limit for a stalled disk."""
 ASK_AGAIN_MS = 1_000.0
 """How often a leader that should not lead tries to transfer leadership."""
 
@@ -82,6 +85,8 @@ class Placement:
     def role_changed(self, reason: str) -> None:
         """Handle a new role or term."""
         raft, self.is_stale = self._raft, True
+        if reason == "disk_stalled":
+            self._scheduler.probation.disk_stalled()
         if reason == "higher_term" and raft.term == self._handover[0]:
             reason = self._handover[1]
         raft.set_policy(replace(raft.policy, is_interim=True))  # Until `turn` has judged the new role.
@@ -91,12 +96,27 @@ class Placement:
         """Handle a note of the core: a transfer explains the higher term that follows."""
         next_term = self._lease.elected[0] + 1
         if note.kind == "disk_stalled":
-            self._handover = next_term, note.kind
+            self._handover, self.is_stale = (next_term, note.kind), True
+            self._scheduler.probation.disk_stalled()
+        elif note.kind == "told_to_stand" and note.data["why"] == BY_COMMAND:
+            self.asked_to_lead()
         elif note.kind == "transfer" and not note.data["done"]:
             self._handover = 0, ""
         elif note.kind == "transfer" and self._handover[0] != next_term:
             health = self.condition
             self._handover = next_term, "check_failed" if health.check_failure and not health.is_drained else "transfer"
+
+    def asked_to_lead(self) -> None:
+        """Handle an operator's transfer to this node, which ends the backoff of a failed `leader` script."""
+        self._scheduler.end_backoff()
+        self.is_stale = True
+
+    def written(self) -> None:
+        """Handle a completed write, which may show that a stalled disk has recovered."""
+        if self.condition.probation == "disk":
+            is_fast = FAST_WRITE_SHARE * self._raft.settings.disk_stall_ms > self._raft.write_ms
+            self._scheduler.probation.wrote(is_fast=is_fast)
+            self.is_stale = True
 
     def fitness_changed(self) -> None:
         """Handle a change in the health check, which no report or message announces."""
@@ -161,8 +181,11 @@ class Placement:
         """Tell the core the drains, and the rank that follows from this node's check and scripts."""
         raft, drained = self._raft, self._machines.lease_state.drained or ()
         found = self._scheduler.condition(self._check(), raft.settings.priority, is_drained=raft.id in drained)
-        self.condition = replace(found, declines=self._is_reluctant or self.differs)
-        raft.set_policy(with_condition(raft.policy, self.condition, drained, differs=self.differs))
+        is_backing_off = self._is_reluctant and not (self.differs or self._scheduler.is_stopping)
+        condition = replace(found, declines=self._is_reluctant or self.differs, is_backing_off=is_backing_off)
+        policy = replace(raft.policy, is_unproven=self._scheduler.is_unproven(raft.term))
+        raft.set_policy(with_condition(policy, condition, drained, differs=self.differs))
+        self.condition = condition
 
     def _judge_fitness(self, now: float) -> None:
         """Decide whether this node may start the `leader` script."""
@@ -230,6 +253,9 @@ class Placement:
             f"the {event} script has failed ({how}): zraft hooks history" for event, how in failures.items() if how
         ]
         found += [f"its health check fails: {health.check_failure}"] if health.check_failure else []
+        if line := self._check().output:
+            found.append(Confidential(f"its health check has printed: {line}", "its health check has printed a line"))
+        found.append(self._scheduler.leftovers.warning)
         return [each for each in (*found, self.start_stop.warning(self._clock.now_ms())) if each]
 
 

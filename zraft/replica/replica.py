@@ -206,6 +206,7 @@ class Replica:
             log=log,
             publish_status=self.publish_status,
         )
+        self.pending.asked_to_lead = self.placement.asked_to_lead
         self.comparison = Comparison(
             self.raft,
             machines,
@@ -348,7 +349,8 @@ class Replica:
             self.lease_holder.notices.handle_attached(source, message.notice)
         if isinstance(message, Heartbeat):
             self._heartbeat("received", source, message.round)
-            if self.raft.confirmed_term != (0 if message.is_interim else message.term):
+            confirms = 0 if message.is_interim else message.term
+            if self.raft.confirmed_term != confirms or self.raft.is_leader_unproven is not message.is_unproven:
                 self.placement.is_stale = True
             if message.required:
                 self._machines.own.require(message.required)
@@ -416,12 +418,14 @@ class Replica:
 
     def _count_writes(self) -> None:
         """Send the responses of completed writes, then report the writes to the core."""
-        for id in self._environment.disk.completed():
+        for place, id in enumerate(self._environment.disk.completed()):
             write = self._waiting.popleft()
             assert write.id == id, f"write {id} completed before {write.id}"
             if write.term == self.raft.term:  # Responses of an older term are dropped.
                 self._send(write.responses)
             self.raft.written(id, self._environment.clock.now_ms())
+            if place == 0 and write.touches_disk:  # The later ones may have shared its sync.
+                self.placement.written()
 
     def guard_reported(self, report: dict[str, Any]) -> dict[str, Any] | None:
         """Handle a report of the guard: publish, log and return the `hook` event that it describes, if any."""

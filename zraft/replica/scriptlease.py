@@ -37,7 +37,7 @@ class LeaseHolder:
         scheduler: HookScheduler,
         *,
         clock: Clock,
-        send: Callable[[NodeId, Notice], None],
+        send: Callable[[NodeId, Notice], object],
         guard: Guard,
         draw_secret: Callable[[int], bytes],
         log: Callable[[str, str], None],
@@ -162,6 +162,7 @@ class LeaseHolder:
             holds_lease=raft.is_established and self.holds_lease,  # Step 4: only a committed lease counts.
             paused=lease_state.paused and not (is_ousted or is_over),
             may_start=may_start,
+            is_leader_unproven=raft.is_leader_unproven,
         )
 
     @property

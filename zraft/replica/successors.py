@@ -22,7 +22,7 @@ def why_not_leader(target: NodeId, leader: Leader) -> str:
         return f"{target} is not a voter; the voters are {', '.join(members.current.voters)}"
     if not members.counts(target):
         return f"{target} has lost its data, or is not registered yet"
-    if not can_take_over(transfer.standing_of(target)) or not transfer.is_as_good(target):
+    if not can_take_over(transfer.standing_of(target).on_request) or not transfer.is_as_good(target):
         return f"{target} may not lead: {_why_not_fit(target, leader)}"
     if leader.progress[target].is_busy:
         return f"{target} is still cleaning up; wait until its script has ended"

@@ -58,6 +58,8 @@ class DiskThread:
     ) -> None:
         self.failure: StorageError | None = None
         self.slowness_ms = 0.0
+        self.steady_delay_ms = 0.0
+        """Added to the time of each write; unlike `slowness_ms`, without variation."""
         self._storage, self._disk, self._durable = storage, disk, durable
         self._timeline = timeline
         self._plan = plan
@@ -91,7 +93,7 @@ class DiskThread:
         self._queue.append(write)
         if self.failure is not None:
             return
-        is_slow = self._stalled or self.slowness_ms or self._shared_delay_ms()
+        is_slow = self._stalled or self.slowness_ms or self.steady_delay_ms or self._shared_delay_ms()
         immediate = not is_slow and self._random.random() < self._plan.immediate_writes
         if not idle:
             if immediate and self._random.random() < CATCH_UP_SHARE:
@@ -203,7 +205,8 @@ class DiskThread:
 
     @property
     def _delay_ms(self) -> float:
-        return self._random.expovariate(1 / (self._plan.sync_ms + self.slowness_ms)) + self._shared_delay_ms()
+        drawn_ms = self._random.expovariate(1 / (self._plan.sync_ms + self.slowness_ms))
+        return drawn_ms + self.steady_delay_ms + self._shared_delay_ms()
 
     def _begin(self) -> None:
         """Take the queued writes, up to the next job."""

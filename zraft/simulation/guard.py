@@ -224,7 +224,9 @@ class SimulatedGuard:
             lasting = bool(order["office"] and order["office"]["lasting"])
             self._scripts.started(self, self._node, int(order["env"]["ZRAFT_FENCING_TOKEN"]), lasting=lasting)
         self._report({"kind": "started", "seq": order["seq"], "pid": 1})
-        runs_ms = self._random.expovariate(1 / RUN_MS) * (20 if order["event"] == "leader" else 1)
+        runs_ms = self._random.expovariate(1 / RUN_MS) * (
+            20 if order["event"] == "leader" and "leader" not in self._broken else 1
+        )
         limit_ms = order["timeout_ms"] or runs_ms
         if limit_ms < runs_ms and self._fails(order):
             self._after(limit_ms, lambda: self._end(order, "timeout", order["grace_ms"]))
@@ -237,7 +239,8 @@ class SimulatedGuard:
     def _exit(self, order: RunOrder) -> object:
         """Let a script exit by itself. For a service that is a failure, so it ends with the other faults."""
         is_service = order["event"] == "leader" and self._context.plan.leader_mode == Mode.SERVICE
-        if self._queue.active is not order or self._ending or (is_service and self._context.healed):
+        goes_on = is_service and self._context.healed and "leader" not in self._broken
+        if self._queue.active is not order or self._ending or goes_on:
             return STALE
         return self._ended(order, "exit", int(self._fails(order)))
 

@@ -1,4 +1,4 @@
-"""The liveness phase: all faults have ended, and the cluster must make progress in time (L1 to L4, L7).
+"""The liveness phase: all faults have ended, and the cluster must make progress in time (L1 to L4, L7, L9).
 
 If all disks are slow or all nodes are starved, the cluster must first make progress in spite of that (L8).
 
@@ -7,6 +7,7 @@ If all disks are slow or all nodes are starved, the cluster must first make prog
 2. All nodes recover. There must be a leader, every request must end, and all members must become equal (L1, L4).
 3. In some runs the leader's disk stalls. Another node must take over (L3).
 4. The leader script must run on a fit node, in some runs also after a minority is cut off (L7).
+5. In some runs a steady fault follows, under which the scripts must come to rest (L9, `rest`).
 """
 
 from collections.abc import Callable, Sequence
@@ -16,6 +17,7 @@ from typing import Protocol
 from zraft.hooks.guard.scriptlease import RETRY_DOUBLINGS_MAX, retry_delay_ms
 from zraft.hooks.lifecycle import RETRY_DELAY_UPPER_MS
 from zraft.hooks.programs import Mode
+from zraft.raft.diskstall import HANG_LIMITS
 from zraft.raft.leader import Leader
 from zraft.raft.state import RELUCTANCE_TIMEOUTS, ROUND_DOUBLINGS_MAX
 from zraft.raft.types import EntryKind, Membership, NodeId, decode_membership
@@ -25,6 +27,7 @@ from zraft.simulation.invariants import state_of
 from zraft.simulation.network import Pair, between
 from zraft.simulation.node import Process
 from zraft.simulation.plan import SERVICE_FAULTS
+from zraft.simulation.rest import Rest
 from zraft.simulation.scriptchecker import drained_by
 from zraft.simulation.timeline import STALE, chance
 from zraft.simulation.violation import Violation
@@ -91,6 +94,11 @@ class Liveness:
         self.check_service(self._context.ids)
         if chance(self._random, 0.3):
             self._check_service_of_majority()
+        if chance(self._random, 0.25):
+            self.check_service(self._context.ids)
+            fit = self._fit_voters(self._context.ids)
+            if fit[1:] and not any(self._context.broken.values()):
+                self._random.choice(Rest(self._simulation, fit).checks())()
 
     def check_slow_cluster(self) -> None:
         """Check for progress under the lasting faults, before and after a kill of the leader; then end those faults."""
@@ -304,7 +312,9 @@ class Liveness:
         end_stall = leader.disk_thread.stall()
         leader.call_soon(partial(_propose, leader))
         plan = context.plan
-        within = plan.disk_stall_ms / (1 - plan.clock_drift) + STALL_TIMEOUTS * self._timeout_ms
+        # Without a successor that is as fit, the leader stays until its disk hangs.
+        limits = HANG_LIMITS if self._has_unfit or self._scripts_fail else 1
+        within = limits * plan.disk_stall_ms / (1 - plan.clock_drift) + STALL_TIMEOUTS * self._timeout_ms
         if not self._simulation.run_until(lambda: self._is_writable(others), within):
             raise Violation("L3", f"{leader.id} still leads {within:.0f} ms after its disk has stalled")
         end_stall()

@@ -4,6 +4,7 @@ It knows the plan, the committed log and how scripts have ended. It uses neither
 that it does not share their mistakes. `invariants.LeaderScripts` compares the scripts of different processes.
 """
 
+from collections import Counter
 from collections.abc import Callable, Iterable
 from math import inf
 
@@ -23,6 +24,10 @@ class ScriptChecker:
         """The term of the `leader` script that runs, or has succeeded and is not undone; 0 if there is none."""
         self.has_failed_to_follow = False
         """Whether a `leader_changed` script has not succeeded, and no later one has, nor has `leader` started."""
+        self.starts: Counter[str] = Counter()
+        """How often the script of each event has started."""
+        self.on_end: Callable[[str], None] = lambda event: None
+        """Called with the event of each script that ends."""
         self._has_passed = self._leader_runs = False
         self._release_from = -inf
         """When a lease may be released; infinite while it must wait for a cleanup."""
@@ -48,6 +53,7 @@ class ScriptChecker:
             self._context.checker.checked["I33"] += 1
             if not self._context.priority_of(leader):
                 raise Violation("I33", f"the {order['event']} script of {self._node} names {leader}")
+        self.starts[order["event"]] += 1
         self._leader_runs = order["event"] == "leader"
         if self._leader_runs:
             self.serving_term, self.has_failed_to_follow = int(order["env"]["ZRAFT_TERM"]), False
@@ -57,6 +63,7 @@ class ScriptChecker:
     def ended(self, event: str, exit_code: int | None, now_ms: float) -> None:
         """Record the end of a script; `exit_code` is None if it was killed."""
         plan, self._leader_runs = self._context.plan, False
+        self.on_end(event)
         if event == "leader":
             if exit_code != 0 or plan.leader_mode == "service":
                 self.serving_term = 0

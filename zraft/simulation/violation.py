@@ -51,6 +51,7 @@ INVARIANTS: Final = {
     "L6": "after a disaster, once all nodes reach each other, one side serves, or several do and each says so",
     "L7": "after the last fault, the leader script runs on a fit node if the connected majority has one",
     "L8": "while all disks are slow or all nodes are starved, entries are committed, also after the leader is killed",
+    "L9": "under a steady fault of one node's disk or scripts, scripts stop starting if another node can serve",
     "C1": "clients were told the results that the committed log gives, in the order of their requests",
     "C2": "the operations on each key are linearizable",
     "C3": "each acknowledged append is in its list once, and no failed one is",

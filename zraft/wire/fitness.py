@@ -17,6 +17,8 @@ A check that has not passed since the node's start counts as failing. Failed rol
 has the leader script. ``UNCLEAN`` is above ``UNFIT`` because some follower scripts fail whenever there is nothing to
 stop, as ``pkill`` does. Such a standby must still take over from a leader whose check fails.
 
+A node with a leader script goes before one without, if its rank is above ``BARRED``.
+
 The core sees none of these reasons, only the `Standing` that `standing_of` makes of them.
 """
 
@@ -27,7 +29,7 @@ from zraft.raft.types import NodeId, Report
 
 RELUCTANT = "unable to run its scripts"
 """Why a leader that declines transfers leadership. Event files keep this text as a code."""
-DIFFERS = "its state differs"
+DIFFERS, BY_COMMAND = "its state differs", "transferred by command"
 
 
 class Condition(msgspec.Struct, frozen=True, omit_defaults=True, gc=False):
@@ -60,6 +62,13 @@ class Condition(msgspec.Struct, frozen=True, omit_defaults=True, gc=False):
     """Whether the node has started the leader script, and not given it up."""
     has_script: bool = False
     """Whether the node has a leader script other than the bundled one."""
+    probation: str = ""
+    """What has lost the node the leader script, and not recovered: ``script``, ``check`` or ``disk``; else empty.
+
+    Such a node gets no failback. It also reports `is_pending`, for a leader of version 0.13.
+    """
+    is_backing_off: bool = False
+    """Whether the node declines only for the pause after a failed leader script, which a transfer to it ends."""
 
 
 def rank_of(node: Condition) -> Rank:
@@ -82,8 +91,12 @@ def rank_word(rank: Rank) -> str:
 
 def standing_of(node: Condition) -> Standing:
     """Return what the core needs of a condition. The drain is left out: the leader's log has the newer drains."""
+    node = msgspec.structs.replace(node, is_drained=False)
     return Standing(
-        rank=rank_of(msgspec.structs.replace(node, is_drained=False)),
+        rank=rank_of(node),
+        rank_on_request=rank_of(msgspec.structs.replace(node, declines=False)) if node.is_backing_off else None,
+        is_on_probation=bool(node.probation),
+        wants_writes=node.probation == "disk",
         priority=node.priority,
         declines=node.declines,
         is_equipped=node.has_script,
@@ -121,7 +134,7 @@ def with_condition(
         standing=standing_of(own),
         report=msgspec.to_builtins(own),
         judge=_judge,
-        why=why if own.priority or own.declines else "",
+        why=(why or "it has no leader script") if own.priority or own.declines else "",
         excluded=drained,
     )
 
@@ -134,6 +147,15 @@ def fault_of(node: Condition) -> str:
         scripts = {"follower": node.follower_failure, "leader_changed": node.leader_changed_failure}
         faults += [f"its {event} script has failed ({how})" for event, how in scripts.items() if how]
     return ", and ".join(faults)
+
+
+def why_no_failback(node: Condition) -> str:
+    """Return what a failback to a node on probation waits for, as text; empty if the node is on none."""
+    return {
+        "script": "its leader script has failed, and no health check has recovered since",
+        "check": "its health check has failed under the leader script, and not recovered by itself",
+        "disk": "its disk has stalled, and has not been fast since",
+    }.get(node.probation, "")
 
 
 def why_not_fit(node: Condition) -> str:

@@ -83,9 +83,10 @@ def transfer(config: Config, target: NodeId, within_s: float) -> Leader:
         raise Unavailable(
             "leadership cannot be transferred: there is no leader; is a majority of the nodes up? zraft status"
         )
-    if before.node == target:
-        return before
     request = functools.partial(TransferRequest, target=target)
+    if before.node == target:  # The leader refuses, but runs a failed leader script again at once.
+        ask_nodes(config, request, nodes=[target], timeout_s=max(0.0, until - monotonic()))
+        return before
     while True:
         reply = ask_nodes(config, request, nodes=[before.node], timeout_s=max(0.0, until - monotonic()))[before.node]
         if reply is None or (reply.outcome, reply.leader) != (Outcome.REFUSED, before.node) or monotonic() >= until:

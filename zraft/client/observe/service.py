@@ -8,8 +8,11 @@ import msgspec
 from zraft.client.observe.votercount import VoterCount
 from zraft.raft.policy import Rank
 from zraft.raft.types import NodeId
-from zraft.wire.fitness import Condition, fault_of, rank_of, why_not_fit
+from zraft.wire.fitness import Condition, fault_of, rank_of, why_no_failback, why_not_fit
 from zraft.wire.requests import Status
+
+START_WITHIN_S = 3
+"""How long a new leader may take to start its script before the verdict is no longer OK."""
 
 
 class ServiceFailure(NamedTuple):
@@ -38,6 +41,22 @@ def priorities_differ(conditions: Mapping[NodeId, Condition]) -> bool:
 def is_service_down(node: Condition) -> bool:
     """Return whether a node has the leader script, and its health check fails after the start period."""
     return node.is_holder and bool(node.check_failure) and not node.is_starting
+
+
+def runs_nowhere(leader: Status) -> bool:
+    """Return whether a leader with a script of the user has led for some seconds, and not started that script."""
+    has_started = leader.script is not None and leader.script.term >= leader.term
+    return bool(leader.has_script) and not has_started and leader.role_s >= START_WITHIN_S
+
+
+def held_back(nodes: VoterCount, leader: Status) -> str:
+    """Return which preferred node gets no failback, since it is on probation; empty if there is none."""
+    voters = conditions_of(nodes.known[name] for name in nodes.answering)
+    own = voters.get(leader.node)
+    for name, each in voters.items() if leader.fails_back else ():
+        if own is not None and each.priority > own.priority and not each.is_drained and (why := why_no_failback(each)):
+            return f"{name} gets no failback: {why}; after a repair: zraft leader --transfer {name}"
+    return ""
 
 
 def service_failure(nodes: VoterCount, leader: Status) -> ServiceFailure | None:
@@ -121,7 +140,9 @@ def failback_warning(statuses: Mapping[NodeId, Status | None], leader: NodeId) -
     status, conditions = statuses.get(leader), conditions_of(statuses.values())
     if status is None or leader not in conditions or not status.fails_back:
         return ""
-    able = [name for name, each in conditions.items() if name in status.voters and not each.is_drained]
+    able = [
+        name for name, each in conditions.items() if name in status.voters and not (each.is_drained or each.probation)
+    ]
     best = max(able, key=lambda name: conditions[name].priority, default=leader)
     if conditions[best].priority <= conditions[leader].priority:
         return ""

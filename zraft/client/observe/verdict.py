@@ -11,7 +11,7 @@ from enum import StrEnum
 from typing import NamedTuple
 
 from zraft.client.observe.causes import about_links, about_slow_nodes, connected_spare, witnesses
-from zraft.client.observe.service import service_failure, unfit_nodes
+from zraft.client.observe.service import held_back, runs_nowhere, service_failure, unfit_nodes
 from zraft.client.observe.votercount import ARRIVING, CUT_OFF, VoterCount, voter_count
 from zraft.client.transport.sides import split_brain
 from zraft.client.transport.status import differences, elected, is_removed
@@ -37,7 +37,7 @@ class Level(StrEnum):
     """The cluster serves, but needs attention.
 
     A voter is not up, not healthy or unfit, nodes differ, addresses conflict, scripts are paused, a node stays out, two
-    clusters share an id, a link is broken, or only other nodes than the leader have a leader script.
+    clusters share an id, a link is broken, or the leader script runs nowhere.
     """
     FAILING = "FAILING"
     """The cluster serves, but the user's service does not: see `service_failure`, or the leader script fails."""
@@ -139,9 +139,11 @@ def _serving(nodes: VoterCount, processes: Processes, leader: Status, who: str) 
         lacks = f"the leader script of {' '.join(others)} runs nowhere, since {leader.node} has none"
         return Verdict(Level.DEGRADED, text, f"{lacks}: see zraft help leader-scripts")
     waits = leader.office.waits_for if leader.office is not None else ""
+    if runs_nowhere(leader):
+        return Verdict(Level.DEGRADED, text, f"the leader script runs nowhere: it waits for {waits or 'its start'}")
     about = f"the leader script waits for {waits}" if waits else _about_learners(nodes) or _script(leader)
     drained = f"{_are([*leader.drained])} drained: zraft member undrain {leader.drained[0]}" if leader.drained else ""
-    return Verdict(Level.OK, text, _joined(_failed_before(nodes, leader) or about, drained))
+    return Verdict(Level.OK, text, _joined(_failed_before(nodes, leader) or about, drained, held_back(nodes, leader)))
 
 
 def _with_unseen_nodes(nodes: VoterCount, processes: Processes) -> Verdict | None:

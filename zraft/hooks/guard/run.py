@@ -3,7 +3,7 @@
 The script leads its own session and process group. The keeper is a subreaper: all processes that the script leaves
 behind, in any group or session, stay descendants of the keeper. So the run has ended when the keeper has no children,
 and the processes to kill are its descendants. If the script has exited but descendants are left, the run continues,
-with the same time limits.
+with the same time limits. A service that has failed is the exception: its descendants are ended at once.
 
 Where the keeper cannot be a subreaper, the process group stands for the descendants. A process that has left the group
 cannot be ended. The keeper reports that one is left if it still holds the tether, a pipe that the script has inherited.
@@ -58,6 +58,7 @@ class Run:
         self._late_ms = 0
         """How long after the deadline the keeper has ended the script by itself."""
         self._grace_ms: int = order["grace_ms"]
+        self._is_service: bool = order.get("is_service", False)
         self._writer = writer
         self._poll = poll
         spawned = spawn(order)
@@ -158,6 +159,8 @@ class Run:
         self._status = status
         self._exited_ms = boot_ms()
         self._left_at = self._exited_ms + LEFT_AFTER_MS
+        if self._is_service and status and self.reason is None:
+            self.end("exit", self._grace_ms)
 
     def finish(self) -> None:
         """Report the end of the run. No process of the script is left."""

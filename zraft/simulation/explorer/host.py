@@ -31,7 +31,7 @@ class Oracle:
     """What one process knows of Raft; implements `Consensus` and `AppliedLog`. The search sets its attributes."""
 
     gone = EndedLeader(0, b"")
-    is_removed = False
+    is_removed = is_leader_unproven = False
     commit_index = 0
 
     def __init__(self, node: NodeId) -> None:

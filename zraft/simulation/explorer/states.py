@@ -13,6 +13,7 @@ import msgspec
 
 from zraft.hooks.healthcheck import CheckContext
 from zraft.hooks.lastrun import LastRun
+from zraft.hooks.probation import Probation
 from zraft.hooks.programs import HookSettings, RunContext
 from zraft.raft.state import Settings
 from zraft.raft.types import Term
@@ -22,8 +23,8 @@ from zraft.wire.scriptlease import LeaseState, Notice
 Event = tuple[str, *tuple[Hashable, ...]]
 """The name of a method of `Host`, and its arguments."""
 _PLAIN = frozenset({int, float, bool, str, bytes, type(None), frozenset, msgspec.UnsetType})
-_WITHOUT_EFFECT = (HookSettings, Settings, BuiltinFunctionType, RunContext, CheckContext, LastRun)
-"""What is constant, or only told to scripts and people. States that differ only there count as one."""
+_WITHOUT_EFFECT = (HookSettings, Settings, BuiltinFunctionType, RunContext, CheckContext, LastRun, Probation)
+"""What is constant, or only told to scripts, people and `Placement`. States that differ only there count as one."""
 
 
 class View(NamedTuple):

@@ -1,0 +1,50 @@
+"""The states of the leader script, as the manual draws them."""
+
+import pytest
+
+from tests.sandbox import ROOT
+from zraft.hooks.lifecycle import Cleared, Ended, Lifecycle, Observed, Outcome, State, Stop
+
+EVENTS = {
+    "follows": Observed(0),
+    "leads": Observed(0, 1),
+    "lease": Observed(0, 1, has_lease=True),
+    "unfit": Observed(5_000, 1, has_lease=True, may_start=False),
+    "later": Observed(5_000, 1, has_lease=True),
+    "follows-later": Observed(5_000),
+    "next-term": Observed(0, 2, has_lease=True),
+    "paused": Observed(0, is_paused=True),
+    "stopping": Observed(0, is_stopping=True),
+    "cleared": Cleared(),
+    "stop": Stop(),
+} | {outcome.name.lower(): Ended(0, outcome) for outcome in Outcome}
+
+
+@pytest.mark.parametrize(
+    ("events", "states"),
+    [
+        ("follows leads unfit", "STANDBY"),
+        ("lease done ignored paused", "STANDBY SERVING"),
+        ("lease follows lease", "STANDBY SERVING STANDBY"),
+        ("lease next-term", "STANDBY SERVING STANDBY SERVING"),
+        ("lease retry lease unfit", "STANDBY SERVING RETRYING"),
+        ("lease retry later", "STANDBY SERVING RETRYING SERVING"),
+        ("lease transfer follows next-term", "STANDBY SERVING FAILED BACKOFF"),
+        ("lease transfer follows follows-later", "STANDBY SERVING FAILED BACKOFF STANDBY"),
+        ("lease broken later", "STANDBY SERVING FAILED"),
+        ("lease broken cleared lease", "STANDBY SERVING FAILED SERVING"),
+        ("lease stopping next-term", "STANDBY SERVING STOPPED"),
+        ("stop lease", "STOPPED"),
+    ],
+)
+def test_transitions(events: str, states: str) -> None:
+    life, seen = Lifecycle(), []
+    for name in events.split():
+        while life.advance(EVENTS[name]):
+            seen.append(life.state.name)
+    assert seen == states.split()
+
+
+def test_manual_draws_every_state() -> None:
+    drawing = (ROOT / "zraft/docs/leader-scripts.md").read_text().partition("one of these states:")[2].split("```")[1]
+    assert all(state.name in drawing for state in State)

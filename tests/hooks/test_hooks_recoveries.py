@@ -1,0 +1,63 @@
+"""Which recoveries of the health check a script may explain, and what `leader_changed` makes of them."""
+
+import pytest
+
+from tests.hooks.test_hooks_scheduler import BOTH, following, scheduler
+from zraft.hooks.healthcheck import CheckContext, CheckSettings, CheckState, Recovery
+from zraft.hooks.programs import Program
+
+SETTINGS = CheckSettings(("/check",), "n1", "c", {}, "/", 1, 1, rise=2, fall=3, is_required=True)
+
+
+def run(check: CheckState, context: CheckContext, *, passes: bool, line: str = "") -> None:
+    check.observe(context, check.deadline)
+    seq = check.tick(check.deadline)["seq"]
+    check.reported({"kind": "output", "seq": seq, "line": line})
+    check.reported({"kind": "ended", "seq": seq, "exit_code": int(not passes), "reason": "exit"})
+
+
+@pytest.mark.parametrize(
+    ("history", "kind"),
+    [
+        ("script + - +", Recovery.BY_ITSELF),
+        ("+ lead - follow - +", Recovery.BY_ITSELF),
+        ("+ script - +", Recovery.AFTER_SCRIPT),
+        ("+ lead - follow script - - + +", Recovery.AFTER_SCRIPT),
+        ("+ lead - +", Recovery.AFTER_SCRIPT),
+        ("+ lead + - follow +", Recovery.OTHER_QUESTION),
+        ("+ - script +", Recovery.OTHER_QUESTION),
+    ],
+)
+def test_kind_of_a_recovery(history: str, kind: Recovery) -> None:
+    check, context = CheckState(SETTINGS), CheckContext()
+    for step in history.split():
+        if step in "+-":
+            run(check, context, passes=step == "+")
+        else:
+            changes = {"role_run": 1} if step == "script" else {"leader_run": int(step == "lead")}
+            context = context._replace(**changes)
+    assert check.result.recovery is kind
+
+
+def test_last_line_is_kept_while_the_check_fails() -> None:
+    check, lines = CheckState(SETTINGS), []
+    for passes, line in ((False, "no primary"), (True, "fine"), (True, "fine")):
+        run(check, CheckContext(), passes=passes, line=line)
+        lines.append(check.result.output)
+    assert lines == ["no primary", "no primary", ""]
+
+
+def test_leader_changed_is_repeated_after_a_restart_but_not_for_its_own_effect() -> None:
+    """In patroni#3686 a standby stayed without its primary; here each run breaks replication for two checks."""
+    hooks, check = scheduler(BOTH | {"leader_changed": Program(("/repoint",))}), CheckState(SETTINGS)
+    hooks.ended(hooks.see(following(1))[0]["seq"])
+    repointed, broken_for = [], 0
+    for second in range(40):
+        broken_for = 1 if second == 20 else broken_for
+        run(check, hooks.check_context, passes=not broken_for)
+        broken_for = max(0, broken_for - 1)
+        hooks.check_changed(check.result)
+        for order in hooks.see(following(1, "n2")):
+            hooks.ended(order["seq"])
+            repointed, broken_for = [*repointed, second], 2
+    assert repointed == [0, 21]

@@ -1,0 +1,22 @@
+"""Finds scripts that have exited with 0 while processes of theirs live on. The guard will end these. No I/O."""
+
+from collections.abc import Mapping
+from typing import Any
+
+
+class Leftovers:
+    """Tracks the run whose script has exited before its processes. Only one script runs at a time."""
+
+    warning = ""
+    """For ``zraft status``; empty if no processes are left."""
+
+    def reported(self, event: str, report: Mapping[str, Any], *, has_timeout: bool) -> None:
+        """Handle a report of the guard about a run of the script of `event`."""
+        if report["kind"] == "exited" and report["exit_code"] == 0 and report["left"]:
+            when = "at the script's timeout" if has_timeout else "when this node stops leading"
+            self.warning = (
+                f"the {event} script has exited, but left process {', '.join(map(str, report['left']))}, which zraft"
+                f" ends {when}; run a daemon in the foreground, or start it through the service manager"
+            )
+        elif report["kind"] == "ended":
+            self.warning = ""

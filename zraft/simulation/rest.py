@@ -1,0 +1,87 @@
+"""The rest phase: under one steady fault, scripts must stop starting if another node can serve (L9)."""
+
+from collections.abc import Callable
+from functools import partial
+
+from zraft.hooks.guard.reports import CHECK
+from zraft.raft.types import EntryKind
+from zraft.simulation.cluster import Simulation
+from zraft.simulation.node import Process
+from zraft.simulation.violation import Violation
+
+WATCHED_TIMEOUTS, WATCHED_MS = 30, 10_000
+"""A steady fault lasts for the sum of these."""
+STARTS_MAX = 2
+"""How often a script may start on the faulty node meanwhile: once to show the fault, and once on doubtful evidence."""
+WRITE_EVERY_TIMEOUTS = 3
+
+
+class Rest:
+    """Causes a steady fault. `fit` are two or more voters that could serve, and one of them does."""
+
+    def __init__(self, simulation: Simulation, fit: list[Process]) -> None:
+        self._simulation, self._context, self._fit = simulation, simulation.context, fit
+        self._preferred = max(fit, key=lambda each: (self._context.priority_of(each.id), each.scripts.serving_term))
+
+    def checks(self) -> list[Callable[[], None]]:
+        """Return the checks that the plan allows."""
+        plan = self._context.plan
+        repeats = plan.has_check and plan.is_check_required and "role_script_fails" in plan.faults
+        return [self.check_failing_script, self.check_slow_disk, *[self.check_role_script] * repeats]
+
+    def check_failing_script(self) -> None:
+        """Let the `leader` script always fail on the preferred node."""
+        victim = self._preferred
+        self._context.broken[victim.id].add("leader")
+        for leader in self._simulation.leaders():
+            leader.call_soon(partial(_transfer, leader, None if leader is victim else victim.id))
+        # Until then the faulty node may rightly try again: the others may be in the backoff of an earlier failure.
+        if self._simulation.run_until(lambda: self._other_serves(victim), self._watched_ms):
+            self._watch(victim, "leader", "its leader script always fails")
+
+    def check_slow_disk(self) -> None:
+        """Let the disk of the preferred node stay slower than a leader's may be."""
+        self._preferred.disk_thread.steady_delay_ms = 1.2 * self._context.plan.disk_stall_ms
+        self._watch(self._preferred, "leader", "its disk stays slow")
+
+    def check_role_script(self) -> None:
+        """Let each run of `leader_changed` on a standby make its check fail for a while."""
+        victim = next(each for each in self._fit if not each.scripts.serving_term)
+        plan, broken = self._context.plan, self._context.broken[victim.id]
+
+        def fail_for_a_while(event: str) -> None:
+            if event == "leader_changed":
+                broken.add(CHECK)
+                self._context.timeline.after(
+                    3 * plan.check_timeouts * plan.election_upper_ms, lambda: broken.discard(CHECK)
+                )
+
+        victim.scripts.on_end = fail_for_a_while
+        fail_for_a_while("leader_changed")  # As if the standby's database had restarted.
+        self._watch(victim, "leader_changed", "that script makes its check fail for a while")
+
+    @property
+    def _watched_ms(self) -> float:
+        return WATCHED_TIMEOUTS * self._context.plan.election_upper_ms + WATCHED_MS
+
+    def _other_serves(self, victim: Process) -> bool:
+        return any(each.scripts.serving_term for each in self._fit if each is not victim)
+
+    def _watch(self, victim: Process, event: str, fault: str) -> None:
+        context, before = self._context, victim.scripts.starts[event]
+        until = context.now + self._watched_ms
+        while context.now < until:
+            for leader in self._simulation.leaders():
+                leader.call_soon(partial(_write, leader))
+            self._simulation.run_for(WRITE_EVERY_TIMEOUTS * context.plan.election_upper_ms)
+        context.checker.checked["L9"] += 1
+        if (starts := victim.scripts.starts[event] - before) > STARTS_MAX:
+            raise Violation("L9", f"{victim.id} starts its {event} script {starts} times, while {fault}")
+
+
+def _transfer(leader: Process, target: str | None) -> None:
+    leader.raft.transfer(target, leader.clock.now_ms())
+
+
+def _write(leader: Process) -> None:
+    leader.raft.propose(EntryKind.TICK, b"", leader.clock.now_ms())
