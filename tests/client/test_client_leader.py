@@ -219,10 +219,11 @@ def test_find_leader_without_any_node_is_unavailable(watched):
         asking.find_leader(watched, 0)
 
 
-def test_transfer_to_the_leader_does_nothing(watched, start):
+def test_transfer_to_the_leader_tells_it_and_waits_for_no_election(watched, start):
+    """The leader then ends the pause of a failed script."""
     nodes = {name: start(name) for name in ("n1", "n2", "n3")}
     assert asking.transfer(watched, "n1", 1.0).node == "n1"
-    assert not any(type(request).__name__ == "TransferRequest" for request in nodes["n1"].asked)
+    assert any(type(request).__name__ == "TransferRequest" for request in nodes["n1"].asked)
 
 
 def test_transfer_that_does_not_happen_raises(watched, start):

@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.hooks.test_hooks_scheduler import BOTH, following, scheduler
+from tests.hooks.scheduler_rig import BOTH, following, scheduler
 from zraft.hooks.healthcheck import CheckContext, CheckSettings, CheckState, Recovery
 from zraft.hooks.programs import Program
 

@@ -4,69 +4,15 @@ from typing import Any
 
 import pytest
 
+from tests.hooks.scheduler_rig import BASE_ENV, BOTH, Hooks, following, scheduler
 from zraft import config
 from zraft.hooks.handover import free_from
 from zraft.hooks.healthcheck import CheckResult
 from zraft.hooks.lifecycle import RETRY_DELAY_LOWER_MS, RETRY_DELAY_UPPER_MS
-from zraft.hooks.programs import REASONS, VARIABLES, HookSettings, Mode, OnFailure, Program
-from zraft.hooks.scheduler import HookScheduler, NodeRole
+from zraft.hooks.programs import REASONS, VARIABLES, Mode, OnFailure, Program
+from zraft.hooks.scheduler import NodeRole
 from zraft.raft.types import Role
 from zraft.wire.scriptlease import HeldLease, ScriptLease
-
-BOTH = {"leader": Program(("/hooks/lead",)), "follower": Program(("/hooks/follow", "-v"), 60_000)}
-BASE_ENV = {
-    "PATH": "/bin",
-    "HOME": "/root",
-    "USER": "u",
-    "LOGNAME": "u",
-    "LANG": "C.UTF-8",
-    "LC_TIME": "de_DE",
-    "TZ": "UTC",
-    "TMPDIR": "/tmp",
-    "SECRET": "x",
-    "LD_PRELOAD": "/evil.so",
-    "ZRAFT_TERM": "99",
-    "ZRAFT_HOOKS_LEADER": "/hooks/lead",
-}
-
-
-class Hooks(HookScheduler):
-    """A scheduler at a time of the test's choosing."""
-
-    now_ms = 0.0
-
-    def see(self, standing: NodeRole) -> list[dict[str, Any]]:
-        """Observe, now."""
-        return self.observe(standing, self.now_ms)
-
-    def hear(self, **report: Any) -> dict[str, Any] | None:
-        """Take a report, now."""
-        return self.reported(report, self.now_ms)
-
-    def ended(self, seq: int, exit_code: int | None = 0, reason: str = "exit") -> None:
-        """Hear that a run has ended."""
-        signal = 15 if exit_code is None else None
-        assert self.hear(
-            kind="ended", seq=seq, exit_code=exit_code, signal=signal, duration_ms=1, reason=reason, late_ms=0
-        )
-
-
-def scheduler(programs: dict[str, Program] = BOTH, **changed: Any) -> Hooks:
-    settings = {
-        "node": "n1",
-        "cluster": "demo",
-        "programs": programs,
-        "grace_ms": 5_000,
-        "base_env": BASE_ENV,
-        "config_path": "/etc/zraft.yaml",
-        "endpoints": {"n1": "tcp://h1:1", "n2": "tcp://h2:1"},
-        "cwd": "/srv",
-    }
-    return Hooks(HookSettings(**(settings | changed)))
-
-
-def following(term: int, leader: str | None = None, reason: str = "higher_term") -> NodeRole:
-    return NodeRole(Role.FOLLOWER, term, leader, False, 7, reason)
 
 
 def campaigning(term: int) -> NodeRole:

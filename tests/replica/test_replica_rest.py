@@ -2,8 +2,8 @@
 
 import pytest
 
-from tests.replica.test_replica_service import FAILS, Service, pair
 from tests.replica.virtual_leases import runs
+from tests.replica.virtual_service import FAILS, Service, pair
 from zraft.client.observe.verdict import Level
 from zraft.hooks.healthcheck import Recovery
 from zraft.hooks.probation import Probation
@@ -170,6 +170,7 @@ def test_preferred_node_gets_the_script_back_only_when_its_disk_is_fast_again():
     service.says(Level.OK, "n1 gets no failback: its disk has stalled")
     service["n1"].disk.sync_ms = 1
     assert service.served_by("n1") > 2_000
+    service.run(70_000)  # The sessions expire.
     last = service["n1"].replica.raft.log.last_index
     service.run(20_000)
     assert service["n1"].replica.raft.log.last_index == last

@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.simulation.test_simulation_service import holders, serving
+from tests.simulation.serving_cluster import holders, serving
 from zraft.simulation.rest import Rest
 
 

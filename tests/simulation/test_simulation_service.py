@@ -1,36 +1,20 @@
 """The leader script goes to fit nodes, and each checker of that finds a fault that is made on purpose."""
 
 from collections.abc import Callable
-from typing import Any
 
 import msgspec
 import pytest
 
-from tests.simulation.established_cluster import established
+from tests.simulation.serving_cluster import WITH_SERVICE, holders, serving
 from zraft.hooks.guard.scriptlease import GuardLeases
 from zraft.raft.types import EntryKind
 from zraft.simulation.cluster import Simulation
 from zraft.simulation.faults import Nemesis
 from zraft.simulation.liveness import Liveness
 from zraft.simulation.node import Process
-from zraft.simulation.plan import LONG_GRACE_MS, SERVICE_FAULTS
+from zraft.simulation.plan import LONG_GRACE_MS
 from zraft.simulation.violation import Violation
 from zraft.wire.scriptlease import Drain, entry_data
-
-WITH_SERVICE = dict.fromkeys(SERVICE_FAULTS, 1e12)
-"""Nodes get a check and a `leader_changed` script."""
-
-
-def serving(**changes: Any) -> tuple[Simulation, Process, Process]:
-    """Return a cluster of three, the process that has the leader script, and a standby."""
-    cluster, _, _ = established(3, **({"faults": WITH_SERVICE, "leader_mode": "oneshot"} | changes))
-    assert cluster.run_until(lambda: holders(cluster), 10_000)
-    *_, standby, holder = sorted(cluster.running(), key=lambda each: each.scripts.serving_term)
-    return cluster, holder, standby
-
-
-def holders(cluster: Simulation) -> list[str]:
-    return [each.id for each in cluster.running() if each.scripts.serving_term]
 
 
 def transfer(cluster: Simulation, holder: Process, standby: Process) -> None:
@@ -131,8 +115,8 @@ def test_start_before_required_check_is_found() -> None:
 @pytest.mark.parametrize("mode", ["oneshot", None])
 def test_release_before_cleanup_is_found(mode: str | None, mistake: Callable[[GuardLeases], None]) -> None:
     cluster, holder, _ = serving(leader_mode=mode, grace_ms=LONG_GRACE_MS)
-    assert cluster.run_until(lambda: holder.guard._running is None, 60_000)
+    assert cluster.run_until(lambda: holder.guard._queue.active is None, 60_000)
     cluster.context.broken[holder.id].add("follower")
     holder.node.kill()
     with pytest.raises(Violation, match="I34"):
-        cluster.run_until(lambda: mistake(holder.guard._leases), 5_000)
+        cluster.run_until(lambda: mistake(holder.guard._queue.leases), 5_000)

@@ -85,7 +85,6 @@ class HookScheduler:
     """See `Condition.check_failed_term`."""
     _role_retry_at = math.inf
     """When the next retry of a `follower` or `leader_changed` script is due, if only time holds it back."""
-
     _serving_since = 0.0
     """When the `leader` script was last ordered."""
     _served_term: Term = 0
