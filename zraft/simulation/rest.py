@@ -11,8 +11,8 @@ from zraft.simulation.violation import Violation
 
 WATCHED_TIMEOUTS, WATCHED_MS = 30, 10_000
 """A steady fault lasts for the sum of these."""
-STARTS_MAX = 2
-"""How often a script may start on the faulty node meanwhile: once to show the fault, and once on doubtful evidence."""
+STARTS_MAX = 3
+"""How often a script may start meanwhile: to move away, for one try of the faulty node, and after it."""
 WRITE_EVERY_TIMEOUTS = 3
 
 
@@ -68,15 +68,20 @@ class Rest:
         return any(each.scripts.serving_term for each in self._fit if each is not victim)
 
     def _watch(self, victim: Process, event: str, fault: str) -> None:
-        context, before = self._context, victim.scripts.starts[event]
+        context, watched = self._context, self._fit if event == "leader" else [victim]
+        before = _starts(watched, event)
         until = context.now + self._watched_ms
         while context.now < until:
             for leader in self._simulation.leaders():
                 leader.call_soon(partial(_write, leader))
             self._simulation.run_for(WRITE_EVERY_TIMEOUTS * context.plan.election_upper_ms)
         context.checker.checked["L9"] += 1
-        if (starts := victim.scripts.starts[event] - before) > STARTS_MAX:
-            raise Violation("L9", f"{victim.id} starts its {event} script {starts} times, while {fault}")
+        if (starts := _starts(watched, event) - before) > STARTS_MAX:
+            raise Violation("L9", f"the {event} script starts {starts} times; on {victim.id}, {fault}")
+
+
+def _starts(processes: list[Process], event: str) -> int:
+    return sum(each.scripts.starts[event] for each in processes)
 
 
 def _transfer(leader: Process, target: str | None) -> None:
