@@ -201,9 +201,9 @@ def test_a_client_no_longer_tries_a_member_that_has_left(name):
     name.has(1)
     with Client(timeout_s=0.2) as client:
         with name.greeter(1, "a"):
-            eventually("the first member", lambda: "a refused" in complaint(client), 15)
+            eventually("the first member", lambda: "a: refused" in complaint(client), 15)
         with name.greeter(1, "b", leader="b"):
-            eventually("only the second", lambda: "(b refused)" in complaint(client), 15)
+            eventually("only the second", lambda: "(b: refused)" in complaint(client), 15)
 
 
 def complaint(client):

@@ -237,13 +237,13 @@ def test_init_explains_a_mistake_and_writes_nothing(place: Sandbox, words: str, 
     assert not (place.path / ".zraft").exists()
 
 
-def test_leader_script_that_a_host_lacks_is_missed_aloud(here: Host, place: Sandbox):
+def test_host_without_the_leader_script_gives_leadership_back(here: Host, place: Sandbox):
     script = write_script(place.path / "job", "exec sleep 600")
     invitation = here.zraft("init", "--name", "prod", "--dir", "a", "--id", "a", *listen(), "--leader-script", "job")
     (token,) = re.findall(rf"zraft join (\w+) --listen tcp://HOST:PORT --leader-script {script}\n", invitation)
     here.zraft("join", token, "--dir", "b", "--id", "b", *listen())
     a = on(here, "a")
-    a.zraft("leader", "--transfer", "b")
-    eventually("status says so", lambda: "script of a runs nowhere, since b has none" in a.zraft("status"), SOON_S)
+    a.zraft("leader", "--transfer", "b", code=None)
+    eventually("leadership returns to the script", lambda: "it has no leader script" in a.zraft("leaders"), SOON_S)
     a.zraft("snapshot", "save", "saved")
     assert "a backup has no scripts" in here.zraft("snapshot", "restore", "saved", "--dir", "restored")
