@@ -4,6 +4,7 @@ import pytest
 
 from tests.replica.virtual_leases import runs
 from tests.replica.virtual_service import FAILS, Service, pair
+from zraft.client.observe.service import failback_warning
 from zraft.client.observe.verdict import Level
 from zraft.hooks.healthcheck import Recovery
 from zraft.hooks.probation import Probation
@@ -239,6 +240,8 @@ def test_drain_moves_the_script_to_the_node_that_has_one_and_it_stays(priority):
     service.served_by("n3")
     service.run(20_000)
     assert not runs(service["n2"], "leader") and starts(service) == 2
+    assert "n2 has no leader script" in failback_warning(service.statuses(), "n2")
+    assert not failback_warning(service.statuses(), "n3")
     before = len(runs(service["n3"], "leader"))
     transfer(service, "n2")
     service.until(lambda: len(runs(service["n3"], "leader")) > before, "leadership returns to a script", 2_000)

@@ -136,15 +136,21 @@ def unfit_nodes(nodes: VoterCount, leader: Status) -> str:
 
 
 def failback_warning(statuses: Mapping[NodeId, Status | None], leader: NodeId) -> str:
-    """Return a warning if a priority will take leadership away from `leader` again; else an empty text."""
+    """Return a warning if a script or a priority will take leadership away from `leader` again; else an empty text."""
     status, conditions = statuses.get(leader), conditions_of(statuses.values())
-    if status is None or leader not in conditions or not status.fails_back:
+    if status is None or leader not in conditions:
+        return ""
+    own = conditions[leader]
+    if any(each.has_script > own.has_script and rank_of(each) > Rank.BARRED for each in conditions.values()):
+        return f"{leader} has no leader script, so leadership returns to a node that has one"
+    if not status.fails_back:
         return ""
     able = [
         name for name, each in conditions.items() if name in status.voters and not (each.is_drained or each.probation)
     ]
+    able = [name for name in able if conditions[name].has_script >= own.has_script]
     best = max(able, key=lambda name: conditions[name].priority, default=leader)
-    if conditions[best].priority <= conditions[leader].priority:
+    if conditions[best].priority <= own.priority:
         return ""
     return (
         f"{best} has a higher priority, and takes leadership back when it is fit;"
