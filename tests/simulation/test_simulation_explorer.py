@@ -1,10 +1,13 @@
 """The explorer: no order of events makes two leader scripts overlap, and a broken rule gives a shortest trace."""
 
 import pytest
+from msgspec.structs import replace
 
 from zraft.hooks.programs import Mode
 from zraft.replica.scriptlease import LeaseHolder
+from zraft.simulation.explorer.host import Host, settings_of
 from zraft.simulation.explorer.search import SHORT, Bounds, explore
+from zraft.wire.scriptlease import Pause, entry_data
 
 
 @pytest.mark.parametrize("mode", [Mode.SERVICE, Mode.ONESHOT])
@@ -19,6 +22,35 @@ def test_scripts_do_not_overlap_in_the_short_form(bounds: Bounds) -> None:
     result = explore(bounds)
     assert not result.trace, "\n".join(result.trace)
     assert result.serving == {*range(1, bounds.terms + 1)}
+
+
+@pytest.mark.parametrize("has_follower", [True, False])
+def test_no_lease_is_requested_while_the_script_of_a_pause_is_still_ending(has_follower: bool) -> None:
+    """The long form found this overlap: the next leader got the notice of the unused new lease, and started at once."""
+    settings = settings_of("a", Mode.SERVICE)
+    host = Host(settings if has_follower else replace(settings, programs={"leader": settings.programs["leader"]}))
+    raft, log = host.node.raft, []
+
+    def step(event, *arguments):
+        event(*arguments)
+        host.settle()
+        while host.script and host.script.order["event"] == "follower":
+            step(host.end_script, 0)
+
+    def commit(data):
+        log.append((raft.term, data))
+        step(host.learn, raft.term, "a", tuple(log))
+
+    step(host.learn, 1, "a", ())
+    commit(raft.proposal)
+    commit(entry_data(Pause(paused=True)))
+    step(host.learn, 2, "a", tuple(log))
+    step(host.tick)
+    step(host.tick)
+    commit(entry_data(Pause(paused=False)))
+    assert host.script.reason and raft.proposal is None
+    step(host.end_script, None)
+    assert raft.proposal is not None
 
 
 def test_leader_that_does_not_wait_gives_the_shortest_trace(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -39,8 +39,8 @@ def free_from(held: HeldLease | None, since_ms: float, shown: bool, others: Coll
     noticed that the holder was removed. `shown` says that a notice proves that nothing is left of the lease's script.
     `drift` is `clock_drift_max`.
 
-    `others` are the other members. An old lease of this node itself never causes an endless wait, because the lock of
-    its guards keeps its scripts apart.
+    `others` are the other members. An old lease of this node itself never causes an endless wait, because the node
+    knows when its script has ended, and requests no lease before.
     """
     if held is None or shown:
         return since_ms

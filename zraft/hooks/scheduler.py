@@ -204,9 +204,13 @@ class HookScheduler:
         return self._life.term if self._is_holder else 0
 
     def wants_lease(self, now: NodeRole, now_ms: float) -> bool:
-        """Return whether this node should acquire the script lease as soon as it is free."""
+        """Return whether this node should acquire the script lease as soon as it is free.
+
+        Not while its own last script is left, as after a pause: a new lease would hide it from the next leader.
+        """
+        is_left = self._is_holder or self.is_cleaning or any(run.event == "leader" for run in self._active.values())
         leads = now.role == Role.LEADER and now.established and not now.paused and not self._is_stopped
-        able = "leader" in self.settings.programs and not self.is_cleaning and not self._life.is_delayed(now_ms)
+        able = "leader" in self.settings.programs and not is_left and not self._life.is_delayed(now_ms)
         return leads and able and now.may_start and now.term > self._life.term
 
     def is_reluctant(self, now_ms: float) -> bool:

@@ -128,12 +128,12 @@ class LeaseHolder:
     def advance(self, now: float, *, may_start: bool) -> None:
         """Acquire, renew or lose the lease, and order the scripts that are due. An unfit node has no `may_start`."""
         self.deadline = inf
-        if self._scheduler.wants_lease(self._node_role(may_start=may_start), now):
-            self._request_lease(now)
         if self._leads and self._guard_has_lease:
             self._keep_lease(now)
         for order in self._scheduler.observe(self._node_role(may_start=may_start), now):
             self._send_order(order)
+        if self._scheduler.wants_lease(self._node_role(may_start=may_start), now):
+            self._request_lease(now)
         self._follow_pause()
         self._restore_deadline(now)
         self.deadline = min(self.deadline, self._scheduler.deadline)
