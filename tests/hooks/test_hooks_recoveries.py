@@ -19,7 +19,8 @@ def run(check: CheckState, context: CheckContext, *, passes: bool, line: str = "
 @pytest.mark.parametrize(
     ("history", "kind"),
     [
-        ("script + - +", Recovery.BY_ITSELF),
+        ("script wait + - +", Recovery.BY_ITSELF),
+        ("script + - wait +", Recovery.SOON_AFTER_SCRIPT),
         ("+ lead - follow - +", Recovery.BY_ITSELF),
         ("+ script - +", Recovery.AFTER_SCRIPT),
         ("+ lead - follow script - - + +", Recovery.AFTER_SCRIPT),
@@ -33,6 +34,9 @@ def test_kind_of_a_recovery(history: str, kind: Recovery) -> None:
     for step in history.split():
         if step in "+-":
             run(check, context, passes=step == "+")
+        elif step == "wait":
+            check.observe(context, check.deadline)
+            check.deadline += 31_000
         else:
             changes = {"role_run": 1} if step == "script" else {"leader_run": int(step == "lead")}
             context = context._replace(**changes)
@@ -61,3 +65,16 @@ def test_leader_changed_is_repeated_after_a_restart_but_not_for_its_own_effect()
             hooks.ended(order["seq"])
             repointed, broken_for = [*repointed, second], 2
     assert repointed == [0, 21]
+
+
+def test_leader_changed_that_acts_with_a_delay_comes_to_rest_and_says_so() -> None:
+    hooks, check = scheduler(BOTH | {"leader_changed": Program(("/repoint",))}), CheckState(SETTINGS)
+    hooks.ended(hooks.see(following(1))[0]["seq"])
+    repointed = [-100]
+    for second in range(40):
+        run(check, hooks.check_context, passes=not 3 <= second - repointed[-1] < 6)
+        hooks.check_changed(check.result)
+        for order in hooks.see(following(1, "n2")):
+            hooks.ended(order["seq"])
+            repointed.append(second)
+    assert repointed[1:] == [0, 6] and "no longer repeated" in hooks.following.warning

@@ -345,6 +345,8 @@ def test_leader_wants_lease_once_when_able_to_run() -> None:
     assert not hooks.wants_lease(established(1), 0)
     history(hooks, following(1, None, "quorum_lost"))
     hooks.ended(4)
+    assert not hooks.wants_lease(waiting(2), 0), "its leader script is left"
+    hooks.ended(2, None, "replaced")
     assert not hooks.wants_lease(waiting(1), 0), "never again in a term"
     assert hooks.wants_lease(waiting(2), 0)
 

@@ -8,7 +8,7 @@ from zraft.client.observe.service import failback_warning
 from zraft.client.observe.verdict import Level
 from zraft.hooks.healthcheck import Recovery
 from zraft.hooks.probation import Probation
-from zraft.hooks.programs import Program
+from zraft.hooks.programs import Mode, Program
 from zraft.wire.requests import OpenSession, Outcome, TransferRequest
 
 REQUIRED = {"is_required": True}
@@ -18,6 +18,10 @@ def starts(service):
     """Return how often the leader script has started, from its first start on n1."""
     terms = {id: [*map(int, service.variables(id, "leader", "TERM"))] for id in service.ids}
     return sum(term >= terms["n1"][0] for each in terms.values() for term in each)
+
+
+def runs_of(node):
+    return [order["seq"] for order in node.guard.orders if order.get("event") == "leader"]
 
 
 def fail(service, id, code=1):
@@ -100,7 +104,13 @@ def test_transfer_to_the_leader_runs_its_failed_script_at_once():
 
 
 @pytest.mark.parametrize(
-    ("recovery", "failbacks"), [(Recovery.BY_ITSELF, 3), (Recovery.AFTER_SCRIPT, 1), (Recovery.OTHER_QUESTION, 0)]
+    ("recovery", "failbacks"),
+    [
+        (Recovery.BY_ITSELF, 3),
+        (Recovery.SOON_AFTER_SCRIPT, 1),
+        (Recovery.AFTER_SCRIPT, 1),
+        (Recovery.OTHER_QUESTION, 0),
+    ],
 )
 def test_recovery_that_a_script_may_explain_counts_once(recovery, failbacks):
     service = on_probation()
@@ -247,6 +257,20 @@ def test_drain_moves_the_script_to_the_node_that_has_one_and_it_stays(priority):
     service.until(lambda: len(runs(service["n3"], "leader")) > before, "leadership returns to a script", 2_000)
 
 
+def test_only_node_with_a_script_keeps_leadership_while_that_fails():
+    service = Service(10, 1, 1)
+    service.served_by("n1")
+    service.programs = service.programs | {"leader": Program(("/example",), is_bundled=True)}
+    for id in ("n2", "n3"):
+        service[id].kill()
+        service.boot(id)
+        service.run(1_000)
+    term = service["n1"].term
+    fail(service, "n1")
+    service.until(lambda: starts(service) == 2)
+    assert service["n1"].term == term
+
+
 # -- the start, and the status -----------------------------------------------------------------------------------------
 
 
@@ -262,6 +286,16 @@ def test_leader_whose_cleanup_may_still_fail_is_not_named_to_scripts():
     assert [node.replica.raft.confirmed_leader for node in service.running] == [None] * 3
 
 
+def test_dead_service_is_failing_while_its_helpers_have_their_grace_period():
+    service = Service(1, 0, 0)
+    service.programs["leader"] = Program(("/leader",), mode=Mode.SERVICE)
+    service.served_by("n1")
+    node = service["n1"]
+    node.guard.reports.append({"kind": "exited", "seq": runs_of(node)[-1], "exit_code": None, "signal": 9, "left": [7]})
+    node.turn()
+    service.says(Level.FAILING, "killed by signal 9")
+
+
 def test_status_has_the_last_line_of_a_failed_check():
     service = pair()
     service["n2"].set_check(**FAILS, output="replication is 9 s behind")
@@ -272,8 +306,9 @@ def test_status_warns_at_once_of_processes_that_outlive_their_script():
     """As in repmgr#668."""
     service = pair()
     node = service["n1"]
-    seq = next(order["seq"] for order in node.guard.orders if order.get("event") == "leader")
-    node.guard.reports.append({"kind": "exited", "seq": seq, "exit_code": 0, "signal": None, "left": [77]})
+    node.guard.reports.append(
+        {"kind": "exited", "seq": runs_of(node)[-1], "exit_code": 0, "signal": None, "left": [77]}
+    )
     node.turn()
     (warning,) = service.status(node).warnings
     assert "the leader script has exited, but left process 77" in warning

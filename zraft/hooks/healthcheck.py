@@ -20,6 +20,8 @@ from zraft.hooks.programs import base_environment
 from zraft.raft.types import NodeId
 from zraft.text import one_line
 
+AFTEREFFECT_MS = 30_000
+"""For how long a role script may still make the check fail, as by a restart that it does not wait for."""
 FIRST_POLL_MS = 20.0
 """How often to look for the result of the first run. No heartbeat wakes the node before there is a leader."""
 
@@ -70,7 +72,9 @@ class Recovery(IntEnum):
     """The check has not failed since a script changed the node's role: it may have been asked something easier."""
     AFTER_SCRIPT = 1
     """The check has not passed between a script and this failure, so the script may have caused the failure."""
-    BY_ITSELF = 2
+    SOON_AFTER_SCRIPT = 2
+    """The check has passed in between, but failed within `AFTEREFFECT_MS`: the script may act with a delay."""
+    BY_ITSELF = 3
 
 
 class CheckResult(NamedTuple):
@@ -180,6 +184,8 @@ class CheckState:
         self._results: set[bool] = set()
         """Whether runs have passed, and whether runs have failed, since a script last changed the context."""
         self._recovery = Recovery.BY_ITSELF
+        self._aftereffect_until = self._now_ms = self._passed_at = 0.0
+        """Until when the last role script may have effects; the time now, and at the end of the last passed run."""
         self._confirmed_run = -1
         self._recoveries = 0
         self._proven_run = 0
@@ -207,9 +213,11 @@ class CheckState:
             self._start_period_until = now_ms + self._settings.start_period_ms if context.leader_run else -inf
         if (context.leader_run, context.role_run) != (self._context.leader_run, self._context.role_run):
             self._results = set()
+        if context.role_run != self._context.role_run:
+            self._aftereffect_until = now_ms + AFTEREFFECT_MS
         if now_ms >= self._start_period_until:
             self._start_period_until = -inf
-        self._context = context
+        self._context, self._now_ms = context, now_ms
 
     def tick(self, now_ms: float) -> RunOrder | None:
         """Return the order for the next run if one is due and no run is active."""
@@ -279,11 +287,17 @@ class CheckState:
     def _classify(self, *, good: bool) -> None:
         """Record the result of a run, and the kind of the recovery if it is one."""
         if good and self._confirmed_run < 0:
-            is_unprompted = True in self._results or not (self._context.role_run or self._context.leader_run)
-            kind = Recovery.BY_ITSELF if is_unprompted else Recovery.AFTER_SCRIPT
-            self._recovery = kind if False in self._results else Recovery.OTHER_QUESTION
+            self._recovery = self._kind_of_recovery()
+        self._passed_at = self._now_ms if good else self._passed_at
         if self._run_context.role_run == self._context.role_run:
             self._results.add(good)
+
+    def _kind_of_recovery(self) -> Recovery:
+        if False not in self._results:
+            return Recovery.OTHER_QUESTION
+        if True not in self._results and (self._context.role_run or self._context.leader_run):
+            return Recovery.AFTER_SCRIPT
+        return Recovery.SOON_AFTER_SCRIPT if self._passed_at < self._aftereffect_until else Recovery.BY_ITSELF
 
 
 def _failure_text(report: EndReport) -> str:

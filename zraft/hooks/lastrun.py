@@ -43,6 +43,10 @@ class LastRun:
         run = self._leader
         self._leader = ScriptRun("failed", run.term, 0, run.ending, run.output)
 
+    def has_died(self, term: Term, report: Mapping[str, Any], now_ms: float) -> None:
+        """Record that a service has failed, although processes of it are left."""
+        self._set(ScriptRun("failed", term, 0, ending(report), self._lines.get(report["seq"], "")), now_ms)
+
     def view(self, now_ms: float, retry_at: float | None, *, is_bundled: bool) -> ScriptRun | None:
         """Return the newest run of the `leader` script; None if there was none. `retry_at` is when it may run again."""
         run = self._leader

@@ -39,7 +39,7 @@ class Probation:
         """Weigh a recovery of the health check."""
         if kind is Recovery.BY_ITSELF:
             self._fault = ""
-        elif self._fault and not self._was_doubtful and (self._fault == "check" or kind is Recovery.AFTER_SCRIPT):
+        elif self._fault and not self._was_doubtful and (self._fault == "check" or kind > Recovery.OTHER_QUESTION):
             self._fault, self._was_doubtful = "", True
 
     def disk_stalled(self) -> None:

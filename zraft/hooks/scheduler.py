@@ -16,6 +16,7 @@ from typing import Any, NamedTuple
 import msgspec
 
 from zraft.config.schema import RETRIED_EVENTS
+from zraft.hooks.following import Following
 from zraft.hooks.guard.protocol import EndReport, RunOrder, ScriptOrder, as_end_report
 from zraft.hooks.guard.scriptlease import CLEANERS
 from zraft.hooks.healthcheck import CheckContext, CheckResult, Recovery
@@ -89,15 +90,12 @@ class HookScheduler:
     """When the `leader` script was last ordered."""
     _served_term: Term = 0
     """The newest term in which the `leader` script has succeeded here, or run for `SERVED_AFTER_MS`."""
-    _followed = 0, False
-    """The newest term whose leader was another node, and whether its script has served."""
-    _has_failed_to_follow = False
-    """Whether `leader_changed` has failed for an earlier leader that served, and has not succeeded since."""
 
     def __init__(self, settings: HookSettings) -> None:
         self.settings = settings
         self.probation = Probation()
         self.leftovers = Leftovers()
+        self.following = Following()
         self._life = Lifecycle()
         self._leader_run: int | None = None
         """Number of the newest `leader` run, until its `follower` run is ordered."""
@@ -152,7 +150,7 @@ class HookScheduler:
             is_unproven=check.is_unproven,
             check_failed_term=self._check_failed_term,
             follower_failure=follower.failure,
-            leader_changed_failure=self._failure_to_follow,
+            leader_changed_failure=self.following.blame(self._retries["leader_changed"].failure),
             probation=self.probation.cause,
             is_cleanup_stuck=self._owes_cleanup and follower.count > 1 and not is_holder,
             is_pending=is_busy or awaits_leader or is_unconfirmed or bool(self.probation.cause),
@@ -167,8 +165,7 @@ class HookScheduler:
         has_followed = "leader_changed" in self._first_tries and self.settings.retries("leader_changed")
         if self._is_holder:
             self._check_failed_term = self._life.term if check.failure else 0
-        elif passes_again and check.recovery is Recovery.BY_ITSELF and check.is_required and has_followed:
-            # A database that has restarted may have forgotten its primary, unless `leader_changed` has restarted it.
+        elif passes_again and check.is_required and has_followed and self.following.check_recovered(check.recovery):
             self._retries["leader_changed"].due_at = -math.inf
         if check.recoveries != before.recoveries or (before.failure and not check.failure):
             for retry in self._retries.values():
@@ -180,11 +177,6 @@ class HookScheduler:
     def end_backoff(self) -> None:
         """Let a failed `leader` script run again at once, and its next backoff begin anew."""
         self._life.advance(Cleared())
-
-    @property
-    def _failure_to_follow(self) -> str:
-        """How `leader_changed` has failed; empty also if only for a leader that never served."""
-        return self._retries["leader_changed"].failure if self._has_failed_to_follow or self._followed[1] else ""
 
     def is_unproven(self, term: Term) -> bool:
         """Return whether this node, as the leader of `term`, has a script of the user that has not served so far."""
@@ -329,6 +321,9 @@ class HookScheduler:
             self._set_leader_run(seq if self._is_holder else 0)
         self.leftovers.reported(run.event, report, has_timeout=self.settings.programs[run.event].timeout_ms is not None)
         output = self._last_run.reported(seq, run.event, run.term, report, now_ms)
+        is_service = self.settings.programs[run.event].mode is Mode.SERVICE and run.term == self.lease_term
+        if kind == "exited" and is_service and report["exit_code"] != 0:  # Its other processes have the grace period.
+            self._last_run.has_died(run.term, report, now_ms)
         if kind in ("ended", "skipped", "failed"):
             self._active.pop(seq, None)
         if (end := as_end_report(report)) is not None and run.event == "leader":
@@ -359,7 +354,7 @@ class HookScheduler:
         elif run.leader != self._leader or run.leader == self.settings.node:
             return  # Such a run does not show whether this node follows the current leader.
         if not failure and run.event == "leader_changed":
-            self._has_failed_to_follow = False
+            self.following.caught_up()
         if not failure and not self.settings.programs[run.event].is_bundled:
             self.check_context = self.check_context._replace(role_run=report["seq"])
         if self.settings.retries(run.event):
@@ -399,7 +394,7 @@ class HookScheduler:
     def _change(self, role: str, previous: str | None, now: NodeRole) -> list[ScriptOrder]:
         self._set_leader_run(now.term if role == "leader" and role not in self.settings.programs else 0)
         if role == "leader":
-            self._retries["leader_changed"], self._has_failed_to_follow = Retry(), False
+            self._retries["leader_changed"], self.following = Retry(), Following()
         if role in self.settings.programs:
             return [self._run(role, previous, now)]
         # No run replaces the leader script, so it is ended explicitly.
@@ -445,9 +440,8 @@ class HookScheduler:
             host = self.settings.host_of(now.leader)
             self.check_context = self.check_context._replace(leader=now.leader or "", leader_host=host)
         if now.leader not in (None, self.settings.node):
-            if now.term != self._followed[0]:
-                self._has_failed_to_follow = bool(self._failure_to_follow)
-            self._followed = now.term, not now.is_leader_unproven
+            failure = self._retries["leader_changed"].failure
+            self.following.observe(now.term, failure, has_served=not now.is_leader_unproven)
         if now.leader is not None and now.leader != self._leader:
             self._retries["leader_changed"].ordered(is_retry=False)
             self._leader_before, self._leader = self._leader, now.leader

@@ -111,7 +111,7 @@ def goes_before(node: Standing, leader: Standing) -> bool:
     """Return whether `leader` must transfer leadership to `node`, whatever their priorities are."""
     if node.is_equipped > leader.is_equipped:
         return can_take_over(node)
-    must_leave = leader.rank is Rank.NEVER or leader.declines
+    must_leave = leader.rank is Rank.NEVER or leader.on_request.declines
     return node.rank > leader.rank and (can_take_over(node) if must_leave else can_replace(node, leader))
 
 

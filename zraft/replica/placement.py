@@ -255,7 +255,7 @@ class Placement:
         found += [f"its health check fails: {health.check_failure}"] if health.check_failure else []
         if line := self._check().output:
             found.append(Confidential(f"its health check has printed: {line}", "its health check has printed a line"))
-        found.append(self._scheduler.leftovers.warning)
+        found += [self._scheduler.leftovers.warning, self._scheduler.following.warning]
         return [each for each in (*found, self.start_stop.warning(self._clock.now_ms())) if each]
 
 

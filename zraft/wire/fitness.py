@@ -152,7 +152,7 @@ def fault_of(node: Condition) -> str:
 def why_no_failback(node: Condition) -> str:
     """Return what a failback to a node on probation waits for, as text; empty if the node is on none."""
     return {
-        "script": "its leader script has failed, and no health check has recovered since",
+        "script": "its leader script has failed, and nothing shows a repair",
         "check": "its health check has failed under the leader script, and not recovered by itself",
         "disk": "its disk has stalled, and has not been fast since",
     }.get(node.probation, "")

@@ -11,6 +11,7 @@ from typing import Any, NamedTuple
 
 import msgspec
 
+from zraft.hooks.following import Following
 from zraft.hooks.healthcheck import CheckContext
 from zraft.hooks.lastrun import LastRun
 from zraft.hooks.probation import Probation
@@ -23,7 +24,7 @@ from zraft.wire.scriptlease import LeaseState, Notice
 Event = tuple[str, *tuple[Hashable, ...]]
 """The name of a method of `Host`, and its arguments."""
 _PLAIN = frozenset({int, float, bool, str, bytes, type(None), frozenset, msgspec.UnsetType})
-_WITHOUT_EFFECT = (HookSettings, Settings, BuiltinFunctionType, RunContext, CheckContext, LastRun, Probation)
+_WITHOUT_EFFECT = (HookSettings, Settings, BuiltinFunctionType, RunContext, CheckContext, LastRun, Probation, Following)
 """What is constant, or only told to scripts, people and `Placement`. States that differ only there count as one."""
 
 
