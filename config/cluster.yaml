@@ -189,7 +189,8 @@ hooks:
   #              program, as long as the script lease lasts.
   #   oneshot    It exits within its timeout. Its effects last until the follower program has undone them, so the next
   #              leader waits for that too.
-  #   service    It runs as long as the node leads; if it exits earlier, it has failed.
+  #   service    It runs as long as the node leads; if it exits earlier, it has failed. After exit code 0, its other
+  #              processes go on in its place.
   # on_failure:
   #   step_down  (default) Another node becomes leader.
   #   retry      Run it again on this node, after a pause that doubles from 1 s to 5 min.

@@ -75,11 +75,11 @@ def explore(bounds: Bounds) -> Result:
 class _Search:
     def __init__(self, bounds: Bounds) -> None:
         self._bounds = bounds
-        self._states = []
+        self._states: list[HostStates] = []
         for node in HOSTS:
             host = Host(settings_of(node, bounds.mode))
             host.settle()
-            host.end_script(0)
+            host.end_script(0)  # The search begins after the first `follower` script.
             host.settle()
             self._states.append(HostStates(host))
 
@@ -121,20 +121,14 @@ class _Search:
         """Return the state after an event at one host."""
         state = self._states[host].after(world.hosts[host], event)
         view, hosts = self._states[host].views[state], (world.hosts[0], state) if host else (state, world.hosts[1])
-        is_new = (
-            view.proposal is not None
-            and view.term == world.term
-            and (view.term, view.proposal) != (*world.log[-1:], None)[0]
-        )
+        is_committed = world.log[-1:] == ((view.term, view.proposal),)
+        is_new = view.proposal is not None and view.term == world.term and not is_committed
         return world._replace(hosts=hosts, proposal=view.proposal if is_new else world.proposal)
 
     def _steps(self, world: World) -> Iterator[Step]:
         if world.ticks and world.term:
-            yield (
-                None,
-                "a second passes",
-                self._at(self._at(world._replace(ticks=world.ticks - 1), 0, ("tick",)), 1, ("tick",)),
-            )
+            later = world._replace(ticks=world.ticks - 1)
+            yield None, "a second passes", self._at(self._at(later, 0, ("tick",)), 1, ("tick",))
         views = self._views(world)
         for host, view in enumerate(views if world.term else views[:1]):  # The hosts are alike, so a leads first.
             if view.is_up and not view.is_frozen:
@@ -155,11 +149,8 @@ class _Search:
             won = world._replace(term=world.term + 1, leader=host, proposal=None)
             yield host, f"wins term {won.term}", tell(won)
             if world.proposal is not None:
-                yield (
-                    host,
-                    f"wins term {won.term}, and commits the last lease",
-                    tell(won._replace(log=commit(world.proposal).log)),
-                )
+                kept = won._replace(log=commit(world.proposal).log)
+                yield host, f"wins term {won.term}, and commits the last lease", tell(kept)
         if view.leads and not view.is_holder:  # A notice that came earlier would have been kept until now.
             for notice in sorted(other.notices, key=lambda each: each.secret):
                 yield host, f"gets the notice for term {notice.term}", self._at(world, host, ("receive", notice))
@@ -176,11 +167,8 @@ class _Search:
             yield host, f"hears the leader of term {world.term}", tell(world)
         own = tuple(entry for entry in world.log if entry[0] <= view.term)
         if view.leads and view.term < world.term and len(own) > view.applied:
-            yield (
-                host,
-                "learns late that its lease is committed",
-                self._at(world, host, ("learn", view.term, HOSTS[host], own)),
-            )
+            late = ("learn", view.term, HOSTS[host], own)
+            yield host, "learns late that its lease is committed", self._at(world, host, late)
 
 
 def _free_events(view: View, mode: Mode) -> Iterator[tuple[str, Event]]:
