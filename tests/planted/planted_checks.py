@@ -95,6 +95,10 @@ CHECKS = {
         _failed_test,
     ),
     "rest": Check(_pytest("tests/hooks/test_hooks_recoveries.py", "tests/replica/test_replica_rest.py"), _failed_test),
+    "script-lease": Check(
+        _pytest(*(f"tests/replica/test_replica_{each}.py" for each in ("scriptlease", "scriptlease_histories"))),
+        _failed_test,
+    ),
     "floating-ip": Check(
         _pytest(
             "tests/cluster/test_cluster_floatingip.py",
