@@ -2,12 +2,9 @@
 
 ::
 
-    NEW -> STANDBY -> SERVING <-> RETRYING
-             ^ ^        | ^          |
-             | +--------+ v          |
-             |          FAILED       |
-             |            |          |
-             +-------- BACKOFF <-----+        any state -> STOPPED
+    NEW -> STANDBY <-> SERVING <-> FAILED or RETRYING        any state -> STOPPED
+              ^                            |
+              +--------- BACKOFF <---------+
 
 `HookScheduler` gives the guard its orders on entering a state. `handover` explains why no two nodes serve at once.
 """

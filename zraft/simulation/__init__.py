@@ -22,6 +22,7 @@ Reading order
    `keepalive` and `watcher` stand in for the threads that keep its leases alive and ask for its watches.
 10. `disasters` recovers nodes of a second cluster, and `generations` checks that its sides stay apart.
 11. `own` tests a user's state machine.
+12. `rest` checks that scripts come to rest. `explorer` visits every order of events for the script lease.
 
 What is simulated
 =================

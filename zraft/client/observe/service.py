@@ -146,9 +146,10 @@ def failback_warning(statuses: Mapping[NodeId, Status | None], leader: NodeId) -
     if not status.fails_back:
         return ""
     able = [
-        name for name, each in conditions.items() if name in status.voters and not (each.is_drained or each.probation)
+        name
+        for name, each in conditions.items()
+        if name in status.voters and each.has_script >= own.has_script and not (each.is_drained or each.probation)
     ]
-    able = [name for name in able if conditions[name].has_script >= own.has_script]
     best = max(able, key=lambda name: conditions[name].priority, default=leader)
     if conditions[best].priority <= own.priority:
         return ""
