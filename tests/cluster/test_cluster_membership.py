@@ -247,7 +247,7 @@ def test_node_with_other_configuration_joins(three: Cluster, load: Load) -> None
     here = {end: f"ipc://{place}/{end}" for end in ("peer", "client", "events")}
     head = (three.directory / "cluster.yaml").read_text().partition("nodes:")[0]
     file = place / "cluster.yaml"
-    file.write_text(f"{head}nodes: {json.dumps([*nodes, {'id': 'far', **here}])}\n")
+    file.write_text(f"{head}nodes: {json.dumps([*nodes, {'id': 'far', **here}])}\nhooks: {{leader: /bin/true}}\n")
     options = [word for end, at in here.items() for word in (f"--{end}", at)]
     process = subprocess.Popen(
         [*ZRAFT, "node", "run", "--id", "far", "--config", str(file), "--join"],
