@@ -219,7 +219,7 @@ class Reconfiguration:
         self._record_log_end(now)
         for peer in [peer for peer, departure in self._leaving.items() if now >= departure.until]:
             del self._leaving[peer], self.progress[peer]
-        if self._state.log.commit_index >= first_own_index and not self.is_frozen:
+        if self.current.learners and self._state.log.commit_index >= first_own_index and not self.is_frozen:
             self._promote()
 
     def acknowledged(self, peer: NodeId) -> None:

@@ -83,8 +83,8 @@ QUIET_MS_MAX = 1_200
 """The longest time between two turns that run all components. Divergence detection causes one each second anyway."""
 ENTRY_KEPT_BYTES_MAX = 16 << 10
 """The event text of a larger entry is made at once; otherwise the queued event would keep the whole entry in memory."""
-_ROUTINE = frozenset({Heartbeat, HeartbeatResponse, AppendEntriesResponse, Commands, StatusRequest})
-"""The messages and requests that concern only the core, unless its `Ready` says more."""
+_ROUTINE = frozenset({Report, Heartbeat, HeartbeatResponse, AppendEntriesResponse, Commands, StatusRequest})
+"""The messages and requests that need no other part, unless the core's `Ready` or the verifier says so."""
 
 
 class Replica:
@@ -339,6 +339,7 @@ class Replica:
         """Handle a message of this node's generation."""
         if isinstance(message, (Inquiry, Report)):
             self._verifier.receive(source, message, self._now)
+            self._quiet_until = min(self._quiet_until, self._verifier.due_at)
             return
         if isinstance(message, (AddressClaim, AddressAnswer)):
             self.moves.receive(source, message, self._now)
@@ -469,6 +470,7 @@ class Replica:
                 self._carry_out(ready, is_late := self._budget())
                 self._work(is_late)
                 return
+            invariants.check(self.raft)
             self._send_and_write(ready)
             if ready.write is None:
                 break
@@ -476,7 +478,6 @@ class Replica:
 
     def _end_quiet_turn(self) -> None:
         """Finish a turn that concerned only the core: renew the script lease, and set the next deadline."""
-        invariants.check(self.raft)
         self._compaction.after_heartbeat = False
         placement = self.placement
         if self._led or placement.is_stale or self._now >= placement.deadline:

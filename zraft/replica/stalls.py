@@ -53,7 +53,10 @@ class StallDetector:
             return
         passed_ms = min(now - self._looked_at, 2 * interval_ms)  # A pause of the leader is not the fault of a member.
         before = self._marks if self._term == self._raft.term else {}
-        self._term, self._looked_at, self._marks = self._raft.term, now, {}
+        self._term, self._looked_at = self._raft.term, now
+        if before and _have_all(before, leader, self._raft.log.last_index):
+            return
+        self._marks = {}
         for node in self._raft.memberships.current.members:
             progress, mark = leader.progress.get(node), before.get(node)
             if mark is None or mark.progress is not progress:
@@ -125,6 +128,14 @@ class StallDetector:
         if progress.is_too_old(self._raft.policy.required_level):
             return StallReason.TOO_OLD
         return StallReason.LACKS_MACHINE if self._raft.is_unfit(progress.machines) else None
+
+
+def _have_all(marks: dict[NodeId, _Mark], leader: Leader, last: Index) -> bool:
+    """Return whether each member had the whole log at the last look, and has lost nothing since."""
+    for node, mark in marks.items():  # A plain loop, since each heartbeat of an idle leader asks this.
+        if mark.index != last or mark.progress is not leader.progress.get(node):
+            return False
+    return True
 
 
 def _stuck_line(node: NodeId, mark: _Mark) -> str:

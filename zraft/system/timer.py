@@ -27,6 +27,8 @@ class BootTimer:
 
     def set(self, at_ms: float | None) -> None:
         """Fire at `at_ms` of `boot_ms`, at once if that is past, or never if None; replaces the previous setting."""
+        if self._is_armed and at_ms == self._at_ms:
+            return
         # Zero would mean "never", so the earliest time is one nanosecond after boot.
         at_ns = 0 if at_ms is None else max(1, int(at_ms * 1e6))
         setting = struct.pack("@llll", 0, 0, *divmod(at_ns, 1_000_000_000))
