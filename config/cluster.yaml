@@ -105,7 +105,7 @@ election:
   timeout_upper_ms: 1000
   # How long a node of higher priority must have been fit and connected before it takes leadership back. auto is twice
   # timeout_upper_ms, and null means never. The time doubles, up to six times, whenever that node fails again within
-  # ten minutes.
+  # ten minutes. A node that has lost the leader script by its own fault must first show that it has recovered.
   failback_after_ms: auto
 
 # Your own state machines: the name that clients use and the class, as in {jobs: "jobs:Jobs"}. Each node imports the

@@ -296,7 +296,7 @@ def test_refusals_of_the_store_are_logged_too(cluster: Keyed) -> None:
 
 
 def test_key_with_a_prefix_does_not_learn_what_scripts_print(cluster: Keyed) -> None:
-    cluster.leader.replica.placement.last_run = lambda: ScriptRun("failed", 1, 0, output="password")
+    cluster.leader.scheduler.last_run = lambda now_ms: ScriptRun("failed", 1, 0, output="password")
     cluster.add("whole", "monitor")
     cluster.add("part", "admin", b"p")
     assert [cluster.sends(name, StatusRequest(0)).result["script"]["output"] for name in ("whole", "part")] == [

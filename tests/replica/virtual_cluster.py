@@ -92,6 +92,7 @@ class VirtualNode:
         self.inbox: list[Packet] = []
         self.requests: list[tuple[bytes, Any, bytes | None]] = []
         self.publisher = Publisher("c", self.id, self.boot_id, lambda: 0, self.events.append)
+        self.scheduler = HookScheduler(self._hooks())
         self.replica = Replica(
             Settings(
                 self.id, storage.disk_id, *ELECTION_MS, HEARTBEAT_MS, **cluster.options.get(self.id, {}).get("raft", {})
@@ -111,7 +112,7 @@ class VirtualNode:
             ),
             machines=self.machines,
             describers=DESCRIBERS,
-            scheduler=HookScheduler(self._hooks()),
+            scheduler=self.scheduler,
             publisher=self.publisher,
             host=self,
             log=lambda level, line: self.lines.append((level, line)),

@@ -16,7 +16,7 @@ Read in this order:
 5. `leadertasks`: what a leader proposes without a client request; `autopilot`: members that join and leave by
    themselves. `featurelevel`, `rollout` and `handover`: upgrades of zraft, and changes of a class.
 6. `scriptlease`, with `leasenotices` and `consensus`: which node may run the `leader` script; `placement`: which one
-   should; `successors`: why no other can.
+   should; `successors`: why no other can; `scriptstatus`: what the status says of all this.
 7. `addressee`: which messages are meant for this node; `addresses` and `moves`: which process counts as a member.
 8. `divergence`: whether this node has the state of the others; `usage` says which state machines to compare.
 9. `logtext`: all of this as text for people; `confidential`: texts that not every key may see. `stalls`, `leaderless`

@@ -1,4 +1,4 @@
-"""Decides whether this node should run the `leader` script, tells the core its rank, and reports the result.
+"""Decides whether this node should run the `leader` script, and tells the core its rank.
 
 `zraft.wire.fitness` has the rule. The safety of the script does not depend on this module, only on `scriptlease`.
 """
@@ -18,11 +18,9 @@ from zraft.raft.leader import Leader
 from zraft.raft.policy import Rank
 from zraft.raft.ready import Note
 from zraft.raft.types import Term
-from zraft.replica.confidential import Confidential
 from zraft.replica.environment import Clock
 from zraft.replica.scriptlease import LeaseHolder
-from zraft.wire.fitness import BY_COMMAND, Condition, why_not_fit, with_condition
-from zraft.wire.scriptlease import LeaseView, ScriptRun
+from zraft.wire.fitness import BY_COMMAND, Condition, with_condition
 
 REASONS = {"disk_stalled": "check_failed", "membership": "election"}
 """Maps reasons of the core to values of ZRAFT_REASON, where they differ."""
@@ -43,8 +41,6 @@ class Placement:
     """Whether this node's state differs from the majority's. Other nodes should lead then."""
     _is_reluctant = False
     """Whether other nodes should lead, because the script has failed here or the node stops."""
-    _lease_seen = 0, 0.0
-    """The term of the newest lease, and when this node first saw it."""
     _published = 0, False
     """The term in which `publish_status` was last called, and whether this node held the lease then."""
 
@@ -65,7 +61,7 @@ class Placement:
         self.start_stop = StartStopWatch(scheduler.settings)
         self._handover: tuple[Term, str] = (0, "")
         """The term that the newest transfer from this node begins, and the reason that its scripts get for that."""
-        self._may_start = False
+        self.may_start = False
         """Whether this node leads, and may start the `leader` script by its fitness."""
         self._cleanup_since = inf
         """Start of a cleanup script at this node; infinite if none runs."""
@@ -161,10 +157,10 @@ class Placement:
         self._is_reluctant = scheduler.is_reluctant(now) or scheduler.is_stopping
         self._report_condition()
         self._judge_fitness(now)
-        is_interim = not (self._may_start or (raft.is_established and scheduler.lease_term == raft.term))
+        is_interim = not (self.may_start or (raft.is_established and scheduler.lease_term == raft.term))
         raft.set_policy(replace(raft.policy, is_busy=now >= slow_from, is_interim=is_interim))
         is_leaving = isinstance(raft.role, Leader) and self._leave_if_unable(raft.role, now)
-        lease.advance(now, may_start=self._may_start)
+        lease.advance(now, may_start=self.may_start)
         self._report_condition()
         self.deadline = min(self.deadline, lease.deadline)
         self._publish_progress()
@@ -189,12 +185,12 @@ class Placement:
 
     def _judge_fitness(self, now: float) -> None:
         """Decide whether this node may start the `leader` script."""
-        raft, role, self._may_start = self._raft, self._raft.role, False
+        raft, role, self.may_start = self._raft, self._raft.role, False
         if not isinstance(role, Leader) or not raft.is_established:  # Until then it may not know of its own drain.
             return
         rank = raft.standing.rank
         if rank > Rank.BARRED and not self._scheduler.is_cleaning:  # The cleanup may still fail.
-            self._may_start = rank is Rank.FIT or role.transfer.is_last_resort()
+            self.may_start = rank is Rank.FIT or role.transfer.is_last_resort()
         if Rank.BARRED < rank < Rank.FIT:  # The answers to each heartbeat may change the decision.
             self.deadline = min(self.deadline, now + raft.settings.heartbeat_interval_ms)
 
@@ -211,95 +207,6 @@ class Placement:
     def _publish_progress(self) -> None:
         """Publish the status when the leader's wait changes. Otherwise monitors show the old one for up to a second."""
         progress = self._raft.term, self._lease.holds_lease
-        if self._raft.is_established and self.has_script and progress != self._published:
+        if self._raft.is_established and self._scheduler.has_script and progress != self._published:
             self._published = progress
             self._publish_status()
-
-    # -- status --------------------------------------------------------------------------------------------------------
-
-    def view(self) -> LeaseView | None:
-        """Return the lease holder, and what this node waits for if it leads without the lease; None without either."""
-        now = self._clock.now_ms()
-        left_ms = self._lease.free_from() - now
-        unfit = "" if self._may_start else why_not_fit(replace(self.condition, declines=False))
-        view = lease_view(self._raft, self._machines, self._scheduler, now, left_ms=left_ms, unfit=unfit)
-        if view is None or isinstance(self._raft.role, Leader):
-            return view
-        # Cluster time stands still while nothing is committed, as without a leader.
-        if view.term != self._lease_seen[0]:
-            is_first = self._lease_seen[0] == 0
-            self._lease_seen = view.term, now - view.since_ms if is_first else now
-        return replace(view, since_ms=max(0, int(now - self._lease_seen[1])))
-
-    @property
-    def has_script(self) -> bool:
-        """Whether this node has a `leader` script other than the bundled one."""
-        return self._scheduler.has_script
-
-    @property
-    def is_cleaning(self) -> bool:
-        """Whether a cleanup script runs here, or waits to run."""
-        return self._scheduler.is_cleaning
-
-    def last_run(self) -> ScriptRun | None:
-        """Return the newest run of the `leader` script at this node; None if there was none."""
-        return self._scheduler.last_run(self._clock.now_ms())
-
-    def warnings(self) -> list[str]:
-        """Return the warnings about this node's scripts, such as a failed cleanup."""
-        health = self.condition
-        failures = {"follower": self._scheduler.cleanup_failure, "leader_changed": health.leader_changed_failure}
-        found = [
-            f"the {event} script has failed ({how}): zraft hooks history" for event, how in failures.items() if how
-        ]
-        found += [f"its health check fails: {health.check_failure}"] if health.check_failure else []
-        if line := self._check().output:
-            found.append(Confidential(f"its health check has printed: {line}", "its health check has printed a line"))
-        found += [self._scheduler.leftovers.warning, self._scheduler.following.warning]
-        return [each for each in (*found, self.start_stop.warning(self._clock.now_ms())) if each]
-
-
-def lease_view(
-    raft: Raft, machines: Machines, scheduler: HookScheduler, now: float, *, left_ms: float, unfit: str
-) -> LeaseView | None:
-    """Return the lease holder for `zraft status`, and what a leader without the lease waits for; None without either.
-
-    `left_ms` is the time until this node may acquire the lease. `unfit` is why it should not lead; empty if it may.
-    A wait is reported only for a script of the user: the bundled one just prints a line.
-    """
-    lease_state, role = machines.lease_state, raft.role
-    waits_for = ""
-    if isinstance(role, Leader) and scheduler.has_script:
-        waits_for = _waits_for(raft, machines, scheduler, now, left_ms=left_ms, unfit=unfit)
-    held, paused = lease_state.held, lease_state.paused
-    if held is None:
-        return LeaseView(None, 0, 0, False, waits_for, paused) if waits_for or paused else None
-    now_ms = role.time_ms if isinstance(role, Leader) else machines.time_ms
-    holds = role.leader is not None and lease_state.is_held_by(role.leader, raft.term)
-    since_ms = max(0, now_ms - held.since_ms)
-    return LeaseView(held.lease.node, held.lease.term, since_ms, holds, waits_for, paused)
-
-
-def _waits_for(
-    raft: Raft, machines: Machines, scheduler: HookScheduler, now: float, *, left_ms: float, unfit: str
-) -> str:
-    lease_state, trouble = machines.lease_state, scheduler.retry_text(now)
-    held = lease_state.held
-    if lease_state.is_held_by(raft.id, raft.term):
-        return trouble
-    if unfit:
-        return f"another node that can lead: {unfit}"
-    if lease_state.paused:
-        return "scripts are paused: zraft hooks resume"
-    if not raft.is_established or scheduler.is_cleaning or held is None or left_ms <= 0:
-        own = "its own cleanup script to end" if scheduler.is_cleaning else "its log entry to be committed"
-        return trouble or own
-    node = held.lease.node
-    whose = f"the script of {node} (term {held.lease.term})"
-    if left_ms == inf:
-        return (
-            f"proof that {whose} has ended; it has no deadline because scripts were paused."
-            f" Run zraft leader --transfer {node}, which does not wait for itself;"
-            f" or zraft member remove {node}, if its host is off for good"
-        )
-    return f"{whose} to end, {left_ms / 1_000:.1f} s at most"

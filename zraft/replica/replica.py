@@ -55,6 +55,7 @@ from zraft.replica.pending import PendingRequests
 from zraft.replica.placement import Placement
 from zraft.replica.querywatches import QueryWatches
 from zraft.replica.scriptlease import LeaseHolder
+from zraft.replica.scriptstatus import ScriptStatus
 from zraft.replica.stalls import StallDetector
 from zraft.replica.status import StatusReporter
 from zraft.wire.comparison import Difference, Digests, Inquiry, Report
@@ -249,7 +250,7 @@ class Replica:
             addresses=self._addresses,
             generations=self.generations,
             moves=self.moves,
-            placement=self.placement,
+            scripts=ScriptStatus(self.raft, machines, scheduler, self.lease_holder, self.placement),
             comparison=self.comparison,
             stalls=self._stalls,
             compaction=self._compaction,

@@ -22,7 +22,7 @@ from zraft.replica.generations import Generations
 from zraft.replica.handover import Handovers
 from zraft.replica.logtext import Describer
 from zraft.replica.moves import Moves
-from zraft.replica.placement import Placement
+from zraft.replica.scriptstatus import ScriptStatus
 from zraft.replica.stalls import StallDetector
 from zraft.wire.requests import (
     Status,
@@ -42,7 +42,7 @@ class StatusReporter(msgspec.Struct, kw_only=True):
     addresses: Addresses
     generations: Generations
     moves: Moves
-    placement: Placement
+    scripts: ScriptStatus
     comparison: Comparison
     stalls: StallDetector
     compaction: Compaction
@@ -62,11 +62,11 @@ class StatusReporter(msgspec.Struct, kw_only=True):
         Without values, its entries and warnings show no data of the machines. Without the private parts, the status
         has no `Confidential` warning and no output of a script.
         """
-        raft, role = self.raft, self.raft.role
+        raft, role, scheduler = self.raft, self.raft.role, self.scripts.scheduler
         conflicts = self.moves.conflicts(now) + self.host.conflicts()
         warnings = self.generations.warnings() + conflicts + self._warnings(now)
-        warnings += self.placement.warnings() + self.host.warnings()
-        script = self.placement.last_run()
+        warnings += self.scripts.warnings(self.clock.now_ms(), self.host.check_result().output) + self.host.warnings()
+        script = scheduler.last_run(self.clock.now_ms())
         if not with_private:
             warnings = [each for each in warnings if not isinstance(each, Confidential)]
             script = script and msgspec.structs.replace(script, output="")
@@ -86,10 +86,10 @@ class StatusReporter(msgspec.Struct, kw_only=True):
             log=logtext.recent_entries(raft.log, log, until, self.describers_for(with_values=with_values)),
             members=self.addresses.shown(raft.memberships.current),
             former=self.addresses.former(raft.memberships.current),
-            office=self.placement.view(),
+            office=self.scripts.view(self.clock.now_ms()),
             role_s=round((self.clock.now_ms() - self.role_since) / 1_000, 1),
             script=script,
-            has_script=self.placement.has_script,
+            has_script=scheduler.has_script,
             differences=list(self.comparison.differences.values()),
             lost_data=sorted(role.reconfiguration.lost) if isinstance(role, Leader) else [],
             store_bytes=self.machines.quota.used_bytes,
@@ -103,9 +103,9 @@ class StatusReporter(msgspec.Struct, kw_only=True):
             side=self.generations.side(),
             rivals=self.generations.rivals(),
             stays_out=self.generations.stays_out(),
-            condition=self.placement.condition,
+            condition=self.scripts.placement.condition,
             drained=raft.policy.excluded,
-            is_cleaning=self.placement.is_cleaning,
+            is_cleaning=scheduler.is_cleaning,
             fails_back=raft.settings.failback_after_ms != inf,
             **self.host.health(),
         )
