@@ -58,14 +58,14 @@ ABOVE_ALL = {"", "__main__", "requests", "events", "linux", "pytest_plugin"}
 MAY_IMPORT = {
     "raft": "",
     "floatingip": "",
-    "config": "raft.types",
+    "config": "raft.types floatingip.commandline",
     "wire": "raft.types raft.policy raft.messages",
     "storage": "raft.types raft.messages raft.ready",
     "machines": "raft.types config wire",
-    "hooks": "raft.types config wire",
+    "hooks": "raft.types floatingip.commandline config wire",
     "discovery": "raft.types config wire",
     "replica": "raft config.endpoints wire storage.writequeue machines hooks discovery.lookup",
-    "node": "raft config wire storage machines hooks discovery replica",
+    "node": "raft floatingip.watch config wire storage machines hooks discovery replica",
     "simulation": "raft config.machinelist wire storage machines hooks discovery replica"
     " client.calls.operations client.calls.call client.transport.session client.transport.retries"
     " client.transactions client.leases client.locks client.watches",

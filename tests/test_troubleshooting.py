@@ -14,7 +14,7 @@ from zraft.cli.status import as_json
 from zraft.client.observe.verdict import Level, Verdict
 from zraft.wire.comparison import ANSWERS, Difference
 from zraft.wire.generations import Generation
-from zraft.wire.requests import EntryView, MachineView, Status
+from zraft.wire.requests import EntryView, FloatingIpView, MachineView, Status
 from zraft.wire.scriptlease import LeaseView
 
 DOCS = ROOT / "zraft" / "docs"
@@ -99,6 +99,7 @@ def test_status_json_has_exactly_the_keys_that_are_explained() -> None:
         office=LeaseView("n1", 1, 0, held=True),
         differences=[DIVERGENCE],
         machines={"jobs": MachineView(1, 1)},
+        floating_ips=[FloatingIpView("10.0.0.100")],
     )
     settings = config.load(ROOT / "config" / "cluster.yaml", env={})
     printed = json.loads(as_json(settings, {"n1": status}, with_log=True, verdict=Verdict(Level.OK, "n1 leads.")))

@@ -1,7 +1,9 @@
 """The rules of ``--floating-ip``, without a network."""
 
+import json
 import re
 from ipaddress import ip_interface
+from pathlib import Path
 
 import pytest
 import yaml
@@ -12,7 +14,11 @@ from zraft.cli.service import unit_text
 from zraft.cluster import floatingip
 from zraft.cluster.scriptflags import Scripts
 from zraft.errors import ConfigError
-from zraft.floatingip.address import Assigned, FloatingIp, Interface
+from zraft.floatingip.address import Assigned, FloatingIp, Interface, parse_all
+from zraft.floatingip.commandline import Call
+from zraft.floatingip.watch import LinkJudge
+from zraft.hooks.leftovers import Leftovers
+from zraft.hooks.programs import RunContext, check_hooks, hook_settings, run_order
 
 HOST = [
     Interface(name, True, b"", [Assigned(ip_interface(each), ".100/" in each) for each in addresses.split()])
@@ -26,9 +32,7 @@ NODES = "nodes:\n  - {id: a, peer: 'tcp://10.0.0.1:1', client: 'tcp://10.0.0.1:2
 
 
 def interface_of(text):
-    floating = FloatingIp.parse(text)
-    floating.refuse_own(HOST)
-    return floating.choose(HOST).name
+    return FloatingIp.parse(text).usable_interface(HOST, expires=True).name
 
 
 @pytest.mark.parametrize(
@@ -46,6 +50,8 @@ def test_interface_is_found_by_subnet_or_name(text, name):
         *((each, "is reserved") for each in ("10.0.0.0/24", "10.0.0.255/24", "224.0.0.18/32", "::1/128")),
         ("10.0.0.1/32@eth1", "own address, on eth0"),
         ("10.1.5.9/24", "eth1 and wlan are in the subnet"),
+        ("10.0.0.9/24,fd00::9/64", "give each address separately"),
+        ("10.0.0.9/24@eth0 dev eth1", "is not ADDRESS/PREFIX"),
         ("192.0.2.1/24", "name the interface"),
         ("10.0.0.9/24@eth7", "no interface eth7"),
     ],
@@ -55,9 +61,9 @@ def test_unusable_address_is_refused(text, why):
         interface_of(text)
 
 
-def written(tmp_path, more="", **variables):
+def written(tmp_path, more="", flags=None, addresses=("10.0.0.100/24",), **variables):
     settings = config.load(tmp_path / "cluster.yaml", text=NODES + more, env=variables)
-    return floatingip.with_hooks(NODES + more, settings, FloatingIp.parse("10.0.0.100/24"))
+    return floatingip.with_hooks(NODES + more, settings, parse_all(addresses), flags or {})
 
 
 def test_flag_writes_what_the_manual_shows(tmp_path):
@@ -71,14 +77,97 @@ def test_longer_election_timeouts_stay_in_effect(tmp_path):
     assert "yield_after_ms" not in written(tmp_path, "election: {timeout_lower_ms: 4000, timeout_upper_ms: 5000}\n")
 
 
-def test_other_scripts_are_not_replaced(tmp_path):
-    for refused in (
-        lambda: floatingip.checked("10.0.0.100/24", Scripts(tmp_path)),
-        lambda: written(tmp_path, "hooks: {leader: /a}\n"),
-        lambda: written(tmp_path, ZRAFT_HOOKS_FOLLOWER="/a"),
+def test_variable_that_would_replace_the_hooks_is_refused(tmp_path):
+    with pytest.raises(ConfigError, match="ZRAFT_HOOKS_FOLLOWER would take the place"):
+        written(tmp_path, ZRAFT_HOOKS_FOLLOWER="/a")
+
+
+def test_repeated_address_is_refused():
+    with pytest.raises(ConfigError, match="fd00::9 is given twice"):
+        parse_all(["fd00::9/64", "10.0.0.9/24", "FD00:0::9/128"])
+
+
+BOTH = ["/usr/bin/env", "zraft-floating-ip", "10.0.0.100/24", "fd00::100/64"]
+
+
+def test_scripts_go_behind_the_addresses_and_keep_the_default_limits(tmp_path):
+    text = written(tmp_path, "hooks: {leader: /a, follower: /b}\n", addresses=BOTH[2:])
+    assert yaml.safe_load(text)["hooks"] == {
+        "leader": {"run": [*BOTH, "--", "/a"], "mode": "service"},
+        "follower": {"run": [*BOTH, "--", "/b"]},
+    }
+
+
+def test_later_flags_keep_the_addresses_and_drop_the_short_limits(tmp_path):
+    file = tmp_path / "cluster.yaml"
+    file.write_text(written(tmp_path, addresses=BOTH[2:]))
+    assert not Scripts.of("sleep 9", "true", "oneshot", None, "true x").save(file)
+    shell, cwd = ["/bin/sh", "-c"], str(Path.cwd())
+    assert yaml.safe_load(file.read_text())["hooks"] == {
+        "leader": {"run": [*BOTH, "--", *shell, "sleep 9"], "mode": "oneshot", "cwd": cwd},
+        "follower": {"run": [*BOTH, "--", *shell, "true"], "cwd": cwd},
+        "check": {"run": [*shell, "true x"], "cwd": cwd},
+    }
+    Scripts.of("none", None, None, None, "none").save(file)
+    hooks = yaml.safe_load(file.read_text())["hooks"]
+    assert hooks["leader"]["run"] == BOTH and "check" not in hooks
+
+
+def order_of(tmp_path, hook, event="leader"):
+    settings = config.load(tmp_path / "c.yaml", text=f"{NODES}hooks: {json.dumps({event: hook})}", env={})
+    context = RunContext(event, None, 3, "election", "a", None, 0)
+    return run_order(hook_settings(settings, "a", {}), event, 1, context)
+
+
+def test_only_the_command_gets_the_variables_and_the_directory_of_the_hook(tmp_path):
+    order = order_of(tmp_path, {"run": [*BOTH, "--", "/a"], "env": {"LD_PRELOAD": "x"}, "cwd": "/usr"})
+    setting = json.loads(order["env"]["_ZRAFT_COMMAND"])
+    assert "LD_PRELOAD" not in order["env"] and order["env"]["ZRAFT_TERM"] == "3"
+    assert (setting["env"]["LD_PRELOAD"], setting["cwd"], setting["may_exit"]) == ("x", "/usr", False)
+    assert order["argv"][2:] == [*BOTH[2:], "--", "/a", "leader", "leader", "a", "3"] and order["is_service"]
+
+
+def test_timeout_of_a_oneshot_does_not_end_the_addresses(tmp_path):
+    order = order_of(tmp_path, {"run": [*BOTH, "--", "/a"], "mode": "oneshot"})
+    assert (order["timeout_ms"], order["env"]["ZRAFT_TIMEOUT_MS"], order["is_service"]) == (None, "60000", True)
+    assert order_of(tmp_path, {"run": [*BOTH, "--", "/a"]}, "follower")["timeout_ms"] == 60_000
+
+
+def test_script_behind_the_addresses_is_checked(tmp_path):
+    settings = config.load(tmp_path / "c.yaml", text=written(tmp_path, f"hooks: {{leader: {tmp_path}/x}}\n"), env={})
+    assert "x (in" in check_hooks(settings)[0][0]
+
+
+def test_processes_that_outlive_the_command_get_a_warning():
+    leftovers = Leftovers()
+    for line, warns in (
+        ("floating-ip: the command has exited, but left process 7", True),
+        ("floating-ip: those processes have ended", False),
     ):
-        with pytest.raises(ConfigError, match="zraft help redis"):
-            refused()
+        leftovers.reported("leader", {"kind": "output", "line": line}, has_timeout=False)
+        assert ("left process 7," in leftovers.warning) is warns
+
+
+@pytest.mark.parametrize(
+    ("broken", "why"),
+    [
+        (HOST[1:], "none of eth1, wlan is in the subnet of 10.0.0.100"),
+        ([HOST[0]._replace(is_up=False)], "eth0 is down"),
+        (
+            [*HOST, HOST[1]._replace(assigned=[Assigned(ip_interface("fd00::100/128"), False)])],
+            "fd00::100 is this host's own address, on eth1",
+        ),
+    ],
+)
+def test_link_counts_as_failed_at_the_start_or_after_two_seconds(broken, why):
+    judge = LinkJudge(Call.of(BOTH))
+    looks = [(broken, 0), (HOST, 1), (broken, 2), (broken, 3.9), (HOST, 4), (broken, 5), (broken, 7)]
+    assert [judge.look(*each) for each in looks] == [why, "", "", "", "", "", why]
+
+
+def test_units_of_two_clusters_have_other_names(tmp_path):
+    unit = unit_text(config.load(tmp_path / "c.yaml", text=NODES, env={}), "a", "web")
+    assert all(each in unit for each in ("/zraft-web.service", "--now zraft-web\n", "=zraft node a (web)\n"))
 
 
 def test_unit_has_capabilities_only_for_a_floating_ip(tmp_path):

@@ -45,7 +45,7 @@ class Namespace:
         return [line.split()[3] for line in self.ip("-o -4 address show dev eth0").splitlines()]
 
     def has_it(self) -> bool:
-        return f"{ADDRESS}/24" in self.addresses()
+        return f"{ADDRESS}/32" in self.addresses()
 
     def mac(self) -> str:
         return self.ip("-o link show dev eth0").partition("link/ether ")[2].split()[0]
@@ -118,7 +118,7 @@ def test_address_is_added_and_removed_repeatedly(street: Street) -> None:
 
 def test_address_is_removed_with_any_prefix(street: Street) -> None:
     machine = street.machines["n1"]
-    machine.ip(f"address add {ADDRESS}/32 dev eth0")
+    machine.ip(f"address add {ADDRESS}/25 dev eth0")
     street.run("follower", "n1")
     assert machine.addresses() == ["192.0.2.2/24"]
 

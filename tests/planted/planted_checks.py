@@ -102,6 +102,7 @@ CHECKS = {
     "floating-ip": Check(
         _pytest(
             "tests/cluster/test_cluster_floatingip.py",
+            "tests/replica/test_replica_addresses.py",
             "tests/promises/test_promises_floating_ip.py",
             "-k",
             "not two_hosts and not busy",

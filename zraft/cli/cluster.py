@@ -15,7 +15,7 @@ import typer
 
 from zraft import config
 from zraft.cli.events import print_note
-from zraft.cli.hostoptions import FollowerScript, LeaderMode, LeaderScript, ScriptEnvFile
+from zraft.cli.hostoptions import Check, FollowerScript, LeaderMode, LeaderScript, ScriptEnvFile
 from zraft.cli.nearby import cluster_above, is_named, note_which, other_cluster
 from zraft.cli.options import TWO_CLUSTERS, AsJson, Machines, Yes, confirm_removal
 from zraft.cli.requirements import check_file_limit, check_system
@@ -74,6 +74,7 @@ def up(
     leader_script: LeaderScript = None,
     follower_script: FollowerScript = None,
     leader_mode: LeaderMode = None,
+    check: Check = None,
     script_env_file: ScriptEnvFile = None,
     machine: Machines = None,
     env_file: Annotated[
@@ -113,7 +114,7 @@ def up(
     if file is not None and directory is not None:
         raise ConfigError(TWO_CLUSTERS)
     place = None if file else directory or run_directory()
-    scripts = Scripts.of(leader_script, follower_script, leader_mode, script_env_file)
+    scripts = Scripts.of(leader_script, follower_script, leader_mode, script_env_file, check)
     options = launch.UpOptions(nodes, place, file, fresh, scripts, env_file, http, Choice.of(machine), log is None)
     prepared = launch.prepare(options, dict(os.environ), lambda question: yes or _confirm(question))
     if env_file is not None:

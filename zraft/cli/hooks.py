@@ -129,8 +129,10 @@ def _as_text(config: Config, settings: HookSettings) -> Iterator[str]:
     found = config.hooks.check
     if found is not None:
         given = "required; " if found.required else ""
+        given += "passes on one host only; " if found.only_one else ""
         given += f"start period {found.start_period_ms:,} ms; " if found.start_period_ms else ""
         given += "" if found.user is None else f"as user {found.user}; "
+        given += "" if found.cwd is None else f"in {found.cwd}; "
         given += "" if found.env_file is None else f"variables from {found.env_file}; "
         yield (
             f"check: {shlex.join(found.run)}; every {found.interval_ms:,} ms, timeout {found.timeout_ms:,} ms; unfit"

@@ -62,9 +62,16 @@ LeaderMode = Annotated[
         help="oneshot: the next leader waits for the follower script; service: an exit is a failure; or any.",
     ),
 ]
-FloatingIp = Annotated[
+Check = Annotated[
     str | None,
-    typer.Option(metavar="ADDRESS/PREFIX", help="Keep this address on the leader; @INTERFACE may follow."),
+    typer.Option(metavar="SCRIPT", help="A health check, given like the scripts: a node that fails it gives way."),
+]
+FloatingIp = Annotated[
+    list[str] | None,
+    typer.Option(
+        metavar="ADDRESS/PREFIX",
+        help="Keep this address on the leader, around its script; @INTERFACE may follow. Repeatable.",
+    ),
 ]
 StepTimeout = Annotated[float, typer.Option("--timeout", metavar="SECONDS", min=0.1, help="Time limit of each step.")]
 

@@ -10,7 +10,7 @@ from zraft.cli.events import print_note
 from zraft.cli.options import AsJson, Machines
 from zraft.cli.requirements import check_file_limit, check_system
 from zraft.cli.token import invitation, token_keys
-from zraft.cluster import firstnode, floatingip, scriptnotes
+from zraft.cluster import firstnode, scriptnotes
 from zraft.cluster.host import Machine
 from zraft.cluster.scriptflags import Scripts
 from zraft.config.endpoints import is_private
@@ -35,6 +35,7 @@ def init(
     leader_script: options.LeaderScript = None,
     follower_script: options.FollowerScript = None,
     leader_mode: options.LeaderMode = None,
+    check: options.Check = None,
     script_env_file: options.ScriptEnvFile = None,
     floating_ip: options.FloatingIp = None,
     machines: Machines = None,
@@ -52,7 +53,7 @@ def init(
     """
     check_system()
     check_file_limit()
-    scripts = Scripts.of(leader_script, follower_script, leader_mode, script_env_file)
+    scripts = Scripts.of(leader_script, follower_script, leader_mode, script_env_file, check)
     machine = Machine.of(
         directory or run_directory(),
         node,
@@ -61,10 +62,10 @@ def init(
         scripts,
         choice=Choice.of(machines),
         priority=priority,
-        floating_ip=floating_ip,
+        floating_ips=floating_ip or (),
     )
-    if machine.floating_ip and not machine.directory.file.exists():
-        floatingip.refuse_taken(machine.floating_ip)
+    if not machine.directory.file.exists():
+        machine.check_free((), print_note if no_start else None)
     settings, token = firstnode.create(machine._replace(warn=print_note), name)
     where = options.where(settings, directory)
     try:
@@ -80,7 +81,7 @@ def init(
         print(json.dumps(options.node_keys(settings, started=not no_start) | token_keys(token), indent=2))
         return
     options.note_unsaved(settings)
-    again = f" --floating-ip {machine.floating_ip}" if machine.floating_ip else machine.scripts.words
+    again = "".join(f" --floating-ip {each}" for each in machine.floating_ips) + machine.scripts.words
     output = [] if no_start else scriptnotes.output_lines(settings, where.strip())
     created = f"created the cluster {name} in {machine.directory.path}"
     print(created, state, *hostloss.start_lines(settings), *output, invitation(token, again), sep="\n")

@@ -49,6 +49,7 @@ def join(
     leader_script: options.LeaderScript = None,
     follower_script: options.FollowerScript = None,
     leader_mode: options.LeaderMode = None,
+    check: options.Check = None,
     script_env_file: options.ScriptEnvFile = None,
     floating_ip: options.FloatingIp = None,
     machines: Machines = None,
@@ -65,7 +66,7 @@ def join(
     """
     check_system()
     check_file_limit()
-    scripts = Scripts.of(leader_script, follower_script, leader_mode, script_env_file)
+    scripts = Scripts.of(leader_script, follower_script, leader_mode, script_env_file, check)
     machine = Machine.of(
         directory or run_directory(),
         node,
@@ -74,7 +75,7 @@ def join(
         scripts,
         choice=Choice.of(machines),
         priority=priority,
-        floating_ip=floating_ip,
+        floating_ips=floating_ip or (),
     )
     settings = joining.enter(machine, _token(words or ["-"]), timeout, print_note)
     known = None if no_start else _take_part(machine, settings, timeout)

@@ -17,8 +17,10 @@ from zraft.cli.target import load_config, local_node
 from zraft.client.observe import drift
 from zraft.cluster import floatingip
 from zraft.config import Config
+from zraft.config.addresshooks import call_of
 from zraft.config.endpoints import host_of, is_loopback
 from zraft.config.environment import VARIABLES
+from zraft.config.validation import is_name
 from zraft.errors import ConfigError
 from zraft.namedfiles import is_special
 from zraft.raft.types import NodeId
@@ -27,8 +29,8 @@ app = typer.Typer(add_completion=False, no_args_is_help=True)
 
 _STOP_MARGIN_S = 10
 _UNIT = """\
-# Made by zraft service unit. Stop the node if it runs, save this as /etc/systemd/system/zraft.service, and then:
-#   systemctl daemon-reload && systemctl enable --now zraft
+# Made by zraft service unit. Stop the node if it runs, save this as /etc/systemd/system/{unit}.service, and then:
+#   systemctl daemon-reload && systemctl enable --now {unit}
 
 [Unit]
 Description={description}
@@ -43,7 +45,7 @@ TimeoutStartSec=600
 User={user}
 WorkingDirectory={directory}
 {environment}ExecStart={command}
-SyslogIdentifier=zraft
+SyslogIdentifier={unit}
 Restart=always
 RestartSec=2
 
@@ -65,13 +67,13 @@ LimitNICE=-10
 WantedBy=multi-user.target
 """
 _GATEWAY_UNIT = """\
-# Made by zraft service unit --gateway. Save this as /etc/systemd/system/zraft-gateway.service, and then:
-#   systemctl daemon-reload && systemctl enable --now zraft-gateway
+# Made by zraft service unit --gateway. Save this as /etc/systemd/system/{unit}-gateway.service, and then:
+#   systemctl daemon-reload && systemctl enable --now {unit}-gateway
 
 [Unit]
 Description=gateway of the {description}
 Wants=network-online.target
-After=network-online.target zraft.service
+After=network-online.target {unit}.service
 StartLimitIntervalSec=0
 
 [Service]
@@ -79,7 +81,7 @@ Type=exec
 User={user}
 WorkingDirectory={directory}
 {environment}ExecStart={command}
-{reload}SyslogIdentifier=zraft-gateway
+{reload}SyslogIdentifier={unit}-gateway
 Restart=always
 RestartSec=2
 TimeoutStopSec=10
@@ -102,6 +104,9 @@ def unit(
     node: LocalNode = None,
     config_file: ConfigFile = None,
     *,
+    name: Annotated[
+        str | None, typer.Option("--name", metavar="NAME", help="Call the unit zraft-NAME, for a second cluster.")
+    ] = None,
     gateway: Annotated[bool, typer.Option("--gateway", help="For its gateway, with the options below.")] = False,
     listen: Annotated[str | None, typer.Option(metavar="HOST:PORT", help="Default: http of the node.")] = None,
     advertise: of_gateway.Advertise = None,
@@ -116,35 +121,42 @@ def unit(
     It names this Python, the configuration, and the variables of zraft that are set now. The node runs as the owner of
     its data. Print it again after a change of the time limits of scripts.
     """
+    if name is not None and (not is_name(name) or name.endswith("gateway")):
+        raise ConfigError(f"--name: must be 1 to 64 of A-Z a-z 0-9 . _ -, and not end with gateway; not {name!r}")
     files = {"--cert": cert, "--key": key, "--client-ca": client_ca, "--users": users}
-    options = {name: _file(name, path) for name, path in files.items() if path is not None}
+    options = {flag: _file(flag, path) for flag, path in files.items() if path is not None}
     options |= {} if advertise is None else {"--advertise": of_gateway.url_of(advertise)}
     options |= {} if listen is None else {"--listen": listen}
     if not gateway and (options or insecure):
         raise ConfigError(f"{next(iter(options), '--insecure')} is an option of a gateway; add --gateway")
     config = load_config(config_file)
     own = local_node(config, config_file, node)
-    print(gateway_unit_text(config, own, options, insecure=insecure) if gateway else unit_text(config, own), end="")
-    if not gateway and (report := drift.local_reports(config, drift.running(config)).get(own or "")):
-        for name, each in report.settings.items():
+    if gateway:
+        print(gateway_unit_text(config, own, options, insecure=insecure, name=name), end="")
+        return
+    print(unit_text(config, own, name), end="")
+    if report := drift.local_reports(config, drift.running(config)).get(own or ""):
+        for option, each in report.settings.items():
             if each.beats_file and not os.environ.get(each.origin):
                 print_note(
-                    f"{own} runs with {name} from {each.origin}, which the unit lacks; put it into {config.path}"
+                    f"{own} runs with {option} from {each.origin}, which the unit lacks; put it into {config.path}"
                 )
 
 
-def unit_text(config: Config, node: NodeId | None) -> str:
+def unit_text(config: Config, node: NodeId | None, name: str | None = None) -> str:
     """Return the systemd unit for a listed node, or for a replica found by DNS; or raise `ConfigError`."""
     stopping_ms = config.election.timeout_upper_ms + config.hooks.stopping_ms + config.hooks.grace_ms
     words = ["node", "run", *([] if node is None else ["--id", node])]
     return _UNIT.format(
         stop_s=math.ceil(stopping_ms / 1_000) + _STOP_MARGIN_S,
-        capabilities=_CAPABILITIES if floatingip.is_configured(config) else "",
-        **_fields(config, node, words),
+        capabilities=_CAPABILITIES if call_of(config.hooks) is not None else "",
+        **_fields(config, node, words, name),
     )
 
 
-def gateway_unit_text(config: Config, node: NodeId | None, options: dict[str, str], *, insecure: bool) -> str:
+def gateway_unit_text(
+    config: Config, node: NodeId | None, options: dict[str, str], *, insecure: bool, name: str | None = None
+) -> str:
     """Return the unit for the gateway of a node, with these options; print a note if it will refuse to start."""
     url = None if node is None else config.node(node).http
     if url is not None and "--listen" not in options:
@@ -167,7 +179,7 @@ def gateway_unit_text(config: Config, node: NodeId | None, options: dict[str, st
         print_note(f"clients are told {url}, and this gateway has {'TLS' if has_tls else 'no --cert'}; change one")
     words = ["gateway", *([] if node is None else ["--node", node]), *chain.from_iterable(options.items())]
     reload = _RELOAD if has_tls or "--users" in options else ""
-    return _GATEWAY_UNIT.format(reload=reload, **_fields(config, node, words + ["--insecure"] * insecure))
+    return _GATEWAY_UNIT.format(reload=reload, **_fields(config, node, words + ["--insecure"] * insecure, name))
 
 
 def _file(option: str, path: Path) -> str:
@@ -176,18 +188,20 @@ def _file(option: str, path: Path) -> str:
     return str(path.absolute())
 
 
-def _fields(config: Config, node: NodeId | None, command: list[str]) -> dict[str, str]:
+def _fields(config: Config, node: NodeId | None, command: list[str], name: str | None) -> dict[str, str]:
     """Return what the units of a node and of its gateway have in common."""
-    variables = {name: os.environ[name] for name in (*VARIABLES, "PYTHONPATH") if os.environ.get(name)}
+    variables = {key: os.environ[key] for key in (*VARIABLES, "PYTHONPATH") if os.environ.get(key)}
     variables.pop("ZRAFT_SECURITY_KEY", None)  # All users can read a unit, and a node has no use for it.
     # Variables may have relative paths, and state machines may lie in the working directory.
     directory = Path.cwd() if variables or config.machines else Path(config.path).parent
     words = ["-m", "zraft", *command, *(["--config", config.path] if config.path else [])]
+    description = f"zraft node {node}" if node else f"zraft node of {_unquoted(config.discovery.dns or '')}"
     return {
-        "description": f"zraft node {node}" if node else f"zraft node of {_unquoted(config.discovery.dns or '')}",
+        "unit": "zraft" if name is None else f"zraft-{name.removeprefix('zraft-')}",
+        "description": description if name is None else f"{description} ({name})",
         "user": _owner(config.storage.directory, config.security.secret_file),
         "directory": _unquoted(str(directory)),
-        "environment": "".join(f"Environment={_quoted(f'{name}={value}')}\n" for name, value in variables.items()),
+        "environment": "".join(f"Environment={_quoted(f'{key}={value}')}\n" for key, value in variables.items()),
         "command": " ".join([_program(sys.executable), *(_quoted(word).replace("$", "$$") for word in words)]),
     }
 

@@ -13,7 +13,7 @@ from zraft.cli.options import NUMBER_MAX, AsJson, ConfigFile
 from zraft.cli.supervised import processes as ask_supervisor
 from zraft.cli.target import chosen, find_config, unanswered
 from zraft.cli.terminal import Line, duration, grid, text_or_dash
-from zraft.client.observe import drift
+from zraft.client.observe import addresses, drift
 from zraft.client.observe.roles import resolve_role
 from zraft.client.observe.service import conditions_of, priorities_differ
 from zraft.client.observe.verdict import Level, ProcessState, Verdict, judge
@@ -68,6 +68,7 @@ _KEYS = (
         "sync_ms",
         "starved_ms",
         "unconnected",
+        "floating_ips",
     ),
 )
 _HEADERS = (
@@ -236,7 +237,8 @@ def table(config: Config, answers: Answers, *, colour: bool, wide: bool = True) 
     warned = {name: _warnings(answer, answers) for name, answer in answers.items() if answer is not None}
     warnings = [f"{names}: {one_line(text)}" for text, names in drift.by_text(warned).items()]
     lease = _lease(answers)
-    scripts = _fitness_lines(conditions_of(answers.values())) + ([] if lease is None else lease_lines(lease))
+    scripts = _fitness_lines(conditions_of(answers.values())) + [*map(one_line, addresses.describe(answers.values()))]
+    scripts += [] if lease is None else lease_lines(lease)
     with_script = [each for each in answers.values() if each is not None and each.host_loss is not None]
     likely_holder = max(with_script, key=lambda each: each.role == "leader", default=None)
     scripts += [hostloss.describe(likely_holder.host_loss)] if likely_holder and likely_holder.host_loss else []
@@ -345,6 +347,10 @@ def block(status: Status) -> list[str]:
         facts["secret"] = _secrets_text(status)
     if status.script is not None:
         facts["leader script"] = _run_text(status.script)
+    if status.floating_ips:
+        facts["floating IP"] = ", ".join(
+            f"{x.address} ({'here' if x.is_here else 'not here'})" for x in status.floating_ips
+        )
     if status.condition is not None and status.condition.priority != 1:
         facts["priority"] = str(status.condition.priority)
     if status.condition is not None and (rank := rank_of(status.condition)) is not Rank.FIT:

@@ -1,50 +1,55 @@
 """``--floating-ip`` of ``zraft init`` and ``zraft join``: checks this host, and writes hooks for the bundled script."""
 
 import os
+from collections.abc import Iterable, Sequence
 
-from zraft.cluster.scriptflags import Scripts
 from zraft.config import Config
+from zraft.config.addresshooks import EVENTS, SHORT_LIMITS, call_of, has_only_addresses, with_addresses
 from zraft.config.edit import UnusualLayout, with_value
+from zraft.config.hooklist import with_scripts
 from zraft.config.schema import Election, Heartbeat
+from zraft.config.upoptions import Flags, with_flags
 from zraft.errors import ConfigError, ZraftError
-from zraft.floatingip.address import FloatingIp, read_interfaces
-from zraft.system.neighbours import is_in_use
+from zraft.floatingip.address import FloatingIp, own_macs, parse_all, read_interfaces
+from zraft.system.neighbours import in_use
 from zraft.system.procfs import status_fields
 
-SCRIPT = ("/usr/bin/env", "zraft-floating-ip")
 CAPABILITIES = {"CAP_NET_ADMIN": 12, "CAP_NET_RAW": 13}
-"""What the script needs to add the address and to announce it, with the bits of capabilities(7)."""
-GRACE_MS, YIELD_AFTER_MS, CLEANUP_MS = 200, 700, 5_000
-"""The script lease is then 1.7 s. With the election before it, that outlasts the address of a killed leader."""
-_WITH_SERVICE = "a cluster has one leader script; for an address and a service together, see zraft help redis"
+"""What the script needs to add an address and to announce it, with the bits of capabilities(7)."""
 
 
-def checked(text: str, scripts: Scripts) -> FloatingIp:
-    """Return the value of the flag; raise `ConfigError` if the script could not hold that address on this host."""
-    if any(scripts):
-        raise ConfigError(f"--floating-ip and {scripts.words.split()[0]} exclude each other: {_WITH_SERVICE}")
+def checked(texts: Sequence[str]) -> tuple[FloatingIp, ...]:
+    """Return the values of the flag; raise `ConfigError` if the script could never hold these addresses here."""
     try:
-        floating = FloatingIp.parse(text)
+        addresses = parse_all(texts)
         _check_rights()
         interfaces = read_interfaces()
-        floating.refuse_own(interfaces)
-        floating.choose(interfaces)
+        for each in addresses:
+            each.choose(interfaces)
     except ZraftError as error:
         raise ConfigError(f"--floating-ip: {error}") from error
-    return floating
+    return addresses
 
 
-def refuse_taken(floating: FloatingIp) -> None:
-    """Raise `ConfigError` if another host has the address of a new cluster, as after a typo."""
-    interface = floating.choose(read_interfaces())
+def why_taken(addresses: Sequence[FloatingIp], of_cluster: Iterable[str] | None) -> str:
+    """Return which address a host has already, as after a typo, or under keepalived; empty if all are free.
+
+    Other hosts may have the addresses `of_cluster`. None stands for any address.
+    """
+    interfaces = read_interfaces()
+    if why := next(filter(None, (each.why_own(interfaces) for each in addresses)), ""):
+        return f"--floating-ip: {why}; choose an address that no host has, or first remove it there"
+    known = {text.partition("/")[0] for text in of_cluster or ()}
+    new = [each for each in addresses if of_cluster is not None and str(each.address.ip) not in known]
     try:
-        is_taken = is_in_use(floating.address.ip, interface)
+        taken = in_use({each.address.ip: each.choose(interfaces) for each in new}, own_macs(interfaces))
     except OSError as error:
-        raise ConfigError(f"--floating-ip: cannot use {interface.name}: {error.strerror}; check its link") from error
-    if is_taken:
-        raise ConfigError(
-            f"--floating-ip: another host answers for {floating.address.ip}; choose a free address, or remove it there"
-        )
+        return f"--floating-ip: cannot ask whether the address is free: {error.strerror}; check its link"
+    return (
+        f"--floating-ip: another host answers for {taken[0]}; choose a free address, or remove it there"
+        if taken
+        else ""
+    )
 
 
 def _check_rights() -> None:
@@ -57,40 +62,24 @@ def _check_rights() -> None:
         raise ConfigError(f"needs {' and '.join(missing)} to add and announce the address; {fix}")
 
 
-def with_hooks(text: str, settings: Config, floating: FloatingIp) -> str:
-    """Return the text of a configuration with the hooks for an address; `settings` are those of `text`.
+def with_hooks(text: str, settings: Config, addresses: Sequence[FloatingIp], flags: Flags) -> str:
+    """Return the text of a configuration with the hooks for addresses, then `flags`; `settings` are those of `text`.
 
-    Raises `ConfigError` if these hooks would replace other scripts, or be replaced by them.
+    Raises `ConfigError` if a variable would replace these hooks.
     """
-    for event in ("leader", "follower"):
-        program, variable = settings.hooks.program(event), settings.origins.get(f"hooks.{event}")
-        if variable or (program is not None and program.run[:2] != SCRIPT):
-            where = variable or settings.path
-            raise ConfigError(f"--floating-ip: {where} already sets the {event} script: {_WITH_SERVICE}")
-    run = [*SCRIPT, str(floating)]
-    values: dict[tuple[str, ...], object] = {("leader", "run"): run, ("follower", "run"): run}
-    if not is_configured(settings):  # A repeated join keeps the user's own limits.
-        values = {
-            ("leader",): {"run": run, "mode": "service"},
-            ("follower",): {"run": run, "timeout_ms": CLEANUP_MS},
-            ("grace_ms",): GRACE_MS,
-        }
-        if (settings.election.timeout_upper_ms, settings.heartbeat) == (Election().timeout_upper_ms, Heartbeat()):
-            values["yield_after_ms",] = YIELD_AFTER_MS
-    check = settings.hooks.check
-    if check is None and not is_configured(settings):
-        values["check",] = {"run": [*run, "check"]}
-    elif check is not None and check.run[:2] == SCRIPT:
-        values["check", "run"] = [*run, "check"]
+    for event in EVENTS:
+        if variable := settings.origins.get(f"hooks.{event}"):
+            raise ConfigError(f"--floating-ip: {variable} would take the place of the {event} script; unset it")
+    before = settings.hooks
+    after = with_flags(with_addresses(before, [str(each) for each in addresses]), flags)
+    is_new = call_of(before) is None  # A repeated join keeps the user's own limits.
+    limits = dict(SHORT_LIMITS) if is_new and has_only_addresses(after) else {}
+    if (settings.election.timeout_upper_ms, settings.heartbeat) != (Election().timeout_upper_ms, Heartbeat()):
+        limits.pop("yield_after_ms", None)
     try:
-        for place, value in values.items():
-            text = with_value(text, ("hooks", *place), value)
+        text = with_scripts(text, before, after)
+        for name, value in limits.items():
+            text = with_value(text, ("hooks", name), value)
     except UnusualLayout as error:
         raise ConfigError(f"{settings.path}: cannot be changed in this format; see zraft help floating-ip") from error
     return text
-
-
-def is_configured(settings: Config) -> bool:
-    """Return whether the leader script of a configuration is the bundled script for a floating IP."""
-    program = settings.hooks.program("leader")
-    return program is not None and program.run[:2] == SCRIPT

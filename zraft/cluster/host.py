@@ -10,7 +10,7 @@ import os
 import re
 import secrets
 import socket
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Any, NamedTuple
@@ -27,6 +27,7 @@ from zraft.config.machinelist import Choice, found_in
 from zraft.config.members import write_members
 from zraft.config.nodelist import bind_error
 from zraft.config.secret import write_secret
+from zraft.config.upoptions import Flags
 from zraft.config.validation import is_name
 from zraft.errors import ConfigError
 from zraft.files import why_unwritable
@@ -70,7 +71,7 @@ class Machine(NamedTuple):
     """The state machines of ``--machine``."""
     priority: int | None = None
     """None if ``--priority`` was not given."""
-    floating_ip: FloatingIp | None = None
+    floating_ips: tuple[FloatingIp, ...] = ()
     warn: Callable[[str], None] = lambda line: None
     """Gets the warnings about the classes of ``--machine``."""
 
@@ -85,7 +86,7 @@ class Machine(NamedTuple):
         *,
         choice: Choice,
         priority: int | None,
-        floating_ip: str | None = None,
+        floating_ips: Sequence[str] = (),
     ) -> "Machine":
         """Return the host that the options of a command describe; raise `ConfigError` if they are invalid."""
         try:
@@ -103,7 +104,7 @@ class Machine(NamedTuple):
             {**os.environ},
             choice,
             priority,
-            None if floating_ip is None else floatingip.checked(floating_ip, scripts),
+            floatingip.checked(floating_ips) if floating_ips else (),
         )
 
     def text(self, node: NodeId, cluster: str, cluster_id: int, shared: Mapping[str, Mapping[str, Any]]) -> str:
@@ -129,14 +130,22 @@ class Machine(NamedTuple):
         ]
         taken_over = shared.get("machines", {})
         choice = self.choice.after(taken_over, found_in(Path(), taken_over))
-        return self.with_floating_ip(choice.written_in_new(self.directory.file, "\n".join(lines) + "\n"))
+        text = choice.written_in_new(self.directory.file, "\n".join(lines) + "\n")
+        return self.with_floating_ips(text, self.scripts.by_key)
 
-    def with_floating_ip(self, text: str) -> str:
+    def with_floating_ips(self, text: str, flags: Flags) -> str:
         """Return the text of its configuration with the hooks of ``--floating-ip``, if that was given."""
-        if self.floating_ip is None:
+        if not self.floating_ips:
             return text
         settings = config.load(self.directory.file, text=text, env=self.environment)
-        return floatingip.with_hooks(text, settings, self.floating_ip)
+        return floatingip.with_hooks(text, settings, self.floating_ips, flags)
+
+    def check_free(self, of_cluster: Iterable[str] | None, note: Callable[[str], None] | None = None) -> None:
+        """Raise `ConfigError` if a host has a floating IP that is not `of_cluster`; or, with `note`, only say so."""
+        if why := self.floating_ips and floatingip.why_taken(self.floating_ips, of_cluster):
+            if note is None:
+                raise ConfigError(why)
+            note(f"{why}, before you start the node")
 
     def checked(self, text: str) -> Config:
         """Return the configuration with this text; raise `ConfigError` if its node could not start here."""

@@ -5,17 +5,19 @@ by its endpoints. After that, the token is no longer needed.
 """
 
 import os
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 
 from zraft import config
 from zraft.client.admin.tokens import Token, ask_to_join
 from zraft.client.client import Client
-from zraft.client.transport.status import ask_statuses
+from zraft.client.observe import addresses
+from zraft.client.transport.status import ask_all, ask_statuses
 from zraft.cluster import launch, ownmachines, resize
 from zraft.cluster.control import ControlClient, listens
 from zraft.cluster.host import Machine
 from zraft.cluster.rundirectory import RUNNING, SECRET
 from zraft.config import Config, nodelist
+from zraft.config.addresshooks import addresses_of
 from zraft.config.edit import rewrite
 from zraft.config.environment import read_text
 from zraft.config.schema import SHARED_SECTIONS
@@ -37,9 +39,11 @@ def enter(machine: Machine, token: Token, timeout_s: float, note: Callable[[str]
     if machine.directory.file.exists():
         return _keep_flags(machine, _entered(machine, token), note)
     machine.checked(machine.text(machine.names[0], token.cluster, token.cluster_id, {}))
+    machine.check_free(None)
     with machine.locked():
         _refuse_other_secret(machine, token)
         welcome = ask_to_join(token, machine.names, machine.endpoints, timeout_s)
+        machine.check_free(welcome.floating_ips)
         shared = {name: options for name, options in welcome.settings.items() if name in (*SHARED_SECTIONS, "machines")}
         text = machine.text(welcome.node, token.cluster, token.cluster_id, shared)
         settings = machine.checked(text)
@@ -49,7 +53,17 @@ def enter(machine: Machine, token: Token, timeout_s: float, note: Callable[[str]
             f"the leader has a leader script, and {welcome.node} has none; scripts are not copied:"
             " see zraft help leader-scripts"
         )
+    if welcome.floating_ips is not None:
+        _compare_addresses(machine, settings, {"the leader": frozenset(welcome.floating_ips)}, note)
     return settings
+
+
+def _compare_addresses(
+    machine: Machine, settings: Config, others: Mapping[str, frozenset[str]], note: Callable[[str], None]
+) -> None:
+    own = {settings.nodes[0].id: frozenset(addresses_of(settings.hooks))}
+    if machine.priority != 0 and (difference := addresses.difference({**others, **own})):
+        note(difference)
 
 
 def _entered(machine: Machine, token: Token) -> Config:
@@ -77,12 +91,15 @@ def _keep_flags(machine: Machine, settings: Config, note: Callable[[str], None])
             f'--bind: {own.id} has joined without it; set listen: "{machine.bind}" for it in {file}, and restart it'
         )
     priority = own.priority if machine.priority is None else machine.priority
-    if not (any(machine.scripts) or machine.floating_ip or choice.machines or priority != own.priority):
+    if not (any(machine.scripts) or machine.floating_ips or choice.machines or priority != own.priority):
         return settings
     before = read_text(file, "the configuration")
-    checked = launch.check_text(file, machine.environment, machine.scripts, before)
+    others = addresses.configured(ask_all(settings)[1].values()) if machine.floating_ips else {}
+    machine.check_free({*addresses_of(settings.hooks)}.union(*others.values()) if others else None)
+    text = machine.with_floating_ips(before, {})
+    checked = launch.check_text(file, machine.environment, machine.scripts, text)
     ownmachines.check_machines(checked, choice, machine.environment)
-    if (text := machine.with_floating_ip(before)) != before:
+    if text != before:
         rewrite(file, text)
     if priority != own.priority:
         nodelist.set_priority(settings, own.id, priority, machine.environment)
@@ -93,7 +110,9 @@ def _keep_flags(machine: Machine, settings: Config, note: Callable[[str], None])
         raise ConfigError(f"{file}: cannot be changed automatically in this format; add scripts and machines by hand")
     if read_text(file, "the configuration") != before and ask_statuses(settings, [own.id])[own.id] is not None:
         note(f"the new flags are saved in {file}; {own.id} runs without them until its restart: zraft cluster restart")
-    return config.load(file, env=machine.environment)
+    settings = config.load(file, env=machine.environment)
+    _compare_addresses(machine, settings, others, note)
+    return settings
 
 
 def _refuse_other_secret(machine: Machine, token: Token) -> None:

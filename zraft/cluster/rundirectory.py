@@ -281,6 +281,6 @@ def places_and_scripts(scripts: Scripts) -> list[str]:
             f"  {event}: {in_one_line(as_written(given[event]))}"
             if event in given
             else f"#   {event}: /path/to/a/program"
-            for event in ("leader", "follower")
+            for event in dict.fromkeys(("leader", "follower", *given))
         ),
     ]

@@ -1,6 +1,6 @@
 """The flags for scripts, from the text that was typed to the file of a run directory, which keeps them.
 
-They are ``--leader-script``, ``--follower-script``, ``--leader-mode`` and ``--script-env-file``.
+They are ``--leader-script``, ``--follower-script``, ``--leader-mode``, ``--check`` and ``--script-env-file``.
 """
 
 import os
@@ -16,6 +16,7 @@ from zraft.config.hooklist import save_flags
 from zraft.config.loading import load_file_alone
 from zraft.config.upoptions import ENV_FILE, FLAGS, LEADER_MODE, NONE, Additions, Command, command_line, with_flags
 from zraft.errors import ConfigError
+from zraft.floatingip.commandline import Call, own_command
 from zraft.hooks.shellwords import is_plain_word
 
 Script = Path | Command | str
@@ -23,21 +24,25 @@ Script = Path | Command | str
 
 
 class Scripts(NamedTuple):
-    """The leader and the follower script, the mode of the first, and their variables; None for what is not given."""
+    """The leader and the follower script, the mode of the first, the check, and their variables; None if not given."""
 
     leader: Script | None = None
     follower: Script | None = None
     mode: str | None = None
+    check: Script | None = None
     env_file: Path | str | None = None
     """A file, or `NONE`."""
 
     @classmethod
-    def of(cls, leader: str | None, follower: str | None, mode: str | None, env_file: str | None) -> "Scripts":
+    def of(
+        cls, leader: str | None, follower: str | None, mode: str | None, env_file: str | None, check: str | None = None
+    ) -> "Scripts":
         """Return what the texts of the flags mean in the working directory; raise `ConfigError` if nothing."""
         return cls(
             None if leader is None else _script(leader, "--leader-script"),
             None if follower is None else _script(follower, "--follower-script"),
             mode,
+            None if check is None else _script(check, "--check"),
             None if env_file is None else NONE if _is_none(env_file) else Path(env_file),
         )
 
@@ -116,7 +121,7 @@ def _typed(value: str | Command) -> str:
 
 
 def _shown(script: HookProgram | HookCheck) -> str:
-    return command_line(script) or shlex.join(script.run)
+    return command_line(script) or shlex.join(own_command(script.run))
 
 
 def _setting(key: str, script: HookProgram | HookCheck | None) -> tuple[str, str | None]:
@@ -136,7 +141,8 @@ def _losses(before: Hooks, after: Hooks) -> Iterator[str]:
             variables = f", with env_file {old.env_file}," if old.env_file else ""
             yield f"{event} script: {_shown(old)}{variables} is no longer"
             continue
-        if old.run[1:] and new.run != old.run:
+        call = Call.of(old.run)
+        if (old.run[1:] if call is None else call.command) and new.run != old.run:
             yield f"{event} script: {_shown(new)} replaces {_shown(old)}"
         for name in ("cwd", "env_file"):
             if (was := getattr(old, name, None)) not in (None, now := getattr(new, name, None)):

@@ -3,10 +3,11 @@
 from pathlib import Path
 from typing import Any
 
+from zraft.config.addresshooks import SHORT_LIMITS, has_only_addresses
 from zraft.config.edit import UnusualLayout, rewrite, with_value, without
 from zraft.config.environment import read_text
 from zraft.config.loading import load_file_alone
-from zraft.config.schema import HookCheck, HookProgram
+from zraft.config.schema import HookCheck, HookProgram, Hooks
 from zraft.config.upoptions import Flags, with_flags
 from zraft.config.yamlreader import read
 
@@ -22,18 +23,27 @@ def save_flags(file: Path, flags: Flags) -> bool:
         The file cannot be read or written.
     """
     hooks = load_file_alone(str(file)).hooks
-    old, new = hooks.scripts(), with_flags(hooks, flags).scripts()
-    text = before = read_text(file, "the configuration")
+    before = read_text(file, "the configuration")
     try:
-        for event, script in new.items():
-            text = _with_script(text, event, old.get(event), script)
-        for event in old.keys() - new.keys():
-            text = without(text, ("hooks",) if [*_section(text)] == [event] else ("hooks", event))
+        text = with_scripts(before, hooks, with_flags(hooks, flags))
     except UnusualLayout:
         return False
     if text != before:
         rewrite(file, text)
     return True
+
+
+def with_scripts(text: str, before: Hooks, after: Hooks) -> str:
+    """Return the text of a configuration with other scripts; raise `UnusualLayout` if its format forbids that."""
+    old, new = before.scripts(), after.scripts()
+    for event, script in new.items():
+        text = _with_script(text, event, old.get(event), script)
+    for event in old.keys() - new.keys():
+        text = without(text, ("hooks",) if [*_section(text)] == [event] else ("hooks", event))
+    if has_only_addresses(before) and not has_only_addresses(after):  # A command needs time to end.
+        for name in (name for name, short in SHORT_LIMITS.items() if _section(text).get(name) == short):
+            text = without(text, ("hooks", name))
+    return text
 
 
 def as_written(script: _Script) -> Any:

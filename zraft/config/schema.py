@@ -189,6 +189,10 @@ class HookCheck(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """Whether an unfit node never starts the leader program, even if no node is fit."""
     start_period_ms: Delay = 0
     """How long after the start of the leader program failures do not count, unless a run has passed since."""
+    only_one: bool = False
+    """Whether the check passes on one host at a time, so that a failure on a standby is no fault."""
+    cwd: str | None = None
+    """As in `HookProgram`."""
 
 
 class Hooks(msgspec.Struct, frozen=True, forbid_unknown_fields=True):

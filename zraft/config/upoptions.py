@@ -10,8 +10,10 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
+from zraft.config.addresshooks import CLEANUP_MS
 from zraft.config.schema import PROGRAMS, HookCheck, HookProgram, Hooks
 from zraft.config.settings import Settings
+from zraft.floatingip.commandline import Call, own_command
 
 VARIABLE = "_ZRAFT_UP"
 DEFAULT_OF_UP = "default of zraft cluster up"
@@ -21,6 +23,7 @@ FLAGS = {
     "hooks.leader": "--leader-script",
     "hooks.follower": "--follower-script",
     LEADER_MODE: "--leader-mode",
+    "hooks.check": "--check",
     ENV_FILE: "--script-env-file",
 }
 """The flags for scripts by the key that each sets, in the order in which they are applied."""
@@ -98,18 +101,32 @@ def set_by(key: str, value: str | Command, hooks: Hooks) -> dict[str, Hook]:
     if key == LEADER_MODE:
         return {"leader": replace(scripts["leader"], mode=value)} if "leader" in scripts else {}
     event = key.removeprefix("hooks.")
+    if event == "check":
+        return {event: _with_script(hooks.check or HookCheck(()), value)}
+    before = hooks.program(event)
+    if before is not None and (call := Call.of(before.run)) is not None:
+        return {event: _behind_addresses(before, call, value)}
     return {event: _with_script(getattr(hooks, event), value)}
 
 
-def _with_script(before: str | HookProgram | None, script: str | Command) -> Hook:
+def _behind_addresses(before: HookProgram, call: Call, script: str | Command) -> HookProgram:
+    """Return a hook for floating IPs with another command. The addresses stay."""
+    timeout_ms = None if before.timeout_ms == CLEANUP_MS and not call.command else before.timeout_ms
+    inner = _with_script(replace(before, run=call.command, timeout_ms=timeout_ms), script)
+    if isinstance(inner, HookProgram):
+        return replace(inner, run=call._replace(command=inner.run).run)
+    return HookProgram(call._replace(command=()).run, before.mode) if call.command else before
+
+
+def _with_script(before: Hook, script: str | Command) -> Hook:
     if script == NONE:
         return None
     if isinstance(script, Command):
-        kept = before if isinstance(before, HookProgram) else HookProgram(())
+        kept = before if isinstance(before, HookProgram | HookCheck) else HookProgram(())
         return replace(kept, run=(*SHELL, script.line), cwd=script.cwd)
-    if not isinstance(before, HookProgram):
+    if not isinstance(before, HookProgram | HookCheck):
         return script
-    if before.run[0] == script:
+    if before.run[:1] == (script,):
         return before  # With its arguments.
     # The directory of a command belongs to that command.
     return replace(before, run=(script,), cwd=None if command_line(before) else before.cwd)
@@ -117,4 +134,5 @@ def _with_script(before: str | HookProgram | None, script: str | Command) -> Hoo
 
 def command_line(program: HookProgram | HookCheck) -> str | None:
     """Return the command line that a hook passes to the shell; None if it runs another program."""
-    return program.run[2] if program.run[:2] == SHELL and program.run[2:] else None
+    run = own_command(program.run)
+    return run[2] if run[:2] == SHELL and run[2:] else None

@@ -2,16 +2,23 @@
 
 import json
 import os
+import re
 import shutil
 import subprocess
+from collections import Counter
+from collections.abc import Iterable, Sequence
 from ipaddress import IPv4Interface, IPv6Interface, ip_interface
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 from zraft.errors import ConfigError, ZraftError
 
 Address = IPv4Interface | IPv6Interface
 LIFETIME_S = 1
 """How long the kernel keeps the address without a renewal. This is the shortest lifetime that it accepts."""
+ROUTE_METRIC = 65_535
+"""Of the route to a subnet that the interface lacks. Any route of the host itself goes before it."""
+_NAME = re.compile(r"[^\s/#\\'\"]{1,15}")
+"""The name of an interface. ``ip -batch`` gives the excluded characters a meaning."""
 
 
 class Assigned(NamedTuple):
@@ -20,6 +27,8 @@ class Assigned(NamedTuple):
     address: Address
     is_floating: bool
     """Whether its lifetime is as short as that of a floating IP. Otherwise the address is the host's own."""
+    is_tentative: bool = False
+    """Whether no program can bind to this IPv6 address yet."""
 
 
 class Interface(NamedTuple):
@@ -44,11 +53,12 @@ class FloatingIp(NamedTuple):
         """Read ``ADDRESS/PREFIX`` or ``ADDRESS/PREFIX@INTERFACE``; raise `ConfigError` if that is invalid."""
         written, at, interface = text.strip().partition("@")
         form = f"{text!r} is not ADDRESS/PREFIX or ADDRESS/PREFIX@INTERFACE; write it as 10.0.0.100/24"
+        form += ", and give each address separately" if "," in text else ""
         try:
             address = ip_interface(written)
         except ValueError:
             raise ConfigError(form) from None
-        if "/" not in written or "%" in written or (at and not interface):
+        if "/" not in written or "%" in written or (at and not _NAME.fullmatch(interface)):
             raise ConfigError(form)
         ip, network = address.ip, address.network
         has_ends = network.prefixlen < network.max_prefixlen - 1  # RFC 3021: a /31 has two usable addresses.
@@ -60,14 +70,36 @@ class FloatingIp(NamedTuple):
     def __str__(self) -> str:
         return f"{self.address}@{self.interface}" if self.interface else str(self.address)
 
+    @property
+    def assigned(self) -> Address:
+        """The address as the interface gets it.
+
+        IPv4 has no prefix there. Of the addresses with one prefix, the first is *primary*: it owns the route to the
+        subnet, and the others may be deleted with it. A floating IP must never get that part.
+        """
+        return IPv4Interface(self.address.ip) if isinstance(self.address, IPv4Interface) else self.address
+
     def copies(self, interface: Interface) -> list[Assigned]:
         """Return this address as an interface has it, with any prefix length."""
         return [each for each in interface.assigned if each.address.ip == self.address.ip]
 
+    def is_on(self, interface: Interface | None) -> bool:
+        """Return whether an interface has this address with a lifetime, ready for programs."""
+        return interface is not None and any(x.is_floating and not x.is_tentative for x in self.copies(interface))
+
     def is_in_subnet(self, interface: Interface) -> bool:
-        """Return whether an interface has another address, whose subnet contains this one."""
+        """Return whether an interface has an address of its own, whose subnet contains this one."""
+        return any(map(self._is_neighbour, interface.assigned))
+
+    def precedes_own(self, interface: Interface) -> bool:
+        """Return whether this IPv4 address is listed before the host's own, since that was added again."""
+        first = next((x for x in interface.assigned if x.address == self.assigned or self._is_neighbour(x)), None)
+        is_first = first is not None and first.is_floating
+        return is_first and isinstance(self.address, IPv4Interface) and self.is_in_subnet(interface)
+
+    def _is_neighbour(self, other: Assigned) -> bool:
         ip = self.address.ip
-        return any(ip in each.address.network and each.address.ip != ip for each in interface.assigned)
+        return ip in other.address.network and other.address.ip != ip and not other.is_floating
 
     def choose(self, interfaces: list[Interface]) -> Interface:
         """Return the interface for the address; raise `ConfigError` unless exactly one fits."""
@@ -80,67 +112,113 @@ class FloatingIp(NamedTuple):
             which = f"{' and '.join(each.name for each in found)} are" if found else f"none of {names} is"
             why = f"{which} in the subnet of {self.address.ip}; name the interface: {self.address}@INTERFACE"
         if len(found) != 1:
-            raise ConfigError(why)
+            raise ConfigError(self.why_own(interfaces) or why)
         return found[0]
 
-    def refuse_own(self, interfaces: list[Interface]) -> None:
-        """Raise `ConfigError` if the host has the address for itself. A failover would take it away."""
-        for interface in interfaces:
-            if not all(each.is_floating for each in self.copies(interface)):
-                raise ConfigError(
-                    f"{self.address.ip} is this host's own address, on {interface.name}; choose an address that no host"
-                    " has, or first remove it there"
-                )
+    def why_own(self, interfaces: list[Interface]) -> str:
+        """Return where the host has the address for itself; empty if nowhere. A failover would not take that away."""
+        own = [at.name for at in interfaces if not all(each.is_floating for each in self.copies(at))]
+        return f"{self.address.ip} is this host's own address, on {own[0]}" if own else ""
 
-    def add(self, interface: Interface, *, expires: bool) -> None:
-        """Add the address, or renew its lifetime."""
-        lifetime = str(LIFETIME_S) if expires else "forever"
-        words = ["address", "replace", str(self.address), "dev", interface.name, "valid_lft", lifetime]
+    def usable_interface(self, interfaces: list[Interface], *, expires: bool) -> Interface:
+        """Return the interface for the address; raise `ZraftError` if the host cannot hold the address now."""
+        if expires and (why := self.why_own(interfaces)):
+            raise ConfigError(f"{why}; choose an address that no host has, or first remove it there")
+        interface = self.choose(interfaces)
+        if not interface.is_up:
+            raise ZraftError(f"{interface.name} is down")
+        return interface
+
+    def additions(self, interface: Interface, *, expires: bool) -> list[str]:
+        """Return the commands of ``ip`` that add the address, or renew its lifetime."""
+        lifetime, at, has_subnet = LIFETIME_S if expires else "forever", interface.name, self.is_in_subnet(interface)
+        add = f"address replace {self.assigned} dev {at} valid_lft {lifetime} preferred_lft"
         # Connections of the host must not take this address as their source, or a failover would break them. So it gets
         # no route of its own, and in IPv6 it is deprecated. Duplicate address detection would take over a second.
-        words += ["preferred_lft", *(["0", "nodad"] if isinstance(self.address, IPv6Interface) else [lifetime])]
-        _ip(*words, *(["noprefixroute"] if self.is_in_subnet(interface) else []))
-
-    def remove(self, *, expires: bool) -> None:
-        """Remove the address wherever this script may have put it."""
-        for interface in read_interfaces():
-            for copy in self.copies(interface):
-                if copy.is_floating or (not expires and self.interface in ("", interface.name)):
-                    _delete(copy.address, interface.name)
+        if isinstance(self.address, IPv6Interface):
+            return [f"{add} 0 nodad {'noprefixroute' if has_subnet else f'metric {ROUTE_METRIC}'}"]
+        route = f"route replace {self.address.network} dev {at} src {self.address.ip} metric {ROUTE_METRIC}"
+        return [f"{add} {lifetime}", *([] if has_subnet or self.address == self.assigned else [route])]
 
 
-def read_interfaces(name: str = "") -> list[Interface]:
-    """Return all interfaces of this host, or that of one name."""
+def parse_all(texts: Sequence[str]) -> tuple[FloatingIp, ...]:
+    """Return the addresses; raise `ConfigError` if there is none, or one is invalid or repeated."""
+    addresses = tuple(map(FloatingIp.parse, texts))
+    if not addresses:
+        raise ConfigError("no address is given")
+    if repeated := [ip for ip, count in Counter(each.address.ip for each in addresses).items() if count > 1]:
+        raise ConfigError(f"{repeated[0]} is given twice; give each address once")
+    return addresses
+
+
+def own_macs(interfaces: Iterable[Interface]) -> set[bytes]:
+    """Return the Ethernet addresses of this host. Any of its interfaces may answer for a floating IP."""
+    return {each.mac for each in interfaces}
+
+
+def remove(addresses: Sequence[FloatingIp], *, expires: bool) -> dict[FloatingIp, str]:
+    """Remove the addresses wherever this script may have put them; return those that stay, each with the reason."""
+    kept = {}
+    for interface in read_interfaces():
+        for floating in addresses:
+            for copy in floating.copies(interface):
+                if copy.is_floating or (not expires and floating.interface in ("", interface.name)):
+                    delete(copy.address, interface.name)
+                else:
+                    kept[floating] = floating.why_own([interface])
+    return kept
+
+
+def read_interfaces() -> list[Interface]:
+    """Return all interfaces of this host."""
+    output, error = _ip("address show")
+    if error:
+        raise ZraftError(error)
+    return _interfaces(output)
+
+
+def read_and_run(names: Iterable[str], commands: Sequence[str]) -> tuple[dict[str, Interface], str]:
+    """Read these interfaces, then run commands of ``ip``, all in one process; return the first error too, if any."""
+    output, error = _ip(*(f"address show dev {name}" for name in names), *commands)
+    return {each.name: each for each in _interfaces(output)}, error
+
+
+def delete(address: Address, interface: str) -> None:
+    """Delete an address from an interface; raise `ZraftError` if it stays."""
+    if error := _ip(f"address delete {address} dev {interface}")[1]:
+        left = read_and_run([interface], [])[0].get(interface)
+        if left is not None and any(each.address == address for each in left.assigned):  # Else it has just expired.
+            raise ZraftError(error)
+
+
+def _interfaces(output: str) -> list[Interface]:
     return [
         Interface(
             name=link["ifname"],
             is_up="LOWER_UP" in link["flags"],
-            mac=bytes.fromhex(link["address"].replace(":", "")) if link["link_type"] == "ether" else b"",
-            assigned=[
-                Assigned(ip_interface((each["local"], each["prefixlen"])), each["valid_life_time"] <= LIFETIME_S)
-                for each in link["addr_info"]
-                if each.get("family") in ("inet", "inet6")
-            ],
+            mac=bytes.fromhex(link["address"].replace(":", "")) if link.get("link_type") == "ether" else b"",
+            assigned=[_assigned(each) for each in link["addr_info"] if each.get("family") in ("inet", "inet6")],
         )
-        for link in json.loads(_ip("-json", "address", "show", *(("dev", name) if name else ())))
+        for line in output.splitlines()
+        for link in json.loads(line)
         if "ifname" in link
     ]
 
 
-def _delete(address: Address, interface: str) -> None:
-    try:
-        _ip("address", "delete", str(address), "dev", interface)
-    except ZraftError:
-        if any(each.address == address for each in read_interfaces(interface)[0].assigned):  # Else it has just expired.
-            raise
+def _assigned(info: dict[str, Any]) -> Assigned:
+    address = ip_interface((info["local"], info["prefixlen"]))
+    return Assigned(address, info["valid_life_time"] <= LIFETIME_S, info.get("tentative", False))
 
 
-def _ip(*words: str) -> str:
+def _ip(*commands: str) -> tuple[str, str]:
+    """Run all commands of ``ip``; return a line of JSON for each that shows something, and the first error."""
     program = shutil.which("ip", path=os.environ.get("PATH", "/usr/sbin:/usr/bin:/sbin:/bin"))
     if program is None:
         raise ConfigError("there is no program ip on PATH; install iproute2, or add its directory to PATH")
-    done = subprocess.run([program, *words], capture_output=True, text=True, errors="replace", check=False)  # noqa: S603
-    if done.returncode:
-        fix = "; install iproute2" if "BusyBox" in done.stderr else ""
-        raise ZraftError(f"ip {' '.join(words)}: {''.join(done.stderr.splitlines()[:1])}{fix}")
-    return done.stdout
+    words, lines = [program, "-json", "-force", "-batch", "-"], "".join(f"{each}\n" for each in commands)
+    done = subprocess.run(words, input=lines, capture_output=True, text=True, errors="replace", check=False)  # noqa: S603
+    if "BusyBox" in done.stderr:
+        raise ConfigError("the ip of BusyBox lacks options; install iproute2")
+    failed = re.search(r"^Command failed -:(\d+)", done.stderr, re.MULTILINE)
+    what = f"ip {commands[int(failed[1]) - 1 if failed else 0]}"
+    return done.stdout, f"{what}: {''.join(done.stderr.splitlines()[:1])}" if done.returncode else ""

@@ -1,127 +1,159 @@
-"""The program ``zraft-floating-ip [--oneshot] ADDRESS/PREFIX[@INTERFACE] EVENT ...``.
+"""The program ``zraft-floating-ip``; `HELP` has its use.
 
-As the `leader` script in ``mode: service``, the program holds the address until SIGTERM. As the script of any other
-event, it removes the address. With the word ``check`` as the event, it only fails if the interface is down.
+Two hosts do not have an address at once:
 
-Two hosts do not have the address at once:
-
-* The program removes the address before it exits, and the next leader script starts after that exit.
+* The program removes the addresses before it exits, and the next leader script starts after that exit.
 * If the program alone is killed, the next leader starts at once. So the program first waits until no neighbour answers
-  for the address. The follower script of the old leader removes the address meanwhile.
-* If all of zraft is killed, the lifetime of the address ends before the script lease expires. The kernel checks
+  for an address. The follower script of the old leader removes the addresses meanwhile.
+* If all of zraft is killed, the lifetime of an address ends before the script lease expires. The kernel checks
   lifetimes at most once a second (``check_lifetime`` in net/ipv4/devinet.c), so that takes up to 2 s.
-
-With ``--oneshot``, for ``mode: oneshot``, the program exits, and the address stays until the follower script runs.
 """
 
+import os
 import signal
 import sys
 import time
+from collections.abc import Sequence
+from functools import partial
+from typing import NoReturn
 
 from zraft.errors import ConfigError, ZraftError
-from zraft.floatingip.address import FloatingIp, Interface, read_interfaces
-from zraft.system.neighbours import PROBE_WAIT_S, announce, is_in_use
+from zraft.floatingip.address import FloatingIp, parse_all, remove
+from zraft.floatingip.commandline import PROGRAM, Call
+from zraft.floatingip.holder import FIRST_ANNOUNCEMENTS, RENEW_EVERY_S, Holder
+from zraft.floatingip.service import Service
+from zraft.system.execute import NOT_RUNNABLE
 from zraft.system.signalqueue import SignalQueue
 
-RENEW_EVERY_S = 0.25
-FREE_WITHIN_S = 2.5
-"""How long to wait for another host to lose the address: longer than its lifetime can last."""
-LINK_DOWN_S = 2.0
-"""How long the interface may be down, as in a restart of the network service, before another node should take over."""
-FIRST_ANNOUNCEMENTS, ANNOUNCE_EVERY = 6, 20
-"""The first renewals announce the address, and later every twentieth does: neighbours may have been cut off."""
-_STOP = {signal.SIGTERM, signal.SIGINT}
-_CANNOT_RUN = 126
+HELP = f"""\
+Usage: {PROGRAM} ADDRESS/PREFIX[@INTERFACE]... [-- COMMAND [ARGUMENT]...]
+
+Hold IP addresses on this host, until SIGTERM or until COMMAND has ended.
+
+All addresses are there before COMMAND starts. If an address cannot be held,
+COMMAND is ended, and the exit code is 1. Otherwise it is that of COMMAND.
+
+As the leader script of zraft, the program does the same. As any other hook,
+it removes the addresses, and then runs COMMAND. zraft init --floating-ip writes
+these hooks. It needs root, or CAP_NET_ADMIN and CAP_NET_RAW.
+
+Options:
+  --oneshot  Add the addresses without a lifetime, and exit. Must come first.
+  --help     Show this text.
+
+See: zraft help floating-ip"""
+_STOP = {signal.SIGTERM, signal.SIGINT, signal.SIGHUP}
+
+
+def run() -> NoReturn:
+    """Run the installed command."""
+    sys.exit(main(sys.argv[1:]))  # noqa: TID251 - a failover waits for this start, so it loads no typer
 
 
 def main(arguments: list[str]) -> int:
     """Run the program, and return its exit code."""
-    expires = arguments[:1] != ["--oneshot"]
-    text, event, *_ = *arguments[0 if expires else 1 :], "", ""
+    call = Call.parse(arguments)
+    if {"--help", "-h"} & {*call.addresses}:
+        print(HELP)
+        return 0
     try:
-        floating = FloatingIp.parse(text)
+        addresses = parse_all(call.addresses)
+        if call.command and not call.expires:
+            raise ConfigError("--oneshot takes no command; for a command that exits, set mode: oneshot in the hook")
     except ConfigError as error:
-        _warn(str(error))
-        return _CANNOT_RUN
-    signals = SignalQueue(_STOP)  # Blocks them also for ip: the guard signals all processes of the script.
+        _warn(f"{error}; see {PROGRAM} --help")
+        return NOT_RUNNABLE
+    service = Service(call.command, call.ips) if call.command else None
     try:
-        if event == "check":
-            _usable_interface(floating)
-        elif event != "leader":
-            floating.remove(expires=expires)
-            _say(f"{floating.address} is not here")
-        elif expires:
-            _lead(floating, signals)
-        else:
-            _add_once(floating, signals)
+        if (call.event or os.environ.get("ZRAFT_EVENT", "leader")) != "leader":
+            return _follow(addresses, service, expires=call.expires)
+        return _lead(addresses, service) if call.expires else _add_once(addresses)
     except (ZraftError, OSError) as error:
         _warn(str(error))
         return 1
+
+
+def _follow(addresses: Sequence[FloatingIp], service: Service | None, *, expires: bool) -> int:
+    try:
+        kept = remove(addresses, expires=expires)
+    except ZraftError as error:
+        if service is None:
+            raise
+        _warn(str(error))  # The addresses expire anyway, but only the command can stop the user's service.
+    else:
+        for each in addresses:
+            _say(f"{each.address} stays: {kept[each]}" if each in kept else f"{each.address} is not here")
+    if service is not None:
+        service.become(os.getppid())
     return 0
 
 
-def _usable_interface(floating: FloatingIp) -> Interface:
-    interfaces = read_interfaces()
-    floating.refuse_own(interfaces)
-    interface = floating.choose(interfaces)
-    if not interface.is_up:
-        raise ZraftError(f"{interface.name} is down")
-    return interface
-
-
-def _lead(floating: FloatingIp, signals: SignalQueue) -> None:
-    interface = _usable_interface(floating)
-    until = time.monotonic() + FREE_WITHIN_S
-    while is_in_use(floating.address.ip, interface):
-        if _is_stopped(signals, PROBE_WAIT_S):
-            return
-        if time.monotonic() >= until:  # Some switches answer in place of a host, also after that host has gone.
-            _warn(f"another device still answers for {floating.address.ip}; check that no other host has this address")
-            break
+def _lead(addresses: Sequence[FloatingIp], service: Service | None) -> int:
+    signals = _signals(signal.SIGCHLD)
+    holder = Holder(addresses, _say, _warn, expires=True)
+    if not holder.await_free(partial(_is_stopped, signals)):
+        return 0
     try:
-        _hold(floating, interface, signals)
+        holder.add()
+        if service is None:
+            return _hold(holder, signals)
+        holder.await_usable()
+        return 0 if _is_stopped(signals, 0) else _hold_for(service, holder, signals)
     finally:
-        floating.remove(expires=True)
+        remove(addresses, expires=True)
 
 
-def _hold(floating: FloatingIp, interface: Interface, signals: SignalQueue) -> None:
-    """Add the address, renew it, and restore it if it was removed, until SIGTERM."""
-    needs_subnet = floating.is_in_subnet(interface)
-    renewals, usable_at, pause_s = 0, time.monotonic(), 0.0
-    while not _is_stopped(signals, pause_s):
-        (interface,), pause_s = read_interfaces(interface.name), RENEW_EVERY_S
-        # The first IPv4 address of a subnet is the primary one, and the others are deleted with it. So this address
-        # must not return before the host's own.
-        if not interface.is_up or (needs_subnet and not floating.is_in_subnet(interface)):
-            if time.monotonic() > usable_at + LINK_DOWN_S:
-                raise ZraftError(f"{interface.name} is down, or has lost its own address")
-            renewals = 0
-            continue
-        floating.add(interface, expires=True)
-        if not floating.copies(interface):
-            _say(f"{floating.address} is here{' again' if renewals else ''}, on {interface.name}")
-            renewals = 0
-        if renewals < FIRST_ANNOUNCEMENTS or renewals % ANNOUNCE_EVERY == 0:
-            try:
-                announce(floating.address.ip, interface)
-            except OSError as error:  # The link may have gone just now. The next announcement follows.
-                _warn(f"cannot announce {floating.address.ip} on {interface.name}: {error.strerror}")
-        renewals, usable_at = renewals + 1, time.monotonic()
+def _hold(holder: Holder, signals: SignalQueue) -> int:
+    while not _is_stopped(signals, RENEW_EVERY_S):
+        if trouble := holder.renew():
+            raise ZraftError(trouble)
+    return 0
 
 
-def _add_once(floating: FloatingIp, signals: SignalQueue) -> None:
-    interface = floating.choose(read_interfaces())
-    floating.add(interface, expires=False)
-    _say(f"{floating.address} is here, on {interface.name}")
-    for _ in range(FIRST_ANNOUNCEMENTS):
-        announce(floating.address.ip, interface)
+def _hold_for(service: Service, holder: Holder, signals: SignalQueue) -> int:
+    """Run the command, and hold the addresses until none of its processes is left."""
+    service.start()
+    code, trouble, renew_at = None, "", time.monotonic() + RENEW_EVERY_S
+    if _is_stopped(signals, 0):  # The command may have started too late for that signal.
+        service.end()
+    while code is None or service.has_processes:
+        received = signals.take(max(0.0, renew_at - time.monotonic()))
+        if received is not None and received.number in _STOP:
+            service.end(has_signal=received.is_from_terminal or service.is_from_keeper(received.sender))
+        if time.monotonic() >= renew_at:
+            renew_at, found = time.monotonic() + RENEW_EVERY_S, holder.renew()
+            trouble = trouble or found
+        ended = service.look()
+        code = ended if code is None else code
+        if trouble or code is not None:
+            service.end()
+    if trouble:
+        raise ZraftError(trouble)
+    return code
+
+
+def _add_once(addresses: Sequence[FloatingIp]) -> int:
+    signals = _signals()
+    holder = Holder(addresses, _say, _warn, expires=False)
+    holder.add()
+    for _ in range(FIRST_ANNOUNCEMENTS - 1):
         if _is_stopped(signals, RENEW_EVERY_S):
-            return
+            break
+        holder.announce()
+    return 0
+
+
+def _signals(*more: signal.Signals) -> SignalQueue:
+    """Block the signals that stop the program, also for ip: the guard signals all processes of the script."""
+    return SignalQueue({each for each in _STOP if signal.getsignal(each) is not signal.SIG_IGN} | {*more})
 
 
 def _is_stopped(signals: SignalQueue, within_s: float) -> bool:
-    received = signals.take(within_s)
-    return received is not None and received.number in _STOP
+    until = time.monotonic() + within_s
+    while (received := signals.take(max(0.0, until - time.monotonic()))) is not None:
+        if received.number in _STOP:
+            return True
+    return False
 
 
 def _say(line: str) -> None:
@@ -129,4 +161,4 @@ def _say(line: str) -> None:
 
 
 def _warn(line: str) -> None:
-    print(f"floating-ip: {line}", file=sys.stderr)
+    print(f"floating-ip: {line}", file=sys.stderr, flush=True)

@@ -31,7 +31,7 @@ from zraft.gateway.tls import Tls
 from zraft.raft.types import Role
 from zraft.wire.comparison import Difference
 from zraft.wire.counters import WATCH, Counters, Histogram
-from zraft.wire.fitness import fault_of
+from zraft.wire.fitness import trouble_of
 from zraft.wire.requests import CountersRequest, Reply, Status
 
 CONTENT_TYPE = "text/plain; version=0.0.4; charset=utf-8"
@@ -183,15 +183,15 @@ def _from_voters(count: VoterCount) -> Iterator[Metric]:
 def _from_service(count: VoterCount) -> Iterator[Metric]:
     leader = leading(count.known)
     failure = leader and service_failure(count, leader)
-    text = "FAILING: whether the leader's check fails, no node may run the leader script, or a cleanup keeps failing."
+    text = "FAILING: whether the leader's check or address fails, no node may run the script, or a cleanup fails."
     failing = GaugeMetricFamily("zraft_service_failing", text, labels=["reason"])
     failing.add_metric([failure.text if failure else ""], bool(failure))
-    text = "Whether the health check or a role script fails on each voter. Priority 0 is never unfit."
+    text = "Whether a link, the check or a role script fails on each voter. Priority 0 is never unfit."
     unfit = GaugeMetricFamily("zraft_voter_unfit", text, labels=["voter", "reason"])
     drained = GaugeMetricFamily("zraft_voter_drained", "Whether each voter is drained.", labels=["voter"])
     priority = GaugeMetricFamily("zraft_voter_priority", "The configured priority of each voter.", labels=["voter"])
     for name, each in conditions_of(count.known[name] for name in count.answering).items():
-        fault = fault_of(each) if each.priority else ""
+        fault = trouble_of(each)
         unfit.add_metric([name, fault], bool(fault))
         drained.add_metric([name], each.is_drained)
         priority.add_metric([name], each.priority)

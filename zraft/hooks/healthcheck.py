@@ -52,6 +52,8 @@ class CheckSettings(msgspec.Struct, frozen=True):
     """Whether an unfit node must not start the leader script even as the last resort."""
     start_period_ms: int = 0
     """How long after the start of the leader script failures do not count, unless a run has passed since."""
+    is_only_one: bool = False
+    """Whether the check passes on one host at a time."""
 
 
 class CheckContext(NamedTuple):
@@ -97,6 +99,9 @@ class CheckResult(NamedTuple):
     """The kind of the newest recovery."""
     output: str = ""
     """The last line that the failing check has printed. It may hold secrets."""
+    is_only_one: bool = False
+    link_failure: str = ""
+    """Why the host cannot hold its floating IPs. The node finds that out itself, beside the user's check."""
 
 
 class HealthCheck:
@@ -204,6 +209,7 @@ class CheckState:
             recoveries=self._recoveries,
             recovery=self._recovery,
             output="" if self.fit else self._failed_output,
+            is_only_one=self._settings.is_only_one,
         )
 
     def observe(self, context: CheckContext, now_ms: float) -> None:

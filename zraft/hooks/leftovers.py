@@ -3,6 +3,8 @@
 from collections.abc import Mapping
 from typing import Any
 
+from zraft.floatingip.commandline import LEFT, NONE_LEFT
+
 
 class Leftovers:
     """Tracks the run whose script has exited before its processes. Only one script runs at a time."""
@@ -12,11 +14,16 @@ class Leftovers:
 
     def reported(self, event: str, report: Mapping[str, Any], *, has_timeout: bool) -> None:
         """Handle a report of the guard about a run of the script of `event`."""
-        if report["kind"] == "exited" and report["exit_code"] == 0 and report["left"]:
+        line, left = report.get("line", ""), ""
+        if report["kind"] == "exited" and report["exit_code"] == 0:
+            left = ", ".join(map(str, report["left"]))
+        elif line.startswith(LEFT):  # The guard cannot see the exit of a command behind floating IPs.
+            left = line.removeprefix(LEFT)
+        if left:
             when = "at the script's timeout" if has_timeout else "when this node stops leading"
             self.warning = (
-                f"the {event} script has exited, but left process {', '.join(map(str, report['left']))}, which zraft"
+                f"the {event} script has exited, but left process {left}, which zraft"
                 f" ends {when}; run a daemon in the foreground, or start it through the service manager"
             )
-        elif report["kind"] == "ended":
+        elif report["kind"] == "ended" or line == NONE_LEFT:
             self.warning = ""

@@ -24,7 +24,9 @@ from zraft.config import Config, HookProgram
 from zraft.config.endpoints import host_of
 from zraft.config.schema import HOOK_EVENTS, RETRIED_EVENTS, HookCheck
 from zraft.errors import ConfigError
+from zraft.floatingip.commandline import Call
 from zraft.hooks import bundled
+from zraft.hooks.addressorder import for_addresses
 from zraft.hooks.guard.protocol import RunOrder
 from zraft.hooks.guard.scriptlease import CLEANERS
 from zraft.hooks.permissions import MAKE_EXECUTABLE, Flaw, describe, flaws_of
@@ -121,6 +123,13 @@ class Program(msgspec.Struct, frozen=True):
     is_mode_given: bool = True
     path_env: Mapping[str, str] = {}
     """The environment variables that put ``zraft`` on the script's PATH."""
+    addresses: Call | None = None
+    """The floating IPs that a script holds or removes, and the command behind them; None for any other script."""
+
+    @property
+    def is_service(self) -> bool:
+        """Whether the `leader` script fails by any exit. A holder of floating IPs outlasts its command in any mode."""
+        return self.mode is Mode.SERVICE or (self.addresses is not None and self.addresses.expires)
 
 
 class HookSettings(msgspec.Struct, frozen=True):
@@ -227,17 +236,21 @@ def _program(config: Config, event: str) -> Program | None:
     except ValueError as error:
         option = f"hooks.{event}"
         raise ConfigError(f"{config.origins.get(option, option)}: {error} (in {config.path})") from error
+    call = Call.of(found.run)
+    # Without a mode, an exit of the command must not leave the addresses without their service.
+    mode = found.mode or (Mode.SERVICE if event == "leader" and call is not None and call.command else None)
     return Program(
         argv=found.run,
         timeout_ms=config.hooks.timeout_of(event),
-        mode=Mode(found.mode or Mode.ANY),
+        mode=Mode(mode or Mode.ANY),
         on_failure=OnFailure(found.on_failure),
         user=script_env.user,
         cwd=script_env.cwd,
         env=script_env.env,
         path_env=script_env.path_env,
         is_bundled=bundled.is_default(found.run),
-        is_mode_given=found.mode is not None,
+        is_mode_given=mode is not None,
+        addresses=call,
     )
 
 
@@ -262,7 +275,7 @@ def run_order(settings: HookSettings, event: str, seq: int, now: RunContext, *, 
     """
     assert now.reason in REASONS, f"unknown reason: {now.reason}"
     program = settings.programs[event]
-    return {
+    order: RunOrder = {
         "kind": "run",
         "seq": seq,
         "event": event,
@@ -277,8 +290,12 @@ def run_order(settings: HookSettings, event: str, seq: int, now: RunContext, *, 
         "follows": follows,
         "afterwards": None,
         "retries": settings.retries(event),
-        "is_service": program.mode is Mode.SERVICE,
+        "is_service": event == "leader" and program.is_service,
     }
+    if program.addresses is None:
+        return order
+    may_exit = event == "leader" and program.mode is not Mode.SERVICE
+    return for_addresses(order, program.addresses, base_environment(settings.base_env), may_exit=may_exit)
 
 
 def _environment(settings: HookSettings, event: str, seq: int, now: RunContext) -> dict[str, str]:
@@ -345,10 +362,19 @@ def check_hooks(config: Config) -> tuple[list[str], list[str]]:
     warnings: list[str] = []
     scripts: list[_Script] = []
     for event, program in config.hooks.scripts().items():
-        script = _Script(program.run[0], *_origin(config, f"hooks.{event}"), arguments=program.run[1:])
+        path, *arguments = _own_program(program, config.path)
+        script = _Script(path, *_origin(config, f"hooks.{event}"), arguments=tuple(arguments))
         scripts.append(_check_environment(program, config.path, script, errors, warnings))
     script_errors, script_warnings = _check_scripts(scripts, checks_permissions=config.hooks.check_permissions)
     return errors + script_errors, script_warnings + warnings
+
+
+def _own_program(program: HookProgram | HookCheck, config_path: str) -> tuple[str, ...]:
+    """Return the command line to check: the command behind floating IPs, unless it is searched on the PATH."""
+    call = Call.of(program.run)
+    if call is None or not call.command or "/" not in call.command[0]:
+        return program.run
+    return os.path.join(program.cwd or os.path.dirname(config_path), call.command[0]), *call.command[1:]
 
 
 def _origin(config: Config, option: str) -> tuple[str, str]:
@@ -362,7 +388,7 @@ def _check_environment(
 ) -> _Script:
     """Check a script's user, directory and variables; return the script with that user as a trusted owner."""
     option, where = script.option, f" (in {script.config_path})" if script.config_path else ""
-    account, cwd = None, program.cwd if isinstance(program, HookProgram) else None
+    account, cwd = None, program.cwd
     try:
         account = ScriptEnvironment.of(program, config_path).account
     except ValueError as error:

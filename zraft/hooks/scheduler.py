@@ -146,6 +146,8 @@ class HookScheduler:
             is_unchecked=check.is_unchecked,
             check_failure=check.failure,
             is_check_required=check.is_required,
+            is_check_only_one=check.is_only_one,
+            link_failure=check.link_failure,
             is_starting=check.is_starting,
             is_unproven=check.is_unproven,
             check_failed_term=self._check_failed_term,
@@ -153,7 +155,7 @@ class HookScheduler:
             leader_changed_failure=self.following.blame(self._retries["leader_changed"].failure),
             probation=self.probation.cause,
             is_cleanup_stuck=self._owes_cleanup and follower.count > 1 and not is_holder,
-            is_pending=is_busy or awaits_leader or is_unconfirmed or bool(self.probation.cause),
+            is_pending=is_busy or awaits_leader or is_unconfirmed or bool(self.probation.cause or check.link_failure),
             is_holder=is_holder,
             has_script=self.has_script,
         )
@@ -167,6 +169,9 @@ class HookScheduler:
             self._check_failed_term = self._life.term if check.failure else 0
         elif passes_again and check.is_required and has_followed and self.following.check_recovered(check.recovery):
             self._retries["leader_changed"].due_at = -math.inf
+        if before.link_failure and not check.link_failure:
+            self.probation.check_recovered(Recovery.BY_ITSELF)
+            self.end_backoff()
         if check.recoveries != before.recoveries or (before.failure and not check.failure):
             for retry in self._retries.values():
                 retry.hurry()
@@ -183,7 +188,9 @@ class HookScheduler:
         if not self.has_script or self._served_term == term:
             return False
         runs = self._life.state is State.SERVING and self._life.term == term and self.check_context.leader_run > 0
-        return not runs or self._check.is_unproven or self.settings.programs["leader"].mode is Mode.ONESHOT
+        program = self.settings.programs["leader"]
+        is_oneshot = program.mode is Mode.ONESHOT and not program.is_service
+        return not runs or self._check.is_unproven or is_oneshot
 
     @property
     def is_cleaning(self) -> bool:
@@ -321,7 +328,9 @@ class HookScheduler:
             self._set_leader_run(seq if self._is_holder else 0)
         self.leftovers.reported(run.event, report, has_timeout=self.settings.programs[run.event].timeout_ms is not None)
         output = self._last_run.reported(seq, run.event, run.term, report, now_ms)
-        is_service = self.settings.programs[run.event].mode is Mode.SERVICE and run.term == self.lease_term
+        is_service = (
+            run.event == "leader" and self.settings.programs["leader"].is_service and run.term == self.lease_term
+        )
         if kind == "exited" and is_service and report["exit_code"] != 0:  # Its other processes have the grace period.
             self._last_run.has_died(run.term, report, now_ms)
         if kind in ("ended", "skipped", "failed"):
@@ -469,7 +478,7 @@ def _role_in(state: State) -> str | None:
 
 def _outcome(program: Program, exit_code: int | None) -> Outcome:
     """Return what the exit code of a `leader` script asks for; None is the end by a signal."""
-    if exit_code == 0 and program.mode is not Mode.SERVICE:
+    if exit_code == 0 and not program.is_service:
         return Outcome.DONE
     if exit_code in CANNOT_RUN:
         return Outcome.BROKEN

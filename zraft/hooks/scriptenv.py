@@ -13,7 +13,7 @@ from zraft.system.disk import has_acl
 
 ENV_FILE_BYTES_MAX = 1 << 16
 """The size limit for the variables in an `env_file`. Each order to the guard carries them."""
-_SHIM_DIRECTORY = os.path.join(os.path.dirname(os.path.abspath(__file__)), "bin")
+SHIM_DIRECTORY = os.path.join(os.path.dirname(os.path.abspath(__file__)), "bin")
 """A directory for PATH with only the programs of zraft. That of a virtual environment would also bring ``python``."""
 _SHELL_PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 """Where a shell searches without a PATH."""
@@ -84,7 +84,7 @@ class ScriptEnvironment(NamedTuple):
     def of(cls, program: HookProgram | HookCheck, config_path: str) -> "ScriptEnvironment":
         """Look up the user, and read the `env_file`; raise ValueError, with the key and the fix, if that fails."""
         account = account_of(program.user)
-        cwd, env = (program.cwd, program.env) if isinstance(program, HookProgram) else (None, {})
+        cwd, env = program.cwd, program.env if isinstance(program, HookProgram) else {}
         if (
             cwd is None
             and account is not None
@@ -103,7 +103,7 @@ class ScriptEnvironment(NamedTuple):
 
 def _path_env(path: str | None) -> dict[str, str]:
     """Return the variables that put the programs of this zraft at the end of a PATH."""
-    return {"PATH": f"{path or _SHELL_PATH}{os.pathsep}{_SHIM_DIRECTORY}", "_ZRAFT_PYTHON": sys.executable}
+    return {"PATH": f"{path or _SHELL_PATH}{os.pathsep}{SHIM_DIRECTORY}", "_ZRAFT_PYTHON": sys.executable}
 
 
 def _read(env_file: str | None) -> dict[str, str]:

@@ -10,7 +10,7 @@ from zraft.client.transport.sides import main_side, split_brain
 from zraft.discovery.hostnames import hosts_of, with_hosts
 from zraft.raft.types import NodeId, Role
 from zraft.text import spoken
-from zraft.wire.fitness import fault_of
+from zraft.wire.fitness import trouble_of
 from zraft.wire.requests import Status
 from zraft.wire.splitbrain import SPLIT_BRAIN
 
@@ -74,6 +74,8 @@ def node_row(name: NodeId, seen: Seen, cluster: Cluster) -> NodeRow:
     else:
         mark, state, about = _among_sides(status, cluster) or _up(status, cluster)
         mark, about = _with_fitness(name, mark, about, cluster)
+        here = " ".join(each.address for each in status.floating_ips or () if each.is_here)
+        about = "; ".join(filter(None, (here and f"has {here}", about)))
     behind = None if state == "LEADER" else seen.behind
     hosts = hosts_of([seen.status, *cluster.statuses.values()])
     about = with_hosts(about, hosts)
@@ -86,7 +88,7 @@ def _with_fitness(name: NodeId, mark: str, about: str, cluster: Cluster) -> tupl
     conditions = conditions_of(cluster.statuses.values())
     if (own := conditions.get(name)) is None:
         return mark, about
-    if own.priority and mark != "!" and (fault := fault_of(own)):
+    if mark != "!" and (fault := trouble_of(own)):
         mark, about = "!", f"unfit: {fault.removeprefix('its ')}"
     priority = f"priority {own.priority}" if priorities_differ(conditions) else ""
     return mark, "; ".join(filter(None, ("drained" if own.is_drained else priority, about)))

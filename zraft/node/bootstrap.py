@@ -8,12 +8,13 @@ import sys
 import time
 from collections.abc import Callable
 from functools import partial
-from typing import Protocol
+from typing import TYPE_CHECKING, Protocol
 
 from loguru import logger
 
 from zraft import __version__
 from zraft.config import Config, Node
+from zraft.config.addresshooks import call_of
 from zraft.config.endpoints import is_private
 from zraft.config.secret import exposure, node_secret
 from zraft.discovery.lookup import Lookup
@@ -44,6 +45,9 @@ from zraft.wire import names
 from zraft.wire.events import Event, Publisher
 from zraft.wire.generations import UNMARKED, Mark
 from zraft.wire.sockets import own_address
+
+if TYPE_CHECKING:
+    from zraft.floatingip.watch import LinkWatch
 
 LOOKUP_AGAIN_S = 2.0
 FIRST_SOONER = 4
@@ -115,8 +119,18 @@ def health_check(config: Config, node_id: NodeId) -> HealthCheck | None:
         script_env.env | script_env.path_env,
         is_required=check.required,
         start_period_ms=check.start_period_ms,
+        is_only_one=check.only_one,
     )
     return HealthCheck(settings, config.data_directory(node_id) / "check.lock")
+
+
+def link_watch(config: Config) -> "LinkWatch | None":
+    """Return the watch of the node's floating IPs; None if its leader script has none."""
+    if (call := call_of(config.hooks)) is None or not call.expires:
+        return None
+    from zraft.floatingip.watch import LinkWatch  # noqa: PLC0415 - other nodes start faster without it
+
+    return LinkWatch(call)
 
 
 def every_second(log: Callable[[str], None], now_s: Callable[[], float] = time.monotonic) -> Callable[[str], None]:

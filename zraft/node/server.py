@@ -78,6 +78,7 @@ from zraft.wire.events import Event, Publisher
 from zraft.wire.generations import LEAP_MIN
 from zraft.wire.requests import (
     CountersRequest,
+    FloatingIpView,
     Hello,
     JoinRequest,
     LinkFaults,
@@ -202,6 +203,8 @@ class Node:
     """The resolver's node addresses when the peer connections were last updated."""
     _name_watch: NameWatch | None = None
     """Warns of problems with DNS discovery; None if the configuration lists the nodes."""
+    _link_failure = ""
+    """Why this host cannot hold its floating IPs, as the replica was last told."""
     on_voting: Callable[[], None] | None = None
     """Called every second while this node is a voter and has a leader."""
     on_ready: Callable[[], None] | None = None
@@ -247,7 +250,7 @@ class Node:
         self._disk = DiskThread(self._storage, self._clock.now_ms, self._counters)
         self._slow_host = SlowHost(RunQueue(), config.election.timeout_lower_ms, logger.log)
         self._digester, self._replay_digester = ForkedDigester(), ForkedDigester()
-        self._checkup = bootstrap.health_check(config, node_id)
+        self._checkup, self._links = bootstrap.health_check(config, node_id), bootstrap.link_watch(config)
         self._scheduler = self._new_scheduler()
         self._host_loss = hostloss.host_loss(self._scheduler.settings, config.election.timeout_upper_ms)
         self._replica = self._new_replica()
@@ -439,6 +442,8 @@ class Node:
             self._guard_reported(report)
         if self._checkup is not None and self._checkup.turn(began, self._scheduler.check_context):
             replica.placement.fitness_changed()
+        if self._links is not None and (failure := self._links.sight.failure) != self._link_failure:
+            self._link_changed(failure)
         replica.turn()
         self._peer_membership.connect_new(replica.raft)
         self._guard.flush()
@@ -447,6 +452,11 @@ class Node:
         if self._signals in found:
             self._signals.take()
         self._do_periodic_work(began)
+
+    def _link_changed(self, failure: str) -> None:
+        self._link_failure = failure
+        logger.log("ERROR" if failure else "INFO", "floating IP: {}", failure or "this host can hold it again")
+        self._replica.placement.fitness_changed()
 
     def _receive_messages(self) -> None:
         replica, watch = self._replica, self._name_watch
@@ -608,7 +618,8 @@ class Node:
 
     def check_result(self) -> CheckResult:
         """Return what the health check has found so far."""
-        return CheckResult() if self._checkup is None else self._checkup.result
+        result = CheckResult() if self._checkup is None else self._checkup.result
+        return result._replace(link_failure=self._link_failure) if self._link_failure else result
 
     def health(self) -> dict[str, Any]:
         """Return the fields of `Status` that describe the process."""
@@ -636,7 +647,14 @@ class Node:
             "mistaken_for": self._addressee.mistaken_for(),
             "host": socket.gethostname(),
             "hosts": self._hosts(),
+            "floating_ips": self._floating_ips(),
         }
+
+    def _floating_ips(self) -> list[FloatingIpView]:
+        if self._links is None:
+            return []
+        sight = self._links.sight
+        return [FloatingIpView(each, each in sight.here, each in sight.contested) for each in self._links.addresses]
 
     def _hosts(self) -> dict[NodeId, str]:
         return {} if self._name_watch is None else self._name_watch.hosts | {self._id: socket.gethostname()}

@@ -99,8 +99,9 @@ class Placement:
         elif note.kind == "transfer" and not note.data["done"]:
             self._handover = 0, ""
         elif note.kind == "transfer" and self._handover[0] != next_term:
-            health = self.condition
-            self._handover = next_term, "check_failed" if health.check_failure and not health.is_drained else "transfer"
+            own = self.condition
+            has_failed = (own.check_failure or own.link_failure) and not own.is_drained
+            self._handover = next_term, "check_failed" if has_failed else "transfer"
 
     def asked_to_lead(self) -> None:
         """Handle an operator's transfer to this node, which ends the backoff of a failed `leader` script."""

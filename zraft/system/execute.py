@@ -40,6 +40,13 @@ def inherited_descriptors() -> list[int]:
     return found
 
 
+def become_user(uid: int, gid: int, groups: list[int]) -> None:
+    """Change to another user. Groups come first, because only the old user may change them."""
+    os.setgroups(groups)
+    os.setgid(gid)
+    os.setuid(uid)
+
+
 def become(command: Sequence[str], environment: Mapping[bytes, bytes]) -> tuple[int, str]:
     """Replace this process by a command, as execvp(3) does; if it cannot be run, return the exit code and the reason.
 

@@ -1,12 +1,15 @@
-"""Talks to the hosts of a subnet about an address: by ARP (RFC 5227), or by IPv6 neighbour discovery (RFC 4861)."""
+"""Talks to the hosts of a subnet about addresses: by ARP (RFC 5227), or by IPv6 neighbour discovery (RFC 4861)."""
 
 import select
 import socket
 import struct
 import time
+from collections.abc import Callable, Container, Iterable, Mapping
+from contextlib import ExitStack
 from ipaddress import IPv4Address, IPv6Address
 from typing import Protocol
 
+Ip = IPv4Address | IPv6Address
 PROBES, PROBE_WAIT_S = 3, 0.03
 """How often to ask for an address, and how long to wait each time. The kernel of its host answers at once."""
 _AF_PACKET = 17
@@ -30,89 +33,107 @@ class Interface(Protocol):
 
 
 class _Discovery(Protocol):
-    """A raw socket, and the packets about one address."""
+    """A raw socket on one interface, and the packets of one version of IP."""
 
     link: socket.socket
 
-    def ask(self) -> None:
-        """Ask which host has the address."""
+    def ask(self, ip: bytes) -> None:
+        """Ask which host has an address."""
 
-    def announce(self) -> None:
-        """Tell all neighbours that this host has the address."""
+    def announce(self, ip: bytes) -> None:
+        """Tell all neighbours that this host has an address."""
 
-    def is_claim(self, packet: bytes) -> bool:
-        """Return whether the sender of a packet has the address."""
-
-
-def announce(address: IPv4Address | IPv6Address, interface: Interface) -> None:
-    """Tell the neighbours that the address is at this interface, so that they update their caches."""
-    if interface.mac:
-        discovery = _open(address, interface)
-        with discovery.link:
-            discovery.announce()
+    def claim_in(self, packet: bytes) -> tuple[bytes, bytes]:
+        """Return the address that the sender of a packet has, and its Ethernet address; empty where unknown."""
 
 
-def is_in_use(address: IPv4Address | IPv6Address, interface: Interface) -> bool:
-    """Return whether another host answers for the address."""
-    if not interface.mac:
-        return False
-    discovery = _open(address, interface)
-    with discovery.link as link:
-        for _ in range(PROBES):
-            discovery.ask()
+def announce(places: Mapping[Ip, Interface]) -> list[tuple[str, OSError]]:
+    """Tell the neighbours at which interface each address is; return the interfaces on which that has failed."""
+    errors = []
+    for kind, interface, addresses in _groups(places):
+        try:
+            discovery = kind(interface)
+            with discovery.link:
+                for address in addresses:
+                    discovery.announce(address.packed)
+        except OSError as error:
+            errors.append((interface.name, error))
+    return errors
+
+
+def in_use(places: Mapping[Ip, Interface], own_macs: Container[bytes]) -> list[Ip]:
+    """Return the addresses for which a device answers whose Ethernet address is not in `own_macs`."""
+    claimed: set[bytes] = set()
+    with ExitStack() as stack:
+        asked: dict[socket.socket, tuple[_Discovery, list[Ip]]] = {}
+        for kind, interface, addresses in _groups(places):
+            discovery = kind(interface)
+            asked[stack.enter_context(discovery.link)] = discovery, addresses
+        for _ in range(PROBES if asked else 0):
+            for discovery, addresses in asked.values():
+                for address in addresses:
+                    discovery.ask(address.packed)
             until = time.monotonic() + PROBE_WAIT_S
-            while select.select([link], [], [], max(0.0, until - time.monotonic()))[0]:
-                if discovery.is_claim(link.recv(256)):
-                    return True
-    return False
+            while (left_s := until - time.monotonic()) > 0:
+                for link in select.select(asked, [], [], left_s)[0]:
+                    ip, mac = asked[link][0].claim_in(link.recv(256))
+                    claimed.update(() if mac and mac in own_macs else (ip,))
+            if any(each.packed in claimed for each in places):
+                break
+    return [each for each in places if each.packed in claimed]
 
 
-def _open(address: IPv4Address | IPv6Address, interface: Interface) -> _Discovery:
-    kind = _Arp if isinstance(address, IPv4Address) else _NeighbourDiscovery
-    return kind(address.packed, interface)
+def _groups(places: Mapping[Ip, Interface]) -> Iterable[tuple[Callable[[Interface], _Discovery], Interface, list[Ip]]]:
+    """Return the addresses that can share a socket, since closing one takes milliseconds."""
+    groups: dict[tuple[int, str], tuple[Callable[[Interface], _Discovery], Interface, list[Ip]]] = {}
+    for address, interface in places.items():
+        if interface.mac:
+            kind = _Arp if isinstance(address, IPv4Address) else _NeighbourDiscovery
+            groups.setdefault((address.version, interface.name), (kind, interface, []))[2].append(address)
+    return groups.values()
 
 
 class _Arp:
-    def __init__(self, ip: bytes, interface: Interface) -> None:
-        self._ip, self._interface = ip, interface
+    def __init__(self, interface: Interface) -> None:
+        self._interface = interface
         self.link = socket.socket(_AF_PACKET, socket.SOCK_DGRAM)
         self.link.bind((interface.name, _ARP))
 
-    def ask(self) -> None:
-        self._request(bytes(4))  # A probe names no sender, so it changes no cache.
+    def ask(self, ip: bytes) -> None:
+        self._request(bytes(4), ip)  # A probe names no sender, so it changes no cache.
 
-    def announce(self) -> None:
-        self._request(self._ip)
+    def announce(self, ip: bytes) -> None:
+        self._request(ip, ip)
 
-    def is_claim(self, packet: bytes) -> bool:
-        return packet[14:18] == self._ip and packet[8:14] != self._interface.mac
+    def claim_in(self, packet: bytes) -> tuple[bytes, bytes]:
+        return packet[14:18], packet[8:14]
 
-    def _request(self, sender: bytes) -> None:
-        packet = struct.pack("!HHBBH6s4s6x4s", _ETHERNET, _IPV4, 6, 4, _REQUEST, self._interface.mac, sender, self._ip)
+    def _request(self, sender: bytes, target: bytes) -> None:
+        packet = struct.pack("!HHBBH6s4s6x4s", _ETHERNET, _IPV4, 6, 4, _REQUEST, self._interface.mac, sender, target)
         self.link.sendto(packet, (self._interface.name, _ARP, 0, 0, b"\xff" * 6))
 
 
 class _NeighbourDiscovery:
-    def __init__(self, ip: bytes, interface: Interface) -> None:
-        self._ip, self._interface = ip, interface
+    def __init__(self, interface: Interface) -> None:
+        self._interface = interface
         self.link = socket.socket(socket.AF_INET6, socket.SOCK_RAW, socket.IPPROTO_ICMPV6)
         self.link.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_MULTICAST_HOPS, 255)  # Receivers drop any other value.
         self.link.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_MULTICAST_LOOP, 0)
 
-    def ask(self) -> None:
-        solicited_node = IPv6Address("ff02::1:ff00:0") + int.from_bytes(self._ip[-3:])
-        self._send(_SOLICITATION, 0, _SOURCE_MAC, str(solicited_node))
+    def ask(self, ip: bytes) -> None:
+        solicited_node = IPv6Address("ff02::1:ff00:0") + int.from_bytes(ip[-3:])
+        self._send(_SOLICITATION, 0, ip, _SOURCE_MAC, str(solicited_node))
 
-    def announce(self) -> None:
+    def announce(self, ip: bytes) -> None:
         # Without the router flag, the neighbours of a router would drop their default route through this address.
         with open(f"/proc/sys/net/ipv6/conf/{self._interface.name}/forwarding", encoding="ascii") as file:
             flags = _OVERRIDE | _ROUTER if int(file.read()) else _OVERRIDE
-        self._send(_ADVERTISEMENT, flags, _TARGET_MAC, "ff02::1")
+        self._send(_ADVERTISEMENT, flags, ip, _TARGET_MAC, "ff02::1")
 
-    def is_claim(self, packet: bytes) -> bool:
-        return packet[8:24] == self._ip and packet[0] == _ADVERTISEMENT
+    def claim_in(self, packet: bytes) -> tuple[bytes, bytes]:
+        return (packet[8:24], packet[26:32]) if packet[0] == _ADVERTISEMENT else (b"", b"")
 
-    def _send(self, kind: int, flags: int, option: int, group: str) -> None:
+    def _send(self, kind: int, flags: int, ip: bytes, option: int, group: str) -> None:
         # The kernel fills in the checksum.
-        packet = struct.pack("!B3xB3x16sBB6s", kind, flags, self._ip, option, 1, self._interface.mac)
+        packet = struct.pack("!B3xB3x16sBB6s", kind, flags, ip, option, 1, self._interface.mac)
         self.link.sendto(packet, (group, 0, 0, socket.if_nametoindex(self._interface.name)))

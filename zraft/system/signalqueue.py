@@ -19,6 +19,8 @@ class Received(NamedTuple):
     number: int
     is_from_terminal: bool = False
     """Then the whole process group has got it. Known only if `SignalQueue.knows_origins`."""
+    sender: int = 0
+    """The process that has sent it, on the same condition."""
 
 
 class SignalQueue:
@@ -40,7 +42,7 @@ class SignalQueue:
         within_s = min(within_s, _DAY_S)
         if self._timed_wait is not None:
             found = self._timed_wait(self._numbers, within_s)
-            return None if found is None else Received(found.si_signo, found.si_code == _SI_KERNEL)
+            return None if found is None else Received(found.si_signo, found.si_code == _SI_KERNEL, found.si_pid)
         signal.pthread_sigmask(signal.SIG_UNBLOCK, self._numbers)
         try:
             return Received(os.read(self._arrived, 1)[0]) if is_readable(self._arrived, within_s) else None

@@ -6,6 +6,7 @@ Each node reports its `Condition`, and `rank_of` ranks it. The first row that ap
 condition                                              rank         starts the leader script
 =====================================================  ===========  ==================================
 priority 0, or drained                                 ``NEVER``    no
+the host cannot hold its floating IPs                  ``BARRED``   no
 check or role script fails, and the check is required  ``BARRED``   no
 check fails, and the node declines to lead             ``BARRED``   no
 check or `leader_changed` fails, or the node declines  ``UNFIT``    if no node has a higher rank
@@ -69,14 +70,18 @@ class Condition(msgspec.Struct, frozen=True, omit_defaults=True, gc=False):
     """
     is_backing_off: bool = False
     """Whether the node declines only for the pause after a failed leader script, which a transfer to it ends."""
+    link_failure: str = ""
+    """Why the host cannot hold its floating IPs, such as ``eth1 is down``. It also reports `is_pending`, as above."""
+    is_check_only_one: bool = False
+    """Whether the health check passes on one host at a time."""
 
 
 def rank_of(node: Condition) -> Rank:
     """Return the rank of a node, by the module's table."""
     if not node.priority or node.is_drained:
         return Rank.NEVER
-    if node.is_unchecked or node.check_failure:
-        return Rank.BARRED if node.is_check_required or node.declines else Rank.UNFIT
+    if node.is_unchecked or node.check_failure or node.link_failure:
+        return Rank.BARRED if node.is_check_required or node.declines or node.link_failure else Rank.UNFIT
     if (node.follower_failure or node.leader_changed_failure) and not node.is_holder:
         if node.is_check_required:
             return Rank.BARRED
@@ -140,13 +145,21 @@ def with_condition(
 
 
 def fault_of(node: Condition) -> str:
-    """Return which check and role scripts fail on a node, as text; empty if none does."""
-    faults = ["its health check has not passed yet"] if node.is_unchecked else []
+    """Return which link, check and role scripts fail on a node, as text; empty if none does."""
+    faults = [f"it cannot hold its floating IP: {node.link_failure}"] if node.link_failure else []
+    faults += ["its health check has not passed yet"] if node.is_unchecked else []
     faults += [f"its health check fails: {node.check_failure}"] if node.check_failure else []
     if not node.is_holder:
         scripts = {"follower": node.follower_failure, "leader_changed": node.leader_changed_failure}
         faults += [f"its {event} script has failed ({how})" for event, how in scripts.items() if how]
     return ", and ".join(faults)
+
+
+def trouble_of(node: Condition) -> str:
+    """Return the faults of a node that need attention. A tie-breaker has none, and a standby may fail `only_one`."""
+    if node.is_check_only_one and not node.is_holder:
+        node = msgspec.structs.replace(node, is_unchecked=False, check_failure="")
+    return fault_of(node) if node.priority else ""
 
 
 def why_no_failback(node: Condition) -> str:

@@ -451,6 +451,17 @@ class StallReason(StrEnum):
     STUCK = "gets no further"
 
 
+class FloatingIpView(msgspec.Struct, frozen=True):
+    """A floating IP of a node's leader script."""
+
+    address: str
+    """Without its prefix length."""
+    is_here: bool = False
+    """Whether an interface of the node's host has the address."""
+    is_contested: bool = False
+    """Whether another host answers for it too."""
+
+
 class Status(msgspec.Struct, frozen=True):
     """One node's own view of its state; the keys of ``zraft status --json``."""
 
@@ -560,6 +571,8 @@ class Status(msgspec.Struct, frozen=True):
     """How long it waited for a CPU at a stretch, if that could have cost an election in the last ten seconds."""
     unconnected: list[NodeId] = []
     """The members to which it has had no TCP connection for some seconds."""
+    floating_ips: list[FloatingIpView] | None = None
+    """None from a version up to 0.13."""
 
     @property
     def slowness(self) -> str:
@@ -629,6 +642,8 @@ class Welcome(msgspec.Struct, frozen=True):
     """The keys in the secret file."""
     has_script: bool = False
     """Whether the leader has a leader script of the user."""
+    floating_ips: tuple[str, ...] | None = None
+    """Those of the leader, without prefix lengths; None from a tie-breaker, and from a version up to 0.13."""
 
     def __repr__(self) -> str:
         return f"Welcome({self.node!r}, ...)"

@@ -6,6 +6,7 @@ from collections.abc import Iterator, Mapping
 
 import msgspec
 
+from zraft.client.observe import addresses
 from zraft.client.transport.status import ask_all, is_removed
 from zraft.config import Config
 from zraft.config.effective import MUST_AGREE, Report, Setting, differences, settings_of
@@ -104,6 +105,7 @@ def _has_script(report: Report, event: str) -> bool:
 def with_warnings(config: Config, answers: Answers) -> dict[NodeId, Status | None]:
     """Return the nodes' statuses, with warnings about configuration drift added."""
     own, common = file_warnings(config, answers), list(disagreements(answers))
+    common += filter(None, [addresses.difference(addresses.configured(answers.values()))])
     return {
         name: each and msgspec.structs.replace(each, warnings=[*each.warnings, *own.get(name, ()), *common])
         for name, each in answers.items()

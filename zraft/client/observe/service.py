@@ -5,10 +5,11 @@ from typing import NamedTuple
 
 import msgspec
 
+from zraft.client.observe import addresses
 from zraft.client.observe.votercount import VoterCount
 from zraft.raft.policy import Rank
 from zraft.raft.types import NodeId
-from zraft.wire.fitness import Condition, fault_of, rank_of, why_no_failback, why_not_fit
+from zraft.wire.fitness import Condition, rank_of, trouble_of, why_no_failback, why_not_fit
 from zraft.wire.requests import Status
 
 START_WITHIN_S = 3
@@ -64,6 +65,8 @@ def service_failure(nodes: VoterCount, leader: Status) -> ServiceFailure | None:
     voters = conditions_of(nodes.known[name] for name in nodes.answering)
     is_paused = leader.office is not None and leader.office.paused
     for name, each in voters.items():
+        if text := addresses.failure(nodes.known[name]):
+            return ServiceFailure(text, _reasons(nodes, voters, but=name) or "see zraft help floating-ip")
         if is_service_down(each):
             text = f"the health check fails on the leader {name}: {each.check_failure}."
             others = _reasons(nodes, voters, but=name)
@@ -123,7 +126,7 @@ def unfit_nodes(nodes: VoterCount, leader: Status) -> str:
     voters = conditions_of(nodes.known[name] for name in nodes.answering)
     names_by_fault: dict[str, list[NodeId]] = {}
     for name, each in voters.items():
-        if each.priority and (fault := fault_of(each)):
+        if fault := trouble_of(each):
             names_by_fault.setdefault(fault, []).append(name)
     found = [
         f"{names[0]} is unfit: {fault}" + (f" (also {' '.join(names[1:])})" if names[1:] else "")

@@ -10,6 +10,7 @@ from collections.abc import Iterable, Mapping
 from enum import StrEnum
 from typing import NamedTuple
 
+from zraft.client.observe import addresses
 from zraft.client.observe.causes import about_links, about_slow_nodes, connected_spare, witnesses
 from zraft.client.observe.service import held_back, runs_nowhere, service_failure, unfit_nodes
 from zraft.client.observe.votercount import ARRIVING, CUT_OFF, VoterCount, voter_count
@@ -143,7 +144,9 @@ def _serving(nodes: VoterCount, processes: Processes, leader: Status, who: str) 
         return Verdict(Level.DEGRADED, text, f"the leader script runs nowhere: it waits for {waits or 'its start'}")
     about = f"the leader script waits for {waits}" if waits else _about_learners(nodes) or _script(leader)
     drained = f"{_are([*leader.drained])} drained: zraft member undrain {leader.drained[0]}" if leader.drained else ""
-    return Verdict(Level.OK, text, _joined(_failed_before(nodes, leader) or about, drained, held_back(nodes, leader)))
+    differ = addresses.difference(addresses.configured(nodes.known[name] for name in nodes.answering))
+    advice = _joined(differ, _failed_before(nodes, leader) or about, drained, held_back(nodes, leader))
+    return Verdict(Level.OK, text, advice)
 
 
 def _with_unseen_nodes(nodes: VoterCount, processes: Processes) -> Verdict | None:

@@ -14,7 +14,7 @@ from collections.abc import Callable
 from typing import Any, NamedTuple, NoReturn
 
 from zraft.system import family
-from zraft.system.execute import NOT_FOUND, NOT_RUNNABLE
+from zraft.system.execute import NOT_FOUND, NOT_RUNNABLE, become_user
 from zraft.system.parent import die_with_parent
 
 NOT_NOW = 75
@@ -121,7 +121,7 @@ def _become_script(order: dict[str, Any], keeper: int, pipes: list[int]) -> NoRe
         os.setpriority(os.PRIO_PROCESS, 0, order["nice"])  # The keeper itself may have a higher priority.
         if order["user"] is not None:
             what = f"cannot become user {order['user']['uid']}"
-            _become_user(**order["user"])
+            become_user(**order["user"])
         what = "cannot start"
         die_with_parent(keeper, execs=True)  # After the change of user, which resets this setting.
         _forget_signals()
@@ -145,13 +145,6 @@ def _become_script(order: dict[str, Any], keeper: int, pipes: list[int]) -> NoRe
     finally:
         # Reached only if exec failed. This copy of the keeper must not continue.
         os._exit(code)
-
-
-def _become_user(uid: int, gid: int, groups: list[int]) -> None:
-    """Change to another user. Groups come first, because only the old user may change them."""
-    os.setgroups(groups)
-    os.setgid(gid)
-    os.setuid(uid)
 
 
 def _become_keeper(orders: int, reports: int, lock: int) -> NoReturn:

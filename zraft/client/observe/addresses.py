@@ -1,0 +1,59 @@
+"""Where the floating IPs are, and what is wrong with them, from the statuses of the nodes."""
+
+from collections.abc import Iterable, Mapping
+
+from zraft.raft.types import NodeId
+from zraft.wire.requests import Status
+
+ARRIVES_WITHIN_MS = 5_000
+"""How long after the start of its script a leader may lack an address: it waits for others to lose it."""
+
+
+def holders(statuses: Iterable[Status | None]) -> dict[str, list[NodeId]]:
+    """Return each floating IP of any node, with the nodes that have it now."""
+    found: dict[str, list[NodeId]] = {}
+    for status in filter(None, statuses):
+        for each in status.floating_ips or ():
+            found.setdefault(each.address, []).extend([status.node] if each.is_here else [])
+    return found
+
+
+def describe(statuses: Iterable[Status | None]) -> list[str]:
+    """Return a line for each floating IP, or for several that are together."""
+    by_place: dict[str, list[str]] = {}
+    for address, nodes in holders(statuses).items():
+        by_place.setdefault(" and ".join(nodes) or "no node that answers", []).append(address)
+    return [f"floating IP: {', '.join(addresses)} on {place}" for place, addresses in by_place.items()]
+
+
+def failure(status: Status) -> str:
+    """Return why clients cannot rely on the floating IPs of a node that should have them; empty if they can."""
+    run, own, addresses = status.script, status.condition, status.floating_ips or ()
+    if contested := [each.address for each in addresses if each.is_contested]:
+        return f"{status.node} has {contested[0]}, and another host answers for it too."
+    if own is None or not own.is_holder or run is None or run.state != "runs":
+        return ""
+    if own.link_failure:
+        return f"the leader {status.node} cannot hold its floating IP: {own.link_failure}."
+    missing = [each.address for each in addresses if not each.is_here] if run.ago_ms >= ARRIVES_WITHIN_MS else []
+    return f"the leader script runs on {status.node}, but {missing[0]} is not there." if missing else ""
+
+
+def configured(statuses: Iterable[Status | None]) -> dict[NodeId, frozenset[str]]:
+    """Return the floating IPs of each node that tells them. A tie-breaker needs none."""
+    return {
+        status.node: frozenset(each.address for each in status.floating_ips)
+        for status in filter(None, statuses)
+        if status.floating_ips is not None and status.condition is not None and status.condition.priority
+    }
+
+
+def difference(nodes: Mapping[NodeId, frozenset[str]]) -> str:
+    """Return how the floating IPs of the nodes differ; empty if they do not."""
+    groups: dict[frozenset[str], list[NodeId]] = {}
+    for name, addresses in sorted(nodes.items()):
+        groups.setdefault(addresses, []).append(name)
+    if len(groups) < 2:  # noqa: PLR2004 - a difference takes two
+        return ""
+    parts = [f"{' '.join(names)}: {' '.join(sorted(addresses)) or 'none'}" for addresses, names in groups.items()]
+    return f"the floating IPs differ ({'; '.join(parts)}), so a failover changes them: zraft help floating-ip"

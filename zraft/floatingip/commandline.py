@@ -1,0 +1,66 @@
+"""The command line of ``zraft-floating-ip``, and what else the program and its node tell each other."""
+
+import os
+from collections.abc import Sequence
+from ipaddress import ip_address
+from typing import NamedTuple
+
+PROGRAM = "zraft-floating-ip"
+ON_PATH = ("/usr/bin/env", PROGRAM)
+"""How a configuration names the program."""
+EVENTS = ("leader", "follower", "stop", "candidate", "leader_changed")
+SETTING = "_ZRAFT_COMMAND"
+"""The variable in which a node passes the `user`, `cwd` and `env` of the command, and whether it `may_exit`."""
+LEFT, NONE_LEFT = "floating-ip: the command has exited, but left process ", "floating-ip: those processes have ended"
+"""The lines from which the node learns that processes outlive the command. The first goes on with their ids."""
+
+
+class Call(NamedTuple):
+    """The arguments of the program."""
+
+    addresses: tuple[str, ...]
+    command: tuple[str, ...] = ()
+    event: str = ""
+    """The event, if it follows the addresses. With a command, the node's four arguments belong to that."""
+    expires: bool = True
+    """False for ``--oneshot``."""
+    program: tuple[str, ...] = ON_PATH
+
+    @classmethod
+    def parse(cls, arguments: Sequence[str], program: tuple[str, ...] = ON_PATH) -> "Call":
+        """Read ``[--oneshot] ADDRESS... [EVENT ... | -- COMMAND...]``."""
+        expires = not arguments or arguments[0] != "--oneshot"
+        words = (*arguments[0 if expires else 1 :], "")
+        end = next((at for at, word in enumerate(words) if word in ("--", *EVENTS)), len(words) - 1)
+        command, event = (words[end + 1 : -1], "") if words[end] == "--" else ((), words[end])
+        return cls(words[:end], command, event, expires, program)
+
+    @classmethod
+    def of(cls, run: Sequence[str]) -> "Call | None":
+        """Return the call in the ``run`` of a hook; None if that is another program."""
+        length = 2 if tuple(run[:2]) == ON_PATH else 1 if run and os.path.basename(run[0]) == PROGRAM else 0
+        return cls.parse(run[length:], tuple(run[:length])) if length else None
+
+    @property
+    def ips(self) -> tuple[str, ...]:
+        """The addresses without prefix lengths and interfaces, in their usual spelling if they are valid."""
+        return tuple(_usual(each.strip().partition("/")[0]) for each in self.addresses)
+
+    @property
+    def run(self) -> tuple[str, ...]:
+        """The ``run`` of a hook that makes this call."""
+        end = ("--", *self.command) if self.command else (self.event,) if self.event else ()
+        return (*self.program, *(() if self.expires else ("--oneshot",)), *self.addresses, *end)
+
+
+def _usual(text: str) -> str:
+    try:
+        return str(ip_address(text))
+    except ValueError:
+        return text
+
+
+def own_command(run: Sequence[str]) -> tuple[str, ...]:
+    """Return the user's part of the ``run`` of a hook: the command behind the addresses, or else the whole."""
+    call = Call.of(run)
+    return call.command if call is not None and call.command else tuple(run)

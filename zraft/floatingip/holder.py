@@ -1,0 +1,113 @@
+"""Holds floating IPs on this host: waits until they are free, then adds, renews and announces them."""
+
+import time
+from collections.abc import Callable, Sequence
+
+from zraft.errors import ZraftError
+from zraft.floatingip.address import FloatingIp, Interface, delete, own_macs, read_and_run, read_interfaces
+from zraft.system.neighbours import PROBE_WAIT_S, announce, in_use
+
+RENEW_EVERY_S = 0.25
+FREE_WITHIN_S = 2.5
+"""How long to wait for another host to lose an address: longer than its lifetime can last."""
+LINK_DOWN_S = 2.0
+"""How long an interface may be down, as in a restart of the network service, before another node should take over."""
+FIRST_ANNOUNCEMENTS, ANNOUNCE_EVERY = 6, 20
+"""The first renewals announce the addresses, and later every twentieth does: neighbours may have been cut off."""
+
+
+class Holder:
+    """The addresses of one run. Raises `ZraftError` if this host cannot hold them now.
+
+    `say` and `warn` get lines for the log.
+    """
+
+    def __init__(
+        self, addresses: Sequence[FloatingIp], say: Callable[[str], None], warn: Callable[[str], None], *, expires: bool
+    ) -> None:
+        self._say, self._warn, self._expires = say, warn, expires
+        interfaces = read_interfaces()
+        self._own_macs = own_macs(interfaces)
+        self._places = {each: each.usable_interface(interfaces, expires=expires) for each in addresses}
+        """The interface of each address, as it was at the start."""
+        self._commands = [line for each, at in self._places.items() for line in each.additions(at, expires=expires)]
+        self._renewals, self._usable_at = 0, time.monotonic()
+
+    def await_free(self, is_stopped: Callable[[float], bool]) -> bool:
+        """Wait until no other host answers for an address; return False if `is_stopped`, which waits, comes first."""
+        until = time.monotonic() + FREE_WITHIN_S
+        while doubt := self._doubt():
+            if is_stopped(PROBE_WAIT_S):
+                return False
+            if time.monotonic() >= until:  # Some switches answer in place of a host, also after that host has gone.
+                self._warn(doubt)
+                break
+        return not is_stopped(0)
+
+    def _doubt(self) -> str:
+        try:
+            taken = in_use({each.address.ip: at for each, at in self._places.items()}, self._own_macs)
+        except OSError as error:  # IPv6 cannot send for a second after the link has come up.
+            return f"cannot ask whether another host has an address: {error.strerror}"
+        listed = " and ".join(map(str, taken))
+        return listed and f"another device still answers for {listed}; check that no other host has this address"
+
+    def add(self) -> None:
+        """Add and announce the addresses; raise `ZraftError` if the kernel refuses one."""
+        if error := self._read_and_renew()[1]:
+            raise ZraftError(error)
+        for each, interface in self._places.items():
+            self._say(f"{each.address} is here, on {interface.name}")
+        self._usable_at = time.monotonic()
+        self._announce_if_due()
+
+    def await_usable(self) -> None:
+        """Wait until a program can bind to each address. The kernel completes an IPv6 address a moment later."""
+        until = time.monotonic() + LINK_DOWN_S
+        while True:
+            seen = self._read_and_renew()[0]
+            missing = [each for each, at in self._places.items() if not each.is_on(seen.get(at.name))]
+            if not missing:
+                return
+            if time.monotonic() >= until:
+                raise ZraftError(f"{missing[0].address} has not become usable on {self._places[missing[0]].name}")
+            time.sleep(PROBE_WAIT_S)
+
+    def renew(self) -> str:
+        """Renew the addresses, and restore removed ones; return why that has failed for `LINK_DOWN_S`, if it has."""
+        seen, error = self._read_and_renew()
+        troubles = (_trouble(each, before, seen.get(before.name)) for each, before in self._places.items())
+        if trouble := next(filter(None, troubles), error):
+            self._renewals = 0
+            return trouble if time.monotonic() > self._usable_at + LINK_DOWN_S else ""
+        self._usable_at = time.monotonic()
+        for each, before in self._places.items():
+            if not each.copies(now := seen[before.name]):
+                self._say(f"{each.address} is here again, on {now.name}")
+                self._renewals = 0
+            elif each.precedes_own(now):  # Programs take the first address of an interface for that of the host.
+                delete(each.assigned, now.name)
+                self._read_and_renew()
+        self._announce_if_due()
+        return ""
+
+    def _read_and_renew(self) -> tuple[dict[str, Interface], str]:
+        return read_and_run({each.name for each in self._places.values()}, self._commands)
+
+    def _announce_if_due(self) -> None:
+        if self._renewals < FIRST_ANNOUNCEMENTS or self._renewals % ANNOUNCE_EVERY == 0:
+            self.announce()
+        self._renewals += 1
+
+    def announce(self) -> None:
+        """Tell the neighbours where the addresses are."""
+        for interface, error in announce({each.address.ip: at for each, at in self._places.items()}):
+            self._warn(f"cannot announce the addresses on {interface}: {error.strerror}")  # The next time may work.
+
+
+def _trouble(floating: FloatingIp, before: Interface, now: Interface | None) -> str:
+    """Return why clients cannot use an address any longer; empty if they can."""
+    if now is None or not now.is_up:
+        return f"{before.name} is {'missing' if now is None else 'down'}"
+    has_lost = floating.is_in_subnet(before) and not floating.is_in_subnet(now)
+    return f"{now.name} has lost its own address" if has_lost else ""

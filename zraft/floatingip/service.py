@@ -1,0 +1,123 @@
+"""The user's command behind the addresses, with all processes that it starts.
+
+The program keeps the node's user and variables, since it needs the node's rights. Only the command gets those of the
+hook: otherwise a user who may write an `env_file` could run code with these rights.
+"""
+
+import json
+import os
+import signal
+import sys
+import time
+from collections.abc import Sequence
+from math import inf
+from typing import NoReturn
+
+from zraft.floatingip.commandline import LEFT, NONE_LEFT, SETTING
+from zraft.system import family
+from zraft.system.execute import NOT_RUNNABLE, become, become_user, inherited_environment
+from zraft.system.parent import die_with_parent
+from zraft.system.procfs import status_fields
+
+GRACE_MS = 5_000
+"""The time from SIGTERM to SIGKILL outside a hook."""
+LEFT_AFTER_S = 0.1
+"""The processes of a pipeline exit one after the other, so they count as left only after this time."""
+TIMED_OUT = 124
+"""The exit code after the time limit, as that of timeout(1)."""
+
+
+class Service:
+    """A command that runs while the host has `addresses`, which are without prefix lengths."""
+
+    code: int | None = None
+    """The exit code of the command, as a shell gives it; None while it runs."""
+    has_processes = False
+    _pid = 0
+    _kill_at = _timeout_at = _report_at = inf
+    _has_reported = False
+
+    def __init__(self, command: Sequence[str], addresses: Sequence[str]) -> None:
+        self._command, self._addresses = command, addresses
+        self._setting = json.loads(os.environ.get(SETTING, "{}"))
+        self._keeper = int(status_fields(os.getsid(0)).get("PPid", 0)) if "ZRAFT_HOOK_API" in os.environ else None
+        """The process of the node that ends this script. A script leads its own session."""
+
+    def start(self) -> None:
+        """Start the command as a child."""
+        family.become_subreaper()
+        parent, timeout_ms = os.getpid(), int(os.environ.get("ZRAFT_TIMEOUT_MS", "0"))
+        self._pid, self.has_processes = os.fork(), True  # noqa: TID251 - the child execs the command
+        if self._pid == 0:
+            self.become(parent)
+        family.follow(self._pid)
+        if timeout_ms and self._setting.get("may_exit"):  # The guard's limit would also end the addresses.
+            self._timeout_at = time.monotonic() + timeout_ms / 1_000
+
+    def become(self, parent: int) -> NoReturn:
+        """Replace this process by the command, which dies with `parent`."""
+        code, why = NOT_RUNNABLE, ""
+        try:
+            if user := self._setting.get("user"):
+                become_user(**user)
+            die_with_parent(parent, execs=True)  # After the change of user, which resets this setting.
+            os.chdir(self._setting.get("cwd", "."))
+            signal.pthread_sigmask(signal.SIG_SETMASK, ())
+            code, why = become(self._command, self._environment())
+        except OSError as error:
+            why = str(error)
+        finally:
+            print(f"floating-ip: cannot run {self._command[0]}: {why}", file=sys.stderr, flush=True)
+            os._exit(code)
+
+    def _environment(self) -> dict[bytes, bytes]:
+        found = inherited_environment()
+        if "env" in self._setting:
+            of_node = {name: text for name, text in found.items() if name.startswith(b"ZRAFT_")}
+            found = {os.fsencode(name): os.fsencode(text) for name, text in self._setting["env"].items()} | of_node
+        return found | {b"ZRAFT_FLOATING_IPS": " ".join(self._addresses).encode()}
+
+    def is_from_keeper(self, sender: int) -> bool:
+        """Return whether a signal comes from the node's keeper, which sends it to the command too."""
+        return sender == self._keeper
+
+    def end(self, *, has_signal: bool = False) -> None:
+        """Send SIGTERM to all processes, unless they have just got a signal; `look` kills them after the grace."""
+        if self._kill_at == inf:
+            self._kill_at = time.monotonic() + int(os.environ.get("ZRAFT_GRACE_MS", GRACE_MS)) / 1_000
+            self._send(*(() if has_signal else (signal.SIGTERM, signal.SIGCONT)))
+
+    def look(self) -> int | None:
+        """Collect the processes that have exited; return the exit code of the run if the command ends it."""
+        now, self.has_processes = time.monotonic(), False
+        for pid, status in family.ended_children():
+            self.has_processes |= pid is None
+            if pid == self._pid:
+                code = os.waitstatus_to_exitcode(status)
+                self.code, self._report_at = code if code >= 0 else 128 - code, now + LEFT_AFTER_S
+        if now >= self._kill_at:
+            self._send(signal.SIGKILL)
+        if self._kill_at < inf or self.code:
+            return self.code
+        self._report_leftovers(now)
+        if self.has_processes and now >= self._timeout_at:
+            print("floating-ip: the command has exceeded its time limit", file=sys.stderr, flush=True)
+            return TIMED_OUT
+        if self.has_processes or self._setting.get("may_exit"):
+            return None
+        if self._setting:
+            print("floating-ip: the command has exited; if it may do that, set mode: oneshot", file=sys.stderr)
+        return 0
+
+    def _report_leftovers(self, now: float) -> None:
+        if self.has_processes and now >= self._report_at:
+            self._report_at, self._has_reported = inf, True
+            print(LEFT + ", ".join(map(str, family.own_descendants())), flush=True)
+        elif self._has_reported and not self.has_processes:
+            self._has_reported = False
+            print(NONE_LEFT, flush=True)
+
+    def _send(self, *numbers: int) -> None:
+        for number in numbers:
+            for pid in family.own_descendants():
+                family.send(pid, number)

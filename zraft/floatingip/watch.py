@@ -1,0 +1,104 @@
+"""How a node sees its floating IPs: whether it could hold them, whether it has them, and whether another host does."""
+
+import select
+import socket
+import threading
+import time
+from contextlib import suppress
+from math import inf
+from typing import NamedTuple
+
+from zraft.errors import ZraftError
+from zraft.floatingip.address import FloatingIp, Interface, own_macs, parse_all, read_interfaces
+from zraft.floatingip.commandline import Call
+from zraft.floatingip.holder import LINK_DOWN_S
+from zraft.system.neighbours import in_use
+
+LOOK_EVERY_S = 1.0
+"""The shortest time between two calls of ``ip``. A standby makes none while its interfaces do not change."""
+PROBE_EVERY_S = 3.0
+_AF_NETLINK = 16
+_CHANGES = 0x1 | 0x10 | 0x100
+"""RTMGRP_LINK, RTMGRP_IPV4_IFADDR and RTMGRP_IPV6_IFADDR of rtnetlink(7)."""
+
+
+class Sight(NamedTuple):
+    """What a node has last seen. The addresses are without prefix lengths."""
+
+    failure: str = ""
+    """Why the host cannot hold the addresses; empty if it can."""
+    here: tuple[str, ...] = ()
+    contested: tuple[str, ...] = ()
+    """The addresses that are here, and for which another host answers too."""
+
+
+class LinkJudge:
+    """Turns the interfaces of the host into a `Sight`. No I/O.
+
+    The first look decides alone. Later a failure must last `LINK_DOWN_S`, as for the leader script.
+    """
+
+    def __init__(self, call: Call) -> None:
+        self._call = call
+        self.failing_since = -inf
+        """Since when the host cannot hold the addresses; infinite if it can."""
+        self.held: dict[str, tuple[FloatingIp, Interface]] = {}
+
+    def look(self, interfaces: list[Interface], now_s: float) -> str:
+        """Record which addresses are here; return the failure that counts."""
+        try:
+            addresses = dict(zip(self._call.ips, parse_all(self._call.addresses), strict=True))
+            self.held = {text: (each, at) for text, each in addresses.items() for at in interfaces if each.is_on(at)}
+            for each in addresses.values():
+                each.usable_interface(interfaces, expires=self._call.expires)
+        except ZraftError as error:
+            return self.failed(str(error), now_s)
+        self.failing_since = inf
+        return ""
+
+    def failed(self, why: str, now_s: float) -> str:
+        """Record a look that has failed; return the failure that counts, without its advice."""
+        self.failing_since = min(self.failing_since, now_s)
+        return why.partition("; ")[0] if now_s >= self.failing_since + LINK_DOWN_S else ""
+
+
+class LinkWatch:
+    """Keeps `sight` up to date in a thread, as long as the process lives: ``ip`` may wait for a lock of the kernel."""
+
+    def __init__(self, call: Call) -> None:
+        self.addresses = call.ips
+        self._judge, self._probe_at = LinkJudge(call), 0.0
+        self.sight = Sight()
+        try:
+            changes = socket.socket(_AF_NETLINK, socket.SOCK_RAW)
+            changes.bind((0, _CHANGES))
+        except OSError as error:
+            self.sight = Sight(f"cannot watch the interfaces, which needs Linux: {error.strerror}")
+            return
+        self._look()
+        threading.Thread(target=self._run, args=(changes,), name="link watch", daemon=True).start()
+
+    def _run(self, changes: socket.socket) -> None:
+        while True:
+            time.sleep(LOOK_EVERY_S)
+            if self._judge.failing_since == inf and not self._judge.held:
+                select.select([changes], [], [])
+            with suppress(OSError):  # No message is left, or some were lost. Their contents do not matter.
+                while changes.recv(1, socket.MSG_DONTWAIT):
+                    pass
+            self._look()
+
+    def _look(self) -> None:
+        try:
+            interfaces = read_interfaces()
+        except (ZraftError, OSError) as error:
+            self.sight = self.sight._replace(failure=self._judge.failed(str(error), time.monotonic()))
+            return
+        failure, held = self._judge.look(interfaces, time.monotonic()), self._judge.held
+        self.sight = Sight(failure, tuple(held), tuple(each for each in self.sight.contested if each in held))
+        if held and time.monotonic() >= self._probe_at:
+            self._probe_at = time.monotonic() + PROBE_EVERY_S
+            with suppress(OSError):  # The link is going down, which the next look reports.
+                taken = in_use({each.address.ip: at for each, at in held.values()}, own_macs(interfaces))
+                contested = (text for text, (each, _) in held.items() if each.address.ip in taken)
+                self.sight = self.sight._replace(contested=tuple(contested))

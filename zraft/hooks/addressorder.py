@@ -1,0 +1,30 @@
+"""The order for a hook that holds floating IPs. The guard runs it like any other script."""
+
+import json
+import os
+
+from zraft.floatingip.commandline import ON_PATH, PROGRAM, SETTING, Call
+from zraft.hooks.bundled import SHELL
+from zraft.hooks.guard.protocol import RunOrder
+from zraft.hooks.scriptenv import SHIM_DIRECTORY
+
+_PYTHON = "_ZRAFT_PYTHON"
+
+
+def for_addresses(order: RunOrder, call: Call, of_node: dict[str, str], *, may_exit: bool) -> RunOrder:
+    """Return `order` as ``zraft-floating-ip`` needs it; see `zraft.floatingip.service`.
+
+    `of_node` are the variables that each script inherits. `may_exit` says that the addresses outlast the command of a
+    leader script. The program then applies the time limit to the command alone.
+    """
+    order = order.copy()
+    if call.program == ON_PATH:  # The PATH may have the installed command of another version first.
+        order["argv"] = [SHELL, os.path.join(SHIM_DIRECTORY, PROGRAM), *order["argv"][len(ON_PATH) :]]
+    if may_exit and call.expires:
+        order["timeout_ms"] = None
+    if call.command:
+        kept = {name: text for name, text in order["env"].items() if name.startswith("ZRAFT_") or name == _PYTHON}
+        env = {name: text for name, text in order["env"].items() if not name.startswith("ZRAFT_")}
+        setting = {"user": order["user"], "cwd": order["cwd"], "env": env, "may_exit": may_exit}
+        order["env"], order["user"], order["cwd"] = of_node | kept | {SETTING: json.dumps(setting)}, None, "/"
+    return order
