@@ -43,7 +43,7 @@ PROVEN = (
     "zraft token revoke",
     "a$ zraft cluster restart",
     "ETCDCTL_ENDPOINTS",
-    "--floating-ip",
+    "10.0.0.3:7100 --floating-ip",
     "service redis-server",
     "service.sh",
     "pauses about",

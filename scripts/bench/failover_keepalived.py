@@ -115,7 +115,7 @@ class Subnet:
             with self._bridge.unplugged(first):
                 return self._await_answers(others)
         if fault == REMOVAL:
-            first.run("ip", "-batch", "-", given="".join(f"address delete {each}/24 dev line\n" for each in ADDRESSES))
+            first.run("ip", "-batch", "-", given="".join(f"address flush to {each}\n" for each in ADDRESSES))
             return self._await_answers(self._hosts)
         self._keepalived[first].terminate()
         first.zraft("cluster", "down")

@@ -39,6 +39,8 @@ class Machine(Host):
     def __init__(self, here: Host, name: str) -> None:
         self.name = name
         self.address = ""
+        self.second_addresses: tuple[str, ...] = ()
+        """With their prefixes, on the interface ``line2``; see `Bridge.plug`."""
         self.directory = here.place.path / name
         self.directory.mkdir(mode=0o700)
         self.pid = _hold(here, *_OWN, f"--wd={self.directory}")
@@ -62,19 +64,25 @@ class Machine(Host):
 
     def power_off(self) -> None:
         """Kill all its processes without a last packet or script, and unplug it until `power_on`."""
-        self.run("ip", "link", "set", "line", "down")
+        lines = ("line", "line2") if self.second_addresses else ("line",)
+        self.run("ip", "-batch", "-", given="".join(f"link set {each} down\n" for each in lines))
         own = _network_of(self.pid)
         assert own not in (None, _network_of(os.getpid())), "it has no network of its own"
         while pids := {int(x) for x in os.listdir("/proc") if x.isdigit() and _network_of(int(x)) == own} - {self.pid}:
             for number, pid in itertools.product((signal.SIGSTOP, signal.SIGKILL), pids):
                 with suppress(ProcessLookupError):
                     os.kill(pid, number)
-        self.run("ip", "address", "flush", "dev", "line")
+        self.run("ip", "-batch", "-", given="".join(f"address flush dev {each}\n" for each in lines))
 
     def power_on(self) -> None:
         """Plug it in again, if it is off."""
         if not self.run("ip", "link", "show", "line", "up").strip():
             self.move(self.address)
+            self.configure_second_line()
+
+    def configure_second_line(self) -> None:
+        for each in self.second_addresses:
+            self.run("sh", "-c", f"ip link set line2 up && ip address add {each} dev line2 {'nodad' * (':' in each)}")
 
     @contextmanager
     def repeating(self, steps: Callable[..., Iterable[Any]], *arguments: Any) -> Iterator[list[Any]]:
@@ -125,6 +133,17 @@ class Bridge:
         made.run("sh", "-c", "echo 1 > /proc/sys/net/ipv4/conf/line/arp_notify")
         made.move(address or f"10.0.0.{len(self.machines)}")
         return made
+
+    def plug(self, machine: Machine, *addresses: str) -> None:
+        """Give a machine of another bridge a second interface, on this one."""
+        cable = f"link add name {_port(machine)} up master switch type veth peer name line2 netns {machine.pid}"
+        self.switch.run("ip", *cable.split())
+        machine.second_addresses = addresses
+        machine.configure_second_line()
+
+    def set_carrier(self, machine: Machine, *, is_up: bool) -> None:
+        """Pull a machine's cable, or plug it in again."""
+        self.switch.run("ip", "link", "set", _port(machine), "up" if is_up else "down")
 
     def cut_one_way(self, senders: Iterable[Machine], receivers: Iterable[Machine]) -> None:
         """Lose all packets from these machines to those, in addition to earlier cuts."""

@@ -9,62 +9,38 @@ import sys
 import time
 
 import pytest
+import yaml
 
 from tests.awaiting import FINE_PAUSE_S, SOON_S, eventually
 from tests.measuring import LIMIT_S, figures, size
+from tests.networktools import needs_root_and
 from tests.promises.promises_bridge import needs_bridge
+from tests.promises.promises_pages import AddressRecord, Reader, await_verdict, blocks
 from tests.sandbox import ROOT
 
 pytestmark = [pytest.mark.processes, pytest.mark.timeout(2 * LIMIT_S), needs_bridge]
 V4, V6 = "10.0.0.100/24", "fd00::100/64"
 SCRIPT = ("env", f"_ZRAFT_PYTHON={sys.executable}", ROOT / "zraft" / "hooks" / "bin" / "zraft-floating-ip")
 FAULTS = ("partition", "one-way link", "kill node", "freeze node", "kill script")
-LISTENER = """
-import socket, sys
-SOL_NETLINK, NETLINK_LISTEN_ALL_NSID, RTMGRP_IPV4_IFADDR, RTM_NEWADDR = 270, 8, 0x10, 20
-events = socket.socket(socket.AF_NETLINK, socket.SOCK_RAW)
-events.setsockopt(SOL_NETLINK, NETLINK_LISTEN_ALL_NSID, 1)
-events.bind((0, RTMGRP_IPV4_IFADDR))
-with open(sys.argv[1], "w", buffering=1) as file:
-    while True:
-        data, [(_, _, host)], *_ = events.recvmsg(4096, 64)
-        if socket.inet_aton("10.0.0.100") in data:
-            print(host.hex(), int.from_bytes(data[4:6], sys.byteorder) == RTM_NEWADDR, file=file)
-"""
-"""Records the kernel's address events of all hosts. One socket gets them, so their order is the true one."""
 
 
 def has(host, address=V4):
-    return f" {address} " in host.run("ip", "-o", "address")
+    return bool(host.run("ip", "-o", "address", "show", "to", address.partition("/")[0]))
 
 
 class Floating:
     """The three hosts of the manual's page."""
 
-    def __init__(self, bridge, place):
-        self.bridge, self.hosts, self._events = bridge, [bridge.machine(name) for name in "abc"], place.path / "events"
-        bridge.switch.run("ip", "link")  # Gives each host's namespace an id in that of the switch.
-        bridge.switch.start(sys.executable, "-c", LISTENER, self._events)
-        eventually("the listener", self._events.exists, SOON_S)
-        page, token = (ROOT / "zraft" / "docs" / "floating-ip.md").read_text(), ""
-        for host, line in zip(self.hosts, re.findall(r"^\w\$ zraft ([^#\n]*)", page, re.MULTILINE), strict=True):
-            said = host.zraft(*line.replace("TOKEN", token).split())
-            assert "pauses about 2.7 s after the loss of its host" in said
-            token = token or re.search(r"zraft1\w+", said)[0]
+    def __init__(self, bridge):
+        self.bridge, self.hosts = bridge, [bridge.machine(name) for name in "abc"]
+        self.arrivals = AddressRecord(bridge, "10.0.0.100").arrivals
+        said = Reader(*self.hosts).follow(blocks("floating-ip", "sh")[0])
+        assert said.count("pauses about 2.7 s after the loss of its host") == 3
 
     def holder(self, but=None):
         return eventually(
             "a host has the address", lambda: next((x for x in self.hosts if x is not but and has(x)), None), SOON_S
         )
-
-    def arrivals(self):
-        """Return how often the address has come to a host; fail if two hosts have had it at once."""
-        holders, count = set(), 0
-        for host, is_added in re.findall(r"(\w+) (True|False)\n", self._events.read_text()):
-            count += is_added == "True" and host not in holders
-            holders = holders | {host} if is_added == "True" else holders - {host}
-            assert len(holders) <= 1, f"two hosts have the address, at arrival {count}"
-        return count
 
     def survive(self, fault):
         leader = self.hosts[0].leader(within_s=90)
@@ -91,8 +67,8 @@ class Floating:
         assert self.arrivals() and not any(map(has, self.hosts))
 
 
-def test_two_hosts_never_have_the_address(bridge, place):
-    cluster, faults = Floating(bridge, place), list(FAULTS * size(1, 10))
+def test_two_hosts_never_have_the_address(bridge):
+    cluster, faults = Floating(bridge), list(FAULTS * size(1, 10))
     assert "pauses about 2.7 s" in cluster.hosts[1].zraft("status")
     random.Random(1).shuffle(faults)
     for fault in faults:
@@ -103,8 +79,8 @@ def test_two_hosts_never_have_the_address(bridge, place):
 
 @pytest.mark.thorough
 @pytest.mark.timeout(900)
-def test_address_stays_on_a_busy_host(bridge, place, here):
-    cluster = Floating(bridge, place)
+def test_address_stays_on_a_busy_host(bridge, here):
+    cluster = Floating(bridge)
     cluster.holder()
     before, seconds = cluster.arrivals(), size(10, 600)
     for spinner in [here.start("timeout", seconds, "sh", "-c", "while :; do :; done") for _ in range(os.cpu_count())]:
@@ -160,20 +136,25 @@ def test_removed_address_returns_after_the_own_one(hosts):
     """As in keepalived#836 and kube-vip#173: the network service removes foreign addresses."""
     a = hosts[0]
     script = lead(a)
-    a.run("ip", "address", "delete", V4, "dev", "line")
+    a.run("ip", "address", "flush", "to", "10.0.0.100")
     began = time.monotonic()
     eventually("the address is back", lambda: has(a), 2, pause_s=FINE_PAUSE_S)
     figures("floating IP", f"a removed address is back after {time.monotonic() - began:.2f} s")
     a.run("sh", "-c", "ip -4 address flush dev line; sleep 0.6; ip address add 10.0.0.1/24 dev line")
     eventually("the address is back", lambda: has(a), 2)
-    assert re.search(f"{V4} .*secondary", a.run("ip", "-o", "address"))
+    own_first = ["10.0.0.1/24", "10.0.0.100/32"]  # In kube-vip#682, programs took the first address for the host's.
+    eventually(
+        "the own address is first",
+        lambda: a.run("ip", "-4", "-br", "address", "show", "line").split()[2:] == own_first,
+        2,
+    )
     a.run("ip", "link", "set", "line", "down")
     assert script.wait(10) == 1 and has(a, "10.0.0.1/24") and not has(a)
 
 
 def test_script_leaves_the_own_address_alone(hosts):
     assert "own address" in hosts[0].run(*SCRIPT, "10.0.0.1/24", "leader", code=1)
-    hosts[0].run(*SCRIPT, "10.0.0.1/24", "follower")
+    assert "stays: 10.0.0.1 is this host's own" in hosts[0].run(*SCRIPT, "10.0.0.1/24", "follower")
     assert has(hosts[0], "10.0.0.1/24")
 
 
@@ -187,3 +168,146 @@ def test_init_refuses_what_cannot_work_and_writes_nothing(bridge):
     ):
         assert fix in host.zraft("init", "--listen", "tcp://10.0.0.1:7100", "--floating-ip", address, code=2)
     assert not any(a.directory.iterdir())
+
+
+# -- several addresses, and a command behind them ------------------------------------------------------------------------
+
+BINDS = (
+    "import socket; socket.socket().bind(('10.0.0.100', 80)); socket.socket(socket.AF_INET6).bind(('fd00::100', 80))"
+)
+
+
+def test_command_can_bind_to_all_addresses_and_its_exit_removes_them(hosts):
+    """In kube-vip#711, a program could not bind to its address."""
+    a = hosts[0]
+    a.run(*SCRIPT, V4, V6, "--", sys.executable, "-Sc", f"{BINDS}; raise SystemExit(7)", code=7)
+    assert not has(a) and not has(a, V6)
+    assert "cannot run missing: No such file" in a.run(*SCRIPT, V4, "--", "missing", code=127)
+
+
+def test_addresses_stay_until_the_last_process_has_ended(hosts):
+    a, late = hosts[0], "trap 'sleep 2.5; ip -o address > seen; exit' TERM; touch began; sleep 60 & wait"
+    script = a.start(*SCRIPT, V4, V6, "--", "sh", "-c", f"({late}) | cat")
+    eventually("the command runs", (a.directory / "began").exists, SOON_S)
+    script.terminate()
+    assert script.wait(10) == 128 + signal.SIGTERM and not has(a)
+    assert all(each in (a.directory / "seen").read_text() for each in ("10.0.0.100/", "fd00::100/"))
+
+
+def test_lost_link_ends_a_stubborn_command_and_fails_the_run(bridge, hosts):
+    a = hosts[0]
+    script = a.start("env", "ZRAFT_GRACE_MS=300", *SCRIPT, V4, "--", "sh", "-c", "trap '' TERM; touch began; sleep 60")
+    eventually("the command runs", (a.directory / "began").exists, SOON_S)
+    bridge.set_carrier(a, is_up=False)
+    assert script.wait(10) == 1 and "line is down" in a.output and not has(a) and not a.processes()
+
+
+def test_removal_of_one_address_leaves_the_others_of_its_subnet(hosts):
+    """In keepalived#442, one instance took the addresses of another along."""
+    a = hosts[0]
+    a.run("sh", "-c", "ip -4 address flush dev line; echo 0 > /proc/sys/net/ipv4/conf/all/promote_secondaries")
+    first, second = lead(a, f"{V4}@line"), lead(a, "10.0.0.101/24@line")
+    assert "dev line" in a.run("ip", "route", "get", "10.0.0.2"), "an interface without the subnet needs a route"
+    a.run("ip", "address", "add", "10.0.0.1/24", "dev", "line")
+    assert "src 10.0.0.1 " in a.run("ip", "route", "get", "10.0.0.2")
+    stop(first)
+    assert has(a, "10.0.0.1") and has(a, "10.0.0.101") and "here again" not in a.output
+    stop(second)
+
+
+@needs_root_and("dhcpcd", "dnsmasq", untested="a floating IP under DHCP is")
+@pytest.mark.parametrize("promotes", [1, 0])
+def test_routes_from_dhcp_do_not_depend_on_the_address(bridge, promotes):
+    router, a = bridge.machine("router"), bridge.machine("a")
+    server = ("--conf-file=", "--port=0", "--no-ping", "--leasefile-ro", "--dhcp-range=10.0.0.50,10.0.0.50")
+    router.start("dnsmasq", "--no-daemon", "--dhcp-authoritative", *server)
+    a.run("sh", "-ec", "mount -t tmpfs none /run; mount -t tmpfs none /var/lib; ip -4 address flush dev line")
+    for scope in ("all", "line"):
+        a.run("sh", "-c", f"echo {promotes} > /proc/sys/net/ipv4/conf/{scope}/promote_secondaries")
+
+    def lease():
+        a.run("dhcpcd", "--oneshot", "--nobackground", "-4", "--noarp", "--nodelay", "--script=/bin/true", "line")
+        return a.run("ip", "-4", "route")
+
+    routes = lease()
+    assert "default via 10.0.0.1" in routes
+    script = lead(a)
+    a.run("ip", "address", "delete", "10.0.0.50/24", "dev", "line")
+    assert lease() == routes and has(a)
+    script.terminate()
+    script.wait(10)
+    assert a.run("ip", "-4", "route") == routes and has(a, "10.0.0.50")
+
+
+def enter(host, *flags, token=None, **options):
+    words = ("init",) if token is None else ("join", token)
+    return host.zraft(*words, "--listen", f"tcp://{host.address}:7100", *flags, **options)
+
+
+def test_notification_runs_as_its_user_and_the_addresses_stay(hosts):
+    a = hosts[0]
+    notify = 'echo "as $(id -un) in $PWD: $0 $1 $COLOUR $ZRAFT_FLOATING_IPS, $(ip -o address | grep -c 100/)"'
+    enter(
+        a, "--floating-ip", V4, "--floating-ip", V6, "--leader-script", notify, "--leader-mode", "oneshot", "--no-start"
+    )
+    file = a.directory / ".zraft" / "cluster.yaml"
+    written = yaml.safe_load(file.read_text())
+    written["hooks"]["leader"] |= {"user": "nobody", "cwd": "/usr", "env": {"COLOUR": "blue"}, "timeout_ms": 1_500}
+    file.write_text(yaml.safe_dump(written))
+    a.zraft("cluster", "up", "--detach")
+    line = "as nobody in /usr: leader leader blue 10.0.0.100 fd00::100, 2"
+    eventually("the notification", lambda: line in a.zraft("cluster", "logs"), SOON_S)
+    await_verdict(a, "OK", r"has run for [3-9]")
+    assert "floating IP: 10.0.0.100, fd00::100 on a" in a.zraft("status") and has(a) and has(a, V6)
+
+
+def test_command_gets_one_sigterm_and_its_timeout(bridge):
+    a = bridge.machine("a")
+    counts = (
+        "import signal\nwhile signal.sigtimedwait({15}, 1 if 'n' in dir() else 60): n = open('terms', 'a').write('.')"
+    )
+    (a.directory / "job.py").write_text(
+        f"import signal\nsignal.pthread_sigmask(0, {{15}})\nopen('terms', 'a')\n{counts}"
+    )
+    enter(a, "--floating-ip", V4, "--leader-script", f"exec {sys.executable} job.py")
+    eventually("the job runs", (a.directory / "terms").exists, SOON_S)
+    a.zraft("cluster", "down")
+    assert (a.directory / "terms").read_text() == "."
+    limited = ("env", '_ZRAFT_COMMAND={"may_exit": true}', "ZRAFT_TIMEOUT_MS=300")
+    assert "exceeded its time limit" in a.run(*limited, *SCRIPT, V4, "--", "sleep", "20", code=124, within_s=10)
+
+
+def test_hosts_that_differ_and_a_second_owner_are_reported(hosts):
+    a, b, c = hosts
+    token = re.search(r"zraft1\w+", enter(a, "--floating-ip", V4, "--floating-ip", V6))[0]
+    assert "another host answers for 10.0.0.3" in enter(b, "--floating-ip", "10.0.0.3/24", token=token, code=2)
+    assert "differ (b: 10.0.0.100; the leader: 10.0.0.100 fd00::100)" in enter(b, "--floating-ip", V4, token=token)
+    assert re.search("warning: [ab] [ab]: the floating IPs differ", b.zraft("status"))
+    assert "differ" not in enter(b, "--floating-ip", V6, "--floating-ip", V4, token=token)
+    for address in (V4, V6):  # As after a killed keepalived, or in keepalived#2700 and kube-vip#996.
+        c.run("ip", "address", "add", address, "dev", "line", *["nodad"] * (address == V6))
+        await_verdict(b, "FAILING", f"a has {address.partition('/')[0]}, and another host answers")
+        c.run("ip", "address", "delete", address, "dev", "line")
+    await_verdict(b, "OK")
+
+
+def test_second_interface_on_the_same_switch_is_no_other_host(bridge, hosts):
+    a = hosts[0]
+    bridge.switch.run("ip", *f"link add name spare up master switch type veth peer name line2 netns {a.pid}".split())
+    a.run("ip", "link", "set", "line2", "up")
+    lead(a)
+    assert "still answers" not in a.run(*SCRIPT, V4, "--", "true")
+
+
+def test_address_returns_soon_after_the_link(bridge):
+    """In keepalived#1716, a start without a link ended in a wrong state."""
+    a = bridge.machine("a")
+    enter(a, "--floating-ip", V4, "--check", "true", "--no-start")
+    bridge.set_carrier(a, is_up=False)
+    a.zraft("cluster", "up", "--detach")
+    for _ in range(2):
+        await_verdict(a, "FAILING", "line is down")
+        eventually("the address is gone", lambda: not has(a), SOON_S)
+        bridge.set_carrier(a, is_up=True)
+        eventually("the address is back", lambda: has(a), 5)
+        bridge.set_carrier(a, is_up=False)

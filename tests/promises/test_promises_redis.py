@@ -4,13 +4,12 @@
 """
 
 import itertools
-import json
 import os
 import random
 import re
 import signal
 import socket
-import sys
+import subprocess
 import time
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
@@ -19,17 +18,18 @@ from contextlib import suppress
 import pytest
 
 from tests.awaiting import SOON_S, eventually
-from tests.executables import write_script
 from tests.measuring import LIMIT_S, figures, size
 from tests.networktools import needs_root_and
 from tests.promises.promises_bridge import Bridge, Machine, needs_bridge
+from tests.promises.promises_hosts import Host
+from tests.promises.promises_pages import Reader, await_verdict, blocks
 from tests.sandbox import ROOT, Sandbox
 
 pytestmark = [
     pytest.mark.processes,
     pytest.mark.timeout(LIMIT_S),
     needs_bridge,
-    needs_root_and("redis-server", "arping", "service", untested="the recipe for Redis is"),
+    needs_root_and("redis-server", "service", untested="the recipe for Redis is"),
 ]
 
 ADDRESS = "10.0.0.100"
@@ -91,34 +91,24 @@ def start_nodes(*hosts: Machine) -> None:
 class Site:
     """Two Redis hosts, a tie-breaker and a client."""
 
-    def __init__(self, bridge: Bridge) -> None:
-        self.bridge = bridge
+    def __init__(self, bridge: Bridge, of_nodes: Bridge) -> None:
+        self.bridge, self.of_nodes = bridge, of_nodes
         self.a, self.b, self.c, self.client = map(bridge.machine, ("a", "b", "c", "client"))
         self.primary, self.replica = self.a, self.b
         """As of the last `settle`."""
         self.written: list[tuple[int, bool, float] | None] = []
         self.kept: set[int] = set()
         """The numbers that must never be lost."""
-        self._token = ""
+        self._reader = Reader(self.a, self.b, self.c)
+        for number, host in enumerate((self.a, self.b, self.c), 1):
+            of_nodes.plug(host, f"10.0.1.{number}/24")
 
     def follow(self, block: str) -> str:
-        """Run each line of a block of the page on the hosts that its prompt names; return the output."""
-        output = ""
-        for line in block.splitlines():
-            names, _, command = line.partition("$ ")
-            for name in names.split(","):
-                output += getattr(self, name).run("sh", "-e", "-c", command.replace("TOKEN", self._token))
-            self._token = next(iter(re.findall(r"zraft1\w+", output)), self._token)
-        return output
+        """Run a block of the page, with the nodes on a network of their own, so that one link can fail alone."""
+        return self._reader.follow(block.replace("tcp://10.0.0.", "tcp://10.0.1."))
 
     def await_verdict(self, level: str, pattern: str = "") -> None:
-        def is_reached() -> bool:
-            output = self.c.zraft("status", "--json", code=None)
-            verdict = json.JSONDecoder().raw_decode(output, output.index("{"))[0]["verdict"]
-            print(line := "{level} {text} {advice}".format_map(verdict))
-            return verdict["level"] == level and bool(re.search(pattern, line))
-
-        eventually(f"the verdict is {level} {pattern}", is_reached, WAIT_S)
+        await_verdict(self.c, level, pattern)
 
     def await_writes(self, *, confirmed: bool) -> None:
         known = len(self.written)
@@ -192,11 +182,38 @@ def redis_hangs(site: Site, host: Machine, other: Machine) -> None:
 
 
 def cut_off(site: Site, host: Machine, other: Machine) -> None:
-    site.bridge.cut([host], [other, site.c])
+    for bridge in (site.bridge, site.of_nodes):
+        bridge.cut([host], [other, site.c])
     eventually(f"{other} has the address", lambda: has_address(other), WAIT_S)
     assert not has_address(host)
     site.serves_alone(other)
     site.bridge.heal()
+    site.of_nodes.heal()
+
+
+def dead_link(site: Site, host: Machine, other: Machine) -> None:
+    site.bridge.set_carrier(host, is_up=False)
+    site.serves_alone(other)
+    site.await_verdict("DEGRADED", f"{host.name} is unfit: .*line is down")
+    assert not has_address(host)
+    site.bridge.set_carrier(host, is_up=True)
+
+
+def failed_save(site: Site, primary: Machine, replica: Machine) -> None:
+    primary.run("sh", "-c", "rm -f /var/lib/redis/dump.rdb && mkdir /var/lib/redis/dump.rdb")
+    redis(primary, "bgsave")
+    site.serves_alone(replica)
+    primary.run("rmdir", "/var/lib/redis/dump.rdb")
+    primary.run("service", "redis-server", "restart")  # As a replica that cannot save, Redis ends itself.
+
+
+def no_free_connection(site: Site, primary: Machine, replica: Machine) -> None:
+    """Check that a refusal is not taken for a Redis that is down, which would leave two primaries."""
+    commands = primary.start("env", "REDISCLI_AUTH=PASSWORD", "redis-cli", stdin=subprocess.PIPE)
+    print("config set maxclients 1", file=commands.stdin, flush=True)
+    eventually("the replica has the address", lambda: has_address(replica), WAIT_S)
+    site.await_verdict("FAILING", "follower script keeps failing")
+    commands.communicate("config set maxclients 1000\n")
 
 
 def drain(site: Site, host: Machine, other: Machine) -> None:
@@ -265,9 +282,17 @@ def primary_loses_its_data(site: Site, primary: Machine, replica: Machine) -> No
     site.c.zraft("kv", "put", "redis/current", replica.name)
 
 
-ON_EITHER = (power_off, redis_late, redis_killed, redis_restarted, redis_hangs, cut_off, drain, cold_start)
-ON_PRIMARY = (transfer, address_removed, stale_host_starts_first, primary_dies_after_a_cut, primary_loses_its_data)
-SHORT = [(fault, "primary") for fault in (address_removed, stale_host_starts_first)]
+ON_EITHER = (power_off, redis_late, redis_killed, redis_restarted, redis_hangs, cut_off, dead_link, drain, cold_start)
+ON_PRIMARY = (
+    transfer,
+    address_removed,
+    failed_save,
+    no_free_connection,
+    stale_host_starts_first,
+    primary_dies_after_a_cut,
+    primary_loses_its_data,
+)
+SHORT = [(fault, "primary") for fault in (dead_link, stale_host_starts_first)]
 
 
 def draw(count: int) -> list[tuple[Fault, str]]:
@@ -278,11 +303,8 @@ def draw(count: int) -> list[tuple[Fault, str]]:
 
 
 @pytest.fixture
-def site(bridge: Bridge, place: Sandbox) -> Iterator[Site]:
-    (place.path / "bin").mkdir()
-    write_script(place.path / "bin/zraft", f'exec {sys.executable} -m zraft "$@"')
-    place.environment["PATH"] = f"{place.path / 'bin'}:{place.environment['PATH']}"
-    made = Site(bridge)
+def site(bridge: Bridge, here: Host, place: Sandbox) -> Iterator[Site]:
+    made = Site(bridge, Bridge(here))
     for host in (made.a, made.b):
         host.run("sh", "-e", "-c", OWN_FILES)
         host.run("cp", "-r", ROOT / "scripts", ".")
@@ -293,8 +315,7 @@ def site(bridge: Bridge, place: Sandbox) -> Iterator[Site]:
 
 
 def test_recipe_works_as_written_and_keeps_confirmed_writes(site: Site):
-    page = (ROOT / "zraft" / "docs" / "redis.md").read_text()
-    servers, nodes, failure, repair = re.findall(r"^```sh\n(.*?)^```$", page, re.DOTALL | re.MULTILINE)
+    servers, nodes, failure, repair = blocks("redis", "sh")
     site.follow(servers + nodes)
     with site.client.repeating(writes) as site.written:
         site.settle()
