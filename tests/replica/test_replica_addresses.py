@@ -25,7 +25,7 @@ def test_standby_without_a_link_is_no_last_resort():
     service = pair(checks={"n2": DOWN})
     service.says(Level.DEGRADED, "n2 is unfit: it cannot hold its floating IP: eth1 is down")
     service.run(1_000)
-    assert service.drain("n1").outcome is Outcome.INVALID
+    assert service.drain("n1").outcome == Outcome.INVALID
     service["n1"].kill()
     service.run(30_000)
     assert not service.holders()
