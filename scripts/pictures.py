@@ -3,19 +3,29 @@
 It needs Chromium. With a directory, it writes the whole page there instead: light and dark, narrow and wide.
 """
 
+import html
 import itertools
+import re
 import sys
+from contextlib import closing
 from pathlib import Path
+from urllib.parse import quote
 
 from tests.awaiting import eventually
+from tests.cli.command_process import Terminal
 from tests.cluster.cluster_rig import Cluster, temporary_cluster
-from tests.gateway.browser import Tab, browsing
+from tests.gateway.browser import Browser, Tab, browsing
+from tests.gateway.drillpage import click, cut_off_while_writing
 from tests.ports import free_ports_in_a_row
 from tests.sandbox import ROOT
 from zraft import Client, DistDict
 
 IMAGES = ROOT / "zraft" / "docs" / "images"
 SCRIPT = '#!/bin/sh\necho "job runs on $ZRAFT_NODE, fencing token $ZRAFT_FENCING_TOKEN"\nexec sleep 3600\n'
+WINDOW = 1366, 768
+COLOURS = {"31": "#ff9a8f", "32": "#6fd39b", "33": "#f0c35c", "34": "#8cb8ff", "35": "#cda6f5", "36": "#63cfdd"}
+STYLES = {"1": "font-weight: bold", "2": "opacity: 0.6", "7": "background: #e6eae8; color: #14181a"}
+"""How a terminal draws the codes of the monitor."""
 
 
 def start(clusters: Cluster) -> str:
@@ -24,9 +34,6 @@ def start(clusters: Cluster) -> str:
     script.write_text(SCRIPT)
     script.chmod(0o755)
     jobs = f"{ROOT}/scripts/examples/jobs/jobs.py:Jobs"
-    clusters.environment |= {
-        "ZRAFT_SUPERVISOR_BACKOFF_LOWER_MS": "30000"
-    }  # The killed node stays down for the picture.
     clusters.ready("--nodes", "5", "--http", str(port), "--leader-script", str(script), "--machine", jobs)
     clusters.printed(f"http://127.0.0.1:{port}")
     return f"http://127.0.0.1:{port}/"
@@ -41,10 +48,10 @@ def store_examples(client: Client) -> None:
     client.lock("backup").acquire()
 
 
-def photograph(tab: Tab, name: str, height: int, directory: Path | None) -> None:
+def photograph(tab: Tab, name: str, size: tuple[int, int], directory: Path | None) -> None:
     """Write one picture for the manual, or all looks into a directory."""
     if directory is None:
-        tab.look(1200, height)
+        tab.look(*size, still=True)
         tab.photograph(IMAGES / f"{name}.png", whole=False)
         return
     for width, scheme in itertools.product((390, 1400), ("light", "dark")):
@@ -52,28 +59,49 @@ def photograph(tab: Tab, name: str, height: int, directory: Path | None) -> None
         tab.photograph(directory / f"{name}-{width}-{scheme}.png")
 
 
+def photograph_monitor(browser: Browser, monitor: Terminal, directory: Path | None) -> None:
+    """Draw the terminal's present screen in the browser, and write that picture."""
+
+    def coloured(found: re.Match[str]) -> str:
+        *others, last = found[1].split(";")
+        style = (
+            f"background: {COLOURS[last]}; color: #14181a" if others else STYLES.get(last) or f"color: {COLOURS[last]}"
+        )
+        return f'<span style="{style}">{found[2]}</span>'
+
+    text = re.sub(r"\x1b\[([0-9;]+)m(.*?)\x1b\[0m", coloured, html.escape("\n".join(monitor.screen())))
+    page = f'<body style="background: #14181a; color: #e6eae8"><pre style="font: 17px/1.3 monospace">{text}'
+    tab = browser.open(f"data:text/html;charset=utf-8,{quote(page)}", width=844, height=556)
+    tab.until("pre", "INDEX")
+    tab.photograph((directory or IMAGES) / "monitor.png", whole=False)
+
+
 def main(directory: Path | None) -> None:
-    """Photograph the data, kill the leader, and photograph the cluster."""
+    """Photograph the data, and then the tutorial's scene: the leader is cut off while a client writes."""
     with temporary_cluster("demo") as clusters, browsing() as browser:
-        url = start(clusters)
+        url, file = start(clusters), clusters.directory / "cluster.yaml"
         tab = browser.open(url, still=True)
         tab.until("#script", "Runs on")
-        with Client(clusters.directory / "cluster.yaml") as client:
+        with Client(file) as client:
             store_examples(client)
             tab.run("location.hash = '#data'")
             for part, words in (("#keys", "workers/7"), ("#locks", "backup"), ("#revision", "revision 7")):
                 tab.until(part, words)
-            photograph(tab, "data", 640, directory)
+            photograph(tab, "data", (1200, 640), directory)
         tab.run("location.hash = ''")
-        clusters.say("restart", "follower")
-        tab.until("#happened", "restarted")
-        tab.until("#level", "OK")
-        clusters.say("kill", "leader")
-        tab.until("#happened", "killed by command")
-        tab.until("#output", f"job runs on {clusters.leader()}")
-        tab.until("#script", "Runs on")
-        eventually("the votes have travelled", lambda: not tab.run("document.querySelector('#moves g') !== null"))
-        photograph(tab, "failover", 640, directory)
+        tab.look(*WINDOW, still=True)
+        leader = clusters.leader()
+        with closing(Terminal("--config", str(file))) as monitor:
+            monitor.shows("keep writing")
+            monitor.press("e")
+            index = cut_off_while_writing(tab, leader)
+            click(tab, f'#logs [data-node="{leader}"][data-index="{index}"]')
+            tab.until("#output", f"job runs on {clusters.leader()}")
+            eventually("the votes have travelled", lambda: not tab.run("document.querySelector('#moves g') !== null"))
+            photograph(tab, "failover", WINDOW, directory)
+            monitor.press("\x1b[B" * int(leader[1:]) + "C")
+            monitor.shows("REPLACED")
+            photograph_monitor(browser, monitor, directory)
 
 
 if __name__ == "__main__":

@@ -4,6 +4,7 @@ import contextlib
 import fcntl
 import os
 import pty
+import re
 import select
 import signal
 import struct
@@ -13,6 +14,7 @@ import time
 from collections.abc import Callable
 from pathlib import Path
 
+from tests.awaiting import eventually
 from tests.sandbox import ZRAFT, clean_environment
 
 WAIT_S = 15.0
@@ -111,3 +113,23 @@ class Process:
         if not data:
             raise EOFError(f"it ended before {what}; written last: {self.text[-500:]!r}")
         self.text += data.decode("utf-8", "replace")
+
+
+class Terminal(Process):
+    """``zraft monitor`` on a terminal of 80 by 24, with a keyboard."""
+
+    def __init__(self, *arguments: str, **variables: str) -> None:
+        super().__init__(*arguments, terminal=(80, 24), keyboard=True, **variables)
+
+    def screen(self) -> list[str]:
+        """Return the lines that the terminal shows now, with their colours. A frame leaves out unchanged lines."""
+        while select.select([self._fd], [], [], 0)[0]:
+            self._read("it was read")
+        lines = [""] * 24
+        for frame in self.text.replace("\r", "").split("\x1b[H")[1:]:
+            for at, line in enumerate(frame.split("\n")):
+                lines[at] = re.sub(r"\x1b\[[JK]", "", line) if line else lines[at]
+        return lines
+
+    def shows(self, words: str) -> None:
+        eventually(lambda: f"{words!r} in {self.screen()}", lambda: words in "\n".join(self.screen()))

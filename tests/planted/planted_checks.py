@@ -109,6 +109,9 @@ CHECKS = {
         ),
         _failed_test,
     ),
+    "logs-view": Check(
+        _pytest("tests/cli/test_cli_monitor_logs.py", "tests/gateway/test_gateway_logbrowser.py"), _failed_test
+    ),
     "slow-disks": Check(_pytest("tests/replica/test_replica_slow_disks.py"), _failed_test),
     "slow-simulation": Check(_pytest("tests/simulation/test_simulation_liveness.py"), _failed_test),
     "histories": Check(_pytest(_HISTORIES), _failed_test, {"ZRAFT_SEEDS": str(HISTORIES)}),

@@ -20,7 +20,7 @@ from zraft.cli.nearby import cluster_above, is_named, note_which, other_cluster
 from zraft.cli.options import TWO_CLUSTERS, AsJson, Machines, Yes, confirm_removal
 from zraft.cli.requirements import check_file_limit, check_system
 from zraft.cli.target import find_path, is_answering, load_file
-from zraft.client.observe.roles import resolve_role, resolve_roles
+from zraft.client.observe.roles import resolve_role, resolve_roles, role_word
 from zraft.cluster import faults, launch, output, scriptnotes
 from zraft.cluster.control import ControlClient, listens
 from zraft.cluster.rundirectory import FILE, with_recorded_control
@@ -179,7 +179,8 @@ def status(*, directory: Directory = None, config_file: ConfigFile = None, as_js
 
 def _table(rows: list[dict[str, Any]]) -> list[str]:
     cells = [_COLUMNS] + [
-        tuple("-" if row[key] is None else str(row[key]) for key in ("node", "state", "role", "term", "pid"))
+        (row["node"], row["state"], role_word(row["role"]))
+        + tuple("-" if row[key] is None else str(row[key]) for key in ("term", "pid"))
         + ("-" if row["guard_pid"] is None else str(row["guard_pid"]), str(row["restarts"]))
         for row in rows
     ]
@@ -320,7 +321,7 @@ def partition(
     partition replaces earlier ones. zraft cluster heal restores all links.
     """
     settings = _load_running(directory, config_file)
-    print(faults.partition(settings, _rows(settings), groups, one_way=one_way))
+    print(faults.partition(settings, faults.rows_of(settings), groups, one_way=one_way))
 
 
 @app.command()
@@ -330,19 +331,14 @@ def isolate(node: NodeName, directory: Directory = None, config_file: ConfigFile
     Clients still reach the node. This replaces earlier partitions. zraft cluster heal restores all links.
     """
     settings = _load_running(directory, config_file)
-    print(faults.isolate(settings, _rows(settings), node))
+    print(faults.isolate(settings, faults.rows_of(settings), node))
 
 
 @app.command()
 def heal(directory: Directory = None, config_file: ConfigFile = None) -> None:
     """Restore all links between nodes."""
     settings = _load_running(directory, config_file)
-    print(faults.heal(settings, _rows(settings)))
-
-
-def _rows(settings: Config) -> dict[str, dict[str, Any]]:
-    with ControlClient.of(settings) as control:
-        return {row["node"]: row for row in control.ask("status", timeout_s=5).result["nodes"]}
+    print(faults.heal(settings, faults.rows_of(settings)))
 
 
 # -- members -----------------------------------------------------------------------------------------------------------

@@ -14,7 +14,7 @@ from zraft.cli.supervised import processes as ask_supervisor
 from zraft.cli.target import chosen, find_config, unanswered
 from zraft.cli.terminal import Line, duration, grid, text_or_dash
 from zraft.client.observe import addresses, drift
-from zraft.client.observe.roles import resolve_role
+from zraft.client.observe.roles import resolve_role, role_word
 from zraft.client.observe.service import conditions_of, priorities_differ
 from zraft.client.observe.verdict import Level, ProcessState, Verdict, judge
 from zraft.client.observe.votercount import STAYS_OUT
@@ -322,7 +322,7 @@ def block(status: Status) -> list[str]:
     """Return the state of one node and its newest log entries; ``*`` marks those that are committed and applied."""
     facts = {
         "healthy": "yes" if status.healthy else "no",
-        "state": STAYS_OUT if status.stays_out else text_or_dash(status.role),
+        "state": STAYS_OUT if status.stays_out else role_word(status.role),
         "term": str(status.term),
         "leader": text_or_dash(status.leader),
         "voted for": text_or_dash(status.voted_for),
@@ -380,7 +380,8 @@ def _line(name: str, endpoint: str, answer: Status | None, host: str | None) -> 
     cells = (
         name,
         endpoint,
-        *map(text_or_dash, (answer.role, answer.term, answer.leader, answer.voted_for)),
+        role_word(answer.role),
+        *map(text_or_dash, (answer.term, answer.leader, answer.voted_for)),
         *map(str, (answer.commit_index, answer.last_applied, answer.last_index)),
         "yes" if answer.healthy else "no",
         duration(answer.uptime_s),

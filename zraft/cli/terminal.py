@@ -10,6 +10,7 @@ _NUMBERS = frozenset(("TERM", "COMMIT", "APPLIED", "LAST", "AGE", "UPTIME", "PID
 _CELL_MAX, _CELL_NARROW_MAX = 64, 24
 """Longest text of a cell, in columns; the second one applies when the width of the table is limited."""
 _PLAIN = "\x1b[0m"
+_OF_TERMS = (36, 34, 33, 32, 35)
 _CODES = {
     "header": "\x1b[1m",
     "leader": "\x1b[32m",
@@ -17,6 +18,8 @@ _CODES = {
     "down": "\x1b[31m",
     "past": "\x1b[2m",
     "chosen": "\x1b[7m",
+    **{f"hollow {at}": f"\x1b[{code}m" for at, code in enumerate(_OF_TERMS)},
+    **{f"filled {at}": f"\x1b[7;{code}m" for at, code in enumerate(_OF_TERMS)},
 }
 """Colours that can be read on light and on dark terminals."""
 _MINUTE_S, _HOUR_S, _DAY_S = 60, 3_600, 86_400

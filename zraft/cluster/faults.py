@@ -1,6 +1,6 @@
-"""Network partitions between running nodes, for tests: `zraft cluster partition`, `isolate` and `heal`.
+"""Faults for tests: `zraft cluster partition`, `isolate` and `heal`, and what page and monitor do to a node.
 
-A node drops the messages to and from other nodes as it is told. Every command replaces all earlier faults.
+A node drops the messages to and from other nodes as it is told. Every command replaces all earlier cuts.
 """
 
 from collections.abc import Container, Mapping, Sequence
@@ -8,8 +8,12 @@ from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from typing import Any
 
+from zraft import config as configuration
 from zraft.client.observe.roles import resolve_role, resolve_roles
+from zraft.client.observe.verdict import groups_of
 from zraft.client.transport.status import ask_all, ask_nodes
+from zraft.cluster.control import ControlClient
+from zraft.cluster.launch import patience_s
 from zraft.config import Config
 from zraft.errors import InvalidRequest, Unavailable
 from zraft.raft.types import NodeId
@@ -20,7 +24,46 @@ Links = Mapping[NodeId, tuple[frozenset[NodeId], frozenset[NodeId]]]
 Rows = Mapping[NodeId, Mapping[str, Any]]
 """For each node its row of `zraft cluster status --json`."""
 ANSWER_S = 2.0
+_STATUS_S = 5.0
 _UNDO = "undo with: zraft cluster heal"
+
+
+def targets(settings: Config, *, is_supervised: bool) -> list[NodeId]:
+    """Return the nodes to which page and monitor offer faults: those of the supervisor on this host."""
+    return [node.id for node in settings.nodes] if is_supervised and settings.cluster.faults != "disabled" else []
+
+
+def load(path: str) -> Config:
+    """Return the configuration as it is now; raise `InvalidRequest` if it does not allow faults."""
+    settings = configuration.load(path or None)
+    if settings.discovery.dns is not None:
+        raise InvalidRequest("faults need a cluster of zraft cluster up")
+    if settings.cluster.faults == "disabled":
+        raise InvalidRequest(f"{path}: cluster.faults: disabled")
+    return settings
+
+
+def rows_of(settings: Config) -> Rows:
+    """Return what the supervisor says of the process of each node."""
+    with ControlClient.of(settings) as control:
+        return {row["node"]: row for row in control.ask("status", timeout_s=_STATUS_S).result["nodes"]}
+
+
+def carry_out(settings: Config, verb: str, node: str) -> str:
+    """Do to a node what that command of ``zraft cluster`` does; return its line.
+
+    ``isolate`` and ``reconnect`` change only the links of this node, so that several nodes can be cut off.
+    """
+    if verb not in ("isolate", "reconnect"):
+        with ControlClient.of(settings) as control:
+            return control.ask(verb, node, timeout_s=patience_s(settings)).message
+    node, answers = resolve_role(settings, node), ask_all(settings)[1]
+    sides = groups_of({name: frozenset(each.cut_off_from if each else ()) for name, each in answers.items()})
+    others = sorted(filter(None, ([name for name in side if name != node] for side in sides)), key=len, reverse=True)
+    if verb == "reconnect" and len(others) <= 1:
+        return heal(settings, rows_of(settings))
+    sides = [[node], *others] if verb == "isolate" else [[node, *others[0]], *others[1:]]
+    return partition(settings, rows_of(settings), [",".join(side) for side in sides], one_way=False)
 
 
 def partition(settings: Config, rows: Rows, groups: Sequence[str], *, one_way: bool) -> str:

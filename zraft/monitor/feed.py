@@ -21,8 +21,9 @@ from zraft.config import Config
 from zraft.config.secret import keyring_of
 from zraft.errors import ClusterReplaced
 from zraft.monitor.clusterfile import ClusterFile
+from zraft.monitor.logfeed import LogFeed
 from zraft.monitor.timeline import KINDS, is_relevant
-from zraft.raft.types import NodeId
+from zraft.raft.types import Index, NodeId
 from zraft.wire.events import Event
 
 LIVE_KINDS = (
@@ -91,6 +92,9 @@ class ScreenFeed(Protocol):
     def show_entries(self) -> None:
         """Deliver log entries as well, from now on."""
 
+    def want_logs(self, foci: Sequence[Index]) -> None:
+        """Deliver the ends of the logs for a moment; see `LogFeed.want`."""
+
     @property
     def is_outdated(self) -> bool:
         """Whether another cluster has taken the place of this one."""
@@ -109,6 +113,7 @@ class LiveFeed:
         self._sources = Sources(config, nodes, lambda: Feed(0, is_whole=False), LIVE_KINDS)
         self.poller = self._sources.poller
         self._processes = ProcessLogReader(config)
+        self._logs = LogFeed(config)
         self._look_at = 0.0
         self._file = ClusterFile(config)
         self.label = ""
@@ -143,6 +148,7 @@ class LiveFeed:
         now_ms, wall_ms = self.now()
         found = [event for news in self._sources.take(ready, now_ms) for event in news.delivery.events]
         found += [*self._gone(wall_ms), *self._misdirected(wall_ms), *self._supervisor(now_ms, wall_ms)]
+        found += self._logs.take()
         past: list[Event] = []
         if now_ms >= self._look_at:
             self._look_at = now_ms + LOOK_EVERY_MS
@@ -165,6 +171,10 @@ class LiveFeed:
     def show_entries(self) -> None:
         """Deliver log entries as well, from now on."""
         self._sources.add_kind("entry")
+
+    def want_logs(self, foci: Sequence[Index]) -> None:
+        """Deliver the ends of the logs for a moment."""
+        self._logs.want(foci)
 
     def _check_cluster(self) -> None:
         try:

@@ -17,6 +17,7 @@ from zraft.client.observe.votercount import voter_count
 from zraft.client.transport.status import newest, read_status
 from zraft.cluster.processlog import LOST
 from zraft.monitor.clusterview import ClusterView, Row
+from zraft.monitor.logs import LOGS, LogGrid, LogTable
 from zraft.monitor.noderow import Cluster, NodeRow, Seen, node_row
 from zraft.monitor.timeline import Happening, happenings, is_relevant
 from zraft.raft.types import NodeId, Role
@@ -53,6 +54,10 @@ class Scene(NamedTuple):
     """How many votes a leader needs."""
     voters: int
     """How many nodes have a vote."""
+    logs: LogGrid = LogGrid()
+    """The logs of `rows`; without entries until a view has asked for them."""
+    is_supervised: bool = False
+    """Whether the supervisor on this host is known to run."""
 
 
 class _Kept:
@@ -118,6 +123,8 @@ class MonitorModel:
         """The log entry that has made them the members."""
         self._begun_ms: float | None = None
         """When a scene was first asked for."""
+        self._logs = LogTable()
+        self._has_supervisor = False
         self._is_supervised = True
         """Whether the supervisor runs, so that it starts nodes again."""
 
@@ -136,7 +143,9 @@ class MonitorModel:
             self._members_index = event.data["index"]
             self._members = (*event.data.get("voters", ()), *event.data.get("learners", ()))
         if event.kind == "supervisor":
-            self._is_supervised = event.data.get("runs") is True
+            self._is_supervised = self._has_supervisor = event.data.get("runs") is True
+        elif event.kind == LOGS:
+            self._logs.add(event, now_ms)
         elif event.kind == "gone":
             self._gone[event.node] = str(event.data.get("reached", self._gone.get(event.node, "")))
         elif is_past:
@@ -189,16 +198,20 @@ class MonitorModel:
         )
         shown = [name for name in self._nodes if not members or name in members or statuses[name] is not None]
         nodes = [node_row(name, self._seen(name, rows[name]), cluster) for name in shown]
+        chosen = [row for row in nodes if not self._only or row.name in self._only]
+        happened = self._happened
         return Scene(
             wall_ms,
             verdict,
             nodes,
-            self._happened,
+            sorted([*happened, *self._logs.happened], key=lambda each: each.at_ms) if self._logs.happened else happened,
             merged_elections([], self._votes.all()),
             [list(group) for group in cluster.groups],
-            [row for row in nodes if not self._only or row.name in self._only],
+            chosen,
             cluster.voter_count.voters.majority,
             len(cluster.voter_count.voters.names),
+            self._logs.grid(chosen, now_ms),
+            self._has_supervisor,
         )
 
     @property

@@ -3,6 +3,7 @@
 from collections.abc import Collection, Mapping, Sequence
 from typing import NamedTuple
 
+from zraft.client.observe.roles import role_word
 from zraft.client.observe.service import conditions_of, priorities_differ
 from zraft.client.observe.verdict import ProcessState, brief
 from zraft.client.observe.votercount import OTHER_GENERATION, STAYS_OUT, VoterCount
@@ -37,6 +38,8 @@ class NodeRow(NamedTuple):
     """The container or pod of a replica; empty for a listed node."""
     is_up: bool = True
     """Whether it answers. If not, `status` describes the past."""
+    fitness: str = ""
+    """``drained`` or ``unfit``; empty otherwise."""
 
 
 class Cluster(NamedTuple):
@@ -80,7 +83,10 @@ def node_row(name: NodeId, seen: Seen, cluster: Cluster) -> NodeRow:
     hosts = hosts_of([seen.status, *cluster.statuses.values()])
     about = with_hosts(about, hosts)
     host = hosts.get(name, "")
-    return NodeRow(name, mark, state, behind, seen.age_s, status or seen.status, about, host, status is not None)
+    own = conditions_of(cluster.statuses.values()).get(name)
+    fitness = "" if own is None else "drained" if own.is_drained else "unfit" if trouble_of(own) else ""
+    known = status or seen.status
+    return NodeRow(name, mark, state, behind, seen.age_s, known, about, host, status is not None, fitness)
 
 
 def _with_fitness(name: NodeId, mark: str, about: str, cluster: Cluster) -> tuple[str, str]:
@@ -110,7 +116,7 @@ def _down(seen: Seen, process: ProcessState | None) -> tuple[str, str]:
 
 def _among_sides(status: Status, cluster: Cluster) -> tuple[str, str, str] | None:
     """Return mark, state and explanation of a node that a recovery has set apart from others; else None."""
-    state = "LEADER" if status.role == Role.LEADER else str(status.role)
+    state = "LEADER" if status.role == Role.LEADER else role_word(status.role)
     if status.stays_out:
         return "!", STAYS_OUT, "serves nothing; see zraft status"
     if split_brain(cluster.statuses):
@@ -137,7 +143,7 @@ def _up(status: Status, cluster: Cluster) -> tuple[str, str, str]:
     if status.role in (Role.PRE_CANDIDATE, Role.CANDIDATE):
         up = [node for node in group or cluster.voter_count.answering if node in cluster.voter_count.answering]
         can = "" if voters.has_majority(up) else f", can get {len(up)}"
-        return "?", "candidate", f"needs {voters.majority} votes{can}"
+        return "?", role_word(status.role), f"needs {voters.majority} votes{can}"
     why = str(cluster.voter_count.stalled.get(status.node, ""))
     return " " if status.healthy and not why else "!", str(status.role or "-"), why or _about(status)
 

@@ -573,6 +573,8 @@ class Status(msgspec.Struct, frozen=True):
     """The members to which it has had no TCP connection for some seconds."""
     floating_ips: list[FloatingIpView] | None = None
     """None from a version up to 0.13."""
+    shows_data: bool = True
+    """Whether the key of the request may read data. If not, `log` has no values."""
 
     @property
     def slowness(self) -> str:

@@ -14,6 +14,7 @@ import typer
 import zmq
 
 from zraft.cli.awaited import awaited
+from zraft.cli.monitor.controls import Controls
 from zraft.cli.monitor.playback import past_of, play, show
 from zraft.cli.monitor.printer import ChroniclePrinter, EventPrinter, line_printer, watch
 from zraft.cli.monitor.recording import Player, Recorder, read
@@ -69,7 +70,8 @@ def monitor(
     """Watch the cluster live: its health and its events.
 
     The screen says whether all is well and what to do, shows the nodes, and has a line for each thing that
-    happened. The key ? lists all keys; q ends it. It can be started before the cluster, and continues when the
+    happened. The key e shows the logs side by side, ? lists all keys, and q ends it.
+    It can be started before the cluster, and continues when the
     cluster stops and starts.
 
     If the output is not a terminal, the events are printed as lines, with log lines and committed entries.
@@ -149,8 +151,9 @@ def _watch_screen(config_file: Path | None, only: Sequence[NodeId], record: Path
         while goes_on:
             config, _ = _nodes(config_file, only)
             names = [each.id for each in config.nodes]
-            with closing(LiveFeed(config, names)) as feed:
-                show(feed, screen, names, only=only, refresh_ms=config.monitor.refresh_ms, recorder=recorder)
+            with closing(LiveFeed(config, names)) as feed, closing(Controls(config)) as controls:
+                refresh_ms = config.monitor.refresh_ms
+                show(feed, screen, names, only=only, refresh_ms=refresh_ms, recorder=recorder, controls=controls)
                 goes_on = feed.is_outdated
 
 

@@ -8,11 +8,16 @@ from collections.abc import Callable, Sequence
 import zmq
 
 from zraft.cli.events import event_as_text, is_shown
+from zraft.cli.monitor.controls import Controls
 from zraft.cli.monitor.layout import Look, frame
+from zraft.cli.monitor.logview import shown_columns
 from zraft.cli.monitor.recording import Recorder
 from zraft.cli.monitor.screen import Screen
 from zraft.monitor.feed import Arrival, ScreenFeed
-from zraft.monitor.model import MonitorModel
+from zraft.monitor.logfeed import WANTED_S
+from zraft.monitor.logs import LOGS
+from zraft.monitor.model import MonitorModel, Scene
+from zraft.monitor.noderow import NodeRow
 from zraft.raft.types import NodeId
 from zraft.signals import MonitorSignals
 from zraft.wire.events import Event
@@ -24,17 +29,17 @@ TEXTS_MAX = 500
 ARRIVALS_MAX = 5_000
 """How many events one can step back while the screen is frozen."""
 _PAGE = 10
-_VIEWS = {"l": "log", "v": "votes", "r": "raw", "?": "help"}
-_NO_STEPS = frozenset(("status", "log"))
+_VIEWS = {"e": "entries", "l": "log", "v": "votes", "r": "raw", "?": "help"}
+_NO_STEPS = frozenset(("status", "log", LOGS))
 """Events at which a frozen screen does not stop."""
-_URGENT = frozenset(("role", "stopping", "process", "gone", "fault"))
+_URGENT = frozenset(("role", "stopping", "process", "gone", "fault", LOGS))
 
 
 class MonitorApp:
     """Shows a cluster until the user quits.
 
     `nodes`, `only` and `counts_silence` are as for `MonitorModel`. While nothing happens, the screen is
-    drawn every `refresh_ms`.
+    drawn every `refresh_ms`. Only a live cluster has `controls`.
     """
 
     def __init__(
@@ -48,15 +53,15 @@ class MonitorApp:
         colour: bool,
         counts_silence: bool = True,
         recorder: Recorder | None = None,
+        controls: Controls | None = None,
     ) -> None:
-        self._feed, self._screen, self._recorder = feed, screen, recorder
+        self._feed, self._screen, self._recorder, self._controls = feed, screen, recorder, controls
         self._nodes = list(nodes)
         self._refresh_ms = refresh_ms
         self._colour = colour
         self._new_model: Callable[[], MonitorModel] = lambda: MonitorModel(
             self._nodes, only=only, counts_silence=counts_silence
         )
-        self._rows = len(only) or len(self._nodes)
         self._model = self._new_model()
         self._look = Look()
         self._arrivals: deque[Arrival] = deque(maxlen=ARRIVALS_MAX)
@@ -121,10 +126,29 @@ class MonitorApp:
             self._move(key)
         elif key in ("left", "right") and self._frozen_at is not None:
             self._step(1 if key == "right" else -1)
+        elif key in ("left", "right") and look.view == "entries":
+            self._choose_entry(1 if key == "right" else -1)
+        elif self._controls is not None and self._frozen_at is None:
+            scene = self._scene()
+            self._controls.press(key, scene, self._chosen(scene))
         self._draw_at = -math.inf
 
     def lines(self, columns: int, height: int) -> list[str]:
         """Return the present frame."""
+        scene, texts = self._scene(), self._texts(self._log if self._look.view == "log" else self._raw)
+        note = self._look.note or self._feed.label or ("RECORDING" if self._recorder is not None else "")
+        look = self._look._replace(note=note)
+        if self._controls is not None and self._frozen_at is None:
+            answer = self._controls.answer and f" {self._controls.answer}"
+            look = look._replace(controls=(answer, self._controls.line(scene, self._chosen(scene))))
+        if look.view == "entries":
+            self._feed.want_logs(scene.logs.foci)
+        return frame(scene, look, columns, height, texts=texts, colour=self._colour)
+
+    def _chosen(self, scene: Scene) -> NodeRow | None:
+        return scene.rows[self._look.chosen] if 0 <= self._look.chosen < len(scene.rows) else None
+
+    def _scene(self) -> Scene:
         model, (now_ms, wall_ms) = self._model, self._feed.now()
         if self._frozen_at is not None:
             shown = list(self._arrivals)[: self._frozen_at]
@@ -132,17 +156,19 @@ class MonitorApp:
             for arrival in shown:
                 self._add_to(model, arrival)
             now_ms, wall_ms = (shown[-1].now_ms, shown[-1].wall_ms) if shown else (now_ms, wall_ms)
-        texts = self._texts(self._log if self._look.view == "log" else self._raw)
-        note = self._look.note or self._feed.label or ("RECORDING" if self._recorder is not None else "")
-        look = self._look._replace(note=note)
-        return frame(model.scene(now_ms, wall_ms), look, columns, height, texts=texts, colour=self._colour)
+        return model.scene(now_ms, wall_ms)
 
     def draw_if_due(self) -> None:
         """Draw a frame if it is time for one."""
         now_ms = _real_ms()
         if now_ms >= self._draw_at:
             self._screen.draw(self.lines(*self._screen.size))
-            self._drawn_at, self._draw_at = now_ms, now_ms + self._refresh_ms
+            self._drawn_at, self._draw_at = now_ms, now_ms + min(self._refresh_ms, self._refresh_ms_max)
+
+    @property
+    def _refresh_ms_max(self) -> float:
+        """Each frame renews the wish for the logs, so it must come in time."""
+        return WANTED_S * 500 if self._look.view == "entries" else math.inf
 
     # -- keys ----------------------------------------------------------------------------------------------------------
 
@@ -153,13 +179,22 @@ class MonitorApp:
     def _move(self, key: str) -> None:
         """Choose another node; in a view with text, go back in it."""
         look = self._look
-        if look.view in ("", "votes") and key in ("up", "down"):
+        if look.view in ("", "votes", "entries") and key in ("up", "down"):
             chosen = look.chosen + (1 if key == "down" else -1)
-            self._look = look._replace(chosen=min(max(chosen, 0), self._rows - 1))
+            self._look = look._replace(chosen=min(max(chosen, 0), len(self._scene().rows) - 1))
             return
         lines = {"up": 1, "down": -1, "page up": _PAGE, "page down": -_PAGE}[key]
         newest_is_below = look.view in ("log", "raw")
         self._look = look._replace(back=max(0, look.back + (lines if newest_is_below else -lines)))
+
+    def _choose_entry(self, step: int) -> None:
+        """Choose the next box to the left or right; at first, the newest one of the chosen node."""
+        look, grid = self._look._replace(chosen=max(0, self._look.chosen)), self._scene().logs
+        shown = [index for index in shown_columns(grid, self._screen.size.columns) if index is not None]
+        if look.entry in shown:
+            self._look = look._replace(entry=shown[min(max(shown.index(look.entry) + step, 0), len(shown) - 1)])
+        elif look.chosen < len(grid.rows):
+            self._look = look._replace(entry=grid.rows[look.chosen].last_index)
 
     def _freeze(self, *, frozen: bool) -> None:
         self._feed.freeze(frozen=frozen)
@@ -198,7 +233,7 @@ class MonitorApp:
         elif event.kind == "entry" and event.data.get("index") not in self._entries:
             self._entries.append(event.data["index"])
             self._raw.append(event)
-        elif event.kind not in ("entry", "gone", "supervisor") and is_shown(event):
+        elif event.kind not in ("entry", "gone", "supervisor", LOGS) and is_shown(event):
             self._raw.append(event)
 
     def _texts(self, events: Sequence[Event]) -> list[str]:

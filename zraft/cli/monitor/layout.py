@@ -10,6 +10,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from textwrap import wrap
 from typing import NamedTuple
 
+from zraft.cli.monitor.logview import log_lines
 from zraft.cli.status import block
 from zraft.cli.terminal import duration, paint, text_or_dash
 from zraft.client.observe.elections import UNKNOWN, Candidacy, ElectionRecord
@@ -23,7 +24,7 @@ from zraft.text import fit, one_line
 
 WIDE, TALL = 100, 32
 """From so many columns and lines on, the screen shows more."""
-KEYS = " q quit  up/down+Enter one node  Space freeze  l log  v votes  r raw  ? help"
+KEYS = " q quit  Enter one node  e entries  l log  v votes  r raw  Space freeze  ? help"
 HELP = (
     "q, Ctrl-C    quit",
     "up, down     choose a node; in a text, go back and forth",
@@ -31,9 +32,12 @@ HELP = (
     "Enter        show the chosen node alone; Esc goes back",
     "Space        freeze the screen; again: continue",
     "left, right  while frozen: one event back, one event on",
+    "e            the entries of each node's log; left, right choose one",
     "l            log lines of the nodes",
     "v            votes, terms and election timers",
     "r            all events, as zraft monitor --plain prints them",
+    "K, S, P, C   with faults: kill, stop, pause or cut off the node; again: undo",
+    "W            with faults: keep writing keys under demo/",
     "",
     "* leads   ? asks for votes   ! something is wrong",
     "BEHIND   log entries that a node lacks",
@@ -55,13 +59,17 @@ class Look(NamedTuple):
     """What the user has chosen to see."""
 
     view: str = ""
-    """``node``, ``log``, ``votes``, ``raw`` or ``help``; empty for what happened."""
+    """``node``, ``entries``, ``log``, ``votes``, ``raw`` or ``help``; empty for what happened."""
     chosen: int = -1
     """Place of the chosen node; -1 for none."""
     back: int = 0
     """How many lines the lower part has gone back."""
     note: str = ""
     """Stands beside the clock, for example that the screen is frozen."""
+    entry: int = 0
+    """The index of the chosen log entry; 0 for none."""
+    controls: tuple[str, ...] = ()
+    """The lines above the keys: what the last fault has done, and the keys for faults."""
 
 
 class _Style:
@@ -82,12 +90,15 @@ def frame(
     `texts` are log lines or events, for the views that show them.
     """
     style = _Style(colour=colour)
-    top = [*_verdict(scene, look, columns, style), "", *_table(scene, look, columns, style)]
-    top += [*_store(scene, columns, style), *_machines(scene, columns), ""]
-    room = max(0, height - len(top) - 1)
+    top = [*_verdict(scene, look, columns, style), ""]
+    if look.view == "entries":
+        top += [*log_lines(scene.logs, look.chosen, look.entry, columns, style), ""]
+    else:
+        top += [*_table(scene, look, columns, style), *_store(scene, columns, style), *_machines(scene, columns), ""]
+    keys = [fit(one_line(line), columns) for line in (*look.controls, KEYS) if line]
+    room = max(0, height - len(top) - len(keys))
     below = _below(scene, look, columns, room, texts=texts, style=style)
-    keys = fit(KEYS, columns)
-    return [*top, *below, *[""] * (room - len(below)), keys][: max(1, height)]
+    return [*top, *below, *[""] * (room - len(below)), *keys][: max(1, height)]
 
 
 def clock(wall_ms: int) -> str:
@@ -137,10 +148,10 @@ def _widths(nodes: Sequence[NodeRow], columns: int) -> dict[str, int]:
     """Return the width of each column before NOTE. A narrow screen drops columns until a note can be read."""
     name = min(max([4, *(len(node.name) for node in nodes)]), max(4, columns // 4))
     host = min(max([0, *(max(4, len(node.host)) for node in nodes if node.host)]), columns // 3)
-    widths = {"NODE": name, "HOST": host, "STATE": 13, "BEHIND": 6, "SEEN": 5}
+    widths = {"NODE": name, "HOST": host, "STATE": 10, "TERM": 4, "BEHIND": 6, "SEEN": 5}
     if columns >= WIDE:
-        widths |= {"TERM": 4, "VOTED": name, "UP FOR": 7}
-    for title in ("SEEN", "BEHIND", "HOST"):
+        widths |= {"VOTED": name, "UP FOR": 7}
+    for title in ("SEEN", "BEHIND", "TERM", "HOST"):
         if columns - 2 - sum(width + 2 for width in widths.values() if width) < _NOTE_WIDTH_MIN:
             widths[title] = 0
     return {title: width for title, width in widths.items() if width}

@@ -4,6 +4,7 @@ import os
 import sys
 from collections.abc import Callable, Sequence
 
+from zraft.cli.monitor.controls import Controls
 from zraft.cli.monitor.interactive import MonitorApp
 from zraft.cli.monitor.layout import Look, frame
 from zraft.cli.monitor.printer import EventPrinter
@@ -15,6 +16,7 @@ from zraft.config import Config
 from zraft.config.secret import keyring_of
 from zraft.errors import NotFound
 from zraft.monitor.feed import PAST_KINDS, Arrival, ScreenFeed
+from zraft.monitor.logs import LOGS
 from zraft.monitor.model import MonitorModel
 from zraft.raft.types import NodeId
 from zraft.signals import MonitorSignals
@@ -36,6 +38,7 @@ def show(
     refresh_ms: float = REFRESH_MS,
     recorder: Recorder | None = None,
     counts_silence: bool = True,
+    controls: Controls | None = None,
 ) -> None:
     """Show the screen until the user or a signal ends it."""
     colour = wants_colour(sys.stdout.fileno(), os.environ)
@@ -49,6 +52,7 @@ def show(
             colour=colour,
             counts_silence=counts_silence,
             recorder=recorder,
+            controls=controls,
         ).run(signals)
 
 
@@ -91,7 +95,7 @@ def play(
     elif prints is not None:
         printer = prints(max(map(len, names)))
         for arrival in arrivals:
-            if not only or arrival.event.node in only:
+            if arrival.event.kind != LOGS and (not only or arrival.event.node in only):
                 printer.show_event(arrival.event)
         printer.flush()
     else:

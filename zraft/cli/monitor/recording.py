@@ -19,7 +19,7 @@ import zmq
 from zraft import namedfiles
 from zraft.errors import ConfigError
 from zraft.monitor.feed import Arrival
-from zraft.raft.types import NodeId
+from zraft.raft.types import Index, NodeId
 from zraft.wire.events import Event
 
 FORMAT = 1
@@ -185,6 +185,9 @@ class Player:
 
     def show_entries(self) -> None:
         """Do nothing: a recording has what was recorded."""
+
+    def want_logs(self, foci: Sequence[Index]) -> None:
+        """Do nothing: a recording has the logs of the times when their view was open."""
 
     def _go_on_from(self, at_ms: float) -> None:
         self._at_ms, self._since = at_ms, time.monotonic() * 1_000

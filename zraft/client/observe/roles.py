@@ -72,3 +72,8 @@ def resolve_roles(config: Config, names: Sequence[str]) -> list[NodeId]:
 def resolve_role(config: Config, name: str) -> NodeId:
     """Return the node that one name means; raises like `resolve_roles`."""
     return resolve_roles(config, [name])[0]
+
+
+def role_word(role: str | None) -> str:
+    """Return a role as people see it. A node is a candidate from its pre-vote on; only JSON tells the two apart."""
+    return Role.CANDIDATE.value if role == Role.PRE_CANDIDATE else str(role or "-")

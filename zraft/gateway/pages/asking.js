@@ -1,4 +1,4 @@
-// Keeps one part of the data view fresh, by asking the gateway again and again.
+// Keeps one part of the page fresh, by asking the gateway again and again.
 
 import {byId, say} from './elements.js';
 

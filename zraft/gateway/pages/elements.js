@@ -25,6 +25,12 @@ export const number = (value) => value.toLocaleString('en-US', {maximumFractionD
 
 export const counted = (count, noun) => `${number(count)} ${noun}${count === 1 ? '' : 's'}`;
 
+// After a recovery, terms and indexes have 16 digits. Nodes differ in the last ones.
+export function short(value, digitsMax) {
+  const digits = String(value);
+  return digits.length > digitsMax ? `…${digits.slice(2 - digitsMax)}` : digits;
+}
+
 // The same text again would be spoken again, and would end a selection.
 export function say(id, text) {
   if (byId(id).textContent !== text) byId(id).textContent = text;

@@ -2,13 +2,15 @@
 
 // Draws the cluster from the events of ./live. All text comes in as text: textContent, never markup.
 
+import {drawControls} from './controls.js';
 import {drawSize, openData, tellData} from './data.js';
-import {byId, make, shape, still} from './elements.js';
+import {byId, make, shape, short, still} from './elements.js';
+import {logs} from './logs.js';
 
 const SILENCE_MS = 12000; // The gateway says something every 5 s.
 const AGAIN_MS = 2000;
 const TRAVEL_MS = 700;
-const CENTRE = {x: 180, y: 164};
+const CENTRE = {x: 180, y: 172};
 const RADIUS = {ring: 124, node: 38};
 const SIGNS = {asks: '?', yes: '✓', no: '✕', heartbeat: ''};
 const STEPS = {asks: 0, yes: 1, no: 1, heartbeat: 2}; // An election takes some ms; here, one step follows the other.
@@ -68,6 +70,7 @@ function kindOf(node) {
   const kinds = [{'*': 'leader', '?': 'stands', '!': 'wrong'}[node.mark] ?? 'well'];
   if (node.state === 'LEADER') kinds.push('leads');
   if (SILENT.includes(node.state)) kinds.push('silent');
+  if (node.fitness) kinds.push(node.fitness);
   return kinds.join(' ');
 }
 
@@ -91,6 +94,7 @@ function drawRing() {
   const links = scene.nodes.flatMap((one, at) => scene.nodes.slice(at + 1).map((other) => drawLink(one, other)));
   byId('links').replaceChildren(...links.filter(Boolean));
   byId('circles').replaceChildren(...scene.nodes.map(drawNode));
+  drawControls(scene.administers ? scene.offers : {}, places, RADIUS.node);
 }
 
 function drawLink(one, other) {
@@ -110,24 +114,16 @@ function arrives(from, to) {
   return !isCut(from, to) && scene.nodes.some((node) => node.name === to && !SILENT.includes(node.state));
 }
 
-// After a recovery, terms and indexes have 16 digits. Nodes differ in the last ones.
-function short(number, digitsMax) {
-  const digits = String(number);
-  return digits.length > digitsMax ? `…${digits.slice(2 - digitsMax)}` : digits;
-}
-
 export function drawNode(node) {
   const {x, y} = places.get(node.name);
-  const isCrowded = scene.nodes.length > 7; // The table has it too.
   const isTelling = node.host && scene.nodes.every((other) => other === node || other.host.slice(0, 8) !== node.host.slice(0, 8));
   const whole = isTelling ? node.host : node.name;
   const name = whole.length > 9 ? `${whole.slice(0, 8)}…` : whole;
   const group = shape('g', {class: kindOf(node), transform: `translate(${x} ${y})`},
     shape('circle', {r: RADIUS.node}),
     shape('text', {y: -9, class: name.length > 5 ? 'name long' : 'name'}, `${signOf(node)} ${name}`.trim()),
-    shape('text', {y: 6}, node.state === 'LEADER' ? 'leads' : node.state),
-    shape('text', {y: 20}, node.term === null ? '' : `term ${short(node.term, 5)}`),
-    shape('text', {y: RADIUS.node + 16, class: 'log'}, node.last_index === null || isCrowded ? '' : `log ${short(node.last_index, 9)}`));
+    shape('text', {y: 6}, node.state),
+    shape('text', {y: 20}, node.fitness || (node.term === null ? '' : `term ${short(node.term, 5)}`)));
   if (node.state === 'LEADER') group.prepend(shape('circle', {r: RADIUS.node + 5, class: 'outer'}));
   return group;
 }
@@ -236,56 +232,6 @@ function drawCandidate({node, outcome, for: voters, against}, leader) {
   return make('div', {class: 'votes'}, node === leader ? `Votes of ${votes}${others}` : `${node} ${outcome}: votes of ${votes}`);
 }
 
-// -- faults -----------------------------------------------------------------------------------------------------------
-
-function drawFaults() {
-  byId('faults').hidden = !scene.faults.length || !scene.administers;
-  const chosen = chosenNodes();
-  byId('targets').replaceChildren(...scene.faults.map((name) => {
-    const box = make('input', {type: 'checkbox', name: 'node', value: name});
-    box.checked = chosen.includes(name);
-    return make('label', {}, box, ` ${name}`);
-  }));
-}
-
-function chosenNodes() {
-  return [...document.querySelectorAll('#targets input:checked')].map((box) => box.value);
-}
-
-async function post(path, body) {
-  const answer = await fetch(`faults/${path}`, {
-    method: 'POST', headers: {'Content-Type': 'application/json'}, body: JSON.stringify(body),
-  });
-  const text = await answer.text();
-  return answer.ok ? text : `Not done: ${reasonOf(text)}`;
-}
-
-function reasonOf(text) {
-  try {
-    const {error, detail} = JSON.parse(text);
-    return String(error ?? detail);
-  } catch {
-    return text;
-  }
-}
-
-async function harm(verb) {
-  const chosen = chosenNodes();
-  const answer = byId('answer');
-  if (!chosen.length && verb !== 'heal') {
-    answer.textContent = 'Choose one or more nodes first.';
-    return;
-  }
-  answer.textContent = 'Asked …';
-  const calls = {heal: () => [post('heal', {})], partition: () => [post('partition', {groups: [chosen]})]};
-  const each = () => chosen.map((node) => post(verb, {node}));
-  try {
-    answer.textContent = (await Promise.all((calls[verb] ?? each)())).join('; ');
-  } catch (error) {
-    answer.textContent = `The gateway does not answer: ${error.message}`;
-  }
-}
-
 // -- the two views ----------------------------------------------------------------------------------------------------
 
 function drawView() {
@@ -295,6 +241,7 @@ function drawView() {
   byId('data-view').hidden = !isData;
   byId('to-cluster').ariaCurrent = isData ? null : 'page';
   byId('to-data').ariaCurrent = isData ? 'page' : null;
+  logs.run(!byId('cluster-view').hidden && !document.hidden);
   openData(isData ? new URLSearchParams(options) : null);
 }
 
@@ -307,13 +254,12 @@ function drawLeaderless() {
 const DRAWN_FROM = [
   [drawVerdict, ['verdict', 'cluster']],
   [drawStore, ['store']],
-  [drawRing, ['nodes', 'groups']],
+  [drawRing, ['nodes', 'groups', 'offers']],
   [drawNodes, ['nodes']],
   [drawMachines, ['machines']],
   [drawScript, ['script']],
   [drawHappened, ['happened']],
   [drawElections, ['elections']],
-  [drawFaults, ['faults']],
   [drawLeaderless, ['verdict', 'nodes']],
 ];
 
@@ -325,7 +271,7 @@ function take({at_ms: atMs, ...parts}) {
   Object.assign(scene, parts);
   byId('cluster').textContent = scene.cluster;
   drawClock();
-  byId('cluster-view').hidden = !byId('data-view').hidden;
+  if (byId('cluster-view').hidden && byId('data-view').hidden) drawView();
   for (const [draw, names] of DRAWN_FROM) {
     if (wasLost || names.some((name) => name in parts)) draw();
   }
@@ -363,9 +309,7 @@ function connect() {
   });
 }
 
-for (const button of document.querySelectorAll('[data-verb]')) {
-  button.addEventListener('click', () => harm(button.dataset.verb));
-}
+document.addEventListener('visibilitychange', drawView);
 addEventListener('hashchange', drawView);
 setInterval(drawClock, 1000);
 drawView();

@@ -1,4 +1,4 @@
-"""What the page asks for while it shows the data: keys, locks, writes a second, and the escort.
+"""What the page asks for while it shows that: the logs of the nodes, keys, locks, writes a second, and the escort.
 
 These routes are the page's own, as ``/live`` is. Programs use `rest.kv`.
 """
@@ -17,8 +17,10 @@ from zraft.gateway.problems import Json
 from zraft.gateway.rest.kv import HEADERS, DataRoute
 from zraft.gateway.ui.keylist import KeyList, typed
 from zraft.gateway.ui.locklist import LockList
+from zraft.gateway.ui.scene import logs_part
 from zraft.gateway.ui.writerate import WriteRate
 from zraft.machines.escort import commands as escort
+from zraft.monitor.logs import NEWEST
 
 TRAIL_STEPS = 200
 """How many of the escort's last moves are drawn."""
@@ -39,6 +41,17 @@ async def lifespan(app: FastAPI) -> AsyncIterator[None]:
 
 
 router = APIRouter(prefix="/data", route_class=DataRoute, lifespan=lifespan, include_in_schema=False)
+
+
+@router.get("/logs")
+async def show_logs(request: Request, columns: int = NEWEST) -> Json:
+    """Show the newest entries of each node, and keep the nodes being asked for a moment."""
+    watcher = request.app.state.live.watcher
+    watcher.start()
+    watcher.wants_logs = True
+    if watcher.logs.refusal:
+        return Json({"error": watcher.logs.refusal}, 403, _HEADERS)
+    return Json(logs_part(watcher.logs, min(max(columns, 1), 2 * NEWEST)), headers=_HEADERS)
 
 
 @router.get("/keys")

@@ -27,6 +27,7 @@ from zraft.gateway.streaming import STREAM_HEADERS
 from zraft.gateway.ui.scene import Picture, refused_parts
 from zraft.gateway.users import ANYBODY, User
 from zraft.monitor.feed import LiveFeed
+from zraft.monitor.logs import LOGS, LogGrid
 
 PAGES_MAX = 1_000
 """How many pages can be open."""
@@ -175,6 +176,9 @@ class Watcher:
         self._is_refused = False
         """Whether the cluster has refused the gateway's key, and no node was heard since."""
         self._ended = threading.Event()
+        self.logs = LogGrid()
+        """The newest logs of the nodes. They are read only while `wants_logs` is set again and again."""
+        self.wants_logs = False
         self._thread = threading.Thread(target=self._run, name="live page", daemon=True)
 
     def start(self) -> None:
@@ -215,6 +219,11 @@ class Watcher:
                 for arrival in arrivals:
                     picture.add(arrival)
                 now_ms, wall_ms = feed.now()
+                if self.wants_logs or any(arrival.event.kind == LOGS for arrival in arrivals):
+                    self.logs = picture.logs(now_ms, wall_ms)
+                if self.wants_logs:
+                    self.wants_logs = False
+                    feed.want_logs(self.logs.foci)
                 if any(arrival.event.kind in _URGENT for arrival in arrivals):
                     due_ms = min(due_ms, sent_ms + URGENT_MS)
                 if now_ms < due_ms:

@@ -15,8 +15,11 @@ from zraft.client.observe.elections import WON, Candidacy, ElectionRecord
 from zraft.client.observe.leaderperiods import LeaderPeriod, leader_periods
 from zraft.client.observe.service import is_service_down
 from zraft.client.transport.status import StoreUse, machine_texts
+from zraft.cluster import faults
 from zraft.config import Config
+from zraft.monitor.drill import offers
 from zraft.monitor.feed import Arrival
+from zraft.monitor.logs import Box, LogGrid
 from zraft.monitor.model import MonitorModel, Scene
 from zraft.monitor.noderow import NodeRow
 from zraft.raft.types import Cause, NodeId, Role, Term
@@ -83,7 +86,6 @@ class Picture:
         """The nodes of which anything present is known."""
         self.has_status = False
         """Whether any node has told its status."""
-        self._has_supervisor = False
         self._output: deque[str] = deque(maxlen=OUTPUT_MAX)
         """The last lines of the user's leader script, on any node."""
         self._output_of: tuple[NodeId, Term] = "", 0
@@ -108,8 +110,6 @@ class Picture:
         if event.node.strip("-"):  # Some events are about the whole cluster.
             self._model.add_node(event.node)
         self._model.add(event, arrival.now_ms, is_past=arrival.is_past)
-        if event.kind == "supervisor":
-            self._has_supervisor = event.data.get("runs") is True
         if event.kind == "hook" and event.data.get("event") == "leader":
             self._add_output(event)
         if arrival.is_past:
@@ -130,7 +130,7 @@ class Picture:
     def parts(self, now_ms: float, wall_ms: int) -> dict[str, bytes]:
         """Return each part of the scene, encoded."""
         scene = self._model.scene(now_ms, wall_ms)
-        if self._reasons_of is not scene.happened:
+        if self._reasons_of != scene.happened:
             self._reasons_of = scene.happened
             periods = self._model.leader_periods()
             self._reasons = reasons(periods)
@@ -148,7 +148,8 @@ class Picture:
                 election_part(self._with_leader(each), self._reasons) for each in scene.elections[-ELECTIONS_MAX:]
             ],
             "happened": [each._asdict() for each in scene.happened[-HAPPENED_MAX:]],
-            "faults": self._faultable(),
+            "faults": faults.targets(self._config, is_supervised=scene.is_supervised),
+            "offers": self._offers(scene),
         }
         return {name: _encode(part) for name, part in found.items()}
 
@@ -162,10 +163,18 @@ class Picture:
         ]
         return msgspec.structs.replace(election, leader=leader, candidacies=tuple(known))
 
-    def _faultable(self) -> list[NodeId]:
-        """Return the nodes that can be killed, paused and cut off here: those of the supervisor on this host."""
-        allowed = self._has_supervisor and self._config.cluster.faults != "disabled"
-        return [node.id for node in self._config.nodes] if allowed else []
+    def _offers(self, scene: Scene) -> dict[NodeId, list[dict[str, str]]]:
+        """Return the faults that each node can get here."""
+        own = faults.targets(self._config, is_supervised=scene.is_supervised)
+        return {
+            node.name: [each._asdict() for each in offers(node, scene.groups, len(scene.nodes))]
+            for node in scene.nodes
+            if node.name in own
+        }
+
+    def logs(self, now_ms: float, wall_ms: int) -> LogGrid:
+        """Return the logs of the nodes."""
+        return self._model.scene(now_ms, wall_ms).logs
 
     def _add_output(self, event: Event) -> None:
         """Keep the output of the newest run; an earlier leader may still tell of its own."""
@@ -233,12 +242,35 @@ def node_part(node: NodeRow, wall_ms: int) -> dict[str, Any]:
         "host": node.host,
         "mark": node.mark.strip(),
         "state": node.state,
+        "fitness": node.fitness,
         "about": node.about,
         "behind": node.behind,
         "term": None if status is None else status.term,
         "last_index": None if status is None else status.last_index,
         "heard_ms": heard_ms,
     }
+
+
+def logs_part(grid: LogGrid, count: int) -> dict[str, Any]:
+    """Return the logs for a page with room for `count` boxes in a row."""
+    columns = grid.columns(count)
+    rows = [
+        {
+            "name": row.node.name,
+            "is_up": row.node.is_up,
+            "note": grid.note(row),
+            "boxes": [_box_part(row.boxes.get(index or 0)) for index in columns],
+        }
+        for row in grid.rows
+    ]
+    return {"columns": columns, "rows": rows}
+
+
+def _box_part(box: Box | None) -> dict[str, Any] | None:
+    if box is None:
+        return None
+    term, marks = box.entry.term, {"committed": box.entry.committed, "replaced": bool(box.replaced)}
+    return {"term": box.short_term, "colour": term, "line": box.line, **marks}
 
 
 def script_state(nodes: Iterable[NodeRow]) -> tuple[NodeId, str, bool, str]:

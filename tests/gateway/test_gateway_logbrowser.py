@@ -1,0 +1,104 @@
+"""The logs and the faults of the page, in a real browser."""
+
+from contextlib import closing
+
+import pytest
+
+from tests.awaiting import eventually
+from tests.cli.command_process import Terminal
+from tests.cluster.cluster_rig import temporary_cluster
+from tests.cluster.shownlogs import await_same_as_log_show, log_of
+from tests.gateway.browser import PROGRAM, browsing
+from tests.gateway.drillpage import boxes, click, cut_off_while_writing, do
+from tests.gateway.gateway_rig import Gateway
+from tests.keys.keyed_cluster import keyed_cluster
+
+pytestmark = [
+    pytest.mark.processes,
+    pytest.mark.skipif(PROGRAM is None, reason="there is no Chromium: apt-get install chromium"),
+]
+MARKUP = "<img src=x onerror=alert(1)>"
+NODES = ("n1", "n2", "n3", "n4", "n5")
+
+
+def test_tutorial_by_clicks_in_one_window():
+    with temporary_cluster("zl") as cluster, browsing() as browser:
+        cluster.say("up", "--nodes", "5", "--detach")
+        gateway, leader = Gateway(cluster), cluster.leader()
+        tab = browser.open(gateway.url, width=1366, height=768)
+        index = cut_off_while_writing(tab, leader)
+        click(tab, "#write")
+        await_same_as_log_show(cluster, NODES, lambda: boxes(tab))
+        lowest = "Math.max(...['.picture', '#logs-part'].map((x) => document.querySelector(x).getBoundingClientRect().bottom))"
+        assert tab.run(lowest) <= 768 and tab.run("document.documentElement.scrollWidth") <= 1366
+        click(tab, f'#logs [data-node="{leader}"][data-index="{index}"]')
+        assert log_of(cluster, leader)[index]["text"] in tab.until("#entry", "not known to be committed")
+
+        do(tab, leader, "reconnect")
+        tab.until("#happened", f"REPLACED entry {index} of term")
+        assert tab.run("document.querySelector('#logs .replaced').dataset.node") == leader
+        await_same_as_log_show(cluster, NODES, lambda: boxes(tab))
+
+        do(tab, leader, "stop")
+        tab.until("#nodes", "stopped")
+        cluster.run("kv", "put", MARKUP, MARKUP)
+        tab.until("#logs .down", "behind")
+        assert boxes(tab)[leader], "a node that is down keeps its row"
+        do(tab, leader, "start")
+        at = next(index for index, each in log_of(cluster, cluster.leader()).items() if "onerror" in each["text"])
+        click(tab, f'#logs [data-node="{leader}"][data-index="{at}"]')
+        assert "<img" in tab.until("#entry", "onerror") and not tab.run("document.querySelectorAll('img').length")
+        assert gateway.end() == 0
+
+
+def test_keyboard_pauses_a_node_and_disabled_faults_have_no_controls():
+    with temporary_cluster("zl") as cluster, browsing() as browser:
+        cluster.say("up", "--nodes", "1", "--detach")
+        gateway = Gateway(cluster)
+        tab = browser.open(gateway.url)
+        tab.until("#choice", "Click a node")
+        tab.run("document.querySelector('#targets circle').focus()")
+        for key, text in (("Enter", ""), ("Tab", ""), ("Tab", ""), ("Enter", "\r")):
+            tab.ask(
+                "Input.dispatchKeyEvent",
+                type="keyDown",
+                key=key,
+                text=text,
+                windowsVirtualKeyCode=9 if key == "Tab" else 13,
+            )
+        eventually("the focus is on resume", lambda: tab.run("document.activeElement.dataset.verb") == "resume")
+        click(tab, '[data-verb="resume"]')
+        tab.until("#level", "OK")
+        assert gateway.end() == 0
+
+        gateway = Gateway(cluster, ZRAFT_CLUSTER_FAULTS="disabled")
+        tab = browser.open(gateway.url)
+        eventually("the logs are there", lambda: boxes(tab))
+        assert tab.run("document.querySelector('#controls').hidden && !document.querySelector('#targets circle')")
+        for verb in ("write", "stop", "start", "isolate", "reconnect"):
+            assert "faults: disabled" in gateway.post(f"/faults/{verb}", {"node": "n1"}).text
+        assert gateway.end() == 0
+
+
+def test_views_show_no_key_to_those_who_may_not_read_it():
+    with keyed_cluster() as cluster:
+        cluster.admin.kv.put("app/a", b"ours")
+        cluster.admin.kv.put("hidden-name", b"hidden-value")
+        monitor, confined = str(cluster.file("monitor")), str(cluster.file("read", b"app/"))
+        for file, shown in ((monitor, "may not read data"), (confined, "prefix")):
+            gateway = Gateway(cluster.shell, "--config", file)
+            cluster.shell.pids.add(gateway.process.pid)
+            text = eventually(
+                shown, lambda x=gateway, words=shown: words in (found := x.get("/data/logs").text) and found
+            )
+            assert "hidden-" not in text and gateway.end() == 0
+            with closing(Terminal("--config", file)) as terminal:
+                terminal.shows("NODE")
+                terminal.press("e")
+                terminal.shows("[1]" if file is monitor else "cannot be read")
+                for _ in range(12 if file is monitor else 0):
+                    before = terminal.screen()[7]
+                    terminal.press("\x1b[D")
+                    eventually("the next entry is chosen", lambda x=terminal, line=before: x.screen()[7] != line)
+                assert ("(hidden: " in terminal.text) is (file is monitor)
+                assert "hidden-" not in terminal.text

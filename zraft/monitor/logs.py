@@ -1,0 +1,162 @@
+"""The logs of all nodes side by side: their newest entries, and older ones where they differ. No I/O.
+
+The page and the monitor both draw a `LogGrid`. `logfeed` asks the nodes, and delivers each answer as an event.
+"""
+
+from collections import deque
+from collections.abc import Mapping, Sequence
+from typing import NamedTuple
+
+import msgspec
+
+from zraft.monitor.noderow import NodeRow
+from zraft.monitor.timeline import Happening
+from zraft.raft.types import Index, NodeId, Term
+from zraft.text import one_line
+from zraft.wire.events import Event
+from zraft.wire.requests import EntryView
+
+LOGS = "logs"
+"""The kind of the events; their data is a `LogPart`."""
+NEWEST, AROUND = 24, 2
+"""How many entries are read at the end of a log, and how many up to each older index of interest."""
+FOCI_MAX = 4
+"""How many older indexes are followed. Each costs a request to every node."""
+MARKED_MS = 10_000
+"""For how long a replaced entry is marked, and stays in view."""
+HAPPENED_MAX = 100
+
+
+class LogPart(msgspec.Struct, frozen=True):
+    """What one node has said of its log."""
+
+    last_index: Index = 0
+    term: Term = 0
+    """The current term of the node."""
+    entries: list[EntryView] = []
+    refusal: str = ""
+    """Why the node does not show its log."""
+
+
+class Box(NamedTuple):
+    """One entry of one node."""
+
+    entry: EntryView
+    replaced: Term = 0
+    """The term of the entry that has just had to give way to this one; 0 if none has."""
+
+    @property
+    def short_term(self) -> str:
+        """The last digits of the term. Neighbouring entries differ in these, also with 16 digits after a recovery."""
+        return str(self.entry.term)[-2:]
+
+    @property
+    def line(self) -> str:
+        """The entry as ``zraft log show`` has it, and what has become of it."""
+        entry = self.entry
+        state = "committed" if entry.committed else "not known to be committed"
+        state += f", in place of an entry of term {self.replaced}" if self.replaced else ""
+        return one_line(f"{entry.index}@{entry.term} ({state})  {entry.kind}  {entry.text}")
+
+
+class LogRow(NamedTuple):
+    """The known entries of one node. Those of a node that is down are the last that it has shown."""
+
+    node: NodeRow
+    boxes: Mapping[Index, Box]
+    last_index: Index
+
+
+class LogGrid(NamedTuple):
+    """The logs at one moment."""
+
+    rows: Sequence[LogRow] = ()
+    foci: Sequence[Index] = ()
+    """The older indexes to show and to ask for, the most telling first."""
+    refusal: str = ""
+
+    @property
+    def end(self) -> Index:
+        """The last index of the longest log."""
+        return max((row.last_index for row in self.rows), default=0)
+
+    def columns(self, count: int) -> list[Index | None]:
+        """Return at most `count` indexes to draw, with None for each gap. At least a third are the newest."""
+        for kept in range(len(self.foci), -1, -1):
+            older = {index for focus in self.foci[:kept] for index in range(max(1, focus - AROUND + 1), focus + 1)}
+            for newest in range(min(count, NEWEST), count // 3, -1):
+                found = _with_gaps(sorted(older.union(range(max(1, self.end - newest + 1), self.end + 1))))
+                if len(found) <= count:
+                    return found
+        return []
+
+    def note(self, row: LogRow) -> str:
+        """Return by how much a node is behind; empty if a moment explains that."""
+        behind = self.end - row.last_index
+        lags = not row.node.is_up or row.node.mark == "!" or bool(row.node.behind and row.node.behind > NEWEST)
+        return f"{behind:,} behind" if lags and behind and row.last_index else ""
+
+
+def _with_gaps(indexes: Sequence[Index]) -> list[Index | None]:
+    return [
+        each for at, index in enumerate(indexes) for each in (*[None] * (at > 0 and indexes[at - 1] < index - 1), index)
+    ]
+
+
+class _Log:
+    """What is known of the log of one node."""
+
+    def __init__(self) -> None:
+        self.part = LogPart()
+        self.open: dict[Index, Term] = {}
+        """The entries that were not committed when they were last seen, also those that the node has dropped since."""
+        self.replaced: dict[Index, tuple[Term, float]] = {}
+        """The term that each replaced entry had, and when that was seen."""
+
+
+class LogTable:
+    """Collects the answers of the nodes, and finds the entries that a later leader has replaced."""
+
+    def __init__(self) -> None:
+        self._logs: dict[NodeId, _Log] = {}
+        self.happened: deque[Happening] = deque(maxlen=HAPPENED_MAX)
+
+    def add(self, event: Event, now_ms: float) -> None:
+        """Take in an event of the kind `LOGS`."""
+        log = self._logs.setdefault(event.node, _Log())
+        log.part = part = msgspec.convert(event.data, LogPart)
+        seen = {entry.index: entry for entry in part.entries}
+        lost = {index: term for index, term in log.open.items() if index in seen and seen[index].term != term}
+        if lost:
+            self.happened.append(Happening(event.wall_ms, event.node, _about(lost, seen), "replaced"))
+        log.replaced = {index: each for index, each in log.replaced.items() if now_ms < each[1] + MARKED_MS}
+        log.replaced |= {index: (term, now_ms) for index, term in lost.items()}
+        # Under load, entries leave the view before they are committed. Only a later leader can replace those.
+        term = self._newest_term
+        doubtful = sorted(item for item in log.open.items() if item[0] not in seen and item[1] < term)[:AROUND]
+        log.open = dict(doubtful) | {entry.index: entry.term for entry in part.entries if not entry.committed}
+
+    @property
+    def _newest_term(self) -> Term:
+        return max(log.part.term for log in self._logs.values())
+
+    def grid(self, nodes: Sequence[NodeRow], now_ms: float) -> LogGrid:
+        """Return the logs of these nodes."""
+        logs = [self._logs.get(node.name) or _Log() for node in nodes]
+        rows, marked = [], []
+        for node, log in zip(nodes, logs, strict=True):
+            replaced = {index: term for index, (term, at_ms) in log.replaced.items() if now_ms < at_ms + MARKED_MS}
+            boxes = {entry.index: Box(entry, replaced.get(entry.index, 0)) for entry in log.part.entries}
+            rows.append(LogRow(node, boxes, log.part.last_index))
+            marked += [min(replaced)] if replaced else []
+        doubtful = [min(log.open) for log in logs if log.open and min(log.open.values()) < self._newest_term]
+        grid = LogGrid(rows, (), next((log.part.refusal for log in logs if log.part.refusal), ""))
+        ends = [row.last_index for row in rows if grid.note(row)]
+        return grid._replace(foci=[*dict.fromkeys((*doubtful, *marked, *ends))][:FOCI_MAX])
+
+
+def _about(lost: Mapping[Index, Term], now: Mapping[Index, EntryView]) -> str:
+    first, more = min(lost), f", with {len(lost) - 1} after it" if len(lost) > 1 else ""
+    return (
+        f"REPLACED entry {first} of term {lost[first]}{more}: never committed, and term {now[first].term} has its place"
+    )
