@@ -62,7 +62,7 @@ MAY_IMPORT = {
     "wire": "raft.types raft.policy raft.messages",
     "storage": "raft.types raft.messages raft.ready",
     "machines": "raft.types config wire",
-    "hooks": "raft.types floatingip.commandline config wire",
+    "hooks": "raft.types floatingip.commandline floatingip.address config wire",
     "discovery": "raft.types config wire",
     "replica": "raft config.endpoints wire storage.writequeue machines hooks discovery.lookup",
     "node": "raft floatingip.watch config wire storage machines hooks discovery replica",

@@ -138,6 +138,19 @@ def test_script_behind_the_addresses_is_checked(tmp_path):
     assert "x (in" in check_hooks(settings)[0][0]
 
 
+@pytest.mark.parametrize(
+    ("run", "warning"),
+    [
+        ([*BOTH, "--", "ngnix"], "no such program"),
+        ([*BOTH, "10.0.0.9"], "is not ADDRESS/PREFIX"),
+        (BOTH[:3], "other floating IPs"),
+    ],
+)
+def test_typo_in_the_file_gets_a_warning(tmp_path, run, warning):
+    text = f"{NODES}hooks: {json.dumps({'leader': {'run': run}, 'follower': {'run': BOTH}})}"
+    assert warning in check_hooks(config.load(tmp_path / "c.yaml", text=text, env={}))[1][0]
+
+
 def test_processes_that_outlive_the_command_get_a_warning():
     leftovers = Leftovers()
     for line, warns in (

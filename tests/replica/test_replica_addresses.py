@@ -64,7 +64,7 @@ def test_check_that_passes_on_one_host_leaves_the_verdict_ok():
         (FloatingIpView("10.0.0.9", is_here=True), Level.OK, "has run for"),
         (FloatingIpView("10.0.0.9"), Level.FAILING, "but 10.0.0.9 is not there"),
         (FloatingIpView("10.0.0.9", is_here=True, is_contested=True), Level.FAILING, "another host answers"),
-        (FloatingIpView("10.0.0.8", is_here=True), Level.OK, "differ (n1: 10.0.0.8; n2: 10.0.0.9), so"),
+        (FloatingIpView("10.0.0.8", is_here=True), Level.OK, "differ (n1: 10.0.0.8; n2: 10.0.0.9); give"),
     ],
 )
 def test_verdict_follows_the_addresses_of_the_leader(on_leader, level, text):
@@ -73,6 +73,19 @@ def test_verdict_follows_the_addresses_of_the_leader(on_leader, level, text):
     views = {"n1": [on_leader], "n2": [FloatingIpView("10.0.0.9")], "n3": []}
     verdict = judge({id: replace(each, floating_ips=views[id]) for id, each in service.statuses().items()})
     assert verdict.level is level and text in " ".join(verdict.lines())
+
+
+def test_leader_with_the_address_but_without_its_service_is_degraded():
+    statuses = {
+        id: replace(each, floating_ips=[FloatingIpView("10.0.0.9", id == "n1")])
+        for id, each in pair().statuses().items()
+    }
+    for has_service, level, text in (
+        ("n1", Level.OK, "n1: 10.0.0.9 with a script; n2: 10.0.0.9)"),
+        ("n2", Level.DEGRADED, "script of n2 runs nowhere"),
+    ):
+        verdict = judge(statuses | {has_service: replace(statuses[has_service], has_service=True)})
+        assert verdict.level is level and text in verdict.advice
 
 
 def test_monitor_and_page_name_the_holder():

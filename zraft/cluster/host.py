@@ -145,7 +145,7 @@ class Machine(NamedTuple):
         if why := self.floating_ips and floatingip.why_taken(self.floating_ips, of_cluster):
             if note is None:
                 raise ConfigError(why)
-            note(f"{why}, before you start the node")
+            note(f"{why.partition('; ')[0]}; start the node only when no host has it")
 
     def checked(self, text: str) -> Config:
         """Return the configuration with this text; raise `ConfigError` if its node could not start here."""

@@ -17,7 +17,7 @@ from zraft.cluster.control import ControlClient, listens
 from zraft.cluster.host import Machine
 from zraft.cluster.rundirectory import RUNNING, SECRET
 from zraft.config import Config, nodelist
-from zraft.config.addresshooks import addresses_of
+from zraft.config.addresshooks import addresses_of, has_service
 from zraft.config.edit import rewrite
 from zraft.config.environment import read_text
 from zraft.config.schema import SHARED_SECTIONS
@@ -54,14 +54,17 @@ def enter(machine: Machine, token: Token, timeout_s: float, note: Callable[[str]
             " see zraft help leader-scripts"
         )
     if welcome.floating_ips is not None:
-        _compare_addresses(machine, settings, {"the leader": frozenset(welcome.floating_ips)}, note)
+        of_leader = addresses.setup_of(welcome.floating_ips, has_service=welcome.has_service)
+        _compare_addresses(machine, settings, {"the leader": of_leader}, note)
     return settings
 
 
 def _compare_addresses(
-    machine: Machine, settings: Config, others: Mapping[str, frozenset[str]], note: Callable[[str], None]
+    machine: Machine, settings: Config, others: Mapping[str, addresses.Setup], note: Callable[[str], None]
 ) -> None:
-    own = {settings.nodes[0].id: frozenset(addresses_of(settings.hooks))}
+    own = {
+        settings.nodes[0].id: addresses.setup_of(addresses_of(settings.hooks), has_service=has_service(settings.hooks))
+    }
     if machine.priority != 0 and (difference := addresses.difference({**others, **own})):
         note(difference)
 
@@ -110,7 +113,9 @@ def _keep_flags(machine: Machine, settings: Config, note: Callable[[str], None])
         raise ConfigError(f"{file}: cannot be changed automatically in this format; add scripts and machines by hand")
     if read_text(file, "the configuration") != before and ask_statuses(settings, [own.id])[own.id] is not None:
         note(f"the new flags are saved in {file}; {own.id} runs without them until its restart: zraft cluster restart")
-    settings = config.load(file, env=machine.environment)
+    old, settings = addresses_of(settings.hooks), config.load(file, env=machine.environment)
+    if dropped := [each for each in old if each not in addresses_of(settings.hooks)]:
+        note(f"the floating IP {' '.join(dropped)} is no longer in {file}")
     _compare_addresses(machine, settings, others, note)
     return settings
 

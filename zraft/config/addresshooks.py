@@ -29,6 +29,12 @@ def addresses_of(hooks: Hooks) -> tuple[str, ...]:
     return () if call is None else call.ips
 
 
+def has_service(hooks: Hooks) -> bool:
+    """Return whether a leader script of the user runs behind floating IPs."""
+    call = call_of(hooks)
+    return call is not None and bool(call.command)
+
+
 def has_only_addresses(hooks: Hooks) -> bool:
     """Return whether leader and follower script hold floating IPs, and run no command."""
     return all((call := call_of(hooks, event)) is not None and not call.command for event in EVENTS)

@@ -31,7 +31,9 @@ Usage: {PROGRAM} ADDRESS/PREFIX[@INTERFACE]... [-- COMMAND [ARGUMENT]...]
 Hold IP addresses on this host, until SIGTERM or until COMMAND has ended.
 
 All addresses are there before COMMAND starts. If an address cannot be held,
-COMMAND is ended, and the exit code is 1. Otherwise it is that of COMMAND.
+COMMAND is ended, and the exit code is 1. Otherwise it is that of COMMAND, or
+126 for wrong arguments. If another host answers for an address, the program
+waits 2.5 s, warns, and takes the address anyway.
 
 As the leader script of zraft, the program does the same. As any other hook,
 it removes the addresses, and then runs COMMAND. zraft init --floating-ip writes

@@ -35,7 +35,7 @@ class Service:
     has_processes = False
     _pid = 0
     _kill_at = _timeout_at = _report_at = inf
-    _has_reported = False
+    _has_reported = _is_ending = False
 
     def __init__(self, command: Sequence[str], addresses: Sequence[str]) -> None:
         self._command, self._addresses = command, addresses
@@ -83,6 +83,11 @@ class Service:
 
     def end(self, *, has_signal: bool = False) -> None:
         """Send SIGTERM to all processes, unless they have just got a signal; `look` kills them after the grace."""
+        if not self._is_ending:
+            self._is_ending = True
+            self._terminate(has_signal=has_signal)
+
+    def _terminate(self, *, has_signal: bool = False) -> None:
         if self._kill_at == inf:
             self._kill_at = time.monotonic() + int(os.environ.get("ZRAFT_GRACE_MS", GRACE_MS)) / 1_000
             self._send(*(() if has_signal else (signal.SIGTERM, signal.SIGCONT)))
@@ -95,19 +100,21 @@ class Service:
             if pid == self._pid:
                 code = os.waitstatus_to_exitcode(status)
                 self.code, self._report_at = code if code >= 0 else 128 - code, now + LEFT_AFTER_S
-        if now >= self._kill_at:
+        if self.has_processes and now >= self._kill_at:
             self._send(signal.SIGKILL)
-        if self._kill_at < inf or self.code:
+        if self._is_ending or self.code:
             return self.code
         self._report_leftovers(now)
-        if self.has_processes and now >= self._timeout_at:
+        if self.has_processes and now >= self._timeout_at and self.code == 0:
+            self._terminate()  # As in any hook, the script has succeeded, and only its leftovers are ended.
+        elif self.has_processes and now >= self._timeout_at:
             print("floating-ip: the command has exceeded its time limit", file=sys.stderr, flush=True)
             return TIMED_OUT
         if self.has_processes or self._setting.get("may_exit"):
             return None
         if self._setting:
-            print("floating-ip: the command has exited; if it may do that, set mode: oneshot", file=sys.stderr)
-        return 0
+            print("floating-ip: the command has exited with 0; if it may, set mode: oneshot", file=sys.stderr)
+        return int(bool(self._setting))
 
     def _report_leftovers(self, now: float) -> None:
         if self.has_processes and now >= self._report_at:

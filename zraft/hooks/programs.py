@@ -26,6 +26,7 @@ from zraft.config.schema import HOOK_EVENTS, RETRIED_EVENTS, HookCheck
 from zraft.errors import ConfigError
 from zraft.floatingip.commandline import Call
 from zraft.hooks import bundled
+from zraft.hooks.addresscheck import address_warnings
 from zraft.hooks.addressorder import for_addresses
 from zraft.hooks.guard.protocol import RunOrder
 from zraft.hooks.guard.scriptlease import CLEANERS
@@ -366,6 +367,7 @@ def check_hooks(config: Config) -> tuple[list[str], list[str]]:
         script = _Script(path, *_origin(config, f"hooks.{event}"), arguments=tuple(arguments))
         scripts.append(_check_environment(program, config.path, script, errors, warnings))
     script_errors, script_warnings = _check_scripts(scripts, checks_permissions=config.hooks.check_permissions)
+    warnings += [] if errors else address_warnings(config)
     return errors + script_errors, script_warnings + warnings
 
 

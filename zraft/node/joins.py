@@ -11,7 +11,7 @@ import msgspec
 from loguru import logger
 
 from zraft.config import Config
-from zraft.config.addresshooks import addresses_of
+from zraft.config.addresshooks import addresses_of, has_service
 from zraft.config.effective import shared_sections
 from zraft.config.endpoints import is_canonical, is_private
 from zraft.config.secret import read_secret
@@ -106,6 +106,7 @@ class Joins:
             secret=self._secret(),
             has_script=script is not None and not is_default(script.run),
             floating_ips=addresses_of(config.hooks) if self._raft.settings.priority else None,
+            has_service=has_service(config.hooks),
         )
 
 

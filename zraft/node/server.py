@@ -24,6 +24,7 @@ from loguru import logger
 from zraft import __version__
 from zraft.config import Config
 from zraft.config import Node as NodeConfig
+from zraft.config.addresshooks import has_service
 from zraft.config.effective import Report, settings_of
 from zraft.config.endpoints import url_for_others
 from zraft.discovery.hostnames import with_hosts
@@ -648,6 +649,7 @@ class Node:
             "host": socket.gethostname(),
             "hosts": self._hosts(),
             "floating_ips": self._floating_ips(),
+            "has_service": has_service(self._config.hooks),
         }
 
     def _floating_ips(self) -> list[FloatingIpView]:

@@ -573,6 +573,8 @@ class Status(msgspec.Struct, frozen=True):
     """The members to which it has had no TCP connection for some seconds."""
     floating_ips: list[FloatingIpView] | None = None
     """None from a version up to 0.13."""
+    has_service: bool = False
+    """Whether a leader script of the user runs behind its floating IPs."""
     shows_data: bool = True
     """Whether the key of the request may read data. If not, `log` has no values."""
 
@@ -646,6 +648,8 @@ class Welcome(msgspec.Struct, frozen=True):
     """Whether the leader has a leader script of the user."""
     floating_ips: tuple[str, ...] | None = None
     """Those of the leader, without prefix lengths; None from a tie-breaker, and from a version up to 0.13."""
+    has_service: bool = False
+    """As in `Status`."""
 
     def __repr__(self) -> str:
         return f"Welcome({self.node!r}, ...)"

@@ -7,6 +7,13 @@ from zraft.wire.requests import Status
 
 ARRIVES_WITHIN_MS = 5_000
 """How long after the start of its script a leader may lack an address: it waits for others to lose it."""
+Setup = frozenset[str]
+"""The floating IPs of a host, and whether a script comes with them."""
+
+
+def setup_of(ips: Iterable[str], *, has_service: bool) -> Setup:
+    """Return what must be equal on all hosts. `has_service` says that a leader script runs behind the addresses."""
+    return frozenset((*ips, *["with a script"] * has_service))
 
 
 def holders(statuses: Iterable[Status | None]) -> dict[str, list[NodeId]]:
@@ -39,21 +46,21 @@ def failure(status: Status) -> str:
     return f"the leader script runs on {status.node}, but {missing[0]} is not there." if missing else ""
 
 
-def configured(statuses: Iterable[Status | None]) -> dict[NodeId, frozenset[str]]:
+def configured(statuses: Iterable[Status | None]) -> dict[NodeId, Setup]:
     """Return the floating IPs of each node that tells them. A tie-breaker needs none."""
     return {
-        status.node: frozenset(each.address for each in status.floating_ips)
+        status.node: setup_of((each.address for each in status.floating_ips), has_service=status.has_service)
         for status in filter(None, statuses)
         if status.floating_ips is not None and status.condition is not None and status.condition.priority
     }
 
 
-def difference(nodes: Mapping[NodeId, frozenset[str]]) -> str:
+def difference(nodes: Mapping[NodeId, Setup]) -> str:
     """Return how the floating IPs of the nodes differ; empty if they do not."""
-    groups: dict[frozenset[str], list[NodeId]] = {}
+    groups: dict[Setup, list[NodeId]] = {}
     for name, addresses in sorted(nodes.items()):
         groups.setdefault(addresses, []).append(name)
     if len(groups) < 2:  # noqa: PLR2004 - a difference takes two
         return ""
     parts = [f"{' '.join(names)}: {' '.join(sorted(addresses)) or 'none'}" for addresses, names in groups.items()]
-    return f"the floating IPs differ ({'; '.join(parts)}), so a failover changes them: zraft help floating-ip"
+    return f"the floating IPs differ ({'; '.join(parts)}); give each host the same flags: zraft help floating-ip"

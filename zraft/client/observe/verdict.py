@@ -136,7 +136,7 @@ def _serving(nodes: VoterCount, processes: Processes, leader: Status, who: str) 
         return Verdict(Level.DEGRADED, text, missing)
     if ill := [name for name in nodes.up if not nodes.known[name].healthy]:
         return Verdict(Level.DEGRADED, text, f"{_are(ill)} not healthy: zraft status {ill[0]}")
-    if leader.has_script is False and (others := [name for name in nodes.answering if nodes.known[name].has_script]):
+    if others := [name for name in nodes.answering if _has_more_script(nodes.known[name], leader)]:
         lacks = f"the leader script of {' '.join(others)} runs nowhere, since {leader.node} has none"
         return Verdict(Level.DEGRADED, text, f"{lacks}: see zraft help leader-scripts")
     waits = leader.office.waits_for if leader.office is not None else ""
@@ -147,6 +147,12 @@ def _serving(nodes: VoterCount, processes: Processes, leader: Status, who: str) 
     differ = addresses.difference(addresses.configured(nodes.known[name] for name in nodes.answering))
     advice = _joined(differ, _failed_before(nodes, leader) or about, drained, held_back(nodes, leader))
     return Verdict(Level.OK, text, advice)
+
+
+def _has_more_script(node: Status, leader: Status) -> bool:
+    """Return whether a node has a leader script, and the leader none, or only floating IPs."""
+    lacks_service = node.has_service and bool(leader.floating_ips) and not leader.has_service
+    return lacks_service or (leader.has_script is False and bool(node.has_script))
 
 
 def _with_unseen_nodes(nodes: VoterCount, processes: Processes) -> Verdict | None:
