@@ -11,7 +11,6 @@ from contextlib import closing
 from pathlib import Path
 from urllib.parse import quote
 
-from tests.awaiting import eventually
 from tests.cli.command_process import Terminal
 from tests.cluster.cluster_rig import Cluster, temporary_cluster
 from tests.gateway.browser import Browser, Tab, browsing
@@ -96,10 +95,12 @@ def main(directory: Path | None) -> None:
             monitor.press("e")
             index = cut_off_while_writing(tab, leader)
             click(tab, f'#logs [data-node="{leader}"][data-index="{index}"]')
-            tab.until("#output", f"job runs on {clusters.leader()}")
-            eventually("the votes have travelled", lambda: not tab.run("document.querySelector('#moves g') !== null"))
+            tab.until("#text", f"({leader} before)")
+            tab.until("#output", f"job runs on {tab.text('#text').split()[0]}")
             photograph(tab, "failover", WINDOW, directory)
-            monitor.press("\x1b[B" * int(leader[1:]) + "C")
+            monitor.press("\x1b[B" * int(leader[1:]))
+            monitor.shows("C reconnect")
+            monitor.press("C")
             monitor.shows("REPLACED")
             photograph_monitor(browser, monitor, directory)
 

@@ -102,8 +102,8 @@ class Process:
         """Kill the process if it runs."""
         if self.child.poll() is None:
             self.child.kill()
+        os.close(self._fd)  # First, since the child that restores the terminal may wait for room in it.
         self.child.communicate(timeout=WAIT_S)
-        os.close(self._fd)
 
     def _read(self, what: str) -> None:
         try:
@@ -121,10 +121,14 @@ class Terminal(Process):
     def __init__(self, *arguments: str, **variables: str) -> None:
         super().__init__(*arguments, terminal=(80, 24), keyboard=True, **variables)
 
-    def screen(self) -> list[str]:
-        """Return the lines that the terminal shows now, with their colours. A frame leaves out unchanged lines."""
+    def drain(self) -> None:
+        """Take what has been written, so that the monitor does not wait for room."""
         while select.select([self._fd], [], [], 0)[0]:
             self._read("it was read")
+
+    def screen(self) -> list[str]:
+        """Return the lines that the terminal shows now, with their colours. A frame leaves out unchanged lines."""
+        self.drain()
         lines = [""] * 24
         for frame in self.text.replace("\r", "").split("\x1b[H")[1:]:
             for at, line in enumerate(frame.split("\n")):

@@ -4,6 +4,7 @@ import {Asking} from './asking.js';
 import {byId, make, say, short} from './elements.js';
 
 const EVERY_MS = 250;
+const BUSY = {entries: 15, everyMs: 1000}; // With so many new entries in an answer, nobody can follow the boxes.
 const BOX_PX = 30;
 const BESIDE_PX = 150; // For the name of a node, and the note on how far it is behind.
 const NARROW_PX = 500; // Below this width, the note goes under the name.
@@ -11,6 +12,7 @@ const COLOURS = 6;
 const MOVES = {ArrowLeft: [0, -1], ArrowRight: [0, 1], ArrowUp: [-1, 0], ArrowDown: [1, 0]};
 
 let grid = {columns: [], rows: []};
+export let isBusy = false; // The page then draws less, and leaves the processor to the nodes.
 let chosen = null; // The name of a node, and an index.
 
 export const logs = new Asking('logs', take, () => {
@@ -19,11 +21,12 @@ export const logs = new Asking('logs', take, () => {
 });
 
 function take(found) {
+  isBusy = found.columns.at(-1) - grid.columns.at(-1) > BUSY.entries;
   if (JSON.stringify(found) !== JSON.stringify(grid)) {
     grid = found;
     draw();
   }
-  return EVERY_MS;
+  return isBusy ? BUSY.everyMs : EVERY_MS;
 }
 
 function draw() {

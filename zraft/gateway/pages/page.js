@@ -5,7 +5,7 @@
 import {drawControls} from './controls.js';
 import {drawSize, openData, tellData} from './data.js';
 import {byId, make, shape, short, still} from './elements.js';
-import {logs} from './logs.js';
+import {isBusy, logs} from './logs.js';
 
 const SILENCE_MS = 12000; // The gateway says something every 5 s.
 const AGAIN_MS = 2000;
@@ -26,6 +26,7 @@ const LENGTHS_OF_TIME = /\([^)]* before\)|(,? ?for| in)? ?\d+(\.\d+)? (s|min|h|d
 
 const scene = {}; // The newest parts, as the gateway has sent them.
 const places = new Map(); // Where each node is drawn.
+const due = new Set(); // The functions that have something new to draw.
 let clockAhead = 0; // By how many ms the clock of the gateway is ahead of this one.
 let heardAt = Date.now();
 let isLost = false;
@@ -143,7 +144,7 @@ function drawMoves(moves) {
 
 // A message that does not arrive vanishes half way. Without motion, each appears where it would end.
 function travel(what, from, to, {delay, isLost: vanishes}) {
-  if (!from || !to || from === to || (still.matches && what === 'heartbeat')) return;
+  if (!from || !to || from === to || ((still.matches || isBusy) && what === 'heartbeat')) return;
   const token = shape('g', {class: what}, shape('circle', {r: what === 'heartbeat' ? 4 : 9}), shape('text', {y: 4}, SIGNS[what]));
   const along = (share) => `translate(${from.x + (to.x - from.x) * share}px, ${from.y + (to.y - from.y) * share}px)`;
   const edge = (RADIUS.node + 8) / Math.hypot(to.x - from.x, to.y - from.y);
@@ -269,12 +270,18 @@ function take({at_ms: atMs, ...parts}) {
   isLost = false;
   document.body.classList.remove('lost');
   Object.assign(scene, parts);
-  byId('cluster').textContent = scene.cluster;
-  drawClock();
+  if (byId('cluster').textContent !== scene.cluster) byId('cluster').textContent = scene.cluster;
   if (byId('cluster-view').hidden && byId('data-view').hidden) drawView();
   for (const [draw, names] of DRAWN_FROM) {
-    if (wasLost || names.some((name) => name in parts)) draw();
+    if (wasLost || names.some((name) => name in parts)) due.add(draw);
   }
+  if (!isBusy || wasLost || 'happened' in parts) drawDue();
+}
+
+function drawDue() {
+  drawClock();
+  if (!isLost) for (const draw of due) draw();
+  due.clear();
 }
 
 function lose() {
@@ -311,6 +318,6 @@ function connect() {
 
 document.addEventListener('visibilitychange', drawView);
 addEventListener('hashchange', drawView);
-setInterval(drawClock, 1000);
+setInterval(drawDue, 1000);
 drawView();
 connect();
