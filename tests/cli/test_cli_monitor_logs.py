@@ -1,6 +1,7 @@
 """The logs side by side, and the keys for faults: the model without processes, and the tutorial in a terminal."""
 
 import re
+import threading
 from contextlib import closing
 
 import msgspec
@@ -14,8 +15,10 @@ from zraft.cli.monitor.interactive import MonitorApp
 from zraft.cli.monitor.recording import Player
 from zraft.cli.monitor.screen import Screen
 from zraft.client.observe.roles import role_word
+from zraft.cluster import faults
 from zraft.monitor.drill import offers
 from zraft.monitor.feed import Arrival
+from zraft.monitor.logfeed import LogFeed
 from zraft.monitor.logs import LOGS, MARKED_MS, LogPart, LogTable
 from zraft.monitor.noderow import NodeRow
 from zraft.wire.events import Event
@@ -146,3 +149,18 @@ def test_tutorial_by_keys():
             monitor.press(DOWN * int(leader[1]) + "S?")
             monitor.shows("KEYS")
             assert "keep writing  " not in monitor.text and cluster.status()[leader]["state"] == "stopped"
+
+
+@pytest.mark.processes
+def test_each_node_is_cut_off_by_itself_and_is_asked_only_while_a_view_is_open():
+    with temporary_cluster("zc") as cluster:
+        cluster.say("up", "--nodes", "4", "--detach")
+        config = faults.load(cluster.directory / "cluster.yaml")
+        steps = [("isolate", "n1"), ("isolate", "n2"), ("reconnect", "n1"), ("reconnect", "n2")]
+        said = [faults.carry_out(config, *step).split(";")[0] for step in steps]
+        assert said[1:] == ["partitioned: n2 | n3, n4 | n1", "partitioned: n1, n3, n4 | n2", "all links restored"]
+        before, feed = set(threading.enumerate()), LogFeed(config)
+        feed.want([])
+        started = set(threading.enumerate()) - before
+        eventually("the feed has stopped asking", lambda: not any(each.is_alive() for each in started))
+        assert {each.node for each in feed.take()} == {"n1", "n2", "n3", "n4"}

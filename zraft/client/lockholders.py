@@ -37,6 +37,7 @@ from zraft.machines.kv.commands import (
     printable,
 )
 from zraft.system.identity import Identity
+from zraft.wire.decoding import from_json
 from zraft.wire.requests import From
 
 VALUE_SHOWN_MAX = 1_024
@@ -206,7 +207,7 @@ def _contender(entry: KeyValue, behind: bytes | None, value: bytes, second: byte
 def read_note(data: bytes) -> Note | None:
     """Decode a value as a `Note`; return None if it is not a valid note."""
     try:
-        return msgspec.json.decode(data, type=Note)
+        return from_json(data, Note)
     except (msgspec.MsgspecError, ValueError, RecursionError):
         return None
 

@@ -29,6 +29,7 @@ from zraft.client.client import Client
 from zraft.client.patterns.singleton import Singleton
 from zraft.contrib.keynames import key_for
 from zraft.errors import Unavailable, ZraftError
+from zraft.wire.decoding import from_json
 
 LOOK_S = 1.0
 """How long a standby's tick waits to become the active beat, and the delay of the next tick after an error."""
@@ -211,7 +212,7 @@ class Scheduler(beat.Scheduler):  # type: ignore[misc]
                     )  # Another release may have sent it, and a third forgotten it.
                 self._store(entry)
             else:
-                last = msgspec.json.decode(found.value, type=_LastRun)
+                last = from_json(found.value, _LastRun)
                 zone = last.at.tzinfo and entry.default_now().tzinfo  # A crontab reads the hour of the last run.
                 entry.last_run_at, entry.total_run_count = last.at.astimezone(zone) if zone else last.at, last.count
         for removed in stored.values():

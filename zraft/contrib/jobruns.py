@@ -14,6 +14,7 @@ from apscheduler.triggers.interval import IntervalTrigger
 from zraft.client.client import Client
 from zraft.contrib.keynames import key_for
 from zraft.machines.kv.commands import LEASE_S_MAX, KeyValue
+from zraft.wire.decoding import from_json
 
 KEPT_S = 86_400
 """How long a record outlasts the job's next run and its `misfire_grace_time`. So removed jobs are forgotten."""
@@ -110,7 +111,7 @@ def arguments_checksum(job: Any) -> int:
 
 def last_run(entry: KeyValue | None, store: str) -> LastRun | None:
     """Return the record in an entry, unless it is that of another job store's job with the same id."""
-    last = None if entry is None else msgspec.json.decode(entry.value, type=LastRun)
+    last = None if entry is None else from_json(entry.value, LastRun)
     return last if last is not None and last.store in (None, store) else None
 
 

@@ -31,6 +31,7 @@ from zraft.gateway.tls import Tls
 from zraft.raft.types import Role
 from zraft.wire.comparison import Difference
 from zraft.wire.counters import WATCH, Counters, Histogram
+from zraft.wire.decoding import convert
 from zraft.wire.fitness import trouble_of
 from zraft.wire.requests import CountersRequest, Reply, Status
 
@@ -373,7 +374,7 @@ def _decode(reply: Reply | None) -> Counters | None:
     if reply is None or reply.result is None:
         return None
     try:
-        return msgspec.convert(reply.result, Counters)
+        return convert(reply.result, Counters)
     except msgspec.ValidationError:
         return None
 

@@ -20,7 +20,6 @@ import msgspec
 
 from zraft.errors import StorageError
 from zraft.machines import featurelevel
-from zraft.machines.decoders import lazy_decoder
 from zraft.machines.machine import StateMachine
 from zraft.machines.registry import DESCRIBERS
 from zraft.machines.sessiontable import Session
@@ -28,6 +27,7 @@ from zraft.machines.user.calltimer import RESTORE, Watch
 from zraft.machines.user.chunks import chunks_of, restore
 from zraft.machines.user.versions import OwnMachines
 from zraft.raft.types import Index, Membership, NodeId, Term
+from zraft.wire.decoding import lazy_decoder
 from zraft.wire.scriptlease import LeaseState
 
 PIECE_BYTES_MAX = 256 << 10

@@ -13,6 +13,7 @@ from zraft.monitor.noderow import NodeRow
 from zraft.monitor.timeline import Happening
 from zraft.raft.types import Index, NodeId, Term
 from zraft.text import one_line
+from zraft.wire.decoding import convert
 from zraft.wire.events import Event
 from zraft.wire.requests import EntryView
 
@@ -124,7 +125,7 @@ class LogTable:
     def add(self, event: Event, now_ms: float) -> None:
         """Take in an event of the kind `LOGS`."""
         log = self._logs.setdefault(event.node, _Log())
-        log.part = part = msgspec.convert(event.data, LogPart)
+        log.part = part = convert(event.data, LogPart)
         seen = {entry.index: entry for entry in part.entries}
         lost = {index: term for index, term in log.open.items() if index in seen and seen[index].term != term}
         if lost:

@@ -6,6 +6,7 @@ clients send it requests (ROUTER and DEALER). It publishes events about itself (
 Reading order:
 
 1. `codec`: how a message becomes frames, with a header and a checksum, and the list of all kinds of messages.
+   `decoding`: how threads decode to a type.
 2. `requests`: what clients can ask a node, and what it replies.
 3. `counters`: what a node counts about itself.
 4. `events`: what a node publishes, and the data of each kind of event.

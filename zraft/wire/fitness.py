@@ -27,6 +27,7 @@ import msgspec
 
 from zraft.raft.policy import Policy, Rank, Standing
 from zraft.raft.types import NodeId, Report
+from zraft.wire.decoding import convert
 
 RELUCTANT = "unable to run its scripts"
 """Why a leader that declines transfers leadership. Event files keep this text as a code."""
@@ -117,7 +118,7 @@ def standing_of(node: Condition) -> Standing:
 def condition_in(report: Report) -> Condition:
     """Return the condition that a node has reported. A node with an invalid report gets no leadership."""
     try:
-        return msgspec.convert(report, Condition)
+        return convert(report, Condition)
     except msgspec.ValidationError:
         return Condition(declines=True)
 

@@ -10,6 +10,7 @@ from typing import NamedTuple
 import msgspec
 
 from zraft.raft.types import Endpoints, Index, NodeId, Term
+from zraft.wire.decoding import from_json
 
 LEAP_MIN = 1_000_000
 """How far a recovery or a restore advances terms, indexes and revisions at least; see `zraft.machines.leap`."""
@@ -69,7 +70,7 @@ class Mark(msgspec.Struct, frozen=True):
     @classmethod
     def decode(cls, data: bytes) -> "Mark":
         """Return the mark in a generation file; raises `msgspec.MsgspecError` or ValueError."""
-        return msgspec.json.decode(data, type=cls)
+        return from_json(data, cls)
 
 
 UNMARKED = Mark(ORIGINAL, ())

@@ -15,6 +15,7 @@ from zraft.config.members import with_members
 from zraft.config.upoptions import DEFAULT_OF_UP
 from zraft.errors import ConfigError, ZraftError
 from zraft.raft.types import NodeId
+from zraft.wire.decoding import convert
 from zraft.wire.requests import Status
 
 Answers = Mapping[NodeId, Status | None]
@@ -30,7 +31,7 @@ def running(config: Config) -> Answers:
 
 def reports(answers: Answers) -> dict[NodeId, Report]:
     """Return the settings of the nodes that have reported them."""
-    return {name: msgspec.convert(each.settings, Report) for name, each in answers.items() if each and each.settings}
+    return {name: convert(each.settings, Report) for name, each in answers.items() if each and each.settings}
 
 
 def local_reports(config: Config, answers: Answers) -> dict[NodeId, Report]:

@@ -12,6 +12,7 @@ import msgspec
 
 from zraft.machines.history import commands
 from zraft.raft.types import Cause, NodeId, Term
+from zraft.wire.decoding import convert
 from zraft.wire.events import Event
 
 ELECTION_KINDS = ["vote", "candidacy"]
@@ -139,16 +140,16 @@ def _read_report(event: Event) -> tuple[Term, Candidacy] | _VoteAnswered | None:
     """Return the candidacy or the vote that an event reports; None for other events and for pre-votes."""
     try:
         if event.kind == "candidacy":
-            ended = msgspec.convert(event.data, _CandidacyEnded)
+            ended = convert(event.data, _CandidacyEnded)
             fields = (ended.votes_for, ended.votes_against, ended.expected, ended.cause, ended.duration_ms)
             return ended.term, Candidacy(event.node, ended.outcome, *fields, wall_ms=event.wall_ms)
         if event.kind == "vote" and event.data.get("what") == "requested":
-            requested = msgspec.convert(event.data, _VotesRequested)
+            requested = convert(event.data, _VotesRequested)
             cause = Cause.TRANSFER if requested.transfer else Cause.TIMEOUT
             if not requested.pre:
                 return requested.term, Candidacy(event.node, UNKNOWN, cause=cause, wall_ms=event.wall_ms)
         elif event.kind == "vote":
-            vote = msgspec.convert(event.data, _VoteAnswered)
+            vote = convert(event.data, _VoteAnswered)
             return None if vote.pre else vote
     except msgspec.ValidationError:
         return None  # Recorded by another version of zraft.

@@ -22,6 +22,7 @@ from zraft.raft.types import NodeId
 from zraft.system.clock import monotonic
 from zraft.wire import events, names
 from zraft.wire.addressing import Misdirected, OtherCluster
+from zraft.wire.decoding import convert
 from zraft.wire.events import Event
 from zraft.wire.handshakes import RENEW_S
 from zraft.wire.link import Channel, Connector, check_cluster
@@ -214,7 +215,7 @@ class Reading:
             self.problem = reply.message
             return []
         try:
-            page = msgspec.convert(reply.result, EventsPage)
+            page = convert(reply.result, EventsPage)
         except msgspec.ValidationError as error:
             self.problem = f"its answer cannot be decoded: {error}"
             return []

@@ -17,6 +17,7 @@ from zraft.config import Config
 from zraft.errors import ClusterReplaced, ConfigError, Unavailable, ZraftError
 from zraft.raft.types import NodeId
 from zraft.system.clock import monotonic
+from zraft.wire.decoding import convert
 from zraft.wire.handshakes import RENEW_S
 from zraft.wire.names import present
 from zraft.wire.requests import Outcome, Status, StatusRequest, TransferRequest
@@ -200,7 +201,7 @@ class Leadership(Subscriptions):
     def _note(self, node: NodeId, data: object, lowest_term: int, now_ms: float) -> None:
         """Record the term and leader in a status or `role` event. A term below `lowest_term` indicates data loss."""
         try:
-            report = msgspec.convert(data, _Report)
+            report = convert(data, _Report)
         except msgspec.ValidationError:
             return  # From another version of zraft.
         self.heard_at, self._ask_at[node] = now_ms, now_ms + SILENT_MS

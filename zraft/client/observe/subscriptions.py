@@ -23,6 +23,7 @@ from zraft.errors import ClusterReplaced, KeyRefused
 from zraft.raft.types import Endpoints, NodeId
 from zraft.wire import names
 from zraft.wire.addressing import Misdirected
+from zraft.wire.decoding import convert
 from zraft.wire.events import RECENT_MAX, Event
 from zraft.wire.handshakes import RENEW_S
 from zraft.wire.link import Connector, check_cluster, check_keys
@@ -106,7 +107,7 @@ class Subscriptions:
         """Subscribe to the members in these undecoded statuses that are new, or have changed their endpoints."""
         for status in statuses if self._adds_joined else ():
             with suppress(msgspec.ValidationError):  # From another version of zraft.
-                told = msgspec.convert(status, _Members)
+                told = convert(status, _Members)
                 self._meet_nodes(newcomers(self.config, told.members, ()))
                 for node in self.config.nodes if told.former else ():
                     if (moved := followed(node, told.members, told.former)) != node:
@@ -226,7 +227,7 @@ class Sources(Subscriptions):
             yield from feed.live(event, now_ms)
         for reply in heard.replies:
             try:
-                recent = [each for each in msgspec.convert(reply.result or [], list[Event]) if each.node == heard.node]
+                recent = [each for each in convert(reply.result or [], list[Event]) if each.node == heard.node]
             except msgspec.ValidationError:
                 continue  # From another version of zraft, or not from a node.
             self.meet(event.data for event in recent if event.kind == "status")

@@ -16,6 +16,7 @@ from zraft.errors import OutcomeUnknown, Unavailable
 from zraft.raft.types import NodeId
 from zraft.system.clock import monotonic
 from zraft.wire import requests
+from zraft.wire.decoding import convert
 from zraft.wire.link import Channel, Connector, check_cluster
 from zraft.wire.requests import Outcome, Reply
 from zraft.wire.waiting import readable
@@ -197,7 +198,7 @@ class LeaderClient:
 def read_result(reply: Reply, kind: type[Result]) -> Result:
     """Return the result of a reply whose outcome is DONE; raise `Unavailable` if it cannot be decoded."""
     try:
-        return msgspec.convert(reply.result, kind)
+        return convert(reply.result, kind)
     except msgspec.ValidationError as error:
         raise Unavailable(
             f"a node's answer cannot be read: {error}; check that all nodes run the same version"

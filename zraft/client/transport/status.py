@@ -23,6 +23,7 @@ from zraft.text import one_line, size_text
 from zraft.wire import names, requests, splitbrain
 from zraft.wire.addressing import Misdirected, OtherCluster
 from zraft.wire.comparison import Difference
+from zraft.wire.decoding import convert
 from zraft.wire.handshakes import RENEW_S
 from zraft.wire.link import FIRST_ANSWER_MAX_S, check_cluster, check_keys, may_be_refused
 from zraft.wire.requests import STORE_WARNED_FROM, MachineView, Status, StatusRequest
@@ -123,7 +124,7 @@ def _exchanged(config: Config, moved: Mapping[NodeId, NodeId]) -> Config:
 def read_status(result: object) -> Status | None:
     """Decode the result of a `StatusRequest`; return None if the node runs another version."""
     try:
-        return msgspec.convert(result, Status)
+        return convert(result, Status)
     except msgspec.ValidationError:
         return None
 

@@ -14,6 +14,7 @@ from zraft.errors import ClusterReplaced, ConfigError, ProtocolError, Unavailabl
 from zraft.keys import Keyring
 from zraft.raft.types import NodeId
 from zraft.wire import names, requests
+from zraft.wire.decoding import convert
 from zraft.wire.generations import NewestSeen
 
 if TYPE_CHECKING:
@@ -146,8 +147,8 @@ def read_topology(cluster_id: int, endpoint: str, reply: requests.Reply, keyring
     if not cluster_id:
         return _found_by_name(endpoint, reply, keyring)
     try:
-        hello = msgspec.convert(reply.result, _Hello)
-        limits = msgspec.convert(hello.limits, Limits)
+        hello = convert(reply.result, _Hello)
+        limits = convert(hello.limits, Limits)
     except msgspec.ValidationError as error:
         raise ProtocolError(f"not an answer to a hello: {error}") from error
     if hello.refusal:  # Its members are not those of the cluster that serves.
@@ -173,7 +174,7 @@ def _found_by_name(endpoint: str, reply: requests.Reply, keyring: Keyring | None
 def read_endpoints(reply: requests.Reply) -> dict[NodeId, str]:
     """Return the client endpoint of each node from an answer to a hello; empty if it cannot be read."""
     try:
-        return msgspec.convert(reply.result, _Hello).nodes
+        return convert(reply.result, _Hello).nodes
     except msgspec.ValidationError:
         return {}
 
@@ -190,7 +191,7 @@ def read_moved(reply: requests.Reply, known: Mapping[NodeId, str]) -> set[NodeId
     A stale copy of such a node may still answer at the old endpoint.
     """
     try:
-        former = msgspec.convert(reply.result, _Hello).former
+        former = convert(reply.result, _Hello).former
     except msgspec.ValidationError:
         return set()
     return {node for node, left in former.items() if known.get(node) in left}

@@ -25,8 +25,8 @@ from zraft.machines.catalog.records import (
     RegistrationChange,
     Topic,
 )
-from zraft.machines.decoders import lazy_decoder
 from zraft.machines.machine import Applied
+from zraft.wire.decoding import lazy_decoder
 
 _CHUNK_ROWS = 500
 """Rows in one chunk of a snapshot: about 50 KiB, or a few times that for the largest records."""

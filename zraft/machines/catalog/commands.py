@@ -23,7 +23,7 @@ import msgspec
 
 from zraft.errors import InvalidRequest
 from zraft.machines.catalog.records import Deleted, Happened, Kind, Partition, Record
-from zraft.machines.decoders import lazy_decoder
+from zraft.wire.decoding import lazy_decoder
 
 MACHINE = "catalog"
 """The name under which the catalog is mounted."""

@@ -23,8 +23,8 @@ from math import isqrt
 import msgspec
 
 from zraft.errors import InvalidRequest
-from zraft.machines.decoders import lazy_decoder
 from zraft.raft.types import NodeId, Role, Term
+from zraft.wire.decoding import lazy_decoder
 
 MACHINE = "escort"
 """The name under which the escort is mounted."""

@@ -8,7 +8,6 @@ from random import Random
 import msgspec
 
 from zraft.errors import InvalidRequest
-from zraft.machines.decoders import lazy_decoder
 from zraft.machines.escort import commands
 from zraft.machines.escort.commands import (
     SCALE,
@@ -27,6 +26,7 @@ from zraft.machines.escort.commands import (
 )
 from zraft.machines.machine import Applied, ScheduledCommand
 from zraft.raft.types import Ballot, Membership, NodeId
+from zraft.wire.decoding import lazy_decoder
 
 HISTORY_ROWS_MAX = 10_000
 _ROWS_PER_CHUNK = 2_000

@@ -8,8 +8,8 @@
 
 import msgspec
 
-from zraft.machines.decoders import lazy_decoder
 from zraft.raft.types import Ballot, NodeId, Term
+from zraft.wire.decoding import lazy_decoder
 
 MACHINE = "history"
 """The name under which the history is mounted."""

@@ -11,11 +11,11 @@ from collections.abc import Iterable, Iterator, Sequence
 import msgspec
 
 from zraft.errors import InvalidRequest
-from zraft.machines.decoders import lazy_decoder
 from zraft.machines.history import commands
 from zraft.machines.history.commands import PAGE_MAX, Election, Elections, ElectionsPage, Leadership, LeadersPage
 from zraft.machines.machine import Applied
 from zraft.raft.types import Ballot, Membership
+from zraft.wire.decoding import lazy_decoder
 
 _encode = commands.encode
 _decode = lazy_decoder(list[Election])

@@ -16,8 +16,8 @@ from typing import Annotated
 import msgspec
 
 from zraft.errors import InvalidRequest, TooLarge
-from zraft.machines.decoders import lazy_decoder
 from zraft.machines.kv.commands import printable
+from zraft.wire.decoding import lazy_decoder
 
 MACHINE = "zraft/keys"
 """The name under which the keys are mounted. No machine of a user can have a slash in its name."""
