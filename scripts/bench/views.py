@@ -37,7 +37,7 @@ def beside_monitor(cluster: Cluster, load: str) -> float:
         closing(Terminal("--config", str(cluster.directory / "cluster.yaml"))) as monitor,
         ThreadPoolExecutor() as pool,
     ):
-        monitor.shows("LEADER")
+        monitor.shows("follower")
         monitor.press("e")
         monitor.shows("INDEX")
         running = pool.submit(puts_a_second, cluster, load)

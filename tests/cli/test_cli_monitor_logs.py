@@ -154,13 +154,17 @@ def test_tutorial_by_keys():
 @pytest.mark.processes
 def test_each_node_is_cut_off_by_itself_and_is_asked_only_while_a_view_is_open():
     with temporary_cluster("zc") as cluster:
-        cluster.say("up", "--nodes", "4", "--detach")
+        cluster.say("up", "--nodes", "5", "--detach")
         config = faults.load(cluster.directory / "cluster.yaml")
         steps = [("isolate", "n1"), ("isolate", "n2"), ("reconnect", "n1"), ("reconnect", "n2")]
         said = [faults.carry_out(config, *step).split(";")[0] for step in steps]
-        assert said[1:] == ["partitioned: n2 | n3, n4 | n1", "partitioned: n1, n3, n4 | n2", "all links restored"]
+        assert said[1:] == [
+            "partitioned: n2 | n3, n4, n5 | n1",
+            "partitioned: n1, n3, n4, n5 | n2",
+            "all links restored",
+        ]
         before, feed = set(threading.enumerate()), LogFeed(config)
         feed.want([])
         started = set(threading.enumerate()) - before
         eventually("the feed has stopped asking", lambda: not any(each.is_alive() for each in started))
-        assert {each.node for each in feed.take()} == {"n1", "n2", "n3", "n4"}
+        assert {each.node for each in feed.take()} == {"n1", "n2", "n3", "n4", "n5"}

@@ -110,7 +110,10 @@ def tab_to(tab: Tab, id: str) -> None:
 def test_keys_are_found_and_paged_with_the_keyboard(browser: Browser, site: Site, url: str) -> None:
     with opened(browser, url) as tab:
         tab.until("#level", "OK")
-        assert tab.run("performance.getEntriesByType('resource').filter((each) => /\\/data\\//.test(each.name))") == []
+        assert (
+            tab.run("performance.getEntriesByType('resource').filter((each) => /\\/data\\/(?!logs)/.test(each.name))")
+            == []
+        )
         tab_to(tab, "to-data")
         press(tab, "Enter")
         tab.until("#range", "1 to 25 of ")
@@ -222,7 +225,8 @@ def test_view_stops_asking_while_it_is_not_seen(browser: Browser, site: Site) ->
             ("location.hash = '#data'", 4),
             ("hide(true)", 0),
             ("hide(false)", 4),
-            ("history.back()", 0),
+            ("history.back()", 1),  # The logs.
+            ("hide(true)", 0),
         ):
             tab.run(step)
             eventually(step, lambda: tab.run(going) == parts, 10)  # noqa: B023 - a signal ends by itself after 20 s

@@ -92,12 +92,12 @@ def test_views_show_no_key_to_those_who_may_not_read_it():
                 shown, lambda x=gateway, words=shown: words in (found := x.get("/data/logs").text) and found
             )
             assert "hidden-" not in text and gateway.end() == 0
-            with closing(Terminal("--config", file)) as terminal:
+            with closing(Terminal("--config", file, NO_COLOR="1")) as terminal:
                 terminal.shows("NODE")
                 terminal.press("e")
-                terminal.shows("[1]" if file is monitor else "cannot be read")
-                for _ in range(12 if file is monitor else 0):
-                    before = terminal.screen()[7]
+                terminal.shows("] [" if file is monitor else "cannot be read")
+                for _ in range(4 if file is monitor else 0):  # The newest entries, with both puts.
+                    before = eventually("a row", lambda x=terminal: "] [" in x.screen()[4] and x.screen()[7])
                     terminal.press("\x1b[D")
                     eventually("the next entry is chosen", lambda x=terminal, line=before: x.screen()[7] != line)
                 assert ("(hidden: " in terminal.text) is (file is monitor)
