@@ -14,6 +14,7 @@ from zraft.cluster import scriptnotes
 from zraft.cluster.launch import Launch, UpOptions, prepare
 from zraft.cluster.scriptflags import Scripts
 from zraft.config import HookProgram
+from zraft.config.schema import scripts_of
 from zraft.errors import ConfigError
 from zraft.hooks import bundled
 
@@ -140,7 +141,7 @@ def test_env_file_is_set_for_each_script_and_removed_again(here: Path) -> None:
     assert saved() == {key: {"run": "../lead.sh", "env_file": f"{here}/.env"} for key in ("leader", "stop", "check")}
     assert any("the follower script does not get" in note for note in up(follower="true").notes)
     up(env_file="none")
-    assert not [each for each in of_nodes(up()).scripts().values() if each.env_file]
+    assert not [each for each in scripts_of(of_nodes(up())).values() if each.env_file]
 
 
 @pytest.mark.parametrize(("leader", "file", "why"), [(None, ".env", "there is no script"), ("true", ".evn", r"\.evn")])

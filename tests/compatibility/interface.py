@@ -34,7 +34,7 @@ RECORDS = (Broker, Topic, Partition, Producer)
 NOUNS = ("kv", "members", "history", "escort", "catalog")
 CLASSES = {
     "zraft": "Applied AsyncClient Client DistDict OrderedSet Replicated StateMachine",
-    "zraft.client": "Endpoints Event From Status",
+    "zraft.client": "Contender Endpoints Event From Header Leadership Members Read Removed Revisions Status Topology Written",
     "zraft.client.asynchronous": "AsyncElection AsyncKeyValueClient AsyncLease AsyncLock AsyncQueryWatch AsyncWatch",
     "zraft.client.asyncparts": "AsyncBrokers AsyncCatalogClient AsyncEscortClient AsyncHistoryClient AsyncKeysClient"
     " AsyncLeaseClient AsyncMembersClient AsyncPartitions AsyncProducers AsyncTopics",
@@ -64,6 +64,7 @@ CLASSES = {
     "zraft.machines.catalog.records": "Broker Partition Producer Topic",
     "zraft.machines.keys.commands": "Key",
     "zraft.machines.kv.commands": "Change Field Found KeyValue Range TransactionResult",
+    "zraft.testing": "StateChanged",
     "zraft.testing.node": "TestNode",
     "zraft.wire.requests": "EntryView Member",
 }

@@ -1,6 +1,9 @@
 """What programs and people use of a released version still exists: commands, options, variables, names, signatures, keys, exit codes."""
 
+import importlib
 import json
+import pkgutil
+import re
 import subprocess
 import sys
 import warnings
@@ -24,6 +27,34 @@ def current() -> Any:
 
 def test_released_interface_still_exists(current: Any) -> None:
     assert not set(missing(json.loads(RECORD.read_text()), current))
+
+
+def undocumented(classes: Any, released: Any, reference: str) -> list[str]:
+    """Return the new members that the reference does not name in one paragraph or item with their class."""
+    parts = [
+        {*re.findall(r"\w+", " ".join(re.findall(r"`[^`]+`", each)))} for each in re.split(r"\n\n|\n\* ", reference)
+    ]
+    return [
+        f"{path}.{name}"
+        for path, members in classes.items()
+        for name in sorted(members.keys() - released.get(path, {}).keys())
+        if not any({path.partition(":")[2], name} <= part for part in parts)
+    ]
+
+
+def test_new_member_of_a_public_class_has_an_underscore_or_is_in_the_reference(current: Any) -> None:
+    reference = (HERE.parents[1] / "zraft" / "docs" / "python-api.md").read_text()
+    released = json.loads(RECORD.read_text())["classes"]
+    assert not undocumented(current["classes"], released, reference)
+    grown = {"zraft.client.locks:Lock": {"steal": [], "put": [], "acquire": []}}
+    assert undocumented(grown, released, reference) == ["zraft.client.locks:Lock.put", "zraft.client.locks:Lock.steal"]
+
+
+def test_each_exported_class_is_listed() -> None:
+    listed = {pkgutil.resolve_name(f"{module}:{name}") for module, names in CLASSES.items() for name in names.split()}
+    modules = [importlib.import_module(name) for name in ("zraft", "zraft.client", "zraft.testing")]
+    exported = [getattr(module, name) for module in modules for name in module.__all__]
+    assert not [each for each in exported if isinstance(each, type) and each not in listed]
 
 
 def test_record_only_grows(tmp_path: Path) -> None:

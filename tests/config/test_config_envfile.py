@@ -35,6 +35,12 @@ def test_value_is_read_without_harm_to_the_next(written: str, value: str, line_e
     assert variables(text, "f") == {"A": value, "Z": "z"}
 
 
+@pytest.mark.parametrize("line", ['A= "x', "A=\t'x", 'A= "x" y', "A= # note", "A= #"])
+def test_open_quote_and_doubtful_comment_are_refused(line: str) -> None:
+    with pytest.raises(ConfigError, match='f:2: .*KEY=""' if "#" in line else "f:2: not KEY=VALUE"):
+        variables(f"Z=1\n{line}", "f")
+
+
 def test_mistake_after_a_value_of_several_lines_has_its_line() -> None:
     with pytest.raises(ConfigError) as raised:
         variables('A="1\n2"\n\nB="open\nC="3"\n', "f")

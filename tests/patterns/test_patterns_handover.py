@@ -19,7 +19,7 @@ from zraft.errors import InvalidRequest
 pytestmark = pytest.mark.processes
 PATIENT = {"ttl_s": 600, "grace_s": 200}
 PROGRAM = """
-import asyncio, os, subprocess, sys, threading, zraft
+import asyncio, os, signal, subprocess, sys, threading, zraft
 client, never, PATIENT = zraft.Client(), threading.Event(), {"ttl_s": 600, "grace_s": 200}
 
 def held(name, work=int, **options):
@@ -35,21 +35,32 @@ async def held_by_task(name, *, has_other_task=False, has_own_block=False):
         job = client.singleton(name, started.set, **PATIENT)
         await started.wait()
         if has_own_block:
+            async with job:
+                pass
+        if name == "kept awaited":
             await job.close()
 
-held("free alone").close()
+with held("free alone"):
+    pass
+with zraft.Client() as own:
+    own.singleton("free client", (started := threading.Event()).set, **PATIENT), started.wait()
+held("kept called").close()
+job = held("kept handler")
+signal.signal(signal.SIGUSR1, lambda *_: job.__exit__(None, None, None))
+signal.raise_signal(signal.SIGUSR1)
+asyncio.run(held_by_task("kept awaited"))
 asyncio.run(held_by_task("free task"))
 asyncio.run(held_by_task("free task block", has_own_block=True))
 asyncio.run(held_by_task("kept task", has_other_task=True))
-held("kept orphan", lambda: os.system("true &")).close()
+held("kept orphan", lambda: os.system("true &")).__exit__(None, None, None)
 with subprocess.Popen(["cat"], stdin=subprocess.PIPE):
-    held("kept child").close()
+    held("kept child").__exit__(None, None, None)
 (thread := threading.Thread(target=never.wait, name="zraft-of-the-user")).start()
-held("kept thread").close()
+held("kept thread").__exit__(None, None, None)
 held("free fast", fast_handover=True).close()
 never.set(), thread.join()
 import gevent
-held("kept gevent").close()
+held("kept gevent").__exit__(None, None, None)
 del sys.modules["gevent"]
 held("free exit")
 """
@@ -59,7 +70,7 @@ def test_key_stays_unless_nothing_else_can_work_and_neither_close_nor_exit_waits
     subprocess.run([sys.executable, "-c", PROGRAM], timeout=PATIENCE_S, check=True)
     keys = [each.key for each in zraft_client.kv.list()]
     assert [key.split(b"/")[0] for key in keys] == [
-        b"kept " + each for each in b"child gevent orphan task thread".split()
+        b"kept " + each for each in b"awaited called child gevent handler orphan task thread".split()
     ]
     assert all(200 - PATIENCE_S < zraft_client.kv.time_left(key) <= 200 for key in keys)
     assert not zraft_client.leases.numbers()

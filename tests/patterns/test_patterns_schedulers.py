@@ -21,7 +21,7 @@ from kombu.transport import filesystem
 from tests.awaiting import PATIENCE_S, eventually
 from tests.ports import free_port
 from zraft import AsyncClient
-from zraft.contrib import celery
+from zraft.contrib import celery, rounds
 from zraft.contrib.apscheduler import run_as_singleton
 from zraft.errors import OutcomeUnknown
 
@@ -112,6 +112,7 @@ def test_coroutine_job_ends_before_the_handover(zraft_config):
 def beat(zraft_config, tmp_path, monkeypatch):
     """Make beats whose entries are daily, and due once."""
     monkeypatch.setattr(celery, "LOOK_S", 0.02)
+    monkeypatch.setattr(rounds, "FAILING_S", 0.5)
 
     def make(*names, broker="filesystem://localhost/", folder=".", settings=(), **more):
         app = Celery("t" * 5_000, broker=broker, set_as_current=False)
@@ -217,7 +218,12 @@ def test_beat_keeps_the_timeouts_of_the_app(beat):
 
 def test_beat_warns_if_it_replaces_a_configured_scheduler(beat, caplog):
     beat()
-    for own in ("zraft.contrib.celery:Scheduler", "celery.beat.PersistentScheduler", celery.Scheduler):
+    for own in (
+        "zraft.contrib.celery:Scheduler",
+        "zraft.contrib:Scheduler",
+        "celery.beat.PersistentScheduler",
+        celery.Scheduler,
+    ):
         beat(settings={"beat_scheduler": own})
     assert "beat_scheduler" not in caplog.text
     beat(settings={"beat_scheduler": "django_celery_beat.schedulers:DatabaseScheduler"})

@@ -109,6 +109,9 @@ CHECKS = {
         ),
         _failed_test,
     ),
+    "giving-way": Check(
+        _pytest("tests/patterns/test_patterns_giving_way.py", "tests/patterns/test_patterns_handover.py"), _failed_test
+    ),
     "logs-view": Check(
         _pytest("tests/cli/test_cli_monitor_logs.py", "tests/gateway/test_gateway_logbrowser.py"), _failed_test
     ),

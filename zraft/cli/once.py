@@ -9,10 +9,17 @@ from zraft.cli.lock import LOST, Grace, Ttl, Wait, guarded, released, say_not_fr
 from zraft.cli.options import ConfigFile
 from zraft.cli.streams import say
 from zraft.cli.target import client_config
+from zraft.client.client import Client
+from zraft.client.lockholders import ONCE
 from zraft.client.transactions import milliseconds
 from zraft.errors import ConfigError, LockLost
 
 app = typer.Typer(add_completion=False)
+
+
+def _is_running(client: Client, name: str) -> bool:
+    """Return whether the lock is held for this work, and not by another kind of holder or by a plain key."""
+    return any(each.holds and each.kind == ONCE for each in client.locks(os.fsencode(name)))
 
 
 @app.command()
@@ -38,7 +45,7 @@ def once(
     others exit. Otherwise the next one runs CMD. A host that dies between CMD and the record has the work repeated. The
     record waits for the background processes of CMD; their exit codes do not count.
 
-    Exit codes: 0 it was done before, or with -n another host is at it; else as for zraft lock.
+    Exit codes: 0 it was done before, or with -n another host runs it; else as for zraft lock.
     """
     if not name:
         raise ConfigError("NAME: is empty; name what is to be done once")
@@ -49,7 +56,8 @@ def once(
             return
         with released(work.lock) as held:
             has_acquired = guard.wait(name, held, 0.0 if nonblock else wait)
-            if work.is_done() or (nonblock and not has_acquired):
+            # In this order, since a holder records its success before it leaves.
+            if (nonblock and not has_acquired and _is_running(guard.client, name)) or work.is_done():
                 return
             if not has_acquired:
                 say_not_free(held)

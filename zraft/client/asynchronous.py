@@ -23,6 +23,7 @@ from zraft.client.kv import KeyValueClient
 from zraft.client.leases import Lease, awaiting_end
 from zraft.client.locks import Election, Lock, Waiter
 from zraft.client.patterns.asynchronous import AsyncOnce, AsyncSemaphore, AsyncSingleton, close_in_thread
+from zraft.client.patterns.otherwork import leaving
 from zraft.client.patterns.runs import Callbacks
 from zraft.client.proxy import Proxy, RemoteMethod, target_of
 from zraft.client.querywatch import Following
@@ -167,7 +168,7 @@ class AsyncClient:
         grace_s: float = 3.0,
         fast_handover: bool = False,
     ) -> AsyncSingleton:
-        """Run `on_start` as a task in one process at a time, within ``async with``; see `Client.singleton`.
+        """Run `run` or `on_start` as a task in one process at a time, within ``async with``; see `Client.singleton`.
 
         The task is cancelled when the work must stop. `on_stop` follows its end. Both may be plain functions too. When
         the task of `run` returns, the singleton is released. A plain function as `run` gets a thread, and `on_stop`
@@ -197,7 +198,8 @@ class AsyncClient:
     async def __aexit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
-        await self.close()
+        with leaving():
+            await self.close()
         if error is None:
             self._part._caller.raise_unread_error()
 

@@ -224,12 +224,24 @@ class Client:
         InvalidRequest
             The name is empty, or too long. A refusal by the cluster comes later, in `Singleton.error`.
         """
+        return self._new_singleton(
+            name, on_start, on_stop, run, ttl_s=ttl_s, grace_s=grace_s, fast_handover=fast_handover
+        ).start()
+
+    def _new_singleton(
+        self,
+        name: str | bytes,
+        *work: Callable[[], object] | None,
+        ttl_s: float = 10.0,
+        grace_s: float = 3.0,
+        fast_handover: bool = False,
+    ) -> "Singleton":
         from zraft.client.patterns import runs, singleton  # noqa: PLC0415
 
-        callbacks = runs.Callbacks(on_start, on_stop, run, takes_coroutines=False)
+        callbacks = runs.Callbacks(*work, takes_coroutines=False)
         new_run = functools.partial(runs.ThreadRun, callbacks)
         times = self._lock_times(ttl_s, grace_s)
-        return singleton.Singleton(self._caller, name, ttl_s, times, new_run, fast_handover=fast_handover).start()
+        return singleton.Singleton(self._caller, name, ttl_s, times, new_run, fast_handover=fast_handover)
 
     def once(
         self, name: str | bytes, keep_s: float | None = None, *, ttl_s: float = 10.0, blocking: bool = True
@@ -267,6 +279,7 @@ class Client:
     def __exit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
+        self._caller.has_left_block = True
         self.close()
         if error is None:
             self._caller.raise_unread_error()

@@ -23,6 +23,7 @@ from zraft.config.environment import read_text
 from zraft.config.hooklist import as_written
 from zraft.config.machinelist import Choice
 from zraft.config.nodelist import NUMBERED, read_node_names
+from zraft.config.schema import scripts_of
 from zraft.config.upoptions import with_flags
 from zraft.errors import ConfigError
 from zraft.files import Lock, make_directory, replace_text
@@ -267,7 +268,7 @@ def _configuration(names: tuple[NodeId, ...], cluster_id: str, scripts: Scripts)
 
 def places_and_scripts(scripts: Scripts) -> list[str]:
     """Return the last lines of the configuration in a run directory."""
-    given = with_flags(Hooks(), scripts.by_key).scripts()
+    given = scripts_of(with_flags(Hooks(), scripts.by_key))
     return [
         "storage:",
         "  directory: data",

@@ -14,6 +14,7 @@ from zraft import config
 from zraft.config import HookCheck, HookProgram, Hooks
 from zraft.config.hooklist import save_flags
 from zraft.config.loading import load_file_alone
+from zraft.config.schema import scripts_of
 from zraft.config.upoptions import ENV_FILE, FLAGS, LEADER_MODE, NONE, Additions, Command, command_line, with_flags
 from zraft.errors import ConfigError
 from zraft.floatingip.commandline import Call, own_command
@@ -79,11 +80,13 @@ class Scripts(NamedTuple):
         plain, notes = config.load(file, env=Additions().added_to(environment)), {}
         hooks = plain.hooks
         for key, value in self.by_key.items():
-            before, hooks = hooks.scripts(), with_flags(hooks, {key: value})
-            changed = [event for event in before | hooks.scripts() if before.get(event) != hooks.scripts().get(event)]
+            before, hooks = scripts_of(hooks), with_flags(hooks, {key: value})
+            changed = [
+                event for event in before | scripts_of(hooks) if before.get(event) != scripts_of(hooks).get(event)
+            ]
             if not changed:
                 continue
-            what, other = _setting(key, plain.hooks.scripts().get(changed[0]))
+            what, other = _setting(key, scripts_of(plain.hooks).get(changed[0]))
             variable = plain.origins.get(f"hooks.{changed[0]}")
             why = (
                 f"but without the flag, {variable} beats the file, and" if variable else f"for this start only; {file}"
@@ -135,8 +138,8 @@ def _setting(key: str, script: HookProgram | HookCheck | None) -> tuple[str, str
 
 def _losses(before: Hooks, after: Hooks) -> Iterator[str]:
     """Yield what flags take from the saved scripts, apart from a plain path that another script replaces."""
-    for event, old in before.scripts().items():
-        new = after.scripts().get(event)
+    for event, old in scripts_of(before).items():
+        new = scripts_of(after).get(event)
         if new is None:
             variables = f", with env_file {old.env_file}," if old.env_file else ""
             yield f"{event} script: {_shown(old)}{variables} is no longer"
@@ -151,8 +154,8 @@ def _losses(before: Hooks, after: Hooks) -> Iterator[str]:
 
 def _without_variables(before: Hooks, after: Hooks) -> Iterator[str]:
     """Yield a line for each added script that lacks the `env_file` of an earlier one."""
-    scripts = after.scripts()
+    scripts = scripts_of(after)
     shared = next((each.env_file for each in scripts.values() if each.env_file), None)
     for event, script in scripts.items():
-        if shared and script.env_file is None and event not in before.scripts():
+        if shared and script.env_file is None and event not in scripts_of(before):
             yield f"the {event} script does not get the variables of {shared}; for that, repeat --script-env-file"

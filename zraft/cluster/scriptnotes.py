@@ -6,6 +6,7 @@ from shlex import quote
 
 from zraft.config import Config, HookCheck, HookProgram
 from zraft.config.environment import PREFIX
+from zraft.config.schema import scripts_of
 from zraft.hooks import bundled
 from zraft.hooks.programs import base_environment
 from zraft.hooks.scriptenv import ScriptEnvironment
@@ -45,4 +46,4 @@ def missing_variables(settings: Config, variables: Mapping[str, str], file: Path
 
 
 def _own_scripts(settings: Config) -> dict[str, HookProgram | HookCheck]:
-    return {event: each for event, each in settings.hooks.scripts().items() if not bundled.is_default(each.run)}
+    return {event: each for event, each in scripts_of(settings.hooks).items() if not bundled.is_default(each.run)}

@@ -13,11 +13,13 @@ _STATEMENT = re.compile(
     (?: (?:[#;].*)?
       | (?:export[^\S\n]+)? (?P<key>[A-Za-z_][A-Za-z0-9_]*) [^\S\n]* =
         (?: [^\S\n]* (?: '(?P<single>[^']*)' | "(?P<double>(?:[^"\\]|\\[\s\S])*)" ) [^\S\n]* (?:\#.*)?
-          | (?!['"]) (?P<bare>.*) )
+          | (?! [^\S\n]*+ ['"] | [^\S\n]++ \#\s ) (?P<bare>.*) )
       | (?P<mistake>.+) )
     \n""",
     re.VERBOSE,
 )
+_ADVICE = "not KEY=VALUE; correct the line, or start it with #"
+_COMMENT_ADVICE = 'a comment or a value? Programs differ; write KEY="" # comment, or put the value in quotes'
 _ESCAPES = {"n": "\n", "t": "\t", "r": "\r", "\n": "", '"': '"', "\\": "\\", "$": "$", "`": "`"}
 
 
@@ -27,7 +29,8 @@ def variables(text: str, file: str) -> dict[str, str]:
     values, mistakes, line = {}, [], 1
     for statement in _STATEMENT.finditer(text + "\n"):
         if statement["mistake"]:
-            mistakes.append(f"{file}:{line}: not KEY=VALUE; correct the line, or start it with #")
+            advice = _COMMENT_ADVICE if re.search(r"^[^=]*=\s+#", statement["mistake"]) else _ADVICE
+            mistakes.append(f"{file}:{line}: {advice}")
         elif statement["key"]:
             values[statement["key"]] = _value(statement)
         line += statement[0].count("\n")

@@ -7,7 +7,7 @@ from zraft.config.addresshooks import SHORT_LIMITS, has_only_addresses
 from zraft.config.edit import UnusualLayout, rewrite, with_value, without
 from zraft.config.environment import read_text
 from zraft.config.loading import load_file_alone
-from zraft.config.schema import HookCheck, HookProgram, Hooks
+from zraft.config.schema import HookCheck, HookProgram, Hooks, scripts_of
 from zraft.config.upoptions import Flags, with_flags
 from zraft.config.yamlreader import read
 
@@ -35,7 +35,7 @@ def save_flags(file: Path, flags: Flags) -> bool:
 
 def with_scripts(text: str, before: Hooks, after: Hooks) -> str:
     """Return the text of a configuration with other scripts; raise `UnusualLayout` if its format forbids that."""
-    old, new = before.scripts(), after.scripts()
+    old, new = scripts_of(before), scripts_of(after)
     for event, script in new.items():
         text = _with_script(text, event, old.get(event), script)
     for event in old.keys() - new.keys():

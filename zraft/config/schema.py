@@ -222,11 +222,6 @@ class Hooks(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
         found: str | HookProgram | None = getattr(self, event)
         return HookProgram((found,)) if isinstance(found, str) else found
 
-    def scripts(self) -> dict[str, HookProgram | HookCheck]:
-        """Return all configured programs by their keys, with the health check."""
-        found = {event: self.check if event == "check" else self.program(event) for event in PROGRAMS}
-        return {event: program for event, program in found.items() if program is not None}
-
     def on_failure_of(self, event: str) -> str | None:
         """Return what a failure of the program for `event` causes; None if there is no such program or choice."""
         program = self.program(event)
@@ -258,6 +253,12 @@ PROGRAMS = (*HOOK_EVENTS, "check")
 """The keys under `hooks` whose value is a program."""
 RETRIED_EVENTS = ("follower", "leader_changed")
 """Events whose program is repeated after a failure, unless it has ``on_failure: ignore``."""
+
+
+def scripts_of(hooks: Hooks) -> dict[str, HookProgram | HookCheck]:
+    """Return all configured programs by their keys, with the health check."""
+    found = {event: hooks.check if event == "check" else hooks.program(event) for event in PROGRAMS}
+    return {event: program for event, program in found.items() if program is not None}
 
 
 class Log(msgspec.Struct, frozen=True, forbid_unknown_fields=True):

@@ -11,7 +11,7 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from zraft.config.addresshooks import CLEANUP_MS
-from zraft.config.schema import PROGRAMS, HookCheck, HookProgram, Hooks
+from zraft.config.schema import PROGRAMS, HookCheck, HookProgram, Hooks, scripts_of
 from zraft.config.settings import Settings
 from zraft.floatingip.commandline import Call, own_command
 
@@ -95,7 +95,7 @@ def with_flags(hooks: Hooks, flags: Flags) -> Hooks:
 
 def set_by(key: str, value: str | Command, hooks: Hooks) -> dict[str, Hook]:
     """Return the hooks that one flag sets, by event. It changes only the fields that it names."""
-    scripts = hooks.scripts()
+    scripts = scripts_of(hooks)
     if key == ENV_FILE:
         return {event: replace(each, env_file=None if value == NONE else value) for event, each in scripts.items()}
     if key == LEADER_MODE:

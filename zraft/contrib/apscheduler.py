@@ -4,14 +4,15 @@ The scheduler is paused while its process is a standby. `jobstores` decides whic
 """
 
 import asyncio
+import importlib
 import threading
 import time
 from datetime import UTC, datetime
-from typing import Any, overload
+from typing import Any, TypeVar, overload
 
 from apscheduler import events
 from apscheduler.jobstores.memory import MemoryJobStore
-from apscheduler.schedulers.background import BackgroundScheduler
+from apscheduler.schedulers.base import STATE_RUNNING
 from apscheduler.schedulers.blocking import BlockingScheduler
 
 from zraft.client.asynchronous import AsyncClient
@@ -20,8 +21,10 @@ from zraft.client.patterns.asynchronous import AsyncSingleton
 from zraft.client.patterns.runs import log
 from zraft.client.patterns.singleton import Singleton
 from zraft.contrib.jobruns import Records
-from zraft.contrib.jobstores import Delay, GuardedStore, LocalStore, SharedStore
+from zraft.contrib.jobstores import POLL_S, Delay, GuardedStore, LocalStore, SharedStore
+from zraft.errors import WrongArgument
 
+Job = TypeVar("Job", Singleton, AsyncSingleton)
 _LOOK_S = 0.01
 """How often a stopping scheduler polls its executors. No event tells of a job whose pool has broken."""
 
@@ -36,30 +39,63 @@ def run_as_singleton(
     """Start a scheduler that runs its jobs only while this process holds the singleton `name`; return the singleton.
 
     Call this in place of ``scheduler.start()``; for a ``BlockingScheduler`` it blocks too. `times` are
-    `ttl_s`, `grace_s` and `fast_handover`.
+    `ttl_s`, `grace_s` and `fast_handover`. If the `start` of a wrapper declines, this process joins no queue.
     """
-    scheduler = getattr(scheduler, "scheduler", scheduler)  # Flask-APScheduler wraps one.
+    outer, scheduler = scheduler, getattr(scheduler, "scheduler", scheduler)  # Flask-APScheduler wraps one.
+    if refusal := _refusal(client, scheduler):
+        raise WrongArgument(f"{type(scheduler).__name__} {refusal}")
     if scheduler.running:
         scheduler.pause()
     shared = _SharedScheduler(client if isinstance(client, Client) else client._part, name, scheduler)
-    blocks = isinstance(scheduler, BlockingScheduler) and not isinstance(scheduler, BackgroundScheduler)
-    if not (scheduler.running or blocks):
-        scheduler.start(paused=True)
-    job: Singleton | AsyncSingleton
-    if isinstance(client, Client):
-        job = client.singleton(name, shared.resume, shared.pause, run=None, **times)
-    else:
-        job = client.singleton(name, shared.resume_in_loop, shared.pause_in_loop, run=None, **times)
-    scheduler.add_listener(lambda _: job.begin_closing(), events.EVENT_SCHEDULER_SHUTDOWN)
+    start = getattr(outer, "start", scheduler.start)
+    declined = "singleton %s: the start of %s has declined, so this process runs no job", name, type(outer).__name__
+    if isinstance(client, AsyncClient):
+        if not scheduler.running:
+            start(paused=True)
+        if scheduler.running:
+            return shared.attach(client.singleton(name, shared.resume_in_loop, shared.pause_in_loop, run=None, **times))
+        log.warning(*declined)
+        return _Absent(client._part._new_singleton(name, None, None, None, **times))
+    job = client._new_singleton(name, shared.resume, shared.pause, None, **times)
+    client._caller.connection.check_open()  # APScheduler only logs the error of a listener.
     if scheduler.running:
-        shared.attach(job)
-    else:
-        scheduler.add_listener(lambda _: shared.attach(job), events.EVENT_SCHEDULER_STARTED)
-        try:
-            scheduler.start(paused=True)
-        finally:
-            job.begin_closing()
+        return shared.attach(job).start()
+
+    def join(_: object) -> None:
+        scheduler.remove_listener(join)
+        shared.attach(job).start()
+
+    scheduler.add_listener(join, events.EVENT_SCHEDULER_STARTED)
+    try:
+        start(paused=True)
+    except BaseException:
+        job.begin_closing()
+        raise
+    if not shared.attached.is_set():
+        log.warning(*declined)
     return job
+
+
+class _Absent(AsyncSingleton):
+    """The singleton of a process that takes no part. `part` is never started."""
+
+    def __init__(self, part: Singleton) -> None:
+        self._part, self._run, self.loop, self.on_start, self.on_stop = part, None, None, None, None
+
+    def _begin(self, loop: asyncio.AbstractEventLoop) -> None:
+        self.loop = loop
+
+
+def _refusal(client: Client | AsyncClient, scheduler: Any) -> str:
+    """Return why a scheduler would run no job; empty if it would."""
+    modules = {kind.__module__.removeprefix("apscheduler.schedulers.") for kind in type(scheduler).__mro__}
+    if "qt" in modules:
+        return "cannot be resumed from another thread; take a BackgroundScheduler, and send Qt signals from its jobs"
+    if "gevent" in modules and not importlib.import_module("gevent.monkey").is_module_patched("threading"):
+        return "needs gevent.monkey.patch_all() at the start of the program"
+    if isinstance(client, AsyncClient) and "blocking" in modules and "background" not in modules:
+        return "needs a Client, not an AsyncClient"
+    return ""
 
 
 class _SharedScheduler:
@@ -69,15 +105,18 @@ class _SharedScheduler:
 
     def __init__(self, client: Client, name: str, scheduler: Any) -> None:
         self._scheduler, self._records, self._delay = scheduler, Records(client, name, scheduler.get_jobs()), Delay()
-        self._created_at, self._attached, self._grace_s = datetime.now(UTC), threading.Event(), 0.0
+        self._created_at, self.attached, self._grace_s = datetime.now(UTC), threading.Event(), 0.0
         scheduler.add_listener(lambda event: self._wrap(event.alias), events.EVENT_JOBSTORE_ADDED)
         for alias in scheduler._jobstores:
             self._wrap(alias)
 
-    def attach(self, job: Singleton | AsyncSingleton) -> None:
-        """Take charge of the scheduler, which has started paused."""
-        self._job, self._grace_s = job, (job if isinstance(job, Singleton) else job._part)._times.grace_ms / 1_000
-        self._attached.set()
+    def attach(self, job: Job) -> Job:
+        """Take charge of the scheduler, which has started paused; return the singleton."""
+        part = job if isinstance(job, Singleton) else job._part
+        self._job, self._grace_s, part._obstacle = job, part._times.grace_ms / 1_000, self._obstacle
+        self._scheduler.add_listener(lambda _: job.begin_closing(), events.EVENT_SCHEDULER_SHUTDOWN)
+        self.attached.set()
+        return job
 
     def resume(self) -> None:
         self._load()
@@ -85,6 +124,8 @@ class _SharedScheduler:
 
     def pause(self) -> None:
         deadline = time.monotonic() + self._grace_s
+        while self._has_claims() and time.monotonic() < deadline:
+            time.sleep(_LOOK_S)
         self._stop_submitting()
         while self._has_running_jobs() and time.monotonic() < deadline:
             time.sleep(_LOOK_S)
@@ -96,6 +137,8 @@ class _SharedScheduler:
         self._scheduler.resume()
 
     async def pause_in_loop(self) -> None:
+        while self._has_claims():
+            await asyncio.sleep(_LOOK_S)
         self._stop_submitting()
         while self._has_running_jobs():
             await asyncio.sleep(_LOOK_S)
@@ -105,17 +148,29 @@ class _SharedScheduler:
             store = self._scheduler._jobstores[alias]
             store = store.store if isinstance(store, GuardedStore) else store
             kind = LocalStore if isinstance(store, MemoryJobStore) else SharedStore
-            self._scheduler._jobstores[alias] = kind(store, alias, self._records, self._delay, self._token)
+            in_loop = not isinstance(self._scheduler, BlockingScheduler)  # The others run in an event loop.
+            self._scheduler._jobstores[alias] = kind(store, alias, self._records, self._delay, self._token, in_loop)
+
+    def _stores(self) -> list[GuardedStore]:
+        return [each for each in self._scheduler._jobstores.copy().values() if isinstance(each, GuardedStore)]
+
+    def _obstacle(self, token: int) -> str:
+        return next(filter(None, (each.rounds.obstacle(token) for each in self._stores())), "")
+
+    def _has_claims(self) -> bool:
+        """Return whether a run may be claimed, which only this scheduler can start."""
+        is_claiming = any(isinstance(each, LocalStore) and each.claims for each in self._stores())
+        return is_claiming and self._scheduler.state == STATE_RUNNING
 
     def _token(self) -> int | None:
-        return self._job.token if self._attached.is_set() and self._job.is_active and self._scheduler.running else None
+        return self._job.token if self.attached.is_set() and self._job.is_active and self._scheduler.running else None
 
     def _load(self) -> None:
-        self._attached.wait()
+        self.attached.wait()
         handover_began = max(time.time() - self._grace_s, self._created_at.timestamp())
         entries = self._records.load()
         with self._scheduler._jobstores_lock:
-            for store in self._scheduler._jobstores.values():
+            for store in self._stores():
                 if isinstance(store, LocalStore):
                     store.catch_up(entries, self._created_at, was_standby=self._job.was_standby)
             self._delay.measure(handover_began)
@@ -123,10 +178,16 @@ class _SharedScheduler:
     def _stop_submitting(self) -> None:
         if self._scheduler.running:
             self._scheduler.pause()
-        with self._scheduler._jobstores_lock:  # The scheduler holds this lock while it submits jobs.
-            for store in self._scheduler._jobstores.values():
+        # The scheduler holds this lock while it submits jobs, and while a store hangs.
+        while not self._scheduler._jobstores_lock.acquire(timeout=POLL_S):
+            if any(each.rounds.hangs for each in self._stores()):
+                return
+        try:
+            for store in self._stores():
                 if isinstance(store, SharedStore):
                     store.take_back_queued()
+        finally:
+            self._scheduler._jobstores_lock.release()
 
     def _has_running_jobs(self) -> bool:
         return any(any(each._instances.copy().values()) for each in self._scheduler._executors.copy().values())

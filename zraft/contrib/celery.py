@@ -3,8 +3,9 @@
 A singleton chooses the beat that sends. It stores the time of each run before it sends the task, on the condition that
 nobody else has stored one meanwhile. So no run is sent twice, and a beat that dies between the two steps skips one.
 
-A beat that cannot reach its broker gives up its lock. It connects before it stores a run, so the next beat sends that
-run. A send that fails later may have reached the broker, so that run is skipped.
+A beat that cannot reach its broker gives up its lock, by the rule of `rounds`. It connects before it stores a run, so
+the next beat sends that run. A send that fails later may have reached the broker. That run is skipped, and so the beat
+gives way at once.
 
 The settings ``zraft_config`` and ``zraft_beat_name`` of the app replace ZRAFT_CONFIG and the name ``celery-beat.APP``.
 """
@@ -12,7 +13,6 @@ The settings ``zraft_config`` and ``zraft_beat_name`` of the app replace ZRAFT_C
 import copy
 import logging
 import threading
-import time
 import traceback
 from contextlib import suppress
 from datetime import datetime
@@ -28,6 +28,7 @@ from kombu.exceptions import ChannelError, EncodeError, OperationalError
 from zraft.client.client import Client
 from zraft.client.patterns.singleton import Singleton
 from zraft.contrib.keynames import key_for
+from zraft.contrib.rounds import Rounds
 from zraft.errors import Unavailable, ZraftError
 from zraft.wire.decoding import from_json
 
@@ -56,6 +57,10 @@ class _CannotSend(Exception):
     """The beat cannot reach its broker."""
 
 
+class _RunSkipped(_CannotSend):
+    """A send has failed, and may have reached the broker."""
+
+
 class Scheduler(beat.Scheduler):  # type: ignore[misc]
     """Sends the tasks of ``beat_schedule`` while this beat is the active one."""
 
@@ -73,21 +78,19 @@ class Scheduler(beat.Scheduler):  # type: ignore[misc]
         self._revisions: dict[str, int | None] = {}
         self._lock_name = key_for(self._client, "", self._name, spare_bytes=_SUFFIX_BYTES).decode()
         self._standby_ticks = self._mismatches = 0
-        self._queue()
+        self._rounds = Rounds("beat")
+        self._job = self._client.singleton(self._lock_name, self._started.set, self._started.clear, fast_handover=True)
+        self._job._obstacle = self._rounds.obstacle
 
     def _warn_of_replaced_scheduler(self) -> None:
         configured = self.app.conf.beat_scheduler
-        if configured and _class_name(configured) not in map(
-            _class_name, (beat.PersistentScheduler, *type(self).mro())
-        ):
+        own = {"zraft.contrib.Scheduler", *map(_class_name, (beat.PersistentScheduler, *type(self).mro()))}
+        if configured and _class_name(configured) not in own:
             _log.warning(
                 "beat: sends only the tasks of beat_schedule, since it replaces the beat_scheduler %s;"
                 " to keep that one, drop -S and run: zraft lock beat -- celery -A APP beat",
                 configured,
             )
-
-    def _queue(self) -> None:
-        self._job = self._client.singleton(self._lock_name, self._started.set, self._started.clear, fast_handover=True)
 
     @property
     def _name(self) -> str:
@@ -112,24 +115,21 @@ class Scheduler(beat.Scheduler):  # type: ignore[misc]
         if not self._started.wait(LOOK_S):
             self._compare_schedules()
             return 0
-        if not self._job.is_active:
+        if not self._job.is_active or self._rounds.obstacle(token := self._job.token):
             return LOOK_S
+        self._rounds.begin(token)
         try:
-            if self._loaded_for != (token := self._job.token) or self.schedule.keys() != self._revisions.keys():
+            if self._loaded_for != token or self.schedule.keys() != self._revisions.keys():
                 self._load()
                 self._loaded_for = token
             if (pause_s := float(super().tick(*arguments, **options))) > 0:
                 self._disconnect()  # Only a new connection shows whether the broker is still there.
             return pause_s
-        except _CannotSend as error:
-            _log.error("beat: gives up its lock, since it cannot send: %s", error)
-            self._job.close()
+        except (_CannotSend, ZraftError) as error:
+            if self._rounds.fail(error, at_once=isinstance(error, _RunSkipped)):
+                what = "zraft has stored the run time" if isinstance(error, ZraftError) else "its broker answers"
+                _log.warning("beat: sends nothing until %s: %s", what, error)
             self._disconnect()
-            time.sleep(LOOK_S)
-            self._queue()
-            return 0
-        except ZraftError as error:
-            _log.warning("beat: sends nothing until zraft has stored the run time: %s", error)
             self._loaded_for = 0
             return LOOK_S
 
@@ -156,8 +156,8 @@ class Scheduler(beat.Scheduler):  # type: ignore[misc]
                 return
             if _is_unsent(causes) and not (single.options["retry"] or self.app.conf.task_send_sent_event):
                 self._store(entry)
-                raise _CannotSend(f"{error}; the next beat sends this run") from error
-            raise _CannotSend(f"{error}; the broker may have this run, so no beat repeats it") from error
+                raise _CannotSend(f"{error}; this run stays due") from error
+            raise _RunSkipped(f"{error}; the broker may have this run, so no beat repeats it") from error
 
     def _connect(self) -> None:
         try:

@@ -62,10 +62,10 @@ class Records:
             self._numbered[job.id] = stem, number
         return "{} {}".format(*self._numbered[job.id])
 
-    def trigger(self, job: Any) -> str:
+    def trigger(self, job: Any, *, is_local: bool = True) -> str:
         """Describe a job's trigger. A time with microseconds comes from ``now()``, and so differs between processes."""
         if isinstance(job.trigger, DateTrigger):
-            return "date" if job.id in self._at_start else str(job.trigger.run_date.astimezone(UTC))
+            return "date" if is_local and job.id in self._at_start else str(job.trigger.run_date.astimezone(UTC))
         if isinstance(job.trigger, IntervalTrigger) and not job.trigger.start_date.microsecond:
             return f"{job.trigger} from {job.trigger.start_date.astimezone(UTC)}"
         return ADDRESS.sub("", str(job.trigger))
@@ -92,9 +92,9 @@ class Records:
             write.result()
         return {each.key: each for each in entries}
 
-    def read(self, keys: list[bytes]) -> list[KeyValue | None]:
-        """Return some entries, with all reads in flight at once."""
-        return [each.result() for each in [self._client.kv.submit_entry(key) for key in keys]]
+    def read(self, key: bytes) -> "Future[KeyValue | None]":
+        """Submit the read of an entry."""
+        return self._client.kv.submit_entry(key)
 
     def write(self, key: bytes, entry: KeyValue | None, job: Any, run: LastRun) -> "Future[int | None]":
         """Submit a record, on the condition that `entry` is still the current one."""

@@ -1,14 +1,15 @@
 """Wrappers of APScheduler's job stores, which give the scheduler only the runs that this process may start.
 
-A job that is held back stays due in its store, so an outage loses none.
+A job that is held back stays due in its store, so an outage loses none. In an event loop, a round waits only a moment
+for the cluster, and a later round takes the answer.
 """
 
 import logging
 import threading
 import time
 from abc import ABC, abstractmethod
-from collections.abc import Callable, Iterator
-from concurrent.futures import Future
+from collections.abc import Callable, Iterable, Iterator
+from concurrent.futures import Future, wait
 from contextlib import contextmanager
 from datetime import UTC, datetime, timedelta
 from typing import Any
@@ -21,10 +22,13 @@ from apscheduler.util import datetime_repr
 
 from zraft.contrib.duejobs import DueJob
 from zraft.contrib.jobruns import ADDRESS, RANDOM_ID, LastRun, Records, arguments_checksum, last_run, run_after
+from zraft.contrib.rounds import Rounds
 from zraft.machines.kv.commands import KeyValue
 
 POLL_S = 0.5
 """How often the active scheduler looks for other processes' changes to a store, and retries after an error."""
+MOMENT_S = 0.1
+"""How long an event loop waits for an answer, and how soon it looks again."""
 _ADDING_S = 1.0
 """How long it may take from the creation of a trigger until its job reaches the store."""
 _log = logging.getLogger("zraft.singleton")
@@ -47,38 +51,74 @@ class Delay:
 class GuardedStore(ABC):
     """A job store whose jobs are due only while `token` returns a fencing token. The scheduler's lock protects it."""
 
-    def __init__(self, store: Any, alias: str, records: Records, delay: Delay, token: Callable[[], int | None]) -> None:
+    def __init__(  # noqa: PLR0917
+        self,
+        store: Any,
+        alias: str,
+        records: Records,
+        delay: Delay,
+        token: Callable[[], int | None],
+        in_loop: bool = False,
+    ) -> None:
         self.store, self._alias, self._records, self._delay, self._token = store, alias, records, delay, token
-        self._has_failed = self._had_failed = False
-        """Whether this round has had an error, and the previous one."""
+        self.rounds, self._in_loop = Rounds(f"the job store {alias}"), in_loop
+        self._reads: dict[tuple[int, bytes], Future[KeyValue | None]] = {}
+        """The reads that a round has left for the next, by token and key."""
+        self._is_waiting = self._was_waiting = False
+        """Whether this round has left answers for the next, and the previous one."""
+        self._began = 0.0
+        """When the round began; after rounds that have waited, when the first of those did."""
 
     def __getattr__(self, name: str) -> Any:
         return getattr(self.store, name)
 
     def get_due_jobs(self, now: datetime) -> Iterator[Any]:
         """Yield the jobs to run. The scheduler submits each, and updates or removes it, before it takes the next."""
-        self._had_failed, self._has_failed = self._has_failed, False
-        if (token := self._token()) is not None:
-            with self._logging_errors():
-                yield from self._admit(self._find_due(now, token), now.timestamp())
-            self._delay.measure(now.timestamp())
+        token = self._token()
+        self.rounds.begin(token or 0)
+        self._was_waiting, self._is_waiting = self._is_waiting, False
+        self._began = self._began if self._was_waiting else now.timestamp()
+        with self._logging_errors():
+            yield from self._admit([] if token is None else self._find_due(now, token), self._began)
+        if token is not None:
+            self._delay.measure(self._began)
 
     def get_next_run_time(self) -> Any:
         """Return when the scheduler must look at this store again."""
-        if self._token() is not None and not self._has_failed:
-            with self._logging_errors():
+        if self._is_waiting:
+            return _next_poll(MOMENT_S)
+        if self._token() is not None and not self.rounds.has_failed:
+            with self._logging_errors(), self.rounds.calling():
                 return self.store.get_next_run_time()
         return _next_poll()
 
+    def _await(self, answers: Iterable[Future[Any]]) -> bool:
+        """Wait for answers; return whether all have come. An event loop that has waited in vain only looks."""
+        patience_s = 0.0 if self._was_waiting or self._is_waiting else MOMENT_S
+        is_complete = not wait(answers, patience_s if self._in_loop else None).not_done
+        self._is_waiting |= not is_complete
+        return is_complete
+
+    def _with_entries(self, jobs: list[Any], token: int) -> Iterator[tuple[Any, bytes, KeyValue | None]]:
+        """Yield each job whose record has been read, with its key and entry. All reads are in flight at once."""
+        keys, earlier = [self._key(job) for job in jobs], self._reads
+        reads = {key: earlier.get((token, key)) or self._records.read(key) for key in keys}
+        self._await(reads.values())
+        self._reads = {(token, key): read for key, read in reads.items() if not read.done()}
+        left = {key for _, key in self._reads.copy()}
+        return ((job, key, reads[key].result()) for job, key in zip(jobs, keys, strict=True) if key not in left)
+
+    def _due_in_store(self, now: datetime) -> list[Any]:
+        with self.rounds.calling():
+            return [*self.store.get_due_jobs(now)]
+
     def _find_due(self, now: datetime, token: int) -> list[DueJob]:
-        jobs, found = self.store.get_due_jobs(now), []
-        keys = [self._key(job) for job in jobs]
-        for job, key, entry in zip(jobs, keys, self._records.read(keys), strict=True):
+        found = []
+        for job, key, entry in self._with_entries(self._due_in_store(now), token):
             last, due = self._last_run(job, entry), job._get_run_times(now)
             if times := [each for each in due if last is None or each.astimezone(UTC) > last.at]:
-                record = LastRun(
-                    times[-1].astimezone(UTC), self._records.trigger(job), token, self._alias, arguments_checksum(job)
-                )
+                trigger = self._records.trigger(job, is_local=isinstance(self, LocalStore))
+                record = LastRun(times[-1].astimezone(UTC), trigger, token, self._alias, arguments_checksum(job))
                 found.append(DueJob(job, times[-1:] if job.coalesce else times, key, entry, record))
             elif due:
                 _log.info('the run of "%s" at %s is skipped, since it is stored as done', job, due[-1])
@@ -92,9 +132,8 @@ class GuardedStore(ABC):
         try:
             yield
         except Exception as error:  # noqa: BLE001 - each store has errors of its own
-            if not (self._has_failed or self._had_failed):
+            if self.rounds.fail(error):
                 _log.warning("scheduler cannot process the job store %s, and retries: %r", self._alias, error)
-            self._has_failed = True
 
     @abstractmethod
     def _key(self, job: Any) -> bytes:
@@ -116,9 +155,12 @@ class LocalStore(GuardedStore):
         super().__init__(*arguments)
         self._unanswered: dict[str, tuple[LastRun, LastRun | None]] = {}
         """The claims without an answer, whose runs have not started, each with the record before it."""
+        self.claims: dict[str, tuple[DueJob, Future[int | None]]] = {}
+        """The claims in flight, by job. One that is dropped is made again, as after an error."""
 
     def catch_up(self, entries: dict[bytes, KeyValue], started_at: datetime, *, was_standby: bool) -> None:
         """At a handover, let each job continue after its last run. A first start schedules as APScheduler does."""
+        self.claims.clear()
         for job, key in [(job, self._key(job)) for job in self.store.get_all_jobs()]:
             if (last := self._last_run(job, entries.get(key))) is None or job.next_run_time is None:
                 continue
@@ -134,11 +176,26 @@ class LocalStore(GuardedStore):
             job.job.next_run_time = job.next_run_time
             job = job.job
         self.store.update_job(job)
+        self.claims.pop(job.id, None)
 
     def remove_job(self, job_id: str) -> None:
         """Remove a job."""
         self.store.remove_job(job_id)
         self._records.forget(job_id)
+        self.claims.pop(job_id, None)
+
+    def remove_all_jobs(self) -> None:
+        """Remove all jobs."""
+        for job in [*self.store.get_all_jobs()]:
+            self.remove_job(job.id)
+
+    def shutdown(self) -> None:
+        """End the store, which drops its jobs."""
+        self.remove_all_jobs()
+        self.store.shutdown()
+
+    def _due_in_store(self, now: datetime) -> list[Any]:
+        return [job for job in super()._due_in_store(now) if job.id not in self.claims]
 
     def _key(self, job: Any) -> bytes:
         return self._records.key(self._records.name(job))
@@ -148,11 +205,13 @@ class LocalStore(GuardedStore):
         return before if (last := last_run(entry, self._alias)) == claim else last
 
     def _admit(self, jobs: list[DueJob], began: float) -> Iterator[DueJob]:
-        if self._token() is None:
-            return
-        for due, claim in [(due, self._records.write(due.key, due.entry, due.job, due.record)) for due in jobs]:
+        for due in [] if self._token() is None else jobs:
+            self.claims[due.id] = due, self._records.write(due.key, due.entry, due.job, due.record)
             self._unanswered[due.id] = due.record, self._last_run(due.job, due.entry)
+        self._await(claim for _, claim in self.claims.values())
+        for due, claim in [each for each in self.claims.values() if each[1].done()]:
             with self._logging_errors():
+                self.claims.pop(due.id, None)
                 if claim.result():
                     del self._unanswered[due.id]
                     # No other process starts this run. But a pause that has cost the lock is no excuse.
@@ -209,7 +268,13 @@ class SharedStore(GuardedStore):
     def _find_due(self, now: datetime, token: int) -> list[DueJob]:
         with self._queue_lock:
             self._unrecorded = {each.id: each.record for each in self._queued.values()}
-            writes, self._writes = self._writes, []
+            writes = self._writes.copy()
+        if writes:
+            self._reads = {}  # They may be older than a write.
+        if not self._await(writes):
+            return []
+        with self._queue_lock:
+            del self._writes[: len(writes)]
         for each in writes:
             each.result()
         return super()._find_due(now, token)
@@ -241,7 +306,7 @@ class SharedStore(GuardedStore):
         if not isinstance(job, DueJob):
             self.store.update_job(job)
             return
-        with self._logging_errors():
+        with self._logging_errors(), self.rounds.calling():
             if (current := self._still_due()) is not None:
                 current.next_run_time = job.next_run_time
                 self.store.update_job(current)
@@ -251,7 +316,7 @@ class SharedStore(GuardedStore):
         if self._submitted is None or self._submitted.id != job_id:
             self.store.remove_job(job_id)
             return
-        with self._logging_errors():
+        with self._logging_errors(), self.rounds.calling():
             if self._still_due() is not None:
                 self.store.remove_job(job_id)
 
@@ -280,7 +345,7 @@ class SharedStore(GuardedStore):
             and last.arguments not in (None, arguments_checksum(job))
         ):
             return None
-        return last if last is not None and last.trigger == self._records.trigger(job) else None
+        return last if last is not None and last.trigger == self._records.trigger(job, is_local=False) else None
 
     def _admit(self, jobs: list[DueJob], began: float) -> Iterator[DueJob]:
         for due in jobs:
@@ -297,8 +362,8 @@ class SharedStore(GuardedStore):
                     self._begin(due)
 
 
-def _next_poll() -> datetime:
-    return datetime.now(UTC) + timedelta(seconds=POLL_S)
+def _next_poll(after_s: float = POLL_S) -> datetime:
+    return datetime.now(UTC) + timedelta(seconds=after_s)
 
 
 def _next_run_s(job: Any) -> float:

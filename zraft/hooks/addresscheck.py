@@ -4,6 +4,7 @@ from collections.abc import Iterator
 
 from zraft.config import Config
 from zraft.config.addresshooks import EVENTS, call_of
+from zraft.config.schema import scripts_of
 from zraft.errors import ConfigError
 from zraft.hooks.scriptenv import ScriptEnvironment
 
@@ -22,7 +23,7 @@ def address_warnings(config: Config) -> Iterator[str]:
             parse_all(call.addresses)
         except ConfigError as error:
             yield f"hooks.{event}: {error}"
-        path = ScriptEnvironment.of(config.hooks.scripts()[event], config.path).path_env["PATH"]
+        path = ScriptEnvironment.of(scripts_of(config.hooks)[event], config.path).path_env["PATH"]
         if call.command and "/" not in call.command[0] and not which(call.command[0], path=path):
             yield f"hooks.{event}: {call.command[0]}: no such program is on the PATH; correct the name, or install it"
     if len({frozenset(call.ips) for call in calls.values()}) > 1:

@@ -22,7 +22,7 @@ import msgspec
 
 from zraft.config import Config, HookProgram
 from zraft.config.endpoints import host_of
-from zraft.config.schema import HOOK_EVENTS, RETRIED_EVENTS, HookCheck
+from zraft.config.schema import HOOK_EVENTS, RETRIED_EVENTS, HookCheck, scripts_of
 from zraft.errors import ConfigError
 from zraft.floatingip.commandline import Call
 from zraft.hooks import bundled
@@ -362,7 +362,7 @@ def check_hooks(config: Config) -> tuple[list[str], list[str]]:
     errors: list[str] = []
     warnings: list[str] = []
     scripts: list[_Script] = []
-    for event, program in config.hooks.scripts().items():
+    for event, program in scripts_of(config.hooks).items():
         path, *arguments = _own_program(program, config.path)
         script = _Script(path, *_origin(config, f"hooks.{event}"), arguments=tuple(arguments))
         scripts.append(_check_environment(program, config.path, script, errors, warnings))

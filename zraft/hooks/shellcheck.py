@@ -11,6 +11,7 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 
 from zraft.config import Config, HookCheck, HookProgram
+from zraft.config.schema import scripts_of
 from zraft.config.upoptions import SHELL, command_line
 from zraft.hooks.permissions import Flaw, describe, flaws_of
 from zraft.hooks.programs import start_error
@@ -40,7 +41,7 @@ def check_commands(config: Config, flags: Mapping[str, str] = {}) -> tuple[list[
     """
     errors: list[str] = []
     warnings: list[str] = []
-    for event, script in config.hooks.scripts().items():
+    for event, script in scripts_of(config.hooks).items():
         if (line := command_line(script)) is not None:
             found = _Walk(script, config)
             found.follow(line)

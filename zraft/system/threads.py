@@ -50,9 +50,19 @@ def lives_in_threads() -> bool:
 
 
 def is_from_signal_handler(error: BaseException) -> bool:
-    """Return whether a signal handler has raised an exception. A handler gets the interrupted frame as an argument."""
+    """Return whether a signal handler has raised an exception."""
+    return _has_signal_handler([frame for frame, _ in traceback.walk_tb(error.__traceback__)])
+
+
+def is_in_signal_handler() -> bool:
+    """Return whether a signal handler has called this function."""
+    return _has_signal_handler([frame for frame, _ in traceback.walk_stack(inspect.currentframe())][::-1])
+
+
+def _has_signal_handler(frames: list[FrameType]) -> bool:
+    """Look at frames, the outermost first. A handler gets the interrupted frame as an argument."""
     handlers = [getattr(signal.getsignal(each), "__code__", None) for each in signal.valid_signals()]
-    for (caller, _), (called, _) in pairwise(traceback.walk_tb(error.__traceback__)):
+    for caller, called in pairwise(frames):
         names, rest, _, values = inspect.getargvalues(called)
         more = values.get(rest or "")
         if called.f_code in handlers or any(

@@ -20,7 +20,7 @@ async def poll_forever() -> None:
 @asynccontextmanager
 async def lifespan(app: FastAPI) -> AsyncIterator[None]:
     """Compete for the task while the app serves."""
-    async with zraft.AsyncClient() as client, client.singleton("poller", poll_forever):
+    async with zraft.AsyncClient() as client, client.singleton("poller", run=poll_forever):
         yield
 
 

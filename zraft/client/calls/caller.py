@@ -54,6 +54,8 @@ class Caller:
     """The connection of a client, with its leases and its watches; the parameters are those of `Connection`."""
 
     _is_open = False
+    has_left_block = False
+    """Whether the client closes at the end of its ``with`` block."""
 
     def __init__(
         self,

@@ -17,8 +17,8 @@ from zraft.client.locks import Lock
 from zraft.client.patterns import blocks
 from zraft.client.patterns.locktimes import LockTimes
 from zraft.client.patterns.once import Once, is_failure
-from zraft.client.patterns.otherwork import waiting_for_close
-from zraft.client.patterns.runs import Callback, Callbacks, Run
+from zraft.client.patterns.otherwork import leaving
+from zraft.client.patterns.runs import Callback, Callbacks, Run, log
 from zraft.client.patterns.semaphore import Semaphore, Slot
 from zraft.client.patterns.singleton import Singleton
 from zraft.errors import ZraftError
@@ -44,9 +44,8 @@ async def close_in_thread(close: Callable[[], None]) -> None:
     target, outcome = _with_outcome(close)
     thread = own_thread("zraft-close", target)
     thread.daemon = False
-    with waiting_for_close():
-        thread.start()
-        await asyncio.shield(outcome)
+    thread.start()
+    await asyncio.shield(outcome)
 
 
 class _TaskRun(Run):
@@ -111,10 +110,21 @@ class _TaskRun(Run):
         run, has_returned = self._callbacks.run, False
         try:
             work = run if inspect.iscoroutinefunction(run) else self._run_in_thread
-            has_returned = await self._call("its task", self._callbacks.on_start if run is None else work)
+            has_returned = await self._call("its task", self._start if run is None else work)
         finally:
             if not self._is_stopping and (run is not None or not has_returned):
                 self._needs_stop = self._quit(has_returned=has_returned, blocks=self._blocking is not None)
+
+    async def _start(self) -> None:
+        on_start = self._callbacks.on_start
+        if on_start is not None and inspect.isawaitable(result := on_start()):
+            await result
+            if self._callbacks.on_stop is None and not self._is_stopping:
+                log.warning(
+                    "singleton %s: on_start has returned, and this process keeps the lock; "
+                    "pass the task as run=, so that its end releases the lock",
+                    self._name,
+                )
 
     async def _run_in_thread(self) -> None:
         assert self._callbacks.run is not None, "only `run` gets a thread"
@@ -194,7 +204,9 @@ class AsyncSingleton:
     def _begin(self, loop: asyncio.AbstractEventLoop) -> None:
         if self.loop is None or self._is_closed:
             self.loop, self._is_closed = loop, False
-            self._part = self._make().start()
+            obstacle, self._part = self._part._obstacle, self._make()
+            self._part._obstacle = obstacle
+            self._part.start()
 
     def _new_run(self, name: str, wake: Callable[[], None]) -> Run:
         self._run = _TaskRun(self, self._callbacks, name, wake)
@@ -241,7 +253,8 @@ class AsyncSingleton:
     async def __aexit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
-        await self.close()
+        with leaving():
+            await self.close()
         if error is None and self.error is not None:
             raise self.error
 

@@ -50,6 +50,8 @@ class Facts(NamedTuple):
     """When the work must be told to stop, unless the lease is renewed."""
     has_quit: bool = False
     """Whether the work has failed, or `run` has returned by itself."""
+    gives_way: bool = False
+    """Whether the work has quit for an obstacle outside the program. No backoff delays its return then."""
     has_callbacks: bool = False
     """Whether a callback runs, or is still to come."""
     may_have_work: bool = False
@@ -106,7 +108,7 @@ class Lifecycle:
         return self.state, self.due_ms
 
     def _end_holding(self, facts: Facts) -> tuple[State, float]:
-        if facts.now_ms - self._started_ms >= DELAY_MAX_MS:
+        if facts.gives_way or facts.now_ms - self._started_ms >= DELAY_MAX_MS:
             self._delay_ms = 0
         return State.RELEASED, facts.now_ms + (self._longer_delay() if facts.has_quit else 0)
 

@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING
 
 from zraft.system.family import may_have_children
 from zraft.system.ownthreads import program_threads
+from zraft.system.threads import is_in_signal_handler
 
 if TYPE_CHECKING:
     from asyncio import AbstractEventLoop
@@ -20,12 +21,18 @@ if TYPE_CHECKING:
 _HIDDEN_SCHEDULERS = ("gevent", "eventlet", "trio")
 """Packages whose units of work neither `threading` nor `asyncio` lists."""
 _closers: list[tuple[threading.Thread, "AbstractEventLoop | None", object]] = []
-"""The thread, event loop and task of each caller that waits for a singleton to close."""
+"""The thread, event loop and task of each caller that is `leaving`."""
 
 
 @contextmanager
-def waiting_for_close() -> Iterator[None]:
-    """State that the calling thread or task only waits during this block."""
+def leaving() -> Iterator[None]:
+    """State that the calling thread or task has left the ``with`` block of its work, or the program.
+
+    Any other caller of ``close`` may be in the middle of a step, and so is the code that a signal has interrupted.
+    """
+    if is_in_signal_handler():
+        yield
+        return
     loop = task = None
     if (asyncio := sys.modules.get("asyncio")) is not None:
         with suppress(RuntimeError):  # No loop runs in this thread.

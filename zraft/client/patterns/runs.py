@@ -44,6 +44,8 @@ class Run(ABC):
         self._callbacks, self._name, self._wake = callbacks, name, wake
         self.has_quit = False
         """Whether the work has failed, or `run` has returned by itself."""
+        self.gives_way = False
+        """Whether the work has quit, since an obstacle keeps it from working."""
         self.has_ended = False
         """Whether the last callback has returned."""
         self.workers: list[object] = []
@@ -69,6 +71,11 @@ class Run(ABC):
     def is_current(self) -> bool:
         """Return whether the calling thread or task is known to do this work."""
         return _CURRENT.get() is self or threading.current_thread() in self._spawned
+
+    def give_way(self, obstacle: str) -> None:
+        """Quit, so that a standby gets the lock."""
+        log.error("singleton %s gives up its lock, and queues again: %s", self._name, obstacle)
+        self.has_quit = self.gives_way = True
 
     def _make_current(self) -> None:
         _CURRENT.set(self)

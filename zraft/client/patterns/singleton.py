@@ -7,7 +7,7 @@ unless nothing can be at work any more.
 
 import threading
 from collections.abc import Callable
-from contextlib import closing
+from contextlib import closing, nullcontext
 from math import inf
 from types import TracebackType
 from typing import Self
@@ -20,7 +20,7 @@ from zraft.client.patterns import deadlocks, exits
 from zraft.client.patterns.handover import LateHandover
 from zraft.client.patterns.lifecycle import Facts, Lifecycle, State
 from zraft.client.patterns.locktimes import LockTimes
-from zraft.client.patterns.otherwork import OtherWork, waiting_for_close
+from zraft.client.patterns.otherwork import OtherWork, leaving
 from zraft.client.patterns.runs import Run, log
 from zraft.client.patterns.servers import warn_of_reloader
 from zraft.client.patterns.standby import StandbyLock, StandbyWaiter
@@ -48,11 +48,15 @@ running: set["Singleton"] = set()
 def _close_all(caller: Caller | None = None) -> None:
     """Close the singletons of a client, or all. They stop together."""
     jobs = [each for each in running.copy() if caller in (None, each._caller)]
-    with waiting_for_close():
-        for each in jobs:
-            each.begin_closing()
-        for each in jobs:
-            each.close()
+    for each in jobs:
+        each.begin_closing()
+    for each in jobs:
+        each.close()
+
+
+def _close_at_exit() -> None:
+    with leaving():
+        _close_all()
 
 
 class Singleton:
@@ -96,6 +100,8 @@ class Singleton:
         self._other_work: OtherWork | None = None
         """Set from the start of a run until the release of its lock."""
         self._run: Run | None = None
+        self._obstacle: Callable[[int], str] = lambda _: ""
+        """Gets the token, and returns why the running work cannot do its job; set by `zraft.contrib`."""
         self._thread = own_thread(f"zraft-singleton-lock {self._name}", self._main)
 
     def start(self) -> Self:
@@ -103,7 +109,7 @@ class Singleton:
         self._caller.connection.check_open()
         self._caller.closing_first.append(self._close_with_client)
         running.add(self)
-        exits.call_at_end(_close_all)
+        exits.call_at_end(_close_at_exit)
         self._thread.start()
         return self
 
@@ -139,17 +145,15 @@ class Singleton:
         if self._process != this_process():
             return
         is_inside = threading.current_thread() is self._thread or (self._run is not None and self._run.is_caller)
-        if is_inside or not self._thread.is_alive():
-            self.begin_closing()
-            return
-        with waiting_for_close():
-            self.begin_closing()
+        self.begin_closing()
+        if self._thread.is_alive() and not is_inside:
             wait_hearing_signals(self._closed.wait, None)
             if not self._awaits_callbacks():  # An overdue callback has ended since an earlier call.
                 wait_hearing_signals(self._ended.wait, None)
 
     def _close_with_client(self) -> None:
-        _close_all(self._caller)
+        with leaving() if self._caller.has_left_block else nullcontext():
+            _close_all(self._caller)
 
     def begin_closing(self) -> None:
         """Start stopping the work and releasing the lock, without waiting for either."""
@@ -163,7 +167,8 @@ class Singleton:
     def __exit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
-        self.close()
+        with leaving():
+            self.close()
         if error is None and self.error is not None:
             raise self.error
 
@@ -196,11 +201,14 @@ class Singleton:
         if exits.has_program_ended() or not self._caller.is_open:
             self._closing.set()
         waiter, run = self._holder, self._run
+        if run is not None and self._active and not run.has_quit and (obstacle := self._obstacle(self.token)):
+            run.give_way(obstacle)
         has_callbacks = run is not None and not run.has_ended
         return Facts(
             has_callbacks=has_callbacks,
             may_have_work=self._life.state is State.STOPPING and not has_callbacks and self._may_have_work(),
             has_quit=run is not None and run.has_quit,
+            gives_way=run is not None and run.gives_way,
             has_lock=waiter is not None and not waiter.lease.lost.is_set(),
             may_run_until_ms=-inf if waiter is None else self._stops_ms(waiter.lease),
             is_refused=self._error is not None and not self._is_in_outage,

@@ -1,0 +1,62 @@
+"""When a scheduler that holds its singleton counts as unable to work, and gives way to a standby."""
+
+import time
+from collections.abc import Iterator
+from contextlib import contextmanager
+from math import inf
+
+from zraft.errors import OutcomeUnknown, Unavailable
+
+FAILING_S = 5.0
+"""How long all rounds may fail."""
+HANGING_S = 15.0
+"""How long one call may take. That is longer, since a large job store is slow for each process."""
+
+
+class Rounds:
+    """The outcomes of a scheduler's rounds with one job store or broker. The singleton's thread asks for `obstacle`."""
+
+    def __init__(self, subject: str) -> None:
+        self.has_failed = self._had_failed = False
+        """Whether this round has had an error, and the previous one."""
+        self._subject, self._token, self._cause = subject, 0, ""
+        self._began = self._gives_way_at = self._hangs_at = inf
+
+    def begin(self, token: int) -> None:
+        """Start a round of the holder with this fencing token."""
+        if not self.has_failed or token != self._token:
+            self._gives_way_at = inf
+        self._had_failed, self.has_failed, self._token, self._began = self.has_failed, False, token, time.monotonic()
+
+    def fail(self, error: Exception, *, at_once: bool = False) -> bool:
+        """Note an error; return whether it is the first of a series.
+
+        An outage of the cluster does not count: the lease decides on that.
+        """
+        is_first, self.has_failed = not (self.has_failed or self._had_failed), True
+        if not isinstance(error, Unavailable | OutcomeUnknown):
+            self._cause = f"{self._subject} fails: {str(error) or repr(error)}"
+            self._gives_way_at = min(self._gives_way_at, self._began + FAILING_S)
+            if at_once or time.monotonic() >= self._gives_way_at:
+                self._gives_way_at = -inf
+        return is_first
+
+    @contextmanager
+    def calling(self) -> Iterator[None]:
+        """Watch a call that may have no timeout."""
+        self._hangs_at = time.monotonic() + HANGING_S
+        try:
+            yield
+        finally:
+            self._hangs_at = inf
+
+    @property
+    def hangs(self) -> bool:
+        """Whether a call has taken too long, and has not returned."""
+        return time.monotonic() >= self._hangs_at
+
+    def obstacle(self, token: int) -> str:
+        """Return why the holder with this token must give way; empty if it can work."""
+        if self.hangs:
+            return f"{self._subject} has not answered for {HANGING_S:g} s"
+        return self._cause if token == self._token and self._gives_way_at == -inf else ""
