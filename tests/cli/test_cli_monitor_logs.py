@@ -3,6 +3,7 @@
 import re
 import threading
 from contextlib import closing
+from types import SimpleNamespace
 
 import msgspec
 import pytest
@@ -96,6 +97,19 @@ def test_view_fits_any_terminal_and_keeps_text_as_text(size):
 )
 def test_each_fault_is_offered_with_its_end(state, groups, verbs):
     assert [each.verb for each in offers(row("a", state), groups, 3)] == verbs.split()
+
+
+def test_single_cut_link_can_be_healed():
+    """It is left if a node was paused while the others were reconnected."""
+    node = row("a")._replace(status=SimpleNamespace(cut_off_from=["b"]))
+    assert offers(node, [], 3)[-1].verb == "reconnect"
+
+
+def test_help_returns_to_the_view_before():
+    app = MonitorApp(Player([]), Screen(), ["a"], refresh_ms=250, colour=False)
+    for key in "e??":
+        app.press(key)
+    assert "INDEX" in "".join(app.lines(80, 24))
 
 
 def test_pre_candidate_is_shown_as_a_candidate():

@@ -195,6 +195,19 @@ def test_clean_stop_under_systemd_is_a_restart_if_a_start_follows_soon(planned, 
     assert lines(stop, event(1_000 + after_ms, "n1", "started")) == told
 
 
+def test_stop_by_command_stays_an_outage_after_the_start() -> None:
+    stop = [
+        event(1_000, "n1", "stopping", reason="SIGTERM", planned=True),
+        event(1_100, "n1", "process", what="stopped", reason="stopped by command"),
+    ]
+    assert lines(*stop, event(26_000, "n1", "started")) == ["n1 stopped by command", "n1 started"]
+
+
+def test_start_of_the_last_node_with_a_cut_link_heals_the_network() -> None:
+    cut = event(1_000, "n1", "fault", lost_to=["n2"])
+    assert f"{CLUSTER} network whole again" in lines(cut, event(9_000, "n1", "started"))
+
+
 def test_node_that_fails_after_a_restart_is_an_alarm() -> None:
     failed = event(1_500, "n1", "process", what="failed", reason="exit code 2")
     found = happenings([*restart(1_000, "n1")[:3], failed])

@@ -30,7 +30,7 @@ TOGETHER_MS = 5_000
 QUICK_MS = 1_000
 """A script that ends within this time gets no line for its start."""
 RESTART_MS = 60_000
-"""A node that starts within this time after a clean stop was restarted."""
+"""A node that starts within this time after a clean stop was restarted, unless it was told to stop."""
 FAILURES_MIN = 3
 """So many failures of the leader script in a row are folded."""
 
@@ -167,7 +167,7 @@ def _of_links(events: Iterable[Event]) -> Iterator[Happening]:
         if event.kind == "membership" and not event.data.get("outgoing"):
             members = {*event.data.get("voters", ()), *event.data.get("learners", ())}
             lost = {node: others & members for node, others in lost.items() if node in members}
-        if event.kind != "fault":
+        if event.kind != "fault" and not (event.kind == "started" and lost.get(event.node)):  # A start heals.
             continue
         # A link that is cut in one direction is as useless as one that is cut in both.
         lost[event.node] = frozenset(event.data.get("lost_to", ())) | frozenset(event.data.get("deaf_to", ()))
@@ -244,7 +244,8 @@ def _split_restarts(events: Sequence[Event], *, looks_ahead: bool) -> tuple[list
         stop = stops.get(event.node)
         if event.kind == "started" and stop:
             del stops[event.node]
-            if event.wall_ms - stop[0].wall_ms < RESTART_MS:
+            is_stop_order = any(each.data.get("what") == "stopped" for each in stop)
+            if event.wall_ms - stop[0].wall_ms < (TOGETHER_MS if is_stop_order else RESTART_MS):
                 restarts.append([*stop, event])
         elif event.kind == "process" and event.data.get("what") == "started":
             continue

@@ -63,7 +63,7 @@ class MonitorApp:
             self._nodes, only=only, counts_silence=counts_silence
         )
         self._model = self._new_model()
-        self._look = Look()
+        self._look, self._before_help = Look(), ""
         self._arrivals: deque[Arrival] = deque(maxlen=ARRIVALS_MAX)
         self._frozen_at: int | None = None
         """How many of `_arrivals` the frozen screen shows; None if it is not frozen."""
@@ -112,7 +112,8 @@ class MonitorApp:
         if key == "q":
             self._quits = True
         elif key in _VIEWS:
-            view = "" if look.view == _VIEWS[key] else _VIEWS[key]
+            view = (self._before_help if key == "?" else "") if look.view == _VIEWS[key] else _VIEWS[key]
+            self._before_help = look.view
             self._look = look._replace(view=view, back=0)
             if view == "raw":
                 self._feed.show_entries()

@@ -57,9 +57,10 @@ async function post(verb, body) {
       method: 'POST', headers: {'Content-Type': 'application/json'}, body: JSON.stringify(body),
     });
     const text = await answer.text();
-    return {isDone: answer.ok, text: answer.ok ? text : `Not done: ${reasonOf(text)}`};
+    const reason = answer.ok ? '' : reasonOf(text);
+    return {isDone: answer.ok, reason, text: answer.ok ? text : `Not done: ${reason}`};
   } catch (error) {
-    return {isDone: false, text: `The gateway does not answer: ${error.message}`};
+    return {isDone: false, reason: 'the gateway does not answer', text: `The gateway does not answer: ${error.message}`};
   }
 }
 
@@ -78,8 +79,8 @@ async function setWriting(isWanted) {
   byId('write').checked = isWanted;
   say('written', '');
   while (own && writer === own) {
-    const {isDone, text} = await post('write', {});
-    if (writer === own) say('written', isDone ? `${text} was acknowledged` : text);
+    const {isDone, text, reason} = await post('write', {});
+    if (writer === own) say('written', isDone ? `${text} was acknowledged` : `Not acknowledged: ${reason.split(/[;(]/)[0]}`);
     await new Promise((resolve) => setTimeout(resolve, WRITE_EVERY_MS));
   }
 }

@@ -38,6 +38,7 @@ function draw() {
   byId('logs').replaceChildren(make('tr', {}, make('th', {}, 'index'), ...head), ...grid.rows.map(drawRow));
   const box = chosen && grid.rows.find((row) => row.name === chosen.name)?.boxes[grid.columns.indexOf(chosen.index)];
   if (box) say('entry', `${chosen.name}: ${box.line}`); // An entry that has left the view stays described.
+  else if (chosen?.index > grid.columns.at(-1)) say('entry', ''); // It was one of another cluster.
 }
 
 function drawRow({name, is_up: isUp, note, boxes}) {
