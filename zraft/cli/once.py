@@ -13,6 +13,7 @@ from zraft.client.client import Client
 from zraft.client.lockholders import ONCE
 from zraft.client.transactions import milliseconds
 from zraft.errors import ConfigError, LockLost
+from zraft.machines.kv.commands import printable
 
 app = typer.Typer(add_completion=False)
 
@@ -60,7 +61,10 @@ def once(
             if (nonblock and not has_acquired and _is_running(guard.client, name)) or work.is_done():
                 return
             if not has_acquired:
-                say_not_free(held)
+                if nonblock:
+                    say(f"not run: key {printable(held.behind)} comes first, and no host runs CMD; see zraft locks")
+                else:
+                    say_not_free(held)
                 raise typer.Exit(LOST)
             if code := guard.run(held, "wait"):
                 raise typer.Exit(code)

@@ -29,7 +29,7 @@ def variables(text: str, file: str) -> dict[str, str]:
     values, mistakes, line = {}, [], 1
     for statement in _STATEMENT.finditer(text + "\n"):
         if statement["mistake"]:
-            advice = _COMMENT_ADVICE if re.search(r"^[^=]*=\s+#", statement["mistake"]) else _ADVICE
+            advice = _COMMENT_ADVICE if re.match(r"[^=]*=\s+#", statement["mistake"]) else _ADVICE
             mistakes.append(f"{file}:{line}: {advice}")
         elif statement["key"]:
             values[statement["key"]] = _value(statement)

@@ -77,7 +77,7 @@ class Scheduler(beat.Scheduler):  # type: ignore[misc]
         """The fencing token under which the run times were read."""
         self._revisions: dict[str, int | None] = {}
         self._lock_name = key_for(self._client, "", self._name, spare_bytes=_SUFFIX_BYTES).decode()
-        self._standby_ticks = self._mismatches = 0
+        self._standby_ticks = self._mismatches = self._announced = 0
         self._rounds = Rounds("beat")
         self._job = self._client.singleton(self._lock_name, self._started.set, self._started.clear, fast_handover=True)
         self._job._obstacle = self._rounds.obstacle
@@ -118,6 +118,9 @@ class Scheduler(beat.Scheduler):  # type: ignore[misc]
         if not self._job.is_active or self._rounds.obstacle(token := self._job.token):
             return LOOK_S
         self._rounds.begin(token)
+        if self._announced != token:
+            self._announced = token
+            _log.info("beat: active as %s", self._name)
         try:
             if self._loaded_for != token or self.schedule.keys() != self._revisions.keys():
                 self._load()
@@ -218,7 +221,6 @@ class Scheduler(beat.Scheduler):  # type: ignore[misc]
         for removed in stored.values():
             self._client.kv.compare_and_set(removed.key, removed.mod_revision, None)
         self.populate_heap()
-        _log.info("beat: active as %s", self._name)
 
     def _store(self, entry: Any) -> None:
         value = msgspec.json.encode(_LastRun(entry.last_run_at, entry.total_run_count))

@@ -22,7 +22,7 @@ from apscheduler.util import datetime_repr
 
 from zraft.contrib.duejobs import DueJob
 from zraft.contrib.jobruns import ADDRESS, RANDOM_ID, LastRun, Records, arguments_checksum, last_run, run_after
-from zraft.contrib.rounds import Rounds
+from zraft.contrib.rounds import Rounds, cause
 from zraft.machines.kv.commands import KeyValue
 
 POLL_S = 0.5
@@ -75,8 +75,9 @@ class GuardedStore(ABC):
     def get_due_jobs(self, now: datetime) -> Iterator[Any]:
         """Yield the jobs to run. The scheduler submits each, and updates or removes it, before it takes the next."""
         token = self._token()
+        # What an earlier holding has waited for excuses no misfire.
+        self._was_waiting, self._is_waiting = self._is_waiting and token in (None, self.rounds.token), False
         self.rounds.begin(token or 0)
-        self._was_waiting, self._is_waiting = self._is_waiting, False
         self._began = self._began if self._was_waiting else now.timestamp()
         with self._logging_errors():
             yield from self._admit([] if token is None else self._find_due(now, token), self._began)
@@ -133,7 +134,7 @@ class GuardedStore(ABC):
             yield
         except Exception as error:  # noqa: BLE001 - each store has errors of its own
             if self.rounds.fail(error):
-                _log.warning("scheduler cannot process the job store %s, and retries: %r", self._alias, error)
+                _log.warning("scheduler cannot process the job store %s, and retries: %s", self._alias, cause(error))
 
     @abstractmethod
     def _key(self, job: Any) -> bytes:

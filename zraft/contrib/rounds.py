@@ -13,20 +13,25 @@ HANGING_S = 15.0
 """How long one call may take. That is longer, since a large job store is slow for each process."""
 
 
+def cause(error: Exception) -> str:
+    """Describe an error. The `repr` of some, such as those of Redis, lacks the text."""
+    return f"{type(error).__name__}: {error}"
+
+
 class Rounds:
     """The outcomes of a scheduler's rounds with one job store or broker. The singleton's thread asks for `obstacle`."""
 
     def __init__(self, subject: str) -> None:
         self.has_failed = self._had_failed = False
         """Whether this round has had an error, and the previous one."""
-        self._subject, self._token, self._cause = subject, 0, ""
+        self._subject, self.token, self._cause = subject, 0, ""
         self._began = self._gives_way_at = self._hangs_at = inf
 
     def begin(self, token: int) -> None:
         """Start a round of the holder with this fencing token."""
-        if not self.has_failed or token != self._token:
+        if not self.has_failed or token != self.token:
             self._gives_way_at = inf
-        self._had_failed, self.has_failed, self._token, self._began = self.has_failed, False, token, time.monotonic()
+        self._had_failed, self.has_failed, self.token, self._began = self.has_failed, False, token, time.monotonic()
 
     def fail(self, error: Exception, *, at_once: bool = False) -> bool:
         """Note an error; return whether it is the first of a series.
@@ -35,7 +40,7 @@ class Rounds:
         """
         is_first, self.has_failed = not (self.has_failed or self._had_failed), True
         if not isinstance(error, Unavailable | OutcomeUnknown):
-            self._cause = f"{self._subject} fails: {str(error) or repr(error)}"
+            self._cause = f"{self._subject} fails: {cause(error)}"
             self._gives_way_at = min(self._gives_way_at, self._began + FAILING_S)
             if at_once or time.monotonic() >= self._gives_way_at:
                 self._gives_way_at = -inf
@@ -59,4 +64,4 @@ class Rounds:
         """Return why the holder with this token must give way; empty if it can work."""
         if self.hangs:
             return f"{self._subject} has not answered for {HANGING_S:g} s"
-        return self._cause if token == self._token and self._gives_way_at == -inf else ""
+        return self._cause if token == self.token and self._gives_way_at == -inf else ""
