@@ -1,5 +1,6 @@
 """The checksums of the answers to the newest log entries that this process has applied."""
 
+import sys
 import zlib
 from collections.abc import Iterator
 
@@ -59,7 +60,7 @@ class Checksums:
     def add(self, machine: str, result: Result) -> None:
         """Append the checksum of the next entry's result; `machine` is empty if the entry has no commands."""
         self._sums += checksum_of(result, may_pickle=machine not in DESCRIBERS) if machine else _NO_ANSWERS
-        self._machines.append(machine)
+        self._machines.append(sys.intern(machine))  # Otherwise each entry keeps a copy of the name.
         if len(self._machines) == 2 * KEPT_MAX:
             del self._sums[: KEPT_MAX * SIZE], self._machines[:KEPT_MAX]
             self.first += KEPT_MAX
