@@ -7,6 +7,8 @@ from typing import Any
 
 PATIENCE_S = 45.0
 """How long a test waits for an event before it fails. It can be long, because a test waits only until the event."""
+ANSWER_S = 1.5
+"""A timeout that a test lets run out, but within which a stand-in must answer too, also on a busy host."""
 SOON_S = 20.0
 """The shorter limit for what the manual promises."""
 FINE_PAUSE_S = 0.005

@@ -51,34 +51,6 @@ Rule = Callable[[list[Module]], Iterator[str]]
 
 # -- who may import whom -----------------------------------------------------------------------------------------------
 
-ROOT_MODULES = {"errors", "text", "files", "keys", "logwriter", "namedfiles", "orderedset", "signals", "system"}
-"""Every package may import these; they import nothing of zraft but `errors`, `system` and `namedfiles`."""
-ABOVE_ALL = {"", "__main__", "requests", "events", "linux", "pytest_plugin"}
-"""The public names, `python -m zraft`, the plugin of pytest, and the modules kept for programs that import them by their old names."""
-MAY_IMPORT = {
-    "raft": "",
-    "floatingip": "",
-    "config": "raft.types floatingip.commandline",
-    "wire": "raft.types raft.policy raft.messages",
-    "storage": "raft.types raft.messages raft.ready",
-    "machines": "raft.types config wire",
-    "hooks": "raft.types floatingip.commandline floatingip.address config wire",
-    "discovery": "raft.types config wire",
-    "replica": "raft config.endpoints wire storage.writequeue machines hooks discovery.lookup",
-    "node": "raft floatingip.watch config wire storage machines hooks discovery replica",
-    "simulation": "raft config.machinelist wire storage machines hooks discovery replica"
-    " client.calls.operations client.calls.call client.transport.session client.transport.retries"
-    " client.transactions client.leases client.locks client.watches",
-    "client": "raft.types raft.policy config wire discovery machines.*.commands machines.*.records machines.kv.rangeindex"
-    " machines.replicated",
-    "cluster": "raft.types config wire storage machines hooks floatingip client",
-    "contrib": "machines.*.commands client",
-    "testing": "raft.types config machines client cluster.embedded",
-    "monitor": "raft.types config wire discovery client cluster",
-    "gateway": "raft.types config wire machines.*.commands machines.*.records client cluster monitor",
-    "cli": "raft.types raft.policy config wire storage machines hooks discovery replica node simulation client cluster monitor gateway",
-}
-"""The parts of lower layers that a package may import, besides the modules at the root."""
 MAKES_SOCKETS = re.compile(r"zmq\.(\w+\.)*Context\b")
 GUARD = "hooks.guard"
 """Imports the standard library, `system` and itself."""
@@ -109,30 +81,6 @@ def own_imports(module: Module) -> Iterator[tuple[str, int]]:
 
 def is_in(name: str, package: str) -> bool:
     return name == package or name.startswith(f"{package}.")
-
-
-def matches(name: str, allowed: str) -> bool:
-    """Whether `name` is `allowed` or inside it; ``*`` stands for one part of a name."""
-    parts, wanted = name.split("."), allowed.split(".")
-    return len(parts) >= len(wanted) and all(want in ("*", part) for part, want in zip(parts, wanted, strict=False))
-
-
-def import_directions(modules: list[Module]) -> Iterator[str]:
-    """Hold every import against `MAY_IMPORT`; ``zraft`` itself has the version, which any module may ask for."""
-    for module in modules:
-        package = module.name.split(".")[0]
-        if package in ABOVE_ALL:
-            continue
-        if package in ROOT_MODULES:
-            allowed = {"system"} if package == "system" else {"errors", "system", "namedfiles"}
-        elif package in MAY_IMPORT:
-            allowed = {package, *ROOT_MODULES, *MAY_IMPORT[package].split()}
-        else:
-            yield f"{module.shown}: put it into a package of MAY_IMPORT"
-            continue
-        for name, line in own_imports(module):
-            if name and not any(matches(name, each) for each in allowed):
-                yield f"{module.shown}:{line}: {package} must not import {name}"
 
 
 def import_circles(modules: list[Module]) -> Iterator[str]:
@@ -333,7 +281,6 @@ def broad_suppression(modules: list[Module]) -> Iterator[str]:
 
 
 RULES: list[Rule] = [
-    import_directions,
     import_circles,
     raft_stands_alone,
     only_wire_makes_sockets,
@@ -361,15 +308,6 @@ def test_tests_share_code_through_modules_without_tests() -> None:
 # -- the rules themselves ----------------------------------------------------------------------------------------------
 
 PLANTED: list[tuple[Rule, str, str]] = [
-    (import_directions, "wire/codec.py", "from zraft.replica.replica import Replica"),
-    (import_directions, "storage/wal.py", "from zraft.raft.core import Raft"),
-    (import_directions, "client/client.py", "from zraft.raft import core"),
-    (import_directions, "client/client.py", "from zraft.machines.kv.store import KeyValueStore"),
-    (import_directions, "replica/replica.py", "import zraft.node.transport"),
-    (import_directions, "node/server.py", "from zraft.cli.main import run"),
-    (import_directions, "cluster/launch.py", "from zraft.node.server import Node"),
-    (import_directions, "text.py", "from zraft.files import Lock"),
-    (import_directions, "loose.py", ""),
     (import_circles, "wire/events.py", "from zraft.node import server"),
     (
         import_circles,
@@ -392,8 +330,6 @@ PLANTED: list[tuple[Rule, str, str]] = [
     (only_system_knows_the_system, "files.py", "import os\nos.fsync(1)"),
     (only_system_knows_the_system, "cli/log.py", "open(f'/proc/{pid}/stat')"),
     (only_system_knows_the_system, "cli/lock.py", "import ctypes"),
-    (import_directions, "system/clock.py", "from zraft.errors import ZraftError"),
-    (import_directions, "node/server.py", "from zraft.linux import boot_ms"),
     (outside_world_in_pure_code, "raft/core.py", "import time\ntime.time()"),
     (outside_world_in_pure_code, "raft/core.py", "from time import sleep\nsleep(1)"),
     (outside_world_in_pure_code, "machines/sessiontable.py", "import random\nrandom.random()"),

@@ -10,6 +10,7 @@ from typing import Any
 
 import pytest
 
+from tests.awaiting import ANSWER_S
 from tests.client.fake_cluster import SERVE, SWALLOW, FakeCluster
 from tests.client.typed_commands import TypedCommands
 from tests.executables import write_script
@@ -189,8 +190,8 @@ def test_failed_pause_raises(
     shell.answer = answer
     began = time.monotonic()
     with pytest.raises(error):
-        connect(timeout_s=0.5).pause_hooks()
-    assert time.monotonic() - began < 5
+        connect(timeout_s=ANSWER_S).pause_hooks()
+    assert time.monotonic() - began < 10 * ANSWER_S
 
 
 def test_pause_without_a_cluster_is_exit_code_3(shell: Shell) -> None:

@@ -104,7 +104,7 @@ def test_rare_file(text: str, named: Format | None, values: dict[bytes, bytes]) 
         ("null", "not a JSON array or object"),
         (b"\x1f\x8b\x08\x00", "compressed with gzip"),
         ("[][]", "trailing characters"),
-        ("[" * 100_000, "give the output of"),
+        ("[" * 100_000, "give the output of|it is cut off"),  # A newer Python nests that deep.
         ('{"a": "1"}', "an object, and not an array"),
         (CONSUL.encode("latin-1"), "not valid UTF-8"),
         (KEYS_ONLY, "--keys-only"),

@@ -9,7 +9,7 @@ from typing import Any
 import msgspec
 import pytest
 
-from tests.awaiting import eventually
+from tests.awaiting import PATIENCE_S, eventually
 from tests.cli.command_process import Process
 from tests.client.publishing_node import FakeNode, status
 from zraft.client.observe.leader import Leader, Leadership, find_leader, transfer
@@ -69,7 +69,7 @@ def test_status_asks_each_node_once_without_new_members(watched: Config, start: 
 def test_find_leader_finds_node_that_joined_later(watched: Config, whole: Config, four: dict[str, FakeNode]) -> None:
     leader = Leader("n4", 5, whole.node("n4").client)
     assert find_leader(watched) == leader
-    assert transfer(watched, "n4", 2) == leader
+    assert transfer(watched, "n4", PATIENCE_S) == leader
     with pytest.raises(ConfigError, match="there is no node 'n9' in it; its nodes are n1, n2, n3, n4"):
         transfer(watched, "n9", 2)
 

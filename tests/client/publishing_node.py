@@ -49,6 +49,8 @@ class FakeNode(NodeSockets):
             result = [msgspec.to_builtins(event) for event in self._publisher.recent(request.count)]
         elif isinstance(request, requests.PastEvents):
             result = msgspec.to_builtins(requests.EventsPage([], 0, 0, False))
+        elif isinstance(request, requests.TransferRequest):
+            result = None
         elif isinstance(request, requests.Hello):
             result = {"cluster": self._config.cluster.name}
         else:

@@ -9,6 +9,7 @@ from hypothesis import settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, invariant, rule
 
+from tests.awaiting import ANSWER_S
 from tests.client.fake_cluster import MUTE, SERVE, FakeCluster
 from zraft import Client, DistDict
 from zraft.errors import InvalidRequest, OutcomeUnknown, Unavailable
@@ -66,7 +67,7 @@ def test_retried_condition_returns_its_first_result(cluster: FakeCluster, connec
 
 def test_unanswered_pop_is_unknown_outcome(cluster: FakeCluster, connect: Connect) -> None:
     cluster.start()
-    data = DistDict(connect(timeout_s=0.5))
+    data = DistDict(connect(timeout_s=ANSWER_S))
     data["k"] = "v"
     cluster.behaviour = lambda _, request, __: MUTE if isinstance(request, requests.Commands) else SERVE
     with pytest.raises(OutcomeUnknown, match="once or never"):
@@ -111,7 +112,7 @@ def test_concurrent_write_is_detected(cluster: FakeCluster, connect: Connect) ->
 
 def test_repeated_concurrent_writes_end_in_unavailable(cluster: FakeCluster, connect: Connect) -> None:
     cluster.start()
-    data = DistDict(connect(timeout_s=0.3))
+    data = DistDict(connect(timeout_s=ANSWER_S))
     data["k"] = 1
     other = forced(cluster, b"k", b"\x02")
     cluster.behaviour = lambda _, request, __: (isinstance(request, requests.Commands) and other(), SERVE)[1]

@@ -10,6 +10,7 @@ from typing import Any
 
 import pytest
 
+from tests.awaiting import ANSWER_S
 from tests.client.fake_cluster import MUTE, SERVE, SWALLOW, FakeCluster
 from zraft.client.client import Client
 from zraft.client.kv import KeyValueClient
@@ -148,7 +149,7 @@ def test_unanswered_command_is_unknown_outcome(cluster: FakeCluster, connect: Co
 @pytest.mark.usefixtures("brisk")
 def test_later_refusals_do_not_settle_an_unanswered_command(cluster: FakeCluster, connect: Connect) -> None:
     cluster.start()
-    kv = connect(timeout_s=0.5).kv
+    kv = connect(timeout_s=ANSWER_S).kv
     kv.put("a", b"1")
     cluster.behaviour = lambda _, request, __: MUTE if isinstance(request, requests.Commands) else SERVE
     future = kv.submit_put("a", b"2")

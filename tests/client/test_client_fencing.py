@@ -11,6 +11,7 @@ from typing import Any
 import msgspec
 import pytest
 
+from tests.awaiting import ANSWER_S
 from tests.client.fake_cluster import MUTE, SERVE, FakeCluster
 from tests.sandbox import clean_environment
 from zraft.cli import fence
@@ -78,7 +79,7 @@ def test_token_shown_between_read_and_write_counts(
 def test_unknown_outcome_is_resolved_by_reading(cluster: FakeCluster, connect: Callable[..., Client]) -> None:
     """The key is changed and the answer is lost. Reading the key shows the change."""
     cluster.start()
-    client = connect(timeout_s=0.6)
+    client = connect(timeout_s=ANSWER_S)
     lost = threading.Event()
 
     def lose(name: str, request: Any, batch: requests.Batch | None) -> str:

@@ -1,5 +1,6 @@
 """Finding and watching the leader while nodes start, stop, lag behind and contradict each other."""
 
+import itertools
 import time
 from collections.abc import Callable, Iterator
 
@@ -7,7 +8,7 @@ import msgspec
 import pytest
 import zmq
 
-from tests.awaiting import eventually
+from tests.awaiting import PATIENCE_S, eventually
 from zraft.client.observe import leader as asking
 from zraft.client.observe import leader as leadership
 from zraft.client.observe.leader import Leader, Leadership
@@ -222,12 +223,19 @@ def test_find_leader_without_any_node_is_unavailable(watched):
 def test_transfer_to_the_leader_tells_it_and_waits_for_no_election(watched, start):
     """The leader then ends the pause of a failed script."""
     nodes = {name: start(name) for name in ("n1", "n2", "n3")}
-    assert asking.transfer(watched, "n1", 1.0).node == "n1"
+    assert asking.transfer(watched, "n1", PATIENCE_S).node == "n1"
     assert any(type(request).__name__ == "TransferRequest" for request in nodes["n1"].asked)
 
 
-def test_transfer_that_does_not_happen_raises(watched, start):
+def test_transfer_that_does_not_happen_raises(watched, start, monkeypatch):
+    """The time is up once the leader has the request, however busy the host is."""
     nodes = {name: start(name) for name in ("n1", "n2", "n3")}
     lead(watched, nodes, "n1", 3)
+    ticks = itertools.count(step=PATIENCE_S)
+
+    def clock():
+        return next(ticks) if any(type(each).__name__ == "TransferRequest" for each in nodes["n1"].asked) else 0
+
+    monkeypatch.setattr(asking, "monotonic", clock)
     with pytest.raises(ZraftError, match="n1 did not transfer leadership to n2 in time"):
-        asking.transfer(watched, "n2", 0.2)
+        asking.transfer(watched, "n2", PATIENCE_S)

@@ -6,6 +6,7 @@ from typing import Any
 import msgspec
 import pytest
 
+from tests.awaiting import ANSWER_S
 from tests.client.fake_cluster import SERVE, SWALLOW, FakeCluster, FakeNode
 from zraft.client.client import Client
 from zraft.client.transport import eventloop as wire
@@ -87,7 +88,7 @@ def test_invalid_change_raises_the_leaders_message(cluster: FakeCluster, client:
 
 def test_unanswered_change_is_unknown_and_read_unavailable(cluster: FakeCluster, brisk: None, connect: Connect) -> None:
     cluster.start()
-    client = connect(timeout_s=0.5)
+    client = connect(timeout_s=ANSWER_S)
     Script(cluster, SWALLOW)
     with pytest.raises(OutcomeUnknown, match=r"n1: silent.*zraft member list"):
         client.members.remove("n3")
@@ -104,7 +105,7 @@ def test_timeout_error_lists_the_refusals(cluster: FakeCluster, brisk: None, con
     cluster.start()
     Script(cluster, Reply(0, Outcome.REFUSED, None, None, "another change is under way"))
     with pytest.raises(Unavailable, match="n1: another change is under way"):
-        connect(timeout_s=0.4).members.remove("n3")
+        connect(timeout_s=ANSWER_S).members.remove("n3")
 
 
 @pytest.mark.parametrize("bad", ["127.0.0.1:1", "tcp://*:1", ""])

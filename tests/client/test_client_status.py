@@ -2,6 +2,7 @@
 
 import time
 
+from tests.awaiting import ANSWER_S
 from tests.client.fake_cluster import FakeCluster
 from zraft.client.transport.status import ask_nodes
 from zraft.wire import requests
@@ -9,7 +10,7 @@ from zraft.wire import requests
 
 def test_survey_returns_none_for_silent_nodes(cluster: FakeCluster) -> None:
     cluster.start("n1", "n3")
-    answers = ask_nodes(cluster.config, requests.Hello, timeout_s=0.2)
+    answers = ask_nodes(cluster.config, requests.Hello, timeout_s=ANSWER_S)
     assert list(answers) == ["n1", "n2", "n3"]
     assert answers["n2"] is None
     assert [answers[name].result["node"] for name in ("n1", "n3")] == ["n1", "n3"]  # type: ignore[union-attr]
@@ -28,6 +29,6 @@ def test_survey_ends_at_its_timeout(cluster: FakeCluster) -> None:
     cluster.start()
     cluster.nodes["n2"].hold = True
     started = time.monotonic()
-    answers = ask_nodes(cluster.config, requests.Hello, timeout_s=0.2)
-    assert 0.2 <= time.monotonic() - started < 2
+    answers = ask_nodes(cluster.config, requests.Hello, timeout_s=ANSWER_S)
+    assert ANSWER_S <= time.monotonic() - started < 10 * ANSWER_S
     assert [name for name, answer in answers.items() if answer is None] == ["n2"]

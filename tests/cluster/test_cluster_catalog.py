@@ -13,7 +13,6 @@ from zraft.client.client import Client
 pytestmark = pytest.mark.processes
 
 
-@pytest.mark.thorough
 def test_broker_change_merges_and_raises_epoch(shared: Cluster):
     uuid = registered(
         shared, "broker register --broker-id 10 --host h --port 9092 --security-protocol SSL --rack-id r1"
@@ -29,13 +28,11 @@ def test_broker_change_merges_and_raises_epoch(shared: Cluster):
     assert (kept["status"], kept["epoch"]) == ("FENCED", 1)
 
 
-@pytest.mark.thorough
 def test_topic_registers_once(shared: Cluster):
     uuid = registered(shared, "topic register --name once")
     assert shown(shared, f"topic get {uuid}") == {"name": "once", "uuid": uuid}
 
 
-@pytest.mark.thorough
 def test_partition_needs_topic_and_in_sync_leader(shared: Cluster):
     assert "topic parted: no such topic" in refused(shared, "partition register --topic parted --partition-id 0")
     topic = registered(shared, "topic register --name parted")
@@ -50,7 +47,6 @@ def test_partition_needs_topic_and_in_sync_leader(shared: Cluster):
     assert (changed["leader"], changed["partition_epoch"]) == (3, 1)
 
 
-@pytest.mark.thorough
 def test_producer_needs_broker_and_copies_epoch(shared: Cluster):
     assert "broker 20: no such broker" in refused(shared, "producer register --broker 20 --producer-id 1")
     broker = registered(shared, "broker register --broker-id 20 --host h --port 1")
@@ -92,7 +88,6 @@ def test_delete_refuses_referenced_record(shared: Cluster):
         shared.run("catalog", *line.split())
 
 
-@pytest.mark.thorough
 def test_fetch_returns_changes_since_revision(shared: Cluster):
     registered(shared, "broker register --broker-id 50 --host h --port 1")
     registered(shared, "topic register --name fleeting")
@@ -128,7 +123,6 @@ def test_fetch_returns_changes_in_order_of_time(shared: Cluster):
         assert f"catalog {text}" in log
 
 
-@pytest.mark.thorough
 def test_catalog_events_survive_leader(shared: Cluster):
     began = datetime.now(UTC)
     registered(shared, "topic register --name happened")

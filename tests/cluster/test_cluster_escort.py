@@ -20,7 +20,6 @@ from tests.sandbox import ZRAFT
 pytestmark = pytest.mark.processes
 
 
-@pytest.mark.thorough
 def test_positions_are_within_fifty_units_of_leader(shared: Cluster):
     found = shown(shared, "positions")
     assert [each["node"] for each in found] == ["n1", "n2", "n3"]
@@ -31,7 +30,6 @@ def test_positions_are_within_fifty_units_of_leader(shared: Cluster):
         assert all(abs(own - its) <= 50 for own, its in zip(each["position"], head, strict=True))
 
 
-@pytest.mark.thorough
 def test_move_shifts_all_nodes_and_is_recorded(shared: Cluster):
     before = places(shared)
     step = newest(shared)
@@ -49,7 +47,6 @@ def test_move_shifts_all_nodes_and_is_recorded(shared: Cluster):
     ]
 
 
-@pytest.mark.thorough
 def test_march_prints_arrival(shared: Cluster):
     x, y = places(shared)[leader_of(shared)]
     step = newest(shared)

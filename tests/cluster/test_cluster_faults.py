@@ -42,7 +42,6 @@ def test_minority_rejects_requests_until_heal(shared: Cluster) -> None:
     assert reads == ["majority"] * 3
 
 
-@pytest.mark.thorough
 def test_isolated_follower_changes_no_term(shared: Cluster) -> None:
     """Because of pre-vote its term has not risen, so it does not depose the leader when it returns."""
     leader = shared.leader()
@@ -112,7 +111,6 @@ def test_invalid_partition_is_refused(shared: Cluster, words: tuple[str, ...], w
     assert why in shared.run("cluster", *words, code=2).stderr
 
 
-@pytest.mark.thorough
 def test_faults_can_be_disabled(clusters: Cluster) -> None:
     clusters.run("cluster", "up", "--nodes", "1", "--detach", ZRAFT_CLUSTER_FAULTS="disabled")
     clusters.remember()

@@ -24,7 +24,6 @@ def handed_over(shared: Cluster) -> tuple[str, str]:
     return transfer(shared)
 
 
-@pytest.mark.thorough
 def test_elections_are_listed_by_term(shared: Cluster, handed_over: tuple[str, str]) -> None:
     first, second = handed_over
     found = [election for election in shown(shared, "elections") if election["leader"]]
@@ -84,7 +83,6 @@ def test_history_is_equal_on_all_nodes(shared: Cluster, handed_over: tuple[str, 
     assert answers[0][2]
 
 
-@pytest.mark.thorough
 def test_events_are_filtered_by_time_and_kind(shared: Cluster, handed_over: tuple[str, str]) -> None:
     first, second = handed_over
     events = shown(shared, "events")

@@ -54,7 +54,6 @@ def test_every_configured_event_runs_and_is_recorded(scripted: Cluster) -> None:
     assert sum(line.startswith("stop ") for line in told.read_text().splitlines()) == 3
 
 
-@pytest.mark.thorough
 def test_dry_run_shows_current_term_and_leader(shared: Cluster) -> None:
     leader = shared.leader()
     term = shared.status()[leader]["term"]
@@ -67,7 +66,6 @@ def test_dry_run_shows_current_term_and_leader(shared: Cluster) -> None:
     assert "there is no node 'n9'" in shared.run("hooks", "history", "n9", code=2).stderr
 
 
-@pytest.mark.thorough
 def test_paused_scripts_start_after_resume(scripted: Cluster) -> None:
     first = scripted.leader()
     eventually("the leader script has run", lambda: leaders(scripted) == [first])
@@ -81,7 +79,6 @@ def test_paused_scripts_start_after_resume(scripted: Cluster) -> None:
     eventually("its script has run", lambda: leaders(scripted) == [first, second])
 
 
-@pytest.mark.thorough
 def test_fence_refuses_outdated_token(shared: Cluster) -> None:
     assert shared.run("fence", "job", "2", "--", "echo", "two").stdout == "two\n"
     shared.run("cluster", "kill", "leader")

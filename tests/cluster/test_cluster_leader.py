@@ -131,7 +131,6 @@ def test_transfer_to_stopped_node_is_refused(shared: Cluster):
         shared.leader()
 
 
-@pytest.mark.thorough
 def test_minority_has_no_leader(shared: Cluster):
     shared.leader()
     first = leader(shared)

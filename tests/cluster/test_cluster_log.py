@@ -61,7 +61,6 @@ def test_log_show_refuses_unknown_node_range_and_directory(shared: Cluster, tmp_
         assert says in shared.run("log", "show", *words, code=code).stderr
 
 
-@pytest.mark.thorough
 def test_log_show_reads_directory_of_stopped_node(shared: Cluster) -> None:
     shared.say("stop", "n2")
     try:

@@ -104,7 +104,6 @@ def test_cluster_grows_and_shrinks_under_load(three: Cluster, load: Load) -> Non
     load.check()
 
 
-@pytest.mark.thorough
 def test_added_node_survives_cluster_restart(three: Cluster, load: Load) -> None:
     lines(three, "cluster", "add", "--name", "extra")
     load.goes_on()
@@ -120,7 +119,6 @@ def test_added_node_survives_cluster_restart(three: Cluster, load: Load) -> None
     load.check()
 
 
-@pytest.mark.thorough
 def test_removed_leader_is_replaced(three: Cluster, load: Load) -> None:
     gone = three.leader()
     assert three.say("remove", "leader").startswith(f"{gone} is no longer a member; {gone} stopped")

@@ -28,7 +28,6 @@ def revision_in(clusters: Cluster, name: str) -> int:
     return machines._machines["kv"].revision
 
 
-@pytest.mark.thorough
 def test_save_contains_all_acknowledged_writes(shared: Cluster) -> None:
     acknowledged = [0]
     stop = threading.Event()
@@ -56,7 +55,6 @@ def test_save_contains_all_acknowledged_writes(shared: Cluster) -> None:
     assert [path.name for path in shared.place.glob(".*.part")] == []
 
 
-@pytest.mark.thorough
 def test_save_survives_death_of_leader(shared: Cluster) -> None:
     config = configuration.load(shared.directory / "cluster.yaml", env={})
     with Client(config, timeout_s=30) as client:
@@ -115,7 +113,6 @@ def test_save_without_quorum_keeps_old_file(shared: Cluster) -> None:
         shared.remember()
 
 
-@pytest.mark.thorough
 def test_damaged_snapshot_is_refused(shared: Cluster) -> None:
     shared.run("snapshot", "save", "good")
     data = bytearray((shared.place / "good").read_bytes())
@@ -182,7 +179,6 @@ def test_restored_cluster_has_saved_state(clusters: Cluster, shared: Cluster) ->
     )
 
 
-@pytest.mark.thorough
 def test_verify_checks_running_stopped_and_damaged_node(shared: Cluster, tmp_path: Path) -> None:
     own = str(shared.directory / "data" / "n3")
     with Client(shared.directory / "cluster.yaml", timeout_s=30) as client:
@@ -220,7 +216,6 @@ def test_verify_checks_running_stopped_and_damaged_node(shared: Cluster, tmp_pat
     assert "no log in it" in shared.run("log", "verify", str(tmp_path), code=1).stderr
 
 
-@pytest.mark.thorough
 def test_recover_refuses_running_cluster(shared: Cluster) -> None:
     line = shared.run("cluster", "recover", "--yes-lose", "0" * 16, code=2).stderr
     assert "this cluster is running; stop it first: zraft cluster down" in line

@@ -304,7 +304,6 @@ def test_stopped_node_stays_stopped_until_start(fake: Fake):
     assert cluster.rows()["n3"]["role"] == "follower"
 
 
-@pytest.mark.thorough
 def test_restart_starts_new_process(fake: Fake):
     cluster = fake(2)
     cluster.ready()

@@ -76,7 +76,6 @@ def test_sigkill_of_up_leaves_no_process(clusters: Cluster):
     eventually("nothing is left", lambda: clusters.left() == [], 5)
 
 
-@pytest.mark.thorough
 def test_killed_nodes_restart_with_their_data(clusters: Cluster):
     clusters.ready("--nodes", "3")
     clusters.run("kv", "put", "city", "Lisbon")

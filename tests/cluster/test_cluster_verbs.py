@@ -25,7 +25,6 @@ def whole(shared: Cluster) -> None:
     shared.leader()
 
 
-@pytest.mark.thorough
 def test_status_json_has_row_per_node(shared: Cluster):
     whole(shared)
     answer = json.loads(shared.run("cluster", "status", "--json").stdout)
@@ -40,7 +39,6 @@ def test_status_json_has_row_per_node(shared: Cluster):
     assert sorted(row["role"] for row in answer["nodes"]) == ["follower", "follower", "leader"]
 
 
-@pytest.mark.thorough
 def test_status_table_has_line_per_node(shared: Cluster):
     leader = shared.leader()
     lines = shared.run("cluster", "status").stdout.splitlines()
@@ -59,7 +57,6 @@ def test_cluster_status_equals_status(shared: Cluster):
     assert {row["leader"] for row in own["nodes"]} == {leader}
 
 
-@pytest.mark.thorough
 def test_killed_leader_is_restarted(shared: Cluster):
     leader = shared.leader()
     before = shared.status()[leader]
@@ -84,7 +81,6 @@ def test_kill_leader_finds_each_new_leader(shared: Cluster):
     assert sum(row["restarts"] for row in last.values()) == sum(row["restarts"] for row in first.values()) + 3
 
 
-@pytest.mark.thorough
 def test_stopped_follower_does_not_change_leader(shared: Cluster):
     leader = shared.leader()
     name = shared.say("stop", "follower").split()[0]
@@ -102,7 +98,6 @@ def test_stopped_follower_does_not_change_leader(shared: Cluster):
 
 
 @pytest.mark.alone
-@pytest.mark.thorough
 def test_paused_leader_follows_after_resume(shared: Cluster):
     leader = shared.leader()
     assert shared.say("pause", "leader").startswith(f"{leader} (pid ")
@@ -172,7 +167,6 @@ def test_cluster_is_found_by_flag_and_variable(shared: Cluster):
     assert "elsewhere: no cluster here" in shared.run("cluster", "status", "--dir", "elsewhere", code=3).stderr
 
 
-@pytest.mark.thorough
 def test_logs_show_one_node_or_all(shared: Cluster):
     one = shared.run("cluster", "logs", "n1", "--tail", "3").stdout.splitlines()
     assert len(one) == 3
@@ -187,7 +181,6 @@ def test_logs_show_one_node_or_all(shared: Cluster):
     assert "n9: no such node" in shared.run("cluster", "logs", "n9", code=2).stderr
 
 
-@pytest.mark.thorough
 def test_logs_follow_until_ctrl_c(shared: Cluster):
     following = subprocess.Popen(
         [*ZRAFT, "cluster", "logs", "n3", "-f", "--tail", "0"],

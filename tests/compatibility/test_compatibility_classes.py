@@ -13,7 +13,7 @@ import pytest
 from tests.awaiting import eventually
 from tests.cluster.cluster_rig import Cluster
 from tests.compatibility import agenda
-from tests.compatibility.released_versions import NEW, ROOT, V0_10, V0_11, V0_12, old_cluster
+from tests.compatibility.released_versions import LATEST, NEW, ROOT, V0_10, V0_11, V0_12, old_cluster
 from zraft import Client
 
 NODES = ("n1", "n2", "n3")
@@ -99,7 +99,7 @@ def released_nodes(commit: str = V0_10) -> Iterator[Nodes]:
 @pytest.mark.processes
 @pytest.mark.timeout(400)
 @pytest.mark.parametrize(
-    "commit", [V0_10, pytest.param(V0_11, marks=pytest.mark.thorough), pytest.param(V0_12, marks=pytest.mark.thorough)]
+    "commit", [LATEST, *(pytest.param(each, marks=pytest.mark.thorough) for each in (V0_10, V0_11, V0_12))]
 )
 def test_class_is_upgraded_under_load_without_an_alarm(commit: str) -> None:
     with released_nodes(commit) as nodes:

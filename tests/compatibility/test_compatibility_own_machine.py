@@ -5,12 +5,12 @@ import json
 import pytest
 
 from tests.awaiting import eventually
-from tests.compatibility.released_versions import NEW, V0_3, V0_8, mount_tally, old_cluster
+from tests.compatibility.released_versions import LATEST, NEW, V0_3, V0_8, mount_tally, old_cluster
 from zraft import Client, InvalidRequest, MachineFailed
 
 
 @pytest.mark.processes
-@pytest.mark.parametrize("commit", [V0_3, pytest.param(V0_8, marks=pytest.mark.thorough)])
+@pytest.mark.parametrize("commit", [LATEST, *(pytest.param(each, marks=pytest.mark.thorough) for each in (V0_3, V0_8))])
 def test_data_of_a_class_with_four_methods_opens(commit: str) -> None:
     with old_cluster("zo", commit) as (cluster, _):
         cluster.run("cluster", "down")

@@ -13,6 +13,7 @@ import yaml
 from tests.awaiting import eventually
 from tests.cluster.cluster_rig import Cluster
 from tests.compatibility.released_versions import (
+    LATEST,
     NEW,
     ROOT,
     V0_1,
@@ -46,7 +47,9 @@ def install_over(code: Path) -> None:
 
 @pytest.mark.processes
 @pytest.mark.timeout(400)
-@pytest.mark.parametrize("commit", [V0_1, pytest.param(V0_10, marks=pytest.mark.thorough)])
+@pytest.mark.parametrize(
+    "commit", [LATEST, *(pytest.param(each, marks=pytest.mark.thorough) for each in (V0_1, V0_10))]
+)
 def test_installing_over_a_running_version(commit: str) -> None:
     with old_cluster("zi", commit) as (cluster, code):
         writer = Writer(cluster.directory / "cluster.yaml")
@@ -101,11 +104,12 @@ def await_healthy(cluster: Cluster, node: str) -> None:
     ("commit", "last_words"),
     [
         (V0_1, "requires-zraft-0.2"),
-        pytest.param(V0_2, "has feature level 8", marks=pytest.mark.thorough),
-        pytest.param(V0_3, "has feature level 8", marks=pytest.mark.thorough),
-        pytest.param(V0_8, "has feature level 8", marks=pytest.mark.thorough),
+        (V0_2, "has feature level 8"),
+        (V0_3, "has feature level 8"),
+        (V0_8, "has feature level 8"),
     ],
 )
+@pytest.mark.thorough
 def test_upgrade_node_by_node(commit: str, last_words: str) -> None:
     with old_cluster("zu", commit) as (cluster, _):
         cluster.run("cluster", "down")

@@ -126,7 +126,8 @@ def test_compose_page_comes_up_without_a_majority(project):
     assert "have no cluster yet" in project.run("docker compose logs key")
     project.run("docker compose up --detach --wait; docker compose down")
     project.run("docker compose up --detach --scale node=1", 60)
-    project.until(f"{CURL}/live --max-time 3 || true", "has no majority")
+    # A node that has stored its commit index knows the gateway's key without a majority.
+    project.until(f"({CURL}/live --max-time 3 || true) | grep -E 'NO LEADER|has no majority'")
     project.run("docker compose up --detach")
     project.until(f"{CURL}/readyz", "code=200")
 

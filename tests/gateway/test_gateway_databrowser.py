@@ -232,7 +232,6 @@ def test_view_stops_asking_while_it_is_not_seen(browser: Browser, site: Site) ->
             eventually(step, lambda: tab.run(going) == parts, 10)  # noqa: B023 - a signal ends by itself after 20 s
 
 
-@pytest.mark.thorough
 def test_lock_passes_on_when_its_holder_vanishes(browser: Browser, site: Site) -> None:
     with opened(browser, f"{site.gateway.url}/#data?prefix=users/") as tab, contender(site, "job") as first:
         tab.until("#locks", f"pid {first.pid} ")
@@ -249,7 +248,6 @@ def test_lock_passes_on_when_its_holder_vanishes(browser: Browser, site: Site) -
         tab.until("#lock-count", "No program holds or awaits a lock.")
 
 
-@pytest.mark.thorough
 def test_escort_is_drawn_as_it_moves_and_writes_are_known_from_before(browser: Browser, site: Site) -> None:
     eventually("the escort rests", lambda: (march := site.client.escort.formation().march) is None or march.arrived)
     with opened(browser, f"{site.gateway.url}/#data") as tab:
@@ -320,7 +318,6 @@ def test_list_of_keys_costs_the_nodes_little(site: Site) -> None:
         assert each_ms < 10
 
 
-@pytest.mark.thorough
 def test_view_goes_as_far_as_the_key_of_the_gateway(browser: Browser) -> None:
     with keyed_cluster() as cluster:
         cluster.admin.kv.put("app/a", b"ours")

@@ -67,7 +67,6 @@ def client(three: NodeRig) -> Client:
     made.close()
 
 
-@pytest.mark.thorough
 def test_joined_node_is_found_after_restart(three: NodeRig, client: Client) -> None:
     four = newcomer(three, "n4", "--join")
     four.printed("add this node with zraft member add n4")

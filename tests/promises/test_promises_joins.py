@@ -138,7 +138,6 @@ def test_secret_leaves_only_for_a_committed_learner_that_has_never_run(here: Hos
         ask_to_join(read_token(token, ""), ("c",), free_endpoints(), 1)
 
 
-@pytest.mark.thorough
 def test_backup_is_restored_onto_several_machines(here: Host, place: Sandbox):
     """The log has no address of the restored node, as with nodes that a configuration lists. Only b's file has it."""
     init(here)
