@@ -21,6 +21,7 @@ To understand the code, read the packages in this order. Each has a docstring wi
 14. `testing`: for the tests of users' programs, with `pytest_plugin`.
 15. `contrib`: for Celery and other frameworks.
 
+`discovery` finds nodes by a DNS name, and `floatingip` is a leader script that holds addresses.
 `config` has all options and their defaults. The modules next to this one (`errors`, `text`, `files`,
 `keys`, `logwriter`, `namedfiles`, `orderedset`, `signals`) are small tools for all packages. Only `system`
 knows the operating system.

@@ -3,7 +3,7 @@
 
     etcd        writes, leader script and singleton, beside the newest etcd on the PATH
     keepalived  the floating IP, beside keepalived
-    tuning      the settings that `zraft help leader-scripts` shows
+    tuning      the settings that `zraft help failover` shows
 
 The last two need root, for network namespaces. failover_PART.py has the method of a part.
 On Debian: apt install etcd-server etcd-client keepalived iproute2 nftables

@@ -17,8 +17,8 @@ _CONFIGURATION = "configuration"
 """The topic whose page is the documented configuration file."""
 PARTS = {
     "Start": "tutorial concepts",
-    "Guides": "clusters hosts production containers security backup upgrading leader-scripts floating-ip"
-    " keepalived redis patroni coordination recipes state-machines python etcd watching troubleshooting",
+    "Guides": "clusters hosts production containers security backup upgrading leader-scripts failover"
+    " floating-ip keepalived redis patroni python coordination recipes state-machines etcd watching troubleshooting",
     "Reference": f"commands {_CONFIGURATION} python-api gateway catalog limits speed systems changelog",
     "Internals": "architecture contributing",
 }

@@ -30,7 +30,7 @@ def host_loss(settings: HookSettings, election_ms: int) -> HostLoss | None:
 
 def describe(loss: HostLoss) -> str:
     """Return the line for the start and for ``zraft status``."""
-    advice = f"; {loss.setting} counts most: zraft help leader-scripts" if loss.pause_ms > LONG_MS else ""
+    advice = f"; {loss.setting} counts most: zraft help failover" if loss.pause_ms > LONG_MS else ""
     return f"failover: the leader script pauses about {loss.pause_ms / 1_000:.1f} s after the loss of its host{advice}"
 
 
