@@ -90,9 +90,9 @@ def test_unanswered_change_is_unknown_and_read_unavailable(cluster: FakeCluster,
     cluster.start()
     client = connect(timeout_s=ANSWER_S)
     Script(cluster, SWALLOW)
-    with pytest.raises(OutcomeUnknown, match=r"n1: silent.*zraft member list"):
+    with pytest.raises(OutcomeUnknown, match=r"n1[^;]*: silent.*zraft member list"):
         client.members.remove("n3")
-    with pytest.raises(Unavailable, match="n1: silent"):
+    with pytest.raises(Unavailable, match="n1[^;]*: silent"):  # The time may end while it asks another node.
         client.members.list()
 
 
