@@ -23,7 +23,7 @@ KEYS = [
     "node", "endpoint", "role", "term", "leader", "voted_for", "commit_index", "last_applied", "last_index",
     "election_timer_ms", "election_timeout_ms", "healthy", "uptime_s", "pid",
     "version", "python", "feature_level", "http", "warnings", "store_bytes", "store_bytes_max", "secrets",
-    "machines", "host", "sync_ms", "starved_ms", "unconnected", "generation", "stays_out",
+    "machines", "host", "sync_ms", "starved_ms", "unconnected", "floating_ips", "generation", "stays_out",
     "priority", "drained", "fitness", "fitness_reason", "host_loss_ms",
 ]  # fmt: skip
 
@@ -73,6 +73,7 @@ def test_status_json_has_documented_keys_and_all_nodes(start, cluster_file):
         0,
         0,
         [],
+        None,
         None,
         False,
         *[None] * 5,

@@ -152,7 +152,9 @@ class Json(Caller):
     def call(self, path: str, body: Any = None, timeout_s: float = PATIENCE_S) -> Any:
         connection, answer = self._answer(path, json.dumps(body or {}), timeout_s)
         with closing(connection):
-            document = _checked(json.loads(answer.readline()))
+            if not (line := answer.readline()):
+                raise ConnectionResetError("the gateway has ended between the headers and the body")
+            document = _checked(json.loads(line))
         return document["result"] if path in STREAMED else document
 
     def open(self, path: str, *bodies: Any) -> Stream:

@@ -4,7 +4,7 @@ from contextlib import closing
 
 import pytest
 
-from tests.awaiting import eventually
+from tests.awaiting import PATIENCE_S, eventually
 from tests.cli.command_process import Terminal
 from tests.cluster.cluster_rig import temporary_cluster
 from tests.cluster.shownlogs import await_same_as_log_show, log_of
@@ -12,6 +12,7 @@ from tests.gateway.browser import PROGRAM, browsing
 from tests.gateway.drillpage import boxes, click, cut_off_while_writing, do
 from tests.gateway.gateway_rig import Gateway
 from tests.keys.keyed_cluster import keyed_cluster
+from zraft.errors import AccessDenied
 
 pytestmark = [
     pytest.mark.processes,
@@ -92,13 +93,13 @@ def test_views_show_no_key_to_those_who_may_not_read_it():
                 shown, lambda x=gateway, words=shown: words in (found := x.get("/data/logs").text) and found
             )
             assert "hidden-" not in text and gateway.end() == 0
-            with closing(Terminal("--config", file, NO_COLOR="1")) as terminal:
-                terminal.shows("NODE")
-                terminal.press("e")
-                terminal.shows("] [" if file is monitor else "cannot be read")
-                for _ in range(4 if file is monitor else 0):  # The newest entries, with both puts.
-                    before = eventually("a row", lambda x=terminal: "] [" in x.screen()[4] and x.screen()[7])
-                    terminal.press("\x1b[D")
-                    eventually("the next entry is chosen", lambda x=terminal, line=before: x.screen()[7] != line)
-                assert ("(hidden: " in terminal.text) is (file is monitor)
-                assert "hidden-" not in terminal.text
+        with closing(Terminal("--config", monitor, NO_COLOR="1")) as terminal:
+            terminal.shows("NODE")
+            terminal.press("e")
+            for _ in range(4):  # The newest entries, with both puts.
+                before = eventually("a row", lambda: "] [" in terminal.screen()[4] and terminal.screen()[7])
+                terminal.press("\x1b[D")
+                eventually("the next entry is chosen", lambda line=before: terminal.screen()[7] != line)
+            assert "(hidden: " in terminal.text and "hidden-" not in terminal.text
+        with closing(Terminal("--config", confined)) as terminal:
+            assert terminal.child.wait(PATIENCE_S) == AccessDenied.exit_code, "a key with a prefix gets no events"

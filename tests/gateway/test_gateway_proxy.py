@@ -12,6 +12,7 @@ import pytest
 from tests.awaiting import PATIENCE_S
 from tests.cluster.cluster_rig import Cluster, temporary_cluster
 from tests.gateway.browser import NAME, PROGRAM, Browser, browsing
+from tests.gateway.drillpage import do
 from tests.gateway.gateway_rig import Gateway
 from tests.gateway.proxy import needs_nginx, proxying
 from tests.gateway.stream import Stream
@@ -56,7 +57,8 @@ def test_page_connects_through_an_unknown_proxy(browser: Browser, gateway: Gatew
     with proxying(tmp_path, port, gateway.url):
         tab = browser.open(f"http://{host}:{port}/")
         tab.until("#level", "OK")
-        tab.run("document.querySelector('#faults').open = true; document.querySelector('[data-verb=heal]').click()")
+        tab.look(1366, 768)
+        do(tab, "n1", "isolate")
         tab.until("#answer", "name it with --advertise")
 
 
@@ -74,7 +76,8 @@ def test_page_acts_and_updates_through_the_advertised_proxy(browser: Browser, tm
                 tab.until("#level", "OK")
                 harmed.say("isolate", "n3")
                 tab.until("#nodes", "CUT OFF")
-                tab.run("document.querySelector('[data-verb=heal]').click()")
+                tab.look(1366, 768)
+                do(tab, "n3", "reconnect")
                 tab.until("#level", "OK")
         finally:
             assert gateway.end() == 0

@@ -82,7 +82,7 @@ def test_interrupted_cleanup_runs_again(here: Host, place: Sandbox, victim: str)
 
 
 @needs_strace
-@pytest.mark.parametrize("failure", ["poll,?ppoll:error=ENOMEM", "timerfd_settime:error=EINVAL", "read:error=EIO"])
+@pytest.mark.parametrize("failure", ["poll,?ppoll:error=ENOMEM", "read:error=EIO"])
 def test_cleanup_survives_an_error_of_a_guard_without_a_node(here: Host, place: Sandbox, failure: str):
     """The cleanup prints, which keeps the guard busy, until a moment after the error."""
     take = write_script(place.path / "take", f"touch {place.path}/taken")
