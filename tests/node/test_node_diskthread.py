@@ -400,6 +400,23 @@ def test_snapshot_jobs_run_after_earlier_writes() -> None:
             assert thread.completed() == thread.news() == []
 
 
+def test_write_keeps_the_wakeup_for_a_snapshot_result() -> None:
+    """After a write, the loop calls only `completed`. It calls `news` when the descriptor is readable."""
+    piece = InstallSnapshot(1, Snapshot(EntryId(1, 1), 0, Membership(("n1",)), 1, b"sum"), 0)
+    disk = GatedDisk()
+    with disk_thread(disk.write) as thread:
+        thread.fetch("n2", piece)
+        thread.submit(write(1))
+        assert disk.begun.acquire(timeout=PATIENCE_S)  # So the thread has reported the piece.
+        assert thread.completed() == []
+        was_readable = readable(thread, 0)
+        assert thread.news() == [("fetch", "n2", piece)]
+        assert thread.completed() == []
+        is_readable = readable(thread, 0)
+        disk.gate.release()
+    assert was_readable and not is_readable
+
+
 def test_snapshot_failure_is_final() -> None:
     """A disk that cannot store a snapshot cannot be trusted with the log either."""
 

@@ -118,6 +118,21 @@ def test_snapshot_equals_one_written_in_steps(disk: Disk, tmp_path: Path) -> Non
         assert disk.thread.completed() == disk.thread.news() == []
 
 
+def test_write_keeps_the_wakeup_for_an_exited_snapshot_process(disk: Disk) -> None:
+    """After a write, the loop calls only `completed`. It calls `news` when the descriptor is readable."""
+    disk.thread.save(drafted(7), lambda: PIECES)
+    disk.awaited()
+    assert disk.thread.completed() == []
+    assert select.select([disk.thread], [], [], 0)[0]
+    assert isinstance(disk.news(), Saved)
+
+
+def test_running_snapshot_process_lets_the_loop_sleep(disk: Disk, gate: Path) -> None:
+    disk.thread.save(drafted(7), held_up(gate))
+    assert disk.thread.completed() == []
+    assert not select.select([disk.thread], [], [], 0)[0]
+
+
 def test_writes_continue_during_snapshot(disk: Disk, gate: Path) -> None:
     disk.thread.save(drafted(1), lambda: PIECES)
     saved = disk.news()

@@ -165,7 +165,7 @@ class DiskThread:
             is_readable(self._bell.fileno(), for_ms / 1_000)
 
     def completed(self) -> list[int]:
-        """Return the ids durable since the last call, in order.
+        """Return the ids durable since the last call, in order. The descriptor stays readable if `news` has work.
 
         Raises
         ------
@@ -176,6 +176,8 @@ class DiskThread:
         if self._signalled or self._child is not None:
             self._signalled = False
             self._bell.clear()
+            if self._news or (self._child is not None and self._child[1].has_ended()):
+                self._signal_loop()
         self._raise_failure()  # The failure may be why the bell rang.
         return [self._durable.popleft() for _ in range(len(self._durable))]
 
@@ -215,7 +217,7 @@ class DiskThread:
         self._queue.put(lambda: self._store.store_generation(data))
 
     def news(self) -> list[DiskNews]:
-        """Return the new results of snapshot reads and writes. Call it whenever `completed` is called."""
+        """Return the new results of snapshot reads and writes. Call it whenever the descriptor is readable."""
         if self._child is not None and self._child[1].has_ended():
             self._take_over(*self._child)
         return [self._news.popleft() for _ in range(len(self._news))]
