@@ -261,6 +261,7 @@ CHECKS = {
         ),
         _failed_test,
     ),
+    "growth": Check(_pytest("tests/replica/test_replica_growth.py"), _failed_test),
     "replica": Check(_pytest("tests/replica"), _failed_test),
     "storage": Check(_pytest("tests/storage"), _failed_test),
     "hooks": Check(_pytest("tests/hooks", "-m", "not alone"), _failed_test),

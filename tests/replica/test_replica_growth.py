@@ -10,12 +10,13 @@ import pytest
 from tests.replica.virtual_cluster import VirtualCluster, VirtualNode
 from tests.replica.virtual_watches import watch
 from zraft.machines.kv import history
-from zraft.machines.kv.commands import LEASE_TIMES, Grant, KeepAlive, Revoke, Transaction, Watch, Write, encode
+from zraft.machines.kv.commands import LEASE_TIMES, Grant, KeepAlive, Range, Revoke, Transaction, Watch, Write, encode
 from zraft.replica.divergence import checksums
-from zraft.wire.requests import CloseSession, Commands, OpenSession, Queries, TransferRequest
+from zraft.wire import events
+from zraft.wire.requests import CloseSession, Commands, From, OpenSession, Queries, TransferRequest
 
 pytestmark = pytest.mark.long
-ROUNDS, CLIENTS = 12, 6
+ROUNDS, CLIENTS, ROUND_MS = 12, 6, 3_000
 
 
 def sizes(node: VirtualNode) -> Counter[str]:
@@ -39,10 +40,17 @@ def sizes(node: VirtualNode) -> Counter[str]:
     return found
 
 
-def churn(cluster: VirtualCluster, number: int) -> None:
-    """Let new clients watch, lock and renew; half of them vanish without a word. Then transfer leadership."""
-    leader = cluster.settled()
-    for lease in range(number * CLIENTS + 1, (number + 1) * CLIENTS + 1):
+def numbers(round: int) -> range:
+    """Return numbers for the clients or leases of a round; no other round has them."""
+    return range(round * CLIENTS + 1, (round + 1) * CLIENTS + 1)
+
+
+def new_clients(cluster: VirtualCluster, leader: VirtualNode, round: int) -> None:
+    """Let new clients watch, lock and renew; half of them vanish without a word.
+
+    A node that never leads kept each lease in etcd#11495.
+    """
+    for lease in numbers(round):
         name = b"client %d" % lease
 
         def call(request, batch=None, name=name):
@@ -56,14 +64,64 @@ def churn(cluster: VirtualCluster, number: int) -> None:
         if lease % 2:
             call(Commands(0), cluster.batch(session, Revoke(lease)))
             call(CloseSession(0, session))
-    cluster.run(3_000)
+
+
+def new_clients_and_leaders(cluster: VirtualCluster, leader: VirtualNode, round: int) -> None:
+    new_clients(cluster, leader, round)
+    cluster.run(ROUND_MS)
     cluster.call(leader, TransferRequest(0))
     cluster.led(other_than=leader.id)
 
 
-def test_memory_after_ten_times_the_rounds_is_the_same(monkeypatch):
-    """The bounds of history, log, sessions and checksums are small here, so that the first rounds reach them."""
+def abandoned_watches(cluster: VirtualCluster, leader: VirtualNode, round: int) -> None:
+    """Let clients vanish while nothing is written. Only a change removed their watches in etcd#328."""
+    for number in numbers(round):
+        name = b"client %d" % number
+        watch(cluster, cluster.running[number % 3], Watch(0, [(name, name + b"~")]), name)
+
+
+def replaced_watches(cluster: VirtualCluster, leader: VirtualNode, round: int) -> None:
+    """Let a client stay, and watch ever new keys. Its closed watches were kept in etcd#11350."""
+    for number in numbers(round):
+        key = b"key %d/" % number
+        watch(cluster, leader, Watch(0, [(key, key + b"~")]))
+        cluster.run(10)
+
+
+def lease_for_each_put(cluster: VirtualCluster, leader: VirtualNode, round: int) -> None:
+    """Move one key from lease to lease, as in dolphinscheduler#14008. The leases end long before their TTL."""
+    session = cluster.open_session(leader)
+    for lease in numbers(round):
+        put = Transaction([], [Write(b"worker", b"", lease)], [])
+        cluster.call(leader, Commands(0), cluster.batch(session, Grant(lease, 86_400), put))
+    cluster.call(leader, Commands(0), cluster.batch(session, *map(Revoke, numbers(round))))
+
+
+def reads_without_a_leader(cluster: VirtualCluster, leader: VirtualNode, round: int) -> None:
+    """Read at a follower that is cut off. Such reads waited for ever in tikv#5316."""
+    follower = next(node for node in cluster.running if node is not leader)
+    cluster.isolate(follower.id)
+    for number in numbers(round):
+        cluster.ask(follower, Queries(0, "kv", [encode(Range(b"key"))], From.ANY), client=b"client %d" % number)
+    cluster.run(ROUND_MS)
+    cluster.heal()
+
+
+@pytest.mark.parametrize(
+    "churn",
+    [
+        new_clients_and_leaders,
+        new_clients,
+        abandoned_watches,
+        replaced_watches,
+        lease_for_each_put,
+        reads_without_a_leader,
+    ],
+)
+def test_memory_after_ten_times_the_rounds_is_the_same(monkeypatch, churn):
+    """The bounds of history, log, sessions, checksums and events are small here, so that the first rounds reach them."""
     monkeypatch.setattr(checksums, "KEPT_MAX", 64)
+    monkeypatch.setattr(events, "RECENT_MAX", 64)
     monkeypatch.setattr(history, "BLOCK_CHANGES", 10)
     cluster = VirtualCluster(snapshot_bytes=1 << 11, office=True)
     for node in cluster.ids:
@@ -71,8 +129,10 @@ def test_memory_after_ten_times_the_rounds_is_the_same(monkeypatch):
     cluster.start()
     early, late = Counter(), Counter()
     for number in range(10 * ROUNDS):
-        churn(cluster, number)
+        churn(cluster, cluster.settled(), number)
+        cluster.run(ROUND_MS)
         if number < 2 * ROUNDS or number >= 9 * ROUNDS:
             most = early if number < 2 * ROUNDS else late
-            most |= sizes(cluster["n1"])
+            for node in cluster.running:
+                most |= sizes(node)
     assert not {holder: (early[holder], size) for holder, size in late.items() if size > 1.5 * early[holder] + 1_000}
