@@ -89,6 +89,20 @@ def test_fence_refuses_outdated_token(shared: Cluster) -> None:
     assert shared.run("kv", "get", "fence/job").stdout == "3"
 
 
+def test_history_ends_a_script_that_outlives_the_restart_of_its_node(clusters: Cluster) -> None:
+    """The old guard finishes only after the next process of the node has started."""
+    gate = clusters.place / "go"
+    cleanup = f'[ "$ZRAFT_REASON" != node_died ] || until [ -e {gate} ]; do sleep 0.05; done'
+    clusters.up("--leader-script", "sleep 1000", "--follower-script", cleanup, nodes=1)
+    eventually("the leader script runs", lambda: any(run["event"] == "leader" for run in runs(clusters)))
+    term = clusters.status()["n1"]["term"]
+    clusters.run("cluster", "kill", "n1")
+    eventually("the next process serves", lambda: any(each.term > term for each in clusters.statuses().values()))
+    gate.touch()
+    eventually("the next script runs", lambda: [run["event"] for run in runs(clusters)].count("leader") == 2)
+    assert [run["event"] for run in runs(clusters) if run["ended"] is None] == ["leader"]
+
+
 @pytest.mark.thorough
 def test_history_has_runs_of_guard_after_node_was_killed(clusters: Cluster) -> None:
     script = write_script(clusters.place / "script.sh", '[ "$ZRAFT_EVENT" != leader ] || exec sleep 1000')

@@ -53,6 +53,10 @@ def test_cleanup_by_previous_guard_cancels_recovery(start_node: Any, start_guard
     (tmp_path / "go").touch()
     guard.until("ended", seq=1)
     assert guard.lines(1) == ["startup"]
+    (tmp_path / ORPHAN).unlink()  # The node has taken the later reports too. A retry keeps the reason.
+    guard.shell(2, "follower", "echo $ZRAFT_REASON", env=env)
+    guard.until("ended", seq=2)
+    assert guard.lines(2) == ["startup"]
 
 
 def test_keeper_holds_lock_after_guard_has_died(start_node: Any, start_guard: Any) -> None:

@@ -289,6 +289,10 @@ def history(
     itself, else the reason why it was stopped; the last line of output of a program that failed follows. All output is
     in the log files of the nodes.
 
+    The reason replaced means that the next script was due, as after a change of role or at a stop. A run without
+    STARTED was skipped or could not start; done means that the guard had already run that cleanup. After a crash, ENDED
+    stays empty until the node is back, and its old scripts have finished.
+
     Each node keeps its newest 16 MiB of events, so older runs are missing.
     """
     found = find_config(config_file)

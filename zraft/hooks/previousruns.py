@@ -55,8 +55,7 @@ def read_previous_runs(recorded: Iterable[Event], directory: Path, *, has_cleanu
     StorageError
         A file of the guard cannot be read or removed.
     """
-    alone = [_event(report) for line in _read(directory / ORPHAN).splitlines() if (report := _report(line)) is not None]
-    (directory / ORPHAN).unlink(missing_ok=True)
+    alone = take_orphan_reports(directory)
     runs = [(str(event.data.get("life", event.boot_id)), event.data) for event in recorded if event.kind == "hook"]
     # A process without recorded events is older than all processes with some, even if its guard has written recently.
     known = {boot for boot, _ in runs}
@@ -69,6 +68,18 @@ def read_previous_runs(recorded: Iterable[Event], directory: Path, *, has_cleanu
         released, unbounded = unbounded, None
     effective = [(boot, run) for boot, run in runs if run.get("event") == "leader" or run.get("exit_code") == 0]
     return PreviousRuns(_is_interrupted(runs), alone, released, unbounded, _is_interrupted(effective))
+
+
+def take_orphan_reports(directory: Path) -> list[dict[str, Any]]:
+    """Return the reports of an orphaned guard as data of `hook` events, and delete their file.
+
+    Raises
+    ------
+    StorageError
+        The file cannot be read or removed.
+    """
+    lines = _read(directory / ORPHAN, deletes=True).splitlines()
+    return [_event(report) for line in lines if (report := _report(line)) is not None]
 
 
 def _is_idle(directory: Path) -> bool:
@@ -92,9 +103,12 @@ def _is_interrupted(runs: list[tuple[str, dict[str, Any]]]) -> bool:
     return led > cleaned
 
 
-def _read(path: Path) -> bytes:
+def _read(path: Path, *, deletes: bool = False) -> bytes:
     try:
-        return path.read_bytes()
+        data = path.read_bytes()
+        if deletes:
+            path.unlink(missing_ok=True)
+        return data
     except FileNotFoundError:
         return b""
     except OSError as error:

@@ -38,7 +38,7 @@ from zraft.hooks.foreignprocesses import ForeignProcessWatch
 from zraft.hooks.guard.scriptlease import CLEANERS
 from zraft.hooks.guardprocess import GuardProcess
 from zraft.hooks.healthcheck import CheckResult
-from zraft.hooks.previousruns import LOCK, read_previous_runs
+from zraft.hooks.previousruns import LOCK, read_previous_runs, take_orphan_reports
 from zraft.hooks.programs import hook_settings, with_bundled
 from zraft.hooks.scheduler import HookScheduler
 from zraft.keys import Keyring, fingerprint
@@ -206,6 +206,8 @@ class Node:
     """Warns of problems with DNS discovery; None if the configuration lists the nodes."""
     _link_failure = ""
     """Why this host cannot hold its floating IPs, as the replica was last told."""
+    _previous_guard_may_run = True
+    """Whether the guard of an earlier process of this node may still run scripts, and write reports."""
     on_voting: Callable[[], None] | None = None
     """Called every second while this node is a voter and has a leader."""
     on_ready: Callable[[], None] | None = None
@@ -310,8 +312,19 @@ class Node:
         self._event_file.record(event)
 
     def _guard_reported(self, report: dict[str, Any]) -> None:
+        if self._previous_guard_may_run and report["kind"] in ("started", "failed"):  # This guard has the lock.
+            self._previous_guard_may_run = False
+            self._publish_late_reports()
         if (event := self._replica.guard_reported(report)) is not None:
             logsinks.echo_output(event)
+
+    def _publish_late_reports(self) -> None:
+        """Publish what the previous guard did after this process had started, such as the end of a slow script."""
+        try:
+            for seen in take_orphan_reports(self._config.data_directory(self._id)):
+                self._publisher.publish("hook", **seen)
+        except StorageError as error:
+            logger.warning("the history of hooks may lack runs: {}", error)
 
     def _new_scheduler(self) -> HookScheduler:
         """Return the scheduler of the leader scripts; publish what the previous guard did after its node had exited."""

@@ -38,6 +38,8 @@ class Reporter:
         """Lines not written to the journal yet."""
         self._secrets: dict[str, bytes] = {}
         """Contents of the files for secrets that are not written yet, by file name."""
+        self._was_cleaned_up = False
+        """Kept for retries, since the node deletes the journal when the first script starts."""
 
     def begin(self, order: RunOrder) -> None:
         """Remember the run that the next reports are about."""
@@ -98,11 +100,9 @@ class Reporter:
 
     def was_cleaned_up(self) -> bool:
         """Return whether the previous guard has cleaned up alone, after this node had read the journal."""
-        try:
-            with open(self._path, encoding="ascii") as file:
-                return any(json.loads(line)["kind"] == _CLEANED for line in file)
-        except (OSError, ValueError):
-            return False
+        with suppress(OSError, ValueError), open(self._path, encoding="ascii") as file:
+            self._was_cleaned_up |= any(json.loads(line)["kind"] == _CLEANED for line in file)
+        return self._was_cleaned_up
 
     def _note(self, line: dict[str, Any]) -> None:
         if self._alone:
