@@ -5,6 +5,7 @@ import re
 
 import pytest
 
+from tests.compatibility.released_versions import LATEST
 from tests.engines.box import ONLY_IN_SOAK, box_with
 from tests.manual import ROOT
 
@@ -56,7 +57,7 @@ def engine():
         "docker.io", "docker-cli", "docker-compose", "docker-buildx", "iptables", "curl", "etcd-client"
     ) as box:
         box.add_clone("new")
-        box.add_clone("old", "333c29ca")
+        box.add_clone("old", LATEST)
         # Unknown names go to the engine's own bridge, where nothing answers.
         daemon = box.start("exec dockerd --data-root /shared/docker --dns 172.17.0.1")
         if box.attempt("for _ in $(seq 60); do docker info && exit; sleep 1; done; false").returncode:
