@@ -6,6 +6,7 @@ import subprocess
 import sys
 import threading
 import time
+from contextlib import suppress
 
 import pytest
 from fastapi.concurrency import run_in_threadpool
@@ -126,6 +127,62 @@ def test_step_in_an_older_thread_of_fastapi_does_not_overlap(zraft_client):
         async with AsyncClient() as client, client.singleton("job", lambda: run_in_threadpool(step), stopped.set):
             await run_in_threadpool(stepping.wait)
             zraft_client.singleton("job", **events.of("b"))
+
+    asyncio.run(scenario())
+    assert events.next(2) == ["a ends", "b starts"]
+
+
+@pytest.mark.parametrize("end", ["close", "lost lock", "end of the loop"])
+def test_task_that_outlasts_its_cancellation_gets_on_stop(zraft_client, end):
+    """From anyio 4.17 on, a cancelled task waits for its thread, which only `on_stop` may end."""
+    calls = []
+
+    async def scenario():
+        started, cancelled, stopped, ended = (asyncio.Event() for _ in range(4))
+
+        async def work():
+            started.set()
+            asyncio.get_running_loop().call_later(PATIENCE_S, stopped.set)
+            while not stopped.is_set():
+                try:
+                    await stopped.wait()
+                except asyncio.CancelledError:
+                    cancelled.set()
+            calls.append("ends"), ended.set()
+
+        times = PATIENT if end == "end of the loop" else {"ttl_s": 6, "grace_s": 0.2}
+        job = client.singleton("job", work, lambda: (calls.append("on_stop"), stopped.set()), **times)
+        await started.wait()
+        zraft_client.leases.end(zraft_client.locks()[0].lease) if end == "lost lock" else job.begin_closing()
+        await cancelled.wait()
+        if end != "end of the loop":
+            await ended.wait()
+            await job.close()
+
+    client = AsyncClient()
+    asyncio.run(scenario())
+    asyncio.run(client.close())
+    assert calls[:3] == ["on_stop", "ends", "on_stop"]
+
+
+def test_overdue_task_keeps_the_lock_while_its_loop_shuts_down(zraft_client):
+    events = Events()
+
+    async def scenario():
+        started, stopped = asyncio.Event(), asyncio.Event()
+
+        async def work():
+            started.set()
+            for _ in ("the stop", "the end of the loop"):
+                with suppress(asyncio.CancelledError):
+                    await asyncio.Event().wait()
+            await asyncio.sleep(0.5)  # Time for a standby that starts too early.
+            events.put("a ends")
+
+        async with AsyncClient() as client, client.singleton("job", work, stopped.set, grace_s=0.1):
+            await started.wait()
+            zraft_client.singleton("job", **events.of("b"))
+        await stopped.wait()
 
     asyncio.run(scenario())
     assert events.next(2) == ["a ends", "b starts"]

@@ -172,7 +172,7 @@ class AsyncClient:
 
         The task is cancelled when the work must stop. `on_stop` follows its end. Both may be plain functions too. When
         the task of `run` returns, the singleton is released. A plain function as `run` gets a thread, and `on_stop`
-        must end that thread.
+        must end that thread. A task that has not ended after `grace_s` gets an extra `on_stop` then.
         """
         callbacks = Callbacks(on_start, on_stop, run, takes_coroutines=True)
         times = self._part._lock_times(ttl_s, grace_s)

@@ -54,8 +54,11 @@ class _TaskRun(Run):
     A plain function as `run` gets a thread, which cannot be cancelled. So `on_stop` comes before that thread ends.
     """
 
-    def __init__(self, owner: "AsyncSingleton", callbacks: Callbacks, name: str, wake: Callable[[], None]) -> None:
+    def __init__(
+        self, owner: "AsyncSingleton", callbacks: Callbacks, name: str, wake: Callable[[], None], grace_s: float
+    ) -> None:
         super().__init__(callbacks, name, wake)
+        self._grace_s = grace_s
         assert owner.loop is not None, "the singleton has begun"
         self._owner, self._loop, self._stopped = owner, owner.loop, asyncio.Event()
         self.tasks: list[asyncio.Task[None]] = []
@@ -99,12 +102,26 @@ class _TaskRun(Run):
         finally:
             try:
                 self._stopped.set()
-                if not work.cancelling():
-                    work.cancel()
-                await asyncio.wait([work])
+                await self._cancel(work)
                 await self._finish()
             finally:
                 self._end()
+
+    async def _cancel(self, work: asyncio.Task[None]) -> None:
+        """Cancel the task, and wait for its end. An overdue task may wait for a thread that only `on_stop` ends.
+
+        A loop that shuts down cancels this wait, but itself waits for the task. The lock must stay until then.
+        """
+        if not work.cancelling():
+            work.cancel()
+        with suppress(asyncio.CancelledError):
+            await asyncio.wait([work], timeout=self._grace_s)
+        if not work.done():
+            with suppress(asyncio.CancelledError):
+                await self._call_on_stop()
+        while not work.done():
+            with suppress(asyncio.CancelledError):
+                await asyncio.wait([work])
 
     async def _work(self) -> None:
         run, has_returned = self._callbacks.run, False
@@ -134,12 +151,15 @@ class _TaskRun(Run):
             await result
 
     async def _finish(self) -> None:
-        blocking, on_stop = self._blocking, self._callbacks.on_stop
+        blocking = self._blocking
         is_running = blocking is not None and not blocking.done()
-        if self._needs_stop and on_stop is not None:
-            await self._call("on_stop", on_stop if blocking is None else partial(self._stop_in_thread, on_stop))
+        await self._call_on_stop()
         if is_running:
             await self._call("run", lambda: blocking)
+
+    async def _call_on_stop(self) -> None:
+        if self._needs_stop and (on_stop := self._callbacks.on_stop) is not None:
+            await self._call("on_stop", on_stop if self._blocking is None else partial(self._stop_in_thread, on_stop))
 
     async def _stop_in_thread(self, on_stop: Callable[[], object]) -> None:
         if inspect.isawaitable(result := await self._in_thread(on_stop)):
@@ -198,6 +218,7 @@ class AsyncSingleton:
         self._make = partial(Singleton, caller, name, ttl_s, times, self._new_run, fast_handover=fast_handover)
         self._part, self._is_closed = self._make(), False
         self._run: _TaskRun | None = None
+        self._grace_s = times.grace_ms / 1_000
         with suppress(RuntimeError):
             self._begin(asyncio.get_running_loop())
 
@@ -209,7 +230,7 @@ class AsyncSingleton:
             self._part.start()
 
     def _new_run(self, name: str, wake: Callable[[], None]) -> Run:
-        self._run = _TaskRun(self, self._callbacks, name, wake)
+        self._run = _TaskRun(self, self._callbacks, name, wake, self._grace_s)
         return self._run
 
     @property
