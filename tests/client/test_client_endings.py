@@ -104,7 +104,7 @@ def test_release_that_meets_an_outage_is_repeated(cluster: FakeStore, connect, c
     lock = connect(timeout_s=0.3).lock("job", 600)
     assert lock.acquire()
     cluster.leader = None
-    with pytest.raises(Unavailable):
+    with pytest.raises((Unavailable, OutcomeUnknown)):  # The time may end while an attempt is in flight.
         lock.release()
     cluster.serve()
     cluster.wait_for(lambda: left(cluster) == (0, 0))

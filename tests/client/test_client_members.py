@@ -1,15 +1,20 @@
 """`client.members`, and nodes that joined after a client was created."""
 
+import threading
+import time
 from collections.abc import Callable
+from contextlib import closing
 from typing import Any
 
 import msgspec
 import pytest
 
-from tests.awaiting import ANSWER_S
+from tests.awaiting import ANSWER_S, PATIENCE_S
 from tests.client.fake_cluster import SERVE, SWALLOW, FakeCluster, FakeNode
 from zraft.client.client import Client
 from zraft.client.transport import eventloop as wire
+from zraft.client.transport import leaderrequest
+from zraft.client.transport.topology import Topology
 from zraft.config import Node
 from zraft.errors import InvalidRequest, OutcomeUnknown, Unavailable
 from zraft.raft.types import Endpoints
@@ -20,6 +25,7 @@ Connect = Callable[..., Client]
 AT = Endpoints("tcp://127.0.0.1:1", "tcp://127.0.0.1:2", "tcp://127.0.0.1:3")
 KNOWN = Members("n1", 1, 7, False, (Member("n1", "voter", True, None, None, 7, True, False, AT),))
 DONE = Reply(0, Outcome.DONE, msgspec.to_builtins(KNOWN))
+BUSY = Reply(0, Outcome.REFUSED, message="busy")
 
 
 class Script:
@@ -106,6 +112,34 @@ def test_timeout_error_lists_the_refusals(cluster: FakeCluster, brisk: None, con
     Script(cluster, Reply(0, Outcome.REFUSED, None, None, "another change is under way"))
     with pytest.raises(Unavailable, match="n1: another change is under way"):
         connect(timeout_s=ANSWER_S).members.remove("n3")
+
+
+@pytest.mark.parametrize(("last", "error"), [(BUSY, Unavailable), (SWALLOW, OutcomeUnknown)], ids=["refused", "lost"])
+def test_retry_in_flight_at_the_deadline_is_awaited(cluster, monkeypatch, last, error) -> None:
+    """The client's clock stands still, and leaps to the deadline when the node gets the retry."""
+    cluster.start()
+    asked = []
+
+    def clock() -> float:
+        if len(asked) < 2:
+            return 0.0
+        seen_deadline.set()
+        return 0.2 + (time.monotonic() - asked[1] if last is SWALLOW else 0)
+
+    def behaviour(name, request, batch):
+        asked.append(time.monotonic())
+        if len(asked) == 1:
+            return BUSY
+        assert seen_deadline.wait(PATIENCE_S)
+        return last
+
+    seen_deadline, cluster.behaviour = threading.Event(), behaviour
+    monkeypatch.setattr(leaderrequest, "monotonic", clock)
+    monkeypatch.setattr(leaderrequest, "PAUSE_S", 0.0)
+    topology = msgspec.structs.replace(Topology.of(cluster.config), endpoints={"n1": cluster.config.node("n1").client})
+    with closing(leaderrequest.LeaderClient(topology, 0.1)) as leader, pytest.raises(error):
+        leader.ask(lambda id: requests.HooksPause(id, True), 0.2, changes=True)
+    assert len(asked) == 2, "nothing is sent after the deadline"
 
 
 @pytest.mark.parametrize("bad", ["127.0.0.1:1", "tcp://*:1", ""])

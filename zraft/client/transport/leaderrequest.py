@@ -6,6 +6,7 @@ leader is found even if no node has named it yet.
 
 import logging
 from collections.abc import Callable, Mapping
+from math import inf
 from typing import TypeVar
 
 import msgspec
@@ -26,6 +27,8 @@ PAUSE_S = 0.05
 """The pause before the next attempt with a node that refused or was not connected."""
 IN_PROGRESS_PAUSE_S = 0.01
 """The pause before polling a node again that is still working on the answer."""
+LAST_ANSWER_S = 1.0
+"""How long after its last refusal a node may answer the retry of a change, even beyond the deadline."""
 NOT_CONNECTED = "not connected"
 _log = logging.getLogger("zraft.client")
 
@@ -43,6 +46,8 @@ class _Link(Channel):
         """Why the node has not served the request."""
         self.named: NodeId | None = None
         """The leader in the node's last refusal."""
+        self.refused_at = -inf
+        """When the node last refused the request."""
         self.was_silent = False
         """Whether the node has ever left a request unanswered, so that the warning is logged only once."""
 
@@ -127,7 +132,22 @@ class LeaderClient:
                     break
             if not (changes and any(link.unresolved for link in self._links.values())):
                 check_cluster(self._links.values())
+        if changes and (reply := self._await_retries()) is not None:
+            return reply
         raise self._timeout_error(changes, check_with)
+
+    def _await_retries(self) -> Reply | None:
+        """Wait for the retries that were sent just before the deadline; return the leader's answer, if it comes.
+
+        Otherwise a change that all nodes refuse would at times have an unknown outcome.
+        """
+        for name, link in list(self._links.items()):
+            until = link.refused_at + LAST_ANSWER_S
+            while self._links.get(name) is link and link.unresolved and (left_s := until - monotonic()) > 0:
+                reply = self._receive(link) if readable([link.socket], left_s) else None
+                if reply is not None and reply.outcome != Outcome.REFUSED:
+                    return reply
+        return None
 
     def _connect(self, endpoints: Mapping[NodeId, str]) -> None:
         for node, endpoint in endpoints.items():
@@ -172,6 +192,7 @@ class LeaderClient:
             return reply
         if reply.outcome == Outcome.REFUSED:
             link.unresolved.remove(reply.id)
+            link.refused_at = monotonic()
         link.reason, link.named = reply.message or "refused", reply.leader
         if reply.outcome == Outcome.REFUSED and reply.result == requests.IN_PROGRESS:
             link.due_at = monotonic() + IN_PROGRESS_PAUSE_S
