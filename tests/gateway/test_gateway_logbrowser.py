@@ -36,8 +36,9 @@ def test_tutorial_by_clicks_in_one_window():
         assert log_of(cluster, leader)[index]["text"] in tab.until("#entry", "not known to be committed")
 
         do(tab, leader, "reconnect")
+        marked = "document.querySelector('#logs .replaced')?.dataset.node"
+        assert eventually("a box is marked as replaced", lambda: tab.run(marked)) == leader
         tab.until("#happened", f"REPLACED entry {index} of term")
-        assert tab.run("document.querySelector('#logs .replaced').dataset.node") == leader
         await_same_as_log_show(cluster, NODES, lambda: boxes(tab))
 
         do(tab, leader, "stop")
