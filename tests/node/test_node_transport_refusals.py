@@ -167,7 +167,10 @@ def test_too_big_frame_disconnects_only_its_sender(ends: Ends, kind: str) -> Non
 
     def is_back() -> bool:
         if bad.poll(50, zmq.POLLOUT):
-            bad.send_multipart(proper, zmq.NOBLOCK)
+            try:
+                bad.send_multipart(proper, zmq.NOBLOCK)
+            except zmq.Again:  # The node has closed the old connection since the poll.
+                return False
         station.turn()
         return 2 in rounds(station.peers)
 
