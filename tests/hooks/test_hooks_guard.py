@@ -150,6 +150,29 @@ def test_script_ignoring_sigterm_is_killed_after_grace(guard: Any) -> None:
     assert "asked" in guard.lines(1)
 
 
+@pytest.mark.parametrize(
+    ("trap", "is_overdue", "result"),
+    [("-", True, (None, signal.SIGKILL)), ("-", False, (None, signal.SIGTERM)), ("'exit 3'", True, (3, None))],
+    ids=["job is killed", "job ends in time", "shell has its own exit code"],
+)
+def test_shell_does_not_hide_the_sigkill_of_its_job(guard: Any, trap: str, is_overdue: bool, result: tuple) -> None:
+    script = f"trap {trap} TERM; (trap '' TERM; echo up; exec sleep 60) & wait"
+    guard.shell(1, "leader", script, grace_ms=1_500 if is_overdue else 60_000)
+    guard.until_lines(1, 1)
+    guard.process.tell({"kind": "end"})
+    if not is_overdue:
+        os.kill(guard.until("exited", seq=1)["left"][0], signal.SIGUSR1)
+    ended = guard.until("ended", seq=1)
+    assert (ended["exit_code"], ended["signal"]) == result
+
+
+def test_script_that_dies_of_sigterm_shows_it_even_without_grace(guard: Any) -> None:
+    guard.run(1, "leader", "/bin/sleep", "60", grace_ms=0)
+    guard.until("started", seq=1)
+    guard.process.tell({"kind": "end"})
+    assert guard.until("ended", seq=1)["signal"] == signal.SIGTERM
+
+
 def test_children_outside_group_and_session_are_ended(guard: Any, gone: Any) -> None:
     guard.shell(1, "leader", f'setsid sh -c "{STUBBORN.replace("$$", chr(92) + "$$")}" & echo up; wait')
     lines = guard.until_lines(1, 2)
@@ -191,7 +214,9 @@ def test_remaining_processes_run_until_script_would_end(guard: Any) -> None:
     assert guard.kinds() == [("started", 1), ("exited", 1), ("ended", 1), ("started", 2), ("ended", 2)]
 
 
-@pytest.mark.parametrize(("end", "result"), [("exit 4", (4, None)), ("kill -KILL $$", (None, 9))])
+@pytest.mark.parametrize(
+    ("end", "result"), [("exit 4", (4, None)), ("kill -KILL $$", (None, 9)), ("trap - TERM; kill $$", (None, 15))]
+)
 def test_failed_service_takes_its_helpers_with_it(guard: Any, gone: Any, end: str, result: tuple) -> None:
     """As in keepalived#731, where the address stayed although nginx had died."""
     guard.shell(1, "leader", f"trap '' TERM; sleep 60 & echo $!; {end}", is_service=True, grace_ms=200)

@@ -289,9 +289,12 @@ def history(
     itself, else the reason why it was stopped; the last line of output of a program that failed follows. All output is
     in the log files of the nodes.
 
-    The reason replaced means that the next script was due, as after a change of role or at a stop. A run without
-    STARTED was skipped or could not start; done means that the guard had already run that cleanup. After a crash, ENDED
-    stays empty until the node is back, and its old scripts have finished.
+    The reason replaced means that the next script was due, as after a change of role or at a stop; deadline means that
+    the node did not renew the script lease, as when it is frozen or cut off. A shell dies of SIGTERM before its
+    job ends: EXIT is then signal 15 if the job ended within the grace period, and signal 9 if not.
+
+    A run without STARTED was skipped or could not start; done means that the guard had already run that cleanup. After
+    a crash, ENDED stays empty until the node is back, and its old scripts have finished.
 
     Each node keeps its newest 16 MiB of events, so older runs are missing.
     """

@@ -88,6 +88,8 @@ class Run:
         self._was_stuck = False
         self._rounds = KillRounds()
         """Repeated SIGKILL."""
+        self._has_killed_leftovers = False
+        """Whether SIGKILL was needed after the script itself had exited."""
         for descriptor in (spawned.failure, *self._streams):
             poll.register(descriptor, select.POLLIN)
 
@@ -141,6 +143,7 @@ class Run:
             self._was_stuck = True
             self._writer.put({"kind": "stuck", "seq": self.seq, "pids": stuck})
         if self._rounds.began and not began:
+            self._has_killed_leftovers = self._status is not None
             self._writer.put({"kind": "killing"})
         if self._left_at is not None and now_ms >= self._left_at:
             self._left_at = None
@@ -178,10 +181,11 @@ class Run:
             exit_code = None if int(code) == NOT_NOW else int(code)
             self._writer.put({"kind": "failed", "seq": self.seq, "exit_code": exit_code, "reason": sentence})
         else:
-            reason = self.reason or "exit"
-            self._writer.put(
-                {"kind": "ended", "seq": self.seq, **self._result(), "reason": reason, "late_ms": self._late_ms}
-            )
+            reason, result = self.reason or "exit", self._result()
+            if reason != "exit" and result["signal"] == signal.SIGTERM and self._has_killed_leftovers:
+                # A shell dies of SIGTERM at once. Its status would hide that the cleanup of its job was cut short.
+                result["signal"] = signal.SIGKILL.value
+            self._writer.put({"kind": "ended", "seq": self.seq, **result, "reason": reason, "late_ms": self._late_ms})
 
     def _has_escaped(self) -> bool:
         """Return whether a process may be left although the group of the script is empty, or was given up."""
