@@ -30,8 +30,10 @@ V0_11 = "ac530597"
 """Its data format is number 7."""
 V0_12 = "2cbaa31a"
 """Its data format is number 8."""
-V0_13 = LATEST = "39034eb8"
+V0_13 = "39034eb8"
 """Its data format is number 9."""
+V0_14 = LATEST = "c8a2dc96"
+"""It has the same data format."""
 NEW = {"PYTHONPATH": str(ROOT)}
 """For commands of this checkout."""
 

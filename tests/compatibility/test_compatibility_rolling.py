@@ -9,7 +9,7 @@ import pytest
 
 from tests.awaiting import PATIENCE_S, eventually
 from tests.cluster.cluster_rig import temporary_cluster
-from tests.compatibility.released_versions import LATEST, NEW, ROOT, V0_12, unpack
+from tests.compatibility.released_versions import LATEST, NEW, ROOT, V0_12, V0_13, unpack
 from tests.compatibility.writer import Writer
 from tests.discovery.conftest import name  # noqa: F401 - a fixture
 from tests.executables import write_program
@@ -46,7 +46,9 @@ def await_three_voters(config: Path | None) -> set[str]:
         return eventually(lambda: f"three voters, not {client.status()}", found)
 
 
-@pytest.mark.parametrize("release", [LATEST, pytest.param(V0_12, marks=pytest.mark.thorough)])
+@pytest.mark.parametrize(
+    "release", [LATEST, *(pytest.param(each, marks=pytest.mark.thorough) for each in (V0_12, V0_13))]
+)
 def test_encrypted_cluster_of_joined_hosts_is_upgraded(release: str) -> None:
     """A leader script runs all the while: after each step again, and never twice."""
     with temporary_cluster("zj") as hosts:
