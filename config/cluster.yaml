@@ -195,7 +195,7 @@ hooks:
   #   step_down  (default) Another node becomes leader.
   #   retry      Run it again on this node, after a pause that doubles from 1 s to 5 min.
   #   ignore     Do nothing.
-  # Exit code 75 always asks for another run.
+  # Exit code 75 always asks for another run. 126 and 127 always step down.
   leader: ../scripts/leader.sh
   # Runs when a node starts, and after each run of the leader program on that node. It must be safe to run twice.
   # on_failure:
@@ -218,6 +218,7 @@ hooks:
   # be shorter. The node is unfit until the check has passed, and after `fall` failures in a row. After `rise` successes
   # in a row it is fit again. An unfit node runs the leader program only if no node is fit; with `required`, never.
   # For `start_period_ms` after the start of the leader program, failures do not count until a run has passed.
+  # With 0, a program that was ended before its check ever passed gets twice as long at its next try on that node.
   # `only_one`: the check passes on one host at a time, so a standby that fails it leaves the verdict OK.
   check: null
   # When a node loses leadership, its leader program gets SIGTERM, and SIGKILL after this time. If a whole host

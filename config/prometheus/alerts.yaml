@@ -124,6 +124,13 @@ groups:
         annotations:
           summary: 'FAILING: {{ with printf "zraft_service_failing{job=%q} == 1" $labels.job | query }}{{ . | first | label "reason" }}{{ end }} zraft status says what to do.'
 
+      - alert: ZraftServiceNotReady
+        expr: max by (job) (zraft_service_degraded) == 1
+        for: 3m
+        labels: {severity: warning}
+        annotations:
+          summary: 'DEGRADED: {{ with printf "zraft_service_degraded{job=%q} == 1" $labels.job | query }}{{ . | first | label "reason" }}{{ end }}. zraft status says what to do.'
+
       - alert: ZraftNodeUnfit
         expr: max by (job, voter) (zraft_voter_unfit) == 1 unless max by (job, voter) (zraft_voter_drained) == 1
         for: 3m

@@ -126,11 +126,11 @@ def test_failing_script_is_not_blamed_on_dead_nodes() -> None:
     )
 
 
-def test_node_whose_script_cannot_run_must_be_restarted() -> None:
+def test_older_node_whose_script_cannot_run_must_be_restarted() -> None:
     run = ScriptRun("failed", 3, 900, "cannot be run: /srv/lead: no such file")
     leads = status("n2", script=ScriptRun("runs", 4, 900))
-    advice = "the leader script cannot be run on n3: repair it, then restart the node"
-    assert verdict(n2=leads, n3=status("n3", script=run))[2] == advice
+    advice = "n3 is unfit: its leader script cannot be run; repair it, then restart the node"
+    assert verdict(n2=leads, n3=status("n3", script=run))[::2] == (Level.DEGRADED, advice)
 
 
 def test_script_that_no_node_can_run_is_failing() -> None:
@@ -153,6 +153,9 @@ def test_newer_run_on_a_silent_node_ends_the_failure() -> None:
 def test_later_success_elsewhere_ends_the_failure() -> None:
     done = ScriptRun("runs", 5, 100)
     level, _, advice = verdict(n4=status("n4", script=FAILED), n2=status("n2", script=done))
+    assert level is Level.DEGRADED and "its backoff lasts" in advice
+    soon = msgspec.structs.replace(FAILED, retry_ms=1_000)
+    level, _, advice = verdict(n4=status("n4", script=soon), n2=status("n2", script=done))
     assert (level, advice) == (Level.OK, "the leader script has failed on n4, and runs on n2: zraft hooks history")
 
 

@@ -202,3 +202,18 @@ def test_files_and_rules_of_the_user_are_not_hidden_from_git() -> None:
     rules.rename(FILE.with_name("notes.txt"))
     up(fresh=True)
     assert not rules.exists()
+
+
+def test_start_period_is_saved_with_the_check_and_needs_one() -> None:
+    def start(check, seconds) -> None:
+        scripts = Scripts.of(None, None, None, None, check, start_period_s=seconds)
+        prepare(UpOptions(directory=FILE.parent, scripts=scripts), {}, lambda _: True).lock.release()
+
+    with pytest.raises(ConfigError, match="--start-period: there is no check"):
+        start(None, 9)
+    with pytest.raises(ConfigError, match="--start-period: must be from"):
+        start("lead.sh", float("nan"))
+    start("lead.sh", 9)
+    assert saved()["check"]["start_period_ms"] == 9_000
+    start(None, 0.5)
+    assert saved()["check"]["start_period_ms"] == 500

@@ -65,6 +65,11 @@ def test_encrypted_cluster_of_joined_hosts_is_upgraded(release: str) -> None:
             hosts.remember()
             return said
 
+        def is_ok() -> bool:
+            done = hosts.run("status", "--strict", code=None)
+            assert "FAILING" not in done.stdout
+            return done.returncode == 0
+
         said = start("a", old, "init", "--name", "prod", "--json")
         token = json.loads(said[said.index("{") :])["token"]
         for host in "bc":
@@ -77,10 +82,11 @@ def test_encrypted_cluster_of_joined_hosts_is_upgraded(release: str) -> None:
             assert release != V0_12 or "needs zraft 0.13" in hosts.run("member", "drain", "b", code=2).stderr
             on(host, NEW, "cluster", "down")
             writer.goes_on()
-            on(host, NEW, "cluster", "up", "--detach")
+            on(host, NEW, "cluster", "up", "--detach", "--wait")
             hosts.remember()
             assert await_three_voters(hosts.place / host / "cluster.yaml") == {*"abc"}
             eventually("the leader script runs", (hosts.place / "held").exists)
+            eventually("the verdict is OK", is_ok)
         assert "zraft member undrain b" in on("a", NEW, "member", "drain", "b")
         writer.goes_on()
         writer.finish()

@@ -100,6 +100,10 @@ SITUATIONS = {
         {"all": {'zraft_service_failing reason="a"': "1x19 stale", 'zraft_service_failing reason="b"': "_x20 1"}},
         {"ZraftServiceFails": [""]},
     ),
+    "the service is not ready": (
+        {"all": {'zraft_service_degraded reason="a"': "1x20"}},
+        {"ZraftServiceNotReady": [""]},
+    ),
     "an unfit standby": ({"all": UNFIT}, {"ZraftNodeUnfit": ['voter="n2"']}),
     "maintenance": ({"all": UNFIT | {'zraft_voter_drained voter="n2"': "1x20"}}, {}),
     "the script fails": (

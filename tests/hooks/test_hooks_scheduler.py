@@ -499,13 +499,12 @@ def test_unrelieved_leader_retries_after_delay() -> None:
 
 
 @pytest.mark.parametrize("code", [126, 127])
-def test_script_that_cannot_run_is_not_retried(code: int) -> None:
+def test_script_that_cannot_run_hands_over_and_is_tried_again(code: int) -> None:
     for on_failure in OnFailure:
         hooks = leading(on_failure=on_failure)
         hooks.hear(kind="failed", seq=2, exit_code=code, reason="/hooks/lead: no")
         assert hooks.take_transfer_request()
-        assert hooks.is_reluctant(1e12) and hooks.deadline == float("inf")
-        assert "cannot be run" in hooks.retry_text(0) and hooks.last_run(0).is_broken
+        assert hooks.is_reluctant(999) and hooks.deadline == 1_000 and not hooks.last_run(0).is_broken
 
 
 def test_on_failure_ignore_does_nothing() -> None:

@@ -281,6 +281,15 @@ def test_command_gets_one_sigterm_and_its_timeout(bridge):
     stop(script)
 
 
+@pytest.mark.parametrize(("command", "code"), [("printf mail; exit 3", 3), ("sleep 20", 124)])
+def test_address_stays_after_an_ignored_failure(bridge, command, code):
+    a, setting = bridge.machine("a"), '_ZRAFT_COMMAND={"may_exit": true, "may_fail": true}'
+    script = a.start("env", setting, "ZRAFT_TIMEOUT_MS=900", *SCRIPT, V4, "--", "sh", "-c", command)
+    eventually("the command has ended", lambda: f"has ended with exit code {code}" in a.output, SOON_S)
+    assert has(a) and script.poll() is None
+    a.run("env", setting, *SCRIPT, V6, "--", "missing", code=127)
+
+
 def test_hosts_that_differ_and_a_second_owner_are_reported(hosts):
     a, b, c = hosts
     token = re.search(r"zraft1\w+", enter(a, "--floating-ip", V4, "--floating-ip", V6))[0]

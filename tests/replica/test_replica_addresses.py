@@ -64,7 +64,7 @@ def test_check_that_passes_on_one_host_leaves_the_verdict_ok():
         (FloatingIpView("10.0.0.9", is_here=True), Level.OK, "has run for"),
         (FloatingIpView("10.0.0.9"), Level.FAILING, "but 10.0.0.9 is not there"),
         (FloatingIpView("10.0.0.9", is_here=True, is_contested=True), Level.FAILING, "another host answers"),
-        (FloatingIpView("10.0.0.8", is_here=True), Level.OK, "differ (n1: 10.0.0.8; n2: 10.0.0.9); give"),
+        (FloatingIpView("10.0.0.8", is_here=True), Level.DEGRADED, "differ (n1: 10.0.0.8; n2: 10.0.0.9); give"),
     ],
 )
 def test_verdict_follows_the_addresses_of_the_leader(on_leader, level, text):

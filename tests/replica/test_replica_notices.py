@@ -132,7 +132,7 @@ def test_second_successor_campaigns_later() -> None:
 def test_guard_gets_successors_by_log_then_priority(cluster: VirtualCluster, holder: VirtualNode) -> None:
     first, second = (node.id for node in others(cluster, holder))
     progress = holder.replica.raft.role.progress
-    progress[second].standing = Standing(priority=2, is_equipped=True)
+    progress[second].standing = Standing(priority=2, equipment=1)
     assert holder.replica.raft.election_order() == [second, first]
     progress[second].match_index -= 1
     assert holder.replica.raft.election_order() == [first, second]

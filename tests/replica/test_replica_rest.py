@@ -213,11 +213,8 @@ def test_former_primary_serves_again_after_a_failed_switchover(has_served):
     service["n1"].guard.failing = ("leader_changed",)
     transfer(service, "n2")
     service.served_by("n2")
-    service.run(1_000)
-    guard = service["n2"].guard
-    guard.leader_ends(1)
-    guard.reports[0]["duration_ms"] = 40_000 if has_served else 1_000
-    service["n2"].turn()
+    service.run(40_000 if has_served else 1_000)
+    fail(service, "n2")
     service.run(900)
     assert (service.holders() == ["n1"]) is not has_served
 

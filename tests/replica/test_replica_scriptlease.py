@@ -166,7 +166,7 @@ def test_leader_with_slow_cleanup_transfers_leadership(cluster: VirtualCluster, 
     assert cluster.led(other_than=other.id) is holder
     led_from, term = cluster.now, holder.term
     cluster.until(lambda: holder.role != Role.LEADER, "it hands over")
-    assert 1_000 - AT_ONCE_MS <= cluster.now - led_from <= 1_000 + AT_ONCE_MS
+    assert 1_000 - AT_ONCE_MS <= cluster.now - led_from <= 1_100 + AT_ONCE_MS, "a heartbeat finds the idle peer"
     assert term not in runs(holder, "leader")
 
 
@@ -222,11 +222,11 @@ def test_unrelieved_leader_leads_without_script_and_says_so() -> None:
     (node,) = alone.running
     alone.until(lambda: "leader" in node.guard.told, "it acquires the lease")
     failed(node, 127)
-    alone.run(10_000)
+    alone.run(500)
     assert node.role == Role.LEADER
     view = alone.status(node).office
     assert view is not None
-    assert "cannot be run" in view.waits_for
+    assert "the next attempt" in view.waits_for
 
 
 def test_status_names_lease_holder_and_reason_for_wait(cluster: VirtualCluster, holder: VirtualNode) -> None:

@@ -15,7 +15,7 @@ import typer
 
 from zraft import config
 from zraft.cli.events import print_note
-from zraft.cli.hostoptions import Check, FollowerScript, LeaderMode, LeaderScript, ScriptEnvFile
+from zraft.cli.hostoptions import Check, FollowerScript, LeaderMode, LeaderScript, ScriptEnvFile, StartPeriod
 from zraft.cli.nearby import cluster_above, is_named, note_which, other_cluster
 from zraft.cli.options import TWO_CLUSTERS, AsJson, Machines, Yes, confirm_removal
 from zraft.cli.requirements import check_file_limit, check_system
@@ -31,7 +31,7 @@ from zraft.config.machinelist import Choice
 from zraft.config.places import CHECKOUT, run_directory
 from zraft.errors import ConfigError, InvalidRequest, KeyRefused, Unavailable
 from zraft.namedfiles import standard_input
-from zraft.system.clock import boot_ms, process_start_ms
+from zraft.system.clock import boot_ms, monotonic, process_start_ms
 from zraft.text import wants_colour
 
 app = typer.Typer(help="Run a cluster on this host, and inject faults.", add_completion=False, no_args_is_help=True)
@@ -66,6 +66,9 @@ def up(
     directory: Directory = None,
     config_file: ConfigFile = None,
     detach: Annotated[bool, typer.Option("--detach", "-d", help="Return when the cluster is ready.")] = False,
+    wait: Annotated[
+        bool, typer.Option("--wait", help="With --detach: also wait until the leader script is ready, or exit with 1.")
+    ] = False,
     timeout: Annotated[
         float, typer.Option(metavar="SECONDS", min=0.1, help="With --detach: time limit of the start.")
     ] = 30,
@@ -75,6 +78,7 @@ def up(
     follower_script: FollowerScript = None,
     leader_mode: LeaderMode = None,
     check: Check = None,
+    start_period: StartPeriod = None,
     script_env_file: ScriptEnvFile = None,
     machine: Machines = None,
     env_file: Annotated[
@@ -110,11 +114,15 @@ def up(
     check_file_limit()
     if quiet and (logs or detach):
         raise ConfigError(f"--quiet and {'--logs' if logs else '--detach'} exclude each other")
+    if wait and not detach:
+        raise ConfigError("--wait needs --detach; without that, the command runs until the cluster stops")
     file = _configuration(config_file, wants_directory=directory is not None or nodes is not None)
     if file is not None and directory is not None:
         raise ConfigError(TWO_CLUSTERS)
     place = None if file else directory or run_directory()
-    scripts = Scripts.of(leader_script, follower_script, leader_mode, script_env_file, check)
+    scripts = Scripts.of(
+        leader_script, follower_script, leader_mode, script_env_file, check, start_period_s=start_period
+    )
     options = launch.UpOptions(nodes, place, file, fresh, scripts, env_file, http, Choice.of(machine), log is None)
     prepared = launch.prepare(options, dict(os.environ), lambda question: yes or _confirm(question))
     if env_file is not None:
@@ -128,8 +136,11 @@ def up(
     say = partial(print, flush=True)
     for line in (*prepared.notes, *([launch.starting_line(prepared.settings)] if steps else [])):
         say(line)
+    began = monotonic()
     ready = launch.detach(prepared, timeout_s=timeout, process_start_ms=began_ms, progress=say if steps else None)
-    print(ready, *scriptnotes.output_lines(prepared.settings, where), *steps, sep="\n")
+    print(ready, *scriptnotes.output_lines(prepared.settings, where), *steps, sep="\n", flush=True)
+    if wait and (line := launch.await_script(prepared.settings, began, timeout, where)):
+        print(line)
 
 
 def _note_env_file(env_file: Path, settings: Config) -> None:

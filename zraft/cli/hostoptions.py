@@ -49,7 +49,10 @@ LeaderScript = Annotated[
     ),
 ]
 FollowerScript = Annotated[
-    str | None, typer.Option(metavar="SCRIPT", help="The same, to run on a node that starts, or stops leading.")
+    str | None,
+    typer.Option(
+        metavar="SCRIPT", help="A file or a command that must exit; runs when a node starts, or stops leading."
+    ),
 ]
 ScriptEnvFile = Annotated[
     str | None,
@@ -65,6 +68,12 @@ LeaderMode = Annotated[
 Check = Annotated[
     str | None,
     typer.Option(metavar="SCRIPT", help="A health check, given like the scripts: a node that fails it gives way."),
+]
+StartPeriod = Annotated[
+    float | None,
+    typer.Option(
+        metavar="SECONDS", help="Time for the leader script to come up, in which a failed check does not count."
+    ),
 ]
 FloatingIp = Annotated[
     list[str] | None,

@@ -50,6 +50,7 @@ def join(
     follower_script: options.FollowerScript = None,
     leader_mode: options.LeaderMode = None,
     check: options.Check = None,
+    start_period: options.StartPeriod = None,
     script_env_file: options.ScriptEnvFile = None,
     floating_ip: options.FloatingIp = None,
     machines: Machines = None,
@@ -66,7 +67,9 @@ def join(
     """
     check_system()
     check_file_limit()
-    scripts = Scripts.of(leader_script, follower_script, leader_mode, script_env_file, check)
+    scripts = Scripts.of(
+        leader_script, follower_script, leader_mode, script_env_file, check, start_period_s=start_period
+    )
     machine = Machine.of(
         directory or run_directory(),
         node,

@@ -142,10 +142,10 @@ def drain(node: Name, config_file: ConfigFile = None, timeout: Timeout = 60.0, a
     """Move the leader script off a member, and keep it off.
 
     The member still votes. The drain lasts until zraft member undrain, also across restarts. The command waits until
-    another node has the script.
+    the script is ready on another node. If it is still starting at the timeout, a note says so.
 
-    Exit code 2: no other node could run the script. Exit code 1: the member is drained, but the script has not moved
-    in time.
+    Exit code 2: no other node could run the script. Exit code 1: the member is drained, but the new run has failed,
+    or the script has not moved in time.
     """
     config = config_to_change(config_file)
     show(set_drained(config, resolve_role(config, node), timeout, is_drained=True), as_json=as_json)

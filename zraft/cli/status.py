@@ -15,6 +15,7 @@ from zraft.cli.target import chosen, find_config, unanswered
 from zraft.cli.terminal import Line, duration, grid, text_or_dash
 from zraft.client.observe import addresses, drift
 from zraft.client.observe.roles import resolve_role, role_word
+from zraft.client.observe.runs import run_state
 from zraft.client.observe.service import conditions_of, priorities_differ
 from zraft.client.observe.verdict import Level, ProcessState, Verdict, judge
 from zraft.client.observe.votercount import STAYS_OUT
@@ -31,7 +32,7 @@ from zraft.client.transport.status import (
 )
 from zraft.config import Config
 from zraft.discovery.hostnames import hosts_of, with_hosts
-from zraft.errors import ConfigError, KeyRefused, Unavailable
+from zraft.errors import ConfigError, KeyRefused, Unavailable, ZraftError
 from zraft.hooks import hostloss
 from zraft.raft.policy import Rank
 from zraft.text import ascii_json, one_line, wants_colour
@@ -103,6 +104,7 @@ def status(
     json: AsJson = False,
     wide: Annotated[bool, typer.Option("--wide", help="Add endpoints, votes and process ids.")] = False,
     check: Annotated[bool, typer.Option("--check", help="Exit with 3 unless exactly one leader serves.")] = False,
+    strict: Annotated[bool, typer.Option("--strict", help="Exit with 1 unless the verdict is OK.")] = False,
     log: Annotated[
         int | None,
         typer.Option("--log", min=0, max=NUMBER_MAX, metavar="N", help="With NODE: how many entries; 10 by default."),
@@ -115,7 +117,7 @@ def status(
 
     The first lines say who leads, how many nodes may still fail, and what to do.
 
-    Exit code 3: no node answers.
+    Exit code 3: no node answers. With --strict and without --check, that is 1 too.
     """
     if log is not None and node is None:
         raise ConfigError("--log: name the node whose log to show: zraft status NODE --log N")
@@ -123,9 +125,9 @@ def status(
     node = node and resolve_role(config, node)
     count = 0 if node is None else _LOG_DEFAULT if log is None and not json else log or 0
     verdict = None
-    if node is None or check or node not in (each.id for each in config.nodes):
+    if node is None or check or strict or node not in (each.id for each in config.nodes):
         config, answers = _ask_patiently(config, count, timeout)
-        verdict = _judged(config, answers) if node is None or check else None
+        verdict = _judged(config, answers) if node is None or check or strict else None
         answers = {name: answers[name] for name in chosen(config, [] if node is None else [node])}
     else:
         answers = ask_statuses(config, [node], count, settings=True, timeout_s=timeout)
@@ -139,10 +141,12 @@ def status(
     elif node is not None and (answer := answers[node]) is not None:
         print("\n".join(block(answer)))
     if not any(answers.values()):
-        raise _silent(config, node)
+        raise ZraftError(str(_silent(config, node))) if strict and not check else _silent(config, node)
     if check and verdict is not None and not verdict.serves:
         why = verdict.level if verdict.level is Level.SPLIT_BRAIN else "no leader serves"
         raise Unavailable(f"{why}: {verdict.text}")
+    if strict and verdict is not None and verdict.level is not Level.OK:
+        raise ZraftError(f"the verdict is {verdict.level}")
 
 
 def _ask_patiently(config: Config, log: int, timeout_s: float) -> tuple[Config, dict[str, Status | None]]:
@@ -215,6 +219,7 @@ def as_json(config: Config, answers: Answers, *, with_log: bool = False, verdict
         shown["fitness"] = condition and rank_word(rank_of(condition))
         shown["fitness_reason"] = condition and why_not_fit(condition)
         shown["host_loss_ms"] = answer and answer.host_loss and answer.host_loss.pause_ms
+        shown["readiness"] = (run_state(answer)[0] or None) if answer and answer.has_script else None
         if with_log:
             shown["log"] = known.get("log", [])
         nodes.append(shown)
@@ -370,6 +375,7 @@ def block(status: Status) -> list[str]:
 def _run_text(run: ScriptRun) -> str:
     """Return what became of the newest run of the leader script at a node."""
     state = run.state if run.state == "runs" else f"{run.state}, {run.ending}"
+    state += f", not ready: {run.why_not_ready}" if run.why_not_ready not in ("", run.ending) else ""
     output = f": {run.output}" if run.output else ""
     return f"{state} (term {run.term}, {duration(run.ago_ms / 1_000)} ago){output}"
 

@@ -1,17 +1,30 @@
 """The membership of the cluster: lists, adds, promotes and removes nodes."""
 
+import logging
 import os
+from collections.abc import Callable
 from pathlib import Path
 
 import msgspec
 
 from zraft.client.calls.caller import Caller
 from zraft.client.transport.leaderrequest import LeaderClient, read_result
+from zraft.client.transport.status import TIMEOUT_S, ask, read_status
 from zraft.config import endpoints as parsing
 from zraft.errors import InvalidRequest
 from zraft.raft.types import Endpoints, NodeId
 from zraft.system.clock import monotonic
-from zraft.wire.requests import DrainRequest, Joining, Members, MembershipChange, MembersRequest, Outcome, Reply
+from zraft.wire.requests import (
+    DrainRequest,
+    Joining,
+    Members,
+    MembershipChange,
+    MembersRequest,
+    Outcome,
+    Reply,
+    Status,
+    StatusRequest,
+)
 
 
 class MembersClient:
@@ -78,10 +91,41 @@ class MembersClient:
         """Make members that have lost their data learners again; members that have their data stay as they are."""
         return self._ask(MembershipChange(0, renew=nodes))
 
-    def drain(self, node: NodeId) -> Members:
-        """Keep the leader script off a member until `undrain`. Returns without waiting for the script to move."""
+    def drain(
+        self,
+        node: NodeId,
+        *,
+        wait: bool = False,
+        timeout_s: float = 60.0,
+        on_note: Callable[[str], object] | None = None,
+    ) -> Members:
+        """Keep the leader script off a member until `undrain`.
+
+        With `wait`, return when the script is ready on another node. Raise `ZraftError` if that run fails, or if the
+        script has not moved within `timeout_s`; the member stays drained. A run that is still starting then is no
+        error. That and other notes go to `on_note`, or else to the log as warnings.
+        """
+        if not wait:
+            self._send(DrainRequest(0, node, True))
+            return self.list()
+        from zraft.client.observe import readywait  # noqa: PLC0415 - other programs start faster without it
+
+        began = monotonic()
+        self.list()  # Finds the members that the configuration lacks.
+        is_standby = readywait.is_standby(node, self._statuses())
         self._send(DrainRequest(0, node, True))
+        if not is_standby:
+            run, statuses = readywait.await_run(self._statuses, began, began + timeout_s, node)
+            for note in readywait.drain_notes(node, run, statuses):
+                (on_note or logging.getLogger(__name__).warning)(note)
         return self.list()
+
+    def _statuses(self) -> dict[NodeId, Status | None]:
+        topology = self._client.topology().present()
+        replies = ask(
+            topology.cluster_id, self._known | topology.endpoints, StatusRequest, TIMEOUT_S, keyring=topology.keyring
+        )
+        return {name: None if reply is None else read_status(reply.result) for name, reply in replies.items()}
 
     def undrain(self, node: NodeId) -> Members:
         """Let a drained member run the leader script again."""

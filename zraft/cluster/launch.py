@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import NamedTuple, NoReturn
 
 from zraft import config
-from zraft.client.transport.status import Elected
+from zraft.client.transport.status import Elected, ask_all
 from zraft.cluster.control import ControlClient, Reply, error_of, listens
 from zraft.cluster.gateways import (
     check_gateways,
@@ -56,6 +56,7 @@ from zraft.system.clock import boot_ms
 from zraft.system.descriptors import is_readable
 from zraft.system.exits import ExitWatch
 from zraft.text import wants_colour
+from zraft.wire.readiness import Readiness
 
 LOG = "supervisor.log"
 """Name of the log file of a detached supervisor."""
@@ -266,6 +267,20 @@ def detach(
     seconds = (boot_ms() - process_start_ms) / 1_000
     lines = [reply.message if found is None else ready_text(settings, found, seconds), *gateways]
     return "\n".join(lines if is_complete(gateways) else [*lines, f"if that lasts, see {log}"])
+
+
+def await_script(settings: Config, began: float, timeout_s: float, where: str) -> str:
+    """Return a line once the user's leader script is ready, or an empty one without a script; else raise `ZraftError`.
+
+    `where` is what commands need to find this cluster.
+    """
+    from zraft.client.observe.readywait import await_run  # noqa: PLC0415 - other starts are faster without it
+
+    run, _ = await_run(lambda: ask_all(settings)[1], began, began + timeout_s)
+    if run.readiness == Readiness.READY:
+        return run.text
+    late = "" if run.readiness == Readiness.FAILED else f"after the --timeout of {timeout_s:g} s, "
+    raise ZraftError(f"{late}{run.text}; the cluster keeps running: zraft status {where}".rstrip())
 
 
 def _left_s(deadline: float) -> float:

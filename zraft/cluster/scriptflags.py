@@ -1,6 +1,6 @@
 """The flags for scripts, from the text that was typed to the file of a run directory, which keeps them.
 
-They are ``--leader-script``, ``--follower-script``, ``--leader-mode``, ``--check`` and ``--script-env-file``.
+`zraft.config.upoptions.FLAGS` lists them.
 """
 
 import os
@@ -15,11 +15,22 @@ from zraft.config import HookCheck, HookProgram, Hooks
 from zraft.config.hooklist import save_flags
 from zraft.config.loading import load_file_alone
 from zraft.config.schema import scripts_of
-from zraft.config.upoptions import ENV_FILE, FLAGS, LEADER_MODE, NONE, Additions, Command, command_line, with_flags
+from zraft.config.upoptions import (
+    ENV_FILE,
+    FLAGS,
+    LEADER_MODE,
+    NONE,
+    START_PERIOD,
+    Additions,
+    Command,
+    command_line,
+    with_flags,
+)
 from zraft.errors import ConfigError
 from zraft.floatingip.commandline import Call, own_command
 from zraft.hooks.shellwords import is_plain_word
 
+_DAY_S = 86_400
 Script = Path | Command | str
 """A file, a command line, or `NONE`."""
 
@@ -33,10 +44,19 @@ class Scripts(NamedTuple):
     check: Script | None = None
     env_file: Path | str | None = None
     """A file, or `NONE`."""
+    start_period: str | None = None
+    """In seconds."""
 
     @classmethod
     def of(
-        cls, leader: str | None, follower: str | None, mode: str | None, env_file: str | None, check: str | None = None
+        cls,
+        leader: str | None,
+        follower: str | None,
+        mode: str | None,
+        env_file: str | None,
+        check: str | None = None,
+        *,
+        start_period_s: float | None = None,
     ) -> "Scripts":
         """Return what the texts of the flags mean in the working directory; raise `ConfigError` if nothing."""
         return cls(
@@ -45,6 +65,7 @@ class Scripts(NamedTuple):
             mode,
             None if check is None else _script(check, "--check"),
             None if env_file is None else NONE if _is_none(env_file) else Path(env_file),
+            None if start_period_s is None else _seconds(start_period_s, "--start-period"),
         )
 
     @property
@@ -111,6 +132,12 @@ def _script(text: str, flag: str) -> Script:
     return command
 
 
+def _seconds(seconds: float, flag: str) -> str:
+    if not 0 <= seconds <= _DAY_S:
+        raise ConfigError(f"{flag}: must be from 0 to {_DAY_S} seconds")
+    return f"{seconds:.8g}"
+
+
 def _is_none(text: str) -> bool:
     return text == NONE and not os.path.isfile(text)
 
@@ -131,6 +158,8 @@ def _setting(key: str, script: HookProgram | HookCheck | None) -> tuple[str, str
     """Return the name of what a flag sets, and the value that `script` has for it."""
     if key == ENV_FILE:
         return "env_file of the scripts", None if script is None else script.env_file
+    if key == START_PERIOD:
+        return "start period", f"{script.start_period_ms / 1_000:.8g}" if isinstance(script, HookCheck) else None
     if key == LEADER_MODE:
         return "leader mode", script.mode if isinstance(script, HookProgram) else None
     return f"{key.removeprefix('hooks.')} script", None if script is None else _shown(script)

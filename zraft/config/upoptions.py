@@ -19,12 +19,14 @@ VARIABLE = "_ZRAFT_UP"
 DEFAULT_OF_UP = "default of zraft cluster up"
 """The origin of such a default."""
 LEADER_MODE, ENV_FILE = "hooks.leader.mode", "hooks.*.env_file"
+START_PERIOD = "hooks.check.start_period_ms"
 FLAGS = {
     "hooks.leader": "--leader-script",
     "hooks.follower": "--follower-script",
     LEADER_MODE: "--leader-mode",
     "hooks.check": "--check",
     ENV_FILE: "--script-env-file",
+    START_PERIOD: "--start-period",
 }
 """The flags for scripts by the key that each sets, in the order in which they are applied."""
 NONE = "none"
@@ -72,7 +74,8 @@ class Additions(NamedTuple):
             changed = set_by(key, value, hooks)
             if not changed and value != NONE:
                 script = "leader script" if key == LEADER_MODE else "script"
-                settings.mistakes.append(f"{FLAGS[key]}: there is no {script}; add --leader-script")
+                lack = "check; add --check" if key == START_PERIOD else f"{script}; add --leader-script"
+                settings.mistakes.append(f"{FLAGS[key]}: there is no {lack}")
             for event, hook in changed.items():
                 settings.values[f"hooks.{event}"] = hook
                 settings.origins[key.replace("*", event)] = FLAGS[key]
@@ -100,6 +103,8 @@ def set_by(key: str, value: str | Command, hooks: Hooks) -> dict[str, Hook]:
         return {event: replace(each, env_file=None if value == NONE else value) for event, each in scripts.items()}
     if key == LEADER_MODE:
         return {"leader": replace(scripts["leader"], mode=value)} if "leader" in scripts else {}
+    if key == START_PERIOD:
+        return {"check": replace(hooks.check, start_period_ms=round(float(str(value)) * 1_000))} if hooks.check else {}
     event = key.removeprefix("hooks.")
     if event == "check":
         return {event: _with_script(hooks.check or HookCheck(()), value)}

@@ -10,9 +10,21 @@ ON_PATH = ("/usr/bin/env", PROGRAM)
 """How a configuration names the program."""
 EVENTS = ("leader", "follower", "stop", "candidate", "leader_changed")
 SETTING = "_ZRAFT_COMMAND"
-"""The variable in which a node passes the `user`, `cwd` and `env` of the command, and whether it `may_exit`."""
-LEFT, NONE_LEFT = "floating-ip: the command has exited, but left process ", "floating-ip: those processes have ended"
+"""The variable in which a node passes the `user`, `cwd` and `env` of the command, `may_exit` and `may_fail`."""
+PREFIX = "floating-ip: "
+LEFT, NONE_LEFT = f"{PREFIX}the command has exited, but left process ", f"{PREFIX}those processes have ended"
 """The lines from which the node learns that processes outlive the command. The first goes on with their ids."""
+KILLED = f"{NONE_LEFT}: they were killed at the time limit"
+EXITED = f"{PREFIX}the addresses stay; the command has ended with exit code "
+RUN_AGAIN = 75
+"""Exit code of a script that asks to be run again (EX_TEMPFAIL of sysexits)."""
+CANNOT_RUN = (126, 127)
+"""Exit codes of a script that cannot be run at all. `on_failure` applies neither to these nor to `RUN_AGAIN`."""
+
+
+def said(words: str, line: str) -> str:
+    """Return what follows the program's `words` in a line. An unfinished line of the command may precede them."""
+    return line.partition(words)[2]
 
 
 class Call(NamedTuple):

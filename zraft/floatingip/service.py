@@ -13,7 +13,7 @@ from collections.abc import Sequence
 from math import inf
 from typing import NoReturn
 
-from zraft.floatingip.commandline import LEFT, NONE_LEFT, SETTING
+from zraft.floatingip.commandline import CANNOT_RUN, EXITED, KILLED, LEFT, NONE_LEFT, RUN_AGAIN, SETTING
 from zraft.system import family
 from zraft.system.execute import NOT_RUNNABLE, become, become_user, inherited_environment
 from zraft.system.parent import die_with_parent
@@ -22,7 +22,10 @@ from zraft.system.procfs import status_fields
 GRACE_MS = 5_000
 """The time from SIGTERM to SIGKILL outside a hook."""
 LEFT_AFTER_S = 0.1
-"""The processes of a pipeline exit one after the other, so they count as left only after this time."""
+"""The processes of a pipeline exit one after the other, so they count as left only after this time.
+
+By then the keeper also takes lines again, if the command has exceeded the limit for output.
+"""
 TIMED_OUT = 124
 """The exit code after the time limit, as that of timeout(1)."""
 
@@ -97,32 +100,37 @@ class Service:
         now, self.has_processes = time.monotonic(), False
         for pid, status in family.ended_children():
             self.has_processes |= pid is None
-            if pid == self._pid:
+            if pid == self._pid and self.code is None:
                 code = os.waitstatus_to_exitcode(status)
                 self.code, self._report_at = code if code >= 0 else 128 - code, now + LEFT_AFTER_S
         if self.has_processes and now >= self._kill_at:
             self._send(signal.SIGKILL)
-        if self._is_ending or self.code:
+        if self.has_processes and now >= self._timeout_at and not self._is_ending:
+            if self.code is None:
+                print("floating-ip: the command has exceeded its time limit", file=sys.stderr, flush=True)
+                self.code, self._report_at = TIMED_OUT, now + LEFT_AFTER_S
+            self._terminate()  # As in any hook, a script that has exited keeps its result.
+        is_ignored = self._setting.get("may_fail") and self.code not in (RUN_AGAIN, *CANNOT_RUN)
+        if self._is_ending or (self.code and not is_ignored):
             return self.code
-        self._report_leftovers(now)
-        if self.has_processes and now >= self._timeout_at and self.code == 0:
-            self._terminate()  # As in any hook, the script has succeeded, and only its leftovers are ended.
-        elif self.has_processes and now >= self._timeout_at:
-            print("floating-ip: the command has exceeded its time limit", file=sys.stderr, flush=True)
-            return TIMED_OUT
+        self._report(now)
         if self.has_processes or self._setting.get("may_exit"):
             return None
         if self._setting:
             print("floating-ip: the command has exited with 0; if it may, set mode: oneshot", file=sys.stderr)
         return int(bool(self._setting))
 
-    def _report_leftovers(self, now: float) -> None:
-        if self.has_processes and now >= self._report_at:
-            self._report_at, self._has_reported = inf, True
-            print(LEFT + ", ".join(map(str, family.own_descendants())), flush=True)
+    def _report(self, now: float) -> None:
+        """Tell the node what its guard cannot see: the exit of the command, and what becomes of leftovers."""
+        if now >= self._report_at:
+            self._report_at, self._has_reported = inf, self.has_processes
+            if self._setting.get("may_exit"):
+                print(f"{EXITED}{self.code}", flush=True)
+            if self.has_processes:
+                print(LEFT + ", ".join(map(str, family.own_descendants())), flush=True)
         elif self._has_reported and not self.has_processes:
             self._has_reported = False
-            print(NONE_LEFT, flush=True)
+            print(NONE_LEFT if self._kill_at == inf else KILLED, flush=True)
 
     def _send(self, *numbers: int) -> None:
         for number in numbers:

@@ -78,6 +78,11 @@ class LinkWatch:
         self._look()
         threading.Thread(target=self._run, args=(changes,), name="link watch", daemon=True).start()
 
+    @property
+    def state(self) -> tuple[str, bool]:
+        """Why the host cannot hold the addresses, and whether one of them is not here."""
+        return self.sight.failure, len(self.sight.here) < len(self.addresses)
+
     def _run(self, changes: socket.socket) -> None:
         while True:
             time.sleep(LOOK_EVERY_S)

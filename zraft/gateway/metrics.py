@@ -19,7 +19,7 @@ from prometheus_client import CollectorRegistry, generate_latest
 from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, HistogramMetricFamily, Metric
 from prometheus_client.registry import Collector
 
-from zraft.client.observe.service import conditions_of, service_failure
+from zraft.client.observe.service import conditions_of, service_doubt, service_failure, troubles_of
 from zraft.client.observe.votercount import VoterCount, voter_count
 from zraft.client.transport.sides import split_brain
 from zraft.client.transport.status import TIMEOUT_S, StoreUse, ask_nodes, leading
@@ -32,7 +32,6 @@ from zraft.raft.types import Role
 from zraft.wire.comparison import Difference
 from zraft.wire.counters import WATCH, Counters, Histogram
 from zraft.wire.decoding import convert
-from zraft.wire.fitness import trouble_of
 from zraft.wire.requests import CountersRequest, Reply, Status
 
 CONTENT_TYPE = "text/plain; version=0.0.4; charset=utf-8"
@@ -184,19 +183,24 @@ def _from_voters(count: VoterCount) -> Iterator[Metric]:
 def _from_service(count: VoterCount) -> Iterator[Metric]:
     leader = leading(count.known)
     failure = leader and service_failure(count, leader)
-    text = "FAILING: whether the leader's check or address fails, no node may run the script, or a cleanup fails."
+    text = "FAILING: whether the leader script, its check, its address or a cleanup fails, or no node may run it."
     failing = GaugeMetricFamily("zraft_service_failing", text, labels=["reason"])
     failing.add_metric([failure.text if failure else ""], bool(failure))
-    text = "Whether a link, the check or a role script fails on each voter. Priority 0 is never unfit."
+    doubt = None if failure or leader is None else service_doubt(count, leader)
+    text = "DEGRADED: whether the leader script is not ready in time, lacks an address, or has lost its processes."
+    degraded = GaugeMetricFamily("zraft_service_degraded", text, labels=["reason"])
+    degraded.add_metric([doubt.text if doubt else ""], bool(doubt))
+    text = "Whether a fault keeps each voter from serving. Neither priority 0 nor a drained voter is unfit."
     unfit = GaugeMetricFamily("zraft_voter_unfit", text, labels=["voter", "reason"])
     drained = GaugeMetricFamily("zraft_voter_drained", "Whether each voter is drained.", labels=["voter"])
     priority = GaugeMetricFamily("zraft_voter_priority", "The configured priority of each voter.", labels=["voter"])
-    for name, each in conditions_of(count.known[name] for name in count.answering).items():
-        fault = trouble_of(each)
+    voters = [count.known[name] for name in count.answering]
+    for name, fault in troubles_of(voters).items():
         unfit.add_metric([name, fault], bool(fault))
+    for name, each in conditions_of(voters).items():
         drained.add_metric([name], each.is_drained)
         priority.add_metric([name], each.priority)
-    yield from (failing, unfit, drained, priority)
+    yield from (failing, degraded, unfit, drained, priority)
 
 
 def _from_differences(differences: Sequence[Difference]) -> Iterator[Metric]:

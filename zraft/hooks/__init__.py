@@ -11,7 +11,7 @@ killed at once, outside of a control group, processes of the script can be left.
 Read in this order:
 
 1. `handover`: why two `leader` scripts never run at once. `lifecycle`: the states of that script. `scheduler`: which
-   script is due. `probation`, `following` and `leftovers` judge what scripts have done.
+   script is due. `lastrun`, `runhistory`, `probation`, `following` and `leftovers` judge what scripts have done.
 2. `programs`: the configured scripts, their checks (with `permissions` and `bundled`), and the orders that run them.
    `shellcheck`, with `shellwords`, checks the scripts that are command lines. `echo` passes output to a supervisor.
 3. `guardprocess`: the node's handle of its guard.

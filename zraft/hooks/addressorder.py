@@ -11,11 +11,12 @@ from zraft.hooks.scriptenv import SHIM_DIRECTORY
 _PYTHON = "_ZRAFT_PYTHON"
 
 
-def for_addresses(order: RunOrder, call: Call, of_node: dict[str, str], *, may_exit: bool) -> RunOrder:
+def for_addresses(order: RunOrder, call: Call, of_node: dict[str, str], *, may_exit: bool, may_fail: bool) -> RunOrder:
     """Return `order` as ``zraft-floating-ip`` needs it; see `zraft.floatingip.service`.
 
     `of_node` are the variables that each script inherits. `may_exit` says that the addresses outlast the command of a
-    leader script. The program then applies the time limit to the command alone.
+    leader script. The program then applies the time limit to the command alone. With `may_fail`, the addresses also
+    outlast a command that fails.
     """
     order = order.copy()
     if call.program == ON_PATH:  # The PATH may have the installed command of another version first.
@@ -25,6 +26,6 @@ def for_addresses(order: RunOrder, call: Call, of_node: dict[str, str], *, may_e
     if call.command:
         kept = {name: text for name, text in order["env"].items() if name.startswith("ZRAFT_") or name == _PYTHON}
         env = {name: text for name, text in order["env"].items() if not name.startswith("ZRAFT_")}
-        setting = {"user": order["user"], "cwd": order["cwd"], "env": env, "may_exit": may_exit}
+        setting = {"user": order["user"], "cwd": order["cwd"], "env": env, "may_exit": may_exit, "may_fail": may_fail}
         order["env"], order["user"], order["cwd"] = of_node | kept | {SETTING: json.dumps(setting)}, None, "/"
     return order

@@ -15,11 +15,14 @@ from loguru import logger
 from zraft.hooks.guard.protocol import EndReport, RunOrder, as_end_report
 from zraft.hooks.guard.reports import CHECK
 from zraft.hooks.guardprocess import GuardProcess
-from zraft.hooks.lastrun import OUTPUT_MAX
 from zraft.hooks.programs import base_environment
 from zraft.raft.types import NodeId
 from zraft.text import one_line
 
+OUTPUT_MAX = 200
+"""How many characters of the last line of output are kept."""
+EARNED_START_MS_MAX = 300_000
+"""The longest start period that a node gives a leader script by itself."""
 AFTEREFFECT_MS = 30_000
 """For how long a role script may still make the check fail, as by a restart that it does not wait for."""
 FIRST_POLL_MS = 20.0
@@ -65,6 +68,10 @@ class CheckContext(NamedTuple):
     """The number of the newest successful run of the user's `follower` or `leader_changed` script."""
     leader: NodeId = ""
     leader_host: str = ""
+    too_short_ms: float = 0
+    """How long the last run of the leader script has had, if it was ended because the check never passed."""
+    killed_run: int = 0
+    """See `Leftovers.killed_run`."""
 
 
 class Recovery(IntEnum):
@@ -102,6 +109,19 @@ class CheckResult(NamedTuple):
     is_only_one: bool = False
     link_failure: str = ""
     """Why the host cannot hold its floating IPs. The node finds that out itself, beside the user's check."""
+    lacks_address: bool = False
+    """Whether a floating IP of the leader script is not on this host; found in the same way."""
+    is_failure_old: bool = False
+    """Whether the check failed before the leader script started, and has not failed `fall` times under it."""
+    passed_after_kill: int = 0
+    """The `CheckContext.killed_run` of the newest run that has passed."""
+    round_ms: int = 0
+    """One interval and one timeout."""
+
+    @property
+    def fails_run(self) -> bool:
+        """Whether the run of the leader script that is in effect has failed by the check."""
+        return bool(self.failure) and not (self.is_starting or self.is_failure_old)
 
 
 class HealthCheck:
@@ -195,6 +215,9 @@ class CheckState:
         self._recoveries = 0
         self._proven_run = 0
         """The `CheckContext.leader_run` of the newest run that has passed."""
+        self._passed_after_kill = 0
+        self._failures_left = 0
+        """How many more failures show that the leader script has failed, if it has started on an unfit node."""
 
     @property
     def result(self) -> CheckResult:
@@ -210,13 +233,17 @@ class CheckState:
             recovery=self._recovery,
             output="" if self.fit else self._failed_output,
             is_only_one=self._settings.is_only_one,
+            is_failure_old=self._failures_left > 0,
+            passed_after_kill=self._passed_after_kill,
+            round_ms=self._settings.interval_ms + self._settings.timeout_ms,
         )
 
     def observe(self, context: CheckContext, now_ms: float) -> None:
         """Follow the other scripts and the time. Call this before `reported` and `tick`."""
         if context.leader_run != self._context.leader_run:
             self._streak = 0  # Runs for another role have asked another question.
-            self._start_period_until = now_ms + self._settings.start_period_ms if context.leader_run else -inf
+            self._start_period_until = now_ms + self._start_period_ms(context) if context.leader_run else -inf
+            self._failures_left = self._settings.fall if context.leader_run and not self.fit else 0
         if (context.leader_run, context.role_run) != (self._context.leader_run, self._context.role_run):
             self._results = set()
         if context.role_run != self._context.role_run:
@@ -224,6 +251,13 @@ class CheckState:
         if now_ms >= self._start_period_until:
             self._start_period_until = -inf
         self._context, self._now_ms = context, now_ms
+
+    def _start_period_ms(self, context: CheckContext) -> float:
+        """Return the configured start period, or else twice the time that was too short for the last run."""
+        settings = self._settings
+        if settings.start_period_ms or settings.is_required or settings.is_only_one:
+            return settings.start_period_ms
+        return min(EARNED_START_MS_MAX, 2 * context.too_short_ms)
 
     def tick(self, now_ms: float) -> RunOrder | None:
         """Return the order for the next run if one is due and no run is active."""
@@ -279,12 +313,13 @@ class CheckState:
         self._recoveries += good and (changes or self._confirmed_run < 0)
         self._confirmed_run, self._start_period_until = self._run_context.role_run if good else -1, -inf
         if good:
-            self._proven_run = self._context.leader_run
+            self._proven_run, self._passed_after_kill = self._context.leader_run, self._run_context.killed_run
         else:
+            self._failures_left -= 1
             self._last_failure, self._failed_output = _failure_text(end), self._output
         if not changes:
             return ""
-        self.fit, self._streak = good, 0
+        self.fit, self._streak, self._failures_left = good, 0, 0
         if good:
             return "health check passed: this node is fit to lead"
         output = self._output and f": {self._output}"

@@ -1,63 +1,149 @@
-"""What became of the newest `leader` script of a node, for people: status, monitor and history."""
+"""Gathers the evidence on the newest `leader` run of a node, and judges it by `zraft.wire.readiness`. No I/O."""
 
 from collections.abc import Mapping
 from math import inf
 from typing import Any
 
+from msgspec.structs import replace
+
+from zraft.floatingip.commandline import EXITED, PREFIX, RUN_AGAIN, said
+from zraft.hooks.healthcheck import OUTPUT_MAX, CheckResult
+from zraft.hooks.programs import Mode, Program
 from zraft.raft.types import Term
+from zraft.wire.readiness import READY_AFTER_MS, Course, Evidence, Readiness, readiness_of
 from zraft.wire.scriptlease import ScriptRun
 
-OUTPUT_MAX = 200
-"""How many characters of the last line of output are kept."""
+NOT_FAILURES = ("end", "replaced", "stop", "deadline", "node_died")
+"""Reasons for ending a script that are not failures of the script."""
+LONG_RUN_MS = 10_000
+"""A script without a mode that exits with 0 after this time is more likely a stopped worker than a start script."""
 
 
 class LastRun:
-    """Tracks the state and the last output of the newest `leader` script, from the guard's reports."""
+    """Tracks the newest run of the `leader` script, which is `program`, and the last output of each script."""
 
-    def __init__(self) -> None:
+    course = Course()
+    started_at = 0.0
+    warning = ""
+    """For ``zraft status``, if a script without a mode has exited although it looks like a service."""
+    _run: ScriptRun | None = None
+    _changed_at = _lasts_from = 0.0
+    """When the run last changed its state, and since when it has had its floating IPs."""
+    _is_in_effect = False
+
+    def __init__(self, program: Program) -> None:
+        self._program = program
         self._lines: dict[int, str] = {}
         """The last non-empty line of output, by run number."""
-        self._leader: ScriptRun | None = None
-        """The newest run of the `leader` script."""
-        self._changed_at = 0.0
-        """When the newest `leader` run last changed its state."""
 
-    def reported(self, seq: int, event: str, term: Term, report: Mapping[str, Any], now_ms: float) -> str:
-        """Handle a report; return the last line of output if the run has ended without success."""
-        kind = report["kind"]
-        if kind == "output":
-            self._lines[seq] = str(report["line"]).strip()[:OUTPUT_MAX] or self._lines.get(seq, "")
-        if kind == "started" and event == "leader":
-            self._set(ScriptRun("runs", term, 0), now_ms)
-        if kind not in ("ended", "failed", "skipped"):
-            return ""
-        line = self._lines.pop(seq, "")
-        worked = kind == "ended" and report["exit_code"] == 0
+    def reported(
+        self, seq: int, event: str, term: Term, report: Mapping[str, Any], now_ms: float, *, is_held: bool
+    ) -> str:
+        """Handle a report; return the last line of output if the run has ended without success.
+
+        `is_held` says that the node has not given up the script of that term.
+        """
+        kind, line = report["kind"], str(report.get("line", ""))
+        own_words = line.partition(PREFIX)[0] if self._program.addresses and report.get("stream") == "stdout" else line
+        if own_words.strip():
+            self._lines[seq] = own_words.strip()[:OUTPUT_MAX]
         if event == "leader" and kind != "skipped":
-            self._set(ScriptRun("done" if worked else "ended", term, 0, ending(report), "" if worked else line), now_ms)
-        return "" if worked else line
+            if seq != self.course.seq:
+                self.course, self._is_in_effect, self.warning = Course(term, seq, Readiness.STARTING), True, ""
+                self._run = ScriptRun("runs", term, 0)
+                self.started_at = self._changed_at = self._lasts_from = now_ms
+            self._leader_reported(report, now_ms, is_held=is_held)
+        last = self._lines.pop(seq, "") if kind in ("ended", "failed", "skipped") else ""
+        return "" if report.get("exit_code") == 0 else last
 
-    def failed(self) -> None:
-        """Record that the end of the newest `leader` run was a failure."""
-        assert self._leader is not None, "no run has ended"
-        run = self._leader
-        self._leader = ScriptRun("failed", run.term, 0, run.ending, run.output)
+    def _leader_reported(self, report: Mapping[str, Any], now_ms: float, *, is_held: bool) -> None:
+        kind, may_exit = report["kind"], not self._program.is_service
+        if self._program.addresses and (told := said(EXITED, report.get("line", ""))).isdecimal():
+            kind, may_exit, report = "exited", True, {"kind": "exited", "exit_code": int(told)}
+        if kind not in ("exited", "ended", "failed"):  # After ``exited``, other processes of the script are left.
+            return
+        code, is_own_exit = report["exit_code"], is_held and report.get("reason") not in NOT_FAILURES
+        if is_own_exit and (code != 0 or not (may_exit or kind == "exited")):
+            self._set("failed", report, now_ms)
+            self.course = self.course._replace(is_excused=code == RUN_AGAIN)
+            return
+        if kind != "exited":
+            self._set("done" if code == 0 else "ended", report, now_ms)
+            self._is_in_effect &= is_own_exit
+        if is_own_exit and may_exit:
+            self.course = self.course._replace(has_succeeded=True)
+            self.warning = "" if kind == "exited" else _mode_warning(self._program, now_ms - self.started_at)
 
-    def has_died(self, term: Term, report: Mapping[str, Any], now_ms: float) -> None:
-        """Record that a service has failed, although processes of it are left."""
-        self._set(ScriptRun("failed", term, 0, ending(report), self._lines.get(report["seq"], "")), now_ms)
+    def _set(self, state: str, report: Mapping[str, Any], now_ms: float) -> None:
+        line = "" if state == "done" else self._lines.get(self.course.seq, "")
+        self._run, self._changed_at = ScriptRun(state, self.course.term, 0, ending(report), line), now_ms
 
-    def view(self, now_ms: float, retry_at: float | None, *, is_bundled: bool) -> ScriptRun | None:
+    def judge(self, check: CheckResult, lease_term: Term, now_ms: float) -> None:
+        """Bring `course` up to date. `lease_term` is the term whose script the node has not given up."""
+        run, before = self._run, self.course
+        if run is None or before.readiness is None:
+            return
+        has_failed, is_over = run.state == "failed", not self._is_in_effect or run.term != lease_term
+        self.warning = "" if is_over else self.warning
+        self._lasts_from = inf if check.lacks_address else min(self._lasts_from, now_ms)
+        check_failure = f"its health check fails: {check.failure}" if check.fails_run and not is_over else ""
+        readiness, why = readiness_of(
+            Evidence(
+                lasted_ms=now_ms - self._lasts_from,
+                is_oneshot=self._program.mode is Mode.ONESHOT,
+                has_succeeded=before.has_succeeded,
+                failure=run.ending if has_failed else check_failure,
+                awaits_check=check.is_unproven or check.is_unchecked or bool(check.failure),
+                lacks_address=check.lacks_address,
+            )
+        )
+        if before.readiness is Readiness.FAILED and (is_over or readiness is Readiness.FAILED):
+            return
+        state, lasted_ms = None if is_over and not has_failed else readiness, int(now_ms - self.started_at)
+        self.course = before._replace(
+            readiness=state,
+            why=why if state else "",
+            lasted_ms=lasted_ms,
+            ready_until_ms=lasted_ms if Readiness.READY in (state, before.readiness) else before.ready_until_ms,
+            is_excused=before.is_excused if has_failed else check.is_only_one,
+        )
+
+    @property
+    def has_crashed(self) -> bool:
+        """Whether the script itself has failed."""
+        return self._run is not None and self._run.state == "failed"
+
+    @property
+    def ready_at(self) -> float:
+        """When a starting run will have lasted long enough; else infinite."""
+        return self._lasts_from + READY_AFTER_MS if self.course.readiness is Readiness.STARTING else inf
+
+    def view(self, now_ms: float, retry_at: float | None, *, has_lost_processes: bool) -> ScriptRun | None:
         """Return the newest run of the `leader` script; None if there was none. `retry_at` is when it may run again."""
-        run = self._leader
-        if run is None:
+        if self._run is None:
             return None
-        wait_ms = None if retry_at is None or retry_at == inf else max(0, int(retry_at - now_ms))
-        ago_ms = max(0, int(now_ms - self._changed_at))
-        return ScriptRun(run.state, run.term, ago_ms, run.ending, run.output, wait_ms, retry_at == inf, is_bundled)
+        has_failed = self.course.readiness is Readiness.FAILED
+        return replace(
+            self._run,
+            ago_ms=max(0, int(now_ms - self._changed_at)),
+            output=self._run.output or (self._lines.get(self.course.seq, "") if has_failed else ""),
+            retry_ms=None if retry_at is None else max(0, int(retry_at - now_ms)),
+            is_broken=False,
+            is_bundled=self._program.is_bundled,
+            readiness=self.course.readiness or "",
+            why_not_ready=self.course.why,
+            has_lost_processes=has_lost_processes,
+        )
 
-    def _set(self, run: ScriptRun, now_ms: float) -> None:
-        self._leader, self._changed_at = run, now_ms
+
+def _mode_warning(program: Program, lasted_ms: float) -> str:
+    if program.is_mode_given or program.is_bundled or not (lasted_ms > LONG_RUN_MS or program.is_pipeline):
+        return ""
+    how = "as the last program of its pipeline has" if program.is_pipeline else f"after {lasted_ms / 1_000:.0f} s"
+    return (
+        f"the leader script has exited with 0 {how}, and is not started again;"
+        " if it should keep running, use --leader-mode service; if not, --leader-mode oneshot or any"
+    )
 
 
 def ending(report: Mapping[str, Any]) -> str:

@@ -10,7 +10,6 @@
 """
 
 from enum import Enum, auto
-from math import inf
 from typing import NamedTuple
 
 from zraft.raft.types import Term
@@ -61,8 +60,6 @@ class Outcome(Enum):
     DONE = auto()
     RETRY = auto()
     TRANSFER = auto()
-    BROKEN = auto()
-    """The script cannot be run at all, so its backoff has no end."""
     IGNORED = auto()
 
 
@@ -135,6 +132,6 @@ class Lifecycle:
             self._delay_ms = RETRY_DELAY_LOWER_MS
         if ended.outcome in (Outcome.DONE, Outcome.IGNORED):
             return State.SERVING
-        self.retry_at = inf if ended.outcome is Outcome.BROKEN else ended.now_ms + self._delay_ms
+        self.retry_at = ended.now_ms + self._delay_ms
         self._delay_ms = min(RETRY_DELAY_UPPER_MS, 2 * self._delay_ms)
         return State.RETRYING if ended.outcome is Outcome.RETRY else State.FAILED

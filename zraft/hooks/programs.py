@@ -132,6 +132,19 @@ class Program(msgspec.Struct, frozen=True):
         """Whether the `leader` script fails by any exit. A holder of floating IPs outlasts its command in any mode."""
         return self.mode is Mode.SERVICE or (self.addresses is not None and self.addresses.expires)
 
+    @property
+    def may_fail_behind_addresses(self) -> bool:
+        """Whether the floating IPs of a `leader` script outlast a failure of the command behind them."""
+        has_command = self.addresses is not None and bool(self.addresses.command)
+        return has_command and self.mode is not Mode.SERVICE and self.on_failure is OnFailure.IGNORE
+
+    @property
+    def is_pipeline(self) -> bool:
+        """Whether the script is a command line with a pipeline, which has the exit code of its last program."""
+        from zraft.hooks.shellwords import has_pipeline  # noqa: PLC0415 - nodes start faster without it
+
+        return self.argv[0].endswith("sh") and self.argv[1:2] == ("-c",) and has_pipeline("".join(self.argv[2:3]))
+
 
 class HookSettings(msgspec.Struct, frozen=True):
     """What a node must know about its scripts. Holds only plain values, so that the simulator can use it."""
@@ -296,7 +309,8 @@ def run_order(settings: HookSettings, event: str, seq: int, now: RunContext, *, 
     if program.addresses is None:
         return order
     may_exit = event == "leader" and program.mode is not Mode.SERVICE
-    return for_addresses(order, program.addresses, base_environment(settings.base_env), may_exit=may_exit)
+    of_node, may_fail = base_environment(settings.base_env), may_exit and program.may_fail_behind_addresses
+    return for_addresses(order, program.addresses, of_node, may_exit=may_exit, may_fail=may_fail)
 
 
 def _environment(settings: HookSettings, event: str, seq: int, now: RunContext) -> dict[str, str]:

@@ -16,29 +16,25 @@ from typing import Any, NamedTuple
 import msgspec
 
 from zraft.config.schema import RETRIED_EVENTS
+from zraft.floatingip.commandline import CANNOT_RUN, RUN_AGAIN
 from zraft.hooks.following import Following
 from zraft.hooks.guard.protocol import EndReport, RunOrder, ScriptOrder, as_end_report
 from zraft.hooks.guard.scriptlease import CLEANERS
 from zraft.hooks.healthcheck import CheckContext, CheckResult, Recovery
-from zraft.hooks.lastrun import LastRun, ending
+from zraft.hooks.lastrun import NOT_FAILURES, LastRun, ending
 from zraft.hooks.leftovers import Leftovers
 from zraft.hooks.lifecycle import HOLDING, Cleared, Ended, Lifecycle, Observed, Outcome, State, Stop
 from zraft.hooks.probation import Probation
-from zraft.hooks.programs import HookSettings, Mode, OnFailure, Program, RunContext, run_order
+from zraft.hooks.programs import HookSettings, OnFailure, Program, RunContext, run_order
 from zraft.hooks.retries import Retry
 from zraft.raft.types import Index, NodeId, Role, Term
 from zraft.wire.fitness import Condition
+from zraft.wire.readiness import Course, Readiness
 from zraft.wire.scriptlease import ScriptRun
 
-RUN_AGAIN = 75
-"""Exit code of a script that asks to be run again (EX_TEMPFAIL of sysexits)."""
-CANNOT_RUN = (126, 127)
-"""Exit codes of a script that cannot be run at all."""
 SERVED_AFTER_MS = 30_000
 """A `leader` script that fails sooner has never served, so no node is to blame for failing to follow its leader."""
 _STATES = {"started": "started", "output": "output", "exited": "output", "dropped": "output", "stuck": "output"}
-_NOT_FAILURES = ("end", "replaced", "stop", "deadline", "node_died")
-"""Reasons for ending a script that are not failures of the script."""
 
 
 class NodeRole(NamedTuple):
@@ -86,10 +82,8 @@ class HookScheduler:
     """See `Condition.check_failed_term`."""
     _role_retry_at = math.inf
     """When the next retry of a `follower` or `leader_changed` script is due, if only time holds it back."""
-    _serving_since = 0.0
-    """When the `leader` script was last ordered."""
     _served_term: Term = 0
-    """The newest term in which the `leader` script has succeeded here, or run for `SERVED_AFTER_MS`."""
+    """The newest term in which a `leader` script has served here, and then failed."""
 
     def __init__(self, settings: HookSettings) -> None:
         self.settings = settings
@@ -124,7 +118,7 @@ class HookScheduler:
         """How the `leader` script failed last, such as ``exit code 1``."""
         self.cleanup_failure = ""
         """How the newest `follower` script failed, such as ``exit code 1``; empty if it did not."""
-        self._last_run = LastRun()
+        self.last = LastRun(settings.programs.get("leader") or Program(("",)))
         self._retries = {event: Retry() for event in RETRIED_EVENTS}
         self._first_tries: dict[str, RunContext] = {}
         """The context of the newest run of each script that is no retry. Retries keep its reason and previous role."""
@@ -158,6 +152,8 @@ class HookScheduler:
             is_pending=is_busy or awaits_leader or is_unconfirmed or bool(self.probation.cause or check.link_failure),
             is_holder=is_holder,
             has_script=self.has_script,
+            has_addresses=self.settings.programs["leader"].addresses is not None if self.has_script else None,
+            is_cleaning=self.is_cleaning,
         )
 
     def check_changed(self, check: CheckResult) -> None:
@@ -185,12 +181,10 @@ class HookScheduler:
 
     def is_unproven(self, term: Term) -> bool:
         """Return whether this node, as the leader of `term`, has a script of the user that has not served so far."""
-        if not self.has_script or self._served_term == term:
-            return False
-        runs = self._life.state is State.SERVING and self._life.term == term and self.check_context.leader_run > 0
-        program = self.settings.programs["leader"]
-        is_oneshot = program.mode is Mode.ONESHOT and not program.is_service
-        return not runs or self._check.is_unproven or is_oneshot
+        run = self.last.course
+        has_crashed_early = self.last.has_crashed and run.lasted_ms < SERVED_AFTER_MS
+        has_served = run.has_succeeded or (run.ready_until_ms is not None and not has_crashed_early)
+        return self.has_script and not (run.term == term and has_served) and self._served_term != term
 
     @property
     def is_cleaning(self) -> bool:
@@ -229,13 +223,16 @@ class HookScheduler:
         retry_at = self._life.retry_at
         if retry_at is None or retry_at <= now_ms:
             return ""
-        if retry_at == math.inf:
-            return "a repair of its leader script, which cannot be run; see its log, then restart the node"
         return f"the next attempt to run its leader script, which has failed, in {(retry_at - now_ms) / 1_000:.1f} s"
 
     def last_run(self, now_ms: float) -> ScriptRun | None:
         """Return the newest run of the `leader` script at this node, for people; None if there was none."""
-        return self._last_run.view(now_ms, self._life.retry_at, is_bundled=not self.has_script)
+        return self.last.view(now_ms, self._life.retry_at, has_lost_processes=self.has_lost_processes)
+
+    @property
+    def has_lost_processes(self) -> bool:
+        """See `ScriptRun.has_lost_processes`."""
+        return self.last.course.seq == self.leftovers.killed_run != self._check.passed_after_kill
 
     @property
     def has_script(self) -> bool:
@@ -289,13 +286,19 @@ class HookScheduler:
         return self._enter(before, now)
 
     def _judge_service(self, before: State, now_ms: float) -> None:
-        """Put this node on probation if it has given the script up by its own fault."""
+        """Put this node on probation if it has given the script up by its own fault; give a slow start more time."""
         if self._life.state is State.SERVING:
-            self._serving_since = now_ms
+            if before in HOLDING and not self.is_unproven(self._life.term):
+                self._served_term = self._life.term
             self.probation.serves()
         elif before in HOLDING:
             fault = "script" if before is not State.SERVING else "check" if self._check.failure else ""
-            self.probation.served(now_ms - self._serving_since, fault)
+            run = self.last.course if self.last.course.term == self._life.term else Course()
+            self.probation.served(run.ready_until_ms or 0, fault)
+            if run.readiness is Readiness.FAILED and fault == "check" and self._check.is_unproven:
+                self.check_context = self.check_context._replace(too_short_ms=now_ms - self.last.started_at)
+            elif run.ready_until_ms is not None:
+                self.check_context = self.check_context._replace(too_short_ms=0)
 
     def _enter(self, before: State, now: NodeRole) -> list[ScriptOrder]:
         """Return the orders for the transition from `before` to the present state."""
@@ -327,12 +330,8 @@ class HookScheduler:
             self._owes_cleanup = True
             self._set_leader_run(seq if self._is_holder else 0)
         self.leftovers.reported(run.event, report, has_timeout=self.settings.programs[run.event].timeout_ms is not None)
-        output = self._last_run.reported(seq, run.event, run.term, report, now_ms)
-        is_service = (
-            run.event == "leader" and self.settings.programs["leader"].is_service and run.term == self.lease_term
-        )
-        if kind == "exited" and is_service and report["exit_code"] != 0:  # Its other processes have the grace period.
-            self._last_run.has_died(run.term, report, now_ms)
+        self.check_context = self.check_context._replace(killed_run=self.leftovers.killed_run)
+        output = self.last.reported(seq, run.event, run.term, report, now_ms, is_held=run.term == self.lease_term)
         if kind in ("ended", "skipped", "failed"):
             self._active.pop(seq, None)
         if (end := as_end_report(report)) is not None and run.event == "leader":
@@ -354,7 +353,7 @@ class HookScheduler:
     # Failures
 
     def _handle_role_script_end(self, run: _OrderedRun, report: EndReport, now_ms: float) -> None:
-        if report["reason"] in _NOT_FAILURES:
+        if report["reason"] in NOT_FAILURES:
             return
         failure = "" if (report["reason"], report["exit_code"]) == ("exit", 0) else ending(report)
         if run.event == "follower":
@@ -383,14 +382,11 @@ class HookScheduler:
         return [self._order(event, self._context(first.previous, now._replace(reason=first.reason)), None)]
 
     def _handle_leader_end(self, run: _OrderedRun, report: EndReport, now_ms: float) -> None:
-        if report["reason"] in _NOT_FAILURES or run.term != self.lease_term:
+        if report["reason"] in NOT_FAILURES or run.term != self.lease_term:
             return
         outcome = _outcome(self.settings.programs["leader"], report["exit_code"])
-        if outcome is Outcome.DONE or (report.get("duration_ms", 0) >= SERVED_AFTER_MS and not self._check.is_unproven):
-            self._served_term = run.term
         if outcome is not Outcome.DONE:
             self.failure = ending(report)
-            self._last_run.failed()
         if self._life.advance(Ended(now_ms, outcome, report.get("duration_ms", 0))):
             self._set_leader_run(0)
             self._wants_transfer = self._life.state is State.FAILED
@@ -481,10 +477,12 @@ def _outcome(program: Program, exit_code: int | None) -> Outcome:
     if exit_code == 0 and not program.is_service:
         return Outcome.DONE
     if exit_code in CANNOT_RUN:
-        return Outcome.BROKEN
+        return Outcome.TRANSFER
     if exit_code == RUN_AGAIN or program.on_failure is OnFailure.RETRY:
         return Outcome.RETRY
-    return Outcome.IGNORED if program.on_failure is OnFailure.IGNORE else Outcome.TRANSFER
+    # A holder of floating IPs that ignores the failure of its command exits only if it has lost the addresses.
+    is_ignored = program.on_failure is OnFailure.IGNORE and not program.may_fail_behind_addresses
+    return Outcome.IGNORED if is_ignored else Outcome.TRANSFER
 
 
 def _state(report: Mapping[str, Any]) -> str:

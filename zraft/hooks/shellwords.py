@@ -44,6 +44,11 @@ def is_plain_word(text: str) -> bool:
     return bool(_PLAIN.fullmatch(text))
 
 
+def has_pipeline(line: str) -> bool:
+    """Return whether a line has the operator ``|`` outside quotes and comments."""
+    return any(token["operator"] == "|" for token in _TOKEN.finditer(line))
+
+
 def simple_commands(line: str) -> Iterator[SimpleCommand]:
     """Yield the simple commands of a valid line, up to its first substitution or here-document."""
     nested = _NESTED.search(line)

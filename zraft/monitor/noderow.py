@@ -4,14 +4,14 @@ from collections.abc import Collection, Mapping, Sequence
 from typing import NamedTuple
 
 from zraft.client.observe.roles import role_word
-from zraft.client.observe.service import conditions_of, priorities_differ
+from zraft.client.observe.runs import run_doubt
+from zraft.client.observe.service import conditions_of, priorities_differ, troubles_of
 from zraft.client.observe.verdict import ProcessState, brief
 from zraft.client.observe.votercount import OTHER_GENERATION, STAYS_OUT, VoterCount
 from zraft.client.transport.sides import main_side, split_brain
 from zraft.discovery.hostnames import hosts_of, with_hosts
 from zraft.raft.types import NodeId, Role
 from zraft.text import spoken
-from zraft.wire.fitness import trouble_of
 from zraft.wire.requests import Status
 from zraft.wire.splitbrain import SPLIT_BRAIN
 
@@ -84,7 +84,8 @@ def node_row(name: NodeId, seen: Seen, cluster: Cluster) -> NodeRow:
     about = with_hosts(about, hosts)
     host = hosts.get(name, "")
     own = conditions_of(cluster.statuses.values()).get(name)
-    fitness = "" if own is None else "drained" if own.is_drained else "unfit" if trouble_of(own) else ""
+    is_unfit = troubles_of(cluster.statuses.values()).get(name)
+    fitness = "" if own is None else "drained" if own.is_drained else "unfit" if is_unfit else ""
     known = status or seen.status
     return NodeRow(name, mark, state, behind, seen.age_s, known, about, host, status is not None, fitness)
 
@@ -94,7 +95,7 @@ def _with_fitness(name: NodeId, mark: str, about: str, cluster: Cluster) -> tupl
     conditions = conditions_of(cluster.statuses.values())
     if (own := conditions.get(name)) is None:
         return mark, about
-    if mark != "!" and (fault := trouble_of(own)):
+    if mark != "!" and (fault := troubles_of(cluster.statuses.values()).get(name)):
         mark, about = "!", f"unfit: {fault.removeprefix('its ')}"
     priority = f"priority {own.priority}" if priorities_differ(conditions) else ""
     return mark, "; ".join(filter(None, ("drained" if own.is_drained else priority, about)))
@@ -161,7 +162,9 @@ def _leader(status: Status) -> tuple[str, str, str]:
     if run is None or run.term != status.term or run.is_bundled:
         return "*", "LEADER", _about(status)
     said = {"runs": "leader script runs", "done": "leader script done"}
-    return "*", "LEADER", said.get(run.state, f"leader script: {run.ending}")
+    doubt, is_bad = run_doubt(status)
+    about = f"leader script {doubt}" if doubt else said.get(run.state, f"leader script: {run.ending}")
+    return "!" if is_bad else "*", "LEADER", about
 
 
 def _about(status: Status) -> str:

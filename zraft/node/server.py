@@ -204,8 +204,8 @@ class Node:
     """The resolver's node addresses when the peer connections were last updated."""
     _name_watch: NameWatch | None = None
     """Warns of problems with DNS discovery; None if the configuration lists the nodes."""
-    _link_failure = ""
-    """Why this host cannot hold its floating IPs, as the replica was last told."""
+    _link_state = "", True
+    """Why this host cannot hold its floating IPs, and whether it lacks one, as the replica was last told."""
     _previous_guard_may_run = True
     """Whether the guard of an earlier process of this node may still run scripts, and write reports."""
     on_voting: Callable[[], None] | None = None
@@ -456,8 +456,8 @@ class Node:
             self._guard_reported(report)
         if self._checkup is not None and self._checkup.turn(began, self._scheduler.check_context):
             replica.placement.fitness_changed()
-        if self._links is not None and (failure := self._links.sight.failure) != self._link_failure:
-            self._link_changed(failure)
+        if self._links is not None and (state := self._links.state) != self._link_state:
+            self._link_changed(*state)
         replica.turn()
         self._peer_membership.connect_new(replica.raft)
         self._guard.flush()
@@ -467,9 +467,10 @@ class Node:
             self._signals.take()
         self._do_periodic_work(began)
 
-    def _link_changed(self, failure: str) -> None:
-        self._link_failure = failure
-        logger.log("ERROR" if failure else "INFO", "floating IP: {}", failure or "this host can hold it again")
+    def _link_changed(self, failure: str, lacks_address: bool) -> None:
+        if failure != self._link_state[0]:
+            logger.log("ERROR" if failure else "INFO", "floating IP: {}", failure or "this host can hold it again")
+        self._link_state = failure, lacks_address
         self._replica.placement.fitness_changed()
 
     def _receive_messages(self) -> None:
@@ -633,7 +634,8 @@ class Node:
     def check_result(self) -> CheckResult:
         """Return what the health check has found so far."""
         result = CheckResult() if self._checkup is None else self._checkup.result
-        return result._replace(link_failure=self._link_failure) if self._link_failure else result
+        failure, lacks_address = self._link_state
+        return result if self._links is None else result._replace(link_failure=failure, lacks_address=lacks_address)
 
     def health(self) -> dict[str, Any]:
         """Return the fields of `Status` that describe the process."""

@@ -370,6 +370,7 @@ class Raft(Voter):
         if target is None and transfer.current is not None:
             return transfer.current.target
         able = [peer for peer in transfer.successors(named=target) if is_leaving or transfer.is_as_good(peer)]
+        able = able or (transfer.heirs() if is_leaving else [])
         chosen = next(iter(able), None) if target is None else target
         return chosen if chosen in able and transfer.begin(chosen, why) else None
 
@@ -392,7 +393,7 @@ class Raft(Voter):
 
         The list is empty if this node does not lead.
         """
-        return self.role.transfer.successors() if isinstance(self.role, Leader) else []
+        return self.role.transfer.heirs() if isinstance(self.role, Leader) else []
 
     # -- output --------------------------------------------------------------------------------------------------------
 

@@ -14,7 +14,6 @@ from zraft.raft.messages import (
     ReadIndexResponse,
     TimeoutNow,
 )
-from zraft.raft.policy import can_take_over
 from zraft.raft.reads import ForwardedReads
 from zraft.raft.ready import ReadReady
 from zraft.raft.state import State
@@ -101,7 +100,7 @@ class Follower:
             case ReadIndexResponse() if source == self.leader:
                 confirmed = self.reads.answered(message.attempt)
                 self.state.reads.extend(ReadReady(context, message.index) for context in confirmed)
-            case TimeoutNow() if self.state.may_stand and can_take_over(self.state.policy.standing.on_request):
+            case TimeoutNow() if self.state.may_stand and self.state.accepts_leadership:
                 # Thesis §3.10: at once, without a pre-vote.
                 self.state.note("told_to_stand", leader=source, why=message.why)
                 self.state.become_candidate(Cause.TRANSFER, self.state.now)

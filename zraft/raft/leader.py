@@ -145,7 +145,7 @@ class Leader:
     def _judge(self, progress: Progress, answer: HeartbeatResponse) -> None:
         if answer.report is None:  # A node before version 0.13 reports priority 0 whenever it accepts no transfer.
             known = Standing(priority=answer.priority) if answer.priority else _DECLINING
-            progress.standing = msgspec.structs.replace(known, is_equipped=self.state.standing.is_equipped)
+            progress.standing = msgspec.structs.replace(known, equipment=self.state.standing.equipment)
         elif answer.report != progress.report:
             progress.standing = self.state.policy.judge(answer.report)
         progress.report, progress.is_busy = answer.report, answer.busy
@@ -267,6 +267,7 @@ class Leader:
                 policy.is_interim,
                 state.setbacks,
                 policy.is_unproven,
+                policy.report,
             )
             state.send(peer, heartbeat)
         self._confirm_rounds()

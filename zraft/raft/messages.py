@@ -151,6 +151,8 @@ class Heartbeat(msgspec.Struct, frozen=True, array_like=True):
     """See `State.setbacks`."""
     is_unproven: bool = False
     """See `Policy.is_unproven`."""
+    report: Report | None = None
+    """See `Policy.report`; None before version 0.15.0."""
 
 
 class HeartbeatResponse(msgspec.Struct, frozen=True, array_like=True):

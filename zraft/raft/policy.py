@@ -33,8 +33,8 @@ class Standing(msgspec.Struct, frozen=True, gc=False):
     priority: int = 1
     declines: bool = False
     """Whether the node accepts no transfer, and as leader leaves for any better node."""
-    is_equipped: bool = False
-    """Whether the node has work to do as leader, beyond Raft. Such a node goes before one without."""
+    equipment: int = 0
+    """How much work the node can do as leader, beyond Raft. A node with more goes before one with less."""
     is_working: bool = False
     """Whether the node does that work now."""
     is_undecided: bool = False
@@ -64,7 +64,7 @@ class Policy(msgspec.Struct, frozen=True):
 
     standing: Standing = Standing()
     report: Report | None = None
-    """What this node tells its leader, for the leader's `judge`."""
+    """What this node tells its leader, for the leader's `judge`. A leader's heartbeats carry its own report."""
     judge: Callable[[Report], Standing] = lambda report: Standing()
     why: str = ""
     """The text of a transfer that this node begins since another goes before it; empty for its priority."""
@@ -102,14 +102,19 @@ def can_take_over(node: Standing) -> bool:
     return not node.declines and node.rank > Rank.BARRED
 
 
+def can_stand_in(node: Standing) -> bool:
+    """Return whether a node may follow a leader that goes anyway. The log must not wait until the node can work."""
+    return not node.on_request.declines and node.rank > Rank.NEVER
+
+
 def can_replace(node: Standing, other: Standing) -> bool:
     """Return whether `node` could do the work of `other`."""
-    return can_take_over(node) and node.is_equipped >= other.is_equipped
+    return can_take_over(node) and node.equipment >= other.equipment
 
 
 def goes_before(node: Standing, leader: Standing) -> bool:
     """Return whether `leader` must transfer leadership to `node`, whatever their priorities are."""
-    if node.is_equipped > leader.is_equipped:
+    if node.equipment > leader.equipment:
         return can_take_over(node)
     must_leave = leader.rank is Rank.NEVER or leader.on_request.declines
     return node.rank > leader.rank and (can_take_over(node) if must_leave else can_replace(node, leader))
@@ -117,4 +122,4 @@ def goes_before(node: Standing, leader: Standing) -> bool:
 
 def is_downgrade(node: Standing, leader: Standing) -> bool:
     """Return whether a transfer from `leader` to `node` would go to a worse node."""
-    return node.rank < min(leader.rank, leader.floor) and node.is_equipped <= leader.is_equipped
+    return node.rank < min(leader.rank, leader.floor) and node.equipment <= leader.equipment

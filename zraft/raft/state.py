@@ -13,7 +13,7 @@ import msgspec
 from zraft.raft.log import Log
 from zraft.raft.membership import Memberships
 from zraft.raft.messages import InstallSnapshot, Message
-from zraft.raft.policy import Policy, Rank, Standing, can_take_over
+from zraft.raft.policy import Policy, Rank, Standing, can_stand_in
 from zraft.raft.ready import Note, ReadReady
 from zraft.raft.snapshots import Snapshots
 from zraft.raft.types import (
@@ -224,8 +224,8 @@ class State(ABC):
 
     @property
     def accepts_leadership(self) -> bool:
-        """Whether this node stands for election in place of a leader that has ended. That one knew whom to exclude."""
-        return can_take_over(self.policy.standing)
+        """Whether this node stands for election in place of a leader that goes. That one knew whom to exclude."""
+        return can_stand_in(self.policy.standing)
 
     @property
     def is_voter(self) -> bool:
@@ -307,9 +307,10 @@ class State(ABC):
         lower, upper = self.settings.election_timeout_lower_ms, self.settings.election_timeout_upper_ms
         sooner = self.settings.first_sooner if self.term == 0 and self.log.last_index == 0 else 1
         timeout_ms = self.random.uniform(lower, upper) / sooner
-        if self.priority or self.memberships.current.voters == (self.id,):
+        standing = self.standing.on_request  # Failed work does not delay an election: it may fail on all nodes.
+        if (self.settings.priority and standing.rank is Rank.FIT) or self.memberships.current.voters == (self.id,):
             return timeout_ms
-        is_unwilling = self.standing.rank is Rank.NEVER or self.standing.declines
+        is_unwilling = standing.rank is Rank.NEVER or standing.declines
         # An unfit node only lets the fit nodes go first: all may be unfit, and the store must not wait for that.
         return timeout_ms + (RELUCTANCE_TIMEOUTS * upper if is_unwilling else upper - lower)
 

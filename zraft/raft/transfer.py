@@ -10,7 +10,7 @@ import msgspec
 from zraft.raft.diskstall import DiskStall
 from zraft.raft.failback import PREFERENCE_DOUBLINGS, PREFERENCE_TIMEOUTS, Failback
 from zraft.raft.messages import TimeoutNow
-from zraft.raft.policy import Rank, Standing, can_replace, can_take_over, goes_before, is_downgrade
+from zraft.raft.policy import Rank, Standing, can_replace, can_stand_in, can_take_over, goes_before, is_downgrade
 from zraft.raft.reconfiguration import Reconfiguration
 from zraft.raft.state import State
 from zraft.raft.types import Cause, NodeId
@@ -120,6 +120,12 @@ class LeadershipTransfer:
                 merits[peer] = _merit(standing), progress[peer].match_index, standing.priority
         return sorted(merits, key=merits.__getitem__, reverse=True)
 
+    def heirs(self) -> list[NodeId]:
+        """Return who should lead if this leader goes anyway: the successors, or else voters that only keep the log."""
+        progress = self._reconfiguration.progress
+        others = [peer for peer in self._answering() if can_stand_in(self.standing_of(peer))]
+        return self.successors() or sorted(others, key=lambda peer: -progress[peer].match_index)
+
     def better_successors(self) -> list[NodeId]:
         """Return the successors that go before this leader by their rank."""
         return [peer for peer in self.successors() if goes_before(self.standing_of(peer), self._state.standing)]
@@ -169,7 +175,7 @@ class LeadershipTransfer:
     def step_down_removed(self) -> None:
         """Step down after this leader's removal is committed (paper §6); tell an up-to-date voter to stand at once."""
         # Prefer a node that was already told: if two nodes stand at the same time, neither may win.
-        successor = self.successor or next((peer for peer in self.successors() if self._has_all(peer)), None)
+        successor = self.successor or next((peer for peer in self.heirs() if self._has_all(peer)), None)
         if successor is not None:
             self._state.send(successor, TimeoutNow(self._state.term, "removed"))
         self._state.become_follower(self._state.term, None, "removed")
@@ -191,10 +197,12 @@ class LeadershipTransfer:
         A disk that hangs is left for any node, and without one. Otherwise our heartbeats would continue forever, while
         nothing that needs our disk would finish.
         """
-        state, able = self._state, self.successors()
-        if state.now < self._disk.hangs_at:
+        state, able = self._state, self.heirs()
+        if state.now < self._disk.hangs_at and not state.standing.declines:
             able = [
-                peer for peer in able if can_replace(self.standing_of(peer), state.standing) and self.is_as_good(peer)
+                peer
+                for peer in self.successors()
+                if can_replace(self.standing_of(peer), state.standing) and self.is_as_good(peer)
             ]
             self._stays_with_disk = not (able or self._for_disk)
             if self._stays_with_disk:
@@ -229,7 +237,7 @@ class LeadershipTransfer:
 
     def _has_unequal_peer(self, own: Standing) -> bool:
         for each in self._reconfiguration.progress.values():  # A plain loop, since each heartbeat asks this.
-            if each.standing.priority not in (0, own.priority) or each.standing.is_equipped > own.is_equipped:
+            if each.standing.priority not in (0, own.priority) or each.standing.equipment > own.equipment:
                 return True
         return False
 
@@ -261,5 +269,5 @@ class LeadershipTransfer:
         return self._reconfiguration.progress[peer].match_index == self._state.log.last_index
 
 
-def _merit(node: Standing) -> tuple[bool, Rank, bool]:
-    return node.is_equipped, node.rank, not node.is_on_probation
+def _merit(node: Standing) -> tuple[int, Rank, bool]:
+    return node.equipment, node.rank, not node.is_on_probation

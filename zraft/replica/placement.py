@@ -10,6 +10,7 @@ from typing import Any
 from msgspec.structs import replace
 
 from zraft.hooks.healthcheck import CheckResult
+from zraft.hooks.runhistory import RunHistory
 from zraft.hooks.scheduler import HookScheduler
 from zraft.hooks.startstop import StartStopWatch
 from zraft.machines.state import Machines
@@ -17,32 +18,39 @@ from zraft.raft.core import Raft
 from zraft.raft.leader import Leader
 from zraft.raft.policy import Rank
 from zraft.raft.ready import Note
-from zraft.raft.types import Term
+from zraft.raft.types import NodeId, Report, Term
 from zraft.replica.environment import Clock
 from zraft.replica.scriptlease import LeaseHolder
-from zraft.wire.fitness import BY_COMMAND, Condition, with_condition
+from zraft.wire.fitness import BY_COMMAND, Condition, condition_in, with_condition
+from zraft.wire.readiness import START_WITHIN_MS, Outage, RunSummary
 
 REASONS = {"disk_stalled": "check_failed", "membership": "election"}
 """Maps reasons of the core to values of ZRAFT_REASON, where they differ."""
+ROUNDING_MS = 1.0
+"""Durations of runs are rounded down by up to this time."""
 FAST_WRITE_SHARE = 0.25
 """A write is fast if it takes less than this share of the limit for a stalled disk."""
-ASK_AGAIN_MS = 1_000.0
-"""How often a leader that should not lead tries to transfer leadership."""
 
 
 class Placement:
     """Drives the `LeaseHolder` of a node, and moves leadership away while the node cannot serve.
 
     `check` returns what the health check has found. `publish_status` is called when a leader with a script of the user
-    gets a step closer to the lease.
+    gets a step closer to the lease, or its run changes.
     """
 
     differs = False
     """Whether this node's state differs from the majority's. Other nodes should lead then."""
     _is_reluctant = False
     """Whether other nodes should lead, because the script has failed here or the node stops."""
-    _published = 0, False
-    """The term in which `publish_status` was last called, and whether this node held the lease then."""
+    _published: tuple[object, ...] = ()
+    """The progress of the leader script when `publish_status` was last called."""
+    _heard: object = None
+    """The last `RunSummary` that another node has sent, still encoded."""
+    _idle_peer_since = inf
+    """Since when a successor without a cleanup has been there, while this leader's own cleanup runs."""
+    cleanup_until = inf
+    """When the running `follower` script reaches its time limit."""
 
     def __init__(
         self,
@@ -59,6 +67,7 @@ class Placement:
         self._raft, self._machines, self._scheduler, self._lease = raft, machines, scheduler, lease
         self._clock, self._check, self._log, self._publish_status = clock, check, log, publish_status
         self.start_stop = StartStopWatch(scheduler.settings)
+        self._history = RunHistory(raft.id, has_script=scheduler.has_script)
         self._handover: tuple[Term, str] = (0, "")
         """The term that the newest transfer from this node begins, and the reason that its scripts get for that."""
         self.may_start = False
@@ -103,6 +112,18 @@ class Placement:
             has_failed = (own.check_failure or own.link_failure) and not own.is_drained
             self._handover = next_term, "check_failed" if has_failed else "transfer"
 
+    def heard(self, report: Report | None, term: Term) -> None:
+        """Learn of runs from a heartbeat or its answer. An older leader has no report: its run counts as ready."""
+        if report is None:
+            self.is_stale |= self._history.heard(RunSummary((term, 0), is_ready=True))
+        elif (runs := report.get("runs")) != self._heard:
+            self._heard = runs
+            self.is_stale |= self._history.heard(condition_in(report).runs or RunSummary())
+
+    def outage(self, now: float) -> Outage:
+        """Return how long the cluster has lacked a ready run."""
+        return Outage(int(max(0, now - self._history.unready_since)), START_WITHIN_MS + self._check().round_ms)
+
     def asked_to_lead(self) -> None:
         """Handle an operator's transfer to this node, which ends the backoff of a failed `leader` script."""
         self._scheduler.end_backoff()
@@ -131,6 +152,9 @@ class Placement:
         event = self._lease.reported(report)
         if event and (line := self.start_stop.observe(event, self._clock.now_ms(), leads=self._lease.holds_lease)):
             self._log("WARNING", line)
+        if event and event["event"] == "follower" and event["state"] != "output":
+            limit_ms = self._scheduler.settings.programs["follower"].timeout_ms if event["state"] == "started" else None
+            self.cleanup_until = self._clock.now_ms() + (limit_ms or inf)
         return event
 
     def expect_stop(self) -> None:
@@ -163,9 +187,17 @@ class Placement:
         is_leaving = isinstance(raft.role, Leader) and self._leave_if_unable(raft.role, now)
         lease.advance(now, may_start=self.may_start)
         self._report_condition()
-        self.deadline = min(self.deadline, lease.deadline)
+        self.deadline = min(self.deadline, lease.deadline, self._run_changes_at(now))
+        is_paused = self._machines.lease_state.paused
+        self._history.observe(raft.term, now, has_leader=raft.leader is not None, is_paused=is_paused)
         self._publish_progress()
         return is_leaving or lease.has_called_core
+
+    def _run_changes_at(self, now: float) -> float:
+        """Return when time alone makes the run ready, or ends a crash loop."""
+        last, crashes = self._scheduler.last, self._history.newest.crashes
+        times = last.ready_at, last.started_at + crashes.outlasted_ms if crashes.is_loop else inf
+        return min((each + ROUNDING_MS for each in times if each + ROUNDING_MS > now), default=inf)
 
     def _cleanup_slow_from(self, now: float) -> float:
         """Return from when on another node should lead, because this node's cleanup takes long."""
@@ -177,7 +209,10 @@ class Placement:
     def _report_condition(self) -> None:
         """Tell the core the drains, and the rank that follows from this node's check and scripts."""
         raft, drained = self._raft, self._machines.lease_state.drained or ()
+        self._scheduler.last.judge(self._check(), self._scheduler.lease_term, self._clock.now_ms())
+        self._history.follow(self._scheduler.last.course, has_lost_processes=self._scheduler.has_lost_processes)
         found = self._scheduler.condition(self._check(), raft.settings.priority, is_drained=raft.id in drained)
+        found = replace(found, runs=self._history.newest if any(self._history.newest.version) else None)
         is_backing_off = self._is_reluctant and not (self.differs or self._scheduler.is_stopping)
         condition = replace(found, declines=self._is_reluctant or self.differs, is_backing_off=is_backing_off)
         policy = replace(raft.policy, is_unproven=self._scheduler.is_unproven(raft.term))
@@ -200,14 +235,26 @@ class Placement:
         raft, successor = self._raft, None
         if self._scheduler.take_transfer_request() and (better := role.transfer.better_successors()):
             successor = raft.transfer(better[0], now, f"leader script failed ({self._scheduler.failure})")
-        if raft.is_established and raft.policy.is_busy:
-            successor = raft.transfer(None, now, "cleanup script takes long")
-            self.deadline = min(self.deadline, now + ASK_AGAIN_MS)
+        if (idle := self._idle_peer(role, now)) and raft.policy.is_busy and role.transfer.current is None:
+            successor = raft.transfer(idle, now, "cleanup script takes long")
         return successor is not None
+
+    def _idle_peer(self, role: Leader, now: float) -> NodeId | None:
+        """Return a successor once this leader's cleanup has outlasted that of a peer by an election timeout.
+
+        At a cold start all nodes run the follower script, and end it at about the same time.
+        """
+        settings, idle = self._raft.settings, []
+        if self._raft.is_established and self._scheduler.is_cleaning:
+            able = filter(role.transfer.is_as_good, role.transfer.successors())
+            idle = [peer for peer in able if not condition_in(role.progress[peer].report or {}).is_cleaning]
+            self.deadline = min(self.deadline, now + settings.heartbeat_interval_ms)
+        self._idle_peer_since = min(self._idle_peer_since, now) if idle else inf
+        return idle[0] if now >= self._idle_peer_since + settings.election_timeout_upper_ms else None
 
     def _publish_progress(self) -> None:
         """Publish the status when the leader's wait changes. Otherwise monitors show the old one for up to a second."""
-        progress = self._raft.term, self._lease.holds_lease
+        progress = self._raft.term, self._lease.holds_lease, self._history.newest
         if self._raft.is_established and self._scheduler.has_script and progress != self._published:
             self._published = progress
             self._publish_status()

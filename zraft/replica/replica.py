@@ -356,6 +356,9 @@ class Replica:
                 self.placement.is_stale = True
             if message.required:
                 self._machines.own.require(message.required)
+            self.placement.heard(message.report, message.term)
+        elif isinstance(message, HeartbeatResponse) and message.report:
+            self.placement.heard(message.report, message.term)
         if isinstance(message, AppendEntries) and self._compaction.is_overrun and _has_commands(message):
             return  # Drop the message: the leader sends it again.
         self.raft.step(source, message, self._now)

@@ -55,7 +55,7 @@ class ScriptStatus(msgspec.Struct):
         if lease_state.paused:
             return "scripts are paused: zraft hooks resume"
         if not self.raft.is_established or is_cleaning or held is None or left_ms <= 0:
-            return trouble or ("its own cleanup script to end" if is_cleaning else "its log entry to be committed")
+            return trouble or (self._cleanup_text(now) if is_cleaning else "its log entry to be committed")
         node = held.lease.node
         whose = f"the script of {node} (term {held.lease.term})"
         if left_ms == inf:
@@ -65,6 +65,11 @@ class ScriptStatus(msgspec.Struct):
                 f" or zraft member remove {node}, if its host is off for good"
             )
         return f"{whose} to end, {left_ms / 1_000:.1f} s at most"
+
+    def _cleanup_text(self, now: float) -> str:
+        left_ms = max(0.0, self.placement.cleanup_until - now)
+        when = "at its time limit" if left_ms == inf else f"in {left_ms / 1_000:.0f} s"
+        return f"its follower script, which must exit; zraft ends that script {when}"
 
     def warnings(self, now: float, check_output: str) -> list[str]:
         """Return the warnings about this node's scripts, such as a failed cleanup."""
@@ -79,4 +84,5 @@ class ScriptStatus(msgspec.Struct):
         if is_fault and (line := check_output):
             found.append(Confidential(f"its health check has printed: {line}", "its health check has printed a line"))
         found += [scheduler.leftovers.warning, scheduler.following.warning, self.placement.start_stop.warning(now)]
+        found.append(scheduler.last.warning)
         return [each for each in found if each]

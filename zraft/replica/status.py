@@ -106,6 +106,7 @@ class StatusReporter(msgspec.Struct, kw_only=True):
             condition=self.scripts.placement.condition,
             drained=raft.policy.excluded,
             is_cleaning=scheduler.is_cleaning,
+            outage=self.scripts.placement.outage(self.clock.now_ms()),
             shows_data=with_values,
             fails_back=raft.settings.failback_after_ms != inf,
             **self.host.health(),

@@ -7,9 +7,9 @@ from zraft.machines.state import Machines, Result
 from zraft.raft.core import Raft
 from zraft.raft.leader import Leader
 from zraft.raft.policy import Rank, can_replace, can_take_over
-from zraft.raft.types import EntryKind, NodeId
+from zraft.raft.types import EntryKind, NodeId, Report
 from zraft.replica.featurelevel import LevelRaiser
-from zraft.wire.fitness import condition_in, why_not_fit
+from zraft.wire.fitness import condition_in, lack_of, why_not_fit
 from zraft.wire.requests import DrainRequest, Outcome
 
 
@@ -30,10 +30,17 @@ def why_not_leader(target: NodeId, leader: Leader) -> str:
 
 
 def _why_not_fit(node: NodeId, leader: Leader) -> str:
-    policy = leader.state.policy
-    report = policy.report if node == leader.state.id else leader.progress[node].report
+    policy, report = leader.state.policy, _report_of(node, leader)
     declines = leader.transfer.standing_of(node).declines  # A node before version 0.13 has no report.
-    return why_not_fit(replace(condition_in(report or {}), is_drained=node in policy.excluded, declines=declines))
+    return why_not_fit(replace(condition_in(report), is_drained=node in policy.excluded, declines=declines))
+
+
+def _why_no_substitute(node: NodeId, leader: Leader) -> str:
+    return _why_not_fit(node, leader) or lack_of(condition_in(_report_of(node, leader)))
+
+
+def _report_of(node: NodeId, leader: Leader) -> Report:
+    return (leader.state.policy.report if node == leader.state.id else leader.progress[node].report) or {}
 
 
 def drain_refusal(
@@ -65,7 +72,7 @@ def _why_last(node: NodeId, raft: Raft, leader: Leader) -> str:
     if drained.rank is Rank.NEVER or any(each and can_replace(each, drained) for each in others.values()):
         return ""
     reasons = "; ".join(
-        f"{name}: {'it does not answer' if each is None else _why_not_fit(name, leader) or 'it has no leader script'}"
+        f"{name}: {'it does not answer' if each is None else _why_no_substitute(name, leader)}"
         for name, each in others.items()
     )
     return (

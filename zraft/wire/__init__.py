@@ -11,7 +11,7 @@ Reading order:
 3. `counters`: what a node counts about itself.
 4. `events`: what a node publishes, and the data of each kind of event.
 5. `scriptlease`: the log entries of the script lease, and the notices that prove its end. `comparison`: how nodes
-   compare their states.
+   compare their states. `fitness`: which node may run the leader script; `readiness`: when a run of it is ready.
 6. `sockets`: the only place where sockets are made; their options, binding, and sending without blocking.
 7. `poller` and `waiting`: how a node waits for its sockets, and how a client does.
 8. `names` and `addressing`: the addresses of a host, and whether a connection has reached the node that it

@@ -18,16 +18,19 @@ A check that has not passed since the node's start counts as failing. Failed rol
 has the leader script. ``UNCLEAN`` is above ``UNFIT`` because some follower scripts fail whenever there is nothing to
 stop, as ``pkill`` does. Such a standby must still take over from a leader whose check fails.
 
-A node with a leader script goes before one without, if its rank is above ``BARRED``.
+A node with a leader script goes before one without, if its rank is above ``BARRED``. So does a node with floating IPs.
 
 The core sees none of these reasons, only the `Standing` that `standing_of` makes of them.
 """
+
+from functools import partial
 
 import msgspec
 
 from zraft.raft.policy import Policy, Rank, Standing
 from zraft.raft.types import NodeId, Report
 from zraft.wire.decoding import convert
+from zraft.wire.readiness import RunSummary
 
 RELUCTANT = "unable to run its scripts"
 """Why a leader that declines transfers leadership. Event files keep this text as a code."""
@@ -75,6 +78,12 @@ class Condition(msgspec.Struct, frozen=True, omit_defaults=True, gc=False):
     """Why the host cannot hold its floating IPs, such as ``eth1 is down``. It also reports `is_pending`, as above."""
     is_check_only_one: bool = False
     """Whether the health check passes on one host at a time."""
+    has_addresses: bool | None = None
+    """Whether the leader script holds floating IPs; None without a script, and from a version up to 0.14."""
+    is_cleaning: bool = False
+    """Whether the follower or stop script runs, or waits to run."""
+    runs: RunSummary | None = None
+    """The newest run in the cluster that the node knows of."""
 
 
 def rank_of(node: Condition) -> Rank:
@@ -105,7 +114,7 @@ def standing_of(node: Condition) -> Standing:
         wants_writes=node.probation == "disk",
         priority=node.priority,
         declines=node.declines,
-        is_equipped=node.has_script,
+        equipment=node.has_script + bool(node.has_addresses),
         is_working=node.is_holder,
         is_undecided=node.is_unchecked,
         is_pending=node.is_pending,
@@ -123,8 +132,11 @@ def condition_in(report: Report) -> Condition:
         return Condition(declines=True)
 
 
-def _judge(report: Report) -> Standing:
-    return standing_of(condition_in(report))
+def _judge(own: Condition, report: Report) -> Standing:
+    node = condition_in(report)
+    if node.has_script and node.has_addresses is None:  # An older node does not tell, so it counts as an equal.
+        node = msgspec.structs.replace(node, has_addresses=own.has_addresses)
+    return standing_of(node)
 
 
 def with_condition(
@@ -139,10 +151,15 @@ def with_condition(
         policy,
         standing=standing_of(own),
         report=msgspec.to_builtins(own),
-        judge=_judge,
-        why=(why or "it has no leader script") if own.priority or own.declines else "",
+        judge=partial(_judge, own),
+        why=(why or lack_of(own)) if own.priority or own.declines else "",
         excluded=drained,
     )
+
+
+def lack_of(node: Condition) -> str:
+    """Return what a node lacks if a better equipped node goes before it."""
+    return "it has no floating IP" if node.has_script else "it has no leader script"
 
 
 def fault_of(node: Condition) -> str:
@@ -157,10 +174,10 @@ def fault_of(node: Condition) -> str:
 
 
 def trouble_of(node: Condition) -> str:
-    """Return the faults of a node that need attention. A tie-breaker has none, and a standby may fail `only_one`."""
+    """Return the faults that need attention: none of a tie-breaker or drained node, nor `only_one` on a standby."""
     if node.is_check_only_one and not node.is_holder:
         node = msgspec.structs.replace(node, is_unchecked=False, check_failure="")
-    return fault_of(node) if node.priority else ""
+    return fault_of(node) if rank_of(node) > Rank.NEVER else ""
 
 
 def why_no_failback(node: Condition) -> str:

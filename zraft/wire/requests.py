@@ -15,6 +15,7 @@ from zraft.raft.types import Endpoints, EntryId, Index, Membership, NodeId, Term
 from zraft.wire.comparison import Difference
 from zraft.wire.fitness import Condition
 from zraft.wire.generations import ORIGINAL, Generation, Side
+from zraft.wire.readiness import Outage
 from zraft.wire.scriptlease import HostLoss, LeaseView, ScriptRun
 from zraft.wire.slowness import describe_slowness
 
@@ -577,6 +578,8 @@ class Status(msgspec.Struct, frozen=True):
     """Whether a leader script of the user runs behind its floating IPs."""
     shows_data: bool = True
     """Whether the key of the request may read data. If not, `log` has no values."""
+    outage: Outage | None = None
+    """For how long it has known of no ready leader script; None from a version up to 0.14."""
 
     @property
     def slowness(self) -> str:

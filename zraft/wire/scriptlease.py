@@ -119,13 +119,18 @@ class ScriptRun(msgspec.Struct, frozen=True):
     ending: str = ""
     """How it ended, such as ``exit code 32``."""
     output: str = ""
-    """The last line that it printed; empty if it runs or is done."""
+    """The last line that it printed; empty if it runs well or is done."""
     retry_ms: int | None = None
     """In how many milliseconds this node may run it again; None if it needs no other attempt, or waits for a repair."""
     is_broken: bool | None = None
-    """Whether the node does not run the script again until its restart; None from a version up to 0.10."""
+    """Whether the node does not run the script again until its restart, as up to 0.14; None up to 0.10."""
     is_bundled: bool = False
     """Whether the script is the example that comes with zraft."""
+    readiness: str | None = None
+    """A `Readiness`; empty once a run that had not failed is over. None from a version up to 0.14."""
+    why_not_ready: str = ""
+    has_lost_processes: bool = False
+    """Whether zraft has ended leftovers of the script at its time limit, and no check has passed since."""
 
 
 _encode = msgspec.msgpack.Encoder().encode

@@ -27,9 +27,12 @@ def holders(statuses: Iterable[Status | None]) -> dict[str, list[NodeId]]:
 
 def describe(statuses: Iterable[Status | None]) -> list[str]:
     """Return a line for each floating IP, or for several that are together."""
+    known = [*filter(None, statuses)]
+    older = [each.node for each in known if each.floating_ips is None and each.leader == each.node]
+    nowhere = f"an unknown node: the leader {older[0]} is too old to tell" if older else "no node that answers"
     by_place: dict[str, list[str]] = {}
-    for address, nodes in holders(statuses).items():
-        by_place.setdefault(" and ".join(nodes) or "no node that answers", []).append(address)
+    for address, nodes in holders(known).items():
+        by_place.setdefault(" and ".join(nodes) or nowhere, []).append(address)
     return [f"floating IP: {', '.join(addresses)} on {place}" for place, addresses in by_place.items()]
 
 
@@ -53,6 +56,14 @@ def configured(statuses: Iterable[Status | None]) -> dict[NodeId, Setup]:
         for status in filter(None, statuses)
         if status.floating_ips is not None and status.condition is not None and status.condition.priority
     }
+
+
+def not_configured(leader: Status, voters: Iterable[Status]) -> str:
+    """Return a floating IP that another voter would hold, and the leader does not know; else an empty text."""
+    if leader.floating_ips is None:
+        return ""
+    wanted = holders(each for each in voters if each.condition is not None and each.condition.priority)
+    return min(wanted.keys() - holders([leader]).keys(), default="")
 
 
 def difference(nodes: Mapping[NodeId, Setup]) -> str:

@@ -1,26 +1,35 @@
-"""Judges the user's service for the verdict: health checks, role scripts and drains, by `zraft.wire.fitness`."""
+"""Judges the user's service for verdict, monitor, page and metrics, by `zraft.wire.readiness` and `fitness`.
 
+The service is well only if `service_failure`, `service_doubt` and `troubles_of` find nothing.
+"""
+
+import math
 from collections.abc import Iterable, Mapping
 from typing import NamedTuple
 
 import msgspec
 
 from zraft.client.observe import addresses
+from zraft.client.observe.runs import is_broken, is_service_down, newest_summary, overdue_start
 from zraft.client.observe.votercount import VoterCount
 from zraft.raft.policy import Rank
 from zraft.raft.types import NodeId
+from zraft.text import spoken
 from zraft.wire.fitness import Condition, rank_of, trouble_of, why_no_failback, why_not_fit
+from zraft.wire.readiness import START_WITHIN_MS, Readiness
 from zraft.wire.requests import Status
 
-START_WITHIN_S = 3
-"""How long a new leader may take to start its script before the verdict is no longer OK."""
+_START_PERIOD = "if the service needs more time to start, raise --start-period (check.start_period_ms)"
 
 
 class ServiceFailure(NamedTuple):
     """Why the service is down or unsafe, and what to do."""
 
     text: str
+    """Has no times or counts, since metrics use it as a label."""
     advice: str
+    details: str = ""
+    """What the verdict adds to the text."""
 
 
 def conditions_of(statuses: Iterable[Status | None]) -> dict[NodeId, Condition]:
@@ -39,17 +48,6 @@ def priorities_differ(conditions: Mapping[NodeId, Condition]) -> bool:
     return len({each.priority for each in conditions.values()}) > 1
 
 
-def is_service_down(node: Condition) -> bool:
-    """Return whether a node has the leader script, and its health check fails after the start period."""
-    return node.is_holder and bool(node.check_failure) and not node.is_starting
-
-
-def runs_nowhere(leader: Status) -> bool:
-    """Return whether a leader with a script of the user has led for some seconds, and not started that script."""
-    has_started = leader.script is not None and leader.script.term >= leader.term
-    return bool(leader.has_script) and not has_started and leader.role_s >= START_WITHIN_S
-
-
 def held_back(nodes: VoterCount, leader: Status) -> str:
     """Return which preferred node gets no failback, since it is on probation; empty if there is none."""
     voters = conditions_of(nodes.known[name] for name in nodes.answering)
@@ -61,23 +59,104 @@ def held_back(nodes: VoterCount, leader: Status) -> str:
 
 
 def service_failure(nodes: VoterCount, leader: Status) -> ServiceFailure | None:
-    """Return what makes the verdict FAILING, other than a failed leader script; None if nothing does."""
+    """Return what makes the verdict FAILING; None if nothing does."""
     voters = conditions_of(nodes.known[name] for name in nodes.answering)
     is_paused = leader.office is not None and leader.office.paused
+    if not is_paused and (found := _failed_run(nodes, leader)):
+        return found
+    return (
+        _failed_holder(nodes, voters, leader, is_paused=is_paused)
+        or (_stopped_in_pause(nodes, leader) if is_paused else _nobody_may_run(nodes, voters))
+        or _crash_loop(nodes)
+        or _stuck_cleanup(nodes)
+    )
+
+
+def service_doubt(nodes: VoterCount, leader: Status) -> ServiceFailure | None:
+    """Return why nothing shows that the whole service runs, which makes the verdict DEGRADED; else None."""
+    if leader.office is not None and leader.office.paused:
+        return None
+    voters = [nodes.known[name] for name in nodes.answering]
+    if others := [each.node for each in voters if _has_more_script(each, leader)]:
+        lacks = f"the leader script of {' '.join(others)} runs nowhere, since {leader.node} has none"
+        return ServiceFailure(lacks, "see zraft help leader-scripts")
+    if missing := addresses.not_configured(leader, voters):
+        differ = addresses.difference(addresses.configured(voters)) or "see zraft help floating-ip"
+        return ServiceFailure(f"the leader {leader.node} lacks the floating IP {missing}", differ)
+    if overdue := overdue_start(leader, voters):
+        within = "; failures do not count within --start-period" * bool(
+            leader.condition and leader.condition.is_starting
+        )
+        return ServiceFailure(overdue[0], overdue[1] + within)
+    if leader.script is not None and leader.script.term == leader.term and leader.script.has_lost_processes:
+        text = f"zraft has killed what the leader script left on {leader.node}, at the script's timeout"
+        return ServiceFailure(
+            text, "run a daemon in the foreground with --leader-mode service, or by a service manager"
+        )
+    return None
+
+
+def _has_more_script(node: Status, leader: Status) -> bool:
+    """Return whether a node has a leader script, and the leader none, or only floating IPs."""
+    lacks_service = node.has_service and bool(leader.floating_ips) and not leader.has_service
+    return lacks_service or (leader.has_script is False and bool(node.has_script))
+
+
+def _failed_run(nodes: VoterCount, leader: Status) -> ServiceFailure | None:
+    """Return the failure of the newest run of the leader script, on any node."""
+    runs = {name: run for name in nodes.answering if (run := nodes.known[name].script) is not None}
+    newest = max(runs.values(), key=lambda run: run.term, default=None)
+    if newest is None or newest.state != "failed":
+        return None
+    own = leader.script
+    must_wait = own is not None and own.state == "failed" and (own.retry_ms is not None or is_broken(own))
+    if not must_wait and leader.office is not None and leader.office.term > newest.term:
+        return None  # It has run since, on a node that does not answer.
+    worked = max((run.term for run in runs.values() if run.state != "failed"), default=0)
+    failed = [name for name, run in runs.items() if run.state == "failed" and run.term > worked]
+    where = "every node" if len(failed) == len(nodes.voters.names) > 1 else " ".join(failed)
+    waits = [run.retry_ms for run in runs.values() if run.retry_ms is not None]
+    again = f"  Next try in {spoken(math.ceil(min(waits) / 1_000))}." if waits and own is not None else ""
+    advice = [newest.output, *(f"{name} is drained: zraft member undrain {name}" for name in leader.drained[:1])]
+    if broken := [name for name in failed if is_broken(runs[name])]:
+        advice[0] = f"it cannot be run on {' '.join(broken)}: repair it, then restart the node{'s' * (len(broken) > 1)}"
+    return ServiceFailure(
+        f"the leader script fails on {where}: {newest.ending}.", "; ".join(filter(None, advice)), again
+    )
+
+
+def _crash_loop(nodes: VoterCount) -> ServiceFailure | None:
+    voters = [nodes.known[name] for name in nodes.answering]
+    if not (crashes := newest_summary(voters).crashes).is_loop or not any(each.has_script for each in voters):
+        return None
+    failed = [each.script for each in voters if each.script and each.script.readiness == Readiness.FAILED]
+    last = max(failed, key=lambda run: run.term, default=None)
+    why = "" if last is None else ": ".join(filter(None, (last.why_not_ready, last.output))) + "; "
+    ends = f"the loop ends when a run succeeds, or lasts {math.ceil(crashes.outlasted_ms / 1_000)} s"
+    count = f"  {crashes.count} runs in a row have failed."
+    return ServiceFailure("the leader script is in a crash loop.", f"{why}{ends}: zraft hooks history", count)
+
+
+def _failed_holder(
+    nodes: VoterCount, voters: Mapping[NodeId, Condition], leader: Status, *, is_paused: bool
+) -> ServiceFailure | None:
+    """Return how the addresses or the check fail on the node that has the leader script."""
     for name, each in voters.items():
         if text := addresses.failure(nodes.known[name]):
             return ServiceFailure(text, _reasons(nodes, voters, but=name) or "see zraft help floating-ip")
-        if is_service_down(each):
+        if is_service_down(nodes.known[name]):
             text = f"the health check fails on the leader {name}: {each.check_failure}."
             others = _reasons(nodes, voters, but=name)
             advice = "scripts are paused: zraft hooks resume" if is_paused else f"repair the service on {name}"
-            return ServiceFailure(text, f"{advice}; {others}" if others else advice)
+            return ServiceFailure(text, "; ".join(filter(None, (advice, _START_PERIOD * each.is_unproven, others))))
         failed = [other for other, its in voters.items() if its.check_failed_term == leader.term - 1 > 0]
         if each.is_holder and each.is_unproven and failed:
             text = f"the health check has failed on {failed[0]}, and has not passed on the new leader {name} yet."
-            return ServiceFailure(text, "if this lasts, the service does not come up: zraft cluster logs")
-    if found := _stopped_in_pause(nodes, leader) if is_paused else _nobody_may_run(nodes, voters):
-        return found
+            return ServiceFailure(text, f"see zraft cluster logs; {_START_PERIOD}")
+    return None
+
+
+def _stuck_cleanup(nodes: VoterCount) -> ServiceFailure | None:
     for name, each in conditions_of(nodes.known.values()).items():
         if each.is_cleanup_stuck:
             text = f"the follower script keeps failing on the former leader {name}: {each.follower_failure}."
@@ -87,11 +166,17 @@ def service_failure(nodes: VoterCount, leader: Status) -> ServiceFailure | None:
 
 
 def _nobody_may_run(nodes: VoterCount, voters: Mapping[NodeId, Condition]) -> ServiceFailure | None:
+    # A node that is down cannot tell that it has a script, but the others remember its last run.
+    has_script = (
+        any(each.has_script for each in voters.values()) or newest_summary(nodes.known.values()).node in nodes.down
+    )
     for name in nodes.up:
-        each = voters.get(name)
-        if each is None or each.is_holder or rank_of(msgspec.structs.replace(each, is_unchecked=False)) > Rank.BARRED:
+        if (each := voters.get(name)) is None:
             return None
-    if not nodes.down and not any(each.has_script for each in voters.values()):
+        is_able = each.is_holder or rank_of(msgspec.structs.replace(each, is_unchecked=False)) > Rank.BARRED
+        if is_able and (each.has_script or not has_script):
+            return None
+    if not nodes.down and not has_script:
         return None
     drained = [name for name, each in voters.items() if each.is_drained]
     advice = f"zraft member undrain {drained[0]}" if drained else "see zraft help troubleshooting"
@@ -121,12 +206,28 @@ def _reasons(nodes: VoterCount, voters: Mapping[NodeId, Condition], but: NodeId 
     return "; ".join([*unfit, *stalled, *(f"{name} does not answer" for name in nodes.down)])
 
 
+def troubles_of(statuses: Iterable[Status | None]) -> dict[NodeId, str]:
+    """Return the fault that keeps each node from serving; empty for a node without one."""
+    known = {each.node: each for each in statuses if each is not None}
+    conditions, found = conditions_of(known.values()), {}
+    for name, status in known.items():
+        own, run = conditions.get(name, Condition()), status.script
+        found[name] = trouble_of(own)
+        if found[name] or run is None or own.is_holder or rank_of(own) is Rank.NEVER:
+            continue
+        if is_broken(run):
+            found[name] = "its leader script cannot be run; repair it, then restart the node"
+        elif (run.retry_ms or 0) > START_WITHIN_MS:
+            found[name] = f"its leader script has failed ({run.ending}), and its backoff lasts"
+    return found
+
+
 def unfit_nodes(nodes: VoterCount, leader: Status) -> str:
     """Return which voters make the verdict DEGRADED, and why; empty if none does. A tie-breaker is no standby."""
     voters = conditions_of(nodes.known[name] for name in nodes.answering)
     names_by_fault: dict[str, list[NodeId]] = {}
-    for name, each in voters.items():
-        if fault := trouble_of(each):
+    for name, fault in troubles_of(nodes.known[name] for name in nodes.answering).items():
+        if fault:
             names_by_fault.setdefault(fault, []).append(name)
     found = [
         f"{names[0]} is unfit: {fault}" + (f" (also {' '.join(names[1:])})" if names[1:] else "")
@@ -146,6 +247,10 @@ def failback_warning(statuses: Mapping[NodeId, Status | None], leader: NodeId) -
     own = conditions[leader]
     if any(each.has_script > own.has_script and rank_of(each) > Rank.BARRED for each in conditions.values()):
         return f"{leader} has no leader script, so leadership returns to a node that has one"
+    if own.has_addresses is False and any(
+        each.has_addresses and rank_of(each) > Rank.BARRED for each in conditions.values()
+    ):
+        return f"{leader} has no floating IP, so leadership returns to a node that has one"
     if not status.fails_back:
         return ""
     able = [

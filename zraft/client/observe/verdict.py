@@ -4,7 +4,6 @@ Every display of the cluster's health calls `judge`. That is a pure function of 
 supervisor's view of their processes.
 """
 
-import math
 import re
 from collections.abc import Iterable, Mapping
 from enum import StrEnum
@@ -12,7 +11,7 @@ from typing import NamedTuple
 
 from zraft.client.observe import addresses
 from zraft.client.observe.causes import about_links, about_slow_nodes, connected_spare, witnesses
-from zraft.client.observe.service import held_back, runs_nowhere, service_failure, unfit_nodes
+from zraft.client.observe.service import held_back, service_doubt, service_failure, unfit_nodes
 from zraft.client.observe.votercount import ARRIVING, CUT_OFF, VoterCount, voter_count
 from zraft.client.transport.sides import split_brain
 from zraft.client.transport.status import differences, elected, is_removed
@@ -21,27 +20,26 @@ from zraft.discovery.hostnames import hosts_of, telling, with_hosts
 from zraft.raft.types import NodeId
 from zraft.text import spoken
 from zraft.wire import splitbrain
+from zraft.wire.readiness import Readiness
 from zraft.wire.requests import LAST_RESORT, LAST_RESORT_OF_REPLICAS, StallReason, Status
 from zraft.wire.scriptlease import ScriptRun
 
 _DIRECTORIES = re.compile(r"(?<![\w/])/(?:[^\s/:;]+/)+")
-_CANNOT_RUN = ("cannot be run", "exit code 126", "exit code 127")
-"""The values of `ScriptRun.ending` that mean "cannot be run" on nodes up to 0.10, which lack `ScriptRun.is_broken`."""
 
 
 class Level(StrEnum):
     """The overall health level of a cluster."""
 
     OK = "OK"
-    """All voters are up, and the leader script does its work."""
+    """All voters are up, and the leader script has a ready run, or is within an ordinary start."""
     DEGRADED = "DEGRADED"
     """The cluster serves, but needs attention.
 
     A voter is not up, not healthy or unfit, nodes differ, addresses conflict, scripts are paused, a node stays out, two
-    clusters share an id, a link is broken, or the leader script runs nowhere.
+    clusters share an id, a link is broken, or the leader script is not ready.
     """
     FAILING = "FAILING"
-    """The cluster serves, but the user's service does not: see `service_failure`, or the leader script fails."""
+    """The cluster serves, but the user's service does not: see `service_failure`."""
     NO_LEADER = "NO LEADER"
     """The cluster has no leader with a quorum, so nothing can be written."""
     SPLIT_BRAIN = splitbrain.SPLIT_BRAIN
@@ -112,10 +110,12 @@ def judge(
 
 def _with_leader(nodes: VoterCount, processes: Processes, told: Status, before: NodeId | None) -> Verdict:
     who = f"{told.node} leads{_for(told.role_s)}{f' ({before} before)' if before else ''}."
-    verdict = _paused(told, who) or _failing(nodes, processes, told)
-    if (verdict is None or verdict.level is not Level.FAILING) and (failure := service_failure(nodes, told)):
-        verdict = Verdict(Level.FAILING, *failure)
-    verdict = verdict or _with_addresses(_serving(nodes, processes, told, who), nodes)
+    if failure := service_failure(nodes, told):
+        is_named = all(f"{name} does not answer" in failure.advice for name in nodes.down)
+        down = "" if is_named else f"  {_about_down(nodes, processes)}."
+        verdict = Verdict(Level.FAILING, failure.text + failure.details + down, failure.advice)
+    else:
+        verdict = _paused(told, who) or _with_addresses(_serving(nodes, processes, told, who), nodes)
     return _with_differences(_with_conflicts(verdict, nodes), nodes)
 
 
@@ -132,27 +132,24 @@ def _serving(nodes: VoterCount, processes: Processes, leader: Status, who: str) 
         )
     text = f"{who}  {_how_many(nodes)}: {_may_fail(connected_spare(nodes))}."
     down = _about_down(nodes, processes) if nodes.down else ""
-    if missing := _joined(down, _about_stalled(nodes, nodes.answering), about_links(nodes), unfit_nodes(nodes, leader)):
+    doubt = service_doubt(nodes, leader)
+    service = _joined(unfit_nodes(nodes, leader), f"{doubt.text}: {doubt.advice}" if doubt else "")
+    if missing := _joined(down, _about_stalled(nodes, nodes.answering), about_links(nodes), service):
         return Verdict(Level.DEGRADED, text, missing)
     if ill := [name for name in nodes.up if not nodes.known[name].healthy]:
         return Verdict(Level.DEGRADED, text, f"{_are(ill)} not healthy: zraft status {ill[0]}")
-    if others := [name for name in nodes.answering if _has_more_script(nodes.known[name], leader)]:
-        lacks = f"the leader script of {' '.join(others)} runs nowhere, since {leader.node} has none"
-        return Verdict(Level.DEGRADED, text, f"{lacks}: see zraft help leader-scripts")
     waits = leader.office.waits_for if leader.office is not None else ""
-    if runs_nowhere(leader):
-        return Verdict(Level.DEGRADED, text, f"the leader script runs nowhere: it waits for {waits or 'its start'}")
     about = f"the leader script waits for {waits}" if waits else _about_learners(nodes) or _script(leader)
     drained = f"{_are([*leader.drained])} drained: zraft member undrain {leader.drained[0]}" if leader.drained else ""
     differ = addresses.difference(addresses.configured(nodes.known[name] for name in nodes.answering))
     advice = _joined(differ, _failed_before(nodes, leader) or about, drained, held_back(nodes, leader))
-    return Verdict(Level.OK, text, advice)
+    return Verdict(Level.OK, text, _joined(advice, _without_standby(nodes, leader)))
 
 
-def _has_more_script(node: Status, leader: Status) -> bool:
-    """Return whether a node has a leader script, and the leader none, or only floating IPs."""
-    lacks_service = node.has_service and bool(leader.floating_ips) and not leader.has_service
-    return lacks_service or (leader.has_script is False and bool(node.has_script))
+def _without_standby(nodes: VoterCount, leader: Status) -> str:
+    """Return a warning if only the leader has the script: the store survives its loss, but the service does not."""
+    others = {nodes.known[name].has_script for name in nodes.answering if name != leader.node}
+    return "no other node has the leader script" if leader.has_script and others == {False} else ""
 
 
 def _with_unseen_nodes(nodes: VoterCount, processes: Processes) -> Verdict | None:
@@ -259,9 +256,6 @@ def _failed_before(nodes: VoterCount, leader: Status) -> str:
     """Return on which other nodes the leader script has failed when they led last; empty if on none."""
     runs = {name: nodes.known[name].script for name in nodes.answering if name != leader.node}
     failed = [name for name, run in runs.items() if run is not None and run.state == "failed"]
-    broken = [name for name in failed if (run := runs[name]) is not None and _is_broken(run)]
-    if broken:
-        return f"the leader script cannot be run on {_to_repair(broken)}"
     if not failed:
         return ""
     own = leader.script.state if leader.script is not None and leader.script.term >= leader.term else ""
@@ -278,36 +272,6 @@ def _paused(leader: Status, who: str) -> Verdict | None:
         f"{who}  Scripts are paused: there is no failover.",
         "to let them follow the leader: zraft hooks resume",
     )
-
-
-def _failing(nodes: VoterCount, processes: Processes, leader: Status) -> Verdict | None:
-    """Return the verdict if the newest run of the leader script has failed, on any node."""
-    runs = {name: run for name in nodes.answering if (run := nodes.known[name].script) is not None}
-    newest = max(runs.values(), key=lambda run: run.term, default=None)
-    if newest is None or newest.state != "failed":
-        return None
-    own = leader.script
-    must_wait = own is not None and own.state == "failed" and (own.retry_ms is not None or _is_broken(own))
-    if not must_wait and leader.office is not None and leader.office.term > newest.term:
-        return None  # It has run since, on a node that does not answer.
-    worked = max((run.term for run in runs.values() if run.state != "failed"), default=0)
-    failed = [name for name, run in runs.items() if run.state == "failed" and run.term > worked]
-    where = "every node" if len(failed) == len(nodes.voters.names) > 1 else " ".join(failed)
-    waits = [run.retry_ms for run in runs.values() if run.retry_ms is not None]
-    again = f"  Next try in {spoken(math.ceil(min(waits) / 1_000))}." if waits and leader.script is not None else ""
-    down = f"  {_about_down(nodes, processes)}." if nodes.down else ""
-    broken = [name for name in failed if _is_broken(runs[name])]
-    advice = f"it cannot be run on {_to_repair(broken)}" if broken else newest.output
-    return Verdict(Level.FAILING, f"the leader script fails on {where}: {newest.ending}.{again}{down}", advice)
-
-
-def _is_broken(run: ScriptRun) -> bool:
-    """Return whether the leader script cannot be run at all, so that its node does not retry until a restart."""
-    return run.state == "failed" and (run.ending.startswith(_CANNOT_RUN) if run.is_broken is None else run.is_broken)
-
-
-def _to_repair(names: list[NodeId]) -> str:
-    return f"{' '.join(names)}: repair it, then restart {'the node' if len(names) == 1 else 'the nodes'}"
 
 
 # -- no leader ---------------------------------------------------------------------------------------------------------
@@ -429,6 +393,8 @@ def _script(leader: Status) -> str:
     run: ScriptRun | None = leader.script
     if run is None or run.term != leader.term or run.is_bundled:
         return ""
+    if run.readiness == Readiness.STARTING:
+        return f"leader script on {leader.node}: starting"
     ago = spoken(run.ago_ms / 1_000)
     said = {"runs": f"has run for {ago}", "done": f"succeeded {ago} ago"}
     return f"leader script on {leader.node}: {said.get(run.state, f'{run.ending}, {ago} ago')}"

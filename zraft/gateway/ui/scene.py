@@ -13,7 +13,7 @@ import msgspec
 
 from zraft.client.observe.elections import WON, Candidacy, ElectionRecord
 from zraft.client.observe.leaderperiods import LeaderPeriod, leader_periods
-from zraft.client.observe.service import is_service_down
+from zraft.client.observe.runs import is_overdue, is_service_down, run_doubt
 from zraft.client.transport.status import StoreUse, machine_texts
 from zraft.cluster import faults
 from zraft.config import Config
@@ -288,16 +288,17 @@ def script_state(nodes: Iterable[NodeRow]) -> tuple[NodeId, str, bool, str]:
         return newest, f"Ran on {newest}, which does not answer.{waits}", False, ""
     if newest is not None and runs[newest].state == "failed":
         return newest, run_text(newest, runs[newest]), True, runs[newest].output
-    if leader is not None and leader.condition is not None and is_service_down(leader.condition):
+    if leader is not None and leader.condition is not None and is_service_down(leader):
         return leader.node, f"The health check fails on {leader.node}: {leader.condition.check_failure}.", True, ""
     if leader is not None and leader.office is not None and leader.office.waits_for:
-        return leader.node, f"{leader.node} waits for {leader.office.waits_for}", False, ""
+        return leader.node, f"{leader.node} waits for {leader.office.waits_for}", is_overdue(leader), ""
+    doubt, is_bad = ("", False) if newest is None or runs[newest].is_bundled else run_doubt(known[newest])
     if newest is None or runs[newest].is_bundled:
         has_none = newest is not None or {each.has_script for each in up} == {False}
         node, text = "", NO_SCRIPT if has_none else "None has run since the nodes started."
     else:
-        node, text = newest, run_text(newest, runs[newest])
-    return node, text, False, ""
+        node, text = newest, run_text(newest, runs[newest]) + (doubt and f" The script {doubt}.")
+    return node, text, is_bad, ""
 
 
 def run_text(node: NodeId, run: ScriptRun) -> str:

@@ -1,0 +1,92 @@
+"""Waits until the leader script has a ready run, for ``member drain`` and ``cluster up --wait``."""
+
+import time
+from collections.abc import Callable, Iterator, Mapping
+from typing import NamedTuple
+
+from zraft.client.observe.runs import newest_summary, run_state
+from zraft.client.transport.status import leading
+from zraft.errors import ZraftError
+from zraft.floatingip.commandline import RUN_AGAIN
+from zraft.raft.types import NodeId
+from zraft.system.clock import monotonic
+from zraft.text import one_line
+from zraft.wire.fitness import fault_of
+from zraft.wire.readiness import Readiness
+from zraft.wire.requests import Status
+
+POLL_S = 0.1
+Statuses = Mapping[NodeId, Status | None]
+
+
+class Awaited(NamedTuple):
+    """The run that a command waits for."""
+
+    readiness: str = ""
+    """Empty while there is no such run."""
+    text: str = "the leader script has not started"
+    node: NodeId = ""
+
+
+def awaited_run(statuses: Statuses, waited_ms: float, but: NodeId = "") -> Awaited:
+    """Return the first run that has failed during the wait, or else the run of a holder other than `but`."""
+    known = [each for each in statuses.values() if each is not None]
+    needs_script = any(each.has_script for each in known)
+    found = Awaited()
+    for each in sorted(known, key=lambda each: each.script.term if each.script else 0):
+        if each.node == but or (needs_script and each.has_script is False):
+            continue
+        is_holder = each.condition.is_holder if each.condition else each.leader == each.node
+        run, (state, why) = each.script, run_state(each)
+        if not needs_script and is_holder:
+            return Awaited(Readiness.READY, "", each.node)
+        if not needs_script or run is None or not state:
+            continue
+        is_current = is_holder and (state != Readiness.FAILED or run.term == each.term)
+        if state == Readiness.FAILED and why != f"exit code {RUN_AGAIN}" and (is_current or run.ago_ms <= waited_ms):
+            last_line = f"; its last line: {one_line(run.output)}" if run.output else ""
+            return Awaited(state, f"the leader script has failed on {each.node}: {why}{last_line}", each.node)
+        if is_current and state == Readiness.READY:
+            found = Awaited(state, f"the leader script is ready on {each.node}", each.node)
+        elif is_current:
+            found = Awaited(Readiness.STARTING, f"the leader script is still starting on {each.node}: {why}", each.node)
+    return found
+
+
+def await_run(ask: Callable[[], Statuses], began: float, until: float, but: NodeId = "") -> tuple[Awaited, Statuses]:
+    """Ask until a run has failed, or a run is ready and `but` has cleaned up, or the `monotonic` time is up."""
+    while True:
+        statuses = ask()
+        run = awaited_run(statuses, (monotonic() - began) * 1_000, but)
+        is_done = run.readiness == Readiness.READY and not is_involved(statuses.get(but))
+        if is_done or run.readiness == Readiness.FAILED or monotonic() >= until:
+            return run, statuses
+        time.sleep(POLL_S)
+
+
+def is_standby(node: NodeId, statuses: Statuses) -> bool:
+    """Return whether a drain of `node` needs no wait. A repeated drain does: the first may have failed."""
+    leader = leading({name: each for name, each in statuses.items() if each is not None})
+    return leader is not None and node not in (leader.node, *leader.drained)
+
+
+def is_involved(status: Status | None) -> bool:
+    """Return whether a node has the leader script, or still cleans up."""
+    return status is not None and (status.is_cleaning or bool(status.condition and status.condition.is_holder))
+
+
+def drain_notes(node: NodeId, run: Awaited, statuses: Statuses) -> Iterator[str]:
+    """Yield what the operator should know after the wait of a drain; raise `ZraftError` if the drain has not worked."""
+    own, holder = statuses.get(node), statuses.get(run.node)
+    if run.readiness == Readiness.FAILED:
+        raise ZraftError(f"{node} is drained, but {run.text}; to let {node} run it again: zraft member undrain {node}")
+    if not run.readiness or is_involved(own):
+        raise ZraftError(f"{node} is drained, but the leader script has not moved yet; see zraft status")
+    if run.readiness == Readiness.STARTING:
+        yield f"{run.text}; see zraft status before you stop {node}"
+    if newest_summary(statuses.values()).crashes.is_loop:
+        yield "the leader script is in a crash loop, which this run has not outlasted yet: zraft status"
+    if holder and holder.condition and (fault := fault_of(holder.condition)):
+        yield f"{run.node} has taken over as the last resort: {fault}"
+    if own and own.condition and own.condition.follower_failure:
+        yield f"the follower script has failed on {node}, so the service may still run there: zraft hooks history"

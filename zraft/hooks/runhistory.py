@@ -1,0 +1,54 @@
+"""What one node knows of the runs of the leader script on all nodes: crashes, and the length of an outage. No I/O.
+
+Each node passes the newest `RunSummary` on. So neither a handover nor the restart of a node hides a crash loop, or
+gives an outage the time of an ordinary start again.
+"""
+
+from math import inf
+
+from zraft.raft.types import NodeId, Term
+from zraft.wire.readiness import Course, Readiness, RunSummary
+
+
+class RunHistory:
+    """Merges the runs of `node` with the summaries of other nodes."""
+
+    newest = _before = RunSummary()
+    """The newest summary, and the newest one that precedes this node's last run."""
+    unready_since = inf
+    """Since when the cluster has had leaders, but no ready run."""
+    _run = Course()
+
+    def __init__(self, node: NodeId, *, has_script: bool) -> None:
+        self._node, self._has_script = node, has_script
+
+    def heard(self, summary: RunSummary) -> bool:
+        """Take in the summary of another node; return whether it is news."""
+        if summary.node == self._node and not self._has_script:  # The user has removed the script since.
+            summary = RunSummary((summary.version[0], summary.version[1] + 1))
+        if summary.version > self.newest.version:
+            self.newest = summary
+        elif self._before.version < summary.version < (self._run.term, 0):
+            self._before = summary
+        else:
+            return False
+        return True
+
+    def follow(self, run: Course, *, has_lost_processes: bool = False) -> None:
+        """Summarize this node's last run, unless a later one is known."""
+        if not self._has_script or not run.term or run.term < self.newest.version[0]:
+            return
+        if run.seq != self._run.seq:
+            self._before = self.newest
+        self._run, number = run, self.newest.version[1]
+        is_ready = run.readiness is Readiness.READY and not has_lost_processes
+        facts = self._node, is_ready, self._before.crashes.after(run)
+        if RunSummary((run.term, number), *facts) != self.newest:
+            self.newest = RunSummary((run.term, number + 1), *facts)
+
+    def observe(self, term: Term, now_ms: float, *, has_leader: bool, is_paused: bool) -> None:
+        """Follow the outage. In a pause, the run of an earlier term goes on."""
+        if self.newest.is_ready and (is_paused or self.newest.version[0] == term):
+            self.unready_since = inf
+        elif has_leader:
+            self.unready_since = min(self.unready_since, now_ms)

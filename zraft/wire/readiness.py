@@ -1,0 +1,115 @@
+"""The one definition of *ready* for a run of the leader script, and of a crash loop. No I/O.
+
+A node gathers the `Evidence` on its own run. Verdict, waiting commands and probation all use what `readiness_of` makes
+of that. A crash loop spans nodes, so heartbeats and their answers carry the newest `RunSummary`.
+"""
+
+from enum import StrEnum
+from typing import NamedTuple
+
+import msgspec
+
+from zraft.raft.types import NodeId, Term
+
+READY_AFTER_MS = 1_000
+START_WITHIN_MS = 3_000
+"""The time for an ordinary start or handover, in which the verdict stays OK. A check adds its interval and timeout."""
+LOOP_RUNS, LOOP_RUN_MS = 3, 60_000
+"""A crash loop is so many failed runs in a row, each shorter than this time."""
+
+
+class Readiness(StrEnum):
+    """How far a run of the leader script has come."""
+
+    STARTING = "starting"
+    READY = "ready"
+    FAILED = "failed"
+
+
+class Evidence(NamedTuple):
+    """What is known of one run. The defaults also stand for what an older node does not report."""
+
+    lasted_ms: float = 0
+    """How long the run has lasted with all its floating IPs."""
+    is_oneshot: bool = False
+    has_succeeded: bool = False
+    failure: str = ""
+    """How the script has failed, or its check under it."""
+    awaits_check: bool = False
+    """Whether there is a check that has not passed under this run."""
+    lacks_address: bool = False
+
+
+def readiness_of(run: Evidence) -> tuple[Readiness, str]:
+    """Return the state of a run, and why the run is not ready."""
+    if run.failure:
+        return Readiness.FAILED, run.failure
+    lacks = {
+        "its floating IP is not there": run.lacks_address,
+        "the oneshot has not exited": run.is_oneshot and not run.has_succeeded,
+        "its health check has not passed": run.awaits_check,
+        "it has only just started": run.lasted_ms < READY_AFTER_MS and not run.has_succeeded,
+    }
+    why = next((text for text, applies in lacks.items() if applies), "")
+    return Readiness.STARTING if why else Readiness.READY, why
+
+
+class Course(NamedTuple):
+    """What a run has shown so far. Times count from its start."""
+
+    term: Term = 0
+    seq: int = 0
+    readiness: Readiness | None = None
+    """None once a run that had not failed is over."""
+    why: str = ""
+    lasted_ms: int = 0
+    """Until now, or until the run failed or ended."""
+    ready_until_ms: int | None = None
+    """None if the run has never been ready."""
+    has_succeeded: bool = False
+    is_excused: bool = False
+    """Whether a failure is no crash: the script asks for another run, or an `only_one` check has moved on."""
+
+
+class Crashes(msgspec.Struct, frozen=True, array_like=True, gc=False):
+    """The newest failed runs in a row, on whichever nodes."""
+
+    count: int = 0
+    longest_ms: int = 0
+
+    @property
+    def is_loop(self) -> bool:
+        """Whether these runs are a crash loop."""
+        return self.count >= LOOP_RUNS
+
+    @property
+    def outlasted_ms(self) -> int:
+        """How long a ready run must last to end the crash loop."""
+        return max(READY_AFTER_MS, 2 * self.longest_ms)
+
+    def after(self, run: Course) -> "Crashes":
+        """Return the crashes with the next run, as if that run ended now."""
+        ready_ms, row = run.ready_until_ms, self
+        if ready_ms is not None and (run.has_succeeded or (self.is_loop and ready_ms >= self.outlasted_ms)):
+            row = Crashes()
+        if run.readiness is Readiness.FAILED and run.lasted_ms < LOOP_RUN_MS:
+            return row if run.is_excused else Crashes(row.count + 1, max(row.longest_ms, run.lasted_ms))
+        breaks_row = ready_ms is not None or run.readiness is Readiness.FAILED
+        return Crashes() if breaks_row and not row.is_loop else row
+
+
+class RunSummary(msgspec.Struct, frozen=True, array_like=True, gc=False):
+    """The newest run of the user's leader script in the cluster, and the crashes up to it."""
+
+    version: tuple[Term, int] = (0, 0)
+    """The term of the run, and a number that rises with each change. The highest version counts."""
+    node: NodeId = ""
+    is_ready: bool = False
+    crashes: Crashes = Crashes()
+
+
+class Outage(msgspec.Struct, frozen=True, gc=False):
+    """How long one node has seen leaders without a ready run, and the time for an ordinary start on that node."""
+
+    lasted_ms: int
+    allowed_ms: int
