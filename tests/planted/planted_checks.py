@@ -94,6 +94,14 @@ CHECKS = {
         ),
         _failed_test,
     ),
+    "readiness": Check(
+        _pytest(
+            "tests/wire/test_wire_readiness.py",
+            "tests/replica/test_replica_readiness.py",
+            "tests/simulation/test_simulation_jobs.py",
+        ),
+        _failed_test,
+    ),
     "script-end": Check(_pytest("tests/hooks/test_hooks_guard.py", "-k", "sigterm or sigkill"), _failed_test),
     "rest": Check(_pytest("tests/hooks/test_hooks_recoveries.py", "tests/replica/test_replica_rest.py"), _failed_test),
     "script-lease": Check(

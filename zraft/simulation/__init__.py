@@ -23,6 +23,7 @@ Reading order
 10. `disasters` recovers nodes of a second cluster, and `generations` checks that its sides stay apart.
 11. `own` tests a user's state machine.
 12. `rest` checks that scripts come to rest. `explorer` visits every order of events for the script lease.
+13. `jobs` compares the verdict with what a user's job really does.
 
 What is simulated
 =================

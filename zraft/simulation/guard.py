@@ -224,6 +224,10 @@ class SimulatedGuard:
             lasting = bool(order["office"] and order["office"]["lasting"])
             self._scripts.started(self, self._node, int(order["env"]["ZRAFT_FENCING_TOKEN"]), lasting=lasting)
         self._report({"kind": "started", "seq": order["seq"], "pid": 1})
+        self._play(order)
+
+    def _play(self, order: RunOrder) -> None:
+        """Plan what a script does after its start."""
         runs_ms = self._random.expovariate(1 / RUN_MS) * (
             20 if order["event"] == "leader" and "leader" not in self._broken else 1
         )

@@ -1,23 +1,22 @@
 """The health check of a simulated process: the product's `CheckState`, with runs in virtual time."""
 
-from collections.abc import Callable, Container
+from collections.abc import Callable
 from random import Random
 
 from zraft.hooks.guard.protocol import EndReport
-from zraft.hooks.guard.reports import CHECK
 from zraft.hooks.healthcheck import CheckContext, CheckSettings, CheckState
 
 
 class SimulatedCheck:
-    """Takes the place of `HealthCheck`. A run fails if ``check`` is in `broken` at its end, and else calls `passed`."""
+    """Takes the place of `HealthCheck`. At the end of a run, `fails` gets its ZRAFT_ROLE; a good run calls `passed`."""
 
     def __init__(
-        self, settings: CheckSettings, random: Random, broken: Container[str], passed: Callable[[], None]
+        self, settings: CheckSettings, random: Random, fails: Callable[[str], bool], passed: Callable[[], None]
     ) -> None:
         self._state = CheckState(settings)
         self._timeout_ms = settings.timeout_ms
-        self._random, self._broken, self._passed = random, broken, passed
-        self._seq = 0
+        self._random, self._fails, self._passed = random, fails, passed
+        self._seq, self._role = 0, ""
         self._ends_at: float | None = None
         """When the current run ends, by the host's clock."""
         self.result = self._state.result
@@ -31,11 +30,12 @@ class SimulatedCheck:
         """End and start runs that are due; return whether `result` has changed."""
         self._state.observe(context, now_ms)
         if self._ends_at is not None and now_ms >= self._ends_at:
-            self._ends_at, fails = None, CHECK in self._broken
+            self._ends_at, fails = None, self._fails(self._role)
             self._state.reported(EndReport(kind="ended", seq=self._seq, exit_code=int(fails), reason="exit"))
             if not fails:
                 self._passed()
         if (order := self._state.tick(now_ms)) is not None:
             self._seq, self._ends_at = order["seq"], now_ms + self._random.uniform(0, self._timeout_ms)
+            self._role = order["env"]["ZRAFT_ROLE"]
         before, self.result = self.result, self._state.result
         return self.result != before

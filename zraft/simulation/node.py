@@ -13,7 +13,9 @@ from random import Random
 from typing import Any
 
 from zraft.errors import ProtocolError, StorageError
+from zraft.hooks.guard.reports import CHECK
 from zraft.hooks.healthcheck import CheckResult
+from zraft.hooks.programs import HookSettings
 from zraft.hooks.scheduler import HookScheduler
 from zraft.machines.machine import Applied
 from zraft.machines.registry import DESCRIBERS
@@ -106,6 +108,7 @@ class SimulatedNode:
         self.disk = Disk(id, context.hits)
         self.durable: Durable | None = None
         self.process: Process | None = None
+        self.new_process: Callable[[SimulatedNode, Storage], Process] = Process
         self.guard: SimulatedGuard | None = None
         self.boots = 0
         self.recovery_fault = ""
@@ -173,7 +176,7 @@ class SimulatedNode:
             storage = self._open_storage()
             storage.snapshots.piece_bytes = self.context.plan.piece_bytes
             self._check_recovery(storage)
-            return Process(self, storage)
+            return self.new_process(self, storage)
         except Ended:
             self.context.hits[fault] += 1
             raise
@@ -327,6 +330,8 @@ class Process:
         The newest log lines with their times, for debugging.
     """
 
+    guard_type = SimulatedGuard
+
     def __init__(self, node: SimulatedNode, storage: Storage) -> None:
         self.node, self.id, self.context = node, node.id, node.context
         context, self.address = self.context, node.address
@@ -358,7 +363,7 @@ class Process:
         self.scripts = ScriptChecker(context, node.id, lambda: self.machines.index)
         self.guard = self._start_guard()
         self._check = self._create_check() if context.plan.has_check else None
-        self._scheduler = HookScheduler(hook_settings(node.id, context.plan))
+        self._scheduler = HookScheduler(self._hook_settings())
         self._pauses = context.random.of(f"pauses/{node.address}")
         self._has_paused = False
         """Whether a budget was spent in this turn."""
@@ -385,7 +390,7 @@ class Process:
         )
 
     def _start_guard(self) -> SimulatedGuard:
-        return SimulatedGuard(
+        return self.guard_type(
             self.id,
             self.clock,
             self.codec,
@@ -397,9 +402,13 @@ class Process:
             checker=self.scripts,
         )
 
+    def _hook_settings(self) -> HookSettings:
+        return hook_settings(self.id, self.context.plan)
+
     def _create_check(self) -> SimulatedCheck:
         settings, random = check_settings(self.id, self.context.plan), self.context.random.of(f"check/{self.address}")
-        return SimulatedCheck(settings, random, self.context.broken[self.id], self.scripts.check_passed)
+        broken = self.context.broken[self.id]
+        return SimulatedCheck(settings, random, lambda role: CHECK in broken, self.scripts.check_passed)
 
     def _configured_addresses(self) -> Addresses:
         is_joined, own = self.context.plan.has_joined_hosts, {self.id: endpoints_at(self.address)}

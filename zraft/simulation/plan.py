@@ -146,7 +146,9 @@ DISASTER_FAULTS: Final = {
     "recover_by_mistake": "a node is recovered while the majority goes on",
 }
 """These lose acknowledged writes, so they happen in a second cluster; see `disasters`. Their rates mean nothing."""
-KINDS: Final = FAULTS | CAPACITY_FAULTS | CLIENT_FAULTS | HOOK_FAULTS | DISASTER_FAULTS
+JOB_FAULTS: Final = {"bad_deployment": "the user's job crashes, hangs or lacks its address, on one host or on all"}
+"""This too happens in a cluster of its own, and has no rate; see `jobs`."""
+KINDS: Final = FAULTS | CAPACITY_FAULTS | CLIENT_FAULTS | HOOK_FAULTS | DISASTER_FAULTS | JOB_FAULTS
 """Every kind of fault, with its description."""
 POWER_FAULTS: Final = ("lose_all", "keep_prefix", "keep_sectors", "torn", "zeros", "names_kept", "keep_all")
 GRACE_MS, LONG_GRACE_MS = 50, 900

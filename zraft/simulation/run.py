@@ -22,11 +22,12 @@ from zraft.simulation.clients import Workload
 from zraft.simulation.cluster import Simulation
 from zraft.simulation.disasters import Disasters, disaster_plan
 from zraft.simulation.faults import Nemesis
+from zraft.simulation.jobs.trial import JobTrial
 from zraft.simulation.liveness import Liveness
 from zraft.simulation.observer import Record
 from zraft.simulation.own.steps import CommandCounts, Step
 from zraft.simulation.own.trial import Trial
-from zraft.simulation.plan import Plan
+from zraft.simulation.plan import JOB_FAULTS, Plan
 from zraft.simulation.violation import INVARIANTS, Violation
 
 SESSION_CLIENTS_EVERY = 2
@@ -101,7 +102,10 @@ def _run_cluster(simulation: Simulation) -> Report:
         live(simulation, workload)
         judgement = _judge(simulation, workload)
         _judge_coordination(simulation, workload, judgement)
-        _run_disasters(simulation)
+        if (second := disaster_plan(plan)) is not None:
+            _run_beside(simulation, Disasters(second))
+        if plan.faults.keys() & JOB_FAULTS.keys() and not plan.machine:
+            _run_beside(simulation, JobTrial(plan))
     except Violation as error:
         violation, broken = str(error), error.id
     except Broken as error:
@@ -147,18 +151,15 @@ def live(simulation: Simulation, workload: Workload) -> None:
     Liveness(simulation, nemesis, workload).run()
 
 
-def _run_disasters(simulation: Simulation) -> None:
-    """Run the recoveries of the plan in a second cluster, and add its counts to those of the first."""
+def _run_beside(simulation: Simulation, other: Disasters | JobTrial) -> None:
+    """Run a further cluster, and add its counts to those of the first."""
     context = simulation.context
-    if (plan := disaster_plan(context.plan)) is None:
-        return
-    disasters = Disasters(plan)
     try:
-        disasters.run()
+        other.run()
     finally:
-        context.hits.update(disasters.context.hits)
-        context.checker.checked.update(disasters.checker.checked)
-        context.note(disasters.context.timeline.trace)
+        context.hits.update(other.context.hits)
+        context.checker.checked.update(other.context.checker.checked)
+        context.note(other.context.timeline.trace)
 
 
 def _judge(simulation: Simulation, workload: Workload) -> Judgement:

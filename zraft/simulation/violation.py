@@ -52,6 +52,8 @@ INVARIANTS: Final = {
     "L7": "after the last fault, the leader script runs on a fit node if the connected majority has one",
     "L8": "while all disks are slow or all nodes are starved, entries are committed, also after the leader is killed",
     "L9": "under a steady fault of one node's disk or scripts, scripts stop starting if another node can serve",
+    "V1": "Truth: the verdict is not OK while the service has been down, or in a crash loop, beyond a stated time",
+    "V2": "No false alarm: a healthy job comes up, and the verdict of its steady cluster is OK",
     "C1": "clients were told the results that the committed log gives, in the order of their requests",
     "C2": "the operations on each key are linearizable",
     "C3": "each acknowledged append is in its list once, and no failed one is",

@@ -1,0 +1,116 @@
+"""The verdict beside a job whose true state is known (V1, V2)."""
+
+from math import inf
+
+import pytest
+from msgspec.structs import replace
+
+from tests.simulation.established_cluster import plan
+from zraft.client.observe.readywait import awaited_run
+from zraft.client.observe.verdict import Level, Verdict, judge
+from zraft.simulation.jobs.model import Setup, Version
+from zraft.simulation.jobs.trial import JobTrial
+from zraft.simulation.plan import draw
+from zraft.simulation.violation import Violation
+
+GOOD = Version()
+
+
+def started(version=GOOD, nodes=3, judge=judge, **setup):
+    trial = JobTrial(replace(plan(nodes), check_timeouts=1.0, check_rise=2, check_fall=3), Setup(**setup), judge)
+    trial.deploy(version, *trial.context.ids)
+    return trial
+
+
+def levels(verdicts):
+    return {each.level for each in verdicts}
+
+
+@pytest.mark.parametrize("seed", [13, *(pytest.param(each, marks=pytest.mark.long) for each in (34, 45, 143))])
+def test_verdict_is_true_for_a_drawn_job(seed):
+    """In these seeds the leader changes or restarts during an outage, which must not count as an ordinary start."""
+    trial = JobTrial(draw(seed))
+    trial.run()
+    assert trial.context.checker.checked["V1"] > 50 and trial.context.checker.checked["V2"] == 2
+
+
+@pytest.mark.parametrize(("version", "found"), [(Version(crash_ms=3_000), "crash loop"), (Version(inf), "down for")])
+def test_verdict_that_is_always_ok_fails_truth(version, found):
+    with pytest.raises(Violation, match=f"V1.*the service is (in a )?{found}"):
+        started(version, judge=lambda statuses: Verdict(Level.OK, "")).watch(20_000)
+
+
+def test_verdict_that_is_never_ok_is_a_false_alarm():
+    with pytest.raises(Violation, match="V2.*the service is up"):
+        started(nodes=1, judge=lambda statuses: Verdict(Level.DEGRADED, "")).expect_ok()
+
+
+def test_check_that_passes_does_not_hide_a_crash_loop():
+    """As in Yelp/pgctl#208. Nor does the verdict flicker between the crashes, as in vtmocanu/uzi#145."""
+    trial = started(Version(crash_ms=3_000), check="plain")
+    trial.watch(14_000)
+    assert levels(trial.watch(15_000)) == {Level.FAILING}
+
+
+@pytest.mark.parametrize("has_address", [False, True])
+def test_oneshot_is_ready_only_at_its_exit(has_address):
+    trial = started(Version(8_000), mode="oneshot", has_address=has_address)
+    assert "the oneshot has not exited" in trial.watch(7_000)[-1].advice
+    assert trial.watch(4_000)[-1].level is Level.OK
+
+
+def test_slow_service_comes_up_and_the_verdict_names_the_start_period():
+    """As in acassen/keepalived#731."""
+    trial = started(Version(9_000), nodes=2, check="plain")
+    assert any("--start-period" in each.advice for each in trial.watch(10_000))
+    trial.expect_ok()
+    assert len(trial.service.runs) <= 5
+
+
+def test_required_check_earns_no_more_time():
+    trial = started(Version(9_000), nodes=2, check="required")
+    trial.watch(25_000)
+    assert len(trial.service.runs) > 4 and all(each.lasted_ms(trial.context.now) < 6_000 for each in trial.service.runs)
+
+
+def test_start_period_keeps_the_run_and_is_not_ok():
+    trial = started(Version(9_000), check="plain", start_period_ms=15_000)
+    verdict = trial.watch(9_000)[-1]
+    assert verdict.level is Level.DEGRADED and "--start-period" in verdict.advice
+    assert trial.watch(5_000)[-1].level is Level.OK and len(trial.service.runs) == 1
+
+
+def test_run_on_an_unfit_node_is_starting_until_its_own_check_decides():
+    trial, seen = started(nodes=1, check="only_one"), []
+    for _ in range(20):
+        trial.watch(1)
+        seen.append(awaited_run(trial.statuses(), inf).readiness)
+    assert [*dict.fromkeys(filter(None, seen))] == ["starting", "ready"]
+
+
+@pytest.mark.parametrize("has_address", [False, True])
+def test_killed_daemon_of_a_start_script_is_degraded_and_nothing_moves(has_address):
+    trial = started(Version(forks=True), mode="oneshot", has_address=has_address)
+    assert trial.watch(8_000)[-1].level is Level.OK
+    assert "zraft has killed" in trial.watch(8_000)[-1].advice
+    assert levels(trial.watch(5_000)) == {Level.DEGRADED} and len(trial.service.runs) == 1
+
+
+def test_ignored_failure_behind_an_address_is_told():
+    trial = started(Version(inf, 100), mode="oneshot", on_failure="ignore", has_address=True)
+    assert "exit code 1" in trial.watch(6_000)[-1].text and len(trial.service.runs) == 1
+
+
+def test_node_with_the_address_takes_the_script_back():
+    trial = started(has_address=True, without_address=("n2", "n3"))
+    trial.expect_ok()
+    trial.restart_leader()
+    assert trial.watch(8_000)[-1].lines()[0].startswith("OK  n1 leads")
+
+
+def test_loss_of_the_only_node_with_a_script_is_failing():
+    trial = started(without_script=("n2", "n3"))
+    assert "no other node has the leader script" in trial.watch(6_000)[-1].advice
+    trial.simulation.nodes["n1"].stays_down = True
+    trial.simulation.nodes["n1"].kill()
+    assert trial.watch(3_000)[-1][:2] == (Level.FAILING, "no node may run the leader script.")

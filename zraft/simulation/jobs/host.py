@@ -1,0 +1,141 @@
+"""A simulated process whose leader script, check and floating IP are those of a `Service`."""
+
+from math import inf
+from typing import Any
+
+from msgspec.structs import replace
+
+from zraft.floatingip.commandline import EXITED, KILLED, LEFT, Call
+from zraft.hooks.guard.protocol import RunOrder
+from zraft.hooks.healthcheck import CheckResult
+from zraft.hooks.programs import HookSettings, OnFailure
+from zraft.simulation.guard import SimulatedGuard
+from zraft.simulation.healthcheck import SimulatedCheck
+from zraft.simulation.jobs.model import ONESHOT_TIMEOUT_MS, Run, Service
+from zraft.simulation.node import Process, SimulatedNode
+from zraft.simulation.plan import check_settings
+from zraft.storage.wal import Storage
+from zraft.wire.requests import FloatingIpView
+
+ADDRESS = "10.0.0.100"
+_NEVER_IGNORED, _TIMED_OUT = (75, 126, 127), 124
+
+
+class JobGuard(SimulatedGuard):
+    """Runs the deployed version of the job as the leader script; behind an address, as ``zraft-floating-ip`` does."""
+
+    service: Service
+    holds_address: bool
+    """Both are set by the process."""
+    run: Run | None = None
+    """The run whose service may answer here."""
+
+    def _play(self, order: RunOrder) -> None:
+        self._stop_service()
+        if order["event"] != "leader":
+            super()._play(order)
+            return
+        setup, version = self.service.setup, self.service.versions[self._node]
+        is_reachable = not setup.has_address or (self.holds_address and version.gets_address)
+        run = self.run = Run(version, self._context.now, is_reachable)
+        self.service.runs.append(run)
+        if version.crash_ms < inf:
+            self._after(version.crash_ms, lambda: self._crash(order, run, version.exit_code))
+        elif setup.mode == "oneshot":
+            self._after(min(version.start_ms, ONESHOT_TIMEOUT_MS), lambda: self._finish(order, run))
+
+    def _runs(self, order: RunOrder) -> bool:
+        return self._queue.active is order and not self._ending
+
+    def _crash(self, order: RunOrder, run: Run, code: int) -> None:
+        if not self._runs(order):
+            return
+        self._stop_service()
+        setup, run.has_crashed = self.service.setup, code != _NEVER_IGNORED[0]
+        is_ignored = setup.mode != "service" and setup.on_failure == "ignore" and code not in _NEVER_IGNORED
+        if self.holds_address and is_ignored:
+            self._say(order, f"{EXITED}{code}")
+        else:
+            self._ended(order, "exit", code)
+
+    def _finish(self, order: RunOrder, run: Run) -> None:
+        """Let a oneshot exit, or reach its time limit."""
+        if run.version.start_ms == inf or not self._runs(order):
+            self._crash(order, run, _TIMED_OUT)
+            return
+        run.has_succeeded = True
+        if self.holds_address:
+            self._say(order, f"{EXITED}0", *[f"{LEFT}2"] * run.version.forks)
+        elif run.version.forks:
+            self._report({"kind": "exited", "seq": order["seq"], "exit_code": 0, "left": [2]})
+        else:
+            self._ended(order, "exit", 0)
+        if run.version.forks:
+            self._after(ONESHOT_TIMEOUT_MS - run.version.start_ms, lambda: self._kill_daemon(order))
+
+    def _kill_daemon(self, order: RunOrder) -> None:
+        if not self._runs(order):
+            return
+        self._stop_service()
+        if self.holds_address:
+            self._say(order, KILLED)
+        else:
+            self._ended(order, "timeout", 0)
+
+    def _say(self, order: RunOrder, *lines: str) -> None:
+        for line in lines:
+            self._report({"kind": "output", "seq": order["seq"], "stream": "stdout", "line": line})
+
+    def _stop_service(self) -> None:
+        """End the service. The follower script comes right after each leader script, and does so too."""
+        if self.run is not None:
+            self.run.ended_at = min(self.run.ended_at, self._context.now)
+
+    @property
+    def has_address(self) -> bool:
+        """Whether the floating IP is on this host."""
+        active = self._queue.active
+        return active is not None and active["event"] == "leader" and self.run is not None and self.run.is_reachable
+
+
+class JobProcess(Process):
+    """The process of a node that may have the job."""
+
+    guard: JobGuard
+    guard_type = JobGuard
+
+    def __init__(self, node: SimulatedNode, storage: Storage, service: Service) -> None:
+        self._setup = setup = service.setup
+        self._holds_address = setup.has_address and node.id not in (*setup.without_address, *setup.without_script)
+        super().__init__(node, storage)
+        self.guard.service, self.guard.holds_address = service, self._holds_address
+
+    def _hook_settings(self) -> HookSettings:
+        settings = super()._hook_settings()
+        programs, call = dict(settings.programs), Call((f"{ADDRESS}/24",), ("/job",), program=("/floating-ip",))
+        leader = replace(programs.pop("leader"), on_failure=OnFailure(self._setup.on_failure))
+        if self.id not in self._setup.without_script:
+            programs["leader"] = replace(leader, addresses=call if self._holds_address else None)
+        return replace(settings, programs=programs)
+
+    def _create_check(self) -> SimulatedCheck:
+        settings = replace(check_settings(self.id, self.context.plan), is_only_one=self._setup.check == "only_one")
+        random = self.context.random.of(f"check/{self.address}")
+        return SimulatedCheck(settings, random, self._check_fails, self.scripts.check_passed)
+
+    def _check_fails(self, role: str) -> bool:
+        run, now = self.guard.run, self.context.now
+        if self.id in self._setup.without_script or (role != "leader" and self._setup.check != "only_one"):
+            return False
+        if run is not None and not run.answers(now):
+            run.doubted_at = min(run.doubted_at, now)
+        return run is None or not run.answers(now)
+
+    def check_result(self) -> CheckResult:
+        """Return what the check has found, and whether the address is missing."""
+        return super().check_result()._replace(lacks_address=self._holds_address and not self.guard.has_address)
+
+    def health(self) -> dict[str, Any]:
+        """Return the fields of `Status` that concern the process, with the floating IP."""
+        addresses = [FloatingIpView(ADDRESS, self.guard.has_address, False)] * self._holds_address
+        return super().health() | {"floating_ips": addresses, "has_service": self._holds_address}

@@ -1,0 +1,122 @@
+"""A user's job, and the truth about its service. Uses nothing of `wire.readiness`, so as not to share its mistakes."""
+
+from dataclasses import dataclass
+from math import inf
+from random import Random
+from typing import NamedTuple
+
+from zraft.raft.types import NodeId
+from zraft.simulation.timeline import chance, log_uniform
+
+SERVES_AFTER_MS = 900.0
+"""A program that crashes sooner has served no client."""
+ONESHOT_TIMEOUT_MS = 12_000
+TOLERANCE = 0.9
+"""A node measures a run a little differently. A crash loop is certain only within this share of its limits."""
+
+
+class Setup(NamedTuple):
+    """The configuration of the job."""
+
+    mode: str | None = "service"
+    on_failure: str = "step_down"
+    check: str = ""
+    """``plain`` and ``required`` ask only the leader's service, and ``only_one`` asks on each host; empty for none."""
+    start_period_ms: int = 0
+    has_address: bool = False
+    without_script: tuple[NodeId, ...] = ()
+    without_address: tuple[NodeId, ...] = ()
+
+
+class Version(NamedTuple):
+    """What a run of the job does. Times count from its start."""
+
+    start_ms: float = 0.0
+    """When the service answers. A oneshot exits then."""
+    crash_ms: float = inf
+    exit_code: int = 1
+    hang_ms: float = inf
+    """When the service stops answering, without an exit."""
+    forks: bool = False
+    """Whether a oneshot leaves its daemon as a child, which zraft kills at the timeout."""
+    gets_address: bool = True
+
+
+def draw_setup(random: Random, ids: tuple[NodeId, ...]) -> Setup:
+    """Draw a configuration. The first node always has the whole job."""
+    check, has_address = random.choice(("", "", "plain", "plain", "required", "only_one")), chance(random, 0.4)
+    return Setup(
+        mode=random.choice(("service", "service", "oneshot", "oneshot", "any", "service" if has_address else None)),
+        on_failure=random.choice(("step_down", "step_down", "retry", "ignore")),
+        check=check,
+        start_period_ms=random.choice((0, 0, 15_000)) if check else 0,
+        has_address=has_address,
+        without_script=tuple(id for id in ids[1:] if chance(random, 0.15)),
+        without_address=tuple(id for id in ids[1:] if chance(random, 0.2)),
+    )
+
+
+def draw_good(random: Random, setup: Setup) -> Version:
+    """Draw a healthy version. Only a check or a oneshot can show a slow start, and `required` needs a start period."""
+    may_be_slow = bool(setup.start_period_ms) if setup.check == "required" else setup.check or setup.mode == "oneshot"
+    return Version(random.uniform(1_000, 10_000) if may_be_slow and chance(random, 0.5) else 0.0)
+
+
+def draw_bad(random: Random, setup: Setup) -> Version:
+    """Draw a faulty version, whose fault zraft can know of."""
+    good, after_ms = draw_good(random, setup), random.choice((log_uniform(random, 5, 900), random.uniform(1e3, 9e3)))
+    code = random.choice((1, 1, 1, 75, 126, 127, 0 if setup.mode == "service" else 2))
+    found = [Version(inf if setup.mode == "oneshot" else good.start_ms, after_ms, code)] * 4
+    found += [Version(inf), good._replace(hang_ms=good.start_ms + after_ms)] if setup.check else []
+    found += [Version(inf), good._replace(forks=True)] if setup.mode == "oneshot" else []
+    return random.choice(found + [good._replace(gets_address=False)] * setup.has_address)
+
+
+@dataclass
+class Run:
+    """One run of the job, in true time."""
+
+    version: Version
+    started_at: float
+    is_reachable: bool
+    """False if clients need an address that the host lacks."""
+    ended_at: float = inf
+    has_crashed: bool = False
+    has_succeeded: bool = False
+    doubted_at: float = inf
+    """When a check first failed under this run."""
+
+    def answers(self, now: float) -> bool:
+        """Return whether the service answers on its own host."""
+        return now < self.ended_at and self.version.start_ms <= now - self.started_at < self.version.hang_ms
+
+    def lasted_ms(self, until: float) -> float:
+        """Return how long the run has lasted by a time."""
+        return min(until, self.ended_at) - self.started_at
+
+
+class Service:
+    """The job on all hosts."""
+
+    def __init__(self, setup: Setup, versions: dict[NodeId, Version]) -> None:
+        self.setup, self.versions = setup, versions
+        self.runs: list[Run] = []
+
+    def has_served(self, since: float, until: float) -> bool:
+        """Return whether clients were served at some time in this span."""
+        for run in self.runs[-3:]:
+            up_at = run.started_at + max(run.version.start_ms, 0 if run.has_succeeded else SERVES_AFTER_MS)
+            if run.is_reachable and up_at <= until and run.answers(max(since, up_at + 0.001)):
+                return True
+        return False
+
+    def is_in_crash_loop(self, now: float) -> bool:
+        """Return whether three runs in a row have crashed, and the run after them has not outlasted them."""
+        runs = self.runs[-3:] if self.runs and self.runs[-1].has_crashed else self.runs[-4:]
+        if [run.has_crashed for run in runs[:3]] != [True] * 3 or runs[-1].has_succeeded:
+            return False
+        # Also the second or third run may have ended a loop. A run may have failed at its first failed check.
+        return all(
+            run.lasted_ms(now) < TOLERANCE * max(1_000, *(2 * each.lasted_ms(each.doubted_at) for each in runs[:at]))
+            for at, run in enumerate(runs[1:], 1)
+        )

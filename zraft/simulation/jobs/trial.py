@@ -1,0 +1,183 @@
+"""Runs a job through bad deployments and a repair, and compares the verdict with the truth at each look."""
+
+from collections.abc import Callable, Mapping
+from functools import partial
+from math import inf
+
+from msgspec.structs import replace
+
+from zraft.client.observe.verdict import Level, Verdict, judge
+from zraft.raft.types import NodeId
+from zraft.simulation.cluster import Simulation
+from zraft.simulation.faults import OPERATOR
+from zraft.simulation.jobs.host import JobProcess
+from zraft.simulation.jobs.model import Service, Setup, Version, draw_bad, draw_good, draw_setup
+from zraft.simulation.network import between
+from zraft.simulation.plan import Plan
+from zraft.simulation.timeline import SeededRandom
+from zraft.simulation.violation import Violation
+from zraft.wire.codec import Codec
+from zraft.wire.requests import DrainRequest, Request, Status, TransferRequest
+
+LOOK_EVERY_MS = 400.0
+DOWN_MS_MAX = 4_000.0
+"""The stated time of V1, which counts once there is a leader. A check adds `fall` + 1 intervals and timeouts."""
+LOOP_MS_MAX = 500.0
+"""The same for a crash loop."""
+RECOVERY_MS_MAX = 420_000.0
+"""The longest backoff, and twice the longest run of a crash loop."""
+STEADY_MS = 5_000.0
+STEPS = 4
+Judge = Callable[[Mapping[NodeId, Status | None]], Verdict]
+
+
+class JobTrial:
+    """A started cluster with a job, on a good network. `setup` is drawn unless given."""
+
+    def __init__(self, plan: Plan, setup: Setup | None = None, judge: Judge = judge) -> None:
+        self._random, self._judge = SeededRandom(plan.seed).of("jobs"), judge
+        ids = tuple(f"n{number}" for number in range(1, min(plan.nodes, 4) + 1))
+        setup = setup or draw_setup(self._random, ids)
+        self.simulation = Simulation(_job_plan(plan, setup, len(ids)))
+        self.context = self.simulation.context
+        self.service = Service(setup, dict.fromkeys(ids, Version()))
+        round_ms = 2 * self.context.plan.check_timeouts * self.context.plan.election_upper_ms * bool(setup.check)
+        self._down_ms_max = DOWN_MS_MAX + (plan.check_fall + 1) * round_ms
+        self._down_since = self._loop_since = inf
+        self._restarted_at = dict.fromkeys(ids, 0.0)
+        self._codec = Codec(self.context.cluster_id, OPERATOR.decode(), 1)
+        self.context.add_client(OPERATOR, lambda frames: None)
+        for node in self.simulation.nodes.values():
+            node.new_process = partial(JobProcess, service=self.service)
+            node.start_now()
+
+    def run(self) -> None:
+        """Raise `Violation` if the verdict is ever wrong."""
+        random, ids, setup = self._random, self.context.ids, self.service.setup
+        self.expect_ok()
+        for step in range(STEPS):
+            if step % 2 == 0:
+                self.deploy(draw_bad(random, setup), *random.choice((ids, ids, random.sample(ids, 1))))
+                self.context.hits["bad_deployment"] += 1
+            self._disturb()
+            self.watch(random.uniform(2_000, 25_000))
+        self.deploy(draw_good(random, setup), *ids)
+        for id in ids:
+            while any(id in each.raft.policy.excluded for each in self.simulation.running()):
+                self.ask(DrainRequest(1, id, False))
+                self.watch(LOOK_EVERY_MS)
+        self.restart_leader()
+        self.expect_ok()
+
+    # -- what an operator does, and what happens to hosts --------------------------------------------------------------
+
+    def deploy(self, version: Version, *ids: NodeId) -> None:
+        """Let later runs on these hosts be of that version."""
+        self.service.versions |= dict.fromkeys(ids, version)
+
+    def ask(self, request: Request) -> None:
+        """Send a request to the leader."""
+        for leader in self.simulation.leaders():
+            self.context.request(OPERATOR, leader.id, self._codec.encode(request))
+
+    def restart_leader(self, *, is_killed: bool = False) -> None:
+        """Restart the process of the leader, and wait until it runs again."""
+        since = self.context.now - LOOK_EVERY_MS
+        for leader in list(self.simulation.leaders()):
+            (leader.node.kill if is_killed else leader.stop)()
+            while leader.node.process in (leader, None):
+                self._restarted_at[leader.id] = self.context.now
+                self._forget_crashes(0 if len(self.context.ids) == 1 else since)
+                self.watch(LOOK_EVERY_MS)
+
+    def _disturb(self) -> None:
+        leader = next((each.id for each in self.simulation.leaders()), self.context.ids[0])
+        match self._random.choice(("transfer", "transfer", "drain", "stop", "kill", "cut")):
+            case "transfer":
+                self.ask(TransferRequest(1, None))
+            case "drain":
+                self.ask(DrainRequest(1, leader, True))
+            case "cut":
+                restore = self.context.network.cut(between([leader], (id for id in self.context.ids if id != leader)))
+                since = self.context.now - LOOK_EVERY_MS
+                self.watch(self._random.uniform(1_000, 6_000))
+                self._forget_crashes(since)
+                restore()
+            case how:
+                self.restart_leader(is_killed=how == "kill")
+
+    def _forget_crashes(self, since: float) -> None:
+        """Excuse the verdict for the crashes that a lost leader may have told no other node."""
+        for run in self.service.runs:
+            run.has_crashed &= run.ended_at < since
+
+    # -- the properties ------------------------------------------------------------------------------------------------
+
+    def statuses(self) -> dict[NodeId, Status | None]:
+        """Return what ``zraft status`` would get now."""
+        nodes = self.simulation.nodes
+        return {id: None if each.process is None else each.process.replica.status() for id, each in nodes.items()}
+
+    def watch(self, span_ms: float) -> list[Verdict]:
+        """Let time pass, and check Truth (V1) at each look; return the verdicts."""
+        verdicts, until = [], self.context.now + span_ms
+        while self.context.now < until:
+            self.simulation.run_for(LOOK_EVERY_MS)
+            verdicts.append(self._judge(self.statuses()))
+            self._check_truth(verdicts[-1])
+        return verdicts
+
+    def _check_truth(self, verdict: Verdict) -> None:
+        now, service = self.context.now, self.service
+        self.context.checker.checked["V1"] += 1
+        # A run on a host without the address is ready there, so the handover from that host is an ordinary one.
+        has_stand_in = service.setup.has_address and any(
+            each.scripts.serving_term and each.id in service.setup.without_address for each in self.simulation.running()
+        )
+        if service.has_served(now - LOOK_EVERY_MS, now) or (has_stand_in and verdict.level is not Level.OK):
+            self._down_since = inf
+        elif verdict.serves:
+            # Nodes keep an outage in memory, so the restart of all of them counts as a new start.
+            self._down_since = max(min(self._down_since, now), min(self._restarted_at.values()))
+        self._loop_since = min(self._loop_since, now) if service.is_in_crash_loop(now) else inf
+        if verdict.level is Level.OK and now > self._down_since + self._down_ms_max:
+            raise Violation("V1", self._describe(f"down for {now - self._down_since:.0f} ms", verdict))
+        if verdict.level is Level.OK and now > self._loop_since + LOOP_MS_MAX:
+            raise Violation("V1", self._describe("in a crash loop", verdict))
+
+    def expect_ok(self) -> None:
+        """Check that a healthy job comes up, and that the verdict then becomes and stays OK (V2)."""
+        self.context.checker.checked["V2"] += 1
+        until, well_since = self.context.now + RECOVERY_MS_MAX, inf
+        while self.context.now < well_since + STEADY_MS:
+            verdict, now = self.watch(LOOK_EVERY_MS)[-1], self.context.now
+            is_up = self.service.has_served(now, now)
+            well_since = min(well_since, now) if is_up and verdict.level is Level.OK else inf
+            if now > until:
+                raise Violation("V2", self._describe("up" if is_up else "still down", verdict))
+
+    def _describe(self, truth: str, verdict: Verdict) -> str:
+        last = [run.version for run in self.service.runs[-1:]]
+        return f"the service is {truth}, and the verdict is {' '.join(verdict.lines())}; {self.service.setup}, {last}"
+
+
+def _job_plan(plan: Plan, setup: Setup, nodes: int) -> Plan:
+    """Return a plan with the election timeouts of production, since the limits of readiness are in seconds."""
+    return replace(
+        plan,
+        nodes=nodes,
+        spare=0,
+        faults={"check_fails": inf} if setup.check else {},
+        election_lower_ms=700.0,
+        election_upper_ms=1_000.0,
+        heartbeat_ms=230.0,
+        delay_min_ms=0.1,
+        delay_mean_ms=1.0,
+        sync_ms=1.0,
+        disk_stall_ms=1_000,
+        pause_share=0.0,
+        yield_timeouts=1.0,
+        leader_mode=setup.mode,
+        is_check_required=setup.check == "required",
+        check_start_period_ms=setup.start_period_ms,
+    )
