@@ -13,6 +13,7 @@ from zraft.client.observe.readywait import awaited_run, drain_notes, is_standby
 from zraft.client.observe.verdict import Level, judge
 from zraft.client.observe.votercount import voter_count
 from zraft.errors import ZraftError
+from zraft.floatingip.commandline import Call
 from zraft.gateway.metrics import Reading, text_of
 from zraft.gateway.ui.scene import script_state
 from zraft.hooks.healthcheck import CheckContext, CheckSettings, CheckState
@@ -95,6 +96,26 @@ def test_crash_loop_outlasts_restarts_and_so_does_its_end():
     restart(service, holder.id)
     running(service)
     service.says(Level.OK)
+
+
+@pytest.mark.parametrize(("is_only_one", "level"), [(False, Level.FAILING), (True, Level.OK)])
+def test_failed_checks_make_a_crash_loop_but_switchovers_do_not(is_only_one, level):
+    service = Service(1, 1, 0)
+    for _ in range(3):
+        holder = running(service)
+        service.run(2_000)
+        holder.set_check(**FAILS, is_only_one=is_only_one)
+        service.run(500)
+        holder.set_check()
+    service.says(level)
+
+
+def test_line_of_the_address_holder_is_not_the_last_line_of_the_job():
+    service, node = alone(leader=Program(("/ip",), addresses=Call(("10.0.0.9/24",), ("/job",))))
+    for line in ("no database", "floating-ip: 10.0.0.9/24 is here again, on eth1"):
+        report(node, "output", line=line, stream="stdout")
+    report(node, "exited", exit_code=1, left=[7])
+    assert service.status(node).script.output == "no database"
 
 
 def test_late_news_of_an_earlier_crash_counts():
@@ -268,6 +289,12 @@ def test_only_a_check_that_never_passed_earns_time(has_passed):
     service["n1"].set_check(**FAILS, is_unproven=not has_passed)
     service.served_by("n2")
     assert service["n1"].scheduler.check_context.too_short_ms == pytest.approx(0 if has_passed else 5_000, abs=200)
+    service["n1"].set_check()
+    service.served_by("n1")
+    service.run(1_000)
+    crash(service)
+    service.served_by("n2")
+    assert not service["n1"].scheduler.check_context.too_short_ms, "a run that has come up ends the extra time"
 
 
 def test_cold_start_keeps_its_leader_and_names_the_follower_script(monkeypatch):
