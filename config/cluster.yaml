@@ -174,7 +174,10 @@ storage:
 #     user: backup                          # run as this user, with its groups and HOME; needs root for another user
 #     cwd: ../work                          # working directory; default: that of this file, or / if closed to `user`
 #     env: {TARGET: "/srv/backup"}          # extra variables; names must not start with ZRAFT_
-#     env_file: /etc/app.env                # up to 64 KiB more, as KEY=VALUE lines; read at the node's start; env wins
+#     env_file: /etc/app.env                # up to 64 KiB more, as KEY=VALUE lines; env wins. Read at the node's start,
+#                                           # and by zraft hooks restart
+#     inherit_env: true                     # first the node's whole environment, without ZRAFT_*; default: false
+#     sigterm: group                        # SIGTERM only for its process group; default: all, for all descendants
 #
 # In a variable, write the map as YAML in one line: ZRAFT_HOOKS_LEADER='{run: /srv/lead, mode: service}'.
 # A path there replaces only `run`.
@@ -213,7 +216,7 @@ hooks:
   leader_changed: null
   # Health check: exit code 0 means that this node is fit to lead. A path, or a map:
   #   {run: [PATH, ARG], interval_ms: 2000, timeout_ms: 1000, rise: 2, fall: 3, required: false, start_period_ms: 0,
-  #    only_one: false, user: NAME, cwd: PATH, env_file: PATH}
+  #    only_one: false, user: NAME, cwd: PATH, env_file: PATH, inherit_env: false}
   # It runs at the node's start and then every `interval_ms`, and fails if it takes longer than `timeout_ms`, which must
   # be shorter. The node is unfit until the check has passed, and after `fall` failures in a row. After `rise` successes
   # in a row it is fit again. An unfit node runs the leader program only if no node is fit; with `required`, never.

@@ -19,6 +19,11 @@ def one_line(text: str) -> str:
     return text if text.isprintable() else text.translate(_ONE_LINE)
 
 
+def without_colours(text: str) -> str:
+    """Return the output of a program without its codes for colours and styles. Other escapes stay."""
+    return re.sub(r"(?:\x1b\(B)?\x1b\[[0-9;:]*m", "", text) if "\x1b" in text else text
+
+
 def several_lines(text: str) -> str:
     """Return `text` with its line breaks, and with other control characters escaped."""
     return text.translate(_CONTROLS)

@@ -24,7 +24,7 @@ KEYS = [
     "election_timer_ms", "election_timeout_ms", "healthy", "uptime_s", "pid",
     "version", "python", "feature_level", "http", "warnings", "store_bytes", "store_bytes_max", "secrets",
     "machines", "host", "sync_ms", "starved_ms", "unconnected", "floating_ips", "generation", "stays_out",
-    "priority", "drained", "fitness", "fitness_reason", "host_loss_ms", "readiness",
+    "priority", "drained", "fitness", "fitness_reason", "host_loss_ms", "readiness", "script_command", "script_pid",
 ]  # fmt: skip
 
 

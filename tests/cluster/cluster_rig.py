@@ -109,7 +109,7 @@ class Cluster:
 
     def up(self, *words: str | Path, nodes: int = len(NODES)) -> None:
         """Start the cluster in the background, and wait until it is ready."""
-        self.run(*self.up_words(*words, nodes=nodes), "--detach")
+        self.run(*self.up_words("--detach", *words, nodes=nodes))
 
     def up_words(self, *words: str | Path, nodes: int = len(NODES)) -> list[str | Path]:
         """Return the arguments of `zraft` that start the cluster."""

@@ -219,11 +219,10 @@ def test_scripts_for_a_configuration_file_are_not_saved(place: Path):
     before = file.read_text()
     launch = prepared(UpOptions(file=file, scripts=Scripts(leader=two, follower=two)))
     assert launch.notes == (
-        "failover: the leader script pauses about 8.9 s after the loss of its host",
         f"note: leader script: {two}, for this start only; {file} names {one}",
         f"note: follower script: {two}, for this start only; {file} names none",
     )
-    assert prepared(UpOptions(file=file, scripts=Scripts(leader=one))).notes == launch.notes[:1]
+    assert prepared(UpOptions(file=file, scripts=Scripts(leader=one))).notes == ()
     assert file.read_text() == before
 
 
@@ -233,7 +232,7 @@ def test_scripts_that_cannot_be_saved_are_named(place: Path):
     text = file.read_text()
     file.write_text(text[: text.index("hooks:\n")] + f"hooks:\n  ? leader\n  : {one}\n")
     notes = prepared(UpOptions(directory=place / "d", scripts=Scripts(leader=two))).notes
-    assert notes[1] == f"note: leader script: {two}, for this start only; {file} names {one}"
+    assert notes[0] == f"note: leader script: {two}, for this start only; {file} names {one}"
 
 
 def test_script_is_saved_with_absolute_path(place: Path, monkeypatch: pytest.MonkeyPatch):

@@ -58,15 +58,16 @@ def edit(hooks: str) -> None:
 def test_command_is_saved_as_typed_with_its_directory(here: Path, line: str, is_new: bool) -> None:
     if not is_new:
         up()
+    (here / ".env").unlink()
     assert not [note for note in up(line).notes if note.startswith("note")]
-    assert saved() == {"leader": {"run": ["/bin/sh", "-c", line], "cwd": str(here)}}
+    assert saved() == {"leader": {"run": ["/bin/sh", "-c", line], "cwd": ".."}}
 
 
 @pytest.mark.parametrize("name", ["sh lead.sh", "none", "true", "it's; $odd"])
 def test_existing_file_is_a_path_whatever_its_name(here: Path, name: str) -> None:
     write_script(here / name)
     up(name)
-    assert saved() == {"leader": str(here / name)}
+    assert saved() == {"leader": f"../{name}"}
 
 
 def test_directory_hides_no_program(here: Path) -> None:
@@ -97,7 +98,7 @@ def test_command_keeps_the_other_keys_and_comments(here: Path) -> None:
         "run": ["/bin/sh", "-c", "sh lead.sh"],
         "mode": "service",
         "env": {"A": "b"},
-        "cwd": str(here),
+        "cwd": "..",
     }
     assert "# mine" in FILE.read_text()
 
@@ -119,7 +120,7 @@ def test_none_removes_a_script_for_later_starts_too(here: Path) -> None:
     up(follower="none")
     assert saved() == {}
     up("./lead.sh")
-    assert saved() == {"leader": f"{here}/lead.sh"}
+    assert saved() == {"leader": "../lead.sh"}
 
 
 def test_flags_for_a_file_reach_the_nodes_and_leave_the_file(here: Path) -> None:
@@ -138,7 +139,7 @@ def test_flags_for_a_file_reach_the_nodes_and_leave_the_file(here: Path) -> None
 def test_env_file_is_set_for_each_script_and_removed_again(here: Path) -> None:
     edit("  leader: ../lead.sh\n  stop: {run: ../lead.sh, env_file: /dev/null/old}\n  check: ../lead.sh\n")
     assert any("replaces /dev/null/old" in note for note in up(env_file=".env").notes)
-    assert saved() == {key: {"run": "../lead.sh", "env_file": f"{here}/.env"} for key in ("leader", "stop", "check")}
+    assert saved() == {key: {"run": "../lead.sh", "env_file": "../.env"} for key in ("leader", "stop", "check")}
     assert any("the follower script does not get" in note for note in up(follower="true").notes)
     up(env_file="none")
     assert not [each for each in scripts_of(of_nodes(up())).values() if each.env_file]
@@ -178,7 +179,9 @@ def test_variables_that_a_script_lacks_are_named_without_values() -> None:
 
 def test_detached_start_says_where_the_output_is() -> None:
     assert scriptnotes.output_lines(up().settings, "") == []
-    assert scriptnotes.output_lines(up("true").settings, "--dir d")[0].endswith("zraft cluster logs --follow --dir d")
+    assert scriptnotes.output_lines(up("true").settings, "--dir d")[0].endswith(
+        "zraft cluster logs --follow --scripts --dir d"
+    )
     silent = config.load(FILE, env={"ZRAFT_LOG_LEVEL": "warning"})
     assert "drops the output" in scriptnotes.output_lines(silent, "")[0]
 

@@ -9,8 +9,8 @@ ONESHOT = "leader: {run: /a, mode: oneshot}"
 NODES = "nodes: [{id: a, peer: 'ipc://p', client: 'ipc://c', events: 'ipc://e'}]"
 
 
-def load(place, hooks):
-    return config.load(place / "cluster.yaml", text=f"{NODES}\nhooks: {{{hooks}}}", env={})
+def load(place, hooks, more="membership: {file: members.yaml}"):
+    return config.load(place / "cluster.yaml", text=f"{NODES}\n{more}\nhooks: {{{hooks}}}", env={})
 
 
 @pytest.mark.parametrize(
@@ -27,6 +27,11 @@ def load(place, hooks):
 def test_pause_is_told_and_a_long_one_names_its_setting(tmp_path, hooks, seconds, setting):
     (line,) = start_lines(load(tmp_path, hooks))
     assert f" {seconds} s " in line and (f"{setting} counts most" in line if setting else "counts" not in line)
+
+
+def test_one_host_is_told_only_of_a_long_pause(tmp_path):
+    assert not start_lines(load(tmp_path, "leader: /a", ""))
+    assert start_lines(load(tmp_path, "leader: /a, grace_ms: 11000", ""))
 
 
 def test_nothing_is_told_without_a_leader_script(tmp_path):

@@ -91,6 +91,7 @@ ROWS = [
     Row(WRITE_INSIDE, requests.CloseSession(0, 1)),
     Row(ADMIN, requests.TransferRequest(0, "nobody")),
     Row(ADMIN, requests.DrainRequest(0, "nobody", True)),
+    Row(ADMIN, requests.HooksRestart(0)),
     Row(ADMIN, requests.MembershipChange(0)),
     Row(ADMIN | TOKEN, requests.JoinRequest(0, ("new",), Endpoints("", "", ""))),
     Row(ADMIN, requests.HooksPause(0, paused=False)),

@@ -6,11 +6,14 @@ import subprocess
 import time
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, contextmanager, suppress
+from functools import partial
 
 from tests.cluster.cluster_rig import Cluster
-from zraft import linux
+from zraft import config, linux
+from zraft.client.transport.status import ask_nodes
 from zraft.errors import OutcomeUnknown
 from zraft.raft.types import NodeId
+from zraft.wire.requests import HooksRestart, Outcome
 
 GRACE_MS = 500
 """Grace time of the scripts: far less than the default, for more trials in the same time."""
@@ -84,6 +87,25 @@ def node_cut_off(victim: Victim) -> Iterator[None]:
 
 
 @contextmanager
+def restarted_and_cut_off(victim: Victim) -> Iterator[None]:
+    """Restart the script, and isolate the node: a restart that had released the lease would now let two scripts run."""
+    victim.cluster.run("hooks", "restart")
+    with node_cut_off(victim):
+        yield
+
+
+@contextmanager
+def killed_in_a_restart(victim: Victim) -> Iterator[None]:
+    """Kill the node just after it has ordered a restart, while a stubborn script is still ending."""
+    term = victim.cluster.statuses(victim.node, wait_s=5)[victim.node].term
+    settings = config.load(victim.cluster.directory / "cluster.yaml", env=victim.cluster.environment)
+    reply = ask_nodes(settings, partial(HooksRestart, term=term), nodes=[victim.node], timeout_s=5)[victim.node]
+    assert reply.outcome == Outcome.DONE, reply
+    with node_killed(victim):
+        yield
+
+
+@contextmanager
 def disk_stalled(victim: Victim) -> Iterator[None]:
     """Block the syncs of its disk; see `faulty_disk`."""
     stall = victim.cluster.place / f"{victim.node}.stall"
@@ -142,6 +164,8 @@ def node_stopped(victim: Victim) -> Iterator[None]:
 Harm = Callable[[Victim], AbstractContextManager[None]]
 
 HARMS: dict[str, Harm] = {
+    "restart and partition": restarted_and_cut_off,
+    "SIGKILL in a restart": killed_in_a_restart,
     "SIGKILL of the node": node_killed,
     "SIGSTOP of the node": node_paused,
     "partition": node_cut_off,

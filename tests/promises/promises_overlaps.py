@@ -2,6 +2,7 @@
 
     scripts/overlaps                           300 trials
     scripts/overlaps --trials 20 --seed 7      with other modes of the scripts
+    scripts/overlaps --job                     as `-- CMD`, so that only the script's process group gets SIGTERM
     scripts/overlaps --dir DIR                 in this directory (with a short path), which is kept
 
 All leader scripts take the same lock without waiting. Their children inherit it, so it is free when no process of the
@@ -73,7 +74,7 @@ class Chaos:
         self._told = 0
         """Number of lines that were checked."""
 
-    def up(self) -> None:
+    def up(self, *, is_job: bool) -> None:
         """Start the cluster with scripts, a short grace time, and disks that can stall."""
         place = self._cluster.sandbox
         place.environment |= {
@@ -82,7 +83,12 @@ class Chaos:
             "ZRAFT_HOOKS_GRACE_MS": str(GRACE_MS),
             "ZRAFT_SUPERVISOR_BACKOFF_UPPER_MS": "400",
         }
-        scripts = ("--leader-script", self._ledger.leader, "--follower-script", self._ledger.follower)
+        scripts = (
+            "--follower-script",
+            self._ledger.follower,
+            "--" if is_job else "--leader-script",
+            self._ledger.leader,
+        )
         self._cluster.up(*scripts, nodes=self._nodes)
 
     def trial(self, kind: str) -> Trial:
@@ -115,7 +121,12 @@ class Chaos:
 
     def _order_of_tokens(self) -> list[str]:
         tokens = self._ledger.tokens()
-        return [] if tokens == sorted(set(tokens)) else [f"tokens that do not rise: {tokens[-8:]}"]
+        firsts = [line.term for line in self._ledger.lines if line.what == "leader" and line.more != "restart"]
+        return (
+            []
+            if tokens == sorted(tokens) and firsts == sorted(set(firsts))
+            else [f"tokens that do not rise: {tokens[-8:]}"]
+        )
 
     def _not_cleaned(self, node: NodeId) -> list[str]:
         """Check that `follower` has run last on a former leader, unless it leads again."""
@@ -129,13 +140,15 @@ class Chaos:
         return self._ledger.last(node) == "follower" or self._cluster.whole(self._nodes).node == node
 
 
-def run(place: Sandbox, trials: int, seed: int, nodes: int, say: Callable[[str], None]) -> list[Trial]:
+def run(
+    place: Sandbox, trials: int, seed: int, nodes: int, say: Callable[[str], None], *, is_job: bool = False
+) -> list[Trial]:
     """Run the trials on a new cluster, and print a line about each."""
     cluster = Cluster(place, place.path / "r")
     done: list[Trial] = []
     with Ledger(place) as ledger:
         chaos = Chaos(cluster, ledger, nodes, seed)
-        chaos.up()
+        chaos.up(is_job=is_job)
         for number, kind in zip(range(trials), itertools.cycle(HARMS)):
             found = chaos.trial(kind)
             done.append(found)
@@ -175,6 +188,7 @@ def main(arguments: list[str]) -> int:
     parser.add_argument("--trials", type=int, default=300)
     parser.add_argument("--seed", type=int, default=1)
     parser.add_argument("--nodes", type=int, choices=(3, 5), default=len(NODES))
+    parser.add_argument("--job", action="store_true", help="with sigterm: group")
     parser.add_argument("--dir", type=Path, help="a new directory, which is kept")
     asked = parser.parse_args(arguments)
     if asked.trials < 1:
@@ -186,7 +200,7 @@ def main(arguments: list[str]) -> int:
     began = time.monotonic()
     sound = False
     try:
-        done = run(place, asked.trials, asked.seed, asked.nodes, lambda line: print(line, flush=True))
+        done = run(place, asked.trials, asked.seed, asked.nodes, lambda line: print(line, flush=True), is_job=asked.job)
         print("\n".join(summary(done)), f"({time.monotonic() - began:.0f} s, seed {asked.seed})")
         sound = not any(trial.wrong for trial in done)
     except AssertionError as error:

@@ -287,7 +287,36 @@ def test_address_stays_after_an_ignored_failure(bridge, command, code):
     script = a.start("env", setting, "ZRAFT_TIMEOUT_MS=900", *SCRIPT, V4, "--", "sh", "-c", command)
     eventually("the command has ended", lambda: f"has ended with exit code {code}" in a.output, SOON_S)
     assert has(a) and script.poll() is None
-    a.run("env", setting, *SCRIPT, V6, "--", "missing", code=127)
+    a.run("env", setting, *SCRIPT, "10.0.0.101/24", "--", "missing", code=127)
+
+
+def test_job_behind_an_address_gets_one_sigterm_and_its_task_none(bridge):
+    a = bridge.machine("a")
+    (a.directory / "job.py").write_text(
+        "import os, signal, subprocess, sys\n"
+        "task = subprocess.Popen(['sleep', '60'], process_group=0)\n"
+        "signal.pthread_sigmask(signal.SIG_BLOCK, {15}); open('pid', 'w').write(str(os.getpid())); terms = 0\n"
+        "while signal.sigtimedwait({15}, 1 if terms else 60): terms += 1\n"
+        "open('seen', 'w').write(f'{terms} {task.poll()} {sys.argv[1:]} {os.environ[\"COLOUR\"]}')\n"
+    )
+    a.under("env", "COLOUR=blue").zraft(
+        "init",
+        "--listen",
+        "tcp://10.0.0.1:7100",
+        "--floating-ip",
+        V4,
+        "--grace",
+        "2",
+        "--",
+        sys.executable,
+        "job.py",
+        "a b",
+    )
+    file = a.directory / "pid"
+    pid = eventually("the job runs", lambda: file.exists() and file.read_text(), SOON_S)
+    assert f"job.py 'a b' (pid {pid} on a)" in a.zraft("status")
+    a.zraft("cluster", "down")
+    assert (a.directory / "seen").read_text() == "1 None ['a b'] blue" and not a.processes()
 
 
 def test_hosts_that_differ_and_a_second_owner_are_reported(hosts):

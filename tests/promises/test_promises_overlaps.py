@@ -26,8 +26,9 @@ SLEEPERS = 4
 """Processes of a leader script that leaves its group: the script, and three in other sessions."""
 
 
-def test_leader_scripts_never_overlap(place: Sandbox) -> None:
-    done = promises_overlaps.run(place, TRIALS, seed=1, nodes=3, say=print)
+@pytest.mark.parametrize(("is_job", "trials"), [(False, TRIALS), (True, size(3, 100))])
+def test_leader_scripts_never_overlap(place: Sandbox, is_job: bool, trials: int) -> None:
+    done = promises_overlaps.run(place, trials, seed=1 + 4 * is_job, nodes=3, say=print, is_job=is_job)
     figures("overlaps", "\n".join(promises_overlaps.summary(done)))
     assert [wrong for trial in done for wrong in trial.wrong] == []
 

@@ -62,3 +62,15 @@ def test_leader_that_does_not_wait_gives_the_shortest_trace(monkeypatch: pytest.
         "0 s b: wins term 2 a runs leader",
         "0 s b: its lease is committed a runs leader, b runs leader",
     ]
+
+
+def test_restart_that_releases_the_lease_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
+    def restart_by_the_order_end(host: Host) -> None:
+        host.tell({"kind": "end"})
+        if host.script:
+            host.end_script(None)
+            host.tell({"kind": "end"})
+        host.node.lease.restart()
+
+    monkeypatch.setattr(Host, "restart_script", restart_by_the_order_end)
+    assert "the operator restarts the script" in " ".join(explore(Bounds(Mode.SERVICE, 0, faults=1, terms=2)).trace)

@@ -15,11 +15,12 @@ import typer
 
 from zraft import config
 from zraft.cli.events import print_note
-from zraft.cli.hostoptions import Check, FollowerScript, LeaderMode, LeaderScript, ScriptEnvFile, StartPeriod
+from zraft.cli.hostoptions import Check, FollowerScript, Grace, LeaderMode, LeaderScript, ScriptEnvFile, StartPeriod
 from zraft.cli.nearby import cluster_above, is_named, note_which, other_cluster
 from zraft.cli.options import TWO_CLUSTERS, AsJson, Machines, Yes, confirm_removal
 from zraft.cli.requirements import check_file_limit, check_system
 from zraft.cli.target import find_path, is_answering, load_file
+from zraft.cli.usage import JobCommand, job_of
 from zraft.client.observe.roles import resolve_role, resolve_roles, role_word
 from zraft.cluster import faults, launch, output, scriptnotes
 from zraft.cluster.control import ControlClient, listens
@@ -30,6 +31,7 @@ from zraft.config.loading import refuse_discovery
 from zraft.config.machinelist import Choice
 from zraft.config.places import CHECKOUT, run_directory
 from zraft.errors import ConfigError, InvalidRequest, KeyRefused, Unavailable
+from zraft.hooks import summary
 from zraft.namedfiles import standard_input
 from zraft.system.clock import boot_ms, monotonic, process_start_ms
 from zraft.text import wants_colour
@@ -57,8 +59,9 @@ OwnNodes = Annotated[
 StepTimeout = Annotated[float, typer.Option("--timeout", metavar="SECONDS", min=0.1, help="Time limit of each step.")]
 
 
-@app.command()
+@app.command(cls=JobCommand)
 def up(
+    context: typer.Context,
     *,
     nodes: Annotated[
         int | None, typer.Option(metavar="N", help="Number of nodes, 1 to 9; a new cluster has 3.")
@@ -79,6 +82,7 @@ def up(
     leader_mode: LeaderMode = None,
     check: Check = None,
     start_period: StartPeriod = None,
+    grace: Grace = None,
     script_env_file: ScriptEnvFile = None,
     machine: Machines = None,
     env_file: Annotated[
@@ -105,6 +109,9 @@ def up(
 
     No configuration is needed: the cluster and its data are kept in a run directory, and used again at the next start.
 
+    CMD is a job that runs on the leader only, in this directory and with this environment. It is started again when it
+    exits, and is saved with its arguments for later starts, until --leader-script none.
+
     On a terminal it prints little, and the output of your scripts. The logs of the nodes are in their files: zraft
     cluster logs. With --logs, or if the output is not a terminal, it prints them too.
 
@@ -121,7 +128,15 @@ def up(
         raise ConfigError(TWO_CLUSTERS)
     place = None if file else directory or run_directory()
     scripts = Scripts.of(
-        leader_script, follower_script, leader_mode, script_env_file, check, start_period_s=start_period
+        leader_script,
+        follower_script,
+        leader_mode,
+        script_env_file,
+        check,
+        start_period_s=start_period,
+        grace_s=grace,
+        job=job_of(context),
+        run_directory=place,
     )
     options = launch.UpOptions(nodes, place, file, fresh, scripts, env_file, http, Choice.of(machine), log is None)
     prepared = launch.prepare(options, dict(os.environ), lambda question: yes or _confirm(question))
@@ -134,7 +149,11 @@ def up(
     if not detach:
         raise typer.Exit(launch.supervise(prepared, log=log, process_start_ms=began_ms, steps=steps, quiet=quiet))
     say = partial(print, flush=True)
-    for line in (*prepared.notes, *([launch.starting_line(prepared.settings)] if steps else [])):
+    for line in (
+        *prepared.notes,
+        *summary.start_lines(prepared.settings),
+        *([launch.starting_line(prepared.settings)] if steps else []),
+    ):
         say(line)
     began = monotonic()
     ready = launch.detach(prepared, timeout_s=timeout, process_start_ms=began_ms, progress=say if steps else None)
@@ -211,6 +230,7 @@ def logs(
         typer.Argument(metavar="[NODE]", help="Only this node, leader or follower; or supervisor for its own log."),
     ] = None,
     follow: Annotated[bool, typer.Option("--follow", "-f", help="Also print new lines, until Ctrl-C.")] = False,
+    scripts: Annotated[bool, typer.Option("--scripts", help="Only the output of your scripts.")] = False,
     tail: Annotated[
         int | None, typer.Option(metavar="N", min=0, help="Last N lines of each node; default: all, with -f 20.")
     ] = None,
@@ -227,15 +247,21 @@ def logs(
     if node is not None and node not in (*names, "supervisor"):
         raise InvalidRequest(f"{node}: no such node; there are {', '.join(names)}, and supervisor")
     shown = names if node is None else [node]
-    files = [output.LogFile(name, Path(settings.log.directory) / f"{name}.log") for name in shown]
+    kind = output.ScriptLog if scripts else output.LogFile
+    files = [kind(name, Path(settings.log.directory) / f"{name}.log") for name in shown]
     colour = wants_colour(sys.stdout.fileno(), os.environ)
-    prefixer = None if node is not None else output.Prefixer(names, colour=colour)
+    prefixer = output.Prefixer(names, colour=colour)
+    if scripts and not scriptnotes.logs_output(settings):
+        print_note(f"log.level {settings.log.level} drops the output of your scripts; INFO keeps it")
+
+    def text_of(line: output.LogLine) -> str:
+        head = prefixer.head(line.node) if scripts or node is None else ""
+        return f"{line.time[11:19]} " * scripts + head + line.text
+
     for line in output.recorded(files, _FOLLOW_TAIL if follow and tail is None else tail):
-        print(prefixer.head(line.node) + line.text if prefixer else line.text)
-    if not follow:
-        return
-    for line in output.followed(files):
-        print(prefixer.head(line.node) + line.text if prefixer else line.text, flush=True)
+        print(text_of(line), flush=follow)
+    for line in output.followed(files) if follow else ():
+        print(text_of(line), flush=True)
 
 
 # -- processes ---------------------------------------------------------------------------------------------------------

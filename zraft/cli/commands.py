@@ -48,7 +48,7 @@ SECTIONS = {
         "events": "Print the events that the nodes have recorded.",
     },
     "Scripts": {
-        "hooks": "Check, list and pause leader scripts.",
+        "hooks": "Check, list, restart and pause leader scripts.",
         "fence": "Run CMD unless NAME has seen a higher fencing token.",
     },
     "Learning": {
@@ -162,7 +162,7 @@ def _with_port(arguments: list[str]) -> list[str]:
 
     Typer knows no such options.
     """
-    if arguments[:2] != ["cluster", "up"] or "--http" not in arguments:
+    if arguments[:2] != ["cluster", "up"] or "--http" not in arguments[: [*arguments, "--"].index("--")]:
         return arguments
     at = arguments.index("--http") + 1
     return (

@@ -1,4 +1,4 @@
-"""``zraft hooks``: shows configured hook programs and their past runs, and pauses hooks."""
+"""``zraft hooks``: shows configured hook programs and their past runs, restarts the job, and pauses hooks."""
 
 import json
 import os
@@ -17,6 +17,7 @@ from zraft.cli.nearby import note_which
 from zraft.cli.options import AsJson, ConfigFile, Timeout
 from zraft.cli.target import client_config, find_config, load_config
 from zraft.cli.terminal import Line, grid, text_or_dash
+from zraft.client.admin.scriptrestart import restart_script
 from zraft.client.client import Client
 from zraft.client.history import HookRun, hook_runs
 from zraft.client.observe import drift
@@ -45,7 +46,7 @@ from zraft.system import family
 from zraft.text import iso, one_line, wants_colour
 from zraft.wire.names import present
 
-app = typer.Typer(help="Check, list and pause leader scripts.", add_completion=False, no_args_is_help=True)
+app = typer.Typer(help="Check, list, restart and pause leader scripts.", add_completion=False, no_args_is_help=True)
 
 _PAUSED = (
     "hooks are paused: scripts do not follow the leader until zraft hooks resume\n"
@@ -131,6 +132,7 @@ def _as_text(config: Config, settings: HookSettings) -> Iterator[str]:
         given = "required; " if found.required else ""
         given += "passes on one host only; " if found.only_one else ""
         given += f"start period {found.start_period_ms:,} ms; " if found.start_period_ms else ""
+        given += "inherits the environment; " if found.inherit_env else ""
         given += "" if found.user is None else f"as user {found.user}; "
         given += "" if found.cwd is None else f"in {found.cwd}; "
         given += "" if found.env_file is None else f"variables from {found.env_file}; "
@@ -154,6 +156,8 @@ def _properties(config: Config, event: str, program: Program) -> Iterator[str]:
         yield f"in {program.cwd}"
     if configured is not None and configured.env_file is not None:
         yield f"variables from {configured.env_file}"
+    yield from ["inherits the environment"] * program.inherits_env
+    yield from ["SIGTERM only for its process group"] * program.signals_group
     yield _owner(program.argv[0])
 
 
@@ -176,6 +180,8 @@ def _program_keys(config: Config, event: str, program: Program) -> dict[str, Any
         "run": list(program.argv),
         "command": _command_line(event, program),
         "env_file": configured.env_file,
+        "inherit_env": configured.inherit_env,
+        "sigterm": configured.sigterm,
         **leaders,
         "timeout_ms": program.timeout_ms,
         "user": configured.user,
@@ -243,6 +249,11 @@ def run(
             f"{found.path or 'the configuration'}: hooks.{event}: no program;"
             f" set it there, or in ZRAFT_HOOKS_{event.upper()}"
         )
+    if (program := settings.programs[event]).inherits_env:
+        print_note("the script also inherits the environment of its node, which is not shown")
+        own = {name: text for name, text in program.path_env.items() if name != "PATH" or name in program.env}
+        programs = {event: msgspec.structs.replace(program, path_env=own)}
+        settings = msgspec.structs.replace(settings, base_env={}, programs=programs)
     order = run_order(settings, event, 1, _example(event, runs_on, leader))
     if as_json:
         print(json.dumps({name: order[name] for name in ("event", "argv", "env", "cwd", "user", "timeout_ms")}))
@@ -323,6 +334,32 @@ def _cells(run: HookRun) -> tuple[str, ...]:
     reason = f"{run.reason}: {run.output}" if run.output else run.reason
     cells = (run.node, run.seq, run.event, run.term, keys["started"], keys["ended"], ended_by, reason)
     return tuple(text_or_dash(None if cell is None else str(cell)) for cell in cells)
+
+
+# -- restart -----------------------------------------------------------------------------------------------------------
+
+
+@app.command()
+def restart(
+    config_file: ConfigFile = None,
+    timeout: Annotated[
+        float | None,
+        typer.Option(metavar="SECONDS", min=0.1, help="How long to wait; default: 60, plus the grace period."),
+    ] = None,
+    as_json: AsJson = False,
+) -> None:
+    """Restart the leader script on its node, without an election.
+
+    The new run has today's code. Of the configuration, only each env_file is read again, and is checked first. No
+    follower script runs. The command waits until the run is ready.
+
+    Exit code 1: the run has failed, or is not ready in time. Exit code 2: nothing was restarted.
+    """
+    config = client_config(config_file)
+    note_which(config, config_file)
+    status = restart_script(config, timeout or 60 + config.hooks.grace_ms / 1_000, print_note)
+    text = f"the leader script is restarted, and ready on {status.node} in term {status.term}"
+    print(json.dumps({"node": status.node, "term": status.term}) if as_json else text)
 
 
 # -- pause -------------------------------------------------------------------------------------------------------------

@@ -8,10 +8,14 @@ from typing import Annotated
 import typer
 
 from zraft.cli.events import print_note
+from zraft.cluster.reload import check_scripts
+from zraft.cluster.scriptflags import Scripts
+from zraft.cluster.scriptnotes import unread_variables
 from zraft.config import Config
 from zraft.config.effective import differences, settings_of
 from zraft.config.loading import load_file_alone
 from zraft.config.schema import PRIORITY_MAX
+from zraft.hooks import hostloss, summary
 from zraft.hooks.programs import Mode
 
 Listen = Annotated[
@@ -75,6 +79,9 @@ StartPeriod = Annotated[
         metavar="SECONDS", help="Time for the leader script to come up, in which a failed check does not count."
     ),
 ]
+Grace = Annotated[
+    float | None, typer.Option(metavar="SECONDS", help="Time of a script from SIGTERM to SIGKILL; default: 5.")
+]
 FloatingIp = Annotated[
     list[str] | None,
     typer.Option(
@@ -95,6 +102,17 @@ def note_unsaved(settings: Config) -> None:
     """Name the variables whose values a later start will lack."""
     if unsaved := _unsaved(settings):
         print_note(f"{', '.join(unsaved)}: not saved; for later starts, put the same into {settings.path}")
+
+
+def note_scripts(settings: Config, scripts: Scripts) -> None:
+    """Print the warnings about the scripts, as ``zraft cluster up`` does."""
+    for line in (*check_scripts(settings), *unread_variables(settings, scripts.commands, os.environ)):
+        print_note(line)
+
+
+def start_lines(settings: Config) -> list[str]:
+    """Return what runs, and how long that pauses after the loss of its host."""
+    return [*summary.start_lines(settings), *hostloss.start_lines(settings)]
 
 
 def _unsaved(settings: Config) -> list[str]:

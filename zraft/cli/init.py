@@ -10,6 +10,7 @@ from zraft.cli.events import print_note
 from zraft.cli.options import AsJson, Machines
 from zraft.cli.requirements import check_file_limit, check_system
 from zraft.cli.token import invitation, token_keys
+from zraft.cli.usage import JobCommand, job_of
 from zraft.cluster import firstnode, scriptnotes
 from zraft.cluster.host import Machine
 from zraft.cluster.scriptflags import Scripts
@@ -17,14 +18,14 @@ from zraft.config.endpoints import is_private
 from zraft.config.machinelist import Choice
 from zraft.config.places import run_directory
 from zraft.errors import ZraftError
-from zraft.hooks import hostloss
 from zraft.system.clock import process_start_ms
 
 app = typer.Typer(add_completion=False)
 
 
-@app.command()
+@app.command(cls=JobCommand)
 def init(
+    context: typer.Context,
     *,
     listen: options.Listen,
     name: Annotated[str, typer.Option("--name", metavar="NAME", help="Name of the cluster.")] = "zraft",
@@ -37,6 +38,7 @@ def init(
     leader_mode: options.LeaderMode = None,
     check: options.Check = None,
     start_period: options.StartPeriod = None,
+    grace: options.Grace = None,
     script_env_file: options.ScriptEnvFile = None,
     floating_ip: options.FloatingIp = None,
     machines: Machines = None,
@@ -50,12 +52,22 @@ def init(
     starts the first node in the background, and prints a token for zraft join. The token
     lasts an hour, and gives access to the cluster's secret.
 
+    CMD is the job for the leader, as in zraft cluster up.
+
     It never changes a directory that holds a cluster. See zraft help hosts.
     """
     check_system()
     check_file_limit()
     scripts = Scripts.of(
-        leader_script, follower_script, leader_mode, script_env_file, check, start_period_s=start_period
+        leader_script,
+        follower_script,
+        leader_mode,
+        script_env_file,
+        check,
+        start_period_s=start_period,
+        grace_s=grace,
+        job=job_of(context),
+        run_directory=directory or run_directory(),
     )
     machine = Machine.of(
         directory or run_directory(),
@@ -70,6 +82,7 @@ def init(
     if not machine.directory.file.exists():
         machine.check_free((), print_note if no_start else None)
     settings, token = firstnode.create(machine._replace(warn=print_note), name)
+    options.note_scripts(settings, scripts)
     where = options.where(settings, directory)
     try:
         state = options.not_started(settings, directory) if no_start else machine.start(timeout, process_start_ms())
@@ -87,4 +100,4 @@ def init(
     again = "".join(f" --floating-ip {each}" for each in machine.floating_ips) + machine.scripts.words
     output = [] if no_start else scriptnotes.output_lines(settings, where.strip())
     created = f"created the cluster {name} in {machine.directory.path}"
-    print(created, state, *hostloss.start_lines(settings), *output, invitation(token, again), sep="\n")
+    print(created, state, *options.start_lines(settings), *output, invitation(token, again), sep="\n")

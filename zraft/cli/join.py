@@ -13,6 +13,7 @@ from zraft.cli import hostoptions as options
 from zraft.cli.events import print_note
 from zraft.cli.options import AsJson, Machines
 from zraft.cli.requirements import check_file_limit, check_system
+from zraft.cli.usage import JobCommand, job_of
 from zraft.client.admin.tokens import Token, looks_like_token, read_token
 from zraft.cluster import joining, resize, scriptnotes
 from zraft.cluster.host import Machine
@@ -21,7 +22,6 @@ from zraft.config import Config
 from zraft.config.machinelist import Choice
 from zraft.config.places import run_directory
 from zraft.errors import ConfigError, ZraftError
-from zraft.hooks import hostloss
 from zraft.namedfiles import standard_input
 from zraft.system.clock import process_start_ms
 from zraft.wire.requests import Members
@@ -34,8 +34,9 @@ _QUIET_S = 2.0
 """Progress is printed only after this time."""
 
 
-@app.command()
+@app.command(cls=JobCommand)
 def join(
+    context: typer.Context,
     words: Annotated[
         list[str] | None,
         typer.Argument(metavar="[TOKEN]", help="The token, or a file that has it; default, and -: standard input."),
@@ -51,6 +52,7 @@ def join(
     leader_mode: options.LeaderMode = None,
     check: options.Check = None,
     start_period: options.StartPeriod = None,
+    grace: options.Grace = None,
     script_env_file: options.ScriptEnvFile = None,
     floating_ip: options.FloatingIp = None,
     machines: Machines = None,
@@ -63,12 +65,25 @@ def join(
     The command gets the secret from the leader, starts a node in the background, and returns when that votes. If it is
     interrupted, repeat it. See zraft help hosts.
 
+    CMD is the job for the leader, as in zraft cluster up.
+
     Exit code 7: the token has expired, or was revoked.
     """
     check_system()
     check_file_limit()
+    job = job_of(context)
+    if job and not words and _names_token(job):  # Before there were jobs, the token could follow the dashes.
+        words, job = job, None
     scripts = Scripts.of(
-        leader_script, follower_script, leader_mode, script_env_file, check, start_period_s=start_period
+        leader_script,
+        follower_script,
+        leader_mode,
+        script_env_file,
+        check,
+        start_period_s=start_period,
+        grace_s=grace,
+        job=job,
+        run_directory=directory or run_directory(),
     )
     machine = Machine.of(
         directory or run_directory(),
@@ -81,6 +96,7 @@ def join(
         floating_ips=floating_ip or (),
     )
     settings = joining.enter(machine, _token(words or ["-"]), timeout, print_note)
+    options.note_scripts(settings, scripts)
     known = None if no_start else _take_part(machine, settings, timeout)
     if known is None:
         lines = [f"{settings.nodes[0].id} may join {settings.cluster.name}", options.not_started(settings, directory)]
@@ -89,7 +105,7 @@ def join(
     if not as_json:
         options.note_unsaved(settings)
         output = [] if no_start else scriptnotes.output_lines(settings, options.where(settings, directory).strip())
-        print(*lines, *hostloss.start_lines(settings), *output, sep="\n")
+        print(*lines, *options.start_lines(settings), *output, sep="\n")
         return
     keys = options.node_keys(settings, started=not no_start)
     if known is not None:
@@ -100,6 +116,11 @@ def join(
         if not keys["may_fail"]:
             print_note(lines[-1])
     print(json.dumps(keys, indent=2))
+
+
+def _names_token(words: list[str]) -> bool:
+    is_plain_file = os.path.exists(words[0]) and not os.access(words[0], os.X_OK)
+    return words == ["-"] or looks_like_token("".join(words)) or (is_plain_file and not words[1:])
 
 
 def _token(words: list[str]) -> Token:

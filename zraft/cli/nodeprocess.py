@@ -47,9 +47,12 @@ def run(
     if node is not None or settings.discovery.dns is None:
         node = listed_node(settings, config_file, node)
         settings = config.apply_priority(config.apply_join(settings, node) if join else settings, node)
+    is_given = "LOGURU_AUTOINIT" in os.environ
     os.environ.setdefault("LOGURU_AUTOINIT", "False")  # Else loguru adds a sink that we would have to remove.
     from zraft.node import server  # noqa: PLC0415 - only now, after the checks and that variable
 
+    if not is_given:
+        del os.environ["LOGURU_AUTOINIT"]  # A job that inherited it would lose its own log.
     directory = None
     if node is None:
         from zraft.node import identical  # noqa: PLC0415 - most clusters list their nodes

@@ -20,6 +20,7 @@ from zraft.config import Config
 from zraft.config.addresshooks import call_of
 from zraft.config.endpoints import host_of, is_loopback
 from zraft.config.environment import VARIABLES
+from zraft.config.schema import scripts_of
 from zraft.config.validation import is_name
 from zraft.errors import ConfigError
 from zraft.namedfiles import is_special
@@ -135,6 +136,11 @@ def unit(
         print(gateway_unit_text(config, own, options, insecure=insecure, name=name), end="")
         return
     print(unit_text(config, own, name), end="")
+    if heirs := [f"hooks.{event}" for event, script in scripts_of(config.hooks).items() if script.inherit_env]:
+        print_note(
+            f"{', '.join(heirs)}: inherit_env passes on the environment of systemd, not that of this shell;"
+            " put the job's variables, and its PATH, into an env_file"
+        )
     if report := drift.local_reports(config, drift.running(config)).get(own or ""):
         for option, each in report.settings.items():
             if each.beats_file and not os.environ.get(each.origin):

@@ -33,7 +33,7 @@ from zraft.client.transport.status import (
 from zraft.config import Config
 from zraft.discovery.hostnames import hosts_of, with_hosts
 from zraft.errors import ConfigError, KeyRefused, Unavailable, ZraftError
-from zraft.hooks import hostloss
+from zraft.hooks import hostloss, summary
 from zraft.raft.policy import Rank
 from zraft.text import ascii_json, one_line, wants_colour
 from zraft.wire import splitbrain
@@ -220,6 +220,7 @@ def as_json(config: Config, answers: Answers, *, with_log: bool = False, verdict
         shown["fitness_reason"] = condition and why_not_fit(condition)
         shown["host_loss_ms"] = answer and answer.host_loss and answer.host_loss.pause_ms
         shown["readiness"] = (run_state(answer)[0] or None) if answer and answer.has_script else None
+        shown["script_command"], shown["script_pid"] = _job(answer)
         if with_log:
             shown["log"] = known.get("log", [])
         nodes.append(shown)
@@ -243,10 +244,15 @@ def table(config: Config, answers: Answers, *, colour: bool, wide: bool = True) 
     warnings = [f"{names}: {one_line(text)}" for text, names in drift.by_text(warned).items()]
     lease = _lease(answers)
     scripts = _fitness_lines(conditions_of(answers.values())) + [*map(one_line, addresses.describe(answers.values()))]
+    for each in filter(None, answers.values()):
+        command, pid = _job(each)
+        if command and (pid or each.role == "leader"):
+            scripts.append(f"leader script: {command}" + (f" (pid {pid} on {each.node})" if pid else ""))
     scripts += [] if lease is None else lease_lines(lease)
     with_script = [each for each in answers.values() if each is not None and each.host_loss is not None]
     likely_holder = max(with_script, key=lambda each: each.role == "leader", default=None)
-    scripts += [hostloss.describe(likely_holder.host_loss)] if likely_holder and likely_holder.host_loss else []
+    if likely_holder and (loss := likely_holder.host_loss) and hostloss.is_worth_a_line(loss, config):
+        scripts.append(hostloss.describe(loss))
     left_out = (*(() if wide else _WIDE), *(("HOST",) if not hosts else () if wide else ("APPLIED",)))
     places = [place for place, header in enumerate(_HEADERS) if header not in left_out]
     shown = [Line(tuple(row.cells[place] for place in places), row.style) for row in rows]
@@ -258,6 +264,13 @@ def table(config: Config, answers: Answers, *, colour: bool, wide: bool = True) 
         *_secret_lines(answers),
         *(with_hosts(line, hosts) for line in (*scripts, *(f"warning: {warning}" for warning in warnings))),
     ]
+
+
+def _job(status: Status | None) -> tuple[str | None, int | None]:
+    """Return the command of a node's leader script and its process, if the caller may see the settings."""
+    if status is None or not status.has_script or not (report := drift.reports({"": status}).get("")):
+        return None, None
+    return summary.command_text(report.settings["hooks.leader.run"].value), report.script_pid
 
 
 def _fitness_lines(conditions: Mapping[str, Condition]) -> list[str]:
@@ -352,6 +365,8 @@ def block(status: Status) -> list[str]:
         facts["secret"] = _secrets_text(status)
     if status.script is not None:
         facts["leader script"] = _run_text(status.script)
+    command, pid = _job(status)
+    facts |= {"command": command + (f" (pid {pid})" if pid else "")} if command else {}
     if status.floating_ips:
         facts["floating IP"] = ", ".join(
             f"{x.address} ({'here' if x.is_here else 'not here'})" for x in status.floating_ips

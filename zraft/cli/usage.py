@@ -34,6 +34,26 @@ class Command(TyperCommand):
                     formatter.write_dl(rows)
 
 
+class JobCommand(Command):
+    """A command that takes a job after ``--``. Only there, so that a stray word is not run."""
+
+    def parse_args(self, ctx: Any, args: list[str]) -> list[str]:
+        """Parse the words before ``--``, and keep the others for `job_of`."""
+        at = args.index("--") if "--" in args else len(args)
+        ctx.meta[__name__] = args[at + 1 :] if args[at:] else None
+        return super().parse_args(ctx, args[:at])
+
+    def collect_usage_pieces(self, ctx: Any) -> list[str]:
+        """Return the words of the usage line that follow the command."""
+        return [*super().collect_usage_pieces(ctx), "[-- CMD ARG...]"]
+
+
+def job_of(context: typer.Context) -> list[str] | None:
+    """Return the words after the ``--`` of a `JobCommand`; None if it has none."""
+    words: list[str] | None = context.meta[__name__]
+    return words
+
+
 class Group(TyperGroup):
     """A group for which a missing command is a usage error."""
 

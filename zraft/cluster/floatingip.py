@@ -2,13 +2,14 @@
 
 import os
 from collections.abc import Iterable, Sequence
+from pathlib import Path
 
 from zraft.config import Config
 from zraft.config.addresshooks import EVENTS, SHORT_LIMITS, call_of, has_only_addresses, with_addresses
 from zraft.config.edit import UnusualLayout, with_value
 from zraft.config.hooklist import with_scripts
 from zraft.config.schema import Election, Heartbeat
-from zraft.config.upoptions import Flags, with_flags
+from zraft.config.upoptions import GRACE, Flags, with_flags
 from zraft.errors import ConfigError, ZraftError
 from zraft.floatingip.address import FloatingIp, own_macs, parse_all, read_interfaces
 from zraft.system.neighbours import in_use
@@ -74,10 +75,12 @@ def with_hooks(text: str, settings: Config, addresses: Sequence[FloatingIp], fla
     after = with_flags(with_addresses(before, [str(each) for each in addresses]), flags)
     is_new = call_of(before) is None  # A repeated join keeps the user's own limits.
     limits = dict(SHORT_LIMITS) if is_new and has_only_addresses(after) else {}
+    if GRACE in flags:
+        limits.pop("grace_ms", None)
     if (settings.election.timeout_upper_ms, settings.heartbeat) != (Election().timeout_upper_ms, Heartbeat()):
         limits.pop("yield_after_ms", None)
     try:
-        text = with_scripts(text, before, after)
+        text = with_scripts(text, before, after, Path(settings.path))
         for name, value in limits.items():
             text = with_value(text, ("hooks", name), value)
     except UnusualLayout as error:

@@ -126,7 +126,7 @@ class Machine(NamedTuple):
             "nodes:",
             f"  - {{{', '.join(_pairs(own | ({'listen': self.bind} if self.bind else {})))}}}",
             *(line for name, options in sections.items() for line in _section(name, options)),
-            *places_and_scripts(self.scripts),
+            *places_and_scripts(self.scripts, self.directory.file),
         ]
         taken_over = shared.get("machines", {})
         choice = self.choice.after(taken_over, found_in(Path(), taken_over))

@@ -38,7 +38,7 @@ from zraft.cluster.rundirectory import (
     record_control,
 )
 from zraft.cluster.scriptflags import Scripts
-from zraft.cluster.scriptnotes import logs_output
+from zraft.cluster.scriptnotes import logs_output, unread_variables
 from zraft.cluster.status import electing_line, ready_text
 from zraft.cluster.supervisor import Supervisor
 from zraft.cluster.verdictlines import VerdictLines
@@ -49,7 +49,7 @@ from zraft.config.nodelist import has_own_gateway, set_gateways
 from zraft.config.upoptions import Additions
 from zraft.errors import ConfigError, StorageError, Unavailable, ZraftError
 from zraft.files import Lock, LockWatch, Release
-from zraft.hooks import echo, hostloss
+from zraft.hooks import echo, hostloss, summary
 from zraft.logwriter import RotatingFile
 from zraft.namedfiles import is_special
 from zraft.system.clock import boot_ms
@@ -197,10 +197,10 @@ def supervise(
     prefixer = Prefixer(names, colour=wants_colour(fd, launch.environment))
     output = RotatingFile(log, LOG_BYTES_MAX, (fd, 2)) if log else fd
     printer = (QuietPrinter if quiet else BriefPrinter if steps else Printer)(output, prefixer)
-    for note in launch.notes:
+    for note in (*launch.notes, *summary.start_lines(launch.settings, is_for_log=log is not None)):
         if not (quiet and note.removeprefix("note: ") in launch.settings.warnings):
             printer.plain(note)
-    echoes = bool(steps) or not (quiet or log or logs_output(launch.settings))
+    echoes = bool(steps) or quiet or not (log or logs_output(launch.settings))
     if isinstance(printer, BriefPrinter):
         printer.next_steps = steps
         printer.plain(starting_line(launch.settings))
@@ -395,7 +395,7 @@ def _pass_on_flags(file: Path, options: UpOptions, environment: dict[str, str]) 
     if any(options.scripts):
         flags = {key: options.scripts.by_key[key] for key in unkept}
         environment |= Additions.of(environment)._replace(flags=flags).added_to({})
-    return (*unkept.values(), *pass_on(file, options.machines, environment))
+    return (*filter(None, unkept.values()), *pass_on(file, options.machines, environment))
 
 
 def _clear(directory: RunDirectory, options: UpOptions, confirm: Callable[[str], bool]) -> tuple[str, ...]:
@@ -409,7 +409,7 @@ def _clear(directory: RunDirectory, options: UpOptions, confirm: Callable[[str],
 
 
 def _notes(settings: Config, options: UpOptions, warnings: list[str]) -> tuple[str, ...]:
-    found = [*settings.warnings, *warnings]
+    found = [*settings.warnings, *warnings, *unread_variables(settings, options.scripts.commands, os.environ)]
     if options.http is not None:
         found += [
             f"--http leaves {each.http} of {each.id} as it is" for each in settings.nodes if has_own_gateway(each)

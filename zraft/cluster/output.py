@@ -6,6 +6,7 @@ neither the nodes nor the supervisor: see `zraft.logwriter`.
 `recorded` and `followed` merge the log files of nodes by time, for ``zraft cluster logs``. They need no supervisor.
 """
 
+import json
 import os
 import re
 import time
@@ -65,6 +66,12 @@ class Printer:
         """Print a line of `name`."""
         self._writer.write(self._prefixer.line(name, text.removeprefix(echo.MARK)).encode("utf-8", "replace"))
 
+    def _brief_line(self, name: str, text: str) -> None:
+        if name == OWN_NAME:
+            self.plain(one_line(text))
+        elif text.startswith(echo.MARK):
+            self.plain(self._prefixer.head(name) + one_line(text.removeprefix(echo.MARK)))
+
     def event(self, text: str) -> None:
         """Print a command of the user, or what has happened to the process of a node."""
         self.line(OWN_NAME, text)
@@ -79,6 +86,9 @@ class Printer:
     def ready(self, text: str) -> None:
         """Print the line that says that the cluster is ready."""
         self.plain(text)
+
+    def signalled(self) -> None:
+        """Take in that a signal stops the cluster."""
 
     def close(self, timeout_s: float) -> None:
         """Write the waiting lines, for at most `timeout_s`."""
@@ -96,10 +106,7 @@ class BriefPrinter(Printer):
 
     def line(self, name: str, text: str) -> None:
         """Print a line of the supervisor or of a script; leave out all others."""
-        if name == OWN_NAME:
-            self.plain(one_line(text))
-        elif text.startswith(echo.MARK):
-            self.plain(self._prefixer.head(name) + one_line(text.removeprefix(echo.MARK)))
+        self._brief_line(name, text)
 
     def progress(self, text: str) -> None:
         """Print how far the start has come."""
@@ -114,12 +121,16 @@ class BriefPrinter(Printer):
 class QuietPrinter(Printer):
     """Prints only what ``zraft monitor --brief`` does not, for a screen that shows both."""
 
-    _is_ready = False
+    _is_ready = _is_alone = False
 
     def line(self, name: str, text: str) -> None:
-        """Print a line of the supervisor; leave out those of the nodes."""
-        if name == OWN_NAME:
-            self.plain(one_line(text))
+        """Print a line of the supervisor; leave out those of the nodes, but for the last words of scripts."""
+        if name == OWN_NAME or self._is_alone:
+            self._brief_line(name, text)
+
+    def signalled(self) -> None:
+        """Print the output of scripts from now on: the monitor has got the same signal, and exits at once."""
+        self._is_alone = True
 
     def event(self, text: str) -> None:
         """Print a failure of the start. The monitor may start too late for it, or be ended before it prints."""
@@ -136,6 +147,7 @@ class QuietPrinter(Printer):
 FOLLOW_S = 0.1
 """How often growing files are read; the standard library has no notification for changed files."""
 _TIME = re.compile(r"\d{4}-\d\d-\d\d[T ]\d\d:\d\d:\d\d(?:[.,]\d+)?")
+_HOOK = re.compile(r"hook (?P<run>\w+ #\d+) (?:\| (?P<output>.*)|started(?P<start>: bundled script)?)")
 _TIME_WITHIN = 200
 """The time of a line is searched in so many characters."""
 
@@ -210,6 +222,32 @@ class LogFile:
         if found:
             self._time = found[0].replace(" ", "T").replace(",", ".")
         return LogLine(self._time, self._node_id, text)
+
+
+class ScriptLog(LogFile):
+    """The output of the user's scripts in a log file, which is text or JSON; see `replica.logtext.hook_line`."""
+
+    _bundled_run = ""
+
+    def _lines(self, data: bytes) -> list[LogLine]:
+        found = []
+        for line in super()._lines(data):
+            if (hook := _HOOK.fullmatch(_message(line.text))) is None:
+                continue
+            if hook["output"] is None:
+                self._bundled_run = hook["run"] if hook["start"] else ""
+            elif hook["run"] != self._bundled_run:
+                found.append(line._replace(text=hook["output"]))
+        return found
+
+
+def _message(text: str) -> str:
+    if not text.startswith("{"):
+        return "".join(text.split(maxsplit=5)[5:])  # After time, level, node, role and term.
+    try:
+        return one_line(str(json.loads(text).get("message")))
+    except ValueError:  # A crash has cut the line off.
+        return ""
 
 
 def recorded(files: Iterable[LogFile], tail: int | None) -> list[LogLine]:

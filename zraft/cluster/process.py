@@ -14,6 +14,7 @@ from contextlib import suppress
 from pathlib import Path
 
 from zraft.config import Config
+from zraft.hooks.scriptenv import SAFE_PATH
 from zraft.raft.types import NodeId
 from zraft.system import callrecord, family, resources
 
@@ -145,7 +146,7 @@ def with_own_code(environment: Mapping[str, str]) -> dict[str, str]:
         is_from_here = os.path.samefile(Path(__file__).parents[2], os.curdir)
     except OSError:  # The working directory is closed to this user.
         is_from_here = False
-    return {**environment, **({} if is_from_here else {"PYTHONSAFEPATH": "1"})}
+    return {**environment, **({} if is_from_here or environment.get("PYTHONSAFEPATH") else SAFE_PATH)}
 
 
 def changed_children() -> Iterator[tuple[int | None, int]]:

@@ -98,14 +98,16 @@ class RunDirectory:
         """Raise `ConfigError` when its cluster has another number of nodes than `nodes`."""
         has = len(self.nodes())
         if nodes is not None and has not in (0, nodes):
+            resize = f"add {nodes - has}" if nodes > has else "remove NODE"
             raise ConfigError(
-                f"{self.path} holds a cluster of {has}: start it with --nodes {has}, delete its data with"
+                f"{self.path} holds a cluster of {has}: start it with --nodes {has}"
+                f" (zraft cluster {resize} then keeps the data), delete its data with"
                 f" --nodes {nodes} --fresh, or choose another directory with --dir"
             )
 
     def text(self, nodes: int, scripts: Scripts) -> str:
         """Return the configuration of a new cluster, with a new cluster id."""
-        return _configuration(_NAMES[:nodes], secrets.token_hex(8), scripts)
+        return _configuration(_NAMES[:nodes], secrets.token_hex(8), scripts, self.file)
 
     def create(self, nodes: int, scripts: Scripts) -> None:
         """Write the configuration of a new cluster."""
@@ -140,7 +142,7 @@ class RunDirectory:
         try:
             found = config.load(self.file, env={})
             names, machines = tuple(node.id for node in found.nodes), Choice(found.machines, found.modules.path)
-            texts = (_configuration(names, found.cluster.id or "", each) for each in (Scripts(), scripts))
+            texts = (_configuration(names, found.cluster.id or "", each, self.file) for each in (Scripts(), scripts))
             return read_text(self.file, "the configuration") in (
                 machines.written_in_new(self.file, each) for each in texts
             )
@@ -249,7 +251,7 @@ def packaged_scripts() -> dict[str, str]:
     return {key: str(place) for key, place in places.items() if place.is_file()}
 
 
-def _configuration(names: tuple[NodeId, ...], cluster_id: str, scripts: Scripts) -> str:
+def _configuration(names: tuple[NodeId, ...], cluster_id: str, scripts: Scripts, file: Path) -> str:
     lines = [
         "# Created by `zraft cluster up`; you may change it. config/cluster.yaml of zraft explains every option.",
         "# Paths are relative to the directory of this file.",
@@ -261,14 +263,15 @@ def _configuration(names: tuple[NodeId, ...], cluster_id: str, scripts: Scripts)
             f"  - {{id: {n}, peer: ipc://run/{n}.peer, client: ipc://run/{n}.client, events: ipc://run/{n}.events}}"
             for n in names
         ),
-        *places_and_scripts(scripts),
+        *places_and_scripts(scripts, file),
     ]
     return "\n".join(lines) + "\n"
 
 
-def places_and_scripts(scripts: Scripts) -> list[str]:
+def places_and_scripts(scripts: Scripts, file: Path) -> list[str]:
     """Return the last lines of the configuration in a run directory."""
-    given = scripts_of(with_flags(Hooks(), scripts.by_key))
+    hooks = with_flags(Hooks(), scripts.by_key)
+    given = scripts_of(hooks)
     return [
         "storage:",
         "  directory: data",
@@ -277,9 +280,10 @@ def places_and_scripts(scripts: Scripts) -> list[str]:
         "supervisor:",
         "  control: ipc://run/supervisor.sock",
         "# Without entries here, `zraft cluster up` runs the scripts that come with zraft; /usr/bin/true does nothing.",
-        "hooks:" if given else "# hooks:",
+        "hooks:" if given or scripts.grace else "# hooks:",
+        *([f"  grace_ms: {hooks.grace_ms}"] if scripts.grace else []),
         *(
-            f"  {event}: {in_one_line(as_written(given[event]))}"
+            f"  {event}: {in_one_line(as_written(given[event], file))}"
             if event in given
             else f"#   {event}: /path/to/a/program"
             for event in dict.fromkeys(("leader", "follower", *given))

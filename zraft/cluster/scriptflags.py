@@ -3,9 +3,10 @@
 `zraft.config.upoptions.FLAGS` lists them.
 """
 
+import json
 import os
 import shlex
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 from shutil import which
 from typing import NamedTuple
@@ -14,23 +15,30 @@ from zraft import config
 from zraft.config import HookCheck, HookProgram, Hooks
 from zraft.config.hooklist import save_flags
 from zraft.config.loading import load_file_alone
+from zraft.config.projectpaths import typed_directory, typed_path
 from zraft.config.schema import scripts_of
 from zraft.config.upoptions import (
     ENV_FILE,
     FLAGS,
+    GRACE,
+    JOB,
     LEADER_MODE,
     NONE,
     START_PERIOD,
     Additions,
     Command,
     command_line,
+    flag_of,
     with_flags,
 )
 from zraft.errors import ConfigError
 from zraft.floatingip.commandline import Call, own_command
-from zraft.hooks.shellwords import is_plain_word
+from zraft.hooks.shellcheck import with_exec
+from zraft.hooks.shellwords import exec_line, is_plain_word
 
 _DAY_S = 86_400
+_JOB_BYTES_MAX = 1 << 16
+"""The shell gets the line as one argument, and Linux limits that to 128 KiB."""
 Script = Path | Command | str
 """A file, a command line, or `NONE`."""
 
@@ -45,7 +53,8 @@ class Scripts(NamedTuple):
     env_file: Path | str | None = None
     """A file, or `NONE`."""
     start_period: str | None = None
-    """In seconds."""
+    grace: str | None = None
+    """Both in seconds."""
 
     @classmethod
     def of(
@@ -57,31 +66,54 @@ class Scripts(NamedTuple):
         check: str | None = None,
         *,
         start_period_s: float | None = None,
+        grace_s: float | None = None,
+        job: Sequence[str] | None = None,
+        run_directory: Path | None = None,
     ) -> "Scripts":
         """Return what the texts of the flags mean in the working directory; raise `ConfigError` if nothing."""
+        if job is not None and leader is not None:
+            raise ConfigError(f"{JOB} and --leader-script exclude each other: a cluster has one leader script")
+        here = typed_directory(run_directory) if job or leader or follower or check or env_file else ""
+        checked = None if check is None else _script(check, "--check", here)
         return cls(
-            None if leader is None else _script(leader, "--leader-script"),
-            None if follower is None else _script(follower, "--follower-script"),
+            _job(job, here)
+            if job is not None
+            else None
+            if leader is None
+            else _script(leader, "--leader-script", here),
+            None if follower is None else _script(follower, "--follower-script", here),
             mode,
-            None if check is None else _script(check, "--check"),
-            None if env_file is None else NONE if _is_none(env_file) else Path(env_file),
-            None if start_period_s is None else _seconds(start_period_s, "--start-period"),
+            checked._replace(line=with_exec(checked.line)) if isinstance(checked, Command) else checked,
+            None if env_file is None else NONE if _is_none(env_file) else typed_path(env_file, here),
+            None if start_period_s is None else _seconds(start_period_s, "--start-period", 0),
+            None if grace_s is None else _seconds(grace_s, "--grace", 0.001),
         )
 
     @property
-    def by_key(self) -> dict[str, str | Command]:
-        """What is given, by its key in the configuration; paths are absolute."""
+    def _given(self) -> dict[str, str | Command]:
         return {key: _plain(value) for key, value in zip(FLAGS, self, strict=True) if value is not None}
+
+    @property
+    def by_key(self) -> dict[str, str | Command]:
+        """What is given, and what ``-- CMD`` is short for, by its key in the configuration; paths are absolute."""
+        given = self._given
+        if not (isinstance(self.leader, Command) and self.leader.is_job):
+            return given
+        scripts = [key for key in ("hooks.leader", "hooks.follower", "hooks.check") if given.get(key, NONE) != NONE]
+        given |= {LEADER_MODE: given.get(LEADER_MODE, "service"), "hooks.leader.sigterm": "group"}
+        return given | {f"{key}.inherit_env": "true" for key in scripts}
 
     @property
     def commands(self) -> dict[str, str]:
         """The flags that give a command line, by event."""
-        return {key.split(".")[1]: FLAGS[key] for key, value in self.by_key.items() if isinstance(value, Command)}
+        return {key.split(".")[1]: flag_of(key, each) for key, each in self._given.items() if isinstance(each, Command)}
 
     @property
     def words(self) -> str:
         """The flags for a command line, each after a blank."""
-        return "".join(f" {FLAGS[key]} {shlex.quote(_typed(value))}" for key, value in self.by_key.items())
+        flags = {flag_of(key, value): _typed(value) for key, value in self._given.items()}
+        job = f" -- {flags.pop(JOB)}" if JOB in flags else ""
+        return "".join(f" {flag} {shlex.quote(value)}" for flag, value in flags.items()) + job
 
     def save(self, file: Path) -> tuple[str, ...]:
         """Write the scripts into a configuration file, if its format allows that; return notes on what is dropped."""
@@ -95,28 +127,26 @@ class Scripts(NamedTuple):
         return tuple(f"note: {each}" for each in notes)
 
     def unkept(self, file: Path, environment: Mapping[str, str]) -> dict[str, str]:
-        """Return a note, by key, for each flag that a start without flags would not follow."""
+        """Return a note, by key, for each flag that a start without flags would not follow; empty for implied keys."""
         if not any(self):
             return {}
         plain, notes = config.load(file, env=Additions().added_to(environment)), {}
         hooks = plain.hooks
         for key, value in self.by_key.items():
-            before, hooks = scripts_of(hooks), with_flags(hooks, {key: value})
-            changed = [
-                event for event in before | scripts_of(hooks) if before.get(event) != scripts_of(hooks).get(event)
-            ]
-            if not changed:
+            before, hooks = hooks, with_flags(hooks, {key: value})
+            old, new = ({**scripts_of(each), "grace_ms": each.grace_ms} for each in (before, hooks))
+            if not (changed := [name for name in old | new if old.get(name) != new.get(name)]):
                 continue
-            what, other = _setting(key, scripts_of(plain.hooks).get(changed[0]))
+            what, other = _setting(key, plain.hooks, changed[0])
             variable = plain.origins.get(f"hooks.{changed[0]}")
             why = (
                 f"but without the flag, {variable} beats the file, and" if variable else f"for this start only; {file}"
             )
-            notes[key] = f"note: {what}: {_typed(value)}, {why} names {other or NONE}"
+            notes[key] = f"note: {what}: {_typed(value)}, {why} names {other or NONE}" if key in self._given else ""
         return notes
 
 
-def _script(text: str, flag: str) -> Script:
+def _script(text: str, flag: str, here: str) -> Script:
     """Return what a flag names. A file comes first, then a path that lacks its file; all else is for the shell."""
     if _is_none(text):
         return NONE
@@ -125,16 +155,31 @@ def _script(text: str, flag: str) -> Script:
     is_word = is_plain_word(text)
     hides_program = is_word and os.path.isdir(text) and which(text)
     if (os.path.lexists(text) and not hides_program) or (is_word and "/" in text):
-        return Path(text)
-    command = Command(text, os.getcwd())
-    if any("\ud800" <= each <= "\udfff" for each in "".join(command)):
+        return typed_path(text, here)
+    return _checked(Command(text, here), flag)
+
+
+def _job(words: Sequence[str], here: str) -> Command:
+    if not (line := exec_line(words)):
+        raise ConfigError(f"{JOB}: there is no command after --; name one, such as: -- python3 job.py")
+    if " " in words[0] and not words[1:] and not which(words[0]):
+        raise ConfigError(
+            f"{JOB}: there is no such program; leave out the quotes, or for a shell write: -- sh -c '...'"
+        )
+    return _checked(Command(line, here, is_job=True), JOB)
+
+
+def _checked(command: Command, flag: str) -> Command:
+    if any("\ud800" <= each <= "\udfff" for each in command.line + command.cwd):
         raise ConfigError(f"{flag}: the command or this directory's name is not UTF-8; put the command into a file")
+    if command.is_job and len(json.dumps(command.line)) > _JOB_BYTES_MAX:
+        raise ConfigError(f"{flag}: has over {_JOB_BYTES_MAX >> 10} KiB; pass the name of a file instead")
     return command
 
 
-def _seconds(seconds: float, flag: str) -> str:
-    if not 0 <= seconds <= _DAY_S:
-        raise ConfigError(f"{flag}: must be from 0 to {_DAY_S} seconds")
+def _seconds(seconds: float, flag: str, least: float) -> str:
+    if not least <= seconds <= _DAY_S:
+        raise ConfigError(f"{flag}: must be from {least} to {_DAY_S} seconds")
     return f"{seconds:.8g}"
 
 
@@ -147,15 +192,18 @@ def _plain(value: Script) -> str | Command:
 
 
 def _typed(value: str | Command) -> str:
-    return value.line if isinstance(value, Command) else value
+    return value.line.removeprefix("exec " * value.is_job) if isinstance(value, Command) else value
 
 
 def _shown(script: HookProgram | HookCheck) -> str:
     return command_line(script) or shlex.join(own_command(script.run))
 
 
-def _setting(key: str, script: HookProgram | HookCheck | None) -> tuple[str, str | None]:
-    """Return the name of what a flag sets, and the value that `script` has for it."""
+def _setting(key: str, hooks: Hooks, event: str) -> tuple[str, str | None]:
+    """Return the name of what a flag sets, and the value that `hooks` have for it."""
+    script = scripts_of(hooks).get(event)
+    if key == GRACE:
+        return "grace period", f"{hooks.grace_ms / 1_000:.8g}"
     if key == ENV_FILE:
         return "env_file of the scripts", None if script is None else script.env_file
     if key == START_PERIOD:

@@ -197,8 +197,8 @@ class Supervisor:
         return found.changes, notes
 
     def _apply(self, found: Reload) -> None:
-        for change in found.changes.values():
-            self._log(f"changed {change}")
+        for key, change in found.changes.items():
+            self._log(f"changed {key if key.endswith('.run') else change}")  # Arguments may hold secrets.
         self._gateways.note_changes(found.changes)
         self.set_config(found.config)
 
@@ -322,6 +322,7 @@ class Supervisor:
         if self._shutdown is None:
             self._exit_code = 130 if number == signal.SIGINT else 0
             self._log(f"{signal.Signals(number).name}: stopping all nodes; a second signal kills them")
+            self._printer.signalled()
             self.shut_down()
         elif before_ms > -math.inf and self._now_ms - before_ms > _SAME_SIGNAL_MS:
             self._log("killing all nodes")

@@ -60,6 +60,9 @@ class Report(msgspec.Struct, frozen=True):
     is_supervised: bool = False
     advice: str = ""
     """For ``zraft hooks check``: how long the next leader waits for a stop script after the leader script's exit."""
+    script_pid: int | None = None
+    script_lines: tuple[str, ...] = ()
+    """The process of the leader script, and the last output of its newest run."""
 
 
 def settings_of(config: Config, node: NodeId | None = None) -> dict[str, Setting]:

@@ -165,7 +165,11 @@ class HookProgram(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     env: dict[str, str] = {}
     """Additional environment variables."""
     env_file: str | None = None
-    """A file with more of them, as ``KEY=VALUE`` lines; `env` beats it. The node reads the file when it starts."""
+    """A file with more of them, as ``KEY=VALUE`` lines; `env` beats it. Read at the start, and by ``hooks restart``."""
+    inherit_env: bool = False
+    """Whether it gets the whole environment of the node, except zraft's own variables."""
+    sigterm: Literal["all", "group"] = "all"
+    """Who gets SIGTERM: all its descendants, or only its process group. SIGKILL always reaches all."""
 
 
 class HookCheck(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -192,7 +196,8 @@ class HookCheck(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     only_one: bool = False
     """Whether the check passes on one host at a time, so that a failure on a standby is no fault."""
     cwd: str | None = None
-    """As in `HookProgram`."""
+    inherit_env: bool = False
+    """Both as in `HookProgram`."""
 
 
 class Hooks(msgspec.Struct, frozen=True, forbid_unknown_fields=True):

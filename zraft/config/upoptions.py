@@ -19,7 +19,8 @@ VARIABLE = "_ZRAFT_UP"
 DEFAULT_OF_UP = "default of zraft cluster up"
 """The origin of such a default."""
 LEADER_MODE, ENV_FILE = "hooks.leader.mode", "hooks.*.env_file"
-START_PERIOD = "hooks.check.start_period_ms"
+START_PERIOD, GRACE = "hooks.check.start_period_ms", "hooks.grace_ms"
+JOB = "-- CMD"
 FLAGS = {
     "hooks.leader": "--leader-script",
     "hooks.follower": "--follower-script",
@@ -27,8 +28,9 @@ FLAGS = {
     "hooks.check": "--check",
     ENV_FILE: "--script-env-file",
     START_PERIOD: "--start-period",
+    GRACE: "--grace",
 }
-"""The flags for scripts by the key that each sets, in the order in which they are applied."""
+"""The flags for scripts by the key that each sets, in the order in which they are applied. `JOB` sets further keys."""
 NONE = "none"
 """The value that removes a script or an `env_file`. Paths are absolute here, so none is mistaken for it."""
 SHELL = ("/bin/sh", "-c")
@@ -39,10 +41,12 @@ class Command(NamedTuple):
 
     line: str
     cwd: str
+    is_job: bool = False
+    """Whether it was given as ``-- CMD``."""
 
 
 Flags = Mapping[str, str | Command]
-"""Values by the keys of `FLAGS`."""
+"""Values by their keys in the configuration; times are in seconds."""
 Hook = str | HookProgram | HookCheck | None
 
 
@@ -75,18 +79,23 @@ class Additions(NamedTuple):
             if not changed and value != NONE:
                 script = "leader script" if key == LEADER_MODE else "script"
                 lack = "check; add --check" if key == START_PERIOD else f"{script}; add --leader-script"
-                settings.mistakes.append(f"{FLAGS[key]}: there is no {lack}")
+                settings.mistakes.append(f"{flag_of(key, value)}: there is no {lack}")
             for event, hook in changed.items():
                 settings.values[f"hooks.{event}"] = hook
-                settings.origins[key.replace("*", event)] = FLAGS[key]
+                settings.origins[key.replace("*", event)] = flag_of(key, value)
             if isinstance(value, Command):
-                settings.origins[f"{key}.cwd"] = FLAGS[key]
+                settings.origins[f"{key}.cwd"] = flag_of(key, value)
 
     def put_defaults(self, settings: Settings) -> None:
         """Set the options that still have no value."""
         for key, value in self.defaults.items():
             if settings.values[key] is None:
                 settings.values[key], settings.origins[key] = value, DEFAULT_OF_UP
+
+
+def flag_of(key: str, value: str | Command) -> str:
+    """Return the flag that has set a key."""
+    return JOB if isinstance(value, Command) and value.is_job else FLAGS.get(key, JOB)
 
 
 def with_flags(hooks: Hooks, flags: Flags) -> Hooks:
@@ -96,22 +105,27 @@ def with_flags(hooks: Hooks, flags: Flags) -> Hooks:
     return hooks
 
 
-def set_by(key: str, value: str | Command, hooks: Hooks) -> dict[str, Hook]:
+def set_by(key: str, value: str | Command, hooks: Hooks) -> dict[str, Hook | int]:
     """Return the hooks that one flag sets, by event. It changes only the fields that it names."""
     scripts = scripts_of(hooks)
     if key == ENV_FILE:
         return {event: replace(each, env_file=None if value == NONE else value) for event, each in scripts.items()}
-    if key == LEADER_MODE:
-        return {"leader": replace(scripts["leader"], mode=value)} if "leader" in scripts else {}
-    if key == START_PERIOD:
-        return {"check": replace(hooks.check, start_period_ms=round(float(str(value)) * 1_000))} if hooks.check else {}
-    event = key.removeprefix("hooks.")
+    event, _, field = key.removeprefix("hooks.").partition(".")
+    if key == GRACE:
+        return {event: _milliseconds(value)}
+    if field:
+        given = _milliseconds(value) if key == START_PERIOD else True if field == "inherit_env" else value
+        return {event: replace(scripts[event], **{field: given})} if event in scripts else {}
     if event == "check":
         return {event: _with_script(hooks.check or HookCheck(()), value)}
     before = hooks.program(event)
     if before is not None and (call := Call.of(before.run)) is not None:
         return {event: _behind_addresses(before, call, value)}
     return {event: _with_script(getattr(hooks, event), value)}
+
+
+def _milliseconds(seconds: str | Command) -> int:
+    return round(float(str(seconds)) * 1_000)
 
 
 def _behind_addresses(before: HookProgram, call: Call, script: str | Command) -> HookProgram:

@@ -10,11 +10,12 @@ ON_PATH = ("/usr/bin/env", PROGRAM)
 """How a configuration names the program."""
 EVENTS = ("leader", "follower", "stop", "candidate", "leader_changed")
 SETTING = "_ZRAFT_COMMAND"
-"""The variable in which a node passes the `user`, `cwd` and `env` of the command, `may_exit` and `may_fail`."""
+"""The variable in which a node passes the `user`, `cwd` and `env` of the command, and how that may end."""
 PREFIX = "floating-ip: "
 LEFT, NONE_LEFT = f"{PREFIX}the command has exited, but left process ", f"{PREFIX}those processes have ended"
 """The lines from which the node learns that processes outlive the command. The first goes on with their ids."""
 KILLED = f"{NONE_LEFT}: they were killed at the time limit"
+STARTED = f"{PREFIX}the command has pid "
 EXITED = f"{PREFIX}the addresses stay; the command has ended with exit code "
 RUN_AGAIN = 75
 """Exit code of a script that asks to be run again (EX_TEMPFAIL of sysexits)."""

@@ -13,7 +13,7 @@ from collections.abc import Sequence
 from math import inf
 from typing import NoReturn
 
-from zraft.floatingip.commandline import CANNOT_RUN, EXITED, KILLED, LEFT, NONE_LEFT, RUN_AGAIN, SETTING
+from zraft.floatingip.commandline import CANNOT_RUN, EXITED, KILLED, LEFT, NONE_LEFT, RUN_AGAIN, SETTING, STARTED
 from zraft.system import family
 from zraft.system.execute import NOT_RUNNABLE, become, become_user, inherited_environment
 from zraft.system.parent import die_with_parent
@@ -43,6 +43,8 @@ class Service:
     def __init__(self, command: Sequence[str], addresses: Sequence[str]) -> None:
         self._command, self._addresses = command, addresses
         self._setting = json.loads(os.environ.get(SETTING, "{}"))
+        self._has_own_group = bool(self._setting.get("signals_group"))
+        """Whether only the command's process group gets SIGTERM, and only from this program."""
         self._keeper = int(status_fields(os.getsid(0)).get("PPid", 0)) if "ZRAFT_HOOK_API" in os.environ else None
         """The process of the node that ends this script. A script leads its own session."""
 
@@ -52,8 +54,12 @@ class Service:
         parent, timeout_ms = os.getpid(), int(os.environ.get("ZRAFT_TIMEOUT_MS", "0"))
         self._pid, self.has_processes = os.fork(), True  # noqa: TID251 - the child execs the command
         if self._pid == 0:
+            if self._has_own_group:
+                os.setsid()  # As a script without addresses has.
             self.become(parent)
         family.follow(self._pid)
+        if self._setting:
+            print(f"{STARTED}{self._pid}", flush=True)
         if timeout_ms and self._setting.get("may_exit"):  # The guard's limit would also end the addresses.
             self._timeout_at = time.monotonic() + timeout_ms / 1_000
 
@@ -93,7 +99,17 @@ class Service:
     def _terminate(self, *, has_signal: bool = False) -> None:
         if self._kill_at == inf:
             self._kill_at = time.monotonic() + int(os.environ.get("ZRAFT_GRACE_MS", GRACE_MS)) / 1_000
-            self._send(*(() if has_signal else (signal.SIGTERM, signal.SIGCONT)))
+            if self._has_own_group:
+                self._terminate_group()
+            elif not has_signal:
+                self._send(signal.SIGTERM, signal.SIGCONT)
+
+    def _terminate_group(self) -> None:
+        """Signal the command's group, or the command itself if it has not made that group yet."""
+        found = family.own_descendants()
+        has_group = -self._pid in map(family.group_of, found)
+        for number in (signal.SIGTERM, signal.SIGCONT) if has_group or self._pid in found else ():
+            family.send(-self._pid if has_group else self._pid, number)
 
     def look(self) -> int | None:
         """Collect the processes that have exited; return the exit code of the run if the command ends it."""

@@ -27,5 +27,6 @@ def for_addresses(order: RunOrder, call: Call, of_node: dict[str, str], *, may_e
         kept = {name: text for name, text in order["env"].items() if name.startswith("ZRAFT_") or name == _PYTHON}
         env = {name: text for name, text in order["env"].items() if not name.startswith("ZRAFT_")}
         setting = {"user": order["user"], "cwd": order["cwd"], "env": env, "may_exit": may_exit, "may_fail": may_fail}
+        setting["signals_group"] = order.get("signals_group", False)
         order["env"], order["user"], order["cwd"] = of_node | kept | {SETTING: json.dumps(setting)}, None, "/"
     return order

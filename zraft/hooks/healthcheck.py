@@ -17,7 +17,7 @@ from zraft.hooks.guard.reports import CHECK
 from zraft.hooks.guardprocess import GuardProcess
 from zraft.hooks.programs import base_environment
 from zraft.raft.types import NodeId
-from zraft.text import one_line
+from zraft.text import one_line, without_colours
 
 OUTPUT_MAX = 200
 """How many characters of the last line of output are kept."""
@@ -57,6 +57,7 @@ class CheckSettings(msgspec.Struct, frozen=True):
     """How long after the start of the leader script failures do not count, unless a run has passed since."""
     is_only_one: bool = False
     """Whether the check passes on one host at a time."""
+    inherits_env: bool = False
 
 
 class CheckContext(NamedTuple):
@@ -72,6 +73,8 @@ class CheckContext(NamedTuple):
     """How long the last run of the leader script has had, if it was ended because the check never passed."""
     killed_run: int = 0
     """See `Leftovers.killed_run`."""
+    is_restarting: bool = False
+    """Whether the leader script is being ended for a restart. No run of the check counts then."""
 
 
 class Recovery(IntEnum):
@@ -168,6 +171,10 @@ class HealthCheck:
         self.deadline = min(self._state.deadline, now_ms + FIRST_POLL_MS if self.result.is_unchecked else inf)
         return self.result != before
 
+    def set_variables(self, variables: Mapping[str, str]) -> None:
+        """Give later runs these variables in place of `CheckSettings.env`."""
+        self._state.variables = variables
+
     def _start(self, order: RunOrder) -> str:
         try:
             self._guard = self._guard or GuardProcess(0, self._lock)
@@ -188,6 +195,7 @@ class CheckState:
 
     def __init__(self, settings: CheckSettings) -> None:
         self._settings = settings
+        self.variables = settings.env
         self.fit = False
         """Whether the check passes. The first run decides alone; later it takes `rise` or `fall` runs in a row."""
         self.deadline = 0.0
@@ -269,7 +277,7 @@ class CheckState:
             return None
         self._seq += 1
         self._running, self._run_context, self._output = True, self._context, ""
-        env = base_environment(settings.base_env) | dict(settings.env)
+        env = base_environment(settings.base_env, inherits=settings.inherits_env) | dict(self.variables)
         env |= {
             "ZRAFT_NODE": settings.node,
             "ZRAFT_CLUSTER": settings.cluster,
@@ -296,7 +304,7 @@ class CheckState:
     def reported(self, report: Mapping[str, Any]) -> str:
         """Handle a report of the guard; return a log line if the fitness has changed, else an empty string."""
         if report["kind"] == "output":
-            self._output = one_line(report["line"].strip()[:OUTPUT_MAX]) or self._output
+            self._output = one_line(without_colours(report["line"]).strip()[:OUTPUT_MAX]) or self._output
         elif report["kind"] == "exited":
             self._output = "(the check has exited, but has left processes)"
         end = as_end_report(report)
@@ -305,6 +313,8 @@ class CheckState:
         self._running, before = False, self.result
         good = end["kind"] == "ended" and end["exit_code"] == 0 and end["reason"] == "exit"
         if self._run_context.leader_run != self._context.leader_run or (before.is_starting and not good):
+            return ""
+        if self._context.is_restarting or self._run_context.is_restarting:
             return ""
         self._streak = 0 if good is self.fit else self._streak + 1
         needed = self._settings.fall if self.fit else 1 if before.is_starting else self._settings.rise

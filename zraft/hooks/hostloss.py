@@ -3,6 +3,7 @@
 from collections import Counter
 
 from zraft.config import Config
+from zraft.config.endpoints import host_of, is_private
 from zraft.hooks.handover import parts, waits_ms
 from zraft.hooks.programs import HookSettings, hook_settings
 from zraft.wire.scriptlease import HostLoss
@@ -34,7 +35,14 @@ def describe(loss: HostLoss) -> str:
     return f"failover: the leader script pauses about {loss.pause_ms / 1_000:.1f} s after the loss of its host{advice}"
 
 
+def is_worth_a_line(loss: HostLoss, config: Config) -> bool:
+    """Return whether the pause is long, or the cluster may have several hosts."""
+    is_shared = config.spans_hosts or config.discovery.dns is not None
+    hosts = {host_of(each.peer) for each in config.nodes if not is_private(each.peer)}
+    return loss.pause_ms > LONG_MS or is_shared or len(hosts) > 1
+
+
 def start_lines(config: Config) -> list[str]:
     """Return that line for a configuration whose scripts are checked; nothing without a user's leader script."""
     loss = host_loss(hook_settings(config, "", {}), config.election.timeout_upper_ms)
-    return [] if loss is None else [describe(loss)]
+    return [describe(loss)] if loss is not None and is_worth_a_line(loss, config) else []

@@ -6,7 +6,7 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from zraft.floatingip.commandline import EXITED, PREFIX, RUN_AGAIN, said
+from zraft.floatingip.commandline import EXITED, PREFIX, RUN_AGAIN, STARTED, said
 from zraft.hooks.healthcheck import OUTPUT_MAX, CheckResult
 from zraft.hooks.programs import Mode, Program
 from zraft.raft.types import Term
@@ -15,6 +15,8 @@ from zraft.wire.scriptlease import ScriptRun
 
 NOT_FAILURES = ("end", "replaced", "stop", "deadline", "node_died")
 """Reasons for ending a script that are not failures of the script."""
+LINES_KEPT = 10
+_DIGITS_MAX = 10
 LONG_RUN_MS = 10_000
 """A script without a mode that exits with 0 after this time is more likely a stopped worker than a start script."""
 
@@ -24,6 +26,9 @@ class LastRun:
 
     course = Course()
     started_at = 0.0
+    pid: int | None = None
+    """The process of the user's command, while that runs."""
+    last_lines: tuple[str, ...] = ()
     warning = ""
     """For ``zraft status``, if a script without a mode has exited although it looks like a service."""
     _run: ScriptRun | None = None
@@ -41,7 +46,7 @@ class LastRun:
     ) -> str:
         """Handle a report; return the last line of output if the run has ended without success.
 
-        `is_held` says that the node has not given up the script of that term.
+        `is_held` says that the node has not given that run up.
         """
         kind, line = report["kind"], str(report.get("line", ""))
         own_words = line.partition(PREFIX)[0] if self._program.addresses and report.get("stream") == "stdout" else line
@@ -49,19 +54,25 @@ class LastRun:
             self._lines[seq] = own_words.strip()[:OUTPUT_MAX]
         if event == "leader" and kind != "skipped":
             if seq != self.course.seq:
-                self.course, self._is_in_effect, self.warning = Course(term, seq, Readiness.STARTING), True, ""
+                self.course, self._is_in_effect, self.warning = Course(term, seq, Readiness.STARTING), is_held, ""
                 self._run = ScriptRun("runs", term, 0)
                 self.started_at = self._changed_at = self._lasts_from = now_ms
+                self.pid, self.last_lines = report.get("pid"), ()
+            if own_words.strip():
+                self.last_lines = (*self.last_lines, own_words[:OUTPUT_MAX])[-LINES_KEPT:]
             self._leader_reported(report, now_ms, is_held=is_held)
         last = self._lines.pop(seq, "") if kind in ("ended", "failed", "skipped") else ""
         return "" if report.get("exit_code") == 0 else last
 
     def _leader_reported(self, report: Mapping[str, Any], now_ms: float, *, is_held: bool) -> None:
         kind, may_exit = report["kind"], not self._program.is_service
-        if self._program.addresses and (told := said(EXITED, report.get("line", ""))).isdecimal():
+        if self._program.addresses and (told := said(STARTED, report.get("line", ""))[:_DIGITS_MAX]).isdecimal():
+            self.pid = int(told)
+        if self._program.addresses and (told := said(EXITED, report.get("line", ""))[:_DIGITS_MAX]).isdecimal():
             kind, may_exit, report = "exited", True, {"kind": "exited", "exit_code": int(told)}
         if kind not in ("exited", "ended", "failed"):  # After ``exited``, other processes of the script are left.
             return
+        self.pid = None
         code, is_own_exit = report["exit_code"], is_held and report.get("reason") not in NOT_FAILURES
         if is_own_exit and (code != 0 or not (may_exit or kind == "exited")):
             self._set("failed", report, now_ms)
@@ -77,6 +88,10 @@ class LastRun:
     def _set(self, state: str, report: Mapping[str, Any], now_ms: float) -> None:
         line = "" if state == "done" else self._lines.get(self.course.seq, "")
         self._run, self._changed_at = ScriptRun(state, self.course.term, 0, ending(report), line), now_ms
+
+    def give_up(self) -> None:
+        """Record that the run is being ended for a restart."""
+        self._is_in_effect = False
 
     def judge(self, check: CheckResult, lease_term: Term, now_ms: float) -> None:
         """Bring `course` up to date. `lease_term` is the term whose script the node has not given up."""
@@ -128,6 +143,7 @@ class LastRun:
             ago_ms=max(0, int(now_ms - self._changed_at)),
             output=self._run.output or (self._lines.get(self.course.seq, "") if has_failed else ""),
             retry_ms=None if retry_at is None else max(0, int(retry_at - now_ms)),
+            seq=self.course.seq,
             is_broken=False,
             is_bundled=self._program.is_bundled,
             readiness=self.course.readiness or "",

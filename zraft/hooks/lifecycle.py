@@ -75,11 +75,15 @@ class Cleared(NamedTuple):
     """The cause of a failure may be gone: the health check has recovered, or an operator asks this node to lead."""
 
 
+class Restart(NamedTuple):
+    """An operator restarts the script under the same lease."""
+
+
 class Stop(NamedTuple):
     """The node shuts down."""
 
 
-Event = Observed | Ended | Cleared | Stop
+Event = Observed | Ended | Cleared | Restart | Stop
 
 
 class Lifecycle:
@@ -95,7 +99,7 @@ class Lifecycle:
 
     def advance(self, event: Event) -> bool:
         """Make at most one transition; return whether the state has changed."""
-        if isinstance(event, Cleared):
+        if isinstance(event, Cleared | Restart):
             self.retry_at, self._delay_ms = None, RETRY_DELAY_LOWER_MS
         elif isinstance(event, Observed) and not self.is_delayed(event.now_ms):
             self.retry_at = None
@@ -112,6 +116,8 @@ class Lifecycle:
                 return State.STOPPED
             case State.SERVING, Ended() as ended:
                 return self._after(ended)
+            case State.RETRYING | State.FAILED, Restart():
+                return State.SERVING
             case State.NEW, Observed():
                 return State.STANDBY
             case State.BACKOFF, Observed() if self.retry_at is None:

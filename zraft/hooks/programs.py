@@ -31,7 +31,7 @@ from zraft.hooks.addressorder import for_addresses
 from zraft.hooks.guard.protocol import RunOrder
 from zraft.hooks.guard.scriptlease import CLEANERS
 from zraft.hooks.permissions import MAKE_EXECUTABLE, Flaw, describe, flaws_of
-from zraft.hooks.scriptenv import ScriptEnvironment
+from zraft.hooks.scriptenv import ScriptEnvironment, inherited
 from zraft.raft.types import NodeId, Term
 
 HOOK_API = 1
@@ -69,6 +69,7 @@ REASONS = (
     "node_died",
     "shutdown",
     "recovery",
+    "restart",
 )
 """All values of ZRAFT_REASON."""
 PASSED_THROUGH = ("PATH", "HOME", "USER", "LOGNAME", "LANG", "TZ", "TMPDIR")
@@ -126,6 +127,9 @@ class Program(msgspec.Struct, frozen=True):
     """The environment variables that put ``zraft`` on the script's PATH."""
     addresses: Call | None = None
     """The floating IPs that a script holds or removes, and the command behind them; None for any other script."""
+    inherits_env: bool = False
+    signals_group: bool = False
+    """Whether only the script's process group gets SIGTERM."""
 
     @property
     def is_service(self) -> bool:
@@ -157,7 +161,7 @@ class HookSettings(msgspec.Struct, frozen=True):
     grace_ms: int
     """Time between SIGTERM and SIGKILL."""
     base_env: Mapping[str, str]
-    """The node's environment. Scripts get only the variables of PASSED_THROUGH."""
+    """The node's environment. Without `inherit_env`, scripts get only the variables of PASSED_THROUGH."""
     config_path: str
     endpoints: Mapping[NodeId, str]
     """Client endpoint of each node."""
@@ -265,6 +269,8 @@ def _program(config: Config, event: str) -> Program | None:
         is_bundled=bundled.is_default(found.run),
         is_mode_given=mode is not None,
         addresses=call,
+        inherits_env=found.inherit_env,
+        signals_group=found.sigterm == "group",
     )
 
 
@@ -306,6 +312,8 @@ def run_order(settings: HookSettings, event: str, seq: int, now: RunContext, *, 
         "retries": settings.retries(event),
         "is_service": event == "leader" and program.is_service,
     }
+    if program.signals_group:
+        order["signals_group"] = True
     if program.addresses is None:
         return order
     may_exit = event == "leader" and program.mode is not Mode.SERVICE
@@ -335,19 +343,19 @@ def _environment(settings: HookSettings, event: str, seq: int, now: RunContext) 
         "ZRAFT_GRACE_MS": settings.grace_ms,
         "ZRAFT_CONFIG": settings.config_path,
     }
-    passed = base_environment(settings.base_env)
+    passed = base_environment(settings.base_env, inherits=program.inherits_env)
     if settings.base_env.get(FINDING[0]):
         passed |= {name: settings.base_env[name] for name in FINDING if name in settings.base_env}
     return passed | dict(program.env) | dict(program.path_env) | {name: str(value) for name, value in own.items()}
 
 
-def base_environment(of_node: Mapping[str, str]) -> dict[str, str]:
+def base_environment(of_node: Mapping[str, str], *, inherits: bool = False) -> dict[str, str]:
     """Return the variables that each script starts with, given those of its node.
 
     The output of a script is a pipe. Python would keep the lines in a buffer, and lose that at SIGTERM.
     """
     passed = {name: text for name, text in of_node.items() if name in PASSED_THROUGH or name.startswith("LC_")}
-    return passed | {"PYTHONUNBUFFERED": "1"}
+    return (inherited(of_node) if inherits else passed) | {"PYTHONUNBUFFERED": "1"}
 
 
 def with_bundled(config: Config) -> Config:
@@ -411,6 +419,11 @@ def _check_environment(
         errors.append(f"{option}: {error}{where}")
     if cwd is not None and not os.path.isdir(cwd):
         errors.append(f"{option}: cwd: {cwd} is not a directory; create it, or choose another{where}")
+    if program.inherit_env and program.user is not None:
+        warnings.append(
+            f"{option}: inherit_env gives the user {program.user} all variables of the node, also its secrets;"
+            f" to choose them, use env_file instead{where}"
+        )
     if account is None:
         return script
     for path, other_fix in ((script.path, "move the script"), (cwd or "/", "set cwd to another directory")):
@@ -491,6 +504,7 @@ def _command_line_error(script: _Script) -> str | None:
     written = script.path.removeprefix(base.rstrip("/") + "/")
     if " " not in written and ("/" in written or not (script.arguments or which(written))):
         return None
+    base = _directory_of_job([*written.split(), *script.arguments], base)
     first = written.split()[0] if written.strip() else written
     here = "./" if not os.path.isabs(first) and os.path.isfile(os.path.join(base, first)) else ""  # The path lost it.
     line = json.dumps(" ".join([here + written, *map(shlex.quote, script.arguments)]), ensure_ascii=False)
@@ -498,6 +512,13 @@ def _command_line_error(script: _Script) -> str | None:
         "there is no such file; zraft uses no shell or PATH, and adds arguments, so correct the path,"
         f" or write a command as run: [/bin/sh, -c, {line}], and its directory as cwd: {json.dumps(base)}"
     )
+
+
+def _directory_of_job(words: list[str], base: str) -> str:
+    """Return the directory that has a file of a command: a job is more often beside the Procfile than in ``config``."""
+    here, files = os.getcwd(), [word for word in words if not os.path.isabs(word)]
+    found = (at for at in (base, here, os.path.dirname(base)) if any(os.path.isfile(f"{at}/{each}") for each in files))
+    return next(found, here if here == os.path.dirname(base) else base)
 
 
 def start_error(path: str, *, through_shell: bool = False) -> str | None:

@@ -2,8 +2,9 @@
 
 For scripts, a node leads or follows. A lost election, or a new leader elsewhere, changes nothing. `follower` is due
 when the node starts and whenever it stops leading. `leader` is due when the node leads and holds the script lease, once
-per term. A term has one leader, and a node that leads again does so in a newer term. So at most one `leader` script is
-started per term in the whole cluster. A failed `follower` or `leader_changed` script is repeated on followers.
+per term. A term has one leader, and a node that leads again does so in a newer term. So only one node starts the
+script in a term, and only a retry or a restart repeats it.
+A failed `follower` or `leader_changed` script is repeated on followers.
 
 `lifecycle` has the states of the `leader` script, and `handover` proves that two of them never run at once.
 """
@@ -23,11 +24,12 @@ from zraft.hooks.guard.scriptlease import CLEANERS
 from zraft.hooks.healthcheck import CheckContext, CheckResult, Recovery
 from zraft.hooks.lastrun import NOT_FAILURES, LastRun, ending
 from zraft.hooks.leftovers import Leftovers
-from zraft.hooks.lifecycle import HOLDING, Cleared, Ended, Lifecycle, Observed, Outcome, State, Stop
+from zraft.hooks.lifecycle import HOLDING, Cleared, Ended, Lifecycle, Observed, Outcome, Restart, State, Stop
 from zraft.hooks.probation import Probation
 from zraft.hooks.programs import HookSettings, OnFailure, Program, RunContext, run_order
 from zraft.hooks.retries import Retry
 from zraft.raft.types import Index, NodeId, Role, Term
+from zraft.text import without_colours
 from zraft.wire.fitness import Condition
 from zraft.wire.readiness import Course, Readiness
 from zraft.wire.scriptlease import ScriptRun
@@ -221,6 +223,8 @@ class HookScheduler:
     def retry_text(self, now_ms: float) -> str:
         """Return what must happen before the `leader` script runs again, as text; empty if nothing must."""
         retry_at = self._life.retry_at
+        if self.check_context.is_restarting:
+            return "the end of its last run, for a restart"
         if retry_at is None or retry_at <= now_ms:
             return ""
         return f"the next attempt to run its leader script, which has failed, in {(retry_at - now_ms) / 1_000:.1f} s"
@@ -274,6 +278,25 @@ class HookScheduler:
             return orders
         return orders or self._next_notification(now) or self._next_retry(now, now_ms)
 
+    def restart(self, now: NodeRole) -> list[ScriptOrder]:
+        """Return the order that replaces the `leader` script by a new run, if this node leads and has that script.
+
+        The order has the same lease, as a retry has. The order ``end`` would release the lease.
+        """
+        if now.role != Role.LEADER or now.term != self.lease_term or now.paused:
+            return []
+        self._life.advance(Restart())
+        self._judge_service(State.SERVING, 0)
+        self._wants_transfer = False
+        self.last.give_up()
+        self.check_context = self.check_context._replace(is_restarting=True)
+        return [self._run("leader", "leader", now._replace(reason="restart"))]
+
+    @property
+    def next_seq(self) -> int:
+        """The number that the next ordered run gets."""
+        return self._seq + 1
+
     def stop(self, now: NodeRole) -> list[ScriptOrder]:
         """Return the orders of a clean stop: `leader` is ended, then `stop` runs, or `follower` if there is no `stop`.
 
@@ -324,18 +347,23 @@ class HookScheduler:
         run = self._active.get(seq) or self._failed_cleanup.get(seq)
         if run is None:
             return None
-        kind = report["kind"]
+        kind, is_held = report["kind"], run.term == self.lease_term and seq == self._leader_run
+        if kind == "output":
+            report = {**report, "line": without_colours(report["line"])}
         if kind == "started" and run.event == "leader":
             self.cleanup_failure = ""  # What was not undone is in use again.
             self._owes_cleanup = True
             self._set_leader_run(seq if self._is_holder else 0)
         self.leftovers.reported(run.event, report, has_timeout=self.settings.programs[run.event].timeout_ms is not None)
-        self.check_context = self.check_context._replace(killed_run=self.leftovers.killed_run)
-        output = self.last.reported(seq, run.event, run.term, report, now_ms, is_held=run.term == self.lease_term)
+        is_restarting = self.check_context.is_restarting and not is_held
+        self.check_context = self.check_context._replace(
+            killed_run=self.leftovers.killed_run, is_restarting=is_restarting
+        )
+        output = self.last.reported(seq, run.event, run.term, report, now_ms, is_held=is_held)
         if kind in ("ended", "skipped", "failed"):
             self._active.pop(seq, None)
-        if (end := as_end_report(report)) is not None and run.event == "leader":
-            self._handle_leader_end(run, end, now_ms)
+        if (end := as_end_report(report)) is not None and is_held:
+            self._handle_leader_end(end, now_ms)
         elif end is not None and run.event in RETRIED_EVENTS:
             self._handle_role_script_end(run, end, now_ms)
         data = {"hook": run.hook, "seq": seq, "event": run.event, "term": run.term, "state": _state(report)}
@@ -381,8 +409,8 @@ class HookScheduler:
         first = self._first_tries[event]
         return [self._order(event, self._context(first.previous, now._replace(reason=first.reason)), None)]
 
-    def _handle_leader_end(self, run: _OrderedRun, report: EndReport, now_ms: float) -> None:
-        if report["reason"] in NOT_FAILURES or run.term != self.lease_term:
+    def _handle_leader_end(self, report: EndReport, now_ms: float) -> None:
+        if report["reason"] in NOT_FAILURES:
             return
         outcome = _outcome(self.settings.programs["leader"], report["exit_code"])
         if outcome is not Outcome.DONE:
@@ -397,6 +425,7 @@ class HookScheduler:
     # Orders
 
     def _change(self, role: str, previous: str | None, now: NodeRole) -> list[ScriptOrder]:
+        self.check_context = self.check_context._replace(is_restarting=False)
         self._set_leader_run(now.term if role == "leader" and role not in self.settings.programs else 0)
         if role == "leader":
             self._retries["leader_changed"], self.following = Retry(), Following()

@@ -1,8 +1,10 @@
 """The user, the working directory and the variables with which a script runs."""
 
+import json
 import os
 import pwd
 import sys
+from collections.abc import Mapping
 from typing import Any, NamedTuple
 
 from zraft.config.environment import PREFIX, read_env_file
@@ -13,6 +15,10 @@ from zraft.system.disk import has_acl
 
 ENV_FILE_BYTES_MAX = 1 << 16
 """The size limit for the variables in an `env_file`. Each order to the guard carries them."""
+INHERITED_BYTES_MAX = 1 << 18
+"""The same for inherited variables, as JSON."""
+SAFE_PATH = {"PYTHONSAFEPATH": "set-by-zraft"}
+"""For zraft's own processes. Python takes any value; this one tells that a job must not inherit it."""
 SHIM_DIRECTORY = os.path.join(os.path.dirname(os.path.abspath(__file__)), "bin")
 """A directory for PATH with only the programs of zraft. That of a virtual environment would also bring ``python``."""
 _SHELL_PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
@@ -84,6 +90,8 @@ class ScriptEnvironment(NamedTuple):
     def of(cls, program: HookProgram | HookCheck, config_path: str) -> "ScriptEnvironment":
         """Look up the user, and read the `env_file`; raise ValueError, with the key and the fix, if that fails."""
         account = account_of(program.user)
+        if program.inherit_env and len(json.dumps(inherited(os.environ))) > INHERITED_BYTES_MAX:
+            raise ValueError(f"inherit_env: the environment has over {INHERITED_BYTES_MAX >> 10} KiB; unset a part")
         cwd, env = program.cwd, program.env if isinstance(program, HookProgram) else {}
         if (
             cwd is None
@@ -99,6 +107,17 @@ class ScriptEnvironment(NamedTuple):
         """The user in the form of `zraft.hooks.guard.protocol`."""
         account = self.account
         return None if account is None else {"uid": account.uid, "gid": account.gid, "groups": list(account.groups)}
+
+
+def inherited(of_node: Mapping[str, str]) -> dict[str, str]:
+    """Return what `inherit_env` passes on: all but zraft's own variables, and the node's socket to systemd."""
+    return {
+        name: text
+        for name, text in of_node.items()
+        if not name.startswith((PREFIX, f"_{PREFIX}"))
+        and name not in ("", "NOTIFY_SOCKET")
+        and SAFE_PATH.get(name) != text
+    }
 
 
 def _path_env(path: str | None) -> dict[str, str]:

@@ -16,8 +16,9 @@ from zraft.config.upoptions import SHELL, command_line
 from zraft.hooks.permissions import Flaw, describe, flaws_of
 from zraft.hooks.programs import start_error
 from zraft.hooks.scriptenv import ScriptEnvironment
-from zraft.hooks.shellwords import SimpleCommand, simple_commands
+from zraft.hooks.shellwords import SimpleCommand, has_bash_redirection, only_program, simple_commands
 
+_LOOK_UP = 'command -v -- "$0"'
 _OPAQUE = (".", "eval", "alias", "case", "command", "type", "which", "hash", "[", "test")
 """After these, a program may be found in another way, or may be missing on purpose."""
 _WITHOUT_EFFECT = (":", "cd", "date", "echo", "export", "for", "printf", "set", "sleep", "trap", "true", "umask")
@@ -52,6 +53,28 @@ def check_commands(config: Config, flags: Mapping[str, str] = {}) -> tuple[list[
     return errors, warnings
 
 
+def with_exec(line: str) -> str:
+    """Return a line with ``exec`` if it is one external program. Otherwise ``pgrep -f`` would find its own shell."""
+    if (found := only_program(line)) is None:
+        return line
+    at, name = found
+    is_external = "/" in _ask_shell(".", os.environ.get("PATH", os.defpath), "-c", _LOOK_UP, name).stdout
+    return f"{line[:at]}exec {line[at:]}" if is_external else line
+
+
+def _ask_shell(cwd: str, path: str, *arguments: str) -> subprocess.CompletedProcess[str]:
+    return subprocess.run(  # noqa: S603 - the shell only parses the line, or looks a name up
+        [SHELL[0], *arguments],
+        cwd=cwd if os.access(cwd, os.X_OK) else "/",
+        env={"PATH": path},
+        stdin=subprocess.DEVNULL,
+        capture_output=True,
+        text=True,
+        errors="replace",
+        check=False,
+    )
+
+
 def _wrapped(program: str, arguments: list[str | None]) -> list[str | None]:
     """Return the command that a wrapper such as ``timeout 60`` runs; empty for other programs, or unusual options."""
     words = "".join(f"{each} " if each and " " not in each else "$ " for each in arguments)
@@ -80,6 +103,10 @@ class _Walk:
             why = parsed.stderr.strip().removeprefix(f"{SHELL[0]}: ")
             self.mistakes.append(f"{line}: is no file, and no command for {SHELL[0]}: line {why}")
             return
+        if has_bash_redirection(line) and self._ask_shell("-c", '[ "$BASH_VERSION" ]').returncode:
+            self.doubts.append(
+                f"&> is for bash; {SHELL[0]} may run the command in the background, and exit with 0; write >FILE 2>&1"
+            )
         for command in simple_commands(line):
             if not self._step(command, line):
                 return
@@ -162,16 +189,7 @@ class _Walk:
 
     def _is_known(self, name: str) -> bool:
         """Return whether a name is a command of the shell, or a program on the PATH."""
-        return not self._ask_shell("-c", 'command -v -- "$0"', name).returncode
+        return not self._ask_shell("-c", _LOOK_UP, name).returncode
 
     def _ask_shell(self, *arguments: str) -> subprocess.CompletedProcess[str]:
-        return subprocess.run(  # noqa: S603 - the shell only parses the line, or looks a name up
-            [SHELL[0], *arguments],
-            cwd=self._cwd if os.access(self._cwd, os.X_OK) else "/",
-            env={"PATH": self._path},
-            stdin=subprocess.DEVNULL,
-            capture_output=True,
-            text=True,
-            errors="replace",
-            check=False,
-        )
+        return _ask_shell(self._cwd, self._path, *arguments)

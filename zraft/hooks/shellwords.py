@@ -6,7 +6,9 @@
 import os
 import re
 import shlex
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
+from contextlib import suppress
+from itertools import dropwhile, takewhile
 from typing import NamedTuple
 
 _TOKEN = re.compile(
@@ -25,6 +27,9 @@ _EXPANDED = re.compile(r"[$*?\\\r]|\[.*\]")
 _ASSIGNMENT = re.compile(r"[A-Za-z_]\w*=")
 _PREFIXES = ("!", "{", "}", "if", "then", "elif", "else", "fi", "while", "until", "do", "done", "exec", "env", "nohup")
 """Words that may stand before a program, and are left out."""
+_VARIABLE = re.compile(r"\$\{?([A-Za-z_]\w*)")
+_LITERAL = re.compile(r"""\\.|'[^']*+'|(?P<double>"(?:\\.|[^"\\])*+")""")
+_SETTING = re.compile(r"(?<![\w-])(?:(\w++)=(?![^ ]*\$\{?\1\b)|for (\w+)|read ([\w -]+))")
 _PLAIN = re.compile(r"""[^\s;&|<>()'"\\$`*?\[#~=]+""")
 
 
@@ -42,6 +47,41 @@ class SimpleCommand(NamedTuple):
 def is_plain_word(text: str) -> bool:
     """Return whether the shell would take a text for one word, and leave it as it is."""
     return bool(_PLAIN.fullmatch(text))
+
+
+def exec_line(words: Sequence[str]) -> str:
+    """Return a line by which the shell becomes a program with exactly these words; empty if they name no program.
+
+    As in a Procfile, assignments and ``exec`` may come first.
+    """
+    settings = [word.partition("=") for word in takewhile(_ASSIGNMENT.match, words)]
+    command = [*dropwhile(lambda word: word == "exec", words[len(settings) :])]
+    env = ["env", *(f"{name}={shlex.quote(value)}" for name, _, value in settings)] if settings else []
+    return " ".join(["exec", *env, shlex.join(command)]) if command and command[0] else ""
+
+
+def only_program(line: str) -> tuple[int, str] | None:
+    """Return position and name of the program if a line is one simple command, and that name is known."""
+    tokens = [*_TOKEN.finditer(line.rstrip())]
+    first = next(each for each in tokens if not _ASSIGNMENT.match(each["word"] or ""))
+    if any(each["operator"] for each in tokens) or not first["word"] or _NESTED.search(line[: first.end()]):
+        return None
+    with suppress(ValueError):  # An open quote, which the check of the syntax reports.
+        return first.start("word"), _value(first["word"]) or ""
+    return None
+
+
+def has_bash_redirection(line: str) -> bool:
+    """Return whether a line has ``&>`` outside quotes."""
+    return any(token["operator"] == "&" and line.startswith(">", token.end()) for token in _TOKEN.finditer(line))
+
+
+def variables_read(line: str) -> dict[str, bool]:
+    """Return the variables that a line reads and does not set, each with whether this shell itself expands it."""
+    words = " ".join(token["word"] or ";" for token in _TOKEN.finditer(line))
+    expanded = {*_VARIABLE.findall(_LITERAL.sub(lambda found: re.sub(r"\\.", "", found["double"] or " "), words))}
+    own = {name for found in _SETTING.findall(words) for name in "".join(found).split()}
+    return {name: name in expanded for name in _VARIABLE.findall(words) if name not in own}
 
 
 def has_pipeline(line: str) -> bool:

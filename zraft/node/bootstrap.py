@@ -20,7 +20,7 @@ from zraft.config.secret import exposure, node_secret
 from zraft.discovery.lookup import Lookup
 from zraft.discovery.members import endpoints_of
 from zraft.errors import ConfigError, StorageError, Unavailable
-from zraft.hooks import hostloss
+from zraft.hooks import hostloss, summary
 from zraft.hooks.healthcheck import CheckSettings, HealthCheck
 from zraft.hooks.programs import check_hooks
 from zraft.hooks.scriptenv import ScriptEnvironment
@@ -120,6 +120,7 @@ def health_check(config: Config, node_id: NodeId) -> HealthCheck | None:
         is_required=check.required,
         start_period_ms=check.start_period_ms,
         is_only_one=check.only_one,
+        inherits_env=check.inherit_env,
     )
     return HealthCheck(settings, config.data_directory(node_id) / "check.lock")
 
@@ -206,7 +207,7 @@ def check_scripts(config: Config) -> None:
         logger.warning("{}", warning)
     if errors:
         raise ConfigError(*errors)
-    for line in hostloss.start_lines(config):
+    for line in (*summary.start_lines(config, is_for_log=True), *hostloss.start_lines(config)):
         logger.info("{}", line)
 
 

@@ -45,7 +45,7 @@ from zraft.keys import Keyring, fingerprint
 from zraft.machines.keys import rights
 from zraft.machines.registry import mount, size_describers
 from zraft.machines.user.chunks import RestoreFailed
-from zraft.node import bootstrap, debuglog, digestfile, logsinks, memory, servicemanager
+from zraft.node import bootstrap, debuglog, digestfile, logsinks, memory, scriptrestart, servicemanager
 from zraft.node.admission import Admission
 from zraft.node.counters import NodeCounters, drops, to_peers
 from zraft.node.digestchild import ForkedDigester
@@ -81,6 +81,7 @@ from zraft.wire.requests import (
     CountersRequest,
     FloatingIpView,
     Hello,
+    HooksRestart,
     JoinRequest,
     LinkFaults,
     Outcome,
@@ -490,6 +491,8 @@ class Node:
                     self._transport.reply(client, self._joins.answer(request, self._clock.now_ms()))
                 case LinkFaults():
                     self._transport.reply(client, self._faulty_links.apply(request))
+                case HooksRestart():
+                    self._transport.reply(client, self._restart_script(request))
                 case CountersRequest():
                     self._transport.reply(client, Reply(request.id, Outcome.DONE, self._counted()))
                 case StatusRequest(settings=True) if key is None or not rights.SETTINGS.refusal(key):
@@ -500,10 +503,17 @@ class Node:
                 case _:
                     self._replica.request(client, request, batch, key)
 
+    def _restart_script(self, request: HooksRestart) -> Reply:
+        reply = scriptrestart.answer(request, self._config, self._replica.placement, self._scheduler, self._checkup)
+        if reply.outcome == Outcome.DONE and self.report is not None:
+            self.report = scriptrestart.with_current_files(self.report, self._config)
+        return reply
+
     def _status_with_settings(self, request: StatusRequest) -> Reply:
         replica = self._replica
         self.report = self.report or Report("", settings_of(msgspec.structs.replace(self._config, path=""), self._id))
-        report = msgspec.structs.replace(self.report, advice=replica.placement.start_stop.advice)
+        advice, run = replica.placement.start_stop.advice, self._scheduler.last
+        report = msgspec.structs.replace(self.report, advice=advice, script_pid=run.pid, script_lines=run.last_lines)
         status = msgspec.to_builtins(replica.status(request.log, request.until, with_values=True, with_private=True))
         return Reply(request.id, Outcome.DONE, status | {"settings": msgspec.to_builtins(report)}, replica.raft.leader)
 

@@ -116,6 +116,7 @@ def hook_line(event: Mapping[str, Any]) -> tuple[str, str]:
         for name in ("reason", "exit_code", "signal", "duration_ms")
         if name in event and not (name == "reason" and event[name] == "exit")
     )
+    about = "bundled script" if state == "started" and event.get("is_bundled") else about
     bad = state == "failed" or event.get("exit_code", 0) != 0
     return "ERROR" if bad else "INFO", f"{who} {state}" + (f": {about}" if about else "")
 

@@ -10,6 +10,7 @@ from typing import Any
 from msgspec.structs import replace
 
 from zraft.hooks.healthcheck import CheckResult
+from zraft.hooks.programs import Mode
 from zraft.hooks.runhistory import RunHistory
 from zraft.hooks.scheduler import HookScheduler
 from zraft.hooks.startstop import StartStopWatch
@@ -21,7 +22,7 @@ from zraft.raft.ready import Note
 from zraft.raft.types import NodeId, Report, Term
 from zraft.replica.environment import Clock
 from zraft.replica.scriptlease import LeaseHolder
-from zraft.wire.fitness import BY_COMMAND, Condition, condition_in, with_condition
+from zraft.wire.fitness import BY_COMMAND, Condition, condition_in, rank_of, why_not_fit, with_condition
 from zraft.wire.readiness import START_WITHIN_MS, Outage, RunSummary
 
 REASONS = {"disk_stalled": "check_failed", "membership": "election"}
@@ -125,9 +126,31 @@ class Placement:
         return Outage(int(max(0, now - self._history.unready_since)), START_WITHIN_MS + self._check().round_ms)
 
     def asked_to_lead(self) -> None:
-        """Handle an operator's transfer to this node, which ends the backoff of a failed `leader` script."""
+        """Handle an operator's transfer to this node, or restart, which ends the backoff of a failed script."""
         self._scheduler.end_backoff()
         self.is_stale = True
+
+    def why_no_restart(self, term: Term) -> str:
+        """Return why the `leader` script cannot be restarted here; empty if it can. A backoff is no obstacle."""
+        raft, scheduler, role = self._raft, self._scheduler, self._raft.role
+        if not isinstance(role, Leader) or raft.term != term or role.transfer.current or scheduler.is_stopping:
+            return "leadership is moving; try again"
+        if not scheduler.has_script:
+            return "it has no leader script of yours"
+        if scheduler.settings.programs["leader"].mode is Mode.ONESHOT:
+            return "the script is a oneshot, so zraft does not hold its service; use the service manager"
+        if self._machines.lease_state.paused:
+            return "scripts are paused, so none is started or ended; first run: zraft hooks resume"
+        own = replace(self.condition, declines=False, is_drained=raft.id in (self._machines.lease_state.drained or ()))
+        return "" if rank_of(own) > Rank.BARRED else f"it may not start the script: {why_not_fit(own)}"
+
+    def restart_script(self) -> int:
+        """Restart the script, unless its start is still to come; return the lowest number that the new run can have."""
+        seq, self.is_stale = self._scheduler.next_seq, True
+        self._log("INFO", "restarting the leader script by command")
+        self._report_condition()  # So that a run which has just failed still counts.
+        self._lease.restart()
+        return seq
 
     def written(self) -> None:
         """Handle a completed write, which may show that a stalled disk has recovered."""

@@ -111,6 +111,11 @@ class LeaseHolder:
         seq = report.get("seq", 0)
         return (by_deadline and seq == self._leader_run) or self._scheduler.is_automatic_cleanup(seq)
 
+    def restart(self) -> None:
+        """Have the guard replace the `leader` script under its lease, if it has that of this term."""
+        for order in self._scheduler.restart(self._node_role(may_start=True)):
+            self._send_order(order)
+
     def stop(self) -> None:
         """Order the scripts of a clean stop."""
         for order in self._scheduler.stop(self._node_role(may_start=False)._replace(reason="shutdown")):

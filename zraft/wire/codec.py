@@ -78,6 +78,7 @@ REQUEST_KINDS: dict[int, type[msgspec.Struct]] = {
     47: requests.VerifyRequest,
     53: requests.JoinRequest,
     54: requests.DrainRequest,
+    55: requests.HooksRestart,
 }
 REPLY_KINDS: dict[int, type[msgspec.Struct]] = {64: requests.Reply}
 

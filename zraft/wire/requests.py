@@ -233,6 +233,16 @@ class DrainRequest(msgspec.Struct, frozen=True, array_like=True):
     is_drained: bool
 
 
+class HooksRestart(msgspec.Struct, frozen=True, array_like=True):
+    """Asks a node to read each `env_file` again. With a term, the leader of that term also restarts its script.
+
+    The result is then the lowest number that the new run can have.
+    """
+
+    id: int
+    term: Index = 0
+
+
 class RecentEvents(msgspec.Struct, frozen=True, array_like=True):
     """Asks for the newest events that the node has in memory, so that a late subscriber misses nothing."""
 
@@ -706,6 +716,7 @@ Request = (
     | BackupRequest
     | HooksPause
     | DrainRequest
+    | HooksRestart
     | CountersRequest
     | VerifyRequest
 )

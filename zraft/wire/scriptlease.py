@@ -131,6 +131,8 @@ class ScriptRun(msgspec.Struct, frozen=True):
     why_not_ready: str = ""
     has_lost_processes: bool = False
     """Whether zraft has ended leftovers of the script at its time limit, and no check has passed since."""
+    seq: int = 0
+    """The number of the run in its node's process."""
 
 
 _encode = msgspec.msgpack.Encoder().encode

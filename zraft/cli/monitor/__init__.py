@@ -19,6 +19,7 @@ from zraft.cli.monitor.playback import past_of, play, show
 from zraft.cli.monitor.printer import ChroniclePrinter, EventPrinter, line_printer, watch
 from zraft.cli.monitor.recording import Player, Recorder, read
 from zraft.cli.monitor.screen import Screen
+from zraft.cli.nearby import cluster_above, is_named
 from zraft.cli.options import SINCE_HELP, ConfigFile, since_ms
 from zraft.cli.status import table
 from zraft.cli.target import chosen, find_coming, find_config, places, unanswered
@@ -164,11 +165,10 @@ def wait_for_config(config_file: Path | None) -> Config | None:
         return found
     there, *checkout = places(config_file)
     or_else = "".join(f", or for the cluster of {path} to run" for path in checkout if path.exists())
+    advice = ("" if is_named(config_file) else cluster_above()) or "zraft cluster up"
     with MonitorSignals() as signals:
         # After the handlers are installed: a program that reads this line may send a signal at once.
-        print(
-            f"zraft: note: no cluster yet; waiting for {there}{or_else} (zraft cluster up)", file=sys.stderr, flush=True
-        )
+        print(f"zraft: note: no cluster yet; waiting for {there}{or_else} ({advice})", file=sys.stderr, flush=True)
         poller = zmq.Poller()
         poller.register(signals.fd, zmq.POLLIN)
         while not signals.ended:

@@ -17,7 +17,7 @@ READ_BYTES = 1 << 16
 ORDER_BACKLOG_BYTES_MAX = 1 << 22
 KEEPER_MARGIN_MS = 200.0
 """How late a keeper may report SIGKILL. After that, the guard kills the processes itself."""
-_FIELDS = ("seq", "argv", "env", "cwd", "user", "timeout_ms", "grace_ms", "is_service")
+_FIELDS = ("seq", "argv", "env", "cwd", "user", "timeout_ms", "grace_ms", "is_service", "signals_group")
 """Fields of a `run` order that the keeper gets. The secrets stay with the guard."""
 
 

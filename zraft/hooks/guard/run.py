@@ -59,6 +59,7 @@ class Run:
         """How long after the deadline the keeper has ended the script by itself."""
         self._grace_ms: int = order["grace_ms"]
         self._is_service: bool = order.get("is_service", False)
+        self._signals_group: bool = order.get("signals_group", False)
         self._writer = writer
         self._poll = poll
         spawned = spawn(order)
@@ -263,7 +264,7 @@ class Run:
     # Signals
 
     def _terminate(self) -> None:
-        """Send SIGTERM to every process of the script, and SIGCONT, so that stopped processes can handle it."""
+        """Send SIGTERM to the processes of the script or its group, and SIGCONT, so that stopped ones can handle it."""
         for number in (signal.SIGTERM, signal.SIGCONT):
             found = family.own_descendants()
             outside = [pid for pid in found if family.group_of(pid) != -self.pid]
@@ -271,7 +272,7 @@ class Run:
             # members at once.
             if len(outside) < len(found):
                 family.send(-self.pid, number)
-            for pid in outside:
+            for pid in () if self._signals_group else outside:
                 family.send(pid, number)
 
 

@@ -74,6 +74,7 @@ REQUESTS: dict[type, Rule] = {
     requests.JoinRequest: Rule(ADMIN, "join", for_tokens=True),  # An admin could make a token anyway.
     requests.DrainRequest: Rule(ADMIN, "drain members"),
     requests.HooksPause: Rule(ADMIN, "pause or resume scripts"),
+    requests.HooksRestart: Rule(ADMIN, "restart the leader script"),
     requests.BackupRequest: Rule(ADMIN, "save a backup"),
     requests.VerifyRequest: Rule(ADMIN, "compare the nodes"),
     requests.LinkFaults: Rule(ADMIN, "inject faults"),

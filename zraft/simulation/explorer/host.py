@@ -169,6 +169,11 @@ class Host:
         assert self.node is not None, "the node is down"
         self.node.raft.confirmed_at = self._now_ms
 
+    def restart_script(self) -> None:
+        """Let the operator restart the `leader` script."""
+        assert self.node is not None, "the node is down"
+        self.node.lease.restart()
+
     def receive(self, notice: Notice) -> None:
         """Deliver a notice of the other host."""
         assert self.node is not None, "the node is down"

@@ -135,7 +135,7 @@ class _Search:
                 yield from self._steps_of_raft(world, host, view, views[1 - host])
             for text, event in _free_events(view, self._bounds.mode):
                 yield host, text, self._at(world, host, event)
-            for text, event in _faults(view) if world.faults else ():
+            for text, event in _faults(view, self._bounds.mode) if world.faults else ():
                 yield host, text, self._at(world._replace(faults=world.faults - 1), host, event)
 
     def _steps_of_raft(self, world: World, host: int, view: View, other: View) -> Iterator[Step]:
@@ -184,10 +184,12 @@ def _free_events(view: View, mode: Mode) -> Iterator[tuple[str, Event]]:
         yield "the node reads its late reports", ("read_reports",)
 
 
-def _faults(view: View) -> Iterator[tuple[str, Event]]:
+def _faults(view: View, mode: Mode) -> Iterator[tuple[str, Event]]:
     """Yield the faults of a host. One that neither leads nor runs a script just takes no part, as in a partition."""
     if view.script and not view.is_terminated:
         yield f"its {view.script} script fails", ("end_script", 1)
+    if view.leads and view.is_holder and not view.is_frozen and mode is not Mode.ONESHOT:
+        yield "the operator restarts the script", ("restart_script",)
     if view.is_up and (view.leads or view.is_holder or view.script):
         yield "the node crashes", ("crash",)
         yield "the guard crashes", ("crash_guard",)

@@ -1,0 +1,110 @@
+"""A job behind ``zraft cluster up --``: beside honcho itself, and through a deployment."""
+
+import json
+import os
+import shlex
+import sys
+
+import pytest
+
+from tests.awaiting import eventually
+from tests.cluster.cluster_rig import temporary_cluster
+from tests.executables import write_program
+from zraft.hooks.programs import VARIABLES
+from zraft.hooks.scriptenv import SHIM_DIRECTORY
+
+pytestmark = pytest.mark.processes
+PROBE = """#!{python} -S
+import json, os, sys, time
+name = "{place}/seen/" + os.environ["HONCHO_PROCESS_NAME"] + (".zraft" if "ZRAFT_NODE" in os.environ else ".honcho")
+with open(name + "~", "w") as file:
+    json.dump([os.getcwd(), sys.argv[1:], dict(os.environ)], file)
+os.rename(name + "~", name)
+time.sleep(600)
+"""
+LINES = (
+    "./bin/probe",
+    "bin/probe --bind 0.0.0.0:$PORT --http --detach -- x",
+    "probe -c ${WORKERS:-1} ${MISSING:-4} $MISSING",
+    """probe 'a  b' "$GREETING" '' '$PORT' é""",
+    "QUEUE=* COUNT='1 2' probe work",
+    "env A=$PORT probe",
+    "exec probe bin/* ~",
+    "probe # a comment",
+    "nice -n 1 $PYTHON -S bin/probe",
+    "sh -c 'probe $PORT'",
+    "cd bin && ./probe $WORKERS",
+    "true; probe 2>&1 | cat >log",
+)
+WORKER = """import os, signal, subprocess
+task = subprocess.Popen(["sh", "-c", "read x"], stdin=subprocess.PIPE, process_group=0)
+signal.pthread_sigmask(signal.SIG_BLOCK, {signal.SIGTERM})
+print("version 1 uses", os.environ["DB"])
+signal.sigwait({signal.SIGTERM})
+task.communicate(b"go on\\n")
+print("the task has ended with", task.returncode)
+"""
+
+
+def test_lines_of_a_procfile_run_as_under_honcho() -> None:
+    with temporary_cluster("zp") as cluster:
+        place, seen = cluster.place, {}
+        for name in ("bin", "seen"):
+            (place / name).mkdir()
+        write_program(place / "bin/probe", PROBE.format(python=sys.executable, place=place))
+        (place / ".env").write_text(f"WORKERS=3\nGREETING='hello there'\nPYTHON={sys.executable}\n")
+        jobs = [f"sh -c {shlex.quote(line)}" if {*line} & {*"&|;"} else line for line in LINES]
+        up = f"{shlex.join(cluster.command)} cluster up --nodes 1 --quiet"
+        for kind, lines in {
+            "honcho": LINES,
+            "zraft": [f"{up} --dir r{n} -- {job}" for n, job in enumerate(jobs)],
+        }.items():
+            (place / "Procfile").write_text("".join(f"p{n}: {line}\n" for n, line in enumerate(lines)))
+            files = [place / f"seen/p{n}.1.{kind}" for n in range(len(LINES))]
+            path = f"{place}/bin:{os.environ['PATH']}"
+            with cluster.sandbox.running_command([sys.executable, "-m", "honcho", "start"], place, PATH=path) as honcho:
+                eventually("all jobs run", lambda: honcho.poll() is not None or all(map(os.path.exists, files)), 120)  # noqa: B023
+                honcho.terminate()
+                said = honcho.communicate(timeout=60)[0]
+            assert all(map(os.path.exists, files)), said
+            seen[kind] = [comparable(*json.loads(each.read_text())) for each in files]
+        assert seen["zraft"] == seen["honcho"]
+
+
+def comparable(directory: str, arguments: list[str], variables: dict[str, str]) -> tuple:
+    """Leave out zraft's documented additions, its settings, and what bash says about itself."""
+    own = (*VARIABLES, "_ZRAFT_PYTHON", "PYTHONUNBUFFERED", "SHLVL", "_")
+    is_job = "ZRAFT_NODE" in variables
+    kept = {name: text for name, text in variables.items() if name not in own and (is_job or "ZRAFT_" not in name)}
+    return directory, arguments, kept | {"PATH": kept["PATH"].removesuffix(f":{SHIM_DIRECTORY}")}
+
+
+def test_deployment_is_one_command() -> None:
+    """The worker's task has its own process group, and must finish, as in rq/rq#584."""
+    with temporary_cluster("zd") as cluster:
+        job, variables = cluster.place / "job.py", cluster.place / "vars"
+        job.write_text(WORKER)
+        variables.write_text("DB=old\n")
+        cluster.up("--wait", "--script-env-file", "vars", "--", sys.executable, "job.py", "s3cret", nodes=3)
+        led = cluster.whole(3)
+        job.write_text(WORKER.replace("version 1", "version 2"))
+        variables.write_text("DB=new\n")
+        assert json.loads(cluster.run("hooks", "restart", "--json").stdout) == {"node": led.node, "term": led.term}
+        lines = [line.partition("| ")[2] for line in cluster.control("logs", "--scripts").splitlines()]
+        assert lines == ["version 1 uses old", "the task has ended with 0", "version 2 uses new"]
+        status = cluster.run("status").stdout
+        assert "job.py s3cret (pid " in status and "other variables" not in status and "failover:" not in status
+        job.write_text("print('loading'); raise SystemExit('no database')\n")
+        said = cluster.run("hooks", "restart", code=1).stderr
+        assert "loading" in said and "no database" in said
+        logs = "".join(each.read_text() for each in (cluster.directory / "log").iterdir())
+        assert "s3cret" not in logs + cluster.run("events", "--json").stdout
+
+
+def test_monitor_in_a_subdirectory_names_the_cluster_above() -> None:
+    with temporary_cluster("zm") as cluster:
+        for name in (".zraft", "src"):
+            (cluster.place / name).mkdir(exist_ok=True)
+        (cluster.place / ".zraft/cluster.yaml").touch()
+        with cluster.sandbox.running_command([*cluster.command, "monitor"], cluster.place / "src") as monitor:
+            assert "add --dir ../.zraft" in monitor.stdout.readline()

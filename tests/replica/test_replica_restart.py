@@ -1,0 +1,124 @@
+"""``zraft hooks restart`` at a node. In virtual time."""
+
+import pytest
+
+from tests.hooks.scheduler_rig import following, scheduler
+from tests.replica.virtual_environment import ended
+from tests.replica.virtual_service import REQUIRED, Service, pair
+from zraft import config
+from zraft.client.admin.scriptrestart import why_not_restarted
+from zraft.client.observe.verdict import Level
+from zraft.errors import ZraftError
+from zraft.hooks.healthcheck import CheckSettings, CheckState
+from zraft.hooks.programs import Mode, Program
+from zraft.hooks.scheduler import NodeRole
+from zraft.node.scriptrestart import answer
+from zraft.raft.types import Role
+from zraft.wire.requests import HooksPause, HooksRestart, Outcome
+
+LEADS = NodeRole(Role.LEADER, 1, "n1", True, 7, "election", holds_lease=True)
+FILE = """nodes: [{id: a, peer: "tcp://127.0.0.1:1", client: "tcp://127.0.0.1:2", events: "tcp://127.0.0.1:3"}]
+hooks: {leader: {run: /a, env_file: vars}, follower: /b, leader_changed: /c}"""
+
+
+@pytest.fixture
+def ask(tmp_path):
+    def restart(node, variables="", is_leader=True):
+        (tmp_path / "vars").write_text(variables)
+        settings = config.load(tmp_path / "cluster.yaml", text=FILE, env={})
+        reply = answer(HooksRestart(1, node.term * is_leader), settings, node.replica.placement, node.scheduler, None)
+        node.turn()
+        return reply
+
+    return restart
+
+
+def test_restarts_keep_term_and_lease_and_are_no_failures(ask):
+    service = pair()
+    node = service["n1"]
+    before, orders = service.status(node), len(node.guard.orders)
+    for _ in range(4):
+        seq = ask(node).result
+        assert why_not_restarted(before, seq, service.status(node), print)
+        service.run(1_100)
+        assert not why_not_restarted(before, seq, service.status(node), print)
+    assert node.guard.told[orders:] == ["leader"] * 4 and node.term == before.term
+    assert all(each.replica.lease_holder.notices.shown < before.term for each in service.running)
+    service.says(Level.OK)
+
+
+def test_restart_reads_the_file_again_and_checks_it_first(ask):
+    """As in Unitech/pm2#258. A deleted variable must go too, as in strongloop/strong-pm#15."""
+    node = pair()["n1"]
+    ask(node, "A=1\nB=2\n")
+    ask(node, "A=3\n")
+    order = node.guard.orders[-1]
+    assert order["env"]["A"] == "3" and "B" not in order["env"]
+    assert "env_file" in ask(node, 'A="open\n').message and node.guard.orders[-1] is order
+
+
+def test_restart_starts_a_failed_script_at_once(ask):
+    service = Service(1)
+    service.served_by("n1")
+    service["n1"].guard.leader_ends(1)
+    service["n1"].turn()
+    before = service.status(service["n1"])
+    seq = ask(service["n1"]).result
+    assert why_not_restarted(before, seq, before, print), "the earlier failure is not that of this run"
+    service.run(5_000)
+    assert service["n1"].guard.told.count("leader") == 2
+    service["n1"].guard.leader_ends(7)
+    service["n1"].turn()
+    with pytest.raises(ZraftError, match="failed on n1: exit code 7"):
+        why_not_restarted(before, seq, service.status(service["n1"]), print)
+
+
+@pytest.mark.parametrize("why", ["oneshot", "paused", "health check fails", "no leader script"])
+def test_restart_says_why_not(ask, why):
+    service = Service(1)
+    service.served_by("n1")
+    node = service["n1"]
+    if why == "paused":
+        service.call(node, HooksPause(0, True))
+    elif why == "health check fails":
+        node.set_check(**REQUIRED)
+    else:
+        service.programs["leader"] = Program(("/a",), mode=Mode.ONESHOT, is_bundled=why != "oneshot")
+    reply = ask(node)
+    assert reply.outcome == Outcome.INVALID and why in reply.message and node.guard.told.count("leader") == 1
+
+
+def serving():
+    hooks = scheduler({"leader": Program(("/job",), mode=Mode.SERVICE)})
+    hooks.see(LEADS)
+    hooks.hear(kind="started", seq=1, pid=5)
+    return hooks
+
+
+def test_old_run_neither_fails_nor_is_checked_while_it_ends():
+    hooks, check = serving(), CheckState(CheckSettings(("/check",), "n1", "c", {}, "/", 1, 1, rise=1, fall=1))
+
+    def fails(code):
+        check.observe(hooks.check_context, check.deadline)
+        check.reported(ended(check.tick(check.deadline)["seq"], "exit") | {"exit_code": code})
+        return bool(check.result.failure)
+
+    assert not fails(0)
+    hooks.restart(LEADS)
+    hooks.hear(kind="exited", seq=1, exit_code=None, signal=15, left=[6])
+    assert not fails(1)
+    hooks.ended(1, 1)
+    assert not hooks.take_transfer_request() and hooks.last_run(0).state == "ended"
+    hooks.hear(kind="started", seq=2, pid=7)
+    assert fails(1) and hooks.last.pid == 7
+
+
+def test_checks_count_again_after_a_handover_during_the_restart():
+    hooks = serving()
+    hooks.restart(LEADS)
+    assert hooks.see(following(2)) == [{"kind": "end"}] and not hooks.check_context.is_restarting
+
+
+def test_colours_are_dropped_and_other_escapes_stay():
+    event = serving().hear(kind="output", seq=1, stream="stdout", line="\x1b[1;38:5:2mgreen\x1b(B\x1b[m \x1b[2J")
+    assert event["line"] == "green \x1b[2J"

@@ -1,0 +1,82 @@
+"""The work of ``zraft hooks restart``: asks the leader, waits for a ready run, and then tells the standbys."""
+
+import time
+from collections.abc import Callable, Iterator
+from functools import partial
+
+from zraft.client.observe import drift
+from zraft.client.observe.leader import find_leader
+from zraft.client.observe.readywait import POLL_S, Statuses, awaited_run
+from zraft.client.observe.runs import newest_summary
+from zraft.client.transport.status import ask_all, ask_nodes, ask_statuses
+from zraft.config import Config
+from zraft.errors import AccessDenied, InvalidRequest, OutcomeUnknown, Unavailable, ZraftError
+from zraft.system.clock import monotonic
+from zraft.text import one_line
+from zraft.wire.readiness import Readiness
+from zraft.wire.requests import HooksRestart, Outcome, Status
+
+_ANSWER_S = 5.0
+
+
+def restart_script(config: Config, timeout_s: float, note: Callable[[str], None]) -> Status:
+    """Restart the leader script on its node; return that node's status once the run is ready.
+
+    Raises `InvalidRequest` if nothing was restarted, and `ZraftError` if the run fails or is not ready in time.
+    """
+    until, patience_s = monotonic() + timeout_s, min(timeout_s, _ANSWER_S)
+    if (found := find_leader(config, patience_s)) is None:
+        raise Unavailable("no node leads, so nothing was restarted; see zraft status")
+    name = found.node
+    config, statuses = ask_all(config)
+    if (leader := statuses.get(name) or ask_statuses(config, [name], timeout_s=patience_s)[name]) is None:
+        raise Unavailable(f"the leader {name} does not answer; nothing was restarted")
+    if leader.outage is None:  # An older node would not answer at all.
+        raise InvalidRequest(f"this needs zraft 0.15 or later on the leader; upgrade {name}, or restart its node")
+    reply = ask_nodes(config, partial(HooksRestart, term=leader.term), nodes=[name], timeout_s=patience_s)[name]
+    if reply is None:
+        raise OutcomeUnknown(f"{name} has not answered, and may have restarted the script; see zraft hooks history")
+    if reply.outcome == Outcome.DENIED:
+        raise AccessDenied(reply.message)
+    if reply.outcome != Outcome.DONE:
+        raise InvalidRequest(f"nothing was restarted on {name}: {reply.message}")
+    while True:
+        now = ask_statuses(config, [name], settings=True)[name]
+        lack = f"{name} does not answer" if now is None else why_not_restarted(leader, reply.result, now, note)
+        if now is not None and not lack:
+            break
+        if monotonic() >= until:
+            raise ZraftError(f"after the --timeout of {timeout_s:g} s, {lack}; see zraft status")
+        time.sleep(POLL_S)
+    if newest_summary([now]).crashes.is_loop:
+        note("the verdict stays FAILING until this run has outlasted the crash loop before it: zraft status")
+    for line in _tell_standbys(config, {node: each for node, each in statuses.items() if node != name}):
+        note(line)
+    return now
+
+
+def why_not_restarted(before: Status, seq: int, now: Status, note: Callable[[str], None]) -> str:
+    """Return why no run from number `seq` on is ready yet; raise `ZraftError` if that run has failed or moved.
+
+    `note` gets the last lines of a failed run.
+    """
+    run = now.script if now.pid == before.pid and now.script is not None and now.script.seq >= seq else None
+    found = awaited_run({now.node: now} if run else {}, float("inf"))
+    if run is not None and found.readiness == Readiness.FAILED:
+        report = drift.reports({now.node: now}).get(now.node)
+        for line in report.script_lines if report else ():
+            note(f"{now.node} | {one_line(line)}")
+        raise ZraftError(f"the restarted script has failed on {now.node}: {run.why_not_ready}")
+    if (now.pid, now.term, now.leader) != (before.pid, before.term, before.node):
+        raise ZraftError(f"{now.node} has stopped leading during the restart; see zraft status")
+    return "" if found.readiness == Readiness.READY else found.text
+
+
+def _tell_standbys(config: Config, statuses: Statuses) -> Iterator[str]:
+    """Have the other nodes read their files too, so that a failover brings no old values back; yield what fails."""
+    able = [name for name, each in statuses.items() if each is not None and each.outage is not None]
+    replies = ask_nodes(config, HooksRestart, nodes=able, timeout_s=_ANSWER_S) if able else {}
+    for name, status in statuses.items():
+        if (reply := replies.get(name)) is None or reply.outcome != Outcome.DONE:
+            why = reply.message if reply else "it is older" if status and name not in able else "it does not answer"
+            yield f"{name} reads a changed env_file only at its next start: {why}"
