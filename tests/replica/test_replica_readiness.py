@@ -1,5 +1,6 @@
 """Ready runs, crash loops, and what waits for them. In virtual time."""
 
+import time
 from math import inf
 
 import pytest
@@ -9,7 +10,7 @@ from msgspec.structs import replace
 from tests.replica.virtual_environment import ListGuard, ended
 from tests.replica.virtual_service import FAILS, Service, pair
 from zraft.client.observe import addresses
-from zraft.client.observe.readywait import awaited_run, drain_notes, is_standby
+from zraft.client.observe.readywait import await_run, awaited_run, drain_notes, is_standby
 from zraft.client.observe.verdict import Level, judge
 from zraft.client.observe.votercount import voter_count
 from zraft.errors import ZraftError
@@ -346,6 +347,15 @@ def test_drain_fails_with_the_last_line_of_the_new_run(fault):
         service["n2"].set_check(**FAILS)
     with pytest.raises(ZraftError, match="failed on n2: .*exit code 1.*no database.*zraft member undrain n1"):
         notes(service, 0)
+
+
+def test_drain_in_a_crash_loop_waits_for_the_end_of_the_loop(monkeypatch):
+    service = Service(1, 1, 1)
+    crash(service, 3)
+    holder, began = running(service), service.now
+    monkeypatch.setattr(time, "sleep", lambda seconds: service.run(seconds * 1_000))
+    run, _ = await_run(service.statuses, inf, inf, next(id for id in service.ids if id != holder.id))
+    assert run.readiness == "ready" and 6_000 <= service.now - began < 6_500
 
 
 def test_wait_ignores_an_earlier_failure_and_exit_code_75():

@@ -195,4 +195,5 @@ def why_not_fit(node: Condition) -> str:
         return "it has priority 0"
     if node.is_drained:
         return "it is drained"
-    return fault_of(node) or ("its leader script has failed, its state differs, or it stops" if node.declines else "")
+    or_else = ", and its backoff lasts" if node.is_backing_off else ", its state differs, or it stops"
+    return fault_of(node) or (f"its leader script has failed{or_else}" if node.declines else "")

@@ -22,9 +22,9 @@ Statuses = Mapping[NodeId, Status | None]
 class Awaited(NamedTuple):
     """The run that a command waits for."""
 
-    readiness: str = ""
+    readiness: str
     """Empty while there is no such run."""
-    text: str = "the leader script has not started"
+    text: str
     node: NodeId = ""
 
 
@@ -32,7 +32,8 @@ def awaited_run(statuses: Statuses, waited_ms: float, but: NodeId = "") -> Await
     """Return the first run that has failed during the wait, or else the run of a holder other than `but`."""
     known = [each for each in statuses.values() if each is not None]
     needs_script = any(each.has_script for each in known)
-    found = Awaited()
+    waits = [f": it waits for {each.office.waits_for}" for each in known if each.office and each.office.waits_for]
+    found = Awaited("", f"the leader script has not started{''.join(waits[:1])}")
     for each in sorted(known, key=lambda each: each.script.term if each.script else 0):
         if each.node == but or (needs_script and each.has_script is False):
             continue
@@ -44,8 +45,9 @@ def awaited_run(statuses: Statuses, waited_ms: float, but: NodeId = "") -> Await
             continue
         is_current = is_holder and (state != Readiness.FAILED or run.term == each.term)
         if state == Readiness.FAILED and why != f"exit code {RUN_AGAIN}" and (is_current or run.ago_ms <= waited_ms):
-            last_line = f"; its last line: {one_line(run.output)}" if run.output else ""
-            return Awaited(state, f"the leader script has failed on {each.node}: {why}{last_line}", each.node)
+            last_line = f"; the job's last line: {one_line(run.output)}" if run.output else ""
+            slow = "" if run.state == "failed" else " (a slow service needs a --start-period)"
+            return Awaited(state, f"the leader script has failed on {each.node}: {why}{slow}{last_line}", each.node)
         if is_current and state == Readiness.READY:
             found = Awaited(state, f"the leader script is ready on {each.node}", each.node)
         elif is_current:
@@ -59,6 +61,7 @@ def await_run(ask: Callable[[], Statuses], began: float, until: float, but: Node
         statuses = ask()
         run = awaited_run(statuses, (monotonic() - began) * 1_000, but)
         is_done = run.readiness == Readiness.READY and not is_involved(statuses.get(but))
+        is_done &= not (but and newest_summary(statuses.values()).crashes.is_loop)  # Each of those runs was ready, too.
         if is_done or run.readiness == Readiness.FAILED or monotonic() >= until:
             return run, statuses
         time.sleep(POLL_S)
