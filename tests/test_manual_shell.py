@@ -39,6 +39,7 @@ PROVEN = (
     "/kv/app/colour",
     "zraft init --name",
     "kv put motto",
+    "cp leader follower check state.sh",
     "zraft member remove c",
     "zraft token revoke",
     "a$ zraft cluster restart",

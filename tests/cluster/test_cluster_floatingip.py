@@ -13,6 +13,7 @@ from zraft import config
 from zraft.cli.service import unit_text
 from zraft.cluster import floatingip
 from zraft.cluster.scriptflags import Scripts
+from zraft.config.schema import scripts_of
 from zraft.errors import ConfigError
 from zraft.floatingip.address import Assigned, FloatingIp, Interface, parse_all
 from zraft.floatingip.commandline import Call
@@ -25,7 +26,8 @@ HOST = [
     for name, addresses in {
         "eth0": "10.0.0.1/24 10.0.0.100/24 fd00::1/64",
         "eth1": "10.1.0.1/16",
-        "wlan": "10.1.5.1/24",
+        "wlan": "10.1.5.1/24 10.2.0.1/24",
+        "twin": "10.2.0.2/24",
     }.items()
 ]
 NODES = "nodes:\n  - {id: a, peer: 'tcp://10.0.0.1:1', client: 'tcp://10.0.0.1:2', events: 'tcp://10.0.0.1:3'}\n"
@@ -37,9 +39,16 @@ def interface_of(text):
 
 @pytest.mark.parametrize(
     ("text", "name"),
-    [("10.0.0.100/24", "eth0"), ("10.1.0.9/32", "eth1"), ("FD00::9/64", "eth0"), ("192.0.2.1/24@wlan", "wlan")],
+    [
+        ("10.0.0.100/24", "eth0"),
+        ("10.1.0.9/32", "eth1"),
+        ("10.1.5.9/24", "wlan"),
+        ("FD00::9/64", "eth0"),
+        ("192.0.2.1/24@wlan", "wlan"),
+    ],
 )
 def test_interface_is_found_by_subnet_or_name(text, name):
+    """The longest prefix wins, which ClusterLabs/resource-agents#2001 asked for."""
     assert interface_of(text) == name
 
 
@@ -49,7 +58,7 @@ def test_interface_is_found_by_subnet_or_name(text, name):
         *((each, "is not ADDRESS/PREFIX") for each in ("", "10.0.0.9", "10.0.0.9/33", "10.0.0.9/24@", "db/24")),
         *((each, "is reserved") for each in ("10.0.0.0/24", "10.0.0.255/24", "224.0.0.18/32", "::1/128")),
         ("10.0.0.1/32@eth1", "own address, on eth0"),
-        ("10.1.5.9/24", "eth1 and wlan are in the subnet"),
+        ("10.2.0.9/24", "wlan and twin are in the subnet"),
         ("10.0.0.9/24,fd00::9/64", "give each address separately"),
         ("10.0.0.9/24@eth0 dev eth1", "is not ADDRESS/PREFIX"),
         ("192.0.2.1/24", "name the interface"),
@@ -113,6 +122,17 @@ def test_later_flags_keep_the_addresses_and_drop_the_short_limits(tmp_path):
     assert hooks["leader"]["run"] == BOTH and "check" not in hooks
 
 
+@pytest.mark.parametrize("hooks", ["", "hooks: {leader: {run: [/a, x], mode: oneshot}, follower: /b}\n"])
+def test_none_removes_the_addresses_and_their_short_limits(tmp_path, hooks):
+    def load(text):
+        return config.load(tmp_path / "cluster.yaml", text=text, env={})
+
+    text = written(tmp_path, hooks)
+    after = load(floatingip.with_hooks(text, load(text), floatingip.checked(["none"]), {})).hooks
+    assert scripts_of(after) == scripts_of(load(NODES + hooks).hooks)
+    assert (after.grace_ms, after.yield_after_ms) == (5_000, None)
+
+
 def order_of(tmp_path, hook, event="leader"):
     settings = config.load(tmp_path / "c.yaml", text=f"{NODES}hooks: {json.dumps({event: hook})}", env={})
     context = RunContext(event, None, 3, "election", "a", None, 0)
@@ -164,7 +184,10 @@ def test_processes_that_outlive_the_command_get_a_warning():
 @pytest.mark.parametrize(
     ("broken", "why"),
     [
-        (HOST[1:], "none of eth1, wlan is in the subnet of 10.0.0.100"),
+        (
+            HOST[1:],
+            "none of eth1, wlan, twin is in the subnet of 10.0.0.100; name the interface: 10.0.0.100/24@INTERFACE",
+        ),
         ([HOST[0]._replace(is_up=False)], "eth0 is down"),
         (
             [*HOST, HOST[1]._replace(assigned=[Assigned(ip_interface("fd00::100/128"), False)])],

@@ -128,6 +128,8 @@ def test_address_is_announced_and_is_no_source(hosts, address):
     script, mac = lead(a, address), json.loads(a.run("ip", "-json", "link", "show", "line"))[0]["address"]
     entry = f"{mac} router" if address == V6 else mac
     eventually("the neighbour's cache changes", lambda: entry in b.run("ip", "neighbour", "show", ip), SOON_S)
+    a.run("ip", "link", "set", "line", "address", "02:00:00:00:77:77")  # As a bond does in keepalived#2298.
+    eventually("the cache has the new MAC", lambda: "00:77:77" in b.run("ip", "neighbour", "show", ip), SOON_S)
     assert f"src {ip} " not in a.run("ip", "route", "get", ip.replace("100", "101"))
     stop(script)
 
@@ -208,7 +210,11 @@ def test_removal_of_one_address_leaves_the_others_of_its_subnet(hosts):
     a.run("sh", "-c", "ip -4 address flush dev line; echo 0 > /proc/sys/net/ipv4/conf/all/promote_secondaries")
     first, second = lead(a, f"{V4}@line"), lead(a, "10.0.0.101/24@line")
     assert "dev line" in a.run("ip", "route", "get", "10.0.0.2"), "an interface without the subnet needs a route"
+    assert a.run("ip", "-4", "-br", "address", "show", "line").split()[2:].count(V4) == 1, "dnsmasq reads the netmask"
     a.run("ip", "address", "add", "10.0.0.1/24", "dev", "line")
+    eventually(
+        "both give the prefix up", lambda: a.run("ip", "-4", "address", "show", "line").count("/24") == 1, SOON_S
+    )
     assert "src 10.0.0.1 " in a.run("ip", "route", "get", "10.0.0.2")
     stop(first)
     assert has(a, "10.0.0.1") and has(a, "10.0.0.101") and "here again" not in a.output
@@ -237,6 +243,22 @@ def test_routes_from_dhcp_do_not_depend_on_the_address(bridge, promotes):
     script.terminate()
     script.wait(10)
     assert a.run("ip", "-4", "route") == routes and has(a, "10.0.0.50")
+    for is_killed in (False, True):  # Now the floating IP comes first, and so has the prefix.
+        a.run("ip", "-4", "address", "flush", "dev", "line")
+        script = lead(a, f"{V4}@line")
+        lease()
+        script.send_signal(signal.SIGKILL if is_killed else signal.SIGTERM)
+        eventually("the address is gone", lambda: not has(a), SOON_S)
+        assert a.run("ip", "-4", "route") == routes and has(a, "10.0.0.50")
+
+
+def test_expiry_of_an_address_with_its_prefix_leaves_a_later_one_of_the_host(bridge):
+    a = bridge.machine("a")
+    a.run("sh", "-c", "ip -4 address flush dev line; cd /proc/sys/net/ipv4/conf; echo 0 | tee */promote_secondaries")
+    script = lead(a, f"{V4}@line")
+    a.run("sh", "-ec", f"kill -9 {script.pid}; ip address add 10.0.0.1/24 dev line; ip route add default via 10.0.0.9")
+    eventually("the address is gone", lambda: not has(a), SOON_S)
+    assert "via 10.0.0.9 dev line src 10.0.0.1 " in a.run("ip", "route", "get", "192.0.2.1")
 
 
 def enter(host, *flags, token=None, **options):

@@ -18,6 +18,7 @@ from contextlib import suppress
 import pytest
 
 from tests.awaiting import SOON_S, eventually
+from tests.compatibility.released_versions import V0_13, unpack
 from tests.measuring import LIMIT_S, figures, size
 from tests.networktools import needs_root_and
 from tests.promises.promises_bridge import Bridge, Machine, needs_bridge
@@ -315,7 +316,7 @@ def site(bridge: Bridge, here: Host, place: Sandbox) -> Iterator[Site]:
 
 
 def test_recipe_works_as_written_and_keeps_confirmed_writes(site: Site):
-    servers, nodes, failure, repair = blocks("redis", "sh")
+    servers, nodes, failure, repair, _ = blocks("redis", "sh")
     site.follow(servers + nodes)
     with site.client.repeating(writes) as site.written:
         site.settle()
@@ -334,3 +335,18 @@ def test_recipe_works_as_written_and_keeps_confirmed_writes(site: Site):
     accepted = [each for each in site.written if each]
     lost = {each[0] for each in accepted} - numbers_of(site.primary)
     figures("redis", f"{sum(each[1] for each in accepted)} confirmed writes, none lost; {len(lost)} others lost")
+
+
+def test_recipe_of_0_13_is_upgraded_as_written(site: Site, place: Sandbox):
+    old = unpack(V0_13, place.path / "old")
+    servers, nodes = re.findall(
+        r"^```sh\n(.*?)^```$", (old / "zraft/docs/redis.md").read_text(), re.DOTALL | re.MULTILINE
+    )[:2]
+    site.follow(servers.replace("cp -r scripts", f"cp -r {old}/scripts") + nodes)
+    with site.client.repeating(writes) as site.written:
+        site.settle()
+        site.follow(blocks("redis", "sh")[-1])
+        site.settle()
+        site.a.zraft("member", "drain", "a")
+        site.settle()
+        assert site.primary is site.b

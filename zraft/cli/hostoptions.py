@@ -86,7 +86,7 @@ FloatingIp = Annotated[
     list[str] | None,
     typer.Option(
         metavar="ADDRESS/PREFIX",
-        help="Keep this address on the leader, around its script; @INTERFACE may follow. Repeatable.",
+        help="Keep this address on the leader, around its script; @INTERFACE may follow. Repeatable; none removes all.",
     ),
 ]
 StepTimeout = Annotated[float, typer.Option("--timeout", metavar="SECONDS", min=0.1, help="Time limit of each step.")]

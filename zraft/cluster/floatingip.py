@@ -5,11 +5,18 @@ from collections.abc import Iterable, Sequence
 from pathlib import Path
 
 from zraft.config import Config
-from zraft.config.addresshooks import EVENTS, SHORT_LIMITS, call_of, has_only_addresses, with_addresses
+from zraft.config.addresshooks import (
+    EVENTS,
+    SHORT_LIMITS,
+    call_of,
+    has_only_addresses,
+    with_addresses,
+    without_addresses,
+)
 from zraft.config.edit import UnusualLayout, with_value
 from zraft.config.hooklist import with_scripts
 from zraft.config.schema import Election, Heartbeat
-from zraft.config.upoptions import GRACE, Flags, with_flags
+from zraft.config.upoptions import GRACE, NONE, Flags, with_flags
 from zraft.errors import ConfigError, ZraftError
 from zraft.floatingip.address import FloatingIp, own_macs, parse_all, read_interfaces
 from zraft.system.neighbours import in_use
@@ -21,6 +28,8 @@ CAPABILITIES = {"CAP_NET_ADMIN": 12, "CAP_NET_RAW": 13}
 
 def checked(texts: Sequence[str]) -> tuple[FloatingIp, ...]:
     """Return the values of the flag; raise `ConfigError` if the script could never hold these addresses here."""
+    if [*texts] == [NONE]:
+        return ()
     try:
         addresses = parse_all(texts)
         _check_rights()
@@ -72,7 +81,9 @@ def with_hooks(text: str, settings: Config, addresses: Sequence[FloatingIp], fla
         if variable := settings.origins.get(f"hooks.{event}"):
             raise ConfigError(f"--floating-ip: {variable} would take the place of the {event} script; unset it")
     before = settings.hooks
-    after = with_flags(with_addresses(before, [str(each) for each in addresses]), flags)
+    after = with_flags(
+        with_addresses(before, [*map(str, addresses)]) if addresses else without_addresses(before), flags
+    )
     is_new = call_of(before) is None  # A repeated join keeps the user's own limits.
     limits = dict(SHORT_LIMITS) if is_new and has_only_addresses(after) else {}
     if GRACE in flags:

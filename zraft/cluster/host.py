@@ -27,7 +27,7 @@ from zraft.config.machinelist import Choice, found_in
 from zraft.config.members import write_members
 from zraft.config.nodelist import bind_error
 from zraft.config.secret import write_secret
-from zraft.config.upoptions import Flags
+from zraft.config.upoptions import NONE, Flags
 from zraft.config.validation import is_name
 from zraft.errors import ConfigError
 from zraft.files import why_unwritable
@@ -72,6 +72,8 @@ class Machine(NamedTuple):
     priority: int | None = None
     """None if ``--priority`` was not given."""
     floating_ips: tuple[FloatingIp, ...] = ()
+    drops_floating_ips: bool = False
+    """Whether ``--floating-ip none`` was given."""
     warn: Callable[[str], None] = lambda line: None
     """Gets the warnings about the classes of ``--machine``."""
 
@@ -105,6 +107,7 @@ class Machine(NamedTuple):
             choice,
             priority,
             floatingip.checked(floating_ips) if floating_ips else (),
+            NONE in floating_ips,
         )
 
     def text(self, node: NodeId, cluster: str, cluster_id: int, shared: Mapping[str, Mapping[str, Any]]) -> str:
@@ -135,7 +138,7 @@ class Machine(NamedTuple):
 
     def with_floating_ips(self, text: str, flags: Flags) -> str:
         """Return the text of its configuration with the hooks of ``--floating-ip``, if that was given."""
-        if not self.floating_ips:
+        if not (self.floating_ips or self.drops_floating_ips):
             return text
         settings = config.load(self.directory.file, text=text, env=self.environment)
         return floatingip.with_hooks(text, settings, self.floating_ips, flags)

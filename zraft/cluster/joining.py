@@ -94,10 +94,11 @@ def _keep_flags(machine: Machine, settings: Config, note: Callable[[str], None])
             f'--bind: {own.id} has joined without it; set listen: "{machine.bind}" for it in {file}, and restart it'
         )
     priority = own.priority if machine.priority is None else machine.priority
-    if not (any(machine.scripts) or machine.floating_ips or choice.machines or priority != own.priority):
+    has_addresses = machine.floating_ips or machine.drops_floating_ips
+    if not (any(machine.scripts) or has_addresses or choice.machines or priority != own.priority):
         return settings
     before = read_text(file, "the configuration")
-    others = addresses.configured(ask_all(settings)[1].values()) if machine.floating_ips else {}
+    others = addresses.configured(ask_all(settings)[1].values()) if has_addresses else {}
     machine.check_free({*addresses_of(settings.hooks)}.union(*others.values()) if others else None)
     text = machine.with_floating_ips(before, {})
     checked = launch.check_text(file, machine.environment, machine.scripts, text)

@@ -5,12 +5,12 @@ from collections.abc import Sequence
 from msgspec.structs import replace
 
 from zraft.config.schema import HookProgram, Hooks
-from zraft.floatingip.commandline import Call
+from zraft.floatingip.commandline import ON_PATH, Call
 
 SHORT_LIMITS = {"grace_ms": 200, "yield_after_ms": 700}
 """For addresses without a command. The script lease is then 1.7 s.
 
-With the election before it, that outlasts the address of a killed leader.
+`zraft.floatingip.script` shows when that outlasts the address of a killed leader.
 """
 CLEANUP_MS = 5_000
 """The timeout of a follower script that only removes addresses."""
@@ -46,6 +46,17 @@ def with_addresses(hooks: Hooks, addresses: Sequence[str]) -> Hooks:
     leader = _wrapped(leader or HookProgram(()), addresses)
     follower = _wrapped(follower or HookProgram((), timeout_ms=CLEANUP_MS), addresses)
     return replace(hooks, leader=replace(leader, mode=leader.mode or "service"), follower=follower)
+
+
+def without_addresses(hooks: Hooks) -> Hooks:
+    """Return the hooks with only the user's own scripts."""
+    for event in EVENTS:
+        if (program := hooks.program(event)) is not None and (call := Call.of(program.run)) is not None:
+            # The holder has searched the command on the PATH, or in the script's directory.
+            run = call.command if call.command and call.command[0].startswith("/") else (ON_PATH[0], *call.command)
+            mode = program.mode or ("service" if event == "leader" else None)
+            hooks = replace(hooks, **{event: replace(program, run=run, mode=mode) if call.command else None})
+    return hooks
 
 
 def _wrapped(program: HookProgram, addresses: Sequence[str]) -> HookProgram:

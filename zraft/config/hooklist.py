@@ -40,10 +40,10 @@ def with_scripts(text: str, before: Hooks, after: Hooks, file: Path) -> str:
     for event, script in new.items():
         text = _with_script(text, event, old.get(event), script, file)
     for event in old.keys() - new.keys():
-        text = without(text, ("hooks",) if [*_section(text)] == [event] else ("hooks", event))
+        text = _without_key(text, event)
     if has_only_addresses(before) and not has_only_addresses(after):  # A command needs time to end.
         for name in (name for name, short in SHORT_LIMITS.items() if _section(text).get(name) == short):
-            text = without(text, ("hooks", name))
+            text = _without_key(text, name)
     return text if after.grace_ms == before.grace_ms else with_value(text, ("hooks", "grace_ms"), after.grace_ms)
 
 
@@ -72,6 +72,10 @@ def _changes(old: _Script, new: _Script, file: Path) -> dict[str, Any]:
     found = {name: getattr(new, name) for name in new.__struct_fields__ if getattr(new, name) != getattr(old, name)}
     found |= {name: saved_path(found[name], file) for name in ("cwd", "env_file") if found.get(name)}
     return found | ({"run": [*new.run] if new.run[1:] else saved_path(new.run[0], file)} if "run" in found else {})
+
+
+def _without_key(text: str, name: str) -> str:
+    return without(text, ("hooks",) if [*_section(text)] == [name] else ("hooks", name))
 
 
 def _section(text: str) -> dict[str, Any]:

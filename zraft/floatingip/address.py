@@ -75,9 +75,14 @@ class FloatingIp(NamedTuple):
         """The address as the interface gets it.
 
         IPv4 has no prefix there. Of the addresses with one prefix, the first is *primary*: it owns the route to the
-        subnet, and the others may be deleted with it. A floating IP must never get that part.
+        subnet, and the others may be deleted with it. A floating IP must not take that part from the host's own
+        address. See `needs_prefix` for an interface without one.
         """
         return IPv4Interface(self.address.ip) if isinstance(self.address, IPv4Interface) else self.address
+
+    def needs_prefix(self, interface: Interface) -> bool:
+        """Return whether only this IPv4 address can tell programs the netmask, as a DHCP server needs it."""
+        return self.address != self.assigned and not self.is_in_subnet(interface)
 
     def copies(self, interface: Interface) -> list[Assigned]:
         """Return this address as an interface has it, with any prefix length."""
@@ -97,6 +102,9 @@ class FloatingIp(NamedTuple):
         is_first = first is not None and first.is_floating
         return is_first and isinstance(self.address, IPv4Interface) and self.is_in_subnet(interface)
 
+    def _prefix_on(self, interface: Interface) -> int:
+        return max((x.address.network.prefixlen for x in interface.assigned if self._is_neighbour(x)), default=-1)
+
     def _is_neighbour(self, other: Assigned) -> bool:
         ip = self.address.ip
         return ip in other.address.network and other.address.ip != ip and not other.is_floating
@@ -108,7 +116,8 @@ class FloatingIp(NamedTuple):
             found = [each for each in interfaces if each.name == self.interface]
             why = f"this host has no interface {self.interface}; choose one of {names}"
         else:
-            found = [each for each in interfaces if self.is_in_subnet(each)]
+            longest = max([0, *map(self._prefix_on, interfaces)])  # As the kernel chooses a route.
+            found = [each for each in interfaces if self._prefix_on(each) == longest]
             which = f"{' and '.join(each.name for each in found)} are" if found else f"none of {names} is"
             why = f"{which} in the subnet of {self.address.ip}; name the interface: {self.address}@INTERFACE"
         if len(found) != 1:
@@ -129,14 +138,17 @@ class FloatingIp(NamedTuple):
             raise ZraftError(f"{interface.name} is down")
         return interface
 
-    def additions(self, interface: Interface, *, expires: bool) -> list[str]:
+    def additions(self, interface: Interface, *, expires: bool, has_prefix: bool = False) -> list[str]:
         """Return the commands of ``ip`` that add the address, or renew its lifetime."""
         lifetime, at, has_subnet = LIFETIME_S if expires else "forever", interface.name, self.is_in_subnet(interface)
-        add = f"address replace {self.assigned} dev {at} valid_lft {lifetime} preferred_lft"
+        form = self.address if has_prefix else self.assigned
+        add = f"address replace {form} dev {at} valid_lft {lifetime} preferred_lft"
         # Connections of the host must not take this address as their source, or a failover would break them. So it gets
         # no route of its own, and in IPv6 it is deprecated. Duplicate address detection would take over a second.
         if isinstance(self.address, IPv6Interface):
             return [f"{add} 0 nodad {'noprefixroute' if has_subnet else f'metric {ROUTE_METRIC}'}"]
+        if has_prefix:
+            return [f"{add} {lifetime} metric {ROUTE_METRIC}"]
         route = f"route replace {self.address.network} dev {at} src {self.address.ip} metric {ROUTE_METRIC}"
         return [f"{add} {lifetime}", *([] if has_subnet or self.address == self.assigned else [route])]
 
@@ -149,6 +161,17 @@ def parse_all(texts: Sequence[str]) -> tuple[FloatingIp, ...]:
     if repeated := [ip for ip, count in Counter(each.address.ip for each in addresses).items() if count > 1]:
         raise ConfigError(f"{repeated[0]} is given twice; give each address once")
     return addresses
+
+
+def promote_secondaries(interface: str) -> None:
+    """Let the other addresses of a subnet outlive its primary address on this interface, or raise OSError."""
+    files = [f"/proc/sys/net/ipv4/conf/{name}/promote_secondaries" for name in ("all", interface)]
+    for path in files:  # Either is enough: see IN_DEV_PROMOTE_SECONDARIES in linux/inetdevice.h.
+        with open(path) as file:
+            if int(file.read()):
+                return
+    with open(files[-1], "w") as file:
+        file.write("1")
 
 
 def own_macs(interfaces: Iterable[Interface]) -> set[bytes]:

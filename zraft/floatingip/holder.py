@@ -4,7 +4,15 @@ import time
 from collections.abc import Callable, Sequence
 
 from zraft.errors import ZraftError
-from zraft.floatingip.address import FloatingIp, Interface, delete, own_macs, read_and_run, read_interfaces
+from zraft.floatingip.address import (
+    FloatingIp,
+    Interface,
+    delete,
+    own_macs,
+    promote_secondaries,
+    read_and_run,
+    read_interfaces,
+)
 from zraft.system.neighbours import PROBE_WAIT_S, announce, in_use
 
 RENEW_EVERY_S = 0.25
@@ -29,9 +37,20 @@ class Holder:
         interfaces = read_interfaces()
         self._own_macs = own_macs(interfaces)
         self._places = {each: each.usable_interface(interfaces, expires=expires) for each in addresses}
-        """The interface of each address, as it was at the start."""
-        self._commands = [line for each, at in self._places.items() for line in each.additions(at, expires=expires)]
+        """The interface of each address, as it was at the start or at its last change that matters."""
+        self._prefixed = {each for each, at in self._places.items() if expires and self._takes_prefix(each, at)}
         self._renewals, self._usable_at = 0, time.monotonic()
+
+    def _takes_prefix(self, floating: FloatingIp, interface: Interface) -> bool:
+        """Return whether an address gets its prefix. Its end must not take along one that DHCP has added since."""
+        if not floating.needs_prefix(interface):
+            return False
+        try:
+            promote_secondaries(interface.name)
+        except OSError as error:
+            self._warn(f"{floating.address} is added as /32; for its prefix, set {error.filename} to 1")
+            return False
+        return True
 
     def await_free(self, is_stopped: Callable[[float], bool]) -> bool:
         """Wait until no other host answers for an address; return False if `is_stopped`, which waits, comes first."""
@@ -82,7 +101,14 @@ class Holder:
             return trouble if time.monotonic() > self._usable_at + LINK_DOWN_S else ""
         self._usable_at = time.monotonic()
         for each, before in self._places.items():
-            if not each.copies(now := seen[before.name]):
+            if (now := seen[before.name]).mac != before.mac:
+                self._places[each], self._renewals = before._replace(mac=now.mac), 0
+            if each in self._prefixed and not each.needs_prefix(now):  # The host's new address must be the primary.
+                self._prefixed.remove(each)
+                self._places[each] = now
+                self._read_and_renew()
+                delete(each.address, now.name)
+            elif not each.copies(now):
                 self._say(f"{each.address} is here again, on {now.name}")
                 self._renewals = 0
             elif each.precedes_own(now):  # Programs take the first address of an interface for that of the host.
@@ -92,7 +118,12 @@ class Holder:
         return ""
 
     def _read_and_renew(self) -> tuple[dict[str, Interface], str]:
-        return read_and_run({each.name for each in self._places.values()}, self._commands)
+        commands = [
+            line
+            for each, at in self._places.items()
+            for line in each.additions(at, expires=self._expires, has_prefix=each in self._prefixed)
+        ]
+        return read_and_run({each.name for each in self._places.values()}, commands)
 
     def _announce_if_due(self) -> None:
         if self._renewals < FIRST_ANNOUNCEMENTS or self._renewals % ANNOUNCE_EVERY == 0:

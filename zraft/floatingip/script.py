@@ -5,8 +5,14 @@ Two hosts do not have an address at once:
 * The program removes the addresses before it exits, and the next leader script starts after that exit.
 * If the program alone is killed, the next leader starts at once. So the program first waits until no neighbour answers
   for an address. The follower script of the old leader removes the addresses meanwhile.
-* If all of zraft is killed, the lifetime of an address ends before the script lease expires. The kernel checks
-  lifetimes at most once a second (``check_lifetime`` in net/ipv4/devinet.c), so that takes up to 2 s.
+* If all of zraft is killed, the kernel ends the lifetime of an address. It checks lifetimes at most once a second
+  (``check_lifetime`` in net/ipv4/devinet.c), so that takes up to 2 s.
+
+The worst case is a holder that is cut off, and is killed at the last moment. From its last answered heartbeat, with
+the short limits, the address lasts 0.7 + 0.2 + 0.5 + 2 = 3.4 s: yield, grace, kill margin and kernel. The next leader
+starts after at least the script lease, 1.7 s, and then waits up to 2.5 s while the old host answers for the address.
+That is 4.2 s. With any limits, the lease covers the first three parts, and the 2.5 s cover the kernel. So the bound
+holds if the old host answers on the link of the address. If it cannot, and is also killed, the two may overlap by 2 s.
 """
 
 import os

@@ -57,9 +57,10 @@ class LinkJudge:
         return ""
 
     def failed(self, why: str, now_s: float) -> str:
-        """Record a look that has failed; return the failure that counts, without its advice."""
+        """Record a look that has failed; return the failure that counts, with no advice but to name the interface."""
         self.failing_since = min(self.failing_since, now_s)
-        return why.partition("; ")[0] if now_s >= self.failing_since + LINK_DOWN_S else ""
+        brief = why if why.endswith("@INTERFACE") else why.partition("; ")[0]
+        return brief if now_s >= self.failing_since + LINK_DOWN_S else ""
 
 
 class LinkWatch:
