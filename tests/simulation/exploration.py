@@ -12,14 +12,16 @@ def main() -> int:
     parser = argparse.ArgumentParser(prog="scripts/explore", description=__doc__)
     parser.add_argument("--long", action="store_true", help="the long form; it takes minutes, and some GiB")
     parser.add_argument("--mode", type=Mode, help="one search with this mode of the leader script, and these bounds:")
-    for name, default in (("ticks", 2), ("faults", 0), ("terms", 3)):
+    for name, default in (("ticks", 2), ("faults", 0), ("terms", 3), ("yield-ticks", 1)):
         parser.add_argument(f"--{name}", type=int, default=default)
     given = parser.parse_args()
     form = LONG if given.long else SHORT
-    for bounds in [Bounds(given.mode, given.ticks, given.faults, given.terms)] if given.mode else form:
+    for bounds in (
+        [Bounds(given.mode, given.ticks, given.faults, given.terms, given.yield_ticks)] if given.mode else form
+    ):
         began = time.process_time()
         result = explore(bounds)
-        named = ", ".join(f"{name} {value}" for name, value in bounds._asdict().items())
+        named = ", ".join(f"{name} {value}" for name, value in bounds._asdict().items() if name != "purpose")
         print(f"{named}: {result.states:,} states, {time.process_time() - began:.0f} s of CPU time", flush=True)
         if result.trace:
             print("two leader scripts are in effect after:", *result.trace, sep="\n  ")

@@ -5,7 +5,7 @@ from msgspec.structs import replace
 
 from zraft.hooks.programs import Mode
 from zraft.replica.scriptlease import LeaseHolder
-from zraft.simulation.explorer.host import Host, settings_of
+from zraft.simulation.explorer.host import Host, Situation, settings_of
 from zraft.simulation.explorer.search import SHORT, Bounds, explore
 from zraft.wire.scriptlease import Pause, entry_data
 
@@ -17,7 +17,7 @@ def test_scripts_do_not_overlap_in_three_terms_without_faults(mode: Mode) -> Non
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("bounds", SHORT, ids=lambda bounds: "-".join(map(str, bounds)))
+@pytest.mark.parametrize("bounds", SHORT, ids=lambda bounds: "-".join(map(str, bounds[:-1])))
 def test_scripts_do_not_overlap_in_the_short_form(bounds: Bounds) -> None:
     result = explore(bounds)
     assert not result.trace, "\n".join(result.trace)
@@ -62,6 +62,11 @@ def test_leader_that_does_not_wait_gives_the_shortest_trace(monkeypatch: pytest.
         "0 s b: wins term 2 a runs leader",
         "0 s b: its lease is committed a runs leader, b runs leader",
     ]
+
+
+def test_search_that_misses_its_purpose_fails() -> None:
+    with pytest.raises(AssertionError, match="has not reached: renewal"):
+        explore(Bounds(Mode.SERVICE, ticks=1, faults=0, terms=1, purpose=(Situation.RENEWAL,)))
 
 
 def test_restart_that_releases_the_lease_is_found(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -1,6 +1,7 @@
 """One host of the explorer: the real script lease and the real queue of its guard, with an oracle for Raft."""
 
 from collections.abc import Iterable, Mapping
+from enum import StrEnum
 from math import inf
 from typing import Any, NamedTuple, cast
 
@@ -19,11 +20,36 @@ Log = tuple[tuple[Term, bytes], ...]
 """Entries of the script lease, each with its term."""
 
 
-def settings_of(node: NodeId, mode: Mode) -> HookSettings:
+class Situation(StrEnum):
+    """What a search may exist for. One that never gets there proves nothing about it."""
+
+    NOTICE = "notice"
+    WAIT = "wait"
+    """A leader follows the other host: on its notice, or after the whole handover time."""
+    RENEWAL = "renewal"
+    QUIET_RENEWAL = "quiet renewal"
+    """The deadline of an open lease is extended: in any way, or by `renew_if_due`."""
+    DEADLINE = "deadline"
+    ORPHAN = "node_died"
+    """The guard ends a script by itself."""
+    UNBOUNDED = "unbounded"
+    RESTART = "restart"
+
+
+def settings_of(node: NodeId, mode: Mode, yield_ticks: int = 1) -> HookSettings:
     """Return the settings of a host whose `leader` script has this mode."""
     programs = {"leader": Program(("leader",), mode=mode), "follower": Program(("follower",), timeout_ms=TICK_MS)}
     return HookSettings(
-        node, "", programs, TICK_MS, {}, "", {}, yield_after_ms=TICK_MS, kill_margin_ms=0, clock_drift_max=0
+        node,
+        "",
+        programs,
+        TICK_MS,
+        {},
+        "",
+        {},
+        yield_after_ms=yield_ticks * TICK_MS,
+        kill_margin_ms=0,
+        clock_drift_max=0,
     )
 
 
@@ -106,6 +132,8 @@ class Host:
         """Whether a `leader` script runs here, or has left effects."""
         self.notices: frozenset[Notice] = frozenset()
         """All notices that this host has sent."""
+        self.reached: frozenset[Situation] = frozenset()
+        """What the last event has brought about. This is no part of the state."""
         self.is_frozen = False
         self.late_reports: list[dict[str, Any]] | None = None
         """The reports that the node has not read; None while it reads each at once."""
@@ -164,10 +192,14 @@ class Host:
             raft.proposal = None if data == raft.proposal else raft.proposal
         raft.applied = len(log)
 
-    def confirm(self) -> None:
-        """Let a quorum answer a heartbeat round that the leader sends now."""
+    def confirm(self, is_quiet: bool) -> None:
+        """Let a quorum answer a heartbeat round that the leader sends now. A quiet turn renews by itself."""
         assert self.node is not None, "the node is down"
         self.node.raft.confirmed_at = self._now_ms
+        if is_quiet:
+            before = self.deadline_ms
+            self.node.lease.renew_if_due()
+            self.reached |= {Situation.QUIET_RENEWAL} if self.deadline_ms > before else set()
 
     def restart_script(self) -> None:
         """Let the operator restart the `leader` script."""
@@ -226,8 +258,17 @@ class Host:
 
     def renew(self, seq: int, deadline_ms: int | None, order: Iterable[NodeId], now_ms: float) -> None:
         """Move the deadline of the lease."""
+        before = self.deadline_ms
         self._queues[-1].renew(seq, deadline_ms)
+        if self.deadline_ms > before:
+            self.reached |= {Situation.UNBOUNDED if deadline_ms is None else Situation.RENEWAL}
         self._run_guards()
+
+    @property
+    def deadline_ms(self) -> float:
+        """When the open lease of the newest guard ends; infinite without one, or in a pause."""
+        due_ms = self._queues[-1].leases.due_ms()
+        return inf if due_ms is None else due_ms
 
     def send(self, peer: NodeId, notice: Notice) -> None:
         """Send a notice. The search delivers it at any later time, or never."""
@@ -253,8 +294,10 @@ class Host:
                 case Start(order):
                     self.script = Script(order, self._now_ms + (order["timeout_ms"] or inf))
                     self.is_in_effect |= order["event"] == "leader"
+                    self.reached |= {Situation.RESTART} if order["env"]["ZRAFT_REASON"] == "restart" else set()
                     self._report(queue, {"kind": "started", "seq": order["seq"]})
                 case End(reason, grace_ms):
+                    self.reached |= {Situation(reason)} if reason in ("deadline", "node_died") else set()
                     self._terminate(reason, grace_ms)
                 case Skip(seq, reason):
                     self._report(queue, {"kind": "skipped", "seq": seq, "reason": reason})
@@ -302,7 +345,10 @@ class Node:
         for report in reports:
             self.lease.reported(report)
         self.lease.settle()
+        held, proposal = self.raft.lease_state.held, self.raft.proposal
         self.lease.advance(self._host.now_ms(), may_start=True)
+        if held is not None and held.lease.node != self.raft.id and self.raft.proposal not in (None, proposal):
+            self._host.reached |= {Situation.NOTICE if self.lease.notices.shown == held.lease.term else Situation.WAIT}
 
     def _draw_secret(self, size: int) -> bytes:
         self._secrets = 1 - self._secrets

@@ -6,7 +6,7 @@ from typing import NamedTuple
 
 from zraft.hooks.programs import Mode
 from zraft.raft.types import Term
-from zraft.simulation.explorer.host import HOSTS, Host, Log, settings_of
+from zraft.simulation.explorer.host import HOSTS, Host, Log, Situation, settings_of
 from zraft.simulation.explorer.states import Event, HostStates, View
 from zraft.wire.scriptlease import Pause, entry_data
 
@@ -20,20 +20,28 @@ class Bounds(NamedTuple):
     ticks: int
     faults: int
     terms: int = 3
+    yield_ticks: int = 1
+    """``yield_after_ms``. With one tick, each deadline passes before a heartbeat can extend it."""
+    purpose: tuple[Situation, ...] = ()
+    """What the search must reach."""
 
 
+_HANDOVERS = Situation.NOTICE, Situation.WAIT
+_RENEWALS = Situation.RENEWAL, Situation.QUIET_RENEWAL
+_FAULTS = Situation.NOTICE, Situation.ORPHAN, Situation.UNBOUNDED
+_OF_A_SERVICE = *_FAULTS, Situation.WAIT, Situation.DEADLINE, Situation.RESTART
 SHORT = (
-    Bounds(Mode.SERVICE, ticks=2, faults=0),
-    Bounds(Mode.SERVICE, ticks=0, faults=1),
-    Bounds(Mode.ONESHOT, ticks=0, faults=1),
-    Bounds(Mode.SERVICE, ticks=2, faults=1, terms=2),
-    Bounds(Mode.ONESHOT, ticks=4, faults=0, terms=2),
+    Bounds(Mode.SERVICE, ticks=2, faults=0, purpose=(*_HANDOVERS, Situation.DEADLINE)),
+    Bounds(Mode.SERVICE, ticks=0, faults=1, purpose=(*_FAULTS, Situation.RESTART)),
+    Bounds(Mode.ONESHOT, ticks=0, faults=1, purpose=_FAULTS),
+    Bounds(Mode.ONESHOT, ticks=4, faults=0, terms=2, purpose=_HANDOVERS),
+    Bounds(Mode.SERVICE, ticks=4, faults=1, terms=2, yield_ticks=2, purpose=(*_OF_A_SERVICE, *_RENEWALS)),
 )
-"""The searches of continuous integration. The handover takes 2 ticks for a service, and 4 for a oneshot."""
+"""The searches of continuous integration. The handover takes `yield_ticks` + 1 for a service, and + 3 for a oneshot."""
 LONG = (
-    Bounds(Mode.SERVICE, ticks=2, faults=1),
-    Bounds(Mode.SERVICE, ticks=2, faults=2, terms=2),
-    Bounds(Mode.ONESHOT, ticks=4, faults=1, terms=2),
+    Bounds(Mode.SERVICE, ticks=2, faults=1, purpose=_OF_A_SERVICE),
+    Bounds(Mode.SERVICE, ticks=2, faults=2, terms=2, purpose=_OF_A_SERVICE),
+    Bounds(Mode.ONESHOT, ticks=4, faults=1, terms=2, purpose=(*_FAULTS, Situation.WAIT)),
 )
 
 
@@ -68,7 +76,7 @@ Step = tuple[int | None, str, World]
 
 
 def explore(bounds: Bounds) -> Result:
-    """Visit every state within the bounds, or stop at the first overlap."""
+    """Visit every state within the bounds, or stop at the first overlap. Asserts that the purpose is reached."""
     return _Search(bounds).run()
 
 
@@ -77,7 +85,7 @@ class _Search:
         self._bounds = bounds
         self._states: list[HostStates] = []
         for node in HOSTS:
-            host = Host(settings_of(node, bounds.mode))
+            host = Host(settings_of(node, bounds.mode, bounds.yield_ticks))
             host.settle()
             host.end_script(0)  # The search begins after the first `follower` script.
             host.settle()
@@ -98,6 +106,8 @@ class _Search:
                 serving |= {each.term for each in views if each.script == "leader" and each.leads}
                 if all(each.is_in_effect for each in views):
                     return Result(len(parents), frozenset(serving), self._trace(after, parents))
+        missed = {*self._bounds.purpose}.difference(*(each.reached for each in self._states))
+        assert not missed, f"the search has not reached: {', '.join(sorted(missed))}"
         return Result(len(parents), frozenset(serving), [])
 
     def _trace(self, world: World, parents: dict[World, World | None]) -> list[str]:
@@ -138,6 +148,11 @@ class _Search:
             for text, event in _faults(view, self._bounds.mode) if world.faults else ():
                 yield host, text, self._at(world._replace(faults=world.faults - 1), host, event)
 
+    def _heartbeats(self, world: World, host: int, view: View) -> Iterator[Step]:
+        if not view.is_confirmed:
+            yield host, "a quorum answers its heartbeat", self._at(world, host, ("confirm", False))
+            yield host, "a quorum answers its heartbeat in a quiet turn", self._at(world, host, ("confirm", True))
+
     def _steps_of_raft(self, world: World, host: int, view: View, other: View) -> Iterator[Step]:
         def tell(after: World) -> World:
             return self._at(after, host, ("learn", after.term, HOSTS[after.leader], after.log))
@@ -155,7 +170,7 @@ class _Search:
             for notice in sorted(other.notices, key=lambda each: each.secret):
                 yield host, f"gets the notice for term {notice.term}", self._at(world, host, ("receive", notice))
         if view.leads and view.term == world.term:
-            yield host, "a quorum answers its heartbeat", self._at(world, host, ("confirm",))
+            yield from self._heartbeats(world, host, view)
             is_paused = next((data == _PAUSE for _, data in world.log[::-1] if data in (_PAUSE, _RESUME)), False)
             if world.proposal is not None:
                 yield host, "its lease is committed", tell(commit(world.proposal))

@@ -18,7 +18,7 @@ from zraft.hooks.probation import Probation
 from zraft.hooks.programs import HookSettings, RunContext
 from zraft.raft.state import Settings
 from zraft.raft.types import Term
-from zraft.simulation.explorer.host import Host
+from zraft.simulation.explorer.host import Host, Situation
 from zraft.wire.scriptlease import LeaseState, Notice
 
 Event = tuple[str, *tuple[Hashable, ...]]
@@ -42,6 +42,8 @@ class View(NamedTuple):
     term: Term = 0
     leads: bool = False
     is_holder: bool = False
+    is_confirmed: bool = False
+    """Whether a quorum has answered in this tick, so that another answer changes nothing."""
     applied: int = 0
     proposal: bytes | None = None
 
@@ -56,6 +58,7 @@ class HostStates:
         """A short stand-in for each value that is part of a state."""
         self._steps: dict[tuple[int, Event], int] = {}
         self.views: list[View] = []
+        self.reached: set[Situation] = set()
         self._add(first)
 
     def after(self, state: int, event: Event) -> int:
@@ -64,6 +67,8 @@ class HostStates:
             host = _copy(self._hosts[state], {})
             getattr(host, event[0])(*event[1:])
             host.settle()
+            self.reached |= host.reached
+            host.reached = frozenset()
             found = self._steps[state, event] = self._add(host)
         return found
 
@@ -132,5 +137,10 @@ def _view_of(host: Host) -> View:
         return view
     raft, is_holder = node.raft, bool(node.scheduler.lease_term)
     return view._replace(
-        term=raft.term, leads=raft.is_established, is_holder=is_holder, applied=raft.applied, proposal=raft.proposal
+        term=raft.term,
+        leads=raft.is_established,
+        is_holder=is_holder,
+        is_confirmed=raft.confirmed_at == host.now_ms(),
+        applied=raft.applied,
+        proposal=raft.proposal,
     )
