@@ -105,6 +105,15 @@ CHECKS = {
     "job": Check(
         _pytest("tests/cluster/test_cluster_jobflags.py", "tests/replica/test_replica_restart.py"), _failed_test
     ),
+    "removal": Check(
+        _pytest(
+            "tests/simulation/test_simulation_commands.py",
+            "tests/replica/test_replica_pilot.py",
+            "-k",
+            "commands or deadline",
+        ),
+        _failed_test,
+    ),
     "script-end": Check(_pytest("tests/hooks/test_hooks_guard.py", "-k", "sigterm or sigkill"), _failed_test),
     "rest": Check(_pytest("tests/hooks/test_hooks_recoveries.py", "tests/replica/test_replica_rest.py"), _failed_test),
     "script-lease": Check(

@@ -16,7 +16,7 @@ from zraft.raft import follower
 from zraft.raft.membership import BARRED_MAX, Change, target_membership
 from zraft.raft.types import EntryId, Membership, Snapshot, encode_membership
 from zraft.replica.autopilot import STALE_MS
-from zraft.wire.requests import MEMBERS_MAX, Joining, MembershipChange
+from zraft.wire.requests import MEMBERS_MAX, HooksPause, Joining, MembershipChange
 
 THREE, FIVE = {"n1", "n2", "n3"}, {"n1", "n2", "n3", "n4", "n5"}
 LONG_MS = 3 * REMOVE_AFTER_MS
@@ -482,3 +482,14 @@ def test_partial_answers_cost_only_the_member_that_is_gone():
     cluster[gone].kill()
     go_on([address for address, node in listed.items() if node != gone])
     assert {*cluster.membership.voters} == FIVE - {gone}
+
+
+def test_member_whose_script_has_no_deadline_is_neither_removed_nor_replaced():
+    cluster = running(office=True)
+    holder = cluster.led()
+    cluster.call(holder, HooksPause(0, True))
+    cluster.stop(holder.id)
+    cluster.launch("n4")
+    cluster.run(LONG_MS)
+    assert {*cluster.membership.voters} == THREE | {"n4"}
+    assert len(said(cluster.led(), f"keeping {holder.id}")) == 1

@@ -17,7 +17,7 @@ from zraft import config
 from zraft.cli.events import print_note
 from zraft.cli.hostoptions import Check, FollowerScript, Grace, LeaderMode, LeaderScript, ScriptEnvFile, StartPeriod
 from zraft.cli.nearby import cluster_above, is_named, note_which, other_cluster
-from zraft.cli.options import TWO_CLUSTERS, AsJson, Machines, Yes, confirm_removal
+from zraft.cli.options import TWO_CLUSTERS, AsJson, Machines, Yes
 from zraft.cli.requirements import check_file_limit, check_system
 from zraft.cli.target import find_path, is_answering, load_file
 from zraft.cli.usage import JobCommand, job_of
@@ -35,6 +35,7 @@ from zraft.hooks import summary
 from zraft.namedfiles import standard_input
 from zraft.system.clock import boot_ms, monotonic, process_start_ms
 from zraft.text import wants_colour
+from zraft.wire.requests import Members
 
 app = typer.Typer(help="Run a cluster on this host, and inject faults.", add_completion=False, no_args_is_help=True)
 
@@ -421,12 +422,20 @@ def remove(
     The leader can be removed too. Exit code 2: the cluster would lose its quorum.
 
     If fewer nodes may fail afterwards, the command asks first. Without a terminal, it prints a warning and continues.
+
+    A silent member whose leader script has no deadline, after zraft hooks pause, needs a typed yes or --yes. That
+    means: its host is off.
     """
     settings = _load_running(directory, config_file, strict=True)
     said: list[str] = []
-    from zraft.cluster import resize  # noqa: PLC0415 - as in `add`
+    from zraft.cli import removal  # noqa: PLC0415 - as in `add`
+    from zraft.cluster import resize  # noqa: PLC0415
 
-    print(resize.remove(settings, node, timeout, lambda warning: said.append(confirm_removal(warning, yes=yes))))
+    def confirm(members: Members, name: str) -> None:
+        warning = resize.failures_after_removal(members, [name])
+        said.append(removal.confirm(settings, members, [name], warning, yes=yes)[0])
+
+    print(resize.remove(settings, node, timeout, confirm))
     for line in filter(None, said):
         print(line, file=sys.stderr)
 

@@ -16,7 +16,8 @@ import zmq
 from zraft import config as configuration
 from zraft.cli.drain import set_drained
 from zraft.cli.events import print_note
-from zraft.cli.options import AsJson, ConfigFile, Timeout, Yes, confirm_removal
+from zraft.cli.options import AsJson, ConfigFile, Timeout, Yes
+from zraft.cli.removal import confirm
 from zraft.cli.target import client_config, config_to_change, find_config, load_config
 from zraft.cli.terminal import Line, grid, text_or_dash
 from zraft.client.client import Client
@@ -176,14 +177,19 @@ def remove(
 
     If fewer nodes may fail afterwards, the command asks first. Without a terminal, it prints a warning and continues.
 
+    A silent member whose leader script has no deadline, after zraft hooks pause, needs a typed yes or --yes. That
+    means: its host is off.
+
     Exit code 2: one of the nodes is not a member; none is removed.
     """
     config = config_to_change(config_file)
     nodes = resolve_roles(config, nodes)
     with _client(config, timeout) as client:
-        warning = resize.failures_after_removal(_check_members(client, nodes), nodes)
-        said = confirm_removal(warning, yes=yes) if warning else ""
+        members = _check_members(client, nodes)
+        warning = resize.failures_after_removal(members, nodes)
+        said, await_script = confirm(config, members, nodes, warning, yes=yes)
         show(client.members.remove(*nodes), as_json=as_json)
+    await_script()
     if said:
         print(said, file=sys.stderr)
     _note_secret(config, nodes)
@@ -219,6 +225,7 @@ def replace(
     config_file: ConfigFile = None,
     timeout: Timeout = 5.0,
     as_json: AsJson = False,
+    yes: Yes = False,
 ) -> None:
     """Replace a member by a new node.
 
@@ -228,6 +235,9 @@ def replace(
     Without NEW, a member that has lost its data joins again under its own name. A member that still has its data is not
     changed. A node of zraft cluster up whose data is damaged, or whose state has diverged from the majority, is started
     without its data; that is kept in another directory.
+
+    An OLD whose leader script has no deadline, after zraft hooks pause, needs a typed yes or --yes. That
+    means: its host is off.
     """
     config = config_to_change(config_file, strict=True)  # It may start a node.
     old = resolve_role(config, old)
@@ -237,7 +247,7 @@ def replace(
     is_to_start = new is not None and not has_addresses and listens(config.supervisor.control)
     endpoints = None if new is None or is_to_start else endpoints_of(config, new, peer, for_clients, for_monitors)
     with _client(config, timeout) as client:
-        _check_members(client, [old], replaced_by=new)
+        confirm(config, _check_members(client, [old], replaced_by=new), [old], yes=yes, is_later=new is not None)
         if is_to_start:
             endpoints = resize.start(config, new, patience_s(config)).endpoints
             print(f"zraft: note: once {new} is a voter, stop {old} with: zraft cluster remove {old}", file=sys.stderr)

@@ -89,10 +89,23 @@ def confirm_removal(warning: str, *, yes: bool) -> str:
         return ""
     if sys.stdin is None or not sys.stdin.isatty():
         return f"zraft: warning: {warning}"
-    print(f"{warning}. Remove anyway? [y/N] ", end="", file=sys.stderr, flush=True)
+    _ask(f"{warning}. Remove anyway?")
+    return ""
+
+
+def confirm_host_is_off(warning: str, *, yes: bool) -> None:
+    """Print `warning`; raise `ConfigError` unless the user says yes, on the terminal or by ``--yes``."""
+    if not yes and (sys.stdin is None or not sys.stdin.isatty()):
+        raise ConfigError(f"{warning}; nothing was removed; once that host is off, add --yes")
+    print(f"zraft: warning: {warning}", file=sys.stderr, flush=True)
+    if not yes:
+        _ask("Is that host off?")
+
+
+def _ask(question: str) -> None:
+    print(f"{question} [y/N] ", end="", file=sys.stderr, flush=True)
     if sys.stdin.readline().strip().lower() not in ("y", "yes"):
         raise ConfigError("nothing was removed")
-    return ""
 
 
 def since_ms(text: str | None) -> int:

@@ -84,7 +84,12 @@ class MembersClient:
         return self._ask(MembershipChange(0, promote=nodes))
 
     def remove(self, *nodes: NodeId) -> Members:
-        """Remove members, all in one change. If the leader is among them, it transfers leadership."""
+        """Remove members, all in one change. If the leader is among them, it transfers leadership.
+
+        After `pause_hooks`, the leader script of one member has no deadline. To remove that member while it does not
+        answer means that its host is off; otherwise two leader scripts run. Unlike the commands, this call does not
+        ask. The same holds for `renew`, and for `replaces` of `add`.
+        """
         return self._ask(MembershipChange(0, remove=nodes))
 
     def renew(self, *nodes: NodeId) -> Members:
@@ -110,6 +115,8 @@ class MembersClient:
             return self.list()
         from zraft.client.observe import readywait  # noqa: PLC0415 - other programs start faster without it
 
+        if not (isinstance(timeout_s, int | float) and timeout_s > 0):
+            raise InvalidRequest(f"timeout_s must be a number above 0, not {timeout_s!r}; nothing was drained")
         began = monotonic()
         self.list()  # Finds the members that the configuration lacks.
         is_standby = readywait.is_standby(node, self._statuses())

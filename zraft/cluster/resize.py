@@ -78,11 +78,11 @@ def start(settings: Config, name: NodeId | None, timeout_s: float) -> Started:
     return Started(str(reply.result["node"]), Endpoints(*reply.result["endpoints"]), reply.message)
 
 
-def remove(settings: Config, node: str, timeout_s: float, confirm: Callable[[str], None]) -> str:
+def remove(settings: Config, node: str, timeout_s: float, confirm: Callable[[Members, NodeId], None]) -> str:
     """Remove a node from the membership, then stop its process; return a line about it.
 
-    `node` is a name or a role, and `timeout_s` applies to each step. `confirm` gets the text of
-    `failures_after_removal`, if there is one, and raises to prevent the removal.
+    `node` is a name or a role, and `timeout_s` applies to each step. `confirm` gets the members and that
+    name, and raises to prevent the removal.
     """
     if settings.spans_hosts:
         raise InvalidRequest(
@@ -91,9 +91,7 @@ def remove(settings: Config, node: str, timeout_s: float, confirm: Callable[[str
     with ControlClient.of(settings) as supervisor:
         name = str(supervisor.ask("which", node, timeout_s=timeout_s).result["node"])
         with Client(settings, timeout_s=timeout_s) as client:
-            warning = failures_after_removal(client.members.list(), [name])
-            if warning:
-                confirm(warning)
+            confirm(client.members.list(), name)
             client.members.remove(name)
         message = supervisor.ask("forget", name, timeout_s=patience_s(settings)).message
     return f"{name} is no longer a member; {message}"

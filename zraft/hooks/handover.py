@@ -5,7 +5,7 @@ leadership moves within milliseconds, but a script needs seconds to end. Why the
 
 1. The guard ends a `leader` script ``yield_after_ms`` after the *sending* of the last heartbeat round that a quorum
    answered in its term. At most ``grace_ms + kill_margin_ms`` later, it has killed the script and everything that the
-   script has started.
+   script has started. A retry or a restart runs under the same lease, with the same deadline. For a pause, see 7.
 2. A voter that has voted in a newer term answers no heartbeat round of an older one. The quorum that answers a round
    and the quorum that elects a leader have a voter in common. So every round that counted for an old leader was sent
    before the next leader won.
@@ -16,11 +16,24 @@ leadership moves within milliseconds, but a script needs seconds to end. Why the
    completeness). No script runs under an uncommitted lease, because the guard gets its order only after the entry is
    committed and applied.
 5. Only the last lease matters: its holder had waited for the one before. By induction this covers all earlier leases.
+   A node does not wait for its own notice. So it requests no lease while its old script or that script's cleanup is
+   still ending (`HookScheduler.wants_lease`): the notice of an unused new lease would hide them.
 6. A notice ends the wait earlier. It proves that the guard has found no process of the script left, and it cannot be
    forged.
+7. A pause takes the deadline of step 1 away, but only after the log has marked the lease as *unbounded*. By step 4,
+   the next leader knows that mark, and no time ends its wait. One of three things does:
+
+   * A notice.
+   * A second entry for the same lease, which its holder appends after the pause, once its guard has a deadline again.
+     The leader appends a pause or its end only when all earlier such entries are applied. So no whole further pause
+     lies unseen before that second entry.
+   * The removal of the holder, and then the handover time. **This is an assumption, and no proof**: the holder has
+     learned of its removal, or its host is off. So only an operator removes, replaces or renews such a member, and the
+     commands ask first (`zraft.client.observe.removal`). No pause begins while its holder is being replaced.
 
 This needs neither synchronised clocks nor leader leases. It does need votes to survive a crash (step 2).
 `zraft.simulation.explorer` checks the code against this proof, for every order of events within its bounds.
+`zraft.simulation.jobs.commands` adds removals. `zraft.floatingip.script` has the bound for an address.
 """
 
 import math

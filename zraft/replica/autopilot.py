@@ -18,6 +18,7 @@ from zraft.raft.core import Raft
 from zraft.raft.leader import Leader
 from zraft.raft.membership import Change, Refused
 from zraft.raft.types import Endpoints, NodeId
+from zraft.replica.scriptlease import LeaseHolder
 from zraft.wire.requests import MEMBERS_MAX
 
 LOOK_EVERY_MS = 100
@@ -44,10 +45,13 @@ class Discovery(msgspec.Struct, frozen=True):
 class Pilot:
     """Keeps the membership in step with DNS: as leader, starts at most one membership change per lookup."""
 
-    def __init__(self, raft: Raft, discovery: Discovery, log: Callable[[str, str], None]) -> None:
+    def __init__(self, raft: Raft, discovery: Discovery, lease: LeaseHolder, log: Callable[[str, str], None]) -> None:
         self._raft = raft
         self._discovery = discovery
+        self._lease = lease
         self._log = log
+        self._spared: NodeId | None = None
+        """The member that is kept for its script, as last logged."""
         self.look_at = -inf
         self._number: int | None = None
         """The number of the last lookup that was handled."""
@@ -134,6 +138,7 @@ class Pilot:
             if node not in found
             and not self._addresses.get(node, unanswered) & unanswered
             and self._is_silent(leader, node, now)
+            and self._may_go(node)
         ]
         self._say_who_is_gone(gone)
         kept = {node: since for node, since in self._gone_since.items() if node in gone}
@@ -141,6 +146,14 @@ class Pilot:
         voters = self._raft.memberships.current.voters
         has_enough = len(voters) >= self._discovery.expect
         leader.reconfiguration.replaceable = tuple(node for node in self._gone_since if node in voters and has_enough)
+
+    def _may_go(self, node: NodeId) -> bool:
+        """Return whether a member may be removed or renewed without an operator. DNS cannot show that a host is off."""
+        if node == self._lease.unbounded_holder != self._spared:
+            self._spared = node
+            fix = f"if its host is off: zraft member remove {node}"
+            self._log("WARNING", f"keeping {node}, whose leader script has no deadline since a pause; {fix}")
+        return self._raft.is_established and node != self._lease.unbounded_holder
 
     def _is_silent(self, leader: Leader, node: NodeId, now: float) -> bool:
         progress = leader.progress[node]
@@ -177,7 +190,7 @@ class Pilot:
 
     def _renewals(self, leader: Leader, answering: list[NodeId]) -> Iterable[tuple[Change, str]]:
         for node in answering:
-            if node in leader.reconfiguration.lost:
+            if node in leader.reconfiguration.lost and self._may_go(node):
                 yield Change(renew=(node,)), f"{node} lost its data; demoting it to learner until it catches up"
 
     def _removals(self, now: float) -> Iterable[tuple[Change, str]]:

@@ -40,7 +40,7 @@ from zraft.replica.expiry import Expiry
 from zraft.replica.featurelevel import LevelRaiser
 from zraft.replica.loglimit import LogLimit
 from zraft.replica.members import HostsNow, MembershipRequests
-from zraft.replica.successors import drain_refusal, why_not_leader
+from zraft.replica.successors import drain_refusal, pause_refusal, why_not_leader
 from zraft.replica.usage import Usage
 from zraft.replica.watches import Watches
 from zraft.wire.fitness import BY_COMMAND
@@ -202,7 +202,7 @@ class PendingRequests:
                 else:
                     self._refuse(client, request.id, Outcome.INVALID, "invalid session number 0")
             case HooksPause():
-                self._propose(client, request.id, EntryKind.SCRIPT_LEASE, entry_data(Pause(request.paused)), now)
+                self._pause(client, request, now)
             case DrainRequest():
                 self._drain(client, request, now)
             case TransferRequest():
@@ -518,6 +518,12 @@ class PendingRequests:
     def _count_queries(self, request: Queries, one: int) -> None:
         self._queries_waiting += one * len(request.queries)
         self._query_bytes_waiting += one * sum(map(len, request.queries))
+
+    def _pause(self, client: bytes, request: HooksPause, now: float) -> None:
+        if (refusal := pause_refusal(request, self._raft)) is not None:
+            self._refuse(client, request.id, Outcome(refusal.outcome), refusal.message)
+            return
+        self._propose(client, request.id, EntryKind.SCRIPT_LEASE, entry_data(Pause(request.paused)), now)
 
     def _drain(self, client: bytes, request: DrainRequest, now: float) -> None:
         if (refusal := drain_refusal(request, self._raft, self._machines, self.levels, now)) is not None:

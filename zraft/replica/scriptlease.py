@@ -184,6 +184,14 @@ class LeaseHolder:
         """Whether this node holds the script lease of the current term, according to the log."""
         return self._machines.lease_state.is_held_by(self._raft.id, self._raft.term)
 
+    @property
+    def unbounded_holder(self) -> NodeId | None:
+        """The member whose script may still run without a deadline. Only an operator may remove it (step 7)."""
+        held = self._machines.lease_state.held
+        return (
+            held.lease.node if held is not None and held.unbounded and held.lease.term != self.notices.shown else None
+        )
+
     # -- acquiring the lease -------------------------------------------------------------------------------------------
 
     def free_from(self) -> float:
@@ -192,7 +200,7 @@ class LeaseHolder:
         shown = held is not None and held.lease.term == self.notices.shown
         others = self._raft.peers
         if held is not None and held.unbounded and held.lease.node not in (*others, self._raft.id):
-            # The removed node ends its script when it learns of its removal.
+            # Step 7: the removed node has learned of its removal, or the operator has said that its host is off.
             if self._removed_holder[0] != held.lease.term:
                 self._removed_holder = held.lease.term, self._clock.now_ms()
             since = max(since, self._removed_holder[1])

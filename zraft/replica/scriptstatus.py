@@ -36,14 +36,22 @@ class ScriptStatus(msgspec.Struct):
         waits_for = self._waits_for(now) if isinstance(role, Leader) and self.scheduler.has_script else ""
         held, paused = lease_state.held, lease_state.paused
         if held is None:
-            return LeaseView(None, 0, 0, False, waits_for, paused) if waits_for or paused else None
+            return LeaseView(None, 0, 0, False, waits_for, paused, False) if waits_for or paused else None
         since_ms = max(0, (role.time_ms if isinstance(role, Leader) else self.machines.time_ms) - held.since_ms)
         if not isinstance(role, Leader):  # Cluster time stands still while nothing is committed, as without a leader.
             if held.lease.term != self._lease_seen[0]:
                 self._lease_seen = held.lease.term, now if self._lease_seen[0] else now - since_ms
             since_ms = max(0, int(now - self._lease_seen[1]))
         holds = role.leader is not None and lease_state.is_held_by(role.leader, self.raft.term)
-        return LeaseView(held.lease.node, held.lease.term, since_ms, holds, waits_for, paused)
+        return LeaseView(
+            held.lease.node,
+            held.lease.term,
+            since_ms,
+            holds,
+            waits_for,
+            paused,
+            self.lease.unbounded_holder is not None,
+        )
 
     def _waits_for(self, now: float) -> str:
         lease_state, trouble = self.machines.lease_state, self.scheduler.retry_text(now)
@@ -64,7 +72,8 @@ class ScriptStatus(msgspec.Struct):
                 f" Run zraft leader --transfer {node}, which does not wait for itself;"
                 f" or zraft member remove {node}, if its host is off for good"
             )
-        return f"{whose} to end, {left_ms / 1_000:.1f} s at most"
+        cleanup = "" if self.scheduler.settings.lasting is False else ", with its follower script"
+        return f"{whose} to end, {left_ms / 1_000:.1f} s at most{cleanup}"
 
     def _cleanup_text(self, now: float) -> str:
         left_ms = max(0.0, self.placement.cleanup_until - now)

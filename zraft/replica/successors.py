@@ -1,4 +1,4 @@
-"""Tells the operator why no other node can take over: the refusals of a transfer and of a drain."""
+"""Tells the operator why no other node can take over: the refusals of a transfer, a drain and a pause."""
 
 from msgspec.structs import replace
 
@@ -10,7 +10,9 @@ from zraft.raft.policy import Rank, can_replace, can_take_over
 from zraft.raft.types import EntryKind, NodeId, Report
 from zraft.replica.featurelevel import LevelRaiser
 from zraft.wire.fitness import condition_in, lack_of, why_not_fit
-from zraft.wire.requests import DrainRequest, Outcome
+from zraft.wire.requests import DrainRequest, HooksPause, Outcome
+
+_BUSY = Result(Outcome.REFUSED, message="busy: another change of the script lease is not committed yet")
 
 
 def why_not_leader(target: NodeId, leader: Leader) -> str:
@@ -53,7 +55,7 @@ def drain_refusal(
     if machines.feature_level < featurelevel.DRAINS:
         return levels.too_early(featurelevel.DRAINS, "0.13", now)
     if raft.log.has_unapplied(EntryKind.SCRIPT_LEASE):
-        return Result(Outcome.REFUSED, message="busy: another change of the script lease is not committed yet")
+        return _BUSY
     members, why = raft.memberships.current.members, ""
     if node not in members:
         why = f"{node} is not a member; the members are {', '.join(members)}"
@@ -63,6 +65,19 @@ def drain_refusal(
         elif (why := _why_last(node, raft, leader)) and leader.transfer.awaits_first_answers:
             return Result(Outcome.REFUSED, message=why)
     return Result(Outcome.INVALID, message=why) if why else None
+
+
+def pause_refusal(request: HooksPause, raft: Raft) -> Result | None:
+    """Return why a pause, or its end, must not enter this leader's log now; see step 7 in `zraft.hooks.handover`."""
+    if not isinstance(raft.role, Leader):
+        return None
+    if raft.log.has_unapplied(EntryKind.SCRIPT_LEASE):
+        return _BUSY
+    current = raft.memberships.current
+    if request.paused and (raft.id in current.replacing.values() or raft.id not in current.voters):
+        why = f"the leader {raft.id} is being replaced or removed, and its script could outlast that in a pause"
+        return Result(Outcome.INVALID, message=f"{why}; first complete that change, or run: zraft leader --transfer")
+    return None
 
 
 def _why_last(node: NodeId, raft: Raft, leader: Leader) -> str:

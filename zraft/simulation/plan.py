@@ -146,8 +146,11 @@ DISASTER_FAULTS: Final = {
     "recover_by_mistake": "a node is recovered while the majority goes on",
 }
 """These lose acknowledged writes, so they happen in a second cluster; see `disasters`. Their rates mean nothing."""
-JOB_FAULTS: Final = {"bad_deployment": "the user's job crashes, hangs or lacks its address, on one host or on all"}
-"""This too happens in a cluster of its own, and has no rate; see `jobs`."""
+JOB_FAULTS: Final = {
+    "bad_deployment": "the user's job crashes, hangs or lacks its address, on one host or on all",
+    "operator_commands": "pauses, restarts of the script, drains, removals and other time limits, during partitions",
+}
+"""Each of these too happens in a cluster of its own, and has no rate; see `jobs`."""
 KINDS: Final = FAULTS | CAPACITY_FAULTS | CLIENT_FAULTS | HOOK_FAULTS | DISASTER_FAULTS | JOB_FAULTS
 """Every kind of fault, with its description."""
 POWER_FAULTS: Final = ("lose_all", "keep_prefix", "keep_sectors", "torn", "zeros", "names_kept", "keep_all")

@@ -22,12 +22,13 @@ from zraft.simulation.clients import Workload
 from zraft.simulation.cluster import Simulation
 from zraft.simulation.disasters import Disasters, disaster_plan
 from zraft.simulation.faults import Nemesis
+from zraft.simulation.jobs.commands import CommandTrial
 from zraft.simulation.jobs.trial import JobTrial
 from zraft.simulation.liveness import Liveness
 from zraft.simulation.observer import Record
 from zraft.simulation.own.steps import CommandCounts, Step
 from zraft.simulation.own.trial import Trial
-from zraft.simulation.plan import JOB_FAULTS, Plan
+from zraft.simulation.plan import Plan
 from zraft.simulation.violation import INVARIANTS, Violation
 
 SESSION_CLIENTS_EVERY = 2
@@ -104,8 +105,10 @@ def _run_cluster(simulation: Simulation) -> Report:
         _judge_coordination(simulation, workload, judgement)
         if (second := disaster_plan(plan)) is not None:
             _run_beside(simulation, Disasters(second))
-        if plan.faults.keys() & JOB_FAULTS.keys() and not plan.machine:
+        if "bad_deployment" in plan.faults and not plan.machine:
             _run_beside(simulation, JobTrial(plan))
+        if "operator_commands" in plan.faults and not plan.machine:
+            _run_beside(simulation, CommandTrial(plan))
     except Violation as error:
         violation, broken = str(error), error.id
     except Broken as error:
@@ -151,7 +154,7 @@ def live(simulation: Simulation, workload: Workload) -> None:
     Liveness(simulation, nemesis, workload).run()
 
 
-def _run_beside(simulation: Simulation, other: Disasters | JobTrial) -> None:
+def _run_beside(simulation: Simulation, other: Disasters | JobTrial | CommandTrial) -> None:
     """Run a further cluster, and add its counts to those of the first."""
     context = simulation.context
     try:

@@ -95,6 +95,8 @@ class LeaseView(msgspec.Struct, frozen=True):
     """
     paused: bool = False
     """Whether role changes start and stop no scripts."""
+    unbounded: bool | None = None
+    """Whether a pause has taken the deadline from that node's script, and nothing proves its end; None up to 0.14."""
 
 
 class HostLoss(msgspec.Struct, frozen=True):

@@ -1,6 +1,7 @@
-"""Compares the verdict with the truth (V1, V2), in a cluster of its own that runs a user's job.
+"""Clusters that run a user's job, to compare the verdict with the truth (V1, V2), and to try an operator's commands.
 
 1. `model` draws how the job is configured and what each version of it does. It knows whether the service really runs.
-2. `host` runs that job under the simulated guard, with its check and its floating IP.
+2. `host` runs that job under the simulated guard, with its check and its floating IP; `cluster` has all hosts.
 3. `trial` deploys bad versions, disturbs nodes, and computes the real verdict from the statuses all the while.
+4. `commands` pauses, restarts, drains, removes and replaces, during partitions.
 """

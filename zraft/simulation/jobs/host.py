@@ -105,6 +105,7 @@ class JobProcess(Process):
     guard_type = JobGuard
 
     def __init__(self, node: SimulatedNode, storage: Storage, service: Service) -> None:
+        self._limits = service.limits.get(node.id)
         self._setup = setup = service.setup
         self._holds_address = setup.has_address and node.id not in (*setup.without_address, *setup.without_script)
         super().__init__(node, storage)
@@ -116,7 +117,8 @@ class JobProcess(Process):
         leader = replace(programs.pop("leader"), on_failure=OnFailure(self._setup.on_failure))
         if self.id not in self._setup.without_script:
             programs["leader"] = replace(leader, addresses=call if self._holds_address else None)
-        return replace(settings, programs=programs)
+        grace_ms, yield_after_ms = self._limits or (settings.grace_ms, settings.yield_after_ms)
+        return replace(settings, programs=programs, grace_ms=grace_ms, yield_after_ms=yield_after_ms)
 
     def _create_check(self) -> SimulatedCheck:
         settings = replace(check_settings(self.id, self.context.plan), is_only_one=self._setup.check == "only_one")

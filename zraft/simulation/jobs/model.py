@@ -101,6 +101,8 @@ class Service:
     def __init__(self, setup: Setup, versions: dict[NodeId, Version]) -> None:
         self.setup, self.versions = setup, versions
         self.runs: list[Run] = []
+        self.limits: dict[NodeId, tuple[int, int]] = {}
+        """``grace_ms`` and ``yield_after_ms`` of the hosts whose files differ from the plan."""
 
     def has_served(self, since: float, until: float) -> bool:
         """Return whether clients were served at some time in this span."""

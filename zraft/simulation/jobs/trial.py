@@ -1,23 +1,17 @@
 """Runs a job through bad deployments and a repair, and compares the verdict with the truth at each look."""
 
 from collections.abc import Callable, Mapping
-from functools import partial
 from math import inf
-
-from msgspec.structs import replace
 
 from zraft.client.observe.verdict import Level, Verdict, judge
 from zraft.raft.types import NodeId
-from zraft.simulation.cluster import Simulation
-from zraft.simulation.faults import OPERATOR
-from zraft.simulation.jobs.host import JobProcess
-from zraft.simulation.jobs.model import Service, Setup, Version, draw_bad, draw_good, draw_setup
+from zraft.simulation.jobs.cluster import JobCluster
+from zraft.simulation.jobs.model import Setup, Version, draw_bad, draw_good, draw_setup
 from zraft.simulation.network import between
 from zraft.simulation.plan import Plan
 from zraft.simulation.timeline import SeededRandom
 from zraft.simulation.violation import Violation
-from zraft.wire.codec import Codec
-from zraft.wire.requests import DrainRequest, Request, Status, TransferRequest
+from zraft.wire.requests import DrainRequest, Status, TransferRequest
 
 LOOK_EVERY_MS = 400.0
 DOWN_MS_MAX = 4_000.0
@@ -31,25 +25,18 @@ STEPS = 4
 Judge = Callable[[Mapping[NodeId, Status | None]], Verdict]
 
 
-class JobTrial:
-    """A started cluster with a job, on a good network. `setup` is drawn unless given."""
+class JobTrial(JobCluster):
+    """Compares the verdicts of `judge` with the service. `setup` is drawn unless given."""
 
     def __init__(self, plan: Plan, setup: Setup | None = None, judge: Judge = judge) -> None:
         self._random, self._judge = SeededRandom(plan.seed).of("jobs"), judge
         ids = tuple(f"n{number}" for number in range(1, min(plan.nodes, 4) + 1))
         setup = setup or draw_setup(self._random, ids)
-        self.simulation = Simulation(_job_plan(plan, setup, len(ids)))
-        self.context = self.simulation.context
-        self.service = Service(setup, dict.fromkeys(ids, Version()))
+        super().__init__(plan, setup, len(ids))
         round_ms = 2 * self.context.plan.check_timeouts * self.context.plan.election_upper_ms * bool(setup.check)
         self._down_ms_max = DOWN_MS_MAX + (plan.check_fall + 1) * round_ms
         self._down_since = self._loop_since = inf
         self._restarted_at = dict.fromkeys(ids, 0.0)
-        self._codec = Codec(self.context.cluster_id, OPERATOR.decode(), 1)
-        self.context.add_client(OPERATOR, lambda frames: None)
-        for node in self.simulation.nodes.values():
-            node.new_process = partial(JobProcess, service=self.service)
-            node.start_now()
 
     def run(self) -> None:
         """Raise `Violation` if the verdict is ever wrong."""
@@ -74,11 +61,6 @@ class JobTrial:
     def deploy(self, version: Version, *ids: NodeId) -> None:
         """Let later runs on these hosts be of that version."""
         self.service.versions |= dict.fromkeys(ids, version)
-
-    def ask(self, request: Request) -> None:
-        """Send a request to the leader."""
-        for leader in self.simulation.leaders():
-            self.context.request(OPERATOR, leader.id, self._codec.encode(request))
 
     def restart_leader(self, *, is_killed: bool = False) -> None:
         """Restart the process of the leader, and wait until it runs again."""
@@ -112,11 +94,6 @@ class JobTrial:
             run.has_crashed &= run.ended_at < since
 
     # -- the properties ------------------------------------------------------------------------------------------------
-
-    def statuses(self) -> dict[NodeId, Status | None]:
-        """Return what ``zraft status`` would get now."""
-        nodes = self.simulation.nodes
-        return {id: None if each.process is None else each.process.replica.status() for id, each in nodes.items()}
 
     def watch(self, span_ms: float) -> list[Verdict]:
         """Let time pass, and check Truth (V1) at each look; return the verdicts."""
@@ -159,25 +136,3 @@ class JobTrial:
     def _describe(self, truth: str, verdict: Verdict) -> str:
         last = [run.version for run in self.service.runs[-1:]]
         return f"the service is {truth}, and the verdict is {' '.join(verdict.lines())}; {self.service.setup}, {last}"
-
-
-def _job_plan(plan: Plan, setup: Setup, nodes: int) -> Plan:
-    """Return a plan with the election timeouts of production, since the limits of readiness are in seconds."""
-    return replace(
-        plan,
-        nodes=nodes,
-        spare=0,
-        faults={"check_fails": inf} if setup.check else {},
-        election_lower_ms=700.0,
-        election_upper_ms=1_000.0,
-        heartbeat_ms=230.0,
-        delay_min_ms=0.1,
-        delay_mean_ms=1.0,
-        sync_ms=1.0,
-        disk_stall_ms=1_000,
-        pause_share=0.0,
-        yield_timeouts=1.0,
-        leader_mode=setup.mode,
-        is_check_required=setup.check == "required",
-        check_start_period_ms=setup.start_period_ms,
-    )
