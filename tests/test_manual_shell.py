@@ -50,7 +50,7 @@ PROVEN = (
     "pauses about",
     "zraft member drain",
     "$(date +%F).snap",
-    "zraft status | grep",
+    "zraft status --strict",
 )
 """What tells the blocks `sh` apart. Each is run here, or by another test that reads its page."""
 WAIT_S = 30

@@ -3,6 +3,8 @@
 import json
 import os
 import shlex
+import shutil
+import subprocess
 import sys
 
 import pytest
@@ -99,6 +101,36 @@ def test_deployment_is_one_command() -> None:
         assert "loading" in said and "no database" in said
         logs = "".join(each.read_text() for each in (cluster.directory / "log").iterdir())
         assert "s3cret" not in logs + cluster.run("events", "--json").stdout
+
+
+def test_node_restarts_after_the_release_of_its_start_is_deleted() -> None:
+    with temporary_cluster("zl") as cluster:
+        old, new, current = (cluster.place / name for name in ("old", "new", "current"))
+        old.mkdir()
+        new.mkdir()
+        current.symlink_to(old)
+        up = [
+            "cluster",
+            "up",
+            "--nodes",
+            "1",
+            "--dir",
+            cluster.directory,
+            "-d",
+            "--",
+            "sh",
+            "-c",
+            "touch ran; sleep 600",
+        ]
+        subprocess.run(
+            [*cluster.command, *up], cwd=current, env=cluster.environment | {"PWD": str(current)}, check=True
+        )
+        eventually("the old release runs", (old / "ran").exists)
+        current.unlink()
+        current.symlink_to(new)
+        shutil.rmtree(old)
+        cluster.control("restart")
+        eventually("the new release runs", (new / "ran").exists)
 
 
 def test_monitor_in_a_subdirectory_names_the_cluster_above() -> None:

@@ -210,6 +210,12 @@ def test_redirection_of_bash_is_warned_of():
     is_bash = subprocess.check_output(["/bin/sh", "-c", 'printf "$BASH_VERSION"'])
     assert ("2>&1" in " ".join(up(check="ls &>log").notes)) is not bool(is_bash)
     assert "2>&1" not in " ".join(up(check="ls '&>'").notes)
+    assert ("2>&1" in " ".join(up("sh", "-c", "ls 'a' &>log").notes)) is not bool(is_bash)
+
+
+def test_hook_in_place_of_a_job_says_what_it_keeps():
+    up("./job")
+    assert "keeps mode, inherit_env and sigterm" in " ".join(up(leader="job").notes)
 
 
 def test_advice_names_the_directory_of_the_job_and_a_way_to_more_nodes(here):

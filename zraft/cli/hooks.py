@@ -348,10 +348,10 @@ def restart(
     ] = None,
     as_json: AsJson = False,
 ) -> None:
-    """Restart the leader script on its node, without an election.
+    """Restart the leader script on its node.
 
-    The new run has today's code. Of the configuration, only each env_file is read again, and is checked first. No
-    follower script runs. The command waits until the run is ready.
+    The new run has today's code. Of the configuration, only each env_file is read again, and is checked first. There
+    is no election, and no follower script runs. The command waits until the run is ready.
 
     Exit code 1: the run has failed, or is not ready in time. Exit code 2: nothing was restarted.
     """

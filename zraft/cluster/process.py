@@ -149,6 +149,14 @@ def with_own_code(environment: Mapping[str, str]) -> dict[str, str]:
     return {**environment, **({} if is_from_here or environment.get("PYTHONSAFEPATH") else SAFE_PATH)}
 
 
+def leave_deleted_directory(config: Config) -> None:
+    """Change the working directory if it is gone, as an old release may be. No new process could run in it."""
+    try:
+        os.getcwd()
+    except FileNotFoundError:
+        os.chdir(next(filter(os.path.isdir, (os.environ.get("PWD", ""), os.path.dirname(config.path), "/"))))
+
+
 def changed_children() -> Iterator[tuple[int | None, int]]:
     """Collect the children that have exited, or were suspended or continued, as `family.ended_children` does."""
     return family.ended_children(os.WUNTRACED | os.WCONTINUED)

@@ -124,6 +124,11 @@ class Scripts(NamedTuple):
             return ()
         after = with_flags(before, self.by_key)
         notes = (*(f"{each} in {file}" for each in _losses(before, after)), *_without_variables(before, after))
+        kept = after.program("leader")
+        if self.leader and "hooks.leader.sigterm" not in self.by_key and kept and kept.inherit_env:
+            notes += (
+                f"the leader script keeps mode, inherit_env and sigterm of {file}; --leader-script none drops them",
+            )
         return tuple(f"note: {each}" for each in notes)
 
     def unkept(self, file: Path, environment: Mapping[str, str]) -> dict[str, str]:
@@ -203,11 +208,13 @@ def _setting(key: str, hooks: Hooks, event: str) -> tuple[str, str | None]:
     """Return the name of what a flag sets, and the value that `hooks` have for it."""
     script = scripts_of(hooks).get(event)
     if key == GRACE:
-        return "grace period", f"{hooks.grace_ms / 1_000:.8g}"
+        return "grace period in seconds", f"{hooks.grace_ms / 1_000:.8g}"
     if key == ENV_FILE:
         return "env_file of the scripts", None if script is None else script.env_file
     if key == START_PERIOD:
-        return "start period", f"{script.start_period_ms / 1_000:.8g}" if isinstance(script, HookCheck) else None
+        return "start period in seconds", f"{script.start_period_ms / 1_000:.8g}" if isinstance(
+            script, HookCheck
+        ) else None
     if key == LEADER_MODE:
         return "leader mode", script.mode if isinstance(script, HookProgram) else None
     return f"{key.removeprefix('hooks.')} script", None if script is None else _shown(script)

@@ -20,7 +20,14 @@ from zraft.cluster.control import QUESTIONS, ControlServer, ReceivedRequest
 from zraft.cluster.gateways import Announcement, Gateways, gateway_command
 from zraft.cluster.nodestate import Backoff, ManagedNode, State
 from zraft.cluster.output import OWN_NAME, Printer
-from zraft.cluster.process import NodeProcess, Stream, changed_children, node_command, with_own_code
+from zraft.cluster.process import (
+    NodeProcess,
+    Stream,
+    changed_children,
+    leave_deleted_directory,
+    node_command,
+    with_own_code,
+)
 from zraft.cluster.reload import Reload
 from zraft.cluster.status import StatusPoller, ready_text
 from zraft.config import Config
@@ -343,6 +350,7 @@ class Supervisor:
         request = received.request
         if request.verb not in QUESTIONS:
             self._printer.event(f"command: {request.verb} {request.node or ''}".rstrip())
+        leave_deleted_directory(self.config)
         try:
             self._tasks.append(Task(received, steps(self, request)))
         except ZraftError as error:
@@ -428,6 +436,7 @@ class Supervisor:
         )
 
     def _spawn(self, node_id: NodeId) -> NodeProcess:
+        leave_deleted_directory(self.config)
         if self.nodes[node_id].exit_code is not None:
             self._follow_file(self.nodes[node_id])
         process = self._run(self._command(self.config, node_id), partial(self._printer.line, node_id))
@@ -448,6 +457,7 @@ class Supervisor:
             self._gateways.handle_output(node_id, line)
             self._printer.line(f"{node_id} http", line)
 
+        leave_deleted_directory(self.config)
         return self._run(
             gateway_command(self.config, node_id, listener), deliver, *([] if listener is None else [listener])
         )

@@ -163,17 +163,6 @@ def parse_all(texts: Sequence[str]) -> tuple[FloatingIp, ...]:
     return addresses
 
 
-def promote_secondaries(interface: str) -> None:
-    """Let the other addresses of a subnet outlive its primary address on this interface, or raise OSError."""
-    files = [f"/proc/sys/net/ipv4/conf/{name}/promote_secondaries" for name in ("all", interface)]
-    for path in files:  # Either is enough: see IN_DEV_PROMOTE_SECONDARIES in linux/inetdevice.h.
-        with open(path) as file:
-            if int(file.read()):
-                return
-    with open(files[-1], "w") as file:
-        file.write("1")
-
-
 def own_macs(interfaces: Iterable[Interface]) -> set[bytes]:
     """Return the Ethernet addresses of this host. Any of its interfaces may answer for a floating IP."""
     return {each.mac for each in interfaces}

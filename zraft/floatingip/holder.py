@@ -9,11 +9,11 @@ from zraft.floatingip.address import (
     Interface,
     delete,
     own_macs,
-    promote_secondaries,
     read_and_run,
     read_interfaces,
 )
 from zraft.system.neighbours import PROBE_WAIT_S, announce, in_use
+from zraft.system.procfs import promote_secondaries
 
 RENEW_EVERY_S = 0.25
 FREE_WITHIN_S = 2.5

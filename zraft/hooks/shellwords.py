@@ -30,6 +30,7 @@ _PREFIXES = ("!", "{", "}", "if", "then", "elif", "else", "fi", "while", "until"
 _VARIABLE = re.compile(r"\$\{?([A-Za-z_]\w*)")
 _LITERAL = re.compile(r"""\\.|'[^']*+'|(?P<double>"(?:\\.|[^"\\])*+")""")
 _SETTING = re.compile(r"(?<![\w-])(?:(\w++)=(?![^ ]*\$\{?\1\b)|for (\w+)|read ([\w -]+))")
+_INNER_LINE = re.compile(r"""\bsh -[a-z]*c '((?:[^']|'"'"')*+)'""")
 _PLAIN = re.compile(r"""[^\s;&|<>()'"\\$`*?\[#~=]+""")
 
 
@@ -72,8 +73,13 @@ def only_program(line: str) -> tuple[int, str] | None:
 
 
 def has_bash_redirection(line: str) -> bool:
-    """Return whether a line has ``&>`` outside quotes."""
-    return any(token["operator"] == "&" and line.startswith(">", token.end()) for token in _TOKEN.finditer(line))
+    """Return whether a line has ``&>`` outside quotes, or so in the text of its ``sh -c '...'``."""
+    lines = [line, *(each.replace("""'"'"'""", "'") for each in _INNER_LINE.findall(line))]
+    return any(
+        token["operator"] == "&" and each.startswith(">", token.end())
+        for each in lines
+        for token in _TOKEN.finditer(each)
+    )
 
 
 def variables_read(line: str) -> dict[str, bool]:

@@ -1,4 +1,4 @@
-"""What ``/proc`` of Linux says of processes. Reading it does not wait for a disk."""
+"""What ``/proc`` of Linux says of processes, and one setting of an interface. No access waits for a disk."""
 
 import os
 from collections import defaultdict
@@ -87,3 +87,14 @@ def holds_lock(pid: int, inode: int) -> bool | None:
     except UNREADABLE:
         return None
     return any((each[1], each[4], each[5].rpartition(":")[2]) == ("FLOCK", str(pid), str(inode)) for each in locks)
+
+
+def promote_secondaries(interface: str) -> None:
+    """Let the other addresses of a subnet outlive its primary address on this interface, or raise OSError."""
+    files = [f"/proc/sys/net/ipv4/conf/{name}/promote_secondaries" for name in ("all", interface)]
+    for path in files:  # Either is enough: see IN_DEV_PROMOTE_SECONDARIES in linux/inetdevice.h.
+        with open(path) as file:
+            if int(file.read()):
+                return
+    with open(files[-1], "w") as file:
+        file.write("1")

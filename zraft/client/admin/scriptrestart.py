@@ -43,15 +43,15 @@ def restart_script(config: Config, timeout_s: float, note: Callable[[str], None]
     while True:
         now = ask_statuses(config, [name], settings=True)[name]
         lack = f"{name} does not answer" if now is None else why_not_restarted(leader, reply.result, now, note)
-        if now is not None and not lack:
+        if not lack or monotonic() >= until:
             break
-        if monotonic() >= until:
-            raise ZraftError(f"after the --timeout of {timeout_s:g} s, {lack}; see zraft status")
         time.sleep(POLL_S)
-    if newest_summary([now]).crashes.is_loop:
-        note("the verdict stays FAILING until this run has outlasted the crash loop before it: zraft status")
     for line in _tell_standbys(config, {node: each for node, each in statuses.items() if node != name}):
         note(line)
+    if now is None or lack:
+        raise ZraftError(f"after the --timeout of {timeout_s:g} s, {lack}; see zraft status")
+    if newest_summary([now]).crashes.is_loop:
+        note("the verdict stays FAILING until this run has outlasted the crash loop before it: zraft status")
     return now
 
 

@@ -6,8 +6,8 @@ one. ``scripts/explore`` runs it.
 
 **Bounds.** Two hosts can hold the lease; other voters make up the majorities. `search.Bounds` limits the terms, the
 time and the number of faults; `search.SHORT` and `search.LONG` have the values. Time passes in ticks of a second.
-``yield_after_ms``, ``grace_ms`` and the timeout of the `follower` script are one tick each, and ``kill_margin_ms`` is
-0, so the handover time has no slack.
+``grace_ms`` and the timeout of the `follower` script are one tick each, ``yield_after_ms`` is one or two, and
+``kill_margin_ms`` is 0, so the handover time has no slack. Each search asserts that it has reached its `purpose`.
 
 **Events without a limit.** An election; a commit, also one that its leader learns of after the next election; an
 answered heartbeat; the arrival of a notice or of a newer term; the end of a script. Each may also not happen, for any
@@ -24,4 +24,15 @@ are late. A script fails. The operator restarts the script, or pauses scripts an
 - An order reaches the guard at once, and a killed process is gone at once.
 - Each node may always start the script. Fitness only withholds starts, so `Placement` does not run.
 - A ``oneshot`` script is in effect until a `follower` script has ended, with whatever result.
+
+**Branches left out.** By ``coverage run --branch``, the short form reaches 85 % of the lease, its notices and the
+queue. The tests of `zraft.hooks` and `zraft.replica` have the rest, which is:
+
+- Removed members, clean stops, and proposals that the core refuses. The simulator draws these.
+- What a restarted node reads of its earlier leases; and notices that come with a vote request.
+- A script without a mode or without a `follower` script, hence the order ``end``; notification scripts; a run without
+  a lease; retries of a failed cleanup that are given up.
+- A script that cannot be started or has an escaped process; a cleanup that is interrupted, or killed before a pause.
+- An order or a renewal that reaches the guard after a newer one, or after the guard has closed that lease.
+- ``due_ms`` of the queue: guards act at each tick.
 """
