@@ -75,12 +75,9 @@ class Scripts(NamedTuple):
             raise ConfigError(f"{JOB} and --leader-script exclude each other: a cluster has one leader script")
         here = typed_directory(run_directory) if job or leader or follower or check or env_file else ""
         checked = None if check is None else _script(check, "--check", here)
+        script = None if leader is None else _script(leader, "--leader-script", here)
         return cls(
-            _job(job, here)
-            if job is not None
-            else None
-            if leader is None
-            else _script(leader, "--leader-script", here),
+            script if job is None else _job(job, here),
             None if follower is None else _script(follower, "--follower-script", here),
             mode,
             checked._replace(line=with_exec(checked.line)) if isinstance(checked, Command) else checked,
@@ -212,9 +209,7 @@ def _setting(key: str, hooks: Hooks, event: str) -> tuple[str, str | None]:
     if key == ENV_FILE:
         return "env_file of the scripts", None if script is None else script.env_file
     if key == START_PERIOD:
-        return "start period in seconds", f"{script.start_period_ms / 1_000:.8g}" if isinstance(
-            script, HookCheck
-        ) else None
+        return "start period in seconds", None if hooks.check is None else f"{hooks.check.start_period_ms / 1_000:.8g}"
     if key == LEADER_MODE:
         return "leader mode", script.mode if isinstance(script, HookProgram) else None
     return f"{key.removeprefix('hooks.')} script", None if script is None else _shown(script)

@@ -4,14 +4,7 @@ import time
 from collections.abc import Callable, Sequence
 
 from zraft.errors import ZraftError
-from zraft.floatingip.address import (
-    FloatingIp,
-    Interface,
-    delete,
-    own_macs,
-    read_and_run,
-    read_interfaces,
-)
+from zraft.floatingip.address import FloatingIp, Interface, delete, own_macs, read_and_run, read_interfaces
 from zraft.system.neighbours import PROBE_WAIT_S, announce, in_use
 from zraft.system.procfs import promote_secondaries
 

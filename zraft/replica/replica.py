@@ -240,9 +240,8 @@ class Replica:
         self._worker = self._new_worker()
         self._is_late: IsLate = lambda: False
         """Whether the current turn has spent its budget."""
-        early, late = self._new_parts(
-            None if discovery is None else Pilot(self.raft, discovery, self.lease_holder, log)
-        )
+        pilot = None if discovery is None else Pilot(self.raft, discovery, self.lease_holder, log)
+        early, late = self._new_parts(pilot)
         self._schedules = {leads: Schedule(early, late, leads=leads) for leads in (False, True)}
         self._reporter = StatusReporter(
             raft=self.raft,

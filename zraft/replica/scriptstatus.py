@@ -43,15 +43,8 @@ class ScriptStatus(msgspec.Struct):
                 self._lease_seen = held.lease.term, now if self._lease_seen[0] else now - since_ms
             since_ms = max(0, int(now - self._lease_seen[1]))
         holds = role.leader is not None and lease_state.is_held_by(role.leader, self.raft.term)
-        return LeaseView(
-            held.lease.node,
-            held.lease.term,
-            since_ms,
-            holds,
-            waits_for,
-            paused,
-            self.lease.unbounded_holder is not None,
-        )
+        is_unbounded = self.lease.unbounded_holder is not None
+        return LeaseView(held.lease.node, held.lease.term, since_ms, holds, waits_for, paused, is_unbounded)
 
     def _waits_for(self, now: float) -> str:
         lease_state, trouble = self.machines.lease_state, self.scheduler.retry_text(now)

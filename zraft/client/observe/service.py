@@ -84,10 +84,8 @@ def service_doubt(nodes: VoterCount, leader: Status) -> ServiceFailure | None:
         differ = addresses.difference(addresses.configured(voters)) or "see zraft help floating-ip"
         return ServiceFailure(f"the leader {leader.node} lacks the floating IP {missing}", differ)
     if overdue := overdue_start(leader, voters):
-        within = "; failures do not count within --start-period" * bool(
-            leader.condition and leader.condition.is_starting
-        )
-        return ServiceFailure(overdue[0], overdue[1] + within)
+        is_starting = leader.condition is not None and leader.condition.is_starting
+        return ServiceFailure(overdue[0], overdue[1] + "; failures do not count within --start-period" * is_starting)
     if leader.script is not None and leader.script.term == leader.term and leader.script.has_lost_processes:
         text = f"zraft has killed what the leader script left on {leader.node}, at the script's timeout"
         return ServiceFailure(
