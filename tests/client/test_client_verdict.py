@@ -442,3 +442,9 @@ def test_slow_nodes_are_named_and_keep_the_level() -> None:
     assert "n1 has slow disk syncs of 2.5 s" in advice and "about a second" not in advice
     _, text, advice = verdict(n1=status("n1", None, starved_ms=900))
     assert "n1 was starved of CPU for 0.9 s" in advice and "cut" not in text + advice
+
+
+def test_script_without_a_deadline_is_not_said_to_run_nowhere() -> None:
+    lease = LeaseView("n1", 3, 0, False, "proof", unbounded=True)
+    level, _, advice = verdict(n2=status("n2", has_script=True, office=lease))
+    assert (level, advice) == (Level.DEGRADED, "the leader script may still run on n1: the leader waits for proof")

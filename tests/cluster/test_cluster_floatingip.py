@@ -211,3 +211,9 @@ def test_unit_has_capabilities_only_for_a_floating_ip(tmp_path):
         unit_text(config.load(tmp_path / "c.yaml", text=each, env={}), "a") for each in (NODES, written(tmp_path))
     )
     assert "Capabilities" not in plain and "\nAmbientCapabilities=CAP_NET_ADMIN CAP_NET_RAW\n" in floating
+
+
+def test_wider_subnet_does_not_stand_in_for_an_interface_that_has_lost_its_address():
+    judge, without = LinkJudge(Call(("10.1.5.9/24",), ())), [each for each in HOST if each.name != "wlan"]
+    looks = [judge.look(seen, 10.0 * at) for at, seen in enumerate([without, HOST, without, without, HOST])]
+    assert looks == ["", "", "", "wlan has lost its own address", ""]

@@ -387,6 +387,11 @@ def losses(plan: Plan) -> list[str]:
             f"{', '.join(dict.fromkeys(others))} must join again without data. A node that returns with its old data"
             f" stays out if it reaches {chosen.node} in time, and runs zraft 0.12 or later; stop any that still runs"
         )
+    if plan.missing:  # The log here may lack the pause, so the warning does not depend on it.
+        lines.append(
+            f"warning: after zraft hooks pause, a leader script on {', '.join(plan.missing)} runs on without a quorum;"
+            " unless that node is stopped or its host is off, two leader scripts will run at once"
+        )
     return lines
 
 

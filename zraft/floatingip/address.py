@@ -102,7 +102,8 @@ class FloatingIp(NamedTuple):
         is_first = first is not None and first.is_floating
         return is_first and isinstance(self.address, IPv4Interface) and self.is_in_subnet(interface)
 
-    def _prefix_on(self, interface: Interface) -> int:
+    def prefix_on(self, interface: Interface) -> int:
+        """Return the longest prefix of the interface's own subnets that contain this address; -1 if none does."""
         return max((x.address.network.prefixlen for x in interface.assigned if self._is_neighbour(x)), default=-1)
 
     def _is_neighbour(self, other: Assigned) -> bool:
@@ -116,8 +117,8 @@ class FloatingIp(NamedTuple):
             found = [each for each in interfaces if each.name == self.interface]
             why = f"this host has no interface {self.interface}; choose one of {names}"
         else:
-            longest = max([0, *map(self._prefix_on, interfaces)])  # As the kernel chooses a route.
-            found = [each for each in interfaces if self._prefix_on(each) == longest]
+            longest = max([0, *map(self.prefix_on, interfaces)])  # As the kernel chooses a route.
+            found = [each for each in interfaces if self.prefix_on(each) == longest]
             which = f"{' and '.join(each.name for each in found)} are" if found else f"none of {names} is"
             why = f"{which} in the subnet of {self.address.ip}; name the interface: {self.address}@INTERFACE"
         if len(found) != 1:

@@ -43,6 +43,8 @@ class LinkJudge:
         self.failing_since = -inf
         """Since when the host cannot hold the addresses; infinite if it can."""
         self.held: dict[str, tuple[FloatingIp, Interface]] = {}
+        self._homes: dict[FloatingIp, str] = {}
+        """The interface that was last seen in exactly the subnet of each address."""
 
     def look(self, interfaces: list[Interface], now_s: float) -> str:
         """Record which addresses are here; return the failure that counts."""
@@ -50,11 +52,19 @@ class LinkJudge:
             addresses = dict(zip(self._call.ips, parse_all(self._call.addresses), strict=True))
             self.held = {text: (each, at) for text, each in addresses.items() for at in interfaces if each.is_on(at)}
             for each in addresses.values():
-                each.usable_interface(interfaces, expires=self._call.expires)
+                self._check_home(each, each.usable_interface(interfaces, expires=self._call.expires))
         except ZraftError as error:
             return self.failed(str(error), now_s)
         self.failing_since = inf
         return ""
+
+    def _check_home(self, floating: FloatingIp, chosen: Interface) -> None:
+        """Raise `ZraftError` if only a wider subnet on another interface is left, where the clients are not."""
+        found, wanted = floating.prefix_on(chosen), floating.address.network.prefixlen
+        if found == wanted:
+            self._homes[floating] = chosen.name
+        elif found < wanted and self._homes.get(floating, chosen.name) != chosen.name:
+            raise ZraftError(f"{self._homes[floating]} has lost its own address")
 
     def failed(self, why: str, now_s: float) -> str:
         """Record a look that has failed; return the failure that counts, with no advice but to name the interface."""

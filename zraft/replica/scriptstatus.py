@@ -62,7 +62,7 @@ class ScriptStatus(msgspec.Struct):
         if left_ms == inf:
             return (
                 f"proof that {whose} has ended; it has no deadline because scripts were paused."
-                f" Run zraft leader --transfer {node}, which does not wait for itself;"
+                f" Run zraft leader --transfer {node}, once it answers: it does not wait for itself;"
                 f" or zraft member remove {node}, if its host is off for good"
             )
         cleanup = "" if self.scheduler.settings.lasting is False else ", with its follower script"

@@ -54,6 +54,11 @@ def overdue_start(leader: Status, others: Iterable[Status]) -> tuple[str, str] |
         return None
     if state:
         return f"the leader script is not ready on {leader.node}", why
+    if leader.office is not None and leader.office.unbounded and leader.office.node != leader.node:
+        return (
+            f"the leader script may still run on {leader.office.node}",
+            f"the leader waits for {leader.office.waits_for}",
+        )
     return "the leader script runs nowhere", f"it waits for {leader.office and leader.office.waits_for or 'its start'}"
 
 
