@@ -26,7 +26,7 @@ def levels(verdicts):
     return {each.level for each in verdicts}
 
 
-@pytest.mark.parametrize("seed", [13, *(pytest.param(each, marks=pytest.mark.long) for each in (34, 45, 143))])
+@pytest.mark.parametrize("seed", [13, *(pytest.param(each, marks=pytest.mark.long) for each in (34, 45, 81, 143))])
 def test_verdict_is_true_for_a_drawn_job(seed):
     """In these seeds the leader changes or restarts during an outage, which must not count as an ordinary start."""
     trial = JobTrial(draw(seed))

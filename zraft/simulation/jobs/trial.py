@@ -71,6 +71,7 @@ class JobTrial(JobCluster):
                 self._restarted_at[leader.id] = self.context.now
                 self._forget_crashes(0 if len(self.context.ids) == 1 else since)
                 self.watch(LOOK_EVERY_MS)
+            self._forget_crashes(since)  # The script may have crashed just after its node had died.
 
     def _disturb(self) -> None:
         leader = next((each.id for each in self.simulation.leaders()), self.context.ids[0])
