@@ -36,6 +36,14 @@ def resources() -> tuple[set[threading.Thread], int]:
     return set(threading.enumerate()), len(os.listdir("/dev/fd"))
 
 
+@pytest.fixture(autouse=True)
+def short_collections():
+    """Leave the objects of earlier tests out: collecting them can stop all threads for longer than a lease."""
+    gc.freeze()
+    yield
+    gc.unfreeze()
+
+
 @pytest.fixture
 def started(monkeypatch: pytest.MonkeyPatch) -> list[str]:
     """Collect the names of the threads that are started."""
@@ -357,7 +365,7 @@ def test_what_is_kept_of_a_forgotten_client_goes_on(cluster: FakeStore, connect)
     kv, changes, lock = (
         Client(cluster.config).kv,
         Client(cluster.config).kv.watch("a"),
-        Client(cluster.config).lock("job", 4),  # A collection in a long run of tests stops all threads for a second.
+        Client(cluster.config).lock("job", 4),
     )
     assert lock.acquire()
     lost, number = lock.lost, Client(cluster.config).lease(4).number
