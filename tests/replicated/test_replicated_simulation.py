@@ -101,7 +101,9 @@ def test_commands_of_the_cluster_are_counted(monkeypatch):
 def test_failure_of_the_cluster_is_explained_by_its_commands(monkeypatch):
     thorough = Trial.run
     monkeypatch.setattr(Trial, "run", lambda self, steps=None: steps and thorough(self, steps))
-    report = run(plan("ForgetfulTickets"))
+    plans = (Recipe(seed, 3, ("kill",), 3, 4_000, path("ForgetfulTickets")).plan() for seed in range(3, 13))
+    reports = (run(msgspec.structs.replace(each, snapshot_bytes=300)) for each in plans)
+    report = next(each for each in reports if each.violation)  # Not every seed restarts a node from a snapshot.
     assert report.events > 0
     assert "The field next is 2 before that restart" in report.violation
 
