@@ -3,11 +3,12 @@
 # Precedence: command-line flag, environment variable, this file, default. Option `key` in section `section` has the
 # variable ZRAFT_SECTION_KEY, for example ZRAFT_LOG_LEVEL or ZRAFT_ELECTION_TIMEOUT_LOWER_MS. An empty variable counts
 # as not set; `null` removes a script or an id. Some variables have aliases, which are listed after "Also:".
-# zraft reports all mistakes at once, each with its line and key.
+# zraft reports all mistakes at once, each with its line and key. Keywords may have any letter case, and numbers may
+# stand in quotes.
 #
 # Paths and ipc:// sockets are relative to the directory of this file. In a variable or a flag they are relative to the
-# current directory. If the path of a socket is longer than 100 bytes, zraft puts the socket into a private directory
-# under /tmp instead.
+# current directory. If the path of a socket is longer than 100 bytes, or its file system cannot hold private sockets,
+# zraft puts the socket into a private directory under /tmp instead.
 
 cluster:
   # The name of the cluster, 1 to 64 of A-Z a-z 0-9 . _ -. Hooks get it as ZRAFT_CLUSTER.

@@ -2,8 +2,9 @@
 
 import time
 from collections.abc import Callable
-from pathlib import Path
 from typing import Any
+
+import psutil
 
 PATIENCE_S = 45.0
 """How long a test waits for an event before it fails. It can be long, because a test waits only until the event."""
@@ -46,6 +47,6 @@ def eventually(
 def alive(pid: int) -> bool:
     """Return whether a process runs; a process that has ended but was not collected does not."""
     try:
-        return Path(f"/proc/{pid}/stat").read_bytes().rpartition(b")")[2].split()[0] not in (b"Z", b"X")
-    except (FileNotFoundError, ProcessLookupError):
+        return psutil.Process(pid).status() not in (psutil.STATUS_ZOMBIE, psutil.STATUS_DEAD)
+    except psutil.NoSuchProcess:
         return False

@@ -150,7 +150,7 @@ def starting(make: Callable[[Config, str], AnyNode], config: Config) -> Iterator
 @contextmanager
 def written_cluster_file(more: str = "") -> Iterator[Path]:
     """Yield the cluster file of three nodes with sockets in a new directory; `more` is added at its end."""
-    directory = Path(tempfile.mkdtemp(prefix="zr", dir="/tmp"))
+    directory = Path(tempfile.mkdtemp(prefix="zr", dir="/tmp")).resolve()
     items = [
         f"{{id: {n}, peer: 'ipc://{n}.p', client: 'ipc://{n}.c', events: 'ipc://{n}.e'}}" for n in ("n1", "n2", "n3")
     ]

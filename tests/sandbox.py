@@ -12,6 +12,8 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Self
 
+import psutil
+
 from tests.awaiting import alive, eventually
 
 ROOT = Path(__file__).parents[1]
@@ -98,7 +100,7 @@ def clean_environment(place: Path | None = None) -> dict[str, str]:
 @contextmanager
 def sandbox(prefix: str) -> Iterator[Path]:
     """Yield a temporary directory with a path short enough for sockets; kill its processes before it is deleted."""
-    place = Path(tempfile.mkdtemp(prefix=prefix, dir="/tmp"))
+    place = Path(tempfile.mkdtemp(prefix=prefix, dir="/tmp")).resolve()
     try:
         yield place
     finally:
@@ -108,16 +110,13 @@ def sandbox(prefix: str) -> Iterator[Path]:
 
 def processes_of(place: Path) -> list[int]:
     """Return the running processes that are marked for `place`, or for a directory within it."""
-    own, inner = (os.fsencode(f"{MARK}={place}{end}") for end in "\0/")
-    pids = map(int, filter(str.isdigit, os.listdir("/proc")))
-    return [pid for pid in pids if own in (found := proc_file(pid, "environ")) or inner in found]
+    return [pid for pid in psutil.pids() if f"{_mark(pid)}/".startswith(f"{place}/")]
 
 
-def children(pid: int) -> list[int]:
+def children(pid: int, *, recursive: bool = False) -> list[int]:
     """Return the child processes of a process."""
-    with suppress(FileNotFoundError, ProcessLookupError):
-        tasks = os.listdir(f"/proc/{pid}/task")
-        return [int(child) for task in tasks for child in proc_file(pid, f"task/{task}/children").split()]
+    with suppress(psutil.NoSuchProcess):
+        return [child.pid for child in psutil.Process(pid).children(recursive)]
     return []
 
 
@@ -135,6 +134,11 @@ def kill_all(place: Path, others: Iterable[int] = ()) -> None:
         found = set()
 
 
+def path_of(descriptor: int, place: Path) -> str:
+    """Return the path of an open file or directory within `place`."""
+    return next(str(each) for each in (place, *place.rglob("*")) if os.path.samestat(each.stat(), os.fstat(descriptor)))
+
+
 def proc_file(pid: int, name: str) -> bytes:
     """Return a file of ``/proc/PID``; empty if the process has ended or belongs to another user."""
     try:
@@ -144,14 +148,22 @@ def proc_file(pid: int, name: str) -> bytes:
         return b""
 
 
+def _mark(pid: int) -> str:
+    with suppress(psutil.NoSuchProcess, psutil.AccessDenied):
+        return psutil.Process(pid).environ().get(MARK, "")
+    return ""
+
+
 def _command(pid: int) -> str:
-    return proc_file(pid, "cmdline").replace(b"\0", b" ").decode(errors="replace") or "(ended)"
+    with suppress(psutil.NoSuchProcess, psutil.AccessDenied):
+        return "".join(f"{word} " for word in psutil.Process(pid).cmdline()) or "(ended)"
+    return "(ended)"
 
 
 def _has_threads(pid: int) -> bool:
     """Return whether any thread of a process runs. A disk thread can still create a file after the main thread's end."""
-    with suppress(FileNotFoundError, ProcessLookupError):
-        return alive(pid) or len(os.listdir(f"/proc/{pid}/task")) > 1
+    with suppress(psutil.NoSuchProcess):
+        return alive(pid) or psutil.Process(pid).num_threads() > 1
     return False
 
 

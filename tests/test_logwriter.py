@@ -10,6 +10,7 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from tests.awaiting import PATIENCE_S, eventually
+from tests.linux_only import needs_proc
 from zraft import logwriter
 from zraft.logwriter import LogWriter, RotatingFile
 
@@ -153,6 +154,7 @@ def test_link_stays_when_its_file_is_full(tmp_path):
     assert (link.is_symlink(), (tmp_path / "log.1").read_text(), link.read_text()) == (True, "old\n", "new\n")
 
 
+@needs_proc
 def test_file_behind_a_descriptor_is_never_renamed(tmp_path):
     with (tmp_path / "out").open("wb") as out:
         (tmp_path / "link").symlink_to(f"/proc/self/fd/{out.fileno()}")

@@ -9,17 +9,20 @@ from tests.sandbox import ROOT, clean_environment
 
 SCRIPTS = ROOT / "scripts"
 FOLDERS = [SCRIPTS, SCRIPTS / "bench"]
+LINKS = [SCRIPTS / "bench.py", SCRIPTS / "failover.py"]
 
 
 @pytest.mark.parametrize("folder", FOLDERS, ids=lambda folder: folder.name)
 def test_each_python_script_can_be_imported(folder):
-    names = sorted(path.stem for path in folder.glob("[a-z]*.py") if not path.is_symlink())
+    names = sorted(path.stem for path in folder.glob("[a-z]*.py") if path not in LINKS)
     command = [sys.executable, "-c", f"import {', '.join(names)}"]
     subprocess.run(command, cwd=folder, env=clean_environment(), check=True)
 
 
 @pytest.mark.parametrize("link", ["bench.py", "failover.py"])
 def test_link_starts_its_benchmark(link):
+    if not (SCRIPTS / link).is_symlink():
+        pytest.skip("this clone has no symbolic links, as with Git for Windows")
     shown = subprocess.check_output([sys.executable, SCRIPTS / link, "--help"], env=clean_environment(), text=True)
     assert shown.startswith(f"usage: {link}")
 

@@ -12,23 +12,20 @@ from contextlib import suppress
 from pathlib import Path
 from threading import Event, Thread
 
+from zraft.system import filelock
 from zraft.system.disk import sync
+from zraft.system.modes import lacks_modes
 
 LOOK_EVERY_S = 2.0
 """How often `LockWatch` looks at its file. The standard library has no notification for removed files."""
 
 
 class Lock:
-    """A lock on a file (flock), held until `release` or the end of the process."""
+    """A lock on a file (flock), held until `release` or the end of the process. Raises like `filelock.acquire`."""
 
     def __init__(self, path: Path) -> None:
         self.path = path
-        self._fd = os.open(path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC | os.O_NOFOLLOW, 0o600)
-        try:
-            fcntl.flock(self._fd, fcntl.LOCK_EX | fcntl.LOCK_NB)
-        except BlockingIOError:
-            os.close(self._fd)
-            raise
+        self._fd = filelock.acquire(path)
 
     def release(self) -> None:
         """Release the lock. The file stays, because removing it could conflict with the next holder."""
@@ -124,7 +121,7 @@ def replace_text(path: Path, text: str, mode: int, *, is_user_file: bool = False
                 raise PermissionError(errno.EPERM, "only its owner or root can keep its owner and group")
             if not (is_user_file or path.exists()):
                 inherit_owner(draft)
-            os.fchmod(file.fileno(), mode)
+            _set_mode(file.fileno(), mode, path.parent)
             file.flush()
             sync(file.fileno())
     except OSError as error:
@@ -137,6 +134,14 @@ def replace_text(path: Path, text: str, mode: int, *, is_user_file: bool = False
         draft.unlink()  # Writing in place would work, but a crash could then leave half a file.
         raise OSError(errno.EBUSY, "it is a mount point, which cannot be replaced", str(path)) from None
     sync_directory(str(path.parent))
+
+
+def _set_mode(descriptor: int, mode: int, directory: Path) -> None:
+    try:
+        os.fchmod(descriptor, mode)
+    except OSError:
+        if not lacks_modes(directory):  # Some of those file systems ignore a mode, and others refuse it.
+            raise
 
 
 def keep_owner(new: int | Path, old: Path) -> bool:

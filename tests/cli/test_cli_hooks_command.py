@@ -17,6 +17,7 @@ from tests.executables import write_script
 from zraft.client.client import Client
 from zraft.errors import InvalidRequest, OutcomeUnknown, Unavailable
 from zraft.hooks.programs import VARIABLES
+from zraft.system import family
 from zraft.wire import requests
 from zraft.wire.requests import HooksPause, Outcome, Reply
 
@@ -43,6 +44,7 @@ class Shell(TypedCommands):
 def shell(cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch) -> Shell:
     for name in [name for name in os.environ if name.startswith("ZRAFT_")]:
         monkeypatch.delenv(name)
+    monkeypatch.setattr(family, "can_find_descendants", lambda: True)  # tests/system has the warning for the others.
     return Shell(cluster)
 
 

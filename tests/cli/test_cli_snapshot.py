@@ -14,6 +14,7 @@ from typing import Any
 import msgspec
 import pytest
 
+from tests.linux_only import needs_proc
 from zraft.cli import log, snapshot
 from zraft.client.admin.backup import BackupLost
 from zraft.config import Config
@@ -80,6 +81,7 @@ def test_unwritable_place_is_reported_with_advice(
     assert not [path for path in tmp_path.rglob("*") if path.suffix in (".part", ".wal")], "nothing is left half done"
 
 
+@needs_proc
 def test_place_that_takes_no_files_is_reported(save: Callable[[Path], None]) -> None:
     with pytest.raises(StorageError, match="No such file or directory; no file can be made there: name another place"):
         save(Path("/proc/saved"))
@@ -125,6 +127,7 @@ def test_link_is_followed_and_stays(tmp_path: Path, save: Callable[[Path], None]
         save(loop)
 
 
+@needs_proc
 def test_standard_output_gets_only_the_backup(
     tmp_path: Path,
     save: Callable[[Path], None],

@@ -1,5 +1,6 @@
 """A fake cluster: nodes with only a client socket and one shared state, which fail on demand."""
 
+import os
 import shutil
 import tempfile
 import threading
@@ -49,7 +50,7 @@ class FakeCluster:
     """Fake nodes that share one state. One of them is the leader."""
 
     def __init__(self, names: tuple[str, ...] = ("n1", "n2", "n3"), *, patience_ms: int = 300) -> None:
-        self.directory = tempfile.mkdtemp(prefix="zf", dir="/tmp")
+        self.directory = os.path.realpath(tempfile.mkdtemp(prefix="zf", dir="/tmp"))
         self.config = Config(
             nodes=tuple(Node(name, *(f"ipc://{self.directory}/{name}.{role}" for role in "pce")) for name in names),
             cluster=Cluster(id="00000000c0ffee00"),

@@ -49,7 +49,7 @@ def test_released_path_names_the_same_class(released, present):
 
 @pytest.mark.processes
 def test_pickles_of_the_last_release_load_and_work(zraft_config, tmp_path):
-    code = unpack(V0_11, tmp_path / "released")
+    code = unpack(V0_11, tmp_path / "released", runs_commands=False)
     command = [sys.executable, "-c", PICKLING, zraft_config, str(free_ports_in_a_row(3))]
     pickled = subprocess.check_output(command, cwd=tmp_path, env=clean_environment() | {"PYTHONPATH": str(code)})
     client, history, shared, named, values = pickle.loads(pickled)

@@ -15,8 +15,8 @@ from typing import Any, NamedTuple, Self
 import msgspec
 
 from tests.awaiting import FINE_PAUSE_S, PATIENCE_S, SOON_S, alive, eventually
-from tests.sandbox import ZRAFT, Sandbox, kill_all, sandbox
-from zraft import Client, config, linux
+from tests.sandbox import ZRAFT, Sandbox, children, kill_all, sandbox
+from zraft import Client, config
 from zraft.client.transport.status import ask, ask_nodes
 from zraft.config import Config
 from zraft.raft.types import NodeId
@@ -195,7 +195,7 @@ class Cluster:
     def remember(self) -> None:
         """Add all current processes of the cluster to `pids`."""
         root = self.foreground.pid if self.foreground else self.supervisor()
-        self.pids |= {root, *linux.descendants(root)}
+        self.pids |= {root, *children(root, recursive=True)}
 
     def left(self) -> list[int]:
         """Return the processes in `pids` that are still running."""

@@ -26,6 +26,7 @@ from zraft.errors import (
     Unavailable,
     ZraftError,
 )
+from zraft.files import Lock
 from zraft.system.descriptors import Bell
 from zraft.wire.sockets import SocketFactory
 
@@ -192,17 +193,19 @@ def test_stale_socket_file_does_not_listen(place: Path, endpoint: str):
 
 
 def test_supervisor_with_full_backlog_listens(place: Path, endpoint: str):
-    """connect(2) then fails with EAGAIN at once."""
+    """connect(2) then fails at once: with EAGAIN, and on macOS with ECONNREFUSED."""
+    lock = Lock(place / "c.sock.lock")
     with sockets.socket(sockets.AF_UNIX) as server:
         server.bind(str(place / "c.sock"))
         server.listen(0)
         waiting = []
-        with pytest.raises(BlockingIOError):
+        with pytest.raises((BlockingIOError, ConnectionRefusedError)):
             while True:
                 waiting.append(sockets.socket(sockets.AF_UNIX))
                 waiting[-1].setblocking(False)
                 waiting[-1].connect(str(place / "c.sock"))
         assert listens(endpoint)
+        lock.release()
         for each in waiting:
             each.close()
 

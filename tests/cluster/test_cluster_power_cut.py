@@ -6,7 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from zraft import config
+from tests.sandbox import path_of
+from zraft import config, files
 from zraft.cluster.rundirectory import RunDirectory
 from zraft.config.nodelist import remove_node
 
@@ -35,14 +36,14 @@ def test_configuration_is_synced_before_and_after_rename(
     fsync, replace = os.fsync, os.replace
 
     def synced(fd: int) -> None:
-        order.append(("sync", os.readlink(f"/proc/self/fd/{fd}")))
+        order.append(("sync", path_of(fd, tmp_path)))
         fsync(fd)
 
     def replaced(source: Path, target: Path) -> None:
         order.append(("name", str(target)))
         replace(source, target)
 
-    monkeypatch.setattr(os, "fsync", synced)
+    monkeypatch.setattr(files, "sync", synced)
     monkeypatch.setattr(os, "replace", replaced)
     change(file)
     assert order == [("sync", f"{file}.draft"), ("name", str(file)), ("sync", str(tmp_path))]

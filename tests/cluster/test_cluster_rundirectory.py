@@ -9,7 +9,8 @@ from pathlib import Path
 import pytest
 
 from tests.executables import write_script
-from zraft import config
+from tests.sandbox import path_of
+from zraft import config, files
 from zraft.cluster.launch import Launch, UpOptions, prepare
 from zraft.cluster.rundirectory import RunDirectory, Scripts, lock_data, lock_files, packaged_scripts
 from zraft.config.nodelist import add_node
@@ -49,10 +50,10 @@ def test_new_directories_are_synced(place: Path, monkeypatch: pytest.MonkeyPatch
     fsync = os.fsync
 
     def recorded(fd: int) -> None:
-        synced.append(os.readlink(f"/proc/self/fd/{fd}"))
+        synced.append(path_of(fd, place))
         fsync(fd)
 
-    monkeypatch.setattr(os, "fsync", recorded)
+    monkeypatch.setattr(files, "sync", recorded)
     settings = prepared(UpOptions(directory=place / "a/b/d")).settings
     assert {str(place), f"{place}/a", f"{place}/a/b", f"{place}/a/b/d"} <= set(synced)
     synced.clear()
@@ -126,6 +127,7 @@ def test_fresh_deletes_only_files_of_zraft(place: Path):
     assert launch.settings.cluster.id != first.settings.cluster.id
     assert len(launch.settings.nodes) == 5
     left = {str(path.relative_to(place / "d")) for path in (place / "d").rglob("*")}
+    left.remove("run/supervisor.sock.lock")  # Of the new cluster.
     assert left == {".gitignore", "cluster.yaml", "supervisor.lock", "data", "data/mine", "log", "run", "mine.txt"}
 
 

@@ -4,8 +4,10 @@ import lzma
 import os
 import shutil
 import subprocess
+import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
+from importlib.metadata import version
 from pathlib import Path
 
 import pytest
@@ -38,7 +40,7 @@ NEW = {"PYTHONPATH": str(ROOT)}
 """For commands of this checkout."""
 
 
-def unpack(commit: str, place: Path, *more: str) -> Path:
+def unpack(commit: str, place: Path, *more: str, runs_commands: bool = True) -> Path:
     """Put the package of a commit into `place`, with its scripts, its configuration and `more` paths.
 
     Skip the test in a copy without history. Continuous integration sets ZRAFT_NEEDS_HISTORY, and fails instead.
@@ -54,7 +56,16 @@ def unpack(commit: str, place: Path, *more: str) -> Path:
     subprocess.run(
         ["tar", "-x", "--no-same-owner", "--no-same-permissions"], input=archive.stdout, cwd=place, check=True
     )
+    if runs_commands and commit not in (V0_13, V0_14):
+        _add_old_typer(place)
     return place
+
+
+def _add_old_typer(place: Path) -> None:
+    """Put an old typer beside a release, unless it is installed. The commands of 0.8 to 0.12 fail from 0.29 on."""
+    if tuple(map(int, version("typer").split(".")[:2])) >= (0, 29):
+        install = ["install", "--quiet", "--disable-pip-version-check", "--no-compile", "--target", place, "typer<0.29"]
+        subprocess.run([sys.executable, "-m", "pip", *install], check=True)
 
 
 def unpack_data(archive: Path, place: Path) -> None:

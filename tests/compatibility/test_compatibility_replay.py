@@ -44,7 +44,7 @@ def replayed(code: Path, level: int) -> list[str]:
     [(V0_1, 0), (V0_3, 1), (V0_3, 2), (V0_6, 3), (V0_8, 4), (V0_10, 5), (V0_11, 6), (V0_12, 7), (LATEST, 8)],
 )
 def test_log_gives_the_same_answers_and_snapshots(commit: str, level: int, tmp_path: Path) -> None:
-    wanted = replayed(unpack(commit, tmp_path), level)
+    wanted = replayed(unpack(commit, tmp_path, runs_commands=False), level)
     assert len({word for line in wanted[4:120] for word in line.split()}) > 60, "the commands do something"
     assert replayed(ROOT, level) == wanted
 

@@ -1,5 +1,6 @@
 """Fixtures that load configuration files from text."""
 
+import tempfile
 from collections.abc import Callable
 from pathlib import Path
 
@@ -41,3 +42,10 @@ def refusal(load: Callable[..., Config], tmp_path: Path) -> Callable[..., list[s
         return [line.replace(str(tmp_path / "cluster.yaml"), "FILE") for line in raised.value.mistakes]
 
     return refusal
+
+
+@pytest.fixture
+def tmp_path():
+    """Give a short path, so that sockets stay in it. That of pytest is too long on macOS."""
+    with tempfile.TemporaryDirectory(prefix="zc", dir="/tmp") as place:
+        yield Path(place).resolve()

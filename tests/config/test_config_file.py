@@ -76,7 +76,6 @@ def test_file_in_linked_directory_has_same_sockets(load, tmp_path):
         ("heartbeat: {interval_ms: 500}", "FILE: election.timeout_lower_ms: 500 must be above heartbeat.interval_ms, 500, or every heartbeat comes too late; use 2500 or more"),
         ("supervisor: {backoff_lower_ms: 40000}", "FILE:1: supervisor.backoff_lower_ms: 40000 is above supervisor.backoff_upper_ms, 30000; lower this one or raise the other"),
         ("supervisor: {control: nowhere}", "FILE:1: supervisor.control: must be tcp://HOST:PORT or ipc://PATH, not 'nowhere'"),
-        ('heartbeat: {interval_ms: "100"}', "FILE:1: heartbeat.interval_ms: must be a whole number from 1 to 86400000, not '100'; write it without quotes"),
         ("cluster:\n  name:shop", "FILE:1: cluster: must be a map of options, not a text; put a space after the colon of name"),
         ("cluster:\n  name:shop\n  faults: enabled", "FILE:3: not YAML: mapping values are not allowed in this context; put a space after the colon of name"),
         ("log: {level: INFO, level: DEBUG}", "FILE:1: log.level: given twice, first on line 1; keep one of them"),
@@ -167,8 +166,8 @@ extra: 1
     )
     assert [line.split(": ")[1] if line.startswith("FILE") else line.split(": ")[0] for line in mistakes] == [
         "nodes[0].peer", "nodes[1].client", "nodes[1].events", "heartbeat.interval_ms", "election.timeout_uper_ms",
-        "log.json", "extra", "ZRAFT_ELECTION_TIMEOUT", "ZRAFT_STORAGE_SEGMENT_BYTES", "ZRAFT_CONTAINER_PORT",
-        "--sessions-count-max", "--no-such", "election.timeout_lower_ms", "log.level", "nodes[1].id", "nodes[0].events",
+        "log.level", "log.json", "extra", "ZRAFT_ELECTION_TIMEOUT", "ZRAFT_STORAGE_SEGMENT_BYTES", "ZRAFT_CONTAINER_PORT",
+        "--sessions-count-max", "--no-such", "election.timeout_lower_ms", "nodes[1].id", "nodes[0].events",
     ]  # fmt: skip
 
 
@@ -314,7 +313,7 @@ class TestSocketPaths:
 
     def test_directory_of_a_cluster_from_before_an_upgrade_stays(self, deep, tmp_path):
         usual = Path(config.load(deep, env={}).nodes[0].peer.removeprefix("ipc://")).parent
-        runtime = Path(tempfile.mkdtemp(prefix="zr", dir="/tmp"))
+        runtime = Path(tempfile.mkdtemp(prefix="zr", dir="/tmp")).resolve()
         try:
             env = {"XDG_RUNTIME_DIR": str(runtime)}
             former = runtime / usual.name

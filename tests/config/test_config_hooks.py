@@ -90,7 +90,6 @@ def test_map_in_variable_replaces_whole_program(load, tmp_path, monkeypatch):
         ("{run: l, mode: forever}", "FILE:1: hooks.leader.mode: must be any, oneshot, service or null, not 'forever'"),
         ("{run: l, on_failure: 3}", "FILE:1: hooks.leader.on_failure: must be step_down, retry or ignore, not 3"),
         ("{run: l, timeout_ms: 0}", "FILE:1: hooks.leader.timeout_ms: must be a whole number from 1 to 86400000 or null, not 0"),
-        ("{run: l, timeout_ms: '9'}", "FILE:1: hooks.leader.timeout_ms: must be a whole number from 1 to 86400000 or null, not '9'; write it without quotes"),
         ("{run: l, user: 33}", "FILE:1: hooks.leader.user: must be text or null, not 33; put it in quotes"),
         ("{run: l, cwd: ''}", "FILE:1: hooks.leader.cwd: must be text or null, not ''"),
         ("[l]", "FILE:1: hooks.leader: must be a path, a map with run: and more, or null, not a list"),

@@ -126,10 +126,10 @@ def test_node_runs_as_the_owner_of_its_data(tmp_path):
 
 def test_unit_has_no_key_and_no_line_that_a_value_brings(tmp_path, monkeypatch):
     settings = config.load(tmp_path / "c.yaml", text=NODE, env={})
-    monkeypatch.setenv("ZRAFT_SECURITY_KEY", "private")
+    monkeypatch.setenv("ZRAFT_SECURITY_KEY", "not-for-others")
     monkeypatch.setenv("ZRAFT_MACHINES", "a: b\nUser=other")
     text = unit_text(settings, "n1")
-    assert "private" not in text
+    assert "not-for-others" not in text
     assert 'Environment="ZRAFT_MACHINES=a: b\\x0aUser=other"\n' in text
 
 

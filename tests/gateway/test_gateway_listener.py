@@ -2,10 +2,12 @@
 
 import socket
 
+from tests.linux_only import needs_keep_idle
 from zraft.gateway.server import listen
 from zraft.gateway.settings import Settings
 
 
+@needs_keep_idle
 def test_quiet_connection_gets_keep_alives() -> None:
     """As in etcd-io/etcd#2468 and coreos/go-etcd#107, where a firewall forgot a quiet watch."""
     with (

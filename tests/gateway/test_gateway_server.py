@@ -1,5 +1,7 @@
 """The process of the gateway: how it starts and ends."""
 
+import errno
+import os
 import signal
 import socket
 from pathlib import Path
@@ -37,7 +39,9 @@ def test_wrong_option_is_refused(cluster: Cluster, words: tuple[str, ...], why: 
 
 def test_port_in_use_is_named(cluster: Cluster, gateway: Gateway) -> None:
     place = f"127.0.0.1:{gateway.port}"
-    assert f"--listen {place}: Address already in use" in cluster.run("gateway", "--listen", place, code=2).stderr
+    assert (
+        f"--listen {place}: {os.strerror(errno.EADDRINUSE)}" in cluster.run("gateway", "--listen", place, code=2).stderr
+    )
 
 
 @pytest.mark.processes

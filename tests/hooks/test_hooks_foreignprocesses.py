@@ -6,6 +6,7 @@ from collections.abc import Iterator
 
 import pytest
 
+from tests.linux_only import needs_proc
 from zraft.hooks.foreignprocesses import ForeignProcessWatch, describe_process
 from zraft.system import family
 
@@ -21,6 +22,7 @@ def child(monkeypatch: pytest.MonkeyPatch) -> Iterator[subprocess.Popen[bytes]]:
         yield process
 
 
+@needs_proc
 def test_foreign_process_causes_one_warning(child: subprocess.Popen[bytes]) -> None:
     lines: list[str] = []
     watch = ForeignProcessWatch(os.getpid(), lines.append)
@@ -32,6 +34,7 @@ def test_foreign_process_causes_one_warning(child: subprocess.Popen[bytes]) -> N
     assert f"process {child.pid} (cat, user {os.geteuid() or 'root'})" in watch.warning
 
 
+@needs_proc
 def test_ended_process_causes_no_warning(child: subprocess.Popen[bytes]) -> None:
     """The script may wait for the process later; until then, the process is a zombie."""
     watch = ForeignProcessWatch(os.getpid(), print)

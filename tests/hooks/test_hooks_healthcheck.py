@@ -79,9 +79,9 @@ def test_harmless_carriage_return_is_accepted(script: Path) -> None:
 
 
 def test_binary_program_is_accepted(script: Path) -> None:
-    script.write_bytes(Path("/bin/true").read_bytes())
+    script.write_bytes(Path("/usr/bin/true").read_bytes())
     assert mistakes(script) == []
-    assert mistakes("/bin/true") == []
+    assert mistakes("/usr/bin/true") == []
 
 
 def test_script_writable_by_others_is_refused(script: Path) -> None:

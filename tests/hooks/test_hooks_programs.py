@@ -158,7 +158,10 @@ def test_working_directory_must_exist(load: Load, tmp_path: Path) -> None:
 def test_scripts_are_checked_before_directory_exists(tmp_path: Path) -> None:
     """A cluster that would refuse its scripts is not made at all."""
     later = tmp_path / "later" / "cluster.yaml"
-    for program in ("/bin/true", "{run: /bin/true, user: nobody}" if os.geteuid() == 0 else "{run: /bin/true}"):
+    for program in (
+        "/usr/bin/true",
+        "{run: /usr/bin/true, user: nobody}" if os.geteuid() == 0 else "{run: /usr/bin/true}",
+    ):
         found = config.load(later, text=f"hooks: {{leader: {program}}}{NODE}", env={})
         assert check_hooks(found) == ([], [])
 
@@ -191,8 +194,8 @@ def test_working_directory_closed_to_user_is_warned_about(load: Load, tmp_path: 
     closed = f"hooks.stop: user: {tmp_path} is not accessible to nobody"
     assert any(
         each.startswith(closed)
-        for each in check_hooks(load("hooks: {stop: {run: /bin/true, user: nobody, cwd: .}}"))[1]
+        for each in check_hooks(load("hooks: {stop: {run: /usr/bin/true, user: nobody, cwd: .}}"))[1]
     )
-    elsewhere = load("hooks: {stop: {run: /bin/true, user: nobody}}")
+    elsewhere = load("hooks: {stop: {run: /usr/bin/true, user: nobody}}")
     assert hook_settings(elsewhere, "n1", {}).programs["stop"].cwd == "/", "a run directory is its owner's alone"
     assert check_hooks(elsewhere) == ([], [])

@@ -58,4 +58,4 @@ def test_fork_that_fails_is_told(digester: ForkedDigester, monkeypatch: pytest.M
 
     monkeypatch.setattr(os, "fork", refuse)
     digester.begin(4, lambda: Digests(4))
-    assert digester.take() == Digests(4, failure="cannot start a process: Cannot allocate memory")
+    assert digester.take() == Digests(4, failure=f"cannot start a process: {os.strerror(errno.ENOMEM)}")

@@ -2,6 +2,7 @@
 
 import errno
 import json
+import os
 import select
 import threading
 from collections.abc import Callable, Iterator
@@ -185,7 +186,9 @@ def test_full_disk_is_logged_once_until_it_has_space(make: Make, warnings: Warni
     for seq in (1, 2, 3):
         file.record(event(seq))
         answer(file, PastEvents(1))
-    assert warnings == ["/data/n1: events can't be recorded: No space left on device; the node goes on without them"]
+    assert warnings == [
+        f"/data/n1: events can't be recorded: {os.strerror(errno.ENOSPC)}; the node goes on without them"
+    ]
     assert file.lost == 3
     fs.full = False
     file.record(event(4))
@@ -211,7 +214,7 @@ def test_failed_sync_is_logged(make: Make, warnings: Warnings, monkeypatch: pyte
     fs.fail = {"datasync": errno.EIO}
     file.record(event(1))
     file.close()
-    assert warnings == ["/data/n1: events can't be recorded: Input/output error; the node goes on without them"]
+    assert warnings == [f"/data/n1: events can't be recorded: {os.strerror(errno.EIO)}; the node goes on without them"]
 
 
 class Stalled(CrashFS):

@@ -16,6 +16,7 @@ from pathlib import Path
 import pytest
 
 from tests.awaiting import alive, eventually
+from tests.linux_only import needs_prctl, needs_proc
 from zraft.errors import StorageError
 from zraft.node import snapshotchild
 from zraft.node.snapshotchild import SnapshotChild
@@ -55,6 +56,7 @@ def open_files() -> dict[int, str]:
     return {int(name): os.path.realpath(f"/proc/self/fd/{name}") for name in os.listdir("/proc/self/fd")}
 
 
+@needs_proc
 def test_child_has_no_descriptors_of_node(tmp_path: Path) -> None:
     with socket.create_server(("127.0.0.1", 0)) as port, (tmp_path / "lock").open("w") as lock:
         os.set_inheritable(port.fileno(), True)
@@ -79,6 +81,7 @@ def test_output_of_child_is_discarded(capfd: pytest.CaptureFixture[str], tmp_pat
     assert capfd.readouterr() == ("", "")
 
 
+@needs_prctl
 def test_child_dies_with_parent_and_has_low_priority(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     nicer: list[int] = []
     monkeypatch.setattr(os, "nice", nicer.append)  # The tests may run at the lowest priority already.
@@ -181,7 +184,9 @@ def test_memory_error_is_not_a_disk_failure(error: BaseException) -> None:
     assert ended(SnapshotChild(raising(error))) == Unsaved("the snapshot process ran out of memory")
 
 
-@pytest.mark.parametrize("number", [signal.SIGKILL, signal.SIGSEGV, signal.SIGRTMIN + 3])
+@pytest.mark.parametrize(
+    "number", [signal.SIGKILL, signal.SIGSEGV, *([signal.SIGRTMIN + 3] if hasattr(signal, "SIGRTMIN") else [])]
+)
 def test_killing_signal_is_reported(gate: Path, number: int) -> None:
     name = {signal.SIGKILL: "SIGKILL", signal.SIGSEGV: "SIGSEGV"}.get(number, f"signal {int(number)}")  # type: ignore[call-overload]
     child = SnapshotChild(lambda: gate.read_bytes() and None)

@@ -7,6 +7,7 @@ import pytest
 import zmq
 
 from tests.awaiting import eventually
+from tests.linux_only import needs_loopback_addresses
 from tests.ports import free_port
 from tests.wire.wires import CLUSTER_ID, PATIENCE_S, Ends, Station, address, heartbeat, hello
 from zraft.config import Node
@@ -83,6 +84,7 @@ def test_connection_follows_a_corrected_address(ends: Ends, place: Path) -> None
 
 
 @pytest.mark.parametrize("addresses", [("127.0.0.2",), ("127.0.0.3", "127.0.0.2")], ids=["replaced", "added"])
+@needs_loopback_addresses
 def test_connection_follows_a_corrected_name(
     ends: Ends, place: Path, monkeypatch: pytest.MonkeyPatch, addresses: tuple[str, ...]
 ) -> None:

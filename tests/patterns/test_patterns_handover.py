@@ -208,7 +208,7 @@ def test_released_standby_waits_for_the_grace_and_hands_back(zraft_client, older
     program = (
         "import sys, time, zraft; zraft.Client().singleton('job', lambda: print(time.monotonic(), flush=True)); input()"
     )
-    job, code = zraft_client.singleton("job", grace_s=1), unpack(commit, tmp_path)
+    job, code = zraft_client.singleton("job", grace_s=1), unpack(commit, tmp_path, runs_commands=False)
     in_line(zraft_client, 1)
     pipes = dict.fromkeys(["stdin", "stdout", "stderr"], subprocess.PIPE)
     with subprocess.Popen(

@@ -108,7 +108,7 @@ def test_holder_without_fast_handover_keeps_its_ttl(zraft_client, start):
 
 
 def test_released_holder_with_a_child_keeps_its_ttl(zraft_client, start, tmp_path):
-    holder = start(f"options = {{}}; sys.path.insert(0, '{unpack(V0_12, tmp_path)}')")
+    holder = start(f"options = {{}}; sys.path.insert(0, '{unpack(V0_12, tmp_path, runs_commands=False)}')")
     tell(holder, "os.system('sleep 60 &')")
     assert holder.note.witness and keeps_its_key(zraft_client, start, killed(holder))
 

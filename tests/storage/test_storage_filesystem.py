@@ -5,8 +5,10 @@ import os
 import stat
 from pathlib import Path
 
+import psutil
 import pytest
 
+from tests.linux_only import needs_fdatasync
 from zraft.storage.filesystem import OsFileSystem
 
 
@@ -127,7 +129,7 @@ def test_write_of_zero_bytes_is_an_error(fs: OsFileSystem, monkeypatch: pytest.M
         fs.open("a", create=True).pwritev([b"x"], 0)
 
 
-@pytest.mark.parametrize("call", ["pwritev", "pread", "ftruncate", "fdatasync"])
+@pytest.mark.parametrize("call", ["pwritev", "pread", "ftruncate", pytest.param("fdatasync", marks=needs_fdatasync)])
 def test_errors_contain_the_path(fs: OsFileSystem, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, call: str) -> None:
     file = fs.open("a", create=True)
 
@@ -141,7 +143,7 @@ def test_errors_contain_the_path(fs: OsFileSystem, tmp_path: Path, monkeypatch: 
         "ftruncate": lambda: file.truncate(1),
         "fdatasync": file.datasync,
     }
-    with pytest.raises(OSError, match="Input/output error") as caught:
+    with pytest.raises(OSError, match=os.strerror(errno.EIO)) as caught:
         actions[call]()
     assert (caught.value.errno, caught.value.filename) == (errno.EIO, str(tmp_path / "a"))
 
@@ -161,8 +163,7 @@ def test_lock_has_one_holder_and_contains_its_pid(fs: OsFileSystem, tmp_path: Pa
 def test_descriptors_are_not_inherited_by_programs(fs: OsFileSystem, tmp_path: Path) -> None:
     file = fs.open("a", create=True)
     fs.lock("lock")
-    fds = Path("/proc/self/fd")
-    ours = [int(each.name) for each in fds.iterdir() if os.path.realpath(each).startswith(str(tmp_path))]
+    ours = [each.fd for each in psutil.Process().open_files() if each.path.startswith(str(tmp_path))]
     assert len(ours) == 2
     assert not any(os.get_inheritable(fd) for fd in ours)
     file.close()

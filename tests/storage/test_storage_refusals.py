@@ -83,16 +83,24 @@ def test_root_of_file_system_is_blank() -> None:
     [
         ("mkdir", errno.EACCES, "cannot use /data/n1: Permission denied; make the directory and all in it belong to"),
         ("open", errno.EACCES, f"cannot read /data/n1/{FIRST}: Permission denied; make the directory and all in it"),
-        ("open", errno.ELOOP, f"cannot read /data/n1/{FIRST}: Too many levels of symbolic links; symbolic links"),
-        ("pread", errno.EIO, f"cannot read /data/n1/{FIRST}: Input/output error; find the cause"),
-        ("create", errno.ENOSPC, f"cannot write /data/n1/{segment_name(2)}: No space left on device; free some space"),
-        ("pwritev", errno.ENOSPC, f"cannot write /data/n1/{segment_name(2)}: No space left on device; free some space"),
+        ("open", errno.ELOOP, f"cannot read /data/n1/{FIRST}: {os.strerror(errno.ELOOP)}; symbolic links"),
+        ("pread", errno.EIO, f"cannot read /data/n1/{FIRST}: {os.strerror(errno.EIO)}; find the cause"),
+        (
+            "create",
+            errno.ENOSPC,
+            f"cannot write /data/n1/{segment_name(2)}: {os.strerror(errno.ENOSPC)}; free some space",
+        ),
+        (
+            "pwritev",
+            errno.ENOSPC,
+            f"cannot write /data/n1/{segment_name(2)}: {os.strerror(errno.ENOSPC)}; free some space",
+        ),
         (
             "create",
             errno.EROFS,
             f"cannot write /data/n1/{segment_name(2)}: Read-only file system; mount the file system",
         ),
-        ("sync_directory", errno.EIO, "cannot write /data/n1: Input/output error; find the cause"),
+        ("sync_directory", errno.EIO, f"cannot write /data/n1: {os.strerror(errno.EIO)}; find the cause"),
     ],
 )
 def test_unusable_directory_is_refused_with_advice(operation: str, number: int, line: str) -> None:
@@ -106,11 +114,11 @@ def test_unusable_directory_is_refused_with_advice(operation: str, number: int, 
 @pytest.mark.parametrize(
     ("operation", "number", "text"),
     [
-        ("pwritev", errno.ENOSPC, "No space left on device; free some space, and start the node again"),
-        ("pwritev", errno.EIO, "Input/output error; find the cause"),
+        ("pwritev", errno.ENOSPC, f"{os.strerror(errno.ENOSPC)}; free some space, and start the node again"),
+        ("pwritev", errno.EIO, f"{os.strerror(errno.EIO)}; find the cause"),
         ("pwritev", errno.EROFS, "Read-only file system; mount the file system"),
-        ("datasync", errno.EIO, "Input/output error; find the cause"),
-        ("datasync", errno.ENOSPC, "No space left on device; free some space"),
+        ("datasync", errno.EIO, f"{os.strerror(errno.EIO)}; find the cause"),
+        ("datasync", errno.ENOSPC, f"{os.strerror(errno.ENOSPC)}; free some space"),
     ],
 )
 def test_first_failure_is_final(operation: str, number: int, text: str) -> None:
@@ -176,7 +184,7 @@ def test_path_that_is_not_a_directory_is_refused(tmp_path: Path) -> None:
 
 def test_symbolic_link_instead_of_segment_is_refused(tmp_path: Path) -> None:
     (tmp_path / FIRST).symlink_to("/etc/passwd")
-    assert refusal(OsFileSystem(tmp_path)).startswith(f"cannot read {tmp_path}/{FIRST}: Too many levels of symbolic")
+    assert refusal(OsFileSystem(tmp_path)).startswith(f"cannot read {tmp_path}/{FIRST}: {os.strerror(errno.ELOOP)}")
 
 
 HOLDER = f"""

@@ -278,7 +278,7 @@ def test_older_snapshot_replaces_unreadable_one(at: int) -> None:
     save(files, 5)
     fs.bad = (f"snapshots/{file_name(named(5).last)}", at)
     files = opened(fs)
-    assert files.sift() == {file_name(named(5).last): "it cannot be read: Input/output error"}
+    assert files.sift() == {file_name(named(5).last): f"it cannot be read: {os.strerror(errno.EIO)}"}
     assert files.kept == [named(3)]
     assert f"{fs.bad[0]}.damaged" in fs.visible
 
@@ -305,7 +305,7 @@ def test_only_snapshot_is_used_when_readable_again() -> None:
     told: list[str] = []
     with pytest.raises(StorageError, match="starts after entry 3, but no intact snapshot"):
         start_from(open_log(fs), list, told.append)
-    assert told == [f"/data/n1/{fs.bad[0]}: damaged: it cannot be read: Input/output error; it is not used"]
+    assert told == [f"/data/n1/{fs.bad[0]}: damaged: it cannot be read: {os.strerror(errno.EIO)}; it is not used"]
     fs.bad = ("", 0)
     assert start_from(open_log(fs), list, told.append).snapshots == (named(3),)
 
@@ -315,7 +315,7 @@ def test_other_read_errors_are_not_damage() -> None:
     save(opened(fs), 3)
     files = opened(fs)
     fs.fail["pread"] = errno.EMFILE
-    with pytest.raises(OSError, match="Too many open files"):
+    with pytest.raises(OSError, match=os.strerror(errno.EMFILE)):
         files.sift()
 
 
@@ -397,10 +397,10 @@ def test_file_of_killed_process_is_removed(written: int) -> None:
 
 def test_disk_failure_of_process_is_final() -> None:
     storage = open_log(CrashFS())
-    refused = "cannot keep a snapshot in .*: No space left on device; free some space, and start the node again"
+    refused = f"cannot keep a snapshot in .*: {os.strerror(errno.ENOSPC)}; free some space, and start the node again"
     for _ in range(2):
         with pytest.raises(StorageError, match=refused):
-            storage.keep(drafted(3), OSError(errno.ENOSPC, "No space left on device"))
+            storage.keep(drafted(3), OSError(errno.ENOSPC, os.strerror(errno.ENOSPC)))
     with pytest.raises(StorageError, match=refused):
         storage.write([])
 
@@ -421,7 +421,7 @@ def test_start_removes_unfinished_snapshots_on_full_disk() -> None:
     storage.snapshots.write(drafted(3), cut(BYTES))
     storage.receive(InstallSnapshot(2, named(5), 0, BYTES[:PIECE]))
     left += [SAVING, ARRIVING]
-    with pytest.raises(StorageError, match="No space left on device"):
+    with pytest.raises(StorageError, match=os.strerror(errno.ENOSPC)):
         storage.write([Write(2, 4, HardState(4))])
     storage.close()
     assert set(left) <= set(fs.visible)

@@ -393,7 +393,7 @@ def test_unreadable_file_does_not_hide_the_others() -> None:
     fs = GROWN.fs.after_kill()
     fs.fail["pread"] = 5
     found = verified(fs)
-    assert (NAMES[0], None, "cannot be read: Input/output error") in told(found)
+    assert (NAMES[0], None, f"cannot be read: {os.strerror(errno.EIO)}") in told(found)
     assert found.last == EntryId(2, 7)
 
 

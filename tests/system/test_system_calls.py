@@ -11,6 +11,7 @@ import time
 
 import pytest
 
+from tests.linux_only import needs_boot_clock, needs_timerfd
 from zraft import linux
 from zraft.files import Lock, Release
 from zraft.hooks.guard.children import STUCK_AFTER_MS, KillRounds
@@ -64,6 +65,7 @@ def test_release_of_a_lock_is_awaited(tmp_path):
     assert Release(tmp_path / "none").wait(30)
 
 
+@needs_boot_clock
 def test_clock_is_the_same_without_its_name(monkeypatch):
     """Node and guard compare times, and only one of them may lack the name."""
     monkeypatch.delattr(time, "CLOCK_BOOTTIME")
@@ -84,6 +86,7 @@ def test_timer_without_the_kernel_waits_in_slices(monkeypatch):
     assert waits == [None, 0, 30, timer.SLICE_MS]
 
 
+@needs_timerfd
 def test_timer_is_not_among_the_ready_descriptors():
     alarm, bell, poll = timer.BootTimer(), Bell(), select.poll()
     poll.register(bell, select.POLLIN)
@@ -106,10 +109,10 @@ def test_macos_syncs_the_drive_and_hides_no_failure(monkeypatch, sync, answer, c
 
     monkeypatch.setattr(fcntl, "F_FULLFSYNC", F_FULLFSYNC, raising=False)
     monkeypatch.setattr(fcntl, "fcntl", control)
-    monkeypatch.delattr(os, "fdatasync")
+    monkeypatch.delattr(os, "fdatasync", raising=False)
     monkeypatch.setattr(os, "fsync", lambda descriptor: called.append("fsync"))
     if answer == errno.EIO:
-        with pytest.raises(OSError, match="Input/output"):
+        with pytest.raises(OSError, match=os.strerror(errno.EIO)):
             sync(9)
     else:
         sync(9)
@@ -124,6 +127,7 @@ def test_macos_gets_the_file_limit_that_it_accepts(monkeypatch):
     monkeypatch.setattr(resources, "_open_files_before", None)
     monkeypatch.setattr(resource, "getrlimit", lambda kind: (256, resource.RLIM_INFINITY))
     monkeypatch.setattr(resource, "setrlimit", set_limit)
+    monkeypatch.setattr(resources.libc, "call", {"getdtablesize": 10_240}.get)
     assert resources.raise_file_limit() == 10_240
 
 
@@ -132,7 +136,7 @@ def test_open_descriptors_are_found_without_a_listing(monkeypatch):
         raise FileNotFoundError(path)
 
     bell = Bell()
-    far = fcntl.fcntl(bell.fileno(), fcntl.F_DUPFD_CLOEXEC, 900)
+    far = fcntl.fcntl(bell.fileno(), fcntl.F_DUPFD_CLOEXEC, min(900, os.sysconf("SC_OPEN_MAX") - 1))
     monkeypatch.setattr(os, "listdir", refuse)
     assert {bell.fileno(), far} <= {*descriptors.open_descriptors()}
     os.close(far)

@@ -11,6 +11,7 @@ from pathlib import Path
 import pytest
 
 from tests.executables import write_script
+from tests.linux_only import needs_timerfd
 from zraft import linux
 from zraft.system import libc, procfs
 
@@ -71,6 +72,7 @@ def test_hidden_descendants_are_found(monkeypatch: pytest.MonkeyPatch, nested: s
     assert linux.descendants(nested.pid) == before
 
 
+@needs_timerfd
 def test_timer_fires_on_time() -> None:
     timer = linux.BootTimer()
 

@@ -7,11 +7,11 @@ from pathlib import Path
 
 import pytest
 
+from tests.linux_only import needs_proc
 from tests.ports import free_port
-from zraft.system import procfs
 from zraft.system.ports import describe_holder
 
-pytestmark = pytest.mark.skipif(not procfs.is_mounted(), reason="needs /proc")
+pytestmark = needs_proc
 HOLD = "import sys; lock = open('supervisor.lock', 'w'); print(flush=True); sys.stdin.read()"
 
 

@@ -10,6 +10,7 @@ import pytest
 import zmq
 
 from tests.awaiting import eventually
+from tests.linux_only import needs_loopback_addresses
 from zraft import Client, Unavailable
 from zraft.wire import names
 
@@ -117,6 +118,7 @@ def test_last_address_stays_while_the_name_server_fails(server: NameServer, cont
     eventually("the same address again", arrives(first, again))
 
 
+@needs_loopback_addresses
 def test_changed_address_is_used_once_the_old_one_is_silent(server: NameServer, context: zmq.Context[Any]) -> None:
     old, port = listener(context)
     new = context.socket(zmq.PULL)

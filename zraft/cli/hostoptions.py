@@ -66,6 +66,7 @@ LeaderMode = Annotated[
     Mode | None,
     typer.Option(
         metavar="MODE",
+        case_sensitive=False,
         help="oneshot: the next leader waits for the follower script; service: an exit is a failure; or any.",
     ),
 ]

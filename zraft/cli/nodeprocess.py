@@ -11,6 +11,7 @@ from zraft.cli.requirements import check_file_limit, check_system
 from zraft.cli.target import listed_node, load_config, places
 from zraft.config.effective import Report, settings_of
 from zraft.config.machinelist import as_supervised
+from zraft.config.socketplace import with_usable_sockets
 from zraft.errors import TRY_AGAIN, UNFIT_MACHINE, ConfigError, TemporaryStorageError, UnfitMachine
 from zraft.machines.user.chunks import RestoreFailed
 from zraft.system.parent import die_with_parent
@@ -47,6 +48,7 @@ def run(
     if node is not None or settings.discovery.dns is None:
         node = listed_node(settings, config_file, node)
         settings = config.apply_priority(config.apply_join(settings, node) if join else settings, node)
+        settings = settings if supervised is not None else with_usable_sockets(settings, node)
     is_given = "LOGURU_AUTOINIT" in os.environ
     os.environ.setdefault("LOGURU_AUTOINIT", "False")  # Else loguru adds a sink that we would have to remove.
     from zraft.node import server  # noqa: PLC0415 - only now, after the checks and that variable

@@ -3,16 +3,19 @@
 import os
 import socket as sockets
 import time
+from contextlib import suppress
 from typing import Any, NamedTuple, Self
 
 import msgspec
 import zmq
 
 from zraft.config import Config
+from zraft.config.endpoints import relocated
 from zraft.config.secret import keyring_of
 from zraft.errors import InvalidRequest, NotFound, OutcomeUnknown, ProtocolError, StorageError, Unavailable, ZraftError
 from zraft.keys import Keyring
 from zraft.raft.types import NodeId
+from zraft.system import filelock
 from zraft.wire import names
 from zraft.wire.authenticator import Authenticator
 from zraft.wire.handshakes import RENEW_S
@@ -250,8 +253,8 @@ class ControlClient:
 
 def listens(endpoint: str) -> bool:
     """Return whether a process is listening at a control endpoint; a stale socket file does not count."""
-    scheme, _, address = endpoint.partition("://")
     try:
+        scheme, _, address = relocated(endpoint, os.environ).partition("://")  # A monitor may be older than the start.
         if scheme == "ipc":
             with sockets.socket(sockets.AF_UNIX, sockets.SOCK_STREAM) as probe:
                 probe.settimeout(1)
@@ -261,7 +264,11 @@ def listens(endpoint: str) -> bool:
             sockets.create_connection((host.strip("[]"), int(port)), timeout=1).close()
     except (TimeoutError, BlockingIOError):
         return True  # The backlog of the socket is full: a process is listening, but does not accept connections.
-    except OSError:
+    except ConnectionRefusedError:  # macOS also says this for a full backlog. The listener holds the socket's lock.
+        with suppress(OSError):
+            return scheme == "ipc" and filelock.is_held(f"{address}.lock")
+        return False
+    except (OSError, ValueError):
         return False
     return True
 

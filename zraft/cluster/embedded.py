@@ -26,6 +26,7 @@ from zraft.cluster.nodestate import describe_exit
 from zraft.config import Config, load
 from zraft.config.inmemory import checked
 from zraft.config.loading import refuse_discovery
+from zraft.config.socketplace import with_usable_sockets
 from zraft.errors import ConfigError, Unavailable, ZraftError
 from zraft.raft.types import NodeId
 from zraft.system.descriptors import is_readable
@@ -118,7 +119,7 @@ class ChildNode:
     """
 
     def __init__(self, config: Config, node: NodeId, timeout_s: float, *, resets: bool = False) -> None:
-        self.config = config
+        self.config = with_usable_sockets(config, node)
         """The configuration; a `Client` takes it too."""
         self.id = node
         self._timeout_s, self._resets = timeout_s, resets

@@ -20,7 +20,7 @@ from zraft.cluster.nodestate import Backoff, describe_exit
 from zraft.cluster.process import NodeProcess
 from zraft.config import Config, Node
 from zraft.config.endpoints import host_of
-from zraft.config.nodelist import has_own_gateway, is_free
+from zraft.config.nodelist import has_own_gateway
 from zraft.errors import ConfigError
 from zraft.raft.types import NodeId
 from zraft.system import ports
@@ -278,11 +278,7 @@ def wait_until_open(config: Config, timeout_s: float) -> None:
 
 
 def _is_open(node: Node) -> bool:
-    try:
-        socket.create_connection(_place(node), timeout=OPEN_EVERY_S).close()
-    except OSError:
-        return False
-    return True
+    return ports.answers(*_place(node))
 
 
 def _place(node: Node) -> tuple[str, int]:
@@ -338,11 +334,11 @@ def check_gateways(config: Config) -> None:
         host, port = _place(node)
         if (other := taken.setdefault(node.http, node.id)) != node.id:
             raise ConfigError(f"{node.http}: {other} and {node.id} have this http endpoint; give each its own")
-        if not is_free(host, 0):
+        if not ports.is_free(host, 0):
             raise ConfigError(
                 f"{node.http}: this host, which runs {node.id} and its gateway, does not have this address"
             )
-        if not is_free(host, port):
+        if not ports.is_free(host, port):
             holder = ports.describe_holder(host, port)
             raise ConfigError(
                 f"{node.http}: the port for the gateway of {node.id} is in use; choose others: --http PORT"

@@ -25,7 +25,6 @@ from zraft.config.environment import PRIORITY
 from zraft.config.environment import priority as priority_of
 from zraft.config.machinelist import Choice, found_in
 from zraft.config.members import write_members
-from zraft.config.nodelist import bind_error
 from zraft.config.secret import write_secret
 from zraft.config.upoptions import NONE, Flags
 from zraft.config.validation import is_name
@@ -34,7 +33,7 @@ from zraft.files import why_unwritable
 from zraft.floatingip.address import FloatingIp
 from zraft.keys import KeyPair
 from zraft.raft.types import Endpoints, NodeId
-from zraft.system.ports import describe_holder
+from zraft.system.ports import bind_error, describe_holder
 from zraft.wire import names
 from zraft.wire.sockets import own_address
 

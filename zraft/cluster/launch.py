@@ -46,6 +46,7 @@ from zraft.config import Config
 from zraft.config.edit import keep_copy
 from zraft.config.machinelist import Choice
 from zraft.config.nodelist import has_own_gateway, set_gateways
+from zraft.config.socketplace import mode_warnings, with_usable_sockets
 from zraft.config.upoptions import Additions
 from zraft.errors import ConfigError, StorageError, Unavailable, ZraftError
 from zraft.files import Lock, LockWatch, Release
@@ -115,14 +116,21 @@ def prepare(options: UpOptions, environment: dict[str, str], confirm: Callable[[
     environment = _environment(options, environment)
     if options.file is None:
         assert options.directory is not None, "the options name neither a run directory nor a file"
-        return _prepare_directory(RunDirectory(options.directory.absolute()), options, environment, confirm)
-    settings = load_supervised(options.file, environment)
+        launch = _prepare_directory(RunDirectory(options.directory.absolute()), options, environment, confirm)
+    else:
+        launch = _prepare_file(options.file, options, environment)
+    notes = (*(f"note: {each}" for each in mode_warnings(launch.settings)), *launch.notes)
+    return launch._replace(settings=with_usable_sockets(launch.settings, env=environment), notes=notes)
+
+
+def _prepare_file(file: Path, options: UpOptions, environment: dict[str, str]) -> Launch:
+    settings = load_supervised(file, environment)
     if listens(settings.supervisor.control):
-        raise ConfigError(already_running(str(options.file)))
+        raise ConfigError(already_running(str(file)))
     warnings = check_scripts(settings, options.scripts.commands)
     check_gateways(settings)
     warnings += _check_machines(settings, options, environment)
-    notes = _notes(settings, options, warnings) + _pass_on_flags(options.file, options, environment)
+    notes = _notes(settings, options, warnings) + _pass_on_flags(file, options, environment)
     return Launch(settings, environment, lock_data(settings), ("--config", settings.path), notes)
 
 

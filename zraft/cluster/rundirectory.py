@@ -16,9 +16,11 @@ from pathlib import Path
 from msgspec.structs import replace
 
 from zraft import config
+from zraft.cluster.control import listens
 from zraft.cluster.scriptflags import Scripts
 from zraft.config import Config, Hooks
 from zraft.config.edit import in_one_line
+from zraft.config.endpoints import endpoint
 from zraft.config.environment import read_text
 from zraft.config.hooklist import as_written
 from zraft.config.machinelist import Choice
@@ -30,6 +32,7 @@ from zraft.files import Lock, make_directory, replace_text
 from zraft.hooks import bundled
 from zraft.raft.types import NodeId
 from zraft.storage.datadirectory import RECOVERING, RESTORING
+from zraft.system.modes import lacks_modes
 
 NODES_DEFAULT, NODES_MAX = 3, 9
 FILE = "cluster.yaml"
@@ -37,6 +40,7 @@ MEMBERS, SECRET = "members.json", "secret"
 """What `zraft init` and `zraft join` add."""
 RUNNING = "this cluster is already running"
 _LOCK = "supervisor.lock"
+_CONTROL = "ipc://run/supervisor.sock"
 _DRAFT = f"{FILE}.draft"
 IGNORE = ".gitignore"
 _OWN_ENTRIES = frozenset((FILE, _DRAFT, _LOCK, IGNORE, f"{IGNORE}.draft", "data", "log", "run"))
@@ -69,13 +73,16 @@ class RunDirectory:
                 raise ConfigError(
                     f"{self.path}: holds {others[0]} and no {FILE}; choose a new or empty directory with --dir"
                 )
-            if info.st_uid != os.geteuid():
+            has_modes = not lacks_modes(self.path)
+            if has_modes and info.st_uid != os.geteuid():
                 raise ConfigError(
                     f"{self.path}: this run directory belongs to another user; choose another with --dir, start as that"
                     f" user, or take it over with chown -R"
                 )
-            if stat.S_IMODE(info.st_mode) != 0o700:  # noqa: PLR2004
+            if has_modes and stat.S_IMODE(info.st_mode) != 0o700:  # noqa: PLR2004
                 self.path.chmod(0o700)
+            if self._has_supervisor():
+                raise ConfigError(already_running(str(self.path)))
             return Lock(self.path / _LOCK)
         except BlockingIOError:
             raise ConfigError(already_running(str(self.path))) from None
@@ -83,6 +90,14 @@ class RunDirectory:
             raise ConfigError(
                 f"{self.path}: cannot use this run directory: {error.strerror}; choose another with --dir"
             ) from error
+
+    def _has_supervisor(self) -> bool:
+        """Ask the control socket, since a lock file can be removed, or fail. The configuration may be invalid."""
+        path = self.path.resolve()
+        found = {_recorded_control(path / _LOCK, str(path / FILE))}
+        with suppress(ValueError):  # Loading the configuration reports this.
+            found.add(endpoint(_CONTROL, path, os.environ))
+        return any(map(listens, filter(None, found)))
 
     def nodes(self) -> tuple[NodeId, ...]:
         """Return the nodes of its cluster; empty when it holds none."""
@@ -215,7 +230,7 @@ def lock_data(settings: Config) -> Lock:
         raise ConfigError(already_running(settings.path)) from None
     except OSError as error:
         raise ConfigError(
-            f"{directory}: cannot use this data directory: {error.strerror}; correct storage.directory"
+            f"{directory}: cannot use this data directory: {error.strerror}; correct storage.directory, or use --dir"
         ) from error
 
 
@@ -234,10 +249,15 @@ def record_control(lock: Lock, settings: Config) -> None:
 def with_recorded_control(settings: Config) -> Config:
     """Return the configuration with the control endpoint of the last supervisor that was started with its file."""
     for path in reversed(lock_files(settings)):
-        with suppress(OSError, ValueError, KeyError):  # No supervisor has written it, or the directory is a copy.
-            control = json.loads(path.read_text())[settings.path]
+        if control := _recorded_control(path, settings.path):
             return replace(settings, supervisor=replace(settings.supervisor, control=control))
     return settings
+
+
+def _recorded_control(lock: Path, file: str) -> str | None:
+    with suppress(OSError, ValueError, KeyError, TypeError):  # No supervisor has written it, or it is a copy.
+        return json.loads(lock.read_text())[file]
+    return None
 
 
 def already_running(where: str) -> str:
@@ -278,7 +298,7 @@ def places_and_scripts(scripts: Scripts, file: Path) -> list[str]:
         "log:",
         "  directory: log",
         "supervisor:",
-        "  control: ipc://run/supervisor.sock",
+        f"  control: {_CONTROL}",
         "# Without entries here, `zraft cluster up` runs the scripts that come with zraft; /usr/bin/true does nothing.",
         "hooks:" if given or scripts.grace else "# hooks:",
         *([f"  grace_ms: {hooks.grace_ms}"] if scripts.grace else []),

@@ -14,6 +14,7 @@ Read the modules in this order:
 * `envfile`: the syntax of files with variables.
 * `settings`: merges the sources and checks each value.
 * `endpoints`: checks endpoints and makes paths absolute.
+* `socketplace`: moves sockets out of a directory that cannot hold them.
 * `validation`: checks values against each other.
 * `nodelist`: adds nodes to a configuration file and removes them.
 * `machinelist`: reads ``--machine``, and adds state machines to a configuration file.

@@ -3,6 +3,7 @@
 The path of a Unix socket can have 108 bytes on Linux and 104 on macOS. If the path of a run directory is too long for
 that, zraft puts the sockets into a private directory (mode 0700) under ``/tmp`` instead. Its name is a hash of the run
 directory, so all commands with the same configuration find the same sockets, also in cron and under sudo.
+The same holds for a directory that `zraft.config.socketplace` has marked.
 """
 
 import os
@@ -12,7 +13,11 @@ from collections.abc import Mapping
 from ipaddress import IPv4Address, IPv6Address, ip_address
 from pathlib import Path
 
+from zraft.system.modes import is_private as has_private_mode
+
 SOCKET_PATH_BYTES_MAX = 100
+MOVED = "sockets-moved.txt"
+"""The marker file in a directory that cannot hold private sockets."""
 PATH_KEYS = frozenset(("storage.directory", "log.directory", "membership.file", "security.secret_file"))
 ENDPOINT_KEYS = frozenset(("supervisor.control",))
 _PORT_MAX = 65_535
@@ -50,6 +55,12 @@ def endpoint(text: str, base: Path, env: Mapping[str, str]) -> str:
     if match["v6"] is not None:
         return f"tcp://[{_address(match['v6'], text)}]:{port}"
     return f"tcp://{_host(match['host'], text)}:{port}"
+
+
+def relocated(text: str, env: Mapping[str, str]) -> str:
+    """Return where a result of `endpoint` is now: a start may have moved the sockets since. Raises like `endpoint`."""
+    is_moved = text.startswith(_IPC) and _is_moved(text.removeprefix(_IPC))
+    return endpoint(text, Path("/"), env) if is_moved else text
 
 
 def url(text: str) -> str:
@@ -188,7 +199,7 @@ def _socket_path(name: str, base: Path, env: Mapping[str, str]) -> str:
     if not name or name[0] in "@*" or name.endswith("/") or "\0" in name:
         raise ValueError(f"must be ipc:// and the path of a socket file, not {_IPC + name!r}")
     path = Path(absolute(name, base))
-    if len(os.fsencode(path)) <= SOCKET_PATH_BYTES_MAX:
+    if len(os.fsencode(path)) <= SOCKET_PATH_BYTES_MAX and not _is_moved(str(path)):
         return str(path)
     from hashlib import sha256  # noqa: PLC0415 - loads OpenSSL, which short paths do not need
 
@@ -200,6 +211,10 @@ def _socket_path(name: str, base: Path, env: Mapping[str, str]) -> str:
     raise ValueError(
         f"has a path that is too long for a socket, and so has its short form; use a shorter name: {path.name!r}"
     )
+
+
+def _is_moved(path: str) -> bool:
+    return os.access(f"{os.path.dirname(path)}/{MOVED}", os.F_OK)
 
 
 def _short_directory(name: str, env: Mapping[str, str]) -> Path:
@@ -220,5 +235,5 @@ def _check_owner(directory: Path) -> None:
         info = directory.lstat()
     except FileNotFoundError:
         return  # The process that binds the socket creates it.
-    if not stat.S_ISDIR(info.st_mode) or info.st_uid != os.geteuid() or stat.S_IMODE(info.st_mode) & 0o077:
+    if not stat.S_ISDIR(info.st_mode) or not has_private_mode(info):
         raise ValueError(f"needs {directory}, which must be a directory that belongs to you alone; remove it")

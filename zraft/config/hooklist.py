@@ -42,7 +42,9 @@ def with_scripts(text: str, before: Hooks, after: Hooks, file: Path) -> str:
     for event in old.keys() - new.keys():
         text = _without_key(text, event)
     if has_only_addresses(before) and not has_only_addresses(after):  # A command needs time to end.
-        for name in (name for name, short in SHORT_LIMITS.items() if _section(text).get(name) == short):
+        for name in (
+            name for name, short in SHORT_LIMITS.items() if name in _section(text) and getattr(before, name) == short
+        ):
             text = _without_key(text, name)
     return text if after.grace_ms == before.grace_ms else with_value(text, ("hooks", "grace_ms"), after.grace_ms)
 

@@ -7,7 +7,6 @@ in the list.
 
 import os
 import re
-import socket
 from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import Any
@@ -22,6 +21,7 @@ from zraft.config.schema import Config, Node
 from zraft.config.yamlreader import read
 from zraft.errors import ConfigError
 from zraft.raft.types import Endpoints, NodeId
+from zraft.system.ports import is_free
 
 _ENDPOINTS = ("peer", "client", "events")
 NUMBERED = re.compile(r"n([1-9][0-9]{0,5})")
@@ -177,23 +177,6 @@ def _next_free_endpoint(like: str, taken: set[str]) -> str:
         if endpoint not in taken and is_free(host.removeprefix("tcp://").strip("[]"), port):
             return endpoint
     raise ConfigError(f"no port above {number} is free on {host}; give the node endpoints by hand")
-
-
-def is_free(host: str, port: int) -> bool:
-    """Return whether a socket can listen there."""
-    return bind_error(host, port) is None
-
-
-def bind_error(host: str, port: int) -> OSError | None:
-    """Return why a socket cannot listen there; None if it can."""
-    try:
-        family, kind, protocol, _, address = socket.getaddrinfo(host, port, type=socket.SOCK_STREAM)[0]
-        with socket.socket(family, kind, protocol) as probe:
-            probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-            probe.bind(address)
-    except OSError as error:
-        return error
-    return None
 
 
 def _write(config: Config, text: str, env: Mapping[str, str], names: set[NodeId]) -> Config:

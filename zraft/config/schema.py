@@ -14,6 +14,7 @@ Milliseconds = Annotated[int, msgspec.Meta(ge=1, le=86_400_000)]
 """A duration: 1 ms to one day."""
 Delay = Annotated[int, msgspec.Meta(ge=0, le=86_400_000)]
 Count = Annotated[int, msgspec.Meta(ge=1, le=10_000_000)]
+Level = Literal["TRACE", "DEBUG", "INFO", "SUCCESS", "WARNING", "ERROR", "CRITICAL"]
 PRIORITY_MAX = 100
 Priority = Annotated[int, msgspec.Meta(ge=0, le=PRIORITY_MAX)]
 
@@ -81,7 +82,7 @@ class Discovery(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 class Membership(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """How nodes join."""
 
-    promote: str = "auto"
+    promote: Literal["auto", "manual"] = "auto"
     """``auto``: a learner becomes a voter once it has caught up. ``manual``: it waits for ``zraft member promote``."""
     file: str | None = None
     """Where the node records the members, for commands. With it, `nodes` lists only the node of this host."""
@@ -270,7 +271,7 @@ class Log(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """The log files."""
 
     directory: str = "log"
-    level: str = "INFO"
+    level: Level = "INFO"
     json: bool = False
 
 

@@ -18,6 +18,7 @@ from zraft.config.loading import load_again
 from zraft.config.schema import Config
 from zraft.errors import ConfigError
 from zraft.keys import KeyPair, Keyring, fingerprint, is_secret, new_pair, pair_of
+from zraft.system.modes import lacks_modes
 
 VARIABLE = "ZRAFT_SECURITY_SECRET_FILE"
 KEYS_MAX = 4
@@ -147,12 +148,10 @@ def write_private(path: str | Path, text: str) -> None:
 
 def exposure(path: str | Path) -> str:
     """Return a warning if all users can read a secret file; otherwise an empty text."""
-    is_open = os.stat(path).st_mode & stat.S_IROTH
-    return (
-        f"{path}: other users can read the secret file; unless a container sets its mode: chmod 600 {path}"
-        if is_open
-        else ""
-    )
+    if not os.stat(path).st_mode & stat.S_IROTH:
+        return ""
+    cure = "move it to a file system with modes" if lacks_modes(Path(path).parent) else f"chmod 600 {path}"
+    return f"{path}: other users can read the secret file; unless a container sets its mode: {cure}"
 
 
 def node_secret(config: Config) -> tuple[KeyPair, ...]:

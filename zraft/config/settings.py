@@ -8,7 +8,7 @@ import shlex
 from collections.abc import Mapping
 from pathlib import Path
 from types import NoneType
-from typing import Any, Literal, NamedTuple, get_args, get_origin
+from typing import Annotated, Any, Literal, NamedTuple, Union, get_args, get_origin
 
 import msgspec
 
@@ -377,7 +377,7 @@ def convert(value: Any, kind: Any, *, strict: bool) -> Any:
     if value == "null" and not strict and NoneType in get_args(kind):
         return None
     try:
-        found = msgspec.convert(value, kind, strict=strict)
+        found = msgspec.convert(_as_meant(value, kind) if isinstance(value, str) else value, kind, strict=strict)
     except msgspec.ValidationError:
         found = math.nan
     if isinstance(found, float) and not math.isfinite(found):
@@ -386,6 +386,16 @@ def convert(value: Any, kind: Any, *, strict: bool) -> Any:
             hint = "; write it without quotes"
         raise ValueError(f"must be {describe_type(kind)}, not {describe_value(value)}{hint}")
     return found
+
+
+def _as_meant(text: str, kind: Any) -> Any:
+    """Return the keyword or the number that a text stands for, where `kind` expects either; else the text."""
+    for each in get_args(kind) if get_origin(kind) is Union else (kind,):
+        if get_origin(each) is Literal and (words := [word for word in get_args(each) if word.lower() == text.lower()]):
+            return words[0]
+        if get_origin(each) is Annotated and _fits(text, each):  # Each number of the schema has limits.
+            return msgspec.convert(text, each, strict=False)
+    return text
 
 
 def _fits(text: str, kind: Any) -> bool:
@@ -414,7 +424,7 @@ def describe_type(kind: Any) -> str:
         return f"{', '.join(parts)} or null"
     if get_origin(kind) is Literal:
         words = get_args(kind)
-        return f"{', '.join(words[:-1])} or {words[-1]}"
+        return f"one of {', '.join(words)}" if words[3:] else f"{', '.join(words[:-1])} or {words[-1]}"
     bounds = kind.__metadata__[0]
     whole = "" if kind.__origin__ is float else "whole "
     return f"a {whole}number from {bounds.ge} to {bounds.le}"

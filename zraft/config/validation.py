@@ -2,15 +2,14 @@
 
 import re
 from collections.abc import Iterator, Mapping
-from typing import Any
+from typing import Any, get_args
 
 from zraft.config import endpoints
-from zraft.config.schema import HookProgram
+from zraft.config.schema import HookProgram, Level
 from zraft.config.settings import Settings
 from zraft.keys import read_key
 
-LEVELS = ("TRACE", "DEBUG", "INFO", "SUCCESS", "WARNING", "ERROR", "CRITICAL")
-PROMOTE = ("auto", "manual")
+LEVELS = get_args(Level)
 RATIO_MIN = 5
 """With fewer heartbeats per election timeout, one lost heartbeat may look like a failed leader."""
 _NODE_ID = re.compile(r"[A-Za-z0-9._-]{1,64}")
@@ -28,11 +27,6 @@ def mistakes(settings: Settings) -> Iterator[str]:
     yield from _cluster(value, at)
     yield from conflicts(settings)
     yield from _keys(value, at)
-    if (level := value["log.level"].upper()) not in LEVELS:
-        yield f"{at['log.level']}: log.level: must be one of {', '.join(LEVELS)}, not {value['log.level']!r}"
-    value["log.level"] = level
-    if (promote := value["membership.promote"]) not in PROMOTE:
-        yield f"{at['membership.promote']}: membership.promote: must be {' or '.join(PROMOTE)}, not {promote!r}"
     if (name := value["discovery.dns"]) is not None and not endpoints.is_host_name(name):
         yield (
             f"{at['discovery.dns']}: discovery.dns: must be one host name, such as node or zraft.default.svc, not"

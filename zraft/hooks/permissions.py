@@ -10,7 +10,13 @@ import stat
 from collections.abc import Collection, Iterable, Iterator
 from typing import NamedTuple
 
+from zraft.system.modes import lacks_modes
+
 WITHOUT_MODES = "on a file system without modes, set hooks.check_permissions to false"
+_NO_MODES = (
+    "this file system has no modes; if you trust all users of this host, start with"
+    " ZRAFT_HOOKS_CHECK_PERMISSIONS=false (hooks.check_permissions); else move the script to another file system"
+)
 ON_READ_ONLY_MOUNT = (
     "that cannot be changed on a read-only mount; if you trust all who can change its source,"
     " set hooks.check_permissions to false (ZRAFT_HOOKS_CHECK_PERMISSIONS=false)"
@@ -58,12 +64,19 @@ def describe(flaws: Iterable[Flaw]) -> str:
         texts.append(f"and {len(found) - _NAMED_MAX} more")
     if found[0].is_error and any(_is_read_only(flaw.path) for flaw in found if flaw.fix != MAKE_EXECUTABLE):
         return f"{', '.join(texts)}; {ON_READ_ONLY_MOUNT}"
+    if has_no_modes(found):
+        return f"{texts[0]}; {_NO_MODES}"
     commands = [
         f"{fix} {shlex.join(flaw.path for flaw in found if flaw.fix == fix)}"
         for fix in dict.fromkeys(flaw.fix for flaw in found)
     ]
     advice = f" ({WITHOUT_MODES}); run" if found[0].is_error else "; safer"
     return f"{', '.join(texts)}{advice}: {' && '.join(commands)}"
+
+
+def has_no_modes(flaws: Iterable[Flaw]) -> bool:
+    """Return whether a flawed file is on a file system without modes, where chmod and chown are no cure."""
+    return any(lacks_modes(os.path.dirname(flaw.path)) for flaw in flaws if os.path.isfile(flaw.path))
 
 
 def _is_read_only(path: str) -> bool:

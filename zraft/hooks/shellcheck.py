@@ -13,10 +13,11 @@ from pathlib import Path
 from zraft.config import Config, HookCheck, HookProgram
 from zraft.config.schema import scripts_of
 from zraft.config.upoptions import SHELL, command_line
-from zraft.hooks.permissions import Flaw, describe, flaws_of
+from zraft.hooks.permissions import Flaw, describe, flaws_of, has_no_modes
 from zraft.hooks.programs import start_error
 from zraft.hooks.scriptenv import ScriptEnvironment
 from zraft.hooks.shellwords import SimpleCommand, has_bash_redirection, only_program, simple_commands
+from zraft.system.modes import lacks_modes
 
 _LOOK_UP = 'command -v -- "$0"'
 _OPAQUE = (".", "eval", "alias", "case", "command", "type", "which", "hash", "[", "test")
@@ -49,8 +50,15 @@ def check_commands(config: Config, flags: Mapping[str, str] = {}) -> tuple[list[
             option = flags.get(event) or config.origins.get(f"hooks.{event}", f"hooks.{event}")
             (errors if event in flags else warnings).extend(f"{option}: {each}" for each in found.mistakes[:1])
             warnings += [f"{option}: {each}" for each in found.doubts]
-            warnings += [f"{option}: {describe(found.flaws)}"] if found.flaws and config.hooks.check_permissions else []
+            if found.flaws and config.hooks.check_permissions and not _is_said_at_start(found.flaws, config):
+                warnings.append(f"{option}: {describe(found.flaws)}")
     return errors, warnings
+
+
+def _is_said_at_start(flaws: Sequence[Flaw], config: Config) -> bool:
+    """Return whether the warning about data without modes covers these flaws too."""
+    data = Path(config.storage.directory)
+    return has_no_modes(flaws) and lacks_modes(next(filter(os.path.exists, (data, *data.parents))))
 
 
 def with_exec(line: str) -> str:

@@ -5,11 +5,11 @@ get its late answers, and libzmq does not tell when a connection ends. So a clie
 the key of its connection, and before each answer the kernel is asked whether that connection still exists.
 """
 
-import os
 from typing import NamedTuple
 
 import zmq
 
+from zraft.system.traffic import identity_of
 from zraft.wire.authenticator import user_of
 
 _KEPT_MIN = 1_024
@@ -18,12 +18,12 @@ _KEPT_MIN = 1_024
 class _Connection(NamedTuple):
     client: bytes
     descriptor: int
-    inode: int | None
-    """The socket's inode, which distinguishes it from a later connection with the same descriptor."""
+    identity: object
+    """What distinguishes the socket from a later connection with the same descriptor."""
 
     @property
     def is_open(self) -> bool:
-        return self.inode is not None and _inode(self.descriptor) == self.inode
+        return self.identity is not None and identity_of(self.descriptor) == self.identity
 
 
 class Callers:
@@ -45,7 +45,7 @@ class Callers:
                 self._connections = {id: each for id, each in self._connections.items() if each.is_open}
                 self._count_max = 2 * len(self._connections) + _KEPT_MIN
             descriptor = int(frame.get(zmq.SRCFD))
-            self._connections[routing_id] = _Connection(client, descriptor, _inode(descriptor))
+            self._connections[routing_id] = _Connection(client, descriptor, identity_of(descriptor))
         return client
 
     def routing_id(self, client: bytes) -> bytes | None:
@@ -58,10 +58,3 @@ class Callers:
 def key_in(client: bytes) -> str | None:
     """Return the public key in the name of a client; None for the secret."""
     return client.partition(b"\n")[0].partition(b" ")[2].decode() or None
-
-
-def _inode(descriptor: int) -> int | None:
-    try:
-        return os.fstat(descriptor).st_ino
-    except OSError:
-        return None

@@ -27,6 +27,7 @@ from zraft.config import Node as NodeConfig
 from zraft.config.addresshooks import has_service
 from zraft.config.effective import Report, settings_of
 from zraft.config.endpoints import url_for_others
+from zraft.config.socketplace import mode_warnings
 from zraft.discovery.hostnames import with_hosts
 from zraft.discovery.lookup import Lookup
 from zraft.discovery.resolver import resolver_of
@@ -163,6 +164,8 @@ def run(
     node = Node(config, node_id, listening, resets=resets)
     watch = LockWatch(config.data_directory(node_id) / LOCK_NAME, logger.error) if watches_lock else None
     try:
+        for warning in mode_warnings(config) if watches_lock else ():  # A supervisor says this for all its nodes.
+            logger.warning("{}", warning)
         if directory is not None:
             directory.note_log()
             node.on_voting = directory.note_voting

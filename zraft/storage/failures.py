@@ -25,6 +25,7 @@ _ADVICE = {
     errno.ENOENT: "it was removed while in use: find out by what, and {again}",
     errno.EMFILE: "raise the limit of open files (ulimit -n), and {again}",
     errno.ENFILE: "raise the limit of open files of this host (fs.file-max), and {again}",
+    errno.ENOLCK: "two nodes could write there at once: choose another file system with --dir or storage.directory",
     errno.ENOMEM: "free some memory, and {again}",
 }
 NO_ROOM = frozenset((errno.ENOSPC, errno.EDQUOT, errno.EFBIG))

@@ -1,7 +1,6 @@
 """The file system as storage uses it: the interface `FileSystem`, and `OsFileSystem` on the operating system."""
 
 import errno
-import fcntl
 import os
 import stat
 from collections.abc import Sequence
@@ -9,6 +8,7 @@ from pathlib import Path
 from typing import Protocol
 
 from zraft.files import inherit_owner, keep_owner, sync_directory
+from zraft.system import filelock
 from zraft.system.disk import sync_data, write_at
 
 
@@ -198,16 +198,16 @@ class OsFileSystem:
         if path in self._locks:
             return True
         full = self._path(path)
-        fd = os.open(full, os.O_RDWR | os.O_CREAT | _FLAGS, 0o600)
         try:
-            fcntl.flock(fd, fcntl.LOCK_EX | fcntl.LOCK_NB)
+            fd = filelock.acquire(full)
+        except BlockingIOError:
+            return False
+        try:
             if not os.fstat(fd).st_size:
                 inherit_owner(Path(full))
             os.ftruncate(fd, os.pwrite(fd, str(os.getpid()).encode(), 0))
         except OSError as error:
             os.close(fd)
-            if isinstance(error, BlockingIOError):
-                return False
             raise OSError(error.errno, error.strerror, full) from None
         self._locks[path] = fd
         return True

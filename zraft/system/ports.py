@@ -1,5 +1,6 @@
 """TCP ports: listens on one for a gateway, and finds the cluster that listens on one."""
 
+import errno
 import os
 import socket
 import sys
@@ -19,29 +20,71 @@ With megabytes there, a slow client would seem to read nothing.
 """
 TCP_KEEP_ALIVE = {"TCP_KEEPIDLE": 15, "TCP_KEEPINTVL": 15, "TCP_KEEPCNT": 9}
 """Keeps a quiet watch in the tables of firewalls, and closes that of a vanished host after 150 s."""
+_ANSWER_S = 0.1
+_LOOPBACK_OF = {"0.0.0.0": "127.0.0.1", "::": "::1"}  # noqa: S104 - nothing is bound here
 _LISTENING = "0A"
 """TCP_LISTEN in ``/proc/net/tcp``."""
 
 
 def listen(host: str, port: int) -> socket.socket:
     """Return a listening socket for a gateway; raise OSError if there can be none."""
-    family, kind, protocol, _, address = socket.getaddrinfo(
-        host, port, type=socket.SOCK_STREAM, flags=socket.AI_PASSIVE
-    )[0]
-    listener = socket.socket(family, kind, protocol)
+    listener = _bound(host, port)
     try:
-        listener.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
         listener.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)  # Accepted sockets inherit the options.
         for name, value in (TCP_KEEP_ALIVE | {"TCP_NOTSENT_LOWAT": UNSENT_BYTES_MAX}).items():
             if hasattr(socket, name):
                 with suppress(OSError):  # Some sandboxes lack it.
                     listener.setsockopt(socket.IPPROTO_TCP, getattr(socket, name), value)
-        listener.bind(address)
         listener.listen(1_024)
     except OSError:
         listener.close()
         raise
     return listener
+
+
+def bind_error(host: str, port: int) -> OSError | None:
+    """Return why a socket cannot listen there; None if it can."""
+    try:
+        _bound(host, port).close()
+    except OSError as error:
+        return error
+    return None
+
+
+def is_free(host: str, port: int) -> bool:
+    """Return whether a socket can listen there."""
+    return bind_error(host, port) is None
+
+
+def answers(host: str, port: int) -> bool:
+    """Return whether a program of this host accepts connections there."""
+    try:
+        with socket.create_connection((_LOOPBACK_OF.get(host, host), port), timeout=_ANSWER_S) as probe:
+            return probe.getsockname() != probe.getpeername()  # TCP can connect a socket to itself.
+    except OSError:
+        return False
+
+
+def _bound(host: str, port: int) -> socket.socket:
+    """Bind a socket, unless that takes the clients of another program.
+
+    With SO_REUSEADDR, macOS binds one address although a program listens on all, and the other way round.
+    """
+    family, kind, protocol, _, address = socket.getaddrinfo(
+        host, port, type=socket.SOCK_STREAM, flags=socket.AI_PASSIVE
+    )[0]
+    with socket.socket(family, kind, protocol) as probe:
+        probe.bind((address[0], 0, *address[2:]))  # It fails for the address of another host, which is not called.
+    if port and answers(str(address[0]), port):
+        raise OSError(errno.EADDRINUSE, os.strerror(errno.EADDRINUSE))
+    bound = socket.socket(family, kind, protocol)
+    try:
+        bound.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+        bound.bind(address)
+    except OSError:
+        bound.close()
+        raise
+    return bound
 
 
 def describe_holder(host: str, port: int) -> str:

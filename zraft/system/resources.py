@@ -16,12 +16,18 @@ _LOCKED_STACK_BYTES = 512 << 10
 """A locked stack takes memory whole, and the usual one has 8 MiB."""
 _OPEN_FILES_MAX = 1 << 20
 _OPEN_MAX = 10_240
-"""macOS refuses a limit above `kern.maxfilesperproc` even without a hard limit; its setrlimit(2) advises this one."""
+"""Old versions of macOS refuse a limit above `kern.maxfilesperproc`; their setrlimit(2) advises this one."""
 _open_files_before: tuple[int, int] | None = None
 
 
 def raise_file_limit() -> int:
     """Let this process open as many files as it may, at most a million; return that number. Each client needs one."""
+    limit = _raise_file_limit()
+    usable = libc.call("getdtablesize")  # macOS accepts any limit, and caps it at `kern.maxfilesperproc`.
+    return min(limit, usable) if usable > 0 else limit
+
+
+def _raise_file_limit() -> int:
     global _open_files_before  # noqa: PLW0603 - limits belong to the process
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     if soft == resource.RLIM_INFINITY:

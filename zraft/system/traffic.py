@@ -1,5 +1,6 @@
-"""Asks the kernel how many bytes have travelled on a TCP connection, and tells it how long they may take."""
+"""A TCP connection in the kernel: its identity, how many bytes have travelled, and how long they may take."""
 
+import os
 import socket
 from contextlib import suppress
 from struct import Struct
@@ -22,6 +23,17 @@ def traffic_of(descriptor: int) -> tuple[int, ...]:
     except OSError:
         return ()
     return _TCP_INFO.unpack(found) if len(found) == _TCP_INFO.size else ()
+
+
+def identity_of(descriptor: int) -> object:
+    """Return the inode of a connection, or its addresses where it has no inode, as on macOS; None if it is closed."""
+    try:
+        if inode := os.fstat(descriptor).st_ino:
+            return inode
+        with socket.fromfd(descriptor, socket.AF_INET6, socket.SOCK_STREAM) as connection:  # Room for either family.
+            return connection.getsockname(), connection.getpeername()
+    except OSError:
+        return None
 
 
 def set_user_timeout(descriptor: int, limit_ms: int) -> None:

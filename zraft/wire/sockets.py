@@ -14,6 +14,7 @@ from zmq.backend import Socket as RawSocket
 
 from zraft.errors import ConfigError, Unavailable
 from zraft.keys import Keyring, as_bytes
+from zraft.system.modes import is_private
 from zraft.wire import names
 from zraft.wire.codec import FRAME_BYTES_MAX
 
@@ -263,8 +264,7 @@ def _claim_ipc(path: Path, endpoint: str, purpose: str) -> "Lock":
     directory = path.parent
     try:
         directory.mkdir(mode=0o700, parents=True, exist_ok=True)
-        info = directory.stat()
-        if info.st_uid != os.geteuid() or stat.S_IMODE(info.st_mode) & 0o077:
+        if not is_private(directory.stat()):
             raise ConfigError(
                 f"{directory}: the directory of the {purpose} {endpoint} must belong to you alone: "
                 f"chmod 700 {directory}"

@@ -4,7 +4,8 @@ The lock belongs to an open file that the guard shares with its keepers. So it i
 """
 
 import fcntl
-import os
+
+from zraft.system import filelock
 
 
 class HookLock:
@@ -12,18 +13,13 @@ class HookLock:
 
     def __init__(self, path: str) -> None:
         self.path = path
-        self.fd = os.open(path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC | os.O_NOFOLLOW, 0o600)
+        self.fd = filelock.open_file(path)
         self.held = False
 
     def take(self) -> bool:
         """Take the lock if it is free; return whether it is held."""
-        if not self.held:
-            try:
-                fcntl.flock(self.fd, fcntl.LOCK_EX | fcntl.LOCK_NB)
-            except BlockingIOError:
-                return False
-            self.held = True
-        return True
+        self.held = self.held or filelock.try_lock(self.fd)
+        return self.held
 
     def release(self) -> None:
         """Release the lock for all processes that share the open file. Only correct when nothing runs or will run."""

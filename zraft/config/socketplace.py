@@ -1,0 +1,78 @@
+"""Finds out whether the directories of a configuration can hold private Unix sockets, before nodes start.
+
+A Windows drive in WSL has neither modes nor sockets, and a bind mount of Docker Desktop cannot remove an old socket.
+Such a directory gets a marker file, by which `zraft.config.endpoints` moves its sockets for all processes.
+"""
+
+import errno
+import os
+import socket
+from collections.abc import Mapping
+from contextlib import suppress
+from pathlib import Path
+
+from msgspec.structs import replace
+
+from zraft.config import endpoints
+from zraft.config.schema import Config
+from zraft.errors import ConfigError
+from zraft.files import Lock, make_directory
+from zraft.raft.types import NodeId
+from zraft.system.modes import is_private, lacks_modes
+
+_ENDS = ("peer", "client", "events")
+_UNSUPPORTED = (errno.EOPNOTSUPP, errno.ENOTSUP, errno.ENOSYS, errno.EPERM, errno.EINVAL, errno.EIO)
+"""What file systems answer for a socket. EPERM is for any type of file that they lack (mknod(2))."""
+
+
+def with_usable_sockets(config: Config, node: NodeId | None = None, env: Mapping[str, str] = os.environ) -> Config:
+    """Try the socket directories of a node, or of a supervisor and all nodes; return where the sockets are then."""
+    own = [getattr(each, end) for each in config.nodes if node in (None, each.id) for end in _ENDS]
+    own += [config.supervisor.control] if node is None else []
+    for text in {os.path.dirname(each): each for each in own if each.startswith("ipc://")}.values():
+        with suppress(OSError):  # Such as a socket in use. The bind meets the same error, and reports it.
+            _mark_if_unusable(Path(text.removeprefix("ipc://")))
+    try:
+        nodes = [
+            replace(each, **{end: endpoints.relocated(getattr(each, end), env) for end in _ENDS})
+            for each in config.nodes
+        ]
+        control = endpoints.relocated(config.supervisor.control, env)
+    except ValueError as error:
+        raise ConfigError(f"{config.path}: a socket {error}") from error
+    return replace(config, nodes=tuple(nodes), supervisor=replace(config.supervisor, control=control))
+
+
+def mode_warnings(config: Config) -> list[str]:
+    """Return a warning if the data is on a file system without modes."""
+    directory = config.storage.directory
+    text = (
+        f"{directory}: this file system has no modes, so other users of this host may read and change data, logs,"
+        " secrets and scripts there; to protect them, choose another file system with --dir or storage.directory"
+    )
+    return [text] if lacks_modes(directory) else []
+
+
+def _mark_if_unusable(path: Path) -> None:
+    directory = path.parent
+    make_directory(directory)
+    if _refuses_socket(path) if is_private(directory.stat()) else lacks_modes(directory):
+        text = "This directory cannot hold private sockets. zraft config show tells where they are.\n"
+        (directory / endpoints.MOVED).write_text(text)
+
+
+def _refuses_socket(path: Path) -> bool:
+    """Do what each start does: remove the old socket, and bind a new socket. The lock protects a socket in use."""
+    lock = Lock(path.with_name(f"{path.name}.lock"))
+    try:
+        if path.is_socket():
+            path.unlink()
+        with socket.socket(socket.AF_UNIX) as probe:
+            probe.bind(str(path))
+        is_socket = path.is_socket()  # WSL 1 makes a regular file, which the next start must not remove.
+        path.unlink()
+    except OSError as error:
+        return error.errno in _UNSUPPORTED
+    finally:
+        lock.release()
+    return not is_socket
