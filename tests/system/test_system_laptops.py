@@ -111,6 +111,12 @@ def test_trial_leaves_a_socket_in_use_and_a_file_of_the_user(place):
     assert (place / "c/run/n1.events").read_text() == "mine"
 
 
+def test_node_tries_only_its_own_directories(place):
+    nodes = [{"id": name} | {end: f"ipc://{name}/{end}" for end in ("peer", "client", "events")} for name in "ab"]
+    with_usable_sockets(config.load(place / "c.yaml", text=f"nodes: {nodes}", env={}), "a")
+    assert os.listdir(place) == ["a"]
+
+
 def test_open_directory_with_modes_keeps_its_sockets(place):
     prepared(place)
     (place / "c/run").chmod(0o777)
