@@ -5,9 +5,9 @@ from typing import Any
 
 import pytest
 
+from zraft.cli.common.recording import QUIET_MS, Player, Recorder, read
+from zraft.cli.common.screen import Screen, read_keys
 from zraft.cli.monitor.interactive import MonitorApp
-from zraft.cli.monitor.recording import QUIET_MS, Player, Recorder, read
-from zraft.cli.monitor.screen import Screen, read_keys
 from zraft.errors import ConfigError
 from zraft.monitor.feed import Arrival
 from zraft.wire.events import Event

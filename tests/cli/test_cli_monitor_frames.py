@@ -9,8 +9,8 @@ from pathlib import Path
 import msgspec
 import pytest
 
+from zraft.cli.common.recording import read
 from zraft.cli.monitor.layout import Look, frame
-from zraft.cli.monitor.recording import read
 from zraft.client.observe.elections import UNKNOWN, Candidacy, ElectionRecord
 from zraft.monitor.model import MonitorModel, Scene
 from zraft.raft.types import Role

@@ -12,9 +12,9 @@ from tests.awaiting import eventually
 from tests.cli.command_process import Terminal
 from tests.cluster.cluster_rig import temporary_cluster
 from tests.cluster.shownlogs import await_same_as_log_show, log_of
+from zraft.cli.common.recording import Player
+from zraft.cli.common.screen import Screen
 from zraft.cli.monitor.interactive import MonitorApp
-from zraft.cli.monitor.recording import Player
-from zraft.cli.monitor.screen import Screen
 from zraft.client.observe.roles import role_word
 from zraft.cluster import faults
 from zraft.monitor.drill import offers

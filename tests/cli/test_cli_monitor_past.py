@@ -3,8 +3,8 @@
 from typing import Any
 
 from zraft.client.observe.verdict import Level
-from zraft.cluster.processlog import LOST
 from zraft.monitor.model import MonitorModel, Scene
+from zraft.supervisor.processlog import LOST
 from zraft.wire.events import Event
 
 NODES = ("n1", "n2", "n3")

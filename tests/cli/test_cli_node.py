@@ -11,7 +11,8 @@ import pytest
 import zmq
 from loguru import logger
 
-from zraft.cli import commands, streams
+from zraft.cli import commands
+from zraft.cli.common import streams
 from zraft.errors import TRY_AGAIN, StorageError, TemporaryStorageError
 from zraft.node import server
 

@@ -11,7 +11,7 @@ import pytest
 
 import zraft
 from tests.sandbox import clean_environment
-from zraft.cli import target as find
+from zraft.cli.common import target as find
 from zraft.cli.status import as_json, block, table
 from zraft.client.transport import status as statuses
 from zraft.wire.requests import Status, StatusRequest

@@ -1,17 +1,15 @@
-"""Fixtures: clusters of real nodes, supervisors with fake nodes, and data directories of stopped nodes."""
+"""Fixtures: clusters of real nodes, and data directories of stopped nodes."""
 
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from pathlib import Path
-from typing import Any
 
 import pytest
 
 from tests.cluster.cluster_rig import Cluster, temporary_cluster
 from tests.cluster.stopped_nodes import contents, stopped
-from tests.cluster.supervisor_rig import SupervisorRig
 from tests.sandbox import sandbox
 
-__all__ = ["clusters", "contents", "fake", "place", "shared", "stopped"]
+__all__ = ["clusters", "contents", "place", "shared", "stopped"]
 
 
 @pytest.fixture
@@ -36,16 +34,3 @@ def shared() -> Iterator[Cluster]:
 def place() -> Iterator[Path]:
     with sandbox("zs") as path:
         yield path
-
-
-@pytest.fixture
-def fake(place: Path) -> Iterator[Callable[..., SupervisorRig]]:
-    made: list[SupervisorRig] = []
-
-    def make(nodes: int = 3, **options: Any) -> SupervisorRig:
-        made.append(SupervisorRig(place, nodes, options))
-        return made[-1]
-
-    yield make
-    for cluster in made:
-        cluster.destroy()

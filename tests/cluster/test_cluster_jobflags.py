@@ -12,13 +12,13 @@ from tests.executables import write_script
 from zraft import config
 from zraft.cli import commands
 from zraft.cluster.launch import UpOptions, prepare
-from zraft.cluster.output import Prefixer, QuietPrinter, ScriptLog, recorded
-from zraft.cluster.process import with_own_code
 from zraft.cluster.scriptflags import Scripts
 from zraft.errors import ConfigError
 from zraft.hooks import echo, summary
 from zraft.hooks.healthcheck import CheckSettings, CheckState
 from zraft.hooks.programs import RunContext, hook_settings, run_order
+from zraft.supervisor.output import Prefixer, QuietPrinter, ScriptLog, recorded
+from zraft.supervisor.process import with_own_code
 
 RUN = Path(".zraft")
 FILE = RUN / "cluster.yaml"

@@ -9,8 +9,8 @@ import pytest
 from tests.awaiting import alive, eventually
 from tests.cluster.cluster_rig import Cluster
 from tests.sandbox import ZRAFT
-from zraft.cluster.processlog import ProcessLogReader
 from zraft.config import load
+from zraft.supervisor.processlog import ProcessLogReader
 
 pytestmark = pytest.mark.processes
 

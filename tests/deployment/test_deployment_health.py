@@ -11,7 +11,7 @@ import pytest
 from tests.cli.whole_command import run
 from tests.ports import free_port
 from zraft import config
-from zraft.cli.target import local_node
+from zraft.cli.common.target import local_node
 from zraft.client.observe import health
 from zraft.config.secret import write_secret
 from zraft.errors import ConfigError, Unavailable

@@ -7,7 +7,7 @@ from typing import Any
 import msgspec
 import pytest
 
-from zraft.cli.monitor.recording import read
+from zraft.cli.common.recording import read
 from zraft.config import Config
 from zraft.config.schema import Node
 from zraft.gateway.ui.scene import Picture, move_of

@@ -18,7 +18,7 @@ from zraft import Client, config
 from zraft.errors import Unavailable
 from zraft.monitor.feed import LiveFeed
 from zraft.monitor.model import MonitorModel
-from zraft.replica.addressee import LASTING_MS
+from zraft.replica.membership.addressee import LASTING_MS
 
 pytestmark = pytest.mark.processes
 RIGHT = {"n1": "n1", "n2": "n2", "n3": "n3"}

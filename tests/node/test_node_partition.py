@@ -2,7 +2,7 @@
 
 from typing import Any
 
-from zraft.node.transport import FaultyLinks
+from zraft.node.network.transport import FaultyLinks
 from zraft.wire.events import Event, Publisher
 from zraft.wire.requests import LinkFaults, Outcome
 

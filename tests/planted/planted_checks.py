@@ -90,25 +90,25 @@ CHECKS = {
             "tests/hooks/test_hooks_runqueue.py",
             "tests/hooks/test_hooks_executor.py",
             "tests/hooks/test_hooks_scheduler.py",
-            "tests/replica/test_replica_service.py",
+            "tests/replica/scripts/test_replica_service.py",
         ),
         _failed_test,
     ),
     "readiness": Check(
         _pytest(
             "tests/wire/test_wire_readiness.py",
-            "tests/replica/test_replica_readiness.py",
+            "tests/replica/scripts/test_replica_readiness.py",
             "tests/simulation/test_simulation_jobs.py",
         ),
         _failed_test,
     ),
     "job": Check(
-        _pytest("tests/cluster/test_cluster_jobflags.py", "tests/replica/test_replica_restart.py"), _failed_test
+        _pytest("tests/cluster/test_cluster_jobflags.py", "tests/replica/scripts/test_replica_restart.py"), _failed_test
     ),
     "removal": Check(
         _pytest(
             "tests/simulation/test_simulation_commands.py",
-            "tests/replica/test_replica_pilot.py",
+            "tests/replica/membership/test_replica_pilot.py",
             "-k",
             "commands or deadline",
         ),
@@ -116,15 +116,19 @@ CHECKS = {
     ),
     "laptops": Check(_pytest("tests/system/test_system_laptops.py", "-m", "quick"), _failed_test),
     "script-end": Check(_pytest("tests/hooks/test_hooks_guard.py", "-k", "sigterm or sigkill"), _failed_test),
-    "rest": Check(_pytest("tests/hooks/test_hooks_recoveries.py", "tests/replica/test_replica_rest.py"), _failed_test),
+    "rest": Check(
+        _pytest("tests/hooks/test_hooks_recoveries.py", "tests/replica/scripts/test_replica_rest.py"), _failed_test
+    ),
     "script-lease": Check(
-        _pytest(*(f"tests/replica/test_replica_{each}.py" for each in ("scriptlease", "scriptlease_histories"))),
+        _pytest(
+            *(f"tests/replica/scripts/test_replica_{each}.py" for each in ("scriptlease", "scriptlease_histories"))
+        ),
         _failed_test,
     ),
     "floating-ip": Check(
         _pytest(
             "tests/cluster/test_cluster_floatingip.py",
-            "tests/replica/test_replica_addresses.py",
+            "tests/replica/membership/test_replica_addresses.py",
             "tests/promises/test_promises_floating_ip.py",
             "-k",
             "not two_hosts and not busy",
@@ -148,10 +152,14 @@ CHECKS = {
         _pytest("tests/gateway/test_gateway_access_model.py", "tests/gateway/test_gateway_access.py"), _failed_test
     ),
     "expiry": Check(
-        _pytest("tests/replica/test_replica_expiry_model.py", "tests/replica/test_replica_expiry.py"), _failed_test
+        _pytest("tests/replica/requests/test_replica_expiry_model.py", "tests/replica/requests/test_replica_expiry.py"),
+        _failed_test,
     ),
     "pending": Check(
-        _pytest("tests/replica/test_replica_pending_model.py", "tests/replica/test_replica_limits.py"), _failed_test
+        _pytest(
+            "tests/replica/requests/test_replica_pending_model.py", "tests/replica/requests/test_replica_limits.py"
+        ),
+        _failed_test,
     ),
     "watches": Check(
         _pytest("tests/client/test_client_watches_model.py", "tests/client/test_client_watches.py"), _failed_test
@@ -167,18 +175,20 @@ CHECKS = {
         _failed_test,
     ),
     "schemas": Check(_pytest("tests/replicated/test_replicated_editions.py"), _failed_test),
-    "addresses": Check(_pytest("tests/node/test_node_transport_addressees.py"), _failed_test),
+    "addresses": Check(_pytest("tests/node/network/test_node_transport_addressees.py"), _failed_test),
     "connections": Check(_pytest("tests/promises/test_promises_connections.py", "-m", "not thorough"), _failed_test),
     "names": Check(
-        _pytest("tests/discovery/test_discovery_answers.py", "tests/node/test_node_namewatch.py"), _failed_test
+        _pytest("tests/discovery/test_discovery_answers.py", "tests/node/network/test_node_namewatch.py"), _failed_test
     ),
-    "comparison": Check(_pytest("tests/replica/test_replica_comparison.py"), _failed_test),
+    "comparison": Check(_pytest("tests/replica/divergence/test_replica_comparison.py"), _failed_test),
     "diagnosis": Check(
-        _pytest("tests/client/test_client_verdict.py", "tests/node/test_node_slowhost.py"), _failed_test
+        _pytest("tests/client/test_client_verdict.py", "tests/node/reporting/test_node_slowhost.py"), _failed_test
     ),
     "verdict": Check(_pytest("tests/replica/test_replica_verdict.py"), _failed_test),
     "classes": Check(
-        _pytest("tests/replica/test_replica_query_time.py", "tests/replica/test_replica_automatic_comparison.py"),
+        _pytest(
+            "tests/replica/test_replica_query_time.py", "tests/replica/divergence/test_replica_automatic_comparison.py"
+        ),
         _failed_test,
     ),
     "codec": Check(
@@ -216,7 +226,8 @@ CHECKS = {
     "programs": Check(_pytest("tests/patterns/test_patterns_programs.py"), _failed_test),
     "handover": Check(_pytest("tests/patterns/test_patterns_handover.py"), _failed_test),
     "parts": Check(
-        _pytest("tests/replica/test_replica_parts.py", "tests/replica/test_replica_generationrule.py"), _failed_test
+        _pytest("tests/replica/test_replica_parts.py", "tests/replica/membership/test_replica_generationrule.py"),
+        _failed_test,
     ),
     "proof": Check(_pytest("tests/patterns/test_patterns_proof.py"), _failed_test),
     "failover": Check(_pytest("tests/client/test_client_probes.py"), _failed_test),
@@ -245,7 +256,7 @@ CHECKS = {
     "first-job": Check(
         _pytest(
             "tests/cluster/test_cluster_scriptflags.py",
-            "tests/cluster/test_cluster_gateway_restarts.py",
+            "tests/supervisor/test_supervisor_gateway_restarts.py",
             "tests/hooks/test_hooks_shellcheck.py",
             "tests/client/test_client_roles.py",
             "tests/system/test_system_ports.py",
@@ -254,7 +265,7 @@ CHECKS = {
     ),
     "settings": Check(
         _pytest(
-            "tests/cluster/test_cluster_nodestate.py",
+            "tests/supervisor/test_supervisor_nodestate.py",
             "tests/cli/test_cli_monitor_timeline.py",
             "tests/hooks/test_hooks_startstop.py",
             "tests/cluster/test_cluster_rundirectory.py",
@@ -263,23 +274,24 @@ CHECKS = {
         _failed_test,
     ),
     "generations": Check(
-        _pytest("tests/replica/test_replica_generations.py", "tests/replica/test_replica_commitrecord.py"), _failed_test
+        _pytest("tests/replica/membership/test_replica_generations.py", "tests/replica/test_replica_commitrecord.py"),
+        _failed_test,
     ),
     "rivals": Check(_pytest("tests/cluster/test_cluster_recovery.py", "-k", "rival"), _failed_test),
-    "reload": Check(_pytest("tests/cluster/test_cluster_reload.py"), _failed_test),
+    "reload": Check(_pytest("tests/supervisor/test_supervisor_reload.py"), _failed_test),
     "cleanup": Check(_pytest("tests/hooks/test_hooks_scriptlease.py"), _failed_test),
     "stop": Check(_pytest("tests/node/test_node_run.py", "-k", "clean_stop"), _failed_test),
     "syntax": Check(_pytest("tests/config/test_config_envfile.py", "tests/cli/test_cli_nodeline.py"), _failed_test),
     "edit": Check(_pytest("tests/config/test_config_hooklist.py"), _failed_test),
-    "keys": Check(_pytest("tests/replica/test_replica_access.py"), _failed_test),
-    "export": Check(_pytest("tests/node/test_node_exportchild.py"), _failed_test),
+    "keys": Check(_pytest("tests/replica/requests/test_replica_access.py"), _failed_test),
+    "export": Check(_pytest("tests/node/disk/test_node_exportchild.py"), _failed_test),
     "lockguard": Check(_pytest(_LOCK_GUARD), _failed_test),
     "disk": Check(
         _pytest(
             "tests/storage/test_storage_filesystem.py",
-            "tests/node/test_node_diskthread.py",
-            "tests/node/test_node_diskthread_snapshots.py",
-            "tests/node/test_node_snapshotchild.py",
+            "tests/node/disk/test_node_diskthread.py",
+            "tests/node/disk/test_node_diskthread_snapshots.py",
+            "tests/node/disk/test_node_snapshotchild.py",
         ),
         _failed_test,
     ),
@@ -306,7 +318,7 @@ CHECKS = {
         ),
         _failed_test,
     ),
-    "supervisor": Check(_pytest("tests/cluster", "-m", "not processes"), _failed_test),
+    "supervisor": Check(_pytest("tests/supervisor", "tests/cluster", "-m", "not processes"), _failed_test),
     "coordination": Check(_pytest("tests/coordination", f"--ignore={_LOCK_GUARD}"), _failed_test),
     "simulated-service": Check(_pytest("tests/simulation/test_simulation_service.py"), _failed_test),
     "simulated-rest": Check(_pytest("tests/simulation/test_simulation_rest.py"), _failed_test),

@@ -23,7 +23,7 @@ from zraft.client.watches import Watch
 from zraft.errors import Compacted, OutcomeUnknown, StoreFull, Unavailable
 from zraft.machines.kv import commands as kv
 from zraft.machines.kv.commands import Field, Range
-from zraft.node import memory
+from zraft.node.reporting import memory
 from zraft.wire.counters import Counters
 from zraft.wire.requests import CountersRequest
 

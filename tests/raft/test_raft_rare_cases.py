@@ -24,7 +24,7 @@ from zraft.raft.progress import SLOW_BYTES_PER_MS
 from zraft.raft.state import EndedLeader, Settings
 from zraft.raft.transfer import LAST_RESORT_TIMEOUTS
 from zraft.raft.types import Cause, Endpoints, EntryId, HardState, Membership, Recovered, Role, Schema, Snapshot
-from zraft.replica.successors import why_not_leader
+from zraft.replica.requests.successors import why_not_leader
 
 MEMBERS = Membership(("n1", "n2", "n3"))
 OLD, NEW = Endpoints("old", "", ""), Endpoints("new", "", "")

@@ -25,8 +25,8 @@ from zraft.machines.work import Work
 from zraft.raft.messages import Message
 from zraft.raft.state import Settings
 from zraft.raft.types import Entry, Index, Membership, NodeId, Role, Term
-from zraft.replica.autopilot import Discovery
 from zraft.replica.environment import Environment, Exporter, InstantExport
+from zraft.replica.membership.autopilot import Discovery
 from zraft.replica.replica import Replica
 from zraft.storage.datadirectory import start_from
 from zraft.storage.wal import Storage

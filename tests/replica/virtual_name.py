@@ -5,7 +5,7 @@ from tests.replica.virtual_environment import CLUSTER_ID
 from tests.replica.virtual_members import at
 from zraft.discovery.lookup import Lookup, Sighting
 from zraft.raft.types import Membership, NodeId
-from zraft.replica.autopilot import Discovery
+from zraft.replica.membership.autopilot import Discovery
 
 REMOVE_AFTER_MS = 10_000
 SURVEY_MS = 1_000

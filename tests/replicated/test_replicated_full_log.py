@@ -14,7 +14,7 @@ from zraft.machines.kv.commands import Get, Put
 from zraft.machines.user.chunks import RestoreFailed
 from zraft.raft.types import Role
 from zraft.replica import loglimit
-from zraft.replica.access import sees_private_status
+from zraft.replica.requests.access import sees_private_status
 from zraft.wire.requests import Answer, Commands, Outcome
 
 PERIOD, VALUE = 20_000, bytes(5_000)

@@ -17,8 +17,8 @@ from zraft.machines.replicated.adapter import Adapter
 from zraft.machines.replicated.codec.table import encode
 from zraft.machines.replicated.interface import interface_of
 from zraft.raft.types import Schema
-from zraft.replica import handover as sending
 from zraft.replica.environment import InstantExport
+from zraft.replica.upgrades import handover as sending
 from zraft.wire.requests import Commands
 
 BERLIN = ZoneInfo("Europe/Berlin")

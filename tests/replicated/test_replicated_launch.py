@@ -12,10 +12,10 @@ from tests import ports
 from tests.awaiting import eventually
 from tests.cluster.cluster_rig import Cluster, temporary_cluster
 from zraft import Client, config
-from zraft.cluster.control import listens
 from zraft.cluster.launch import UpOptions, prepare, stop
 from zraft.config.machinelist import Choice
 from zraft.errors import ConfigError
+from zraft.supervisor.control import listens
 
 TALLY = """
 class Tally:

@@ -20,8 +20,8 @@ from zraft.machines.registry import configured_machines
 from zraft.machines.replicated.adapter import Adapter
 from zraft.machines.user import chunks
 from zraft.machines.user.tracebacks import locate_error, traceback_text
-from zraft.node.failurelog import AGAIN_MS, KINDS_MAX, FailureLog
-from zraft.node.snapshotchild import SnapshotChild
+from zraft.node.disk.snapshotchild import SnapshotChild
+from zraft.node.reporting.failurelog import AGAIN_MS, KINDS_MAX, FailureLog
 from zraft.storage.writequeue import Unsaved
 
 

@@ -14,8 +14,8 @@ from zraft.machines.registry import describer
 from zraft.machines.replicated.adapter import Adapter
 from zraft.machines.state import Machines
 from zraft.machines.user.calltimer import COMMAND, QUERY
-from zraft.node import slowcalls
-from zraft.node.slowqueries import PAUSE_MS_MIN, SlowQueries
+from zraft.node.reporting import slowcalls
+from zraft.node.reporting.slowqueries import PAUSE_MS_MIN, SlowQueries
 from zraft.system import callrecord
 from zraft.system.callrecord import CallState
 from zraft.wire.requests import Answer

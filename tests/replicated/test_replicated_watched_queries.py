@@ -13,8 +13,8 @@ from zraft.machines import featurelevel
 from zraft.machines.keys import commands as keys
 from zraft.machines.keys.store import Keys
 from zraft.machines.kv.commands import Put
-from zraft.replica import querywatches
 from zraft.replica.budget import BUDGET_MS
+from zraft.replica.requests import querywatches
 from zraft.wire.querywatch import Watched, answer_digest
 from zraft.wire.requests import (
     QUERY_WATCHES,

@@ -5,7 +5,7 @@ from itertools import islice
 import msgspec
 import pytest
 
-from zraft.replica.addressee import Addressee
+from zraft.replica.membership.addressee import Addressee
 from zraft.simulation.invariants import InvariantChecker
 from zraft.simulation.plan import ADDRESS_FAULTS, Plan, draw
 from zraft.simulation.run import run

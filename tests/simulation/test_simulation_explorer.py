@@ -4,7 +4,7 @@ import pytest
 from msgspec.structs import replace
 
 from zraft.hooks.programs import Mode
-from zraft.replica.scriptlease import LeaseHolder
+from zraft.replica.scripts.scriptlease import LeaseHolder
 from zraft.simulation.explorer.host import Host, Situation, settings_of
 from zraft.simulation.explorer.search import SHORT, Bounds, explore
 from zraft.wire.scriptlease import Pause, entry_data

@@ -22,7 +22,6 @@ from tests.sandbox import ROOT, sandbox
 from tests.system import laptop_drive as drive
 from zraft import config
 from zraft.cluster import launch
-from zraft.cluster.control import listens
 from zraft.cluster.rundirectory import RunDirectory, record_control
 from zraft.cluster.scriptflags import Scripts
 from zraft.config.socketplace import with_usable_sockets
@@ -31,6 +30,7 @@ from zraft.files import Lock
 from zraft.hooks.guard.lock import HookLock
 from zraft.node.bootstrap import open_storage
 from zraft.storage.filesystem import OsFileSystem
+from zraft.supervisor.control import listens
 from zraft.system import filelock, libc, ports, resources, traffic
 
 

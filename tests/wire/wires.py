@@ -13,7 +13,7 @@ import zmq
 from tests.awaiting import eventually
 from tests.ports import free_port
 from zraft.config import Node
-from zraft.node.transport import Transport
+from zraft.node.network.transport import Transport
 from zraft.raft.messages import HeartbeatResponse, Message
 from zraft.wire.codec import Codec
 from zraft.wire.requests import Hello

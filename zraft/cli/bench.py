@@ -5,8 +5,8 @@ from typing import Annotated
 
 import typer
 
-from zraft.cli.options import AsJson, ConfigFile
-from zraft.cli.target import client_config
+from zraft.cli.common.options import AsJson, ConfigFile
+from zraft.cli.common.target import client_config
 from zraft.client.admin import load
 from zraft.client.admin.load import Load, Speed
 from zraft.client.client import Client

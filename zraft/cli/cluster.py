@@ -14,16 +14,23 @@ from typing import Annotated, Any
 import typer
 
 from zraft import config
+from zraft.cli.common.hostoptions import (
+    Check,
+    FollowerScript,
+    Grace,
+    LeaderMode,
+    LeaderScript,
+    ScriptEnvFile,
+    StartPeriod,
+)
+from zraft.cli.common.nearby import cluster_above, is_named, note_which, other_cluster
+from zraft.cli.common.options import TWO_CLUSTERS, AsJson, Machines, Yes
+from zraft.cli.common.requirements import check_file_limit, check_system
+from zraft.cli.common.target import find_path, is_answering, load_file
+from zraft.cli.common.usage import JobCommand, job_of
 from zraft.cli.events import print_note
-from zraft.cli.hostoptions import Check, FollowerScript, Grace, LeaderMode, LeaderScript, ScriptEnvFile, StartPeriod
-from zraft.cli.nearby import cluster_above, is_named, note_which, other_cluster
-from zraft.cli.options import TWO_CLUSTERS, AsJson, Machines, Yes
-from zraft.cli.requirements import check_file_limit, check_system
-from zraft.cli.target import find_path, is_answering, load_file
-from zraft.cli.usage import JobCommand, job_of
 from zraft.client.observe.roles import resolve_role, resolve_roles, role_word
-from zraft.cluster import faults, launch, output, scriptnotes
-from zraft.cluster.control import ControlClient, listens
+from zraft.cluster import faults, launch, scriptnotes
 from zraft.cluster.rundirectory import FILE, with_recorded_control
 from zraft.cluster.scriptflags import Scripts
 from zraft.config import Config
@@ -33,6 +40,8 @@ from zraft.config.places import CHECKOUT, run_directory
 from zraft.errors import ConfigError, InvalidRequest, KeyRefused, Unavailable
 from zraft.hooks import summary
 from zraft.namedfiles import standard_input
+from zraft.supervisor import output
+from zraft.supervisor.control import ControlClient, listens
 from zraft.system.clock import boot_ms, monotonic, process_start_ms
 from zraft.text import wants_colour
 from zraft.wire.requests import Members
@@ -428,7 +437,7 @@ def remove(
     """
     settings = _load_running(directory, config_file, strict=True)
     said: list[str] = []
-    from zraft.cli import removal  # noqa: PLC0415 - as in `add`
+    from zraft.cli.common import removal  # noqa: PLC0415 - as in `add`
     from zraft.cluster import resize  # noqa: PLC0415
 
     def confirm(members: Members, name: str) -> None:

@@ -6,9 +6,9 @@ from typing import Annotated, Any
 import typer
 
 from zraft import __version__
-from zraft.cli import mistakes, usage
-from zraft.cli.options import directory_option
-from zraft.cli.requirements import check_libzmq
+from zraft.cli.common import mistakes, usage
+from zraft.cli.common.options import directory_option
+from zraft.cli.common.requirements import check_libzmq
 
 SECTIONS = {
     "Cluster": {

@@ -6,9 +6,9 @@ from typing import Annotated
 
 import typer
 
+from zraft.cli.common.options import AsJson, ConfigFile
+from zraft.cli.common.target import chosen, find_config, unanswered
 from zraft.cli.events import print_note
-from zraft.cli.options import AsJson, ConfigFile
-from zraft.cli.target import chosen, find_config, unanswered
 from zraft.client.observe import drift
 from zraft.client.observe.roles import resolve_role
 from zraft.client.transport.status import ask_all

@@ -8,10 +8,10 @@ from typing import Annotated, Any, TypeVar
 
 import typer
 
+from zraft.cli.common.options import NUMBER_MAX, SINCE_HELP, AsJson, ConfigFile, Timeout, since_ms
+from zraft.cli.common.target import find_config
+from zraft.cli.common.terminal import Line, grid, text_or_dash
 from zraft.cli.events import print_note
-from zraft.cli.options import NUMBER_MAX, SINCE_HELP, AsJson, ConfigFile, Timeout, since_ms
-from zraft.cli.target import find_config
-from zraft.cli.terminal import Line, grid, text_or_dash
 from zraft.client.client import Client
 from zraft.client.history import Candidacy, ElectionRecord
 from zraft.cluster.localrecords import LocalRecords

@@ -12,12 +12,13 @@ from typing import Any
 import msgspec
 
 from zraft import config
-from zraft.cli.requirements import check_file_limit, check_libzmq, check_system
+from zraft.cli.common.requirements import check_file_limit, check_libzmq, check_system
 from zraft.cluster import embedded
 from zraft.cluster.embedded import MAIN, Order, Report
 from zraft.errors import ZraftError
 from zraft.machines.user import importpath
-from zraft.node import logsinks, server
+from zraft.node import server
+from zraft.node.reporting import logsinks
 from zraft.system.parent import die_with_process
 
 

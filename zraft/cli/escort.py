@@ -13,10 +13,10 @@ from typing import Annotated
 import msgspec
 import typer
 
-from zraft.cli.monitor.screen import Screen
-from zraft.cli.options import AsJson, ConfigFile, Timeout
-from zraft.cli.target import client_config, find_config
-from zraft.cli.terminal import Line, grid
+from zraft.cli.common.options import AsJson, ConfigFile, Timeout
+from zraft.cli.common.screen import Screen
+from zraft.cli.common.target import client_config, find_config
+from zraft.cli.common.terminal import Line, grid
 from zraft.client.client import Client
 from zraft.client.escort import Formation, March, Point, Position
 from zraft.errors import ClusterReplaced, Unavailable, ZraftError

@@ -9,9 +9,9 @@ from typing import Annotated, Any
 
 import typer
 
-from zraft.cli.awaited import awaited
-from zraft.cli.options import SINCE_HELP, AsJson, ConfigFile, Timeout, since_ms
-from zraft.cli.target import chosen, client_config
+from zraft.cli.common.awaited import awaited
+from zraft.cli.common.options import SINCE_HELP, AsJson, ConfigFile, Timeout, since_ms
+from zraft.cli.common.target import chosen, client_config
 from zraft.client.observe.eventlog import completed, follow, merged, read_past, readings
 from zraft.client.observe.roles import resolve_roles
 from zraft.client.transport.status import refreshed

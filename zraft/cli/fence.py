@@ -5,8 +5,8 @@ from typing import Annotated
 
 import typer
 
-from zraft.cli.options import ConfigFile, Timeout
-from zraft.cli.target import client_config
+from zraft.cli.common.options import ConfigFile, Timeout
+from zraft.cli.common.target import client_config
 from zraft.client.admin.fencing import TOKEN_MAX, show_token
 from zraft.client.client import Client
 from zraft.errors import ConfigError

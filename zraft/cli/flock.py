@@ -6,7 +6,7 @@ from typing import Annotated, Any
 
 import typer
 
-from zraft.cli.usage import Command
+from zraft.cli.common.usage import Command
 from zraft.errors import ConfigError
 from zraft.system.execute import SHELL
 

@@ -12,16 +12,16 @@ import typer
 from msgspec.structs import replace
 
 from zraft import namedfiles
-from zraft.cli.awaited import awaited, awaited_file, has_ended_within, say_waiting
+from zraft.cli.common.awaited import awaited, awaited_file, has_ended_within, say_waiting
+from zraft.cli.common.options import ConfigFile
+from zraft.cli.common.requirements import check_file_limit
+from zraft.cli.common.target import client_config
 from zraft.cli.events import print_note
-from zraft.cli.options import ConfigFile
-from zraft.cli.requirements import check_file_limit
-from zraft.cli.target import client_config
 from zraft.client.observe.roles import resolve_role
-from zraft.cluster.gateways import SERVING, how_to_install
 from zraft.config import Config, endpoints
 from zraft.errors import ClusterReplaced, ConfigError, KeyRefused
 from zraft.namedfiles import standard_input
+from zraft.supervisor.gateways import SERVING, how_to_install
 from zraft.system.parent import die_with_parent
 
 if TYPE_CHECKING:

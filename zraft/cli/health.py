@@ -4,8 +4,8 @@ from typing import Annotated
 
 import typer
 
-from zraft.cli.options import ConfigFile, LocalNode, Timeout
-from zraft.cli.target import load_config, local_node
+from zraft.cli.common.options import ConfigFile, LocalNode, Timeout
+from zraft.cli.common.target import load_config, local_node
 from zraft.client.observe.health import check
 from zraft.text import one_line
 

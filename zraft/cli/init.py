@@ -5,12 +5,12 @@ from typing import Annotated
 
 import typer
 
-from zraft.cli import hostoptions as options
+from zraft.cli.common import hostoptions as options
+from zraft.cli.common.options import AsJson, Machines
+from zraft.cli.common.requirements import check_file_limit, check_system
+from zraft.cli.common.usage import JobCommand, job_of
 from zraft.cli.events import print_note
-from zraft.cli.options import AsJson, Machines
-from zraft.cli.requirements import check_file_limit, check_system
 from zraft.cli.token import invitation, token_keys
-from zraft.cli.usage import JobCommand, job_of
 from zraft.cluster import firstnode, scriptnotes
 from zraft.cluster.host import Machine
 from zraft.cluster.scriptflags import Scripts

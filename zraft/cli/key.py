@@ -10,9 +10,9 @@ from typing import Annotated, Any
 import typer
 
 from zraft import namedfiles
-from zraft.cli.options import AsJson, ConfigFile, Timeout
-from zraft.cli.target import client_config
-from zraft.cli.terminal import Line, grid
+from zraft.cli.common.options import AsJson, ConfigFile, Timeout
+from zraft.cli.common.target import client_config
+from zraft.cli.common.terminal import Line, grid
 from zraft.client.admin.keyfile import create_key_file, described, encrypted, send_key_file
 from zraft.client.client import Client
 from zraft.config import load

@@ -6,11 +6,11 @@ from typing import Annotated
 
 import typer
 
-from zraft.cli.awaited import awaited
+from zraft.cli.common.awaited import awaited
+from zraft.cli.common.nearby import note_which
+from zraft.cli.common.options import AsJson, ConfigFile
+from zraft.cli.common.target import client_config, find_config
 from zraft.cli.leaderwatch import watch
-from zraft.cli.nearby import note_which
-from zraft.cli.options import AsJson, ConfigFile
-from zraft.cli.target import client_config, find_config
 from zraft.client.observe.leader import Leader, find_leader, transfer
 from zraft.client.observe.roles import resolve_role
 from zraft.client.observe.service import failback_warning

@@ -17,9 +17,9 @@ from typing import Annotated, NamedTuple
 import typer
 
 from zraft.cli import flock
-from zraft.cli.options import ConfigFile
-from zraft.cli.streams import say
-from zraft.cli.target import client_config
+from zraft.cli.common.options import ConfigFile
+from zraft.cli.common.streams import say
+from zraft.cli.common.target import client_config
 from zraft.client.client import Client
 from zraft.client.lockholders import ONCE
 from zraft.client.locks import Lock

@@ -7,9 +7,9 @@ from typing import Annotated, Any
 
 import typer
 
-from zraft.cli.options import AsJson, ConfigFile, Timeout
-from zraft.cli.target import client_config
-from zraft.cli.terminal import Line, duration, grid, text_or_dash
+from zraft.cli.common.options import AsJson, ConfigFile, Timeout
+from zraft.cli.common.target import client_config
+from zraft.cli.common.terminal import Line, duration, grid, text_or_dash
 from zraft.client.client import Client
 from zraft.client.lockholders import Contender
 from zraft.errors import ConfigError

@@ -16,9 +16,9 @@ import msgspec
 import typer
 
 from zraft import config as configuration
-from zraft.cli.options import AsJson, ConfigFile, Timeout
-from zraft.cli.streams import say
-from zraft.cli.target import chosen, config_here, find_config
+from zraft.cli.common.options import AsJson, ConfigFile, Timeout
+from zraft.cli.common.streams import say
+from zraft.cli.common.target import chosen, config_here, find_config
 from zraft.client.observe.roles import resolve_role
 from zraft.client.transport.status import ask_nodes, read_status
 from zraft.config import Config

@@ -6,8 +6,8 @@ from typing import Annotated, Any
 import msgspec
 import typer
 
-from zraft.cli.options import AsJson, ConfigFile, Timeout
-from zraft.cli.target import client_config, unanswered
+from zraft.cli.common.options import AsJson, ConfigFile, Timeout
+from zraft.cli.common.target import client_config, unanswered
 from zraft.client.client import Client
 from zraft.errors import ConfigError, InvalidRequest, OutcomeUnknown, Unavailable, ZraftError
 from zraft.machines.replicated.shell import NO_METHOD, Decode, Encode, ListMethods, Outcome, Signature, query_of

@@ -12,7 +12,7 @@ import traceback
 from contextlib import suppress
 from typing import TextIO
 
-from zraft.cli import streams
+from zraft.cli.common import streams
 from zraft.errors import ZraftError
 from zraft.namedfiles import WholeOutput
 
@@ -79,7 +79,8 @@ def _guarded(arguments: list[str], output: WholeOutput) -> int:
 
 def _run_command(arguments: list[str]) -> int:
     """Import the command and run it. Ctrl-C during an import prints no traceback here."""
-    from zraft.cli import nodeline, requirements  # noqa: PLC0415
+    from zraft.cli import nodeline  # noqa: PLC0415
+    from zraft.cli.common import requirements  # noqa: PLC0415
 
     requirements.check_python()
     if (options := nodeline.options_of(arguments)) is not None:

@@ -14,24 +14,24 @@ import typer
 import zmq
 
 from zraft import config as configuration
+from zraft.cli.common.options import AsJson, ConfigFile, Timeout, Yes
+from zraft.cli.common.removal import confirm
+from zraft.cli.common.target import client_config, config_to_change, find_config, load_config
+from zraft.cli.common.terminal import Line, grid, text_or_dash
 from zraft.cli.drain import set_drained
 from zraft.cli.events import print_note
-from zraft.cli.options import AsJson, ConfigFile, Timeout, Yes
-from zraft.cli.removal import confirm
-from zraft.cli.target import client_config, config_to_change, find_config, load_config
-from zraft.cli.terminal import Line, grid, text_or_dash
 from zraft.client.client import Client
 from zraft.client.members import absolute
 from zraft.client.observe.roles import resolve_role, resolve_roles
 from zraft.client.transport.status import ask_all, newest, other_node_at
 from zraft.cluster import moving, resize
-from zraft.cluster.control import listens
 from zraft.cluster.launch import patience_s
 from zraft.config import Config
 from zraft.config.secret import keyring_of
 from zraft.discovery.hostnames import hosts_of
 from zraft.errors import ConfigError, InvalidRequest, Unavailable
 from zraft.raft.types import Endpoints, NodeId, Role
+from zraft.supervisor.control import listens
 from zraft.text import ascii_json, wants_colour
 from zraft.wire.requests import Member, Members, Status
 

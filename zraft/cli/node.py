@@ -6,8 +6,8 @@ from typing import Annotated
 import typer
 
 from zraft.cli import nodeprocess
+from zraft.cli.common.options import ConfigFile
 from zraft.cli.nodeline import STATUS_EVERY_MIN_S
-from zraft.cli.options import ConfigFile
 from zraft.config.validation import LEVELS
 
 app = typer.Typer(add_completion=False, no_args_is_help=True)

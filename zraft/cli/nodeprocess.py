@@ -6,9 +6,9 @@ from contextlib import contextmanager
 from pathlib import Path
 
 from zraft import config
-from zraft.cli import streams
-from zraft.cli.requirements import check_file_limit, check_system
-from zraft.cli.target import listed_node, load_config, places
+from zraft.cli.common import streams
+from zraft.cli.common.requirements import check_file_limit, check_system
+from zraft.cli.common.target import listed_node, load_config, places
 from zraft.config.effective import Report, settings_of
 from zraft.config.machinelist import as_supervised
 from zraft.config.socketplace import with_usable_sockets

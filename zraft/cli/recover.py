@@ -12,7 +12,6 @@ from pathlib import Path
 import typer
 
 from zraft.cluster import recovery
-from zraft.cluster.control import listens
 from zraft.cluster.othersides import refuse_if_served
 from zraft.cluster.recovery import Plan, Recovered, Survivor
 from zraft.cluster.rundirectory import lock_files
@@ -23,6 +22,7 @@ from zraft.errors import ConfigError
 from zraft.namedfiles import standard_input
 from zraft.raft.types import NodeId
 from zraft.storage import failures
+from zraft.supervisor.control import listens
 
 _QUIET_S = 1.0
 """Progress is printed only after this time."""

@@ -8,8 +8,8 @@ from typing import Annotated
 import typer
 
 from zraft import namedfiles
-from zraft.cli.options import ConfigFile
-from zraft.cli.target import find_config, load_config
+from zraft.cli.common.options import ConfigFile
+from zraft.cli.common.target import find_config, load_config
 from zraft.client.transport.status import ask_all, is_removed, newest
 from zraft.config.clientfile import set_cluster_keys
 from zraft.config.secret import create_secret, new_secret_in, private_stream, read_secret, secret_text, write_secret

@@ -15,8 +15,8 @@ from typing import Annotated, Any
 import msgspec
 import typer
 
-from zraft.cli.monitor.recording import Recorder
-from zraft.cli.options import AsJson
+from zraft.cli.common.options import AsJson
+from zraft.cli.common.recording import Recorder
 from zraft.errors import ConfigError
 from zraft.machines.machine import StateMachine
 from zraft.monitor.feed import Arrival

@@ -9,10 +9,10 @@ from typing import Annotated, Any
 import msgspec
 import typer
 
-from zraft.cli.options import NUMBER_MAX, AsJson, ConfigFile
+from zraft.cli.common.options import NUMBER_MAX, AsJson, ConfigFile
+from zraft.cli.common.target import chosen, find_config, unanswered
+from zraft.cli.common.terminal import Line, duration, grid, text_or_dash
 from zraft.cli.supervised import processes as ask_supervisor
-from zraft.cli.target import chosen, find_config, unanswered
-from zraft.cli.terminal import Line, duration, grid, text_or_dash
 from zraft.client.observe import addresses, drift
 from zraft.client.observe.roles import resolve_role, role_word
 from zraft.client.observe.runs import run_state

@@ -4,10 +4,10 @@ import os
 from collections.abc import Mapping
 
 from zraft.client.observe.verdict import ProcessState
-from zraft.cluster.control import ControlClient, listens
 from zraft.config import Config
 from zraft.errors import ZraftError
 from zraft.raft.types import NodeId
+from zraft.supervisor.control import ControlClient, listens
 
 ANSWER_S = 0.5
 _LOCAL = "ipc://"

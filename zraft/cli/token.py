@@ -7,9 +7,9 @@ from typing import Annotated
 
 import typer
 
-from zraft.cli.options import AsJson, ConfigFile, Timeout
-from zraft.cli.target import find_config
-from zraft.cli.terminal import Line, grid
+from zraft.cli.common.options import AsJson, ConfigFile, Timeout
+from zraft.cli.common.target import find_config
+from zraft.cli.common.terminal import Line, grid
 from zraft.client.admin.tokens import LASTS_S, Token, looks_like_token, name_of, read_token
 from zraft.client.client import Client
 from zraft.config.secret import keyring_of

@@ -5,9 +5,9 @@ from typing import Annotated
 import msgspec
 import typer
 
-from zraft.cli.options import AsJson, ConfigFile
-from zraft.cli.target import find_config
-from zraft.cli.terminal import Line, grid
+from zraft.cli.common.options import AsJson, ConfigFile
+from zraft.cli.common.target import find_config
+from zraft.cli.common.terminal import Line, grid
 from zraft.client.admin import verification
 from zraft.errors import StorageError, Unavailable
 from zraft.text import ascii_json, one_line

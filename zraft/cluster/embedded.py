@@ -22,13 +22,13 @@ from typing import Any, Self
 import msgspec
 
 from zraft import errors
-from zraft.cluster.nodestate import describe_exit
 from zraft.config import Config, load
 from zraft.config.inmemory import checked
 from zraft.config.loading import refuse_discovery
 from zraft.config.socketplace import with_usable_sockets
 from zraft.errors import ConfigError, Unavailable, ZraftError
 from zraft.raft.types import NodeId
+from zraft.supervisor.nodestate import describe_exit
 from zraft.system.descriptors import is_readable
 
 MAIN = "__main__"

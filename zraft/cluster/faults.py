@@ -12,11 +12,11 @@ from zraft import config as configuration
 from zraft.client.observe.roles import resolve_role, resolve_roles
 from zraft.client.observe.verdict import groups_of
 from zraft.client.transport.status import ask_all, ask_nodes
-from zraft.cluster.control import ControlClient
 from zraft.cluster.launch import patience_s
 from zraft.config import Config
 from zraft.errors import InvalidRequest, Unavailable
 from zraft.raft.types import NodeId
+from zraft.supervisor.control import ControlClient
 from zraft.wire.requests import LinkFaults, Outcome, Reply
 
 Links = Mapping[NodeId, tuple[frozenset[NodeId], frozenset[NodeId]]]

@@ -13,7 +13,6 @@ from zraft.client.client import Client
 from zraft.client.observe import addresses
 from zraft.client.transport.status import ask_all, ask_statuses
 from zraft.cluster import launch, ownmachines, resize
-from zraft.cluster.control import ControlClient, listens
 from zraft.cluster.host import Machine
 from zraft.cluster.rundirectory import RUNNING, SECRET
 from zraft.config import Config, nodelist
@@ -25,6 +24,7 @@ from zraft.config.secret import read_secret
 from zraft.errors import ConfigError, InvalidRequest, Unavailable, ZraftError
 from zraft.keys import pair_of
 from zraft.raft.types import NodeId
+from zraft.supervisor.control import ControlClient, listens
 from zraft.wire.requests import Member, Members
 
 

@@ -14,19 +14,7 @@ from typing import NamedTuple, NoReturn
 
 from zraft import config
 from zraft.client.transport.status import Elected, ask_all
-from zraft.cluster.control import ControlClient, Reply, error_of, listens
-from zraft.cluster.gateways import (
-    check_gateways,
-    describe_unsupervised,
-    is_complete,
-    supervised,
-)
-from zraft.cluster.nodestate import NOT_RESTARTED
-from zraft.cluster.output import LOG_BYTES_MAX, OWN_NAME, BriefPrinter, Prefixer, Printer, QuietPrinter
 from zraft.cluster.ownmachines import check_machines, describe_forgotten, keep, pass_on
-from zraft.cluster.process import with_own_code
-from zraft.cluster.processlog import ProcessLog
-from zraft.cluster.reload import check_scripts, load_supervised
 from zraft.cluster.rundirectory import (
     NODES_DEFAULT,
     NODES_MAX,
@@ -39,9 +27,6 @@ from zraft.cluster.rundirectory import (
 )
 from zraft.cluster.scriptflags import Scripts
 from zraft.cluster.scriptnotes import logs_output, unread_variables
-from zraft.cluster.status import electing_line, ready_text
-from zraft.cluster.supervisor import Supervisor
-from zraft.cluster.verdictlines import VerdictLines
 from zraft.config import Config
 from zraft.config.edit import keep_copy
 from zraft.config.machinelist import Choice
@@ -53,6 +38,21 @@ from zraft.files import Lock, LockWatch, Release
 from zraft.hooks import echo, hostloss, summary
 from zraft.logwriter import RotatingFile
 from zraft.namedfiles import is_special
+from zraft.supervisor.control import ControlClient, Reply, error_of, listens
+from zraft.supervisor.gateways import (
+    check_gateways,
+    describe_unsupervised,
+    is_complete,
+    supervised,
+)
+from zraft.supervisor.nodestate import NOT_RESTARTED
+from zraft.supervisor.output import LOG_BYTES_MAX, OWN_NAME, BriefPrinter, Prefixer, Printer, QuietPrinter
+from zraft.supervisor.process import with_own_code
+from zraft.supervisor.processlog import ProcessLog
+from zraft.supervisor.reload import check_scripts, load_supervised
+from zraft.supervisor.status import electing_line, ready_text
+from zraft.supervisor.supervisor import Supervisor
+from zraft.supervisor.verdictlines import VerdictLines
 from zraft.system.clock import boot_ms
 from zraft.system.descriptors import is_readable
 from zraft.system.exits import ExitWatch

@@ -3,10 +3,10 @@
 from collections.abc import Iterable, Sequence
 from pathlib import Path
 
-from zraft.cluster.control import listens
-from zraft.cluster.processlog import ProcessLogReader
 from zraft.config import Config
 from zraft.raft.types import NodeId
+from zraft.supervisor.control import listens
+from zraft.supervisor.processlog import ProcessLogReader
 from zraft.wire import events
 from zraft.wire.events import Event
 

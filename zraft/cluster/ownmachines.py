@@ -9,13 +9,13 @@ from pathlib import Path
 import msgspec
 
 from zraft import config
-from zraft.cluster.nodestate import describe_exit
-from zraft.cluster.process import with_own_code
 from zraft.config import Config
 from zraft.config.edit import rewrite
 from zraft.config.environment import read_text
 from zraft.config.machinelist import Choice, as_supervised, as_variables
 from zraft.errors import ConfigError
+from zraft.supervisor.nodestate import describe_exit
+from zraft.supervisor.process import with_own_code
 
 _LOADING_S = 120
 

@@ -17,7 +17,7 @@ are kept, so that a command that the survivor has applied is answered and not ap
 index, the number of a session that was registered in a lost entry could be given to another client.
 
 **A recovery begins a generation**, since members that were believed lost may come back; see
-`zraft.replica.generations`. The survivor also gets a new disk_id, and has no members but itself.
+`zraft.replica.membership.generations`. The survivor also gets a new disk_id, and has no members but itself.
 
 **A crash never leaves two clusters.** The steps of a recovery are ordered so that a crash between two of them leaves
 either a cluster without a quorum or the new one. Before any old directory is renamed, the configuration is changed

@@ -10,15 +10,15 @@ import msgspec
 from zraft import config
 from zraft.client.client import Client
 from zraft.client.transport.status import ask_all, differences
-from zraft.cluster.control import ControlClient, listens
 from zraft.cluster.launch import patience_s
-from zraft.cluster.nodestate import State
 from zraft.cluster.rundirectory import NODES_MAX
 from zraft.config import Config
 from zraft.errors import ConfigError, InvalidRequest, Unavailable, ZraftError
 from zraft.raft.types import Endpoints, NodeId
 from zraft.storage.datadirectory import set_aside
 from zraft.storage.failures import replace_command
+from zraft.supervisor.control import ControlClient, listens
+from zraft.supervisor.nodestate import State
 from zraft.wire.requests import Member, Members
 
 POLL_S = 0.2

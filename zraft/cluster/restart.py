@@ -9,12 +9,12 @@ from zraft.client.observe import drift
 from zraft.client.transport.sides import main_side
 from zraft.client.transport.status import ask_statuses
 from zraft.cluster import rolling
-from zraft.cluster.control import ControlClient
-from zraft.cluster.gateways import OPEN_MS, addresses, wait_until_open
 from zraft.config import Config
 from zraft.config.effective import describe_change, differences, settings_of
 from zraft.errors import ClusterReplaced, InvalidRequest, KeyRefused
 from zraft.raft.types import NodeId
+from zraft.supervisor.control import ControlClient
+from zraft.supervisor.gateways import OPEN_MS, addresses, wait_until_open
 
 _NO_RELOAD = "reload: no such "
 """How the refusal of a supervisor before version 0.12 begins. Its answer has no code for that."""

@@ -16,7 +16,6 @@ from pathlib import Path
 from msgspec.structs import replace
 
 from zraft import config
-from zraft.cluster.control import listens
 from zraft.cluster.scriptflags import Scripts
 from zraft.config import Config, Hooks
 from zraft.config.edit import in_one_line
@@ -32,6 +31,7 @@ from zraft.files import Lock, make_directory, replace_text
 from zraft.hooks import bundled
 from zraft.raft.types import NodeId
 from zraft.storage.datadirectory import RECOVERING, RESTORING
+from zraft.supervisor.control import listens
 from zraft.system.modes import lacks_modes
 
 NODES_DEFAULT, NODES_MAX = 3, 9

@@ -2,7 +2,7 @@
 
 A snapshot in the legacy codec loses things, such as the zone of a time. So nodes may differ by which
 snapshot they began with, and legacy digests cannot show it. The leader therefore writes its state into the
-log, once (`zraft.replica.handover`):
+log, once (`zraft.replica.upgrades.handover`):
 
 1. `Step.BEGIN` marks the state that the leader writes, in a forked child. Commands go on, and each node notes them.
 2. `Step.PIECE` entries carry that snapshot.

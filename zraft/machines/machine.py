@@ -26,7 +26,7 @@ answer to a command the client gets `AnswerTooLong`: the command has been carrie
 
 **Time.** A node can pause between two commands or queries, but not inside `apply` or `query`. So each call must
 take much less time than there is between two heartbeats. A node names a long call, and interrupts a query that does
-not end (`zraft.node.slowcalls`).
+not end (`zraft.node.reporting.slowcalls`).
 
 **Observing.** A state machine that is also an `Observer` is told of elections and membership changes, in log order
 with the commands. No client waits for an answer there, so any exception counts as a failure of the node and stops it.

@@ -10,7 +10,6 @@ import msgspec
 
 from zraft.client.transport.sides import split_brain
 from zraft.client.transport.status import elected, read_status
-from zraft.cluster.status import ready_line
 from zraft.monitor.timeline import (
     CLUSTER,
     LEADERLESS_MS,
@@ -20,6 +19,7 @@ from zraft.monitor.timeline import (
     is_relevant,
 )
 from zraft.raft.types import NodeId
+from zraft.supervisor.status import ready_line
 from zraft.wire import splitbrain
 from zraft.wire.events import Event
 from zraft.wire.requests import Status

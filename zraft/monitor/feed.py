@@ -14,9 +14,7 @@ import zmq
 
 from zraft.client.observe.eventlog import completed, read_past
 from zraft.client.observe.subscriptions import Feed, Sources
-from zraft.cluster.control import listens
 from zraft.cluster.localrecords import LocalRecords
-from zraft.cluster.processlog import ProcessLogReader
 from zraft.config import Config
 from zraft.config.secret import keyring_of
 from zraft.errors import ClusterReplaced
@@ -24,6 +22,8 @@ from zraft.monitor.clusterfile import ClusterFile
 from zraft.monitor.logfeed import LogFeed
 from zraft.monitor.timeline import KINDS, is_relevant
 from zraft.raft.types import Index, NodeId
+from zraft.supervisor.control import listens
+from zraft.supervisor.processlog import ProcessLogReader
 from zraft.wire.events import Event
 
 LIVE_KINDS = (

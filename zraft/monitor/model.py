@@ -15,12 +15,12 @@ from zraft.client.observe.leaderperiods import leader_periods
 from zraft.client.observe.verdict import Level, ProcessState, Verdict, groups_of, judge
 from zraft.client.observe.votercount import voter_count
 from zraft.client.transport.status import newest, read_status
-from zraft.cluster.processlog import LOST
 from zraft.monitor.clusterview import ClusterView, Row
 from zraft.monitor.logs import LOGS, LogGrid, LogTable
 from zraft.monitor.noderow import Cluster, NodeRow, Seen, node_row
 from zraft.monitor.timeline import Happening, happenings, is_relevant
 from zraft.raft.types import NodeId, Role
+from zraft.supervisor.processlog import LOST
 from zraft.wire.events import Event
 from zraft.wire.requests import Status
 from zraft.wire.scriptlease import ScriptRun

@@ -28,15 +28,15 @@ from zraft.keys import KeyPair
 from zraft.machines.machine import StateMachine
 from zraft.machines.state import Machines
 from zraft.machines.user.calltimer import Watch
-from zraft.node import debuglog, logsinks
-from zraft.node.eventfile import EventFile
+from zraft.node.reporting import debuglog, logsinks
+from zraft.node.reporting.eventfile import EventFile
 from zraft.raft.core import Raft
 from zraft.raft.moves import others_can_decide
 from zraft.raft.state import Settings
 from zraft.raft.types import Endpoints, NodeId, Recovered
-from zraft.replica.addresses import Addresses
-from zraft.replica.autopilot import Discovery
 from zraft.replica.environment import Clock
+from zraft.replica.membership.addresses import Addresses
+from zraft.replica.membership.autopilot import Discovery
 from zraft.storage import generationfile
 from zraft.storage.datadirectory import refuse_if_unfinished, start_from
 from zraft.storage.filesystem import OsFileSystem

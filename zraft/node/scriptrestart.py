@@ -8,7 +8,7 @@ from zraft.config.schema import scripts_of
 from zraft.hooks.healthcheck import HealthCheck
 from zraft.hooks.scheduler import HookScheduler
 from zraft.hooks.scriptenv import ScriptEnvironment
-from zraft.replica.placement import Placement
+from zraft.replica.scripts.placement import Placement
 from zraft.wire.requests import HooksRestart, Outcome, Reply
 
 

@@ -46,26 +46,28 @@ from zraft.keys import Keyring, fingerprint
 from zraft.machines.keys import rights
 from zraft.machines.registry import mount, size_describers
 from zraft.machines.user.chunks import RestoreFailed
-from zraft.node import bootstrap, debuglog, digestfile, logsinks, memory, scriptrestart, servicemanager
-from zraft.node.admission import Admission
-from zraft.node.counters import NodeCounters, drops, to_peers
-from zraft.node.digestchild import ForkedDigester
-from zraft.node.diskthread import DiskThread
-from zraft.node.exportchild import ForkedExport
-from zraft.node.failurelog import FailureLog
-from zraft.node.joins import Joins
-from zraft.node.namewatch import NameWatch
-from zraft.node.peers import PeerMembership
-from zraft.node.slowcalls import SlowCalls
-from zraft.node.slowhost import SlowHost
-from zraft.node.transport import FaultyLinks, Rejections, Transport
+from zraft.node import bootstrap, scriptrestart
+from zraft.node.disk import digestfile
+from zraft.node.disk.digestchild import ForkedDigester
+from zraft.node.disk.diskthread import DiskThread
+from zraft.node.disk.exportchild import ForkedExport
+from zraft.node.network.admission import Admission
+from zraft.node.network.joins import Joins
+from zraft.node.network.namewatch import NameWatch
+from zraft.node.network.peers import PeerMembership
+from zraft.node.network.transport import FaultyLinks, Rejections, Transport
+from zraft.node.reporting import debuglog, logsinks, memory, servicemanager
+from zraft.node.reporting.counters import NodeCounters, drops, to_peers
+from zraft.node.reporting.failurelog import FailureLog
+from zraft.node.reporting.slowcalls import SlowCalls
+from zraft.node.reporting.slowhost import SlowHost
 from zraft.node.volume import ReplicaDirectory
 from zraft.raft.types import FEATURE_LEVEL, Membership, NodeId
 from zraft.replica import logtext
-from zraft.replica.addressee import Addressee
 from zraft.replica.budget import BUDGET_MS, by_clock
 from zraft.replica.confidential import Confidential
 from zraft.replica.environment import Clock, Environment
+from zraft.replica.membership.addressee import Addressee
 from zraft.replica.reminders import Reminders
 from zraft.replica.replica import Replica
 from zraft.signals import StopSignals

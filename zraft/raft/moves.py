@@ -29,7 +29,7 @@ it ignore those.
 `ordered` is one entry in place of two. It is the operator's word that OLD is gone, for the case that the others
 are no majority.
 
-`zraft.replica.moves` decides when a move begins, and drops the messages of processes that do not count.
+`zraft.replica.membership.moves` decides when a move begins, and drops the messages of processes that do not count.
 """
 
 from collections.abc import Iterable

@@ -33,9 +33,6 @@ from zraft.raft.ready import Note, Ready, RoleChange, Write
 from zraft.raft.state import Settings
 from zraft.raft.types import STOPPING, Endpoints, Entry, EntryKind, Index, Membership, NodeId, Recovered, Schemas
 from zraft.replica import logtext
-from zraft.replica.access import sees_private_status, sees_values
-from zraft.replica.addresses import Addresses
-from zraft.replica.autopilot import Discovery, Pilot
 from zraft.replica.budget import IsLate, Job, Worker, by_clock
 from zraft.replica.commitpoll import CommitPoll
 from zraft.replica.commitrecord import CommitRecord
@@ -44,20 +41,23 @@ from zraft.replica.divergence.node import Comparison
 from zraft.replica.divergence.replaycheck import ReplayCheck
 from zraft.replica.divergence.verifier import Verifier
 from zraft.replica.environment import Environment, Host
-from zraft.replica.generations import Generations
-from zraft.replica.handover import Handovers
 from zraft.replica.leaderless import Leaderless
 from zraft.replica.leadertasks import ROUND, LeaderTasks
 from zraft.replica.logtext import Describer
-from zraft.replica.moves import Moves
+from zraft.replica.membership.addresses import Addresses
+from zraft.replica.membership.autopilot import Discovery, Pilot
+from zraft.replica.membership.generations import Generations
+from zraft.replica.membership.moves import Moves
 from zraft.replica.parts import Part, Schedule
-from zraft.replica.pending import PendingRequests
-from zraft.replica.placement import Placement
-from zraft.replica.querywatches import QueryWatches
-from zraft.replica.scriptlease import LeaseHolder
-from zraft.replica.scriptstatus import ScriptStatus
+from zraft.replica.requests.access import sees_private_status, sees_values
+from zraft.replica.requests.pending import PendingRequests
+from zraft.replica.requests.querywatches import QueryWatches
+from zraft.replica.scripts.placement import Placement
+from zraft.replica.scripts.scriptlease import LeaseHolder
+from zraft.replica.scripts.scriptstatus import ScriptStatus
 from zraft.replica.stalls import StallDetector
 from zraft.replica.status import StatusReporter
+from zraft.replica.upgrades.handover import Handovers
 from zraft.wire.comparison import Difference, Digests, Inquiry, Report
 from zraft.wire.events import Publisher
 from zraft.wire.generations import ORIGINAL, UNMARKED, Generation, Mark, Presence

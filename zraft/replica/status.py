@@ -11,19 +11,19 @@ from zraft.raft.leader import Leader
 from zraft.raft.ready import Note
 from zraft.raft.types import Index, NodeId
 from zraft.replica import logtext
-from zraft.replica.addresses import Addresses
 from zraft.replica.compaction import Compaction
 from zraft.replica.confidential import Confidential, confidential, shown
 from zraft.replica.divergence.node import Comparison
 from zraft.replica.divergence.replaycheck import ReplayCheck
 from zraft.replica.environment import Clock, Host
-from zraft.replica.featurelevel import LevelRaiser
-from zraft.replica.generations import Generations
-from zraft.replica.handover import Handovers
 from zraft.replica.logtext import Describer
-from zraft.replica.moves import Moves
-from zraft.replica.scriptstatus import ScriptStatus
+from zraft.replica.membership.addresses import Addresses
+from zraft.replica.membership.generations import Generations
+from zraft.replica.membership.moves import Moves
+from zraft.replica.scripts.scriptstatus import ScriptStatus
 from zraft.replica.stalls import StallDetector
+from zraft.replica.upgrades.featurelevel import LevelRaiser
+from zraft.replica.upgrades.handover import Handovers
 from zraft.wire.requests import (
     Status,
 )

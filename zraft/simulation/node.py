@@ -24,10 +24,10 @@ from zraft.machines.work import Work
 from zraft.raft.ready import Write
 from zraft.raft.state import Settings
 from zraft.raft.types import Endpoints, Entry, Membership, NodeId
-from zraft.replica.addressee import Addressee
-from zraft.replica.addresses import Addresses
 from zraft.replica.budget import IsLate
 from zraft.replica.environment import Environment
+from zraft.replica.membership.addressee import Addressee
+from zraft.replica.membership.addresses import Addresses
 from zraft.replica.replica import Replica
 from zraft.simulation.context import Context
 from zraft.simulation.disk import Disk, Ended
@@ -416,7 +416,7 @@ class Process:
         return Addresses(own, own, recorded=first) if is_joined else Addresses(first | own)
 
     def address_of(self, node: NodeId) -> str | None:
-        """Return where this process sends messages for `node`, as `node.peers` does; None without a connection."""
+        """Return where this process sends messages for `node`, as `node.network.peers` does; None without a connection."""
         current = self.raft.memberships.current
         if (node in current.members or not current.members) and (at := self._addresses.one(node, current)):
             self._links[node] = at.peer

@@ -31,8 +31,8 @@ The data directory (mode 0700) holds the log and, beside it, the node's event fi
     0000000000000001.wal    segments (mode 0600), named by their serial number in 16 decimal digits or more
     0000000000000002.wal
     snapshots/              two snapshots, named by index in 16 digits or more and term: 0000000000000400-3.snap
-    events/                 the event file: see `zraft.node.eventfile`; the log neither reads nor needs it
-    digests.json            of users' machines at the last clean stop: see `zraft.node.digestfile`; not needed either
+    events/                 the event file: see `zraft.node.reporting.eventfile`; the log neither reads nor needs it
+    digests.json            of users' machines at the last clean stop: see `zraft.node.disk.digestfile`; not needed either
     generation.json         only after a recovery, here or elsewhere: see `zraft.wire.generations`
     identity.json           only of identical replicas, with ``replica.lock`` and ``voted``: see `zraft.node.volume`
 
@@ -168,7 +168,7 @@ one that the leader sends. Then it is synced and renamed, and the directory is s
 then may the log begin after it.
 
 The node's own snapshot is written, up to its last sync, by a forked process, which has the state as of the fork
-(`zraft.node.snapshotchild`). Then the thread that writes the log checks head and size and renames the file, after all
+(`zraft.node.disk.snapshotchild`). Then the thread that writes the log checks head and size and renames the file, after all
 batches that were submitted by then.
 
 Files under the temporary names are removed at a start. A damaged snapshot gets ``.damaged`` appended to its name, and

@@ -1,4 +1,4 @@
-"""Generations of a cluster, as nodes store, send and report them. `zraft.replica.generations` has the rules.
+"""Generations of a cluster, as nodes store, send and report them. `zraft.replica.membership.generations` has the rules.
 
 Each ``zraft cluster recover`` begins a *generation*. The nodes of one generation are a *side*. All sides have the same
 cluster id and secret, but their logs have diverged and must never mix.

@@ -1,4 +1,4 @@
-"""The messages by which a member at a new address asks for its move; see `zraft.replica.moves`."""
+"""The messages by which a member at a new address asks for its move; see `zraft.replica.membership.moves`."""
 
 import msgspec
 

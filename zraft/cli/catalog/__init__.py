@@ -7,8 +7,8 @@ import typer
 
 from zraft.cli.catalog import broker, partition, producer, topic
 from zraft.cli.catalog.records import metadata_as_json, metadata_as_text, print_events
-from zraft.cli.options import SINCE_HELP, AsJson, ConfigFile, Timeout, since_ms
-from zraft.cli.target import client_config
+from zraft.cli.common.options import SINCE_HELP, AsJson, ConfigFile, Timeout, since_ms
+from zraft.cli.common.target import client_config
 from zraft.client.client import Client
 
 app = typer.Typer(

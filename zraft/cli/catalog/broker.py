@@ -13,8 +13,8 @@ from zraft.cli.catalog.records import (
     request_many,
     request_one,
 )
-from zraft.cli.options import AsJson, ConfigFile, Timeout
-from zraft.cli.target import client_config
+from zraft.cli.common.options import AsJson, ConfigFile, Timeout
+from zraft.cli.common.target import client_config
 from zraft.client.client import Client
 
 app = typer.Typer(help="Register, show, change and delete brokers.", add_completion=False, no_args_is_help=True)

@@ -13,8 +13,8 @@ from typing import Annotated, Any
 import msgspec
 import typer
 
-from zraft.cli.target import client_config
-from zraft.cli.terminal import Line, grid
+from zraft.cli.common.target import client_config
+from zraft.cli.common.terminal import Line, grid
 from zraft.client.catalog import CatalogClient, Metadata, missing
 from zraft.client.client import Client
 from zraft.errors import ConfigError

@@ -13,8 +13,8 @@ from zraft.cli.catalog.records import (
     request_one,
     topic_key,
 )
-from zraft.cli.options import AsJson, ConfigFile, Timeout
-from zraft.cli.target import client_config
+from zraft.cli.common.options import AsJson, ConfigFile, Timeout
+from zraft.cli.common.target import client_config
 from zraft.client.client import Client
 
 app = typer.Typer(help="Register, show, rename and delete topics.", add_completion=False, no_args_is_help=True)

@@ -9,11 +9,11 @@ from typing import Annotated, Any
 
 import typer
 
+from zraft.cli.common.nearby import note_which
+from zraft.cli.common.options import NUMBER_MAX, AsJson, ConfigFile, Timeout
+from zraft.cli.common.target import client_config, suggesting_stale
 from zraft.cli.kv import txn_text
 from zraft.cli.kv.formats import Format, field, shown
-from zraft.cli.nearby import note_which
-from zraft.cli.options import NUMBER_MAX, AsJson, ConfigFile, Timeout
-from zraft.cli.target import client_config, suggesting_stale
 from zraft.client.client import Client
 from zraft.client.observe.roles import resolve_role
 from zraft.client.transactions import Delete, end_of_prefix, milliseconds

@@ -8,7 +8,7 @@ from typing import NamedTuple
 import msgspec
 
 from zraft import namedfiles
-from zraft.cli import streams
+from zraft.cli.common import streams
 from zraft.cli.kv import formats
 from zraft.cli.kv.formats import Contents, Format
 from zraft.client.client import Client

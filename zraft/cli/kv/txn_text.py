@@ -18,7 +18,7 @@ import select
 from itertools import islice
 from typing import BinaryIO
 
-from zraft.cli.options import NUMBER_MAX
+from zraft.cli.common.options import NUMBER_MAX
 from zraft.client.transactions import Compare, Delete, Put, Step, span
 from zraft.errors import ConfigError, TooLarge, TooManyOperations
 from zraft.machines.kv.commands import OPERATIONS_MAX, Field, Range

@@ -13,16 +13,16 @@ from typing import Annotated
 import typer
 import zmq
 
-from zraft.cli.awaited import awaited
+from zraft.cli.common.awaited import awaited
+from zraft.cli.common.nearby import cluster_above, is_named
+from zraft.cli.common.options import SINCE_HELP, ConfigFile, since_ms
+from zraft.cli.common.recording import Player, Recorder, read
+from zraft.cli.common.screen import Screen
+from zraft.cli.common.target import chosen, find_coming, find_config, places, unanswered
 from zraft.cli.monitor.controls import Controls
 from zraft.cli.monitor.playback import past_of, play, show
 from zraft.cli.monitor.printer import ChroniclePrinter, EventPrinter, line_printer, watch
-from zraft.cli.monitor.recording import Player, Recorder, read
-from zraft.cli.monitor.screen import Screen
-from zraft.cli.nearby import cluster_above, is_named
-from zraft.cli.options import SINCE_HELP, ConfigFile, since_ms
 from zraft.cli.status import table
-from zraft.cli.target import chosen, find_coming, find_config, places, unanswered
 from zraft.client.observe.roles import resolve_roles
 from zraft.client.transport.status import ask_all
 from zraft.config import Config

@@ -4,12 +4,12 @@ import os
 import sys
 from collections.abc import Callable, Sequence
 
+from zraft.cli.common.recording import Player, Recorder
+from zraft.cli.common.screen import Screen
 from zraft.cli.monitor.controls import Controls
 from zraft.cli.monitor.interactive import MonitorApp
 from zraft.cli.monitor.layout import Look, frame
 from zraft.cli.monitor.printer import EventPrinter
-from zraft.cli.monitor.recording import Player, Recorder
-from zraft.cli.monitor.screen import Screen
 from zraft.client.observe.eventlog import completed, merged, read_past
 from zraft.cluster.localrecords import LocalRecords
 from zraft.config import Config

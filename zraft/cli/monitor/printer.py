@@ -9,13 +9,13 @@ import zmq
 from zraft.cli.events import event_as_json, event_as_text, is_shown
 from zraft.cli.monitor.layout import clock
 from zraft.client.observe.subscriptions import Feed, Sources
-from zraft.cluster.processlog import ProcessLogReader
 from zraft.config import Config
 from zraft.monitor.chronicle import Chronicle
 from zraft.monitor.clusterfile import ClusterFile
 from zraft.monitor.timeline import CLUSTER, KINDS, is_relevant
 from zraft.raft.types import NodeId
 from zraft.signals import MonitorSignals
+from zraft.supervisor.processlog import ProcessLogReader
 from zraft.system.clock import boot_ms, process_start_ms
 from zraft.text import one_line
 from zraft.wire.events import Event

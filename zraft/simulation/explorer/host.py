@@ -11,7 +11,7 @@ from zraft.hooks.programs import HookSettings, Mode, Program
 from zraft.hooks.scheduler import HookScheduler
 from zraft.raft.state import EndedLeader, Settings
 from zraft.raft.types import EntryId, EntryKind, NodeId, Role, Term
-from zraft.replica.scriptlease import LeaseHolder
+from zraft.replica.scripts.scriptlease import LeaseHolder
 from zraft.wire.scriptlease import LeaseState, Notice
 
 TICK_MS = 1_000

@@ -1,0 +1,148 @@
+"""Output of nodes: split into lines, prefixed, coloured, and printed without blocking."""
+
+import os
+
+import pytest
+
+from zraft.cluster.launch import next_steps
+from zraft.hooks.echo import line_of
+from zraft.supervisor.output import OWN_NAME, BriefPrinter, Prefixer, Printer, QuietPrinter
+from zraft.supervisor.process import LineSplitter
+from zraft.text import wants_colour
+
+NOON = 1_000_000_000.0 - (1_000_000_000 % 86_400) + 43_200 + 7 * 60 + 5
+
+
+def prefixer(*, colour: bool = False) -> Prefixer:
+    return Prefixer(["n1", "n2"], colour=colour, clock=lambda: NOON)
+
+
+def test_line_has_time_and_name():
+    assert prefixer().line("n1", "elected") == "12:07:05 n1    | elected\n"
+    assert prefixer().line("zraft", "n1 stopped") == "12:07:05 zraft | n1 stopped\n"
+
+
+def test_names_have_different_colours():
+    lines = [prefixer(colour=True).line(name, "x") for name in ("n1", "n2", "zraft")]
+    assert lines[0] == "12:07:05 \x1b[36mn1    |\x1b[0m x\n"
+    assert len({line.partition("m")[0] for line in lines}) == 3
+
+
+def test_escape_sequences_are_made_visible():
+    assert prefixer().line("n1", "a\x1b[2Jb\x07\x9b\tc").endswith(r"| a\x1b[2Jb\x07\x9b c" + "\n")
+
+
+@pytest.mark.parametrize(
+    ("environment", "wanted"),
+    [({}, True), ({"NO_COLOR": "1"}, False), ({"NO_COLOR": ""}, True), ({"TERM": "dumb"}, False)],
+)
+def test_terminal_has_colour_unless_disabled(environment: dict[str, str], wanted: bool):
+    leader, follower = os.openpty()
+    try:
+        assert wants_colour(follower, environment) is wanted
+    finally:
+        os.close(leader)
+        os.close(follower)
+
+
+def test_pipe_has_no_colour():
+    reading, writing = os.pipe()
+    try:
+        assert wants_colour(writing, {}) is False
+    finally:
+        os.close(reading)
+        os.close(writing)
+
+
+def test_splitter_joins_pieces_of_lines():
+    splitter = LineSplitter()
+    assert splitter.feed(b"one\ntw") == ["one"]
+    assert splitter.feed(b"o\r\nthr\xff") == ["two"]
+    assert splitter.feed(b"ee\n\n") == ["thr�ee", ""]
+    assert splitter.flush() == []
+
+
+def test_splitter_returns_incomplete_last_line():
+    splitter = LineSplitter()
+    assert splitter.feed(b"last words") == []
+    assert splitter.flush() == ["last words"]
+    assert splitter.flush() == []
+
+
+def test_splitter_limits_length_of_line():
+    splitter = LineSplitter()
+    lines = [line for _ in range(100) for line in splitter.feed(b"x" * 5_000)] + splitter.flush()
+    assert sum(map(len, lines)) == 500_000
+    assert max(map(len, lines)) < 80_000
+
+
+def test_printer_keeps_order():
+    reading, writing = os.pipe()
+    printer = Printer(writing, prefixer())
+    for number in range(100):
+        printer.line("n1", str(number))
+    printer.plain("the end")
+    printer.close(5)
+    os.close(writing)
+    with open(reading) as file:
+        lines = file.read().splitlines()
+    assert lines == [f"12:07:05 n1    | {number}" for number in range(100)] + ["the end"]
+
+
+def test_brief_printer_leaves_out_the_nodes():
+    reading, writing = os.pipe()
+    printer = BriefPrinter(writing, prefixer())
+    printer.next_steps = next_steps("--dir 'my shop'", is_detached=False)
+    printer.line("n1", "a line of its log")
+    printer.line("n1", line_of({"state": "output", "line": "tick \x1b[2J"}).removesuffix("\n"))
+    printer.line(OWN_NAME, "n1 is down (\x1b[2J)")
+    printer.ready("cluster ready: n1 leads term 1")
+    printer.close(5)
+    os.close(writing)
+    with open(reading) as file:
+        assert file.read().splitlines() == [
+            "n1    | tick \\x1b[2J",
+            "n1 is down (\\x1b[2J)",
+            "cluster ready: n1 leads term 1",
+            "Ctrl-C stops it. In another terminal:",
+            "  zraft status --dir 'my shop'",
+            "  zraft kv put greeting hello --dir 'my shop'",
+            "  zraft monitor --dir 'my shop'",
+        ]
+
+
+def test_only_the_output_of_the_users_scripts_is_echoed():
+    assert line_of({"state": "output", "line": "leader: n1 leads", "is_bundled": True}) is None
+    assert line_of({"state": "started"}) is None
+    assert line_of({"state": "output", "line": "(the script has exited; still running)", "signal": 15}) is None
+
+
+@pytest.mark.parametrize(
+    ("end", "shown"),
+    [
+        ({"state": "ended", "reason": "exit", "exit_code": 1}, "exit code 1"),
+        ({"state": "ended", "reason": "exit", "signal": 9}, "killed by signal 9"),
+        ({"state": "killed", "reason": "timeout", "signal": 15}, "timeout, killed by signal 15"),
+        ({"state": "failed", "reason": "no such file"}, "cannot be run: no such file"),
+        ({"state": "ended", "reason": "exit", "exit_code": 0}, None),
+        ({"state": "killed", "reason": "replaced", "signal": 15}, None),
+    ],
+)
+def test_terminal_says_when_a_script_has_failed(end, shown) -> None:
+    line = line_of({"event": "leader", **end})
+    assert (line and line[1:]) == (shown and f"(the leader script has failed: {shown})\n")
+
+
+def test_quiet_printer_leaves_events_to_the_monitor_once_the_cluster_is_ready():
+    reading, writing = os.pipe()
+    printer = QuietPrinter(writing, prefixer())
+    printer.line("n1", "a line of its log")
+    printer.progress("all nodes run")
+    printer.event("n2 has failed")
+    printer.ready("cluster ready")
+    printer.event("n1 is down")
+    printer.line(OWN_NAME, "the gateway of n1 is down")
+    printer.close(5)
+    os.close(writing)
+    with open(reading) as file:
+        assert file.read().splitlines() == ["n2 has failed", "the gateway of n1 is down"]

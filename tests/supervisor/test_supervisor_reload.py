@@ -1,0 +1,30 @@
+"""`Reload`: edits with which a restarted node would not come back."""
+
+from pathlib import Path
+
+import pytest
+
+from zraft import config
+from zraft.errors import ConfigError
+from zraft.supervisor.reload import Reload
+
+
+def nodes(names: str) -> str:
+    entries = (f"  - {{id: {n}, peer: 'ipc://{n}p', client: 'ipc://{n}c', events: 'ipc://{n}e'}}\n" for n in names)
+    return "nodes:\n" + "".join(entries)
+
+
+def test_reload_refuses_a_file_without_a_running_node(tmp_path: Path) -> None:
+    file = tmp_path / "cluster.yaml"
+    running = config.load(file, text=nodes("ab"), env={})
+    file.write_text(nodes("a"))
+    with pytest.raises(ConfigError, match="nodes.b: is no longer in the file"):
+        Reload(running, {})
+
+
+def test_reload_refuses_a_script_that_cannot_run(tmp_path: Path) -> None:
+    file = tmp_path / "cluster.yaml"
+    running = config.load(file, text=nodes("a"), env={})
+    file.write_text(nodes("a") + "hooks: {leader: missing.sh}")
+    with pytest.raises(ConfigError, match="missing.sh"):
+        Reload(running, {}).check(running)

@@ -1,0 +1,53 @@
+"""The other clusters that a user may mean: that of a clone beside a run directory, and that of a parent directory."""
+
+import os
+import sys
+from pathlib import Path
+from shlex import quote
+
+from zraft import config
+from zraft.config import Config
+from zraft.config.endpoints import is_private
+from zraft.config.places import CHECKOUT, FILE, run_directory
+from zraft.errors import ConfigError
+
+
+def is_named(*options: str | Path | None) -> bool:
+    """Return whether an option or a variable says which cluster is meant."""
+    return bool(any(options) or os.environ.get("ZRAFT_CONFIG") or os.environ.get("ZRAFT_DIR"))
+
+
+def other_cluster(settings: Config) -> list[Config]:
+    """Return the configuration of the clone, unless it is missing, invalid, or that of `settings`."""
+    if not (settings.path and CHECKOUT.exists()) or CHECKOUT.samefile(settings.path):
+        return []
+    try:
+        return [config.load(CHECKOUT, on_unknown=lambda _: None)]
+    except ConfigError:  # It may be the file of another program.
+        return []
+
+
+def note_which(settings: Config, *options: str | Path | None) -> None:
+    """Say which cluster a harmful command acts on, if `options` name none and that of the clone runs too."""
+    if not is_named(*options) and any(map(_runs_here, other_cluster(settings))):
+        print(
+            f"zraft: note: two clusters run here; this command acts on that of {run_directory() / FILE};"
+            f" for the other, add --config {CHECKOUT}",
+            file=sys.stderr,
+            flush=True,
+        )
+
+
+def _runs_here(settings: Config) -> bool:
+    """Return whether a process listens for the supervisor, or for a node that only this host can reach."""
+    from zraft.supervisor.control import listens  # noqa: PLC0415 - most commands need no supervisor
+
+    return any(map(listens, (settings.supervisor.control, *filter(is_private, (n.client for n in settings.nodes)))))
+
+
+def cluster_above() -> str:
+    """Return advice for a command in a subdirectory of a cluster's directory; empty if there is no such cluster."""
+    for parent in Path.cwd().parents:
+        if os.path.exists(file := parent / run_directory() / FILE):
+            return f"{parent} has one: go there, or add --dir {quote(os.path.relpath(file.parent))}"
+    return ""

@@ -1,0 +1,227 @@
+"""Which cluster a command means: ``--config``, else ZRAFT_CONFIG, else the run directory, else ``config/cluster.yaml``.
+
+ZRAFT_DISCOVERY_DNS comes before the last two, and needs no file.
+"""
+
+import functools
+import os
+import sys
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager
+from pathlib import Path
+
+from zraft import config
+from zraft.cli.common.nearby import cluster_above, is_named, note_which
+from zraft.client.observe.roles import resolve_role
+from zraft.client.transport.ownnodes import use_own_nodes
+from zraft.client.transport.route import NO_MAJORITY_ADVICE
+from zraft.client.transport.status import ask_nodes, refreshed
+from zraft.config import Config
+from zraft.config.environment import read_text
+from zraft.config.members import with_members
+from zraft.config.places import CHECKOUT, FILE, run_directory
+from zraft.errors import ConfigError, Unavailable
+from zraft.namedfiles import STANDARD
+from zraft.wire.requests import Hello
+
+_PROBE_S = 0.4
+
+
+def places(option: str | Path | None) -> tuple[Path, ...]:
+    """Return the paths at which a command looks for its configuration, the preferred one first."""
+    named = option or os.environ.get("ZRAFT_CONFIG")
+    if named:
+        return (Path(named),)
+    own = run_directory() / FILE
+    return (own,) if os.environ.get("ZRAFT_DIR") else (own, CHECKOUT)
+
+
+def find_path(option: str | Path | None) -> Path:
+    """Return the path of the configuration file, without checking whether its cluster runs."""
+    named = option or os.environ.get("ZRAFT_CONFIG")
+    if named:
+        path = Path(named)
+        if option and path.name == FILE and _is_missing(path):
+            raise ConfigError(f"{path.parent}: no cluster here; start one with: zraft cluster up --dir {path.parent}")
+        return path
+    candidates = places(option)
+    for path in candidates:
+        if path.exists():
+            return path
+    if os.environ.get("ZRAFT_DIR"):
+        raise ConfigError(
+            f"{candidates[0]}: ZRAFT_DIR names a directory without a cluster: zraft cluster up, or unset it"
+        )
+    if above := cluster_above():
+        raise ConfigError(f"no cluster here; {above}")
+    raise ConfigError(
+        f"no cluster here (neither {' nor '.join(map(str, candidates))}): name the run directory of yours with --dir"
+        " DIR, or its file with --config FILE; or start a new one with zraft cluster up"
+    )
+
+
+def load_file(
+    path: Path | None, *, strict: bool, text: str | None = None, overrides: Mapping[str, object] | None = None
+) -> Config:
+    """Load a configuration for a command.
+
+    A command that starts nodes, or checks or edits the file, is `strict`. The others only warn of an unknown option.
+    """
+    return config.load(path, text=text, overrides=overrides, on_unknown=None if strict else _warn_once)
+
+
+@functools.cache
+def _warn_once(mistake: str) -> None:
+    print(f"zraft: warning: {mistake}", file=sys.stderr)
+
+
+def load_config(
+    option: str | Path | None, *, strict: bool = True, overrides: Mapping[str, object] | None = None
+) -> Config:
+    """Load the configuration as it is written, without asking any node.
+
+    With ZRAFT_DISCOVERY_DNS only a file that is named counts.
+    """
+    return load_file(None if _has_no_file(option) else find_path(option), strict=strict, overrides=overrides)
+
+
+def config_here() -> Config | None:
+    """Return the configuration that commands use without ``--config``; None if there is no valid one."""
+    try:
+        return load_config(None)
+    except ConfigError:
+        return None
+
+
+def _has_no_file(option: str | Path | None) -> bool:
+    if option or os.environ.get("ZRAFT_CONFIG") or not os.environ.get("ZRAFT_DISCOVERY_DNS"):
+        return False
+    return not os.environ.get("ZRAFT_DIR") or _is_missing(run_directory() / FILE)
+
+
+def find_coming(option: str | Path | None) -> Config | None:
+    """Return what `client_config` returns, or None while there is no cluster yet.
+
+    Every checkout has a ``config/cluster.yaml``, while `zraft cluster up` starts its cluster in a run directory. So
+    that file counts only if it is named or its cluster runs.
+    """
+    if _has_no_file(option):
+        return client_config(option)
+    candidates = places(option)
+    there = next((path for path in candidates if path == STANDARD or not _is_missing(path)), None)
+    if there is None:
+        return None
+    if there == candidates[0]:
+        return client_config(option)
+    found = load_file(there, strict=False)
+    return found if is_answering(found) else None
+
+
+def _is_missing(path: Path) -> bool:
+    """Whether the file does not exist. A file that cannot be accessed exists: reading it gives the right error."""
+    try:
+        path.stat()
+    except (FileNotFoundError, NotADirectoryError):
+        return True
+    except OSError:
+        return False
+    return False
+
+
+def find_config(option: str | Path | None, *, strict: bool = False) -> Config:
+    """Return `client_config`, with the id and the members of a cluster that is found by DNS.
+
+    Raises `Unavailable` if the cluster is not found.
+    """
+    return refreshed(client_config(option, strict=strict))
+
+
+def client_config(option: str | Path | None, *, strict: bool = False) -> Config:
+    """Load the configuration of the cluster that the command means.
+
+    That is enough for a `Client`, which looks for the nodes itself.
+
+    If the file is in ``.zraft`` only by default, its cluster does not run, and that of ``config/cluster.yaml`` does,
+    the latter is used, with a note. It may come from standard input or a pipe.
+    """
+    if _has_no_file(option):
+        return load_file(None, strict=strict)
+    path = find_path(option)
+    found = with_members(load_file(path, strict=strict, text=read_text(path, "the configuration", once=True)))
+    use_own_nodes(found)
+    if is_named(option) or path == CHECKOUT or not CHECKOUT.exists() or is_answering(found):
+        return found
+    try:
+        other = load_file(CHECKOUT, strict=strict)
+    except ConfigError:
+        return found
+    if not is_answering(other):
+        return found
+    print(f"zraft: note: the cluster of {path} does not run; using {CHECKOUT}, which does", file=sys.stderr)
+    return other
+
+
+def config_to_change(option: Path | None, *, strict: bool = False) -> Config:
+    """Return `find_config` for a command that can harm a cluster; say which one that is if two run here."""
+    found = find_config(option, strict=strict)
+    note_which(found, option)
+    return found
+
+
+def unanswered(config: Config, node: str | None = None) -> Unavailable:
+    """Return the error for a cluster, or for one of its nodes, that does not answer."""
+    who = f"no node of {config.cluster.name} answers" if node is None else f"{node} does not answer"
+    if config.discovery.dns is not None:
+        return Unavailable(f"{who} at {config.source}; see zraft member list, and the logs of the nodes")
+    return Unavailable(f"{who} ({config.path}); start the cluster with zraft cluster up, or see zraft cluster status")
+
+
+@contextmanager
+def suggesting_stale(verb: str, *, is_stale: bool) -> Iterator[None]:
+    """Add to the error for a missing majority that ``--stale`` needs none, unless that option is given."""
+    try:
+        yield
+    except Unavailable as error:
+        if is_stale or not str(error).endswith(NO_MAJORITY_ADVICE):
+            raise
+        raise type(error)(f"{error}; without one, --stale {verb} what a node has") from error
+
+
+def listed_node(settings: Config, option: Path | None, node: str | None) -> str:
+    """Return the node that the command means; of a configuration with one node, ``--id`` need not name it."""
+    known = [each.id for each in settings.nodes]
+    if not known:
+        raise ConfigError("--id: nodes that are found by discovery.dns choose their ids themselves; leave it out")
+    path = settings.path and find_path(option)
+    if node is None and len(known) > 1:
+        raise ConfigError(f"Missing option '--id': the nodes of {path} are {', '.join(known)}")
+    if node is not None and node not in known:
+        raise ConfigError(f"{path}: there is no node {node!r} in it; its nodes are {', '.join(known)}")
+    return node or known[0]
+
+
+def local_node(settings: Config, option: Path | None, node: str | None) -> str | None:
+    """Return `node`, or else the listed node of this host; None for a replica that is found by a name."""
+    if node is None and settings.discovery.dns is not None:
+        return None
+    if node is None and len(settings.nodes) > 1:
+        from zraft.client.observe.health import node_here  # noqa: PLC0415 - few commands need it
+
+        return node_here(settings)
+    return listed_node(settings, option, node and resolve_role(settings, node))
+
+
+def chosen(config: Config, wanted: list[str]) -> list[str]:
+    """Return the names in `wanted` in the order of the configuration; all nodes if `wanted` is empty."""
+    known = [node.id for node in config.nodes]
+    for name in wanted:
+        if name not in known:
+            raise ConfigError(f"{config.source}: there is no node {name!r} in it; its nodes are {', '.join(known)}")
+    return [name for name in known if name in wanted or not wanted]
+
+
+def is_answering(candidate: Config) -> bool:
+    """Return whether a node of a cluster answers at once."""
+    if candidate.discovery.dns is not None:
+        return True  # Whether it does is said in detail later.
+    return any(reply is not None for reply in ask_nodes(candidate, Hello, timeout_s=_PROBE_S).values())

@@ -1,0 +1,97 @@
+"""Commands and groups whose help and usage errors are the same with every version of typer."""
+
+from math import isnan
+from typing import Any
+
+import typer
+from typer.core import TyperCommand, TyperGroup
+
+from zraft.cli.common.mistakes import NOT_NAN
+
+
+class Command(TyperCommand):
+    """A command that shows each argument by its `metavar`, without the braces and types that typer may add."""
+
+    def parse_args(self, ctx: Any, args: list[str]) -> list[str]:
+        """Parse the words, and refuse nan, which is in every range for typer before 0.29."""
+        rest = super().parse_args(ctx, args)
+        parameters: list[Any] = self.params
+        for each in parameters:
+            if isinstance(value := ctx.params.get(each.name), float) and isnan(value):
+                raise typer.BadParameter(NOT_NAN, ctx, each)
+        return rest
+
+    def collect_usage_pieces(self, ctx: Any) -> list[str]:
+        """Return the words of the usage line that follow the command."""
+        return ["[OPTIONS]", *(_in_usage(each) for each in self.params if each.param_type_name == "argument")]
+
+    def format_options(self, ctx: Any, formatter: Any) -> None:
+        """List the arguments, then the options."""
+        for title, kind, row in (("Arguments", "argument", _argument_row), ("Options", "option", _option_row)):
+            parameters: list[Any] = [each for each in self.get_params(ctx) if each.param_type_name == kind]
+            if rows := [row(each, ctx) for each in parameters if not each.hidden]:
+                with formatter.section(title):
+                    formatter.write_dl(rows)
+
+
+class JobCommand(Command):
+    """A command that takes a job after ``--``. Only there, so that a stray word is not run."""
+
+    def parse_args(self, ctx: Any, args: list[str]) -> list[str]:
+        """Parse the words before ``--``, and keep the others for `job_of`."""
+        at = args.index("--") if "--" in args else len(args)
+        ctx.meta[__name__] = args[at + 1 :] if args[at:] else None
+        return super().parse_args(ctx, args[:at])
+
+    def collect_usage_pieces(self, ctx: Any) -> list[str]:
+        """Return the words of the usage line that follow the command."""
+        return [*super().collect_usage_pieces(ctx), "[-- CMD ARG...]"]
+
+
+def job_of(context: typer.Context) -> list[str] | None:
+    """Return the words after the ``--`` of a `JobCommand`; None if it has none."""
+    words: list[str] | None = context.meta[__name__]
+    return words
+
+
+class Group(TyperGroup):
+    """A group for which a missing command is a usage error."""
+
+    def parse_args(self, ctx: Any, args: list[str]) -> list[str]:
+        """Parse the words; without any, print the help to standard error, and exit with 2."""
+        if not args and self.no_args_is_help and not ctx.resilient_parsing:
+            typer.echo(ctx.get_help(), err=True)
+            raise typer.Exit(2)
+        return super().parse_args(ctx, args)
+
+
+def command_of(app: typer.Typer) -> Any:
+    """Return the command or group of an app, made of these classes at any depth."""
+    _set_classes(app)
+    return typer.main.get_command(app)
+
+
+def _set_classes(app: typer.Typer) -> None:
+    app.rich_markup_mode = None
+    app.info.cls = Group
+    for command in app.registered_commands:
+        if command.cls in (None, TyperCommand):
+            command.cls = Command
+    for group in app.registered_groups:
+        assert group.typer_instance is not None, "each group comes from add_typer"
+        _set_classes(group.typer_instance)
+
+
+def _in_usage(argument: Any) -> str:
+    name = str(argument.metavar)
+    return name if argument.required or name.startswith("[") else f"[{name}]"
+
+
+def _argument_row(argument: Any, _context: Any) -> tuple[str, str]:
+    default = "" if argument.default in (None, "") else f"[default: {argument.default}]"
+    return argument.metavar, f"{argument.help or ''}  {'[required]' if argument.required else default}".strip()
+
+
+def _option_row(option: Any, context: Any) -> tuple[str, str]:
+    names, text = option.get_help_record(context)
+    return names, text.replace("\\[", "[")  # Typer 0.15 escapes it for rich, also in plain help.

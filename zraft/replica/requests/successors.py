@@ -1,0 +1,96 @@
+"""Tells the operator why no other node can take over: the refusals of a transfer, a drain and a pause."""
+
+from msgspec.structs import replace
+
+from zraft.machines import featurelevel
+from zraft.machines.state import Machines, Result
+from zraft.raft.core import Raft
+from zraft.raft.leader import Leader
+from zraft.raft.policy import Rank, can_replace, can_take_over
+from zraft.raft.types import EntryKind, NodeId, Report
+from zraft.replica.upgrades.featurelevel import LevelRaiser
+from zraft.wire.fitness import condition_in, lack_of, why_not_fit
+from zraft.wire.requests import DrainRequest, HooksPause, Outcome
+
+_BUSY = Result(Outcome.REFUSED, message="busy: another change of the script lease is not committed yet")
+
+
+def why_not_leader(target: NodeId, leader: Leader) -> str:
+    """Return why `target` can't become leader on request; empty if it can."""
+    members, transfer = leader.reconfiguration, leader.transfer
+    if target == leader.state.id:
+        return f"{target} is already the leader"
+    if target not in members.current.voters:
+        return f"{target} is not a voter; the voters are {', '.join(members.current.voters)}"
+    if not members.counts(target):
+        return f"{target} has lost its data, or is not registered yet"
+    if not can_take_over(transfer.standing_of(target).on_request) or not transfer.is_as_good(target):
+        return f"{target} may not lead: {_why_not_fit(target, leader)}"
+    if leader.progress[target].is_busy:
+        return f"{target} is still cleaning up; wait until its script has ended"
+    return "" if target in transfer.connected() else f"{target} does not answer"
+
+
+def _why_not_fit(node: NodeId, leader: Leader) -> str:
+    policy, report = leader.state.policy, _report_of(node, leader)
+    declines = leader.transfer.standing_of(node).declines  # A node before version 0.13 has no report.
+    return why_not_fit(replace(condition_in(report), is_drained=node in policy.excluded, declines=declines))
+
+
+def _why_no_substitute(node: NodeId, leader: Leader) -> str:
+    return _why_not_fit(node, leader) or lack_of(condition_in(_report_of(node, leader)))
+
+
+def _report_of(node: NodeId, leader: Leader) -> Report:
+    return (leader.state.policy.report if node == leader.state.id else leader.progress[node].report) or {}
+
+
+def drain_refusal(
+    request: DrainRequest, raft: Raft, machines: Machines, levels: LevelRaiser, now: float
+) -> Result | None:
+    """Return why a drain, or its end, must not enter the log now; None if it may."""
+    leader, node, lease_state = raft.role, request.node, machines.lease_state
+    if not isinstance(leader, Leader) or not raft.is_established:
+        return Result(Outcome.REFUSED, message="this node does not lead")
+    if machines.feature_level < featurelevel.DRAINS:
+        return levels.too_early(featurelevel.DRAINS, "0.13", now)
+    if raft.log.has_unapplied(EntryKind.SCRIPT_LEASE):
+        return _BUSY
+    members, why = raft.memberships.current.members, ""
+    if node not in members:
+        why = f"{node} is not a member; the members are {', '.join(members)}"
+    elif request.is_drained and node not in raft.policy.excluded:
+        if lease_state.paused and lease_state.held is not None and lease_state.held.lease.node == node:
+            why = f"scripts are paused, so the leader script cannot leave {node}; first run: zraft hooks resume"
+        elif (why := _why_last(node, raft, leader)) and leader.transfer.awaits_first_answers:
+            return Result(Outcome.REFUSED, message=why)
+    return Result(Outcome.INVALID, message=why) if why else None
+
+
+def pause_refusal(request: HooksPause, raft: Raft) -> Result | None:
+    """Return why a pause, or its end, must not enter this leader's log now; see step 7 in `zraft.hooks.handover`."""
+    if not isinstance(raft.role, Leader):
+        return None
+    if raft.log.has_unapplied(EntryKind.SCRIPT_LEASE):
+        return _BUSY
+    current = raft.memberships.current
+    if request.paused and (raft.id in current.replacing.values() or raft.id not in current.voters):
+        why = f"the leader {raft.id} is being replaced or removed, and its script could outlast that in a pause"
+        return Result(Outcome.INVALID, message=f"{why}; first complete that change, or run: zraft leader --transfer")
+    return None
+
+
+def _why_last(node: NodeId, raft: Raft, leader: Leader) -> str:
+    """Return why no other voter could run the leader script in place of `node`; empty if one could."""
+    connected, drained = leader.transfer.connected(), leader.transfer.standing_of(node)
+    others = {each: connected.get(each) for each in raft.memberships.current.voters if each != node}
+    if drained.rank is Rank.NEVER or any(each and can_replace(each, drained) for each in others.values()):
+        return ""
+    reasons = "; ".join(
+        f"{name}: {'it does not answer' if each is None else _why_no_substitute(name, leader)}"
+        for name, each in others.items()
+    )
+    return (
+        f"cannot drain {node}: it is the last node that could run the leader script"
+        f"{f' ({reasons})' if reasons else ''}; first repair, undrain or add another node"
+    )

@@ -1,0 +1,283 @@
+"""Decides whether this node should run the `leader` script, and tells the core its rank.
+
+`zraft.wire.fitness` has the rule. The safety of the script does not depend on this module, only on `scriptlease`.
+"""
+
+from collections.abc import Callable
+from math import inf
+from typing import Any
+
+from msgspec.structs import replace
+
+from zraft.hooks.healthcheck import CheckResult
+from zraft.hooks.programs import Mode
+from zraft.hooks.runhistory import RunHistory
+from zraft.hooks.scheduler import HookScheduler
+from zraft.hooks.startstop import StartStopWatch
+from zraft.machines.state import Machines
+from zraft.raft.core import Raft
+from zraft.raft.leader import Leader
+from zraft.raft.policy import Rank
+from zraft.raft.ready import Note
+from zraft.raft.types import NodeId, Report, Term
+from zraft.replica.environment import Clock
+from zraft.replica.scripts.scriptlease import LeaseHolder
+from zraft.wire.fitness import BY_COMMAND, Condition, condition_in, rank_of, why_not_fit, with_condition
+from zraft.wire.readiness import START_WITHIN_MS, Outage, RunSummary
+
+REASONS = {"disk_stalled": "check_failed", "membership": "election"}
+"""Maps reasons of the core to values of ZRAFT_REASON, where they differ."""
+ROUNDING_MS = 1.0
+"""Durations of runs are rounded down by up to this time."""
+FAST_WRITE_SHARE = 0.25
+"""A write is fast if it takes less than this share of the limit for a stalled disk."""
+
+
+class Placement:
+    """Drives the `LeaseHolder` of a node, and moves leadership away while the node cannot serve.
+
+    `check` returns what the health check has found. `publish_status` is called when a leader with a script of the user
+    gets a step closer to the lease, or its run changes.
+    """
+
+    differs = False
+    """Whether this node's state differs from the majority's. Other nodes should lead then."""
+    _is_reluctant = False
+    """Whether other nodes should lead, because the script has failed here or the node stops."""
+    _published: tuple[object, ...] = ()
+    """The progress of the leader script when `publish_status` was last called."""
+    _heard: object = None
+    """The last `RunSummary` that another node has sent, still encoded."""
+    _idle_peer_since = inf
+    """Since when a successor without a cleanup has been there, while this leader's own cleanup runs."""
+    cleanup_until = inf
+    """When the running `follower` script reaches its time limit."""
+
+    def __init__(
+        self,
+        raft: Raft,
+        machines: Machines,
+        scheduler: HookScheduler,
+        lease: LeaseHolder,
+        *,
+        clock: Clock,
+        check: Callable[[], CheckResult],
+        log: Callable[[str, str], None],
+        publish_status: Callable[[], None],
+    ) -> None:
+        self._raft, self._machines, self._scheduler, self._lease = raft, machines, scheduler, lease
+        self._clock, self._check, self._log, self._publish_status = clock, check, log, publish_status
+        self.start_stop = StartStopWatch(scheduler.settings)
+        self._history = RunHistory(raft.id, has_script=scheduler.has_script)
+        self._handover: tuple[Term, str] = (0, "")
+        """The term that the newest transfer from this node begins, and the reason that its scripts get for that."""
+        self.may_start = False
+        """Whether this node leads, and may start the `leader` script by its fitness."""
+        self._cleanup_since = inf
+        """Start of a cleanup script at this node; infinite if none runs."""
+        self.is_stale = True
+        """Whether the next `turn` must re-evaluate the lease, after a role change, a report or a health change."""
+        self._last_seen: tuple[object, ...] = ()
+        """State of core and log at the last update."""
+        self.deadline = inf
+        """When to call `turn` next, if nothing happens before."""
+        self.condition = Condition(priority=raft.settings.priority)
+        """What decides whether this node may run the `leader` script."""
+        raft.set_policy(replace(raft.policy, is_interim=True))
+        self._report_condition()
+
+    # -- input ---------------------------------------------------------------------------------------------------------
+
+    def role_changed(self, reason: str) -> None:
+        """Handle a new role or term."""
+        raft, self.is_stale = self._raft, True
+        if reason == "disk_stalled":
+            self._scheduler.probation.disk_stalled()
+        if reason == "higher_term" and raft.term == self._handover[0]:
+            reason = self._handover[1]
+        raft.set_policy(replace(raft.policy, is_interim=True))  # Until `turn` has judged the new role.
+        self._lease.role_changed(REASONS.get(reason, reason))
+
+    def noted(self, note: Note) -> None:
+        """Handle a note of the core: a transfer explains the higher term that follows."""
+        next_term = self._lease.elected[0] + 1
+        if note.kind == "disk_stalled":
+            self._handover, self.is_stale = (next_term, note.kind), True
+            self._scheduler.probation.disk_stalled()
+        elif note.kind == "told_to_stand" and note.data["why"] == BY_COMMAND:
+            self.asked_to_lead()
+        elif note.kind == "transfer" and not note.data["done"]:
+            self._handover = 0, ""
+        elif note.kind == "transfer" and self._handover[0] != next_term:
+            own = self.condition
+            has_failed = (own.check_failure or own.link_failure) and not own.is_drained
+            self._handover = next_term, "check_failed" if has_failed else "transfer"
+
+    def heard(self, report: Report | None, term: Term) -> None:
+        """Learn of runs from a heartbeat or its answer. An older leader has no report: its run counts as ready."""
+        if report is None:
+            self.is_stale |= self._history.heard(RunSummary((term, 0), is_ready=True))
+        elif (runs := report.get("runs")) != self._heard:
+            self._heard = runs
+            self.is_stale |= self._history.heard(condition_in(report).runs or RunSummary())
+
+    def outage(self, now: float) -> Outage:
+        """Return how long the cluster has lacked a ready run."""
+        return Outage(int(max(0, now - self._history.unready_since)), START_WITHIN_MS + self._check().round_ms)
+
+    def asked_to_lead(self) -> None:
+        """Handle an operator's transfer to this node, or restart, which ends the backoff of a failed script."""
+        self._scheduler.end_backoff()
+        self.is_stale = True
+
+    def why_no_restart(self, term: Term) -> str:
+        """Return why the `leader` script cannot be restarted here; empty if it can. A backoff is no obstacle."""
+        raft, scheduler, role = self._raft, self._scheduler, self._raft.role
+        if not isinstance(role, Leader) or raft.term != term or role.transfer.current or scheduler.is_stopping:
+            return "leadership is moving; try again"
+        if not scheduler.has_script:
+            return "it has no leader script of yours"
+        if scheduler.settings.programs["leader"].mode is Mode.ONESHOT:
+            return "the script is a oneshot, so zraft does not hold its service; use the service manager"
+        if self._machines.lease_state.paused:
+            return "scripts are paused, so none is started or ended; first run: zraft hooks resume"
+        own = replace(self.condition, declines=False, is_drained=raft.id in (self._machines.lease_state.drained or ()))
+        return "" if rank_of(own) > Rank.BARRED else f"it may not start the script: {why_not_fit(own)}"
+
+    def restart_script(self) -> int:
+        """Restart the script, unless its start is still to come; return the lowest number that the new run can have."""
+        seq, self.is_stale = self._scheduler.next_seq, True
+        self._log("INFO", "restarting the leader script by command")
+        self._report_condition()  # So that a run which has just failed still counts.
+        self._lease.restart()
+        return seq
+
+    def written(self) -> None:
+        """Handle a completed write, which may show that a stalled disk has recovered."""
+        if self.condition.probation == "disk":
+            is_fast = FAST_WRITE_SHARE * self._raft.settings.disk_stall_ms > self._raft.write_ms
+            self._scheduler.probation.wrote(is_fast=is_fast)
+            self.is_stale = True
+
+    def fitness_changed(self) -> None:
+        """Handle a change in the health check, which no report or message announces."""
+        self._scheduler.check_changed(self._check())
+        self.is_stale = True
+
+    def set_differs(self, *, differs: bool) -> None:
+        """Record whether this node's state differs from the majority's."""
+        self.differs = differs
+        self._report_condition()
+
+    def reported(self, report: dict[str, Any]) -> dict[str, Any] | None:
+        """Handle a report of the guard; return the data of the event that it describes, if any."""
+        self.is_stale = True
+        event = self._lease.reported(report)
+        if event and (line := self.start_stop.observe(event, self._clock.now_ms(), leads=self._lease.holds_lease)):
+            self._log("WARNING", line)
+        if event and event["event"] == "follower" and event["state"] != "output":
+            limit_ms = self._scheduler.settings.programs["follower"].timeout_ms if event["state"] == "started" else None
+            self.cleanup_until = self._clock.now_ms() + (limit_ms or inf)
+        return event
+
+    def expect_stop(self) -> None:
+        """Note that the node stops once it no longer leads."""
+        self._scheduler.is_stopping = self.is_stale = True
+
+    # -- one turn ------------------------------------------------------------------------------------------------------
+
+    def turn(self, now: float) -> bool:
+        """Judge this node and let its lease follow, late in a turn; return whether the core was called."""
+        raft, lease, lease_state = self._raft, self._lease, self._machines.lease_state
+        changes = (lease_state.changes, raft.memberships.changed_at)
+        seen = (raft.is_established, *changes, raft.is_removed, lease_state.drained)
+        if self.is_stale or lease.notices.has_news or seen != self._last_seen or now >= self.deadline:
+            self.is_stale, self._last_seen = False, seen
+            return self._update(now)
+        lease.renew_if_due()
+        return False
+
+    def _update(self, now: float) -> bool:
+        raft, scheduler, lease = self._raft, self._scheduler, self._lease
+        lease.settle()
+        slow_from = self._cleanup_slow_from(now)
+        self.deadline = inf if now >= slow_from else slow_from
+        self._is_reluctant = scheduler.is_reluctant(now) or scheduler.is_stopping
+        self._report_condition()
+        self._judge_fitness(now)
+        is_interim = not (self.may_start or (raft.is_established and scheduler.lease_term == raft.term))
+        raft.set_policy(replace(raft.policy, is_busy=now >= slow_from, is_interim=is_interim))
+        is_leaving = isinstance(raft.role, Leader) and self._leave_if_unable(raft.role, now)
+        lease.advance(now, may_start=self.may_start)
+        self._report_condition()
+        self.deadline = min(self.deadline, lease.deadline, self._run_changes_at(now))
+        is_paused = self._machines.lease_state.paused
+        self._history.observe(raft.term, now, has_leader=raft.leader is not None, is_paused=is_paused)
+        self._publish_progress()
+        return is_leaving or lease.has_called_core
+
+    def _run_changes_at(self, now: float) -> float:
+        """Return when time alone makes the run ready, or ends a crash loop."""
+        last, crashes = self._scheduler.last, self._history.newest.crashes
+        times = last.ready_at, last.started_at + crashes.outlasted_ms if crashes.is_loop else inf
+        return min((each + ROUNDING_MS for each in times if each + ROUNDING_MS > now), default=inf)
+
+    def _cleanup_slow_from(self, now: float) -> float:
+        """Return from when on another node should lead, because this node's cleanup takes long."""
+        self._cleanup_since = since = min(self._cleanup_since, now) if self._scheduler.is_cleaning else inf
+        if isinstance(self._raft.role, Leader):
+            since = max(since, self._lease.elected[1])
+        return since + self._raft.settings.election_timeout_upper_ms
+
+    def _report_condition(self) -> None:
+        """Tell the core the drains, and the rank that follows from this node's check and scripts."""
+        raft, drained = self._raft, self._machines.lease_state.drained or ()
+        self._scheduler.last.judge(self._check(), self._scheduler.lease_term, self._clock.now_ms())
+        self._history.follow(self._scheduler.last.course, has_lost_processes=self._scheduler.has_lost_processes)
+        found = self._scheduler.condition(self._check(), raft.settings.priority, is_drained=raft.id in drained)
+        found = replace(found, runs=self._history.newest if any(self._history.newest.version) else None)
+        is_backing_off = self._is_reluctant and not (self.differs or self._scheduler.is_stopping)
+        condition = replace(found, declines=self._is_reluctant or self.differs, is_backing_off=is_backing_off)
+        policy = replace(raft.policy, is_unproven=self._scheduler.is_unproven(raft.term))
+        raft.set_policy(with_condition(policy, condition, drained, differs=self.differs))
+        self.condition = condition
+
+    def _judge_fitness(self, now: float) -> None:
+        """Decide whether this node may start the `leader` script."""
+        raft, role, self.may_start = self._raft, self._raft.role, False
+        if not isinstance(role, Leader) or not raft.is_established:  # Until then it may not know of its own drain.
+            return
+        rank = raft.standing.rank
+        if rank > Rank.BARRED and not self._scheduler.is_cleaning:  # The cleanup may still fail.
+            self.may_start = rank is Rank.FIT or role.transfer.is_last_resort()
+        if Rank.BARRED < rank < Rank.FIT:  # The answers to each heartbeat may change the decision.
+            self.deadline = min(self.deadline, now + raft.settings.heartbeat_interval_ms)
+
+    def _leave_if_unable(self, role: Leader, now: float) -> bool:
+        """Transfer leadership if the script has just failed, or the cleanup takes long; return whether that began."""
+        raft, successor = self._raft, None
+        if self._scheduler.take_transfer_request() and (better := role.transfer.better_successors()):
+            successor = raft.transfer(better[0], now, f"leader script failed ({self._scheduler.failure})")
+        if (idle := self._idle_peer(role, now)) and raft.policy.is_busy and role.transfer.current is None:
+            successor = raft.transfer(idle, now, "cleanup script takes long")
+        return successor is not None
+
+    def _idle_peer(self, role: Leader, now: float) -> NodeId | None:
+        """Return a successor once this leader's cleanup has outlasted that of a peer by an election timeout.
+
+        At a cold start all nodes run the follower script, and end it at about the same time.
+        """
+        settings, idle = self._raft.settings, []
+        if self._raft.is_established and self._scheduler.is_cleaning:
+            able = filter(role.transfer.is_as_good, role.transfer.successors())
+            idle = [peer for peer in able if not condition_in(role.progress[peer].report or {}).is_cleaning]
+            self.deadline = min(self.deadline, now + settings.heartbeat_interval_ms)
+        self._idle_peer_since = min(self._idle_peer_since, now) if idle else inf
+        return idle[0] if now >= self._idle_peer_since + settings.election_timeout_upper_ms else None
+
+    def _publish_progress(self) -> None:
+        """Publish the status when the leader's wait changes. Otherwise monitors show the old one for up to a second."""
+        progress = self._raft.term, self._lease.holds_lease, self._history.newest
+        if self._raft.is_established and self._scheduler.has_script and progress != self._published:
+            self._published = progress
+            self._publish_status()

@@ -1,0 +1,303 @@
+"""The script lease of one node: acquires it when the node becomes leader, renews it, and releases it.
+
+The script lease of a term permits its holder to run the `leader` script. `zraft.hooks.handover` proves that two
+`leader` scripts never run at once, and the comments here name the steps of that proof. `zraft.wire.scriptlease` defines
+what the log says of a lease. Whether a node *should* run the script is the job of `placement`.
+"""
+
+from collections.abc import Callable
+from math import inf
+from typing import Any
+
+from zraft.hooks.guard.protocol import RunOrder, ScriptOrder
+from zraft.hooks.guard.scriptlease import CLEANERS
+from zraft.hooks.handover import free_from
+from zraft.hooks.previousruns import OVER, PreviousRuns
+from zraft.hooks.scheduler import HookScheduler, NodeRole
+from zraft.raft.types import EntryKind, NodeId, Role, Term
+from zraft.replica.environment import Clock, Guard
+from zraft.replica.scripts.consensus import AppliedLog, Consensus
+from zraft.replica.scripts.leasenotices import LeaseNotices
+from zraft.wire.scriptlease import SECRET_BYTES, Claim, Notice
+
+RENEWALS_PER_HEARTBEAT = 2
+"""Upper limit of renewals sent to the guard per heartbeat interval; reads confirm far more rounds."""
+
+
+class LeaseHolder:
+    """Acquires, renews and releases the script lease, which lets one node run the `leader` script.
+
+    `draw_secret` returns so many unpredictable bytes. After any input, call `settle` and `advance`.
+    """
+
+    def __init__(
+        self,
+        raft: Consensus,
+        machines: AppliedLog,
+        scheduler: HookScheduler,
+        *,
+        clock: Clock,
+        send: Callable[[NodeId, Notice], object],
+        guard: Guard,
+        draw_secret: Callable[[int], bytes],
+        log: Callable[[str, str], None],
+    ) -> None:
+        self._raft, self._machines, self._scheduler = raft, machines, scheduler
+        self._clock, self._guard, self._draw_secret = clock, guard, draw_secret
+        self.notices = LeaseNotices(raft, machines, clock, send, log)
+        self._reason = "startup"
+        """ZRAFT_REASON for the current role and term."""
+        self.elected: tuple[Term, float] = (0, inf)
+        """The newest term that this node won, and a time by its clock that is not before the election."""
+        self._claim: Claim | None = None
+        """The newest requested lease; None once the guard has its secrets, or they were published."""
+        self._guard_claim = Claim(0, b"", b"")
+        """The claim whose secrets the guard has. The `leader` script may run again under it."""
+        self._leader_run = 0
+        """Number of the newest run of the `leader` script."""
+        self._guard_deadline = -inf
+        """Deadline of the lease as last sent to the guard."""
+        self._unbounded: Notice | None = None
+        """Proof that an unbounded lease of an earlier process has ended; valid once this process has cleaned up."""
+        self._guard_unbounded = False
+        """Whether the guard was told that the lease has no deadline, because scripts are paused."""
+        self._bounded_at = -1
+        """`LeaseState.changes` when this node proposed an entry that gives the lease a deadline again."""
+        self._removed_holder: tuple[Term, float] = (0, inf)
+        """Term of a lease whose holder is no longer a member, and when this node noticed it."""
+        self.has_called_core = False
+        """Whether the core may have a new `Ready` since `settle` began."""
+        self.deadline = inf
+        """When to call `advance` next, if nothing happens before."""
+
+    # -- input ---------------------------------------------------------------------------------------------------------
+
+    def role_changed(self, reason: str) -> None:
+        """Handle a new role or term; scripts get `reason` as ZRAFT_REASON."""
+        raft, self._reason = self._raft, reason
+        if raft.leader is not None and raft.leader != raft.id:
+            self.notices.pass_on(raft.leader)
+        if self._leads and self.elected[0] != raft.term:
+            # Read the clock again: the turn began before the votes arrived, and the process may have been suspended
+            # since.
+            self.elected = (raft.term, self._clock.now_ms())
+
+    def reported(self, report: dict[str, Any]) -> dict[str, Any] | None:
+        """Handle a report of the guard; return the data of the event that it describes, if any."""
+        if self._is_end_of_lease(report) and self._scheduler.lease_term == self._raft.term:
+            # A leader without the lease steps down, so that the next leader can have both. It never gets the lease of
+            # this term back.
+            self._raft.step_down("quorum_lost", self._clock.now_ms())
+        if report["kind"] == "released":
+            self.notices.spread(Notice(report["term"], bytes.fromhex(report["secret"])))
+            return None
+        event = self._scheduler.reported(report, self._clock.now_ms())
+        if self._unbounded is not None and event and event["event"] in CLEANERS and event["state"] in OVER:
+            # The cleanup script started when nothing was left of the scripts of earlier guards.
+            self.notices.prove(self._unbounded, is_clean=event["state"] == "ended")
+            self._unbounded = None
+        return event
+
+    def take_over_leases(self, past: PreviousRuns) -> None:
+        """Take over what earlier processes of this node have left of their leases."""
+        self._unbounded = past.unbounded
+        if past.released is not None:
+            self.notices.take(self._raft.id, past.released)
+
+    def _is_end_of_lease(self, report: dict[str, Any]) -> bool:
+        if report["kind"] == "released":
+            return bool(report["term"] == self._raft.term)
+        by_deadline = report["kind"] in ("ended", "skipped") and report["reason"] == "deadline"
+        seq = report.get("seq", 0)
+        return (by_deadline and seq == self._leader_run) or self._scheduler.is_automatic_cleanup(seq)
+
+    def restart(self) -> None:
+        """Have the guard replace the `leader` script under its lease, if it has that of this term."""
+        for order in self._scheduler.restart(self._node_role(may_start=True)):
+            self._send_order(order)
+
+    def stop(self) -> None:
+        """Order the scripts of a clean stop."""
+        for order in self._scheduler.stop(self._node_role(may_start=False)._replace(reason="shutdown")):
+            self._send_order(order)
+        self._release_unused_claim()
+
+    # -- one turn ------------------------------------------------------------------------------------------------------
+
+    def settle(self) -> None:
+        """Judge the notices that have arrived, and give up a requested lease that this node can no longer use."""
+        self.notices.look()
+        self.has_called_core, self.notices.has_news = self.notices.has_news, False
+        self._release_unused_claim()
+
+    def advance(self, now: float, *, may_start: bool) -> None:
+        """Acquire, renew or lose the lease, and order the scripts that are due. An unfit node has no `may_start`."""
+        self.deadline = inf
+        if self._leads and self._guard_has_lease:
+            self._keep_lease(now)
+        for order in self._scheduler.observe(self._node_role(may_start=may_start), now):
+            self._send_order(order)
+        if self._scheduler.wants_lease(self._node_role(may_start=may_start), now):
+            self._request_lease(now)
+        self._follow_pause()
+        self._restore_deadline(now)
+        self.deadline = min(self.deadline, self._scheduler.deadline)
+        if self._leads and self._guard_has_lease:
+            self.deadline = min(self.deadline, self._guard_deadline)
+
+    def _keep_lease(self, now: float) -> None:
+        if now >= self._script_deadline() and not self._machines.lease_state.paused:
+            self._raft.step_down("quorum_lost", now)
+            self.has_called_core = True
+        elif self._script_deadline() > self._guard_deadline:
+            self._renew(self._script_deadline())
+
+    def _node_role(self, *, may_start: bool) -> NodeRole:
+        raft, lease_state, term = self._raft, self._machines.lease_state, self._scheduler.lease_term
+        is_ousted = raft.is_removed and term > 0  # A removed node never learns that the pause has ended.
+        # The lease ended before the pause.
+        is_over = term == self._guard_claim.term > 0 and not lease_state.keeps_script_running(term)
+        return NodeRole(
+            role=raft.role_name,
+            term=raft.term,
+            leader=raft.confirmed_leader,
+            established=raft.is_established,
+            commit_index=raft.commit_index,
+            reason="removed" if is_ousted else self._reason,
+            holds_lease=raft.is_established and self.holds_lease,  # Step 4: only a committed lease counts.
+            paused=lease_state.paused and not (is_ousted or is_over),
+            may_start=may_start,
+            is_leader_unproven=raft.is_leader_unproven,
+        )
+
+    @property
+    def _leads(self) -> bool:
+        return self._raft.role_name is Role.LEADER
+
+    @property
+    def _guard_has_lease(self) -> bool:
+        """Whether the guard holds a lease of the current term for this node."""
+        return self._scheduler.lease_term == self._guard_claim.term == self._raft.term
+
+    @property
+    def holds_lease(self) -> bool:
+        """Whether this node holds the script lease of the current term, according to the log."""
+        return self._machines.lease_state.is_held_by(self._raft.id, self._raft.term)
+
+    @property
+    def unbounded_holder(self) -> NodeId | None:
+        """The member whose script may still run without a deadline. Only an operator may remove it (step 7)."""
+        held = self._machines.lease_state.held
+        return (
+            held.lease.node if held is not None and held.unbounded and held.lease.term != self.notices.shown else None
+        )
+
+    # -- acquiring the lease -------------------------------------------------------------------------------------------
+
+    def free_from(self) -> float:
+        """Return the time from which this leader may acquire the lease (steps 3 and 6 of the proof)."""
+        held, since = self._machines.lease_state.held, self.elected[1]
+        shown = held is not None and held.lease.term == self.notices.shown
+        others = self._raft.peers
+        if held is not None and held.unbounded and held.lease.node not in (*others, self._raft.id):
+            # Step 7: the removed node has learned of its removal, or the operator has said that its host is off.
+            if self._removed_holder[0] != held.lease.term:
+                self._removed_holder = held.lease.term, self._clock.now_ms()
+            since = max(since, self._removed_holder[1])
+        else:
+            self._removed_holder = 0, inf
+        return free_from(held, since, shown, others, self._scheduler.settings.clock_drift_max)
+
+    def _request_lease(self, now: float) -> None:
+        free_from = self.free_from()
+        if self._claim is not None:
+            return
+        if now < free_from:
+            self.deadline = min(self.deadline, free_from)
+            return
+        term, node = self._raft.term, self._raft.id
+        claim = Claim(term, self._draw_secret(SECRET_BYTES), self._draw_secret(SECRET_BYTES))
+        entry = claim.entry(node, self._scheduler.settings.handover_ms)
+        if self._raft.propose(EntryKind.SCRIPT_LEASE, entry, now) is None:
+            # The core takes no proposals at the moment.
+            self.deadline = min(self.deadline, now + self._raft.settings.heartbeat_interval_ms)
+            return
+        self._claim, self.has_called_core = claim, True
+
+    def _release_unused_claim(self) -> None:
+        """Publish the secret of a requested lease that this node can no longer use: no script has run under it."""
+        claim = self._claim
+        if claim is None or self._raft.term == claim.term and self._leads:
+            return
+        self._claim = None
+        self.notices.spread(Notice(claim.term, claim.released))
+
+    # -- the guard -----------------------------------------------------------------------------------------------------
+
+    def _script_deadline(self) -> float:
+        """Return when the guard must end the script (steps 1 and 2 of the proof)."""
+        return self._raft.confirmed_at + self._scheduler.settings.yield_after_ms
+
+    def _send_order(self, order: ScriptOrder) -> None:
+        if order["kind"] == "run" and order["event"] == "leader":
+            self._add_lease(order)
+        self._guard.tell(order)
+
+    def _add_lease(self, order: RunOrder) -> None:
+        """Add the secrets of the lease and its deadline to the order of a `leader` run.
+
+        From now on only the guard has the secrets.
+        """
+        claim = self._claim
+        assert self._leads, "leader script ordered on a node that does not lead"
+        if claim is not None:
+            self._guard_claim, self._claim = claim, None
+        current = self._guard_claim
+        assert current.term == self._raft.term, f"secrets of term {current.term} for a lease of term {self._raft.term}"
+        self._leader_run = order["seq"]
+        self._guard_deadline = self._script_deadline()
+        order["deadline_ms"] = int(self._guard_deadline)
+        order["office"] = {
+            "term": current.term,
+            "released": current.released.hex(),
+            "died": current.died.hex(),
+            "lasting": self._scheduler.settings.lasting,
+        }
+
+    def renew_if_due(self) -> None:
+        """Pass on the lease's deadline to the guard, if heartbeats have moved it far enough. This is cheap."""
+        if self._guard_claim.term != self._raft.term or self._guard_unbounded or not self._leads:
+            return
+        until = self._script_deadline()
+        if until >= self._guard_deadline + self._raft.settings.heartbeat_interval_ms / RENEWALS_PER_HEARTBEAT:
+            self._renew(until)
+
+    def _renew(self, until: float | None) -> None:
+        self._guard_deadline = inf if until is None else until
+        deadline_ms = None if until is None else int(until)
+        self._guard.renew(self._leader_run, deadline_ms, self._raft.election_order(), self._clock.now_ms())
+
+    def _follow_pause(self) -> None:
+        """Remove the deadline of the lease while scripts are paused, and set it again afterwards."""
+        paused = self._machines.lease_state.keeps_script_running(self._guard_claim.term)
+        if paused == self._guard_unbounded or not self._guard_claim.term:
+            return
+        self._guard_unbounded = paused
+        if paused:
+            self._renew(None)
+        elif self._leads and self._guard_claim.term == self._raft.term:
+            self._renew(self._script_deadline())
+
+    def _restore_deadline(self, now: float) -> None:
+        """Propose an entry that gives an unbounded lease a deadline again, once scripts are no longer paused."""
+        lease_state, claim = self._machines.lease_state, self._guard_claim
+        held = lease_state.held
+        if held is None or not held.unbounded or lease_state.paused or self._bounded_at == lease_state.changes:
+            return
+        if not (self._guard_has_lease and self.holds_lease and self._leads):
+            return
+        entry = claim.entry(self._raft.id, held.lease.handover_ms)
+        if self._raft.propose(EntryKind.SCRIPT_LEASE, entry, now) is None:
+            self.deadline = min(self.deadline, now + self._raft.settings.heartbeat_interval_ms)
+            return
+        self._bounded_at, self.has_called_core = lease_state.changes, True

@@ -1,0 +1,90 @@
+"""What the status of a node says about its scripts: the lease holder, what a leader waits for, and warnings."""
+
+from math import inf
+
+import msgspec
+from msgspec.structs import replace
+
+from zraft.hooks.scheduler import HookScheduler
+from zraft.machines.state import Machines
+from zraft.raft.core import Raft
+from zraft.raft.leader import Leader
+from zraft.replica.confidential import Confidential
+from zraft.replica.scripts.placement import Placement
+from zraft.replica.scripts.scriptlease import LeaseHolder
+from zraft.wire.fitness import why_not_fit
+from zraft.wire.scriptlease import LeaseView
+
+
+class ScriptStatus(msgspec.Struct):
+    """Reads the parts that place and run the scripts of a node."""
+
+    raft: Raft
+    machines: Machines
+    scheduler: HookScheduler
+    lease: LeaseHolder
+    placement: Placement
+    _lease_seen: tuple[int, float] = (0, 0.0)
+    """The term of the newest lease, and when this node first saw it."""
+
+    def view(self, now: float) -> LeaseView | None:
+        """Return the lease holder, and what this node waits for if it leads without the lease; None without either.
+
+        A wait is reported only for a script of the user: the bundled one just prints a line.
+        """
+        lease_state, role = self.machines.lease_state, self.raft.role
+        waits_for = self._waits_for(now) if isinstance(role, Leader) and self.scheduler.has_script else ""
+        held, paused = lease_state.held, lease_state.paused
+        if held is None:
+            return LeaseView(None, 0, 0, False, waits_for, paused, False) if waits_for or paused else None
+        since_ms = max(0, (role.time_ms if isinstance(role, Leader) else self.machines.time_ms) - held.since_ms)
+        if not isinstance(role, Leader):  # Cluster time stands still while nothing is committed, as without a leader.
+            if held.lease.term != self._lease_seen[0]:
+                self._lease_seen = held.lease.term, now if self._lease_seen[0] else now - since_ms
+            since_ms = max(0, int(now - self._lease_seen[1]))
+        holds = role.leader is not None and lease_state.is_held_by(role.leader, self.raft.term)
+        is_unbounded = self.lease.unbounded_holder is not None
+        return LeaseView(held.lease.node, held.lease.term, since_ms, holds, waits_for, paused, is_unbounded)
+
+    def _waits_for(self, now: float) -> str:
+        lease_state, trouble = self.machines.lease_state, self.scheduler.retry_text(now)
+        held, left_ms, is_cleaning = lease_state.held, self.lease.free_from() - now, self.scheduler.is_cleaning
+        if self.lease.holds_lease:
+            return trouble
+        if not self.placement.may_start and (unfit := why_not_fit(replace(self.placement.condition, declines=False))):
+            return f"another node that can lead: {unfit}"
+        if lease_state.paused:
+            return "scripts are paused: zraft hooks resume"
+        if not self.raft.is_established or is_cleaning or held is None or left_ms <= 0:
+            return trouble or (self._cleanup_text(now) if is_cleaning else "its log entry to be committed")
+        node = held.lease.node
+        whose = f"the script of {node} (term {held.lease.term})"
+        if left_ms == inf:
+            return (
+                f"proof that {whose} has ended; it has no deadline because scripts were paused."
+                f" Run zraft leader --transfer {node}, once it answers: it does not wait for itself;"
+                f" or zraft member remove {node}, if its host is off for good"
+            )
+        cleanup = "" if self.scheduler.settings.lasting is False else ", with its follower script"
+        return f"{whose} to end, {left_ms / 1_000:.1f} s at most{cleanup}"
+
+    def _cleanup_text(self, now: float) -> str:
+        left_ms = max(0.0, self.placement.cleanup_until - now)
+        when = "at its time limit" if left_ms == inf else f"in {left_ms / 1_000:.0f} s"
+        return f"its follower script, which must exit; zraft ends that script {when}"
+
+    def warnings(self, now: float, check_output: str) -> list[str]:
+        """Return the warnings about this node's scripts, such as a failed cleanup."""
+        health, scheduler = self.placement.condition, self.scheduler
+        failures = {"follower": scheduler.cleanup_failure, "leader_changed": health.leader_changed_failure}
+        found = [
+            f"the {event} script has failed ({how}): zraft hooks history" for event, how in failures.items() if how
+        ]
+        found += [f"it cannot hold its floating IP: {health.link_failure}"] if health.link_failure else []
+        is_fault = health.is_holder or not health.is_check_only_one
+        found += [f"its health check fails: {health.check_failure}"] if health.check_failure and is_fault else []
+        if is_fault and (line := check_output):
+            found.append(Confidential(f"its health check has printed: {line}", "its health check has printed a line"))
+        found += [scheduler.leftovers.warning, scheduler.following.warning, self.placement.start_stop.warning(now)]
+        found.append(scheduler.last.warning)
+        return [each for each in found if each]

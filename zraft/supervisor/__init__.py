@@ -1,0 +1,19 @@
+"""The supervisor: the process that starts one process for each node of a host, and restarts it.
+
+Code belongs here if it runs in that process, or talks to its control socket. `zraft.cluster.launch` starts it.
+
+* `supervisor`: the event loop, and the order in which nodes stop. `process` spawns a node.
+* `nodestate`: when a node is restarted, hung or failed. `gateways`: the same for the gateways of ``--http``.
+* `control`, `commands`: a command such as ``zraft cluster kill`` is a JSON frame, and a generator that carries it out.
+* `status`: who leads, and whether the cluster is ready. `reload`: which edits a restart can apply.
+* `output`, `verdictlines`, `processlog`: the terminal, the log files, and the record of starts and exits.
+
+No process is left behind when a cluster ends:
+
+- Each node gets the process id of the supervisor and ends with it. So SIGKILL of the supervisor also ends the nodes.
+  Each guard exits when the pipe from its node closes.
+- On Linux the supervisor is a child subreaper: it adopts what a dead node leaves behind, above all the guard. It exits
+  only when the kernel reports that it has no children left.
+- One function collects all children, and marks each one before any signal is sent. So a signal never reaches an
+  unrelated process that got the same id.
+"""

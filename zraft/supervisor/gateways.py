@@ -1,0 +1,346 @@
+"""The gateways that the supervisor runs and restarts: one beside each node whose `http` endpoint is on loopback.
+
+A gateway takes about a second of processor time to load. So at the start, the supervisor listens on all their ports
+itself, and starts them one after the other. Each inherits its socket, with the connections that wait there. A gateway
+for which a client waits is started at once.
+"""
+
+import os
+import shlex
+import signal
+import socket
+import sys
+import time
+from collections.abc import Callable, Iterable, Sequence
+from contextlib import suppress
+from importlib.util import find_spec
+from random import Random
+
+from zraft.config import Config, Node
+from zraft.config.endpoints import host_of
+from zraft.config.nodelist import has_own_gateway
+from zraft.errors import ConfigError
+from zraft.raft.types import NodeId
+from zraft.supervisor.nodestate import Backoff, describe_exit
+from zraft.supervisor.process import NodeProcess
+from zraft.system import ports
+from zraft.system.descriptors import is_readable
+
+BACKOFF_MS = 200.0, 10_000.0
+REFUSED_MS = 60_000.0
+"""Delay after an error that only the user can fix. Each start takes a second of processor time."""
+PACKAGES = (
+    "fastapi",
+    "httptools",
+    "prometheus_client",
+    "uvicorn",
+    "uvloop",
+    "ngh2",
+    "hpack",
+    "google",
+    "google.protobuf",
+)
+"""What the extra ``gateway`` installs."""
+SERVING = "gateway: "
+"""How the line begins that a gateway prints once it serves."""
+OPEN_EVERY_S = 0.1
+"""How often to try whether a gateway accepts connections."""
+OPEN_MS = 30_000
+"""How long to wait for a gateway before a line says that it is still starting."""
+LOADING_MS = 10_000
+"""How long the next gateway waits for one that is loading."""
+_ADDRESSES = "http: "
+_UNUSED_SECTIONS = ("hooks", "storage", "supervisor")
+"""A change of these is no reason to restart a gateway."""
+STEADY_MS = 10_000
+"""After this long, a gateway that ends is started again without a longer delay."""
+
+
+class _Gateway:
+    """The gateway of one node."""
+
+    def __init__(self, node: Node, random: Random) -> None:
+        self.node = node
+        self.process: NodeProcess | None = None
+        self.started_ms = 0.0
+        self.start_at_ms: float | None = 0.0
+        """When to start it; None while it runs, or waits for its turn."""
+        self.is_new = True
+        """Whether it has neither been started nor got a `listener`."""
+        self.listener: socket.socket | None = None
+        """The socket that the supervisor keeps for it while it waits for its turn."""
+        self.is_open = False
+        """Whether its port takes connections, also if they have to wait."""
+        self.serves = False
+        self.backoff = Backoff(*BACKOFF_MS, random)
+        self.failure = ""
+        """Why it last went down."""
+        self.is_outdated = False
+        """Whether the file has changed since its start."""
+
+    def close_listener(self) -> None:
+        if self.listener is not None:
+            self.listener.close()
+        self.listener = None
+
+
+class Gateways:
+    """Keeps the gateways running.
+
+    `spawn` starts the gateway of a node, with the descriptor of its listening socket if it has one, and may raise
+    OSError. `random` draws the jitter of restart delays.
+    """
+
+    def __init__(
+        self, spawn: Callable[[NodeId, int | None], NodeProcess], log: Callable[[str], None], random: Random
+    ) -> None:
+        self._spawn, self._log, self._random = spawn, log, random
+        self._gateways: dict[NodeId, _Gateway] = {}
+        self._is_stopping = False
+
+    def set_nodes(self, nodes: Iterable[Node]) -> None:
+        """Add the gateways of new nodes, and end those of nodes that were removed."""
+        wanted = {node.id: node for node in supervised(nodes)}
+        for name in self._gateways.keys() - wanted.keys():
+            self._end(self._gateways.pop(name))
+        for name, node in wanted.items():
+            each = self._gateways.setdefault(name, _Gateway(node, self._random))
+            if each.listener is not None and each.node.http != node.http:
+                each.close_listener()
+                each.start_at_ms, each.is_open = 0.0, False
+            each.node = node
+
+    def note_changes(self, keys: Iterable[str]) -> None:
+        """Remember that the gateways run with old values of these settings."""
+        if any(key.partition(".")[0] not in _UNUSED_SECTIONS for key in keys):
+            for each in self._gateways.values():
+                each.is_outdated = True
+
+    def renew(self, node: NodeId) -> None:
+        """Restart the gateway of a node, if it has old settings."""
+        each = self._gateways.get(node)
+        if each is not None and each.is_outdated and each.listener is None:
+            each.start_at_ms = None if each.process else 0.0
+            self._end(each)
+
+    @property
+    def deadline_ms(self) -> float:
+        """When to call `tick` next, unless one of the `listeners` is readable or a gateway prints."""
+        due = [each.start_at_ms for each in self._gateways.values() if each.start_at_ms is not None]
+        due += [self._next_turn_ms] if self.listeners else []
+        return float("inf") if self._is_stopping else min(due, default=float("inf"))
+
+    @property
+    def listeners(self) -> set[int]:
+        """The descriptors of the sockets whose gateways are not started yet."""
+        return {each.listener.fileno() for each in self._gateways.values() if each.listener is not None}
+
+    @property
+    def _next_turn_ms(self) -> float:
+        loading = (each for each in self._gateways.values() if each.process is not None and not each.serves)
+        return max((each.started_ms + LOADING_MS for each in loading), default=0.0)
+
+    @property
+    def is_settled(self) -> bool:
+        """Whether a gateway serves, or all have failed."""
+        gateways = self._gateways.values()
+        return any(each.serves for each in gateways) or all(each.failure for each in gateways)
+
+    def lines(self) -> list[str]:
+        """Return where the gateways listen, which are still starting, and which are down."""
+        gateways, is_settled = self._gateways.values(), self.is_settled
+        opened = [each.node for each in gateways if each.is_open and is_settled]
+        closed = [each for each in gateways if each.node not in opened]
+        return [
+            *_address_lines(opened, [each.node for each in closed if not each.failure]),
+            *(f"the gateway of {each.node.id} is down ({each.failure})" for each in closed if each.failure),
+        ]
+
+    def tick(self, now_ms: float) -> None:
+        """Start the gateways that are due."""
+        if self._is_stopping:
+            return
+        for each in self._gateways.values():
+            if each.is_new:
+                each.is_new = False
+                with suppress(OSError):  # Then the gateway tries it, and says why it fails.
+                    each.listener, each.start_at_ms, each.is_open = ports.listen(*_place(each.node)), None, True
+        for each in self._gateways.values():
+            if each.listener is None:
+                is_due = each.start_at_ms is not None and now_ms >= each.start_at_ms
+            else:
+                is_due = now_ms >= self._next_turn_ms or is_readable(each.listener.fileno(), 0)
+            if is_due:
+                self._start(each, now_ms)
+
+    def _start(self, each: _Gateway, now_ms: float) -> None:
+        try:
+            each.process = self._spawn(each.node.id, None if each.listener is None else each.listener.fileno())
+            each.start_at_ms, each.started_ms, each.is_outdated = None, now_ms, False
+        except OSError as error:
+            each.is_open = False
+            self._wait(each, now_ms, f"cannot be started: {error.strerror}")
+        each.close_listener()  # The port of a gateway that is down must refuse clients, so that they try another.
+
+    def handle_output(self, node: NodeId, line: str) -> None:
+        """Take in a line that the gateway of a node has printed."""
+        each = self._gateways.get(node)
+        if each is not None and each.process is not None and line.startswith(SERVING):
+            each.serves = each.is_open = True
+
+    def process_of(self, pid: int) -> NodeProcess | None:
+        """Return the running gateway with this process id; None if it is none."""
+        running = (each.process for each in self._gateways.values() if each.process is not None)
+        return next((process for process in running if process.pid == pid), None)
+
+    def handle_exit(self, process: NodeProcess, now_ms: float) -> None:
+        """Decide when to start a gateway again whose process has ended and was reaped."""
+        each = next(each for each in self._gateways.values() if each.process is process)
+        each.process, each.serves, each.is_open = None, False, False
+        if self._is_stopping:
+            return
+        if each.is_outdated:
+            each.start_at_ms = now_ms
+            return
+        assert process.returncode is not None, "only a reaped process has ended"
+        reason = describe_exit(process.returncode, process.last_error)
+        if process.returncode == ConfigError.exit_code:  # Such as a port in use: only the user can end that.
+            self._wait(each, now_ms, reason, REFUSED_MS)
+            return
+        if now_ms - each.started_ms >= STEADY_MS:
+            each.backoff.reset()
+        self._wait(each, now_ms, reason)
+
+    def stop(self) -> None:
+        """End all gateways, for good."""
+        self._is_stopping = True
+        for each in self._gateways.values():
+            self._end(each)
+
+    def _wait(self, each: _Gateway, now_ms: float, reason: str, delay_ms: float | None = None) -> None:
+        delay_ms = delay_ms or each.backoff.next_delay_ms()
+        each.start_at_ms, each.failure = now_ms + delay_ms, reason
+        self._log(f"the gateway of {each.node.id} is down ({reason}); starting it again in {delay_ms / 1_000:.1f} s")
+
+    def _end(self, each: _Gateway) -> None:
+        each.close_listener()
+        if each.process is not None:
+            each.process.signal(signal.SIGTERM)
+
+
+class Announcement:
+    """Tells where the gateways listen: when the first one serves or `OPEN_MS` have passed, and again for late ones."""
+
+    def __init__(self, now_ms: float) -> None:
+        self.deadline_ms = now_ms + OPEN_MS
+        """When to call `lines` even if no gateway has changed."""
+        self._shown: list[str] | None = None
+
+    def lines(self, gateways: Gateways, now_ms: float) -> list[str]:
+        """Return the new lines to print."""
+        if self._shown is None and not gateways.is_settled and now_ms < self.deadline_ms:
+            return []
+        if self._shown is not None and is_complete(self._shown):
+            return []
+        self.deadline_ms = float("inf")
+        before, self._shown = self._shown or [], gateways.lines()
+        return [line for line in self._shown if line not in before]
+
+
+def is_complete(lines: Sequence[str]) -> bool:
+    """Return whether the result of `Gateways.lines` names no gateway that is down or still starting."""
+    return all(line.startswith(_ADDRESSES) for line in lines)
+
+
+def supervised(nodes: Iterable[Node]) -> list[Node]:
+    """Return the nodes whose gateways the supervisor runs.
+
+    It has no certificates or users, so the operator runs all others.
+    """
+    return [node for node in nodes if node.http and not has_own_gateway(node)]
+
+
+def describe_unsupervised(config: Config) -> tuple[str, ...]:
+    """Return a note if gateways in plain HTTP are left to the operator; one with TLS obviously is."""
+    own = supervised(config.nodes)
+    left = [node.id for node in config.nodes if node.http and node.http.startswith("http:") and node not in own]
+    advice = "run zraft gateway yourself, or its unit: zraft service unit --gateway"
+    return (f"the supervisor runs no gateway for {' '.join(left)}, since other hosts could reach it; {advice}",) * bool(
+        left
+    )
+
+
+def wait_until_open(config: Config, timeout_s: float) -> None:
+    """Wait until all gateways of the supervisor accept connections, or the time is over."""
+    until = time.monotonic() + timeout_s
+    while not all(map(_is_open, supervised(config.nodes))) and time.monotonic() < until:
+        time.sleep(OPEN_EVERY_S)  # Nothing tells when another process begins to listen.
+
+
+def _is_open(node: Node) -> bool:
+    return ports.answers(*_place(node))
+
+
+def _place(node: Node) -> tuple[str, int]:
+    assert node.http is not None, f"{node.id} has no gateway"
+    return host_of(node.http), int(node.http.rpartition(":")[2])
+
+
+def gateway_command(config: Config, node: NodeId, listener: int | None) -> list[str]:
+    """Return the command that runs the gateway of a node, which exits when this process does."""
+    http = config.node(node).http
+    assert http is not None, f"{node} has no gateway"
+    return [
+        *(sys.executable, "-m", "zraft", "gateway", "--node", node, "--listen", http.partition("://")[2]),
+        *("--config", config.path, "--supervised", str(os.getpid())),
+        *(() if listener is None else ("--listen-fd", str(listener))),
+    ]
+
+
+def addresses(config: Config) -> list[str]:
+    """Return where the supervisor's gateways listen, and which are still starting, by trying their ports."""
+    nodes = supervised(config.nodes)
+    opened = [node for node in nodes if _is_open(node)]
+    return _address_lines(opened, [node for node in nodes if node not in opened])
+
+
+def _address_lines(opened: Iterable[Node], starting: Iterable[Node]) -> list[str]:
+    found, later = ("  ".join(f"{node.http} ({node.id})" for node in nodes) for nodes in (opened, starting))
+    lines = found and f"{_ADDRESSES}{found}", later and f"gateways are still starting, and will listen at {later}"
+    return [*filter(None, lines)]
+
+
+def how_to_install() -> str:
+    """Return how to add the extra ``gateway`` to the environment that runs this zraft, which need not be active."""
+    if os.path.exists(os.path.join(sys.prefix, "pipx_metadata.json")):
+        install = "pipx install --force"
+    elif os.path.exists(os.path.join(sys.prefix, "uv-receipt.toml")):
+        install = "uv tool install --force"
+    else:
+        install = f"{shlex.quote(sys.executable)} -m pip install"
+    return f"in the clone of zraft, run: {install} '.[gateway]' (other ways: zraft help systems)"
+
+
+def check_gateways(config: Config) -> None:
+    """Raise `ConfigError` if a gateway could not run: its packages are missing, or its port is in use."""
+    nodes = supervised(config.nodes)
+    if not nodes:
+        return
+    for name in PACKAGES:
+        if find_spec(name) is None:
+            raise ConfigError(f"the gateways need {name}; {how_to_install()}")
+    taken: dict[str | None, NodeId] = {}
+    for node in nodes:
+        host, port = _place(node)
+        if (other := taken.setdefault(node.http, node.id)) != node.id:
+            raise ConfigError(f"{node.http}: {other} and {node.id} have this http endpoint; give each its own")
+        if not ports.is_free(host, 0):
+            raise ConfigError(
+                f"{node.http}: this host, which runs {node.id} and its gateway, does not have this address"
+            )
+        if not ports.is_free(host, port):
+            holder = ports.describe_holder(host, port)
+            raise ConfigError(
+                f"{node.http}: the port for the gateway of {node.id} is in use; choose others: --http PORT"
+                + (holder and f"; {holder}")
+            )

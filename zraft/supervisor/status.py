@@ -1,0 +1,222 @@
+"""Polls the nodes for their status in the loop of the supervisor, and derives who leads and what is wrong."""
+
+from collections.abc import Iterable, Iterator, Mapping
+
+import zmq
+
+from zraft.client.transport.status import Elected, elected, is_removed, leading, read_status
+from zraft.config import Config, listening
+from zraft.config.endpoints import on_this_host
+from zraft.raft.types import NodeId
+from zraft.supervisor.nodestate import ManagedNode, State
+from zraft.wire.link import Channel, Connector
+from zraft.wire.requests import Outcome, Status, StatusRequest
+
+STALE_MS = 3_000
+"""An older answer says nothing about the present."""
+_RESEND_MS = 1_000
+"""After so long a request counts as lost. So few requests pile up at a suspended node, and none at a restarted one."""
+
+Nodes = Mapping[NodeId, ManagedNode]
+
+
+class StatusPoller:
+    """Sends status requests to all running nodes, over one channel per process.
+
+    `environment` has the variables of the nodes, which may change their ports.
+    """
+
+    def __init__(
+        self, connector: Connector, poller: zmq.Poller, config: Config, environment: Mapping[str, str] | None = None
+    ) -> None:
+        self._connector = connector
+        self._poller = poller
+        self._environment = environment or {}
+        self.config = config
+        """The endpoints of the nodes; replaced when nodes are added or removed."""
+        self._connections: dict[NodeId, _Connection] = {}
+
+    def deadline_ms(self, node_ids: Iterable[NodeId]) -> float:
+        """Return when the next request to one of these nodes is due."""
+        due = (self._connections[name].next_ms for name in node_ids if name in self._connections)
+        return min(due, default=float("inf"))
+
+    def connect(self, node_id: NodeId, now_ms: float) -> None:
+        """Connect to a process that has just been started."""
+        self.disconnect(node_id)
+        endpoint = on_this_host(listening(self.config, node_id, env=self._environment).client)
+        connection = self._connections[node_id] = _Connection(Channel(self._connector, endpoint, node_id), now_ms)
+        self._poller.register(connection.channel.socket, zmq.POLLIN)
+
+    def disconnect(self, node_id: NodeId) -> None:
+        """Disconnect from a process that has exited; drops unread answers."""
+        connection = self._connections.pop(node_id, None)
+        if connection is not None:
+            self._poller.unregister(connection.channel.socket)
+            connection.channel.close()
+
+    def poll_now(self, now_ms: float) -> None:
+        """Make the next request to every node due now."""
+        for connection in self._connections.values():
+            connection.due_ms = now_ms
+
+    def ask(self, node_id: NodeId, now_ms: float, interval_ms: float) -> None:
+        """Send a status request if one is due; the next one is due after `interval_ms`."""
+        connection = self._connections.get(node_id)
+        if connection is None or now_ms < connection.next_ms:
+            return
+        connection.due_ms = now_ms + interval_ms
+        connection.channel.take_reports()  # They would pile up.
+        connection.request_id = connection.channel.send(StatusRequest(0))
+        connection.sent_ms = None if connection.request_id is None else now_ms
+
+    def answered_since(self, node_id: NodeId, since_ms: float) -> bool:
+        """Return whether the node has answered a request that was sent at `since_ms` or later."""
+        connection = self._connections.get(node_id)
+        return connection is not None and connection.answered_ms >= since_ms
+
+    def read(self) -> Iterator[tuple[NodeId, Status]]:
+        """Yield all answers that have arrived."""
+        for node_id, connection in list(self._connections.items()):
+            for reply in connection.channel.replies():
+                if reply.outcome != Outcome.DONE or (status := read_status(reply.result)) is None:
+                    continue  # From another version: counts as no answer.
+                if reply.id == connection.request_id and connection.sent_ms is not None:
+                    connection.answered_ms, connection.sent_ms = connection.sent_ms, None
+                yield node_id, status
+
+
+class _Connection:
+    """The channel to one process, and the request that is open on it."""
+
+    def __init__(self, channel: Channel, due_ms: float) -> None:
+        self.channel = channel
+        self.request_id: int | None = None
+        """Of the newest request; None if there was no connection for it."""
+        self.sent_ms: float | None = None
+        """When the newest request was sent; None once it is answered."""
+        self.answered_ms = float("-inf")
+        """When the newest answered request was sent; the answer is not older than that."""
+        self.due_ms = due_ms
+        """When to send the next request, unless one is open."""
+
+    @property
+    def next_ms(self) -> float:
+        """When to send the next request."""
+        return self.due_ms if self.sent_ms is None else max(self.due_ms, self.sent_ms + _RESEND_MS)
+
+
+def recent_statuses(nodes: Nodes, now_ms: float) -> dict[NodeId, Status]:
+    """Return the newest answer of each running node, unless it is older than `STALE_MS`."""
+    found = {}
+    for node in nodes.values():
+        health = node.health
+        if node.state is not State.RUNNING or node.process is None:
+            continue
+        if health.status is not None and health.answered_ms is not None and now_ms - health.answered_ms < STALE_MS:
+            found[node.id] = health.status
+    return found
+
+
+def ready_leader(nodes: Nodes, statuses: Mapping[NodeId, Status]) -> Elected | None:
+    """Return the leader, once every running member that was never restarted follows it; else None."""
+    found = elected(statuses, len(nodes))
+    if found is None:
+        return None
+    expected = (
+        node
+        for node in nodes.values()
+        if node.state is State.RUNNING and node.restarts == 0 and _is_member(node.id, statuses[found.leader])
+    )
+    return found if all(node.id in found.agreeing for node in expected) else None
+
+
+def followed_leader(nodes: Nodes, statuses: Mapping[NodeId, Status]) -> Elected | None:
+    """Return the leader, on whichever host, once all nodes of this one follow it and have applied its entries."""
+    known = {(each.leader, each.term) for each in statuses.values()}
+    is_current = all(each.last_applied >= each.commit_index > 0 for each in statuses.values())
+    if len(statuses) < len(nodes) or len(known) != 1 or not is_current:
+        return None
+    leader, term = known.pop()
+    return None if leader is None else Elected(leader, term, tuple(statuses))
+
+
+def own_diagnosis(own: Status) -> str:
+    """Return what the node of this host waits for, or who leads."""
+    if own.leader is not None and not own.last_index:
+        return f"{own.node} is running without data; if it has lost them: zraft member replace {own.node}"
+    if own.leader is not None:
+        return f"{own.node} is running, and {own.leader} leads"
+    if is_removed(own, [own]):
+        return f"{own.node} is running, but was removed from the cluster; stop it: zraft cluster down"
+    if own.conflicts:
+        return f"{own.node} is running, but {own.conflicts[0]}"
+    if not own.last_index:
+        return f"{own.node} is running without data, and waits for a leader to send them; see zraft status"
+    return (
+        f"{own.node} is running, and waits for a majority of {', '.join(own.members)}; on the other hosts:"
+        " zraft cluster up --detach"
+    )
+
+
+def _is_member(node: NodeId, leader: Status) -> bool:
+    """Return whether the leader counts the node as a member; every node is one if the leader reports no members."""
+    return not leader.members or node in leader.members
+
+
+def diagnosis(nodes: Nodes, statuses: Mapping[NodeId, Status]) -> str:
+    """Return why the cluster is not ready."""
+    found = elected(statuses, len(nodes))
+    reasons = [f"{found.leader} leads, but not all nodes follow it yet" if found else "no leader with a majority"]
+    silent = [node.id for node in nodes.values() if node.state is State.RUNNING and node.id not in statuses]
+    if silent:
+        reasons.append(f"no answer from {', '.join(silent)}")
+    down = [node for node in nodes.values() if node.state is not State.RUNNING]
+    reasons += [f"{node.id} {node.state}{node.reason and f' ({node.reason})'}" for node in down]
+    return "; ".join(reasons)
+
+
+def describe(cluster: str, nodes: Nodes, statuses: Mapping[NodeId, Status]) -> dict[str, object]:
+    """Return the keys of ``zraft cluster status --json``, and for each node also its `reason`."""
+    leader = leading(statuses)
+    return {"cluster": cluster, "nodes": [_row(node, statuses.get(node.id), leader) for node in nodes.values()]}
+
+
+def _row(node: ManagedNode, status: Status | None, leader: Status | None) -> dict[str, object]:
+    last = node.health.status if node.process else None
+    if leader is None and status is not None and status.leader is None:
+        leader = status  # The leader may be on another host.
+    return {
+        "node": node.id,
+        "pid": node.process.pid if node.process else None,
+        "guard_pid": last.guard_pid if last else None,
+        "state": node.state.value,
+        "restarts": node.restarts,
+        "role": "removed" if status and is_removed(status, [leader]) else status.role if status else None,
+        "term": status.term if status else None,
+        "reason": node.reason,
+    }
+
+
+def electing_line(config: Config) -> str:
+    """Return the progress of a start once the nodes of this host answer."""
+    count = len(config.nodes)
+    return f"{f'all {count} nodes run' if count > 1 else f'{config.nodes[0].id} runs'}; waiting for a leader ..."
+
+
+def ready_text(config: Config, found: Elected, seconds: float) -> str:
+    """Return the line that says that the nodes of a configuration are ready, whether they are all or not."""
+    if config.spans_hosts:
+        return (
+            f"cluster ready: {found.leader} leads term {found.term}"
+            f" (here: {', '.join(found.agreeing)}, {seconds:.1f} s)"
+        )
+    return ready_line(found, len(config.nodes), seconds)
+
+
+def ready_line(found: Elected, total: int, seconds: float) -> str:
+    """Return the line that says who leads, such as ``cluster ready: n3 leads term 1 (5 nodes, 1.2 s)``."""
+    count = f"{total} nodes" if len(found.agreeing) == total else f"{len(found.agreeing)} of {total} nodes"
+    if total == 1:
+        count = "1 node"
+    return f"cluster ready: {found.leader} leads term {found.term} ({count}, {seconds:.1f} s)"
