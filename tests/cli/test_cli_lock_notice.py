@@ -7,28 +7,30 @@ from types import SimpleNamespace
 import pytest
 
 from tests.awaiting import PATIENCE_S
-from zraft.cli import lock
+from zraft.cli.common import lockedrun
 from zraft.client.lockholders import Contender
 from zraft.errors import Unavailable
 
 
 @pytest.mark.parametrize("queue", [[], [Contender(b"a", None, None, None, 1, 1, 1.0, b"")]], ids=["foreign", "no note"])
 def test_holder_without_a_name_is_left_out(queue: list[Contender]) -> None:
-    assert lock._waiting_text(SimpleNamespace(locks=lambda _: queue), b"a") == "waiting for a; see zraft locks"
+    assert lockedrun._waiting_text(SimpleNamespace(locks=lambda _: queue), b"a") == "waiting for a; see zraft locks"
 
 
 def test_failed_lookup_is_reported_and_not_raised() -> None:
     def locks(name: bytes) -> None:
         raise Unavailable("no node")
 
-    assert lock._waiting_text(SimpleNamespace(locks=locks), b"a") == "waiting for a; its holder is unknown: no node"
+    assert (
+        lockedrun._waiting_text(SimpleNamespace(locks=locks), b"a") == "waiting for a; its holder is unknown: no node"
+    )
 
 
 def test_slow_lookup_does_not_delay_the_wait(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(lock, "QUIET_S", 0)
+    monkeypatch.setattr(lockedrun, "QUIET_S", 0)
     monkeypatch.setattr(os, "isatty", lambda _: True)
     asked, answered = threading.Event(), threading.Event()
-    with lock._notices(lambda: asked.set() or str(answered.wait(PATIENCE_S))) as notices:
+    with lockedrun._notices(lambda: asked.set() or str(answered.wait(PATIENCE_S))) as notices:
         assert asked.wait(PATIENCE_S)
     assert notices.empty()
     answered.set()

@@ -2,8 +2,8 @@
 
 import json
 
+from zraft.cli.common.eventtext import event_as_json, event_as_text, is_shown
 from zraft.cli.common.terminal import duration
-from zraft.cli.events import event_as_json, event_as_text, is_shown
 from zraft.text import fit, one_line
 from zraft.wire import events
 from zraft.wire.events import Event

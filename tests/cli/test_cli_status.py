@@ -12,7 +12,8 @@ import pytest
 import zraft
 from tests.sandbox import clean_environment
 from zraft.cli.common import target as find
-from zraft.cli.status import as_json, block, table
+from zraft.cli.common.statustext import block, table
+from zraft.cli.status import as_json
 from zraft.client.transport import status as statuses
 from zraft.wire.requests import Status, StatusRequest
 from zraft.wire.scriptlease import ScriptRun

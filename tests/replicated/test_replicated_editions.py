@@ -11,7 +11,7 @@ import pytest
 import zraft
 from tests.replica.virtual_cluster import VirtualCluster
 from tests.replicated.changing import Changing
-from zraft.cli.status import block
+from zraft.cli.common.statustext import block
 from zraft.errors import InvalidRequest, UnfitMachine
 from zraft.machines import featurelevel
 from zraft.machines.machine import Applied, ScheduledCommand

@@ -26,9 +26,9 @@ from zraft.cli.common.hostoptions import (
 from zraft.cli.common.nearby import cluster_above, is_named, note_which, other_cluster
 from zraft.cli.common.options import TWO_CLUSTERS, AsJson, Machines, Yes
 from zraft.cli.common.requirements import check_file_limit, check_system
+from zraft.cli.common.streams import print_note
 from zraft.cli.common.target import find_path, is_answering, load_file
 from zraft.cli.common.usage import JobCommand, job_of
-from zraft.cli.events import print_note
 from zraft.client.observe.roles import resolve_role, resolve_roles, role_word
 from zraft.cluster import faults, launch, scriptnotes
 from zraft.cluster.rundirectory import FILE, with_recorded_control

@@ -7,8 +7,8 @@ from typing import Annotated
 import typer
 
 from zraft.cli.common.options import AsJson, ConfigFile
+from zraft.cli.common.streams import print_note
 from zraft.cli.common.target import chosen, find_config, unanswered
-from zraft.cli.events import print_note
 from zraft.client.observe import drift
 from zraft.client.observe.roles import resolve_role
 from zraft.client.transport.status import ask_all

@@ -1,6 +1,6 @@
 """The work of ``zraft member drain`` and ``undrain``: checks the versions, and waits until the script has moved."""
 
-from zraft.cli.events import print_note
+from zraft.cli.common.streams import print_note
 from zraft.client.client import Client
 from zraft.client.transport.status import ask_all
 from zraft.config import Config

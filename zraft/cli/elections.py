@@ -1,33 +1,22 @@
 """``zraft elections``: the candidates, votes and outcome of each term."""
 
-import json
-import os
-import sys
-from collections.abc import Callable, Sequence
-from typing import Annotated, Any, TypeVar
+from typing import Any
 
 import typer
 
-from zraft.cli.common.options import NUMBER_MAX, SINCE_HELP, AsJson, ConfigFile, Timeout, since_ms
+from zraft.cli.common.options import AsJson, ConfigFile, Timeout, since_ms
+from zraft.cli.common.streams import print_note
 from zraft.cli.common.target import find_config
-from zraft.cli.common.terminal import Line, grid, text_or_dash
-from zraft.cli.events import print_note
+from zraft.cli.common.terminal import Line, text_or_dash
+from zraft.cli.common.terms import Last, OneTerm, Since, newest, print_terms
 from zraft.client.client import Client
 from zraft.client.history import Candidacy, ElectionRecord
 from zraft.cluster.localrecords import LocalRecords
-from zraft.errors import NotFound
-from zraft.text import iso, wants_colour
+from zraft.text import iso
 
 app = typer.Typer(add_completion=False)
 
 _HEADERS = ("TERM", "CANDIDATE", "OUTCOME", "FOR", "AGAINST", "EXPECTED", "CAUSE", "TOOK", "TIME")
-OneTerm = Annotated[
-    int | None,
-    typer.Option("--term", min=1, max=NUMBER_MAX, metavar="TERM", help="Show only this term."),
-]
-Last = Annotated[int | None, typer.Option("--last", min=0, max=NUMBER_MAX, metavar="N", help="Show only the newest N.")]
-Since = Annotated[str | None, typer.Option("--since", metavar="TIME", help=SINCE_HELP)]
-Found = TypeVar("Found")
 
 
 @app.command()
@@ -104,34 +93,3 @@ def _line(term: int, candidacy: Candidacy) -> Line:
         iso(candidacy.wall_ms),
     )
     return Line(cells, "leader" if candidacy.outcome == "won" else "")
-
-
-def newest(found: Sequence[Found], last: int | None) -> Sequence[Found]:
-    """Return the last items, or all."""
-    return found if last is None else found[max(0, len(found) - last) :]
-
-
-def print_terms(
-    found: Sequence[Found],
-    term: int | None,
-    as_keys: Callable[[Found], dict[str, Any]] | None,
-    headers: Sequence[str],
-    lines: Callable[[Found], Sequence[Line]],
-) -> None:
-    """Print elections or leaders, of one term or of all.
-
-    `found` is oldest first. `as_keys` returns the JSON object of an item; if it is None, a table is printed, with
-    `headers` and the `lines` of each item.
-
-    Raises
-    ------
-    NotFound
-        Nothing is known of the requested term.
-    """
-    if not found and term is not None:
-        raise NotFound(f"term {term}: nothing is known of it; omit --term to see all known terms")
-    if as_keys is not None:
-        print(json.dumps([as_keys(each) for each in found]))
-        return
-    rows = [line for each in found for line in lines(each)]
-    print("\n".join(grid(headers, rows, colour=wants_colour(sys.stdout.fileno(), os.environ))))

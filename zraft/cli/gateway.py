@@ -2,7 +2,6 @@
 
 import getpass
 import os
-import re
 import socket
 import sys
 from pathlib import Path
@@ -13,12 +12,22 @@ from msgspec.structs import replace
 
 from zraft import namedfiles
 from zraft.cli.common.awaited import awaited, awaited_file, has_ended_within, say_waiting
+from zraft.cli.common.gatewayoptions import (
+    Advertise,
+    Certificate,
+    ClientAuthority,
+    Insecure,
+    PrivateKey,
+    Users,
+    place_of,
+    url_of,
+)
 from zraft.cli.common.options import ConfigFile
 from zraft.cli.common.requirements import check_file_limit
+from zraft.cli.common.streams import print_note
 from zraft.cli.common.target import client_config
-from zraft.cli.events import print_note
 from zraft.client.observe.roles import resolve_role
-from zraft.config import Config, endpoints
+from zraft.config import Config
 from zraft.errors import ClusterReplaced, ConfigError, KeyRefused
 from zraft.namedfiles import standard_input
 from zraft.supervisor.gateways import SERVING, how_to_install
@@ -28,22 +37,7 @@ if TYPE_CHECKING:
     from zraft.gateway.settings import Settings
 
 app = typer.Typer(add_completion=False)
-
-_PLACE = re.compile(r"(?:(?P<host>\[[^\]]+\]|[^:\[\]]*):)?(?P<port>[0-9]{1,5})")
-_PORT_MAX = 65_535
 _AGAIN_S = 1.0
-Advertise = Annotated[
-    str | None, typer.Option(metavar="URL", help="By what URL others reach it; default: http of its node.")
-]
-Certificate = Annotated[Path | None, typer.Option(metavar="FILE", help="Certificate, for TLS.")]
-PrivateKey = Annotated[Path | None, typer.Option(metavar="FILE", help="Private key of the certificate.")]
-ClientAuthority = Annotated[
-    Path | None, typer.Option("--client-ca", metavar="FILE", help="Who signs the certificates that clients need.")
-]
-Users = Annotated[
-    Path | None, typer.Option(metavar="FILE", help="Lines of NAME, read|write|administer, a hash, and any prefixes.")
-]
-Insecure = Annotated[bool, typer.Option("--insecure", help="Let other hosts in without TLS and names.")]
 
 
 @app.command()
@@ -147,23 +141,6 @@ def _unknown_url(config: Config, node: str | None, url: str | None) -> str:
     if url is None or config.discovery.dns is not None or not known or known == [url]:
         return ""
     return f"others do not learn {url}: make it the http endpoint of {node} in {config.path}"
-
-
-def url_of(text: str) -> str:
-    """Return the URL of ``--advertise``."""
-    try:
-        return endpoints.url(text)
-    except ValueError as error:
-        raise ConfigError(f"--advertise: {error}") from None
-
-
-def place_of(text: str) -> tuple[str, int]:
-    """Return host and port of ``--listen``; a port alone means this host only."""
-    match = _PLACE.fullmatch(text)
-    if match is None or int(match["port"]) > _PORT_MAX:
-        raise ConfigError(f"--listen: must be HOST:PORT, such as 127.0.0.1:2379 or [::1]:2379, not {text!r}")
-    host = (match["host"] or "").strip("[]")
-    return (host or ("127.0.0.1" if match["host"] is None else "0.0.0.0")), int(match["port"])  # noqa: S104 - asked for
 
 
 def _read_password() -> str:

@@ -14,9 +14,9 @@ import typer
 
 from zraft.cli.common.nearby import note_which
 from zraft.cli.common.options import AsJson, ConfigFile, Timeout
+from zraft.cli.common.streams import print_note
 from zraft.cli.common.target import client_config, find_config, load_config
 from zraft.cli.common.terminal import Line, grid, text_or_dash
-from zraft.cli.events import print_note
 from zraft.client.admin.scriptrestart import restart_script
 from zraft.client.client import Client
 from zraft.client.history import HookRun, hook_runs

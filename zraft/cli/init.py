@@ -8,9 +8,9 @@ import typer
 from zraft.cli.common import hostoptions as options
 from zraft.cli.common.options import AsJson, Machines
 from zraft.cli.common.requirements import check_file_limit, check_system
+from zraft.cli.common.streams import print_note
+from zraft.cli.common.tokentext import invitation, token_keys
 from zraft.cli.common.usage import JobCommand, job_of
-from zraft.cli.events import print_note
-from zraft.cli.token import invitation, token_keys
 from zraft.cluster import firstnode, scriptnotes
 from zraft.cluster.host import Machine
 from zraft.cluster.scriptflags import Scripts

@@ -12,8 +12,8 @@ import typer
 from zraft.cli.common import hostoptions as options
 from zraft.cli.common.options import AsJson, Machines
 from zraft.cli.common.requirements import check_file_limit, check_system
+from zraft.cli.common.streams import print_note
 from zraft.cli.common.usage import JobCommand, job_of
-from zraft.cli.events import print_note
 from zraft.client.admin.tokens import Token, looks_like_token, read_token
 from zraft.cluster import joining, resize, scriptnotes
 from zraft.cluster.host import Machine

@@ -7,10 +7,10 @@ from typing import Any, NamedTuple
 import typer
 
 from zraft.cli.common.options import AsJson, ConfigFile, Timeout, since_ms
+from zraft.cli.common.streams import print_note
 from zraft.cli.common.target import find_config
 from zraft.cli.common.terminal import Line, duration
-from zraft.cli.elections import Last, OneTerm, Since, newest, print_terms
-from zraft.cli.events import print_note
+from zraft.cli.common.terms import Last, OneTerm, Since, newest, print_terms
 from zraft.client.client import Client
 from zraft.client.observe.leaderperiods import LeaderPeriod
 from zraft.client.transport.status import ask_all

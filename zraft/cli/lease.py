@@ -7,9 +7,8 @@ from typing import Annotated, Any
 
 import typer
 
-from zraft.cli.common.options import AsJson, ConfigFile, Timeout
+from zraft.cli.common.options import AsJson, ConfigFile, Timeout, lease_number
 from zraft.cli.common.target import client_config
-from zraft.cli.kv.txn_text import lease_number
 from zraft.client.client import Client
 from zraft.client.leases import RENEWALS, LeaseView
 from zraft.errors import ClusterReplaced, NotFound, Unavailable

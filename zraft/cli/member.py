@@ -16,10 +16,10 @@ import zmq
 from zraft import config as configuration
 from zraft.cli.common.options import AsJson, ConfigFile, Timeout, Yes
 from zraft.cli.common.removal import confirm
+from zraft.cli.common.streams import print_note
 from zraft.cli.common.target import client_config, config_to_change, find_config, load_config
 from zraft.cli.common.terminal import Line, grid, text_or_dash
 from zraft.cli.drain import set_drained
-from zraft.cli.events import print_note
 from zraft.client.client import Client
 from zraft.client.members import absolute
 from zraft.client.observe.roles import resolve_role, resolve_roles

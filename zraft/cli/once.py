@@ -5,10 +5,10 @@ from typing import Annotated
 
 import typer
 
+from zraft.cli.common.lockedrun import LOST, Grace, Ttl, Wait, guarded, released, say_not_free
 from zraft.cli.common.options import ConfigFile
 from zraft.cli.common.streams import say
 from zraft.cli.common.target import client_config
-from zraft.cli.lock import LOST, Grace, Ttl, Wait, guarded, released, say_not_free
 from zraft.client.client import Client
 from zraft.client.lockholders import ONCE
 from zraft.client.transactions import milliseconds

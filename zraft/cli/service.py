@@ -10,10 +10,10 @@ from typing import Annotated
 
 import typer
 
-from zraft.cli import gateway as of_gateway
+from zraft.cli.common import gatewayoptions as of_gateway
 from zraft.cli.common.options import ConfigFile, LocalNode
+from zraft.cli.common.streams import print_note
 from zraft.cli.common.target import load_config, local_node
-from zraft.cli.events import print_note
 from zraft.client.observe import drift
 from zraft.cluster import floatingip
 from zraft.config import Config

@@ -16,8 +16,8 @@ import typer
 
 from zraft import namedfiles
 from zraft.cli.common.options import AsJson, ConfigFile, Machines
+from zraft.cli.common.streams import print_note
 from zraft.cli.common.target import config_here, find_config, load_config, suggesting_stale, unanswered
-from zraft.cli.events import print_note
 from zraft.client.admin.backup import fetch_state
 from zraft.client.observe.roles import resolve_role
 from zraft.client.transport.sides import main_side

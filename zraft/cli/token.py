@@ -10,6 +10,7 @@ import typer
 from zraft.cli.common.options import AsJson, ConfigFile, Timeout
 from zraft.cli.common.target import find_config
 from zraft.cli.common.terminal import Line, grid
+from zraft.cli.common.tokentext import token_keys, warning
 from zraft.client.admin.tokens import LASTS_S, Token, looks_like_token, name_of, read_token
 from zraft.client.client import Client
 from zraft.config.secret import keyring_of
@@ -61,7 +62,7 @@ def create(
         print(json.dumps(token_keys(token), indent=2))
         return
     print(token.word, flush=True)
-    print(f"{_warning(token)}; use it with: zraft join TOKEN --listen tcp://HOST:PORT", file=sys.stderr)
+    print(f"{warning(token)}; use it with: zraft join TOKEN --listen tcp://HOST:PORT", file=sys.stderr)
 
 
 @app.command("list")
@@ -117,18 +118,3 @@ def _tokens(client: Client) -> list[Key]:
 
 def _end(key: Key) -> str | None:
     return iso(key.ends_ms) if key.ends_ms else None
-
-
-def token_keys(token: Token) -> dict[str, object]:
-    """Return what ``--json`` prints of a new token."""
-    return {"token": token.word, "name": token.name, "expires": iso(token.ends_s * 1_000)}
-
-
-def invitation(token: Token, options: str) -> str:
-    """Return the lines that tell how to use the first token. `options` are those that each host needs too."""
-    command = f"zraft join {token.word} --listen tcp://HOST:PORT{options}"
-    return f"On each other host, with its own address:\n\n  {command}\n\n{_warning(token)}"
-
-
-def _warning(token: Token) -> str:
-    return f"{token.name} gives access to the cluster's secret until {iso(token.ends_s * 1_000)}"

@@ -1,9 +1,9 @@
 """Watches: what changes in the key-value store, in order, without a gap and without a repetition.
 
-All watches of a client share one connection to one node, and one query that waits there (`replica.requests.watches`). If the
-node vanishes or hears no leader, the query goes to another one, and begins where the last answer ended. A program that
-reads slowly costs its node nothing: while too much waits to be read, its watch is left out of the query, and gets the
-rest from the history of the store later.
+All watches of a client share one connection to one node, and one query that waits there (`replica.requests.watches`).
+If the node vanishes or hears no leader, the query goes to another one, and begins where the last answer ended. A
+program that reads slowly costs its node nothing: while too much waits to be read, its watch is left out of the query,
+and gets the rest from the history of the store later.
 
 Watches that are behind catch up with a second connection and query (`watching.watchlanes`).
 

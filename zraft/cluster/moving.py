@@ -1,7 +1,8 @@
 """``zraft member move``: tells one host where members are now, while no leader can store that.
 
 It writes orders beside ``membership.file``, and the new endpoints of the host's own node into its configuration. The
-node follows the orders, also while it runs. The next leader puts them into the log; see `zraft.replica.membership.moves`.
+node follows the orders, also while it runs. The next leader puts them into the log; see
+`zraft.replica.membership.moves`.
 """
 
 from collections.abc import Iterator, Mapping, Sequence

@@ -168,8 +168,8 @@ one that the leader sends. Then it is synced and renamed, and the directory is s
 then may the log begin after it.
 
 The node's own snapshot is written, up to its last sync, by a forked process, which has the state as of the fork
-(`zraft.node.disk.snapshotchild`). Then the thread that writes the log checks head and size and renames the file, after all
-batches that were submitted by then.
+(`zraft.node.disk.snapshotchild`). Then the thread that writes the log checks head and size and renames the file, after
+all batches that were submitted by then.
 
 Files under the temporary names are removed at a start. A damaged snapshot gets ``.damaged`` appended to its name, and
 the previous one replaces it: the log keeps what every kept snapshot needs. A snapshot that the disk cannot read counts

@@ -2,9 +2,9 @@
 
 An address is only a hint. Containers come back at each other's addresses, and name servers give old ones. So a
 connection that is meant for one node names it in its handshake (`sockets.addressed_to`), and each message names its
-sender in its header. A node refuses what is meant for another (`replica.membership.addressee`). A client refuses a reply from
-another node than the one that it has asked, since nodes of older versions answer in any case. Either way, the
-connection is then made again.
+sender in its header. A node refuses what is meant for another (`replica.membership.addressee`). A client refuses a
+reply from another node than the one that it has asked, since nodes of older versions answer in any case. Either way,
+the connection is then made again.
 """
 
 import zlib

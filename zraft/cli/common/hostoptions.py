@@ -7,7 +7,7 @@ from typing import Annotated
 
 import typer
 
-from zraft.cli.events import print_note
+from zraft.cli.common.streams import print_note
 from zraft.cluster.scriptflags import Scripts
 from zraft.cluster.scriptnotes import unread_variables
 from zraft.config import Config

@@ -118,3 +118,14 @@ def since_ms(text: str | None) -> int:
         raise ConfigError(
             f"--since: {text!r} is no time; write 2026-01-31T12:00Z, 02:00, or how long ago: 90s, 10m, 2h, 1d"
         ) from None
+
+
+def lease_number(text: str) -> int:
+    """Return the number of a lease, which is written in hexadecimal."""
+    try:
+        number = int(text, 16)
+    except ValueError:
+        number = 0
+    if not 0 < number < 1 << 63:
+        raise ConfigError(f"{text!r} is no lease; zraft lease grant prints one, and zraft lease list all")
+    return number

@@ -55,3 +55,8 @@ def say(text: str) -> None:
             if reader_wait_s is not None and not select.select([], [2], [], reader_wait_s)[1]:
                 return
             print(level, f"zraft: {line}", sep="", file=sys.stderr)
+
+
+def print_note(text: str) -> None:
+    """Print a note to standard error, for example that a node does not answer."""
+    print(f"zraft: note: {text}", file=sys.stderr)

@@ -10,7 +10,7 @@ from typing import Annotated, Any
 import typer
 
 from zraft.cli.common.nearby import note_which
-from zraft.cli.common.options import NUMBER_MAX, AsJson, ConfigFile, Timeout
+from zraft.cli.common.options import NUMBER_MAX, AsJson, ConfigFile, Timeout, lease_number
 from zraft.cli.common.target import client_config, suggesting_stale
 from zraft.cli.kv import txn_text
 from zraft.cli.kv.formats import Format, field, shown
@@ -76,7 +76,7 @@ def put(
     if lease is not None and ttl is not None:
         raise ConfigError("--lease and --ttl each say when the key goes; give one of them")
     milliseconds(ttl, "--ttl")
-    number = None if lease is None else txn_text.lease_number(lease)
+    number = None if lease is None else lease_number(lease)
     with _client(config_file, timeout, node) as client:
         if if_absent or expected is not None:
             revision = _compare_and_set(client, key, expected, raw, ttl)

@@ -18,7 +18,7 @@ import select
 from itertools import islice
 from typing import BinaryIO
 
-from zraft.cli.common.options import NUMBER_MAX
+from zraft.cli.common.options import NUMBER_MAX, lease_number
 from zraft.client.transactions import Compare, Delete, Put, Step, span
 from zraft.errors import ConfigError, TooLarge, TooManyOperations
 from zraft.machines.kv.commands import OPERATIONS_MAX, Field, Range
@@ -263,14 +263,3 @@ def _range(key: bytes, end: bytes | None, options: dict[str, str]) -> Range:
 
 def _raw(word: str) -> bytes:
     return word.encode("utf-8", "surrogateescape")
-
-
-def lease_number(text: str) -> int:
-    """Return the number of a lease, which is written in hexadecimal."""
-    try:
-        number = int(text, 16)
-    except ValueError:
-        number = 0
-    if not 0 < number < 1 << 63:
-        raise ConfigError(f"{text!r} is no lease; zraft lease grant prints one, and zraft lease list all")
-    return number

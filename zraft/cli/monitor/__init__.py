@@ -18,11 +18,11 @@ from zraft.cli.common.nearby import cluster_above, is_named
 from zraft.cli.common.options import SINCE_HELP, ConfigFile, since_ms
 from zraft.cli.common.recording import Player, Recorder, read
 from zraft.cli.common.screen import Screen
+from zraft.cli.common.statustext import table
 from zraft.cli.common.target import chosen, find_coming, find_config, places, unanswered
 from zraft.cli.monitor.controls import Controls
 from zraft.cli.monitor.playback import past_of, play, show
 from zraft.cli.monitor.printer import ChroniclePrinter, EventPrinter, line_printer, watch
-from zraft.cli.status import table
 from zraft.client.observe.roles import resolve_roles
 from zraft.client.transport.status import ask_all
 from zraft.config import Config

@@ -7,9 +7,9 @@ from collections.abc import Callable, Sequence
 
 import zmq
 
+from zraft.cli.common.eventtext import event_as_text, is_shown
 from zraft.cli.common.recording import Recorder
 from zraft.cli.common.screen import Screen
-from zraft.cli.events import event_as_text, is_shown
 from zraft.cli.monitor.controls import Controls
 from zraft.cli.monitor.layout import Look, frame
 from zraft.cli.monitor.logview import shown_columns

@@ -10,9 +10,9 @@ from collections.abc import Iterable, Mapping, Sequence
 from textwrap import wrap
 from typing import NamedTuple
 
+from zraft.cli.common.statustext import block
 from zraft.cli.common.terminal import duration, paint, text_or_dash
 from zraft.cli.monitor.logview import log_lines
-from zraft.cli.status import block
 from zraft.client.observe.elections import UNKNOWN, Candidacy, ElectionRecord
 from zraft.client.observe.verdict import Level
 from zraft.client.transport.status import StoreUse, machine_texts

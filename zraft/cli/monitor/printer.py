@@ -6,7 +6,7 @@ from collections.abc import Callable, Sequence
 
 import zmq
 
-from zraft.cli.events import event_as_json, event_as_text, is_shown
+from zraft.cli.common.eventtext import event_as_json, event_as_text, is_shown
 from zraft.cli.monitor.layout import clock
 from zraft.client.observe.subscriptions import Feed, Sources
 from zraft.config import Config

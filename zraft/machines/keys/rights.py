@@ -2,9 +2,9 @@
 
 The secret of the nodes is not looked up here: it may do everything. What has no row needs the role ``admin``.
 
-A node checks a request, and the machine that it is for, when it arrives (`zraft.replica.requests.access`). The key-value store
-checks each of its commands and queries when it carries that out (`zraft.machines.kv.confinement`). So the rows of its
-commands decide what a log means, and can change only with a feature level.
+A node checks a request, and the machine that it is for, when it arrives (`zraft.replica.requests.access`). The
+key-value store checks each of its commands and queries when it carries that out (`zraft.machines.kv.confinement`). So
+the rows of its commands decide what a log means, and can change only with a feature level.
 """
 
 from typing import NamedTuple

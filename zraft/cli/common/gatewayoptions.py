@@ -1,0 +1,42 @@
+"""The options that ``zraft gateway`` and ``zraft service unit`` share."""
+
+import re
+from pathlib import Path
+from typing import Annotated
+
+import typer
+
+from zraft.config import endpoints
+from zraft.errors import ConfigError
+
+_PLACE = re.compile(r"(?:(?P<host>\[[^\]]+\]|[^:\[\]]*):)?(?P<port>[0-9]{1,5})")
+_PORT_MAX = 65_535
+Advertise = Annotated[
+    str | None, typer.Option(metavar="URL", help="By what URL others reach it; default: http of its node.")
+]
+Certificate = Annotated[Path | None, typer.Option(metavar="FILE", help="Certificate, for TLS.")]
+PrivateKey = Annotated[Path | None, typer.Option(metavar="FILE", help="Private key of the certificate.")]
+ClientAuthority = Annotated[
+    Path | None, typer.Option("--client-ca", metavar="FILE", help="Who signs the certificates that clients need.")
+]
+Users = Annotated[
+    Path | None, typer.Option(metavar="FILE", help="Lines of NAME, read|write|administer, a hash, and any prefixes.")
+]
+Insecure = Annotated[bool, typer.Option("--insecure", help="Let other hosts in without TLS and names.")]
+
+
+def url_of(text: str) -> str:
+    """Return the URL of ``--advertise``."""
+    try:
+        return endpoints.url(text)
+    except ValueError as error:
+        raise ConfigError(f"--advertise: {error}") from None
+
+
+def place_of(text: str) -> tuple[str, int]:
+    """Return host and port of ``--listen``; a port alone means this host only."""
+    match = _PLACE.fullmatch(text)
+    if match is None or int(match["port"]) > _PORT_MAX:
+        raise ConfigError(f"--listen: must be HOST:PORT, such as 127.0.0.1:2379 or [::1]:2379, not {text!r}")
+    host = (match["host"] or "").strip("[]")
+    return (host or ("127.0.0.1" if match["host"] is None else "0.0.0.0")), int(match["port"])  # noqa: S104 - asked for

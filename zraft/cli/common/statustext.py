@@ -1,0 +1,227 @@
+"""The status of nodes as text, for ``zraft status`` and ``zraft monitor``."""
+
+from collections.abc import Iterable, Mapping
+
+import msgspec
+
+from zraft.cli.common.terminal import Line, duration, grid, text_or_dash
+from zraft.client.observe import addresses, drift
+from zraft.client.observe.roles import role_word
+from zraft.client.observe.service import conditions_of, priorities_differ
+from zraft.client.observe.votercount import STAYS_OUT
+from zraft.client.transport.sides import main_side, split_brain
+from zraft.client.transport.status import (
+    StoreUse,
+    is_removed,
+    machine_texts,
+)
+from zraft.config import Config
+from zraft.discovery.hostnames import hosts_of, with_hosts
+from zraft.hooks import hostloss, summary
+from zraft.raft.policy import Rank
+from zraft.text import one_line
+from zraft.wire.fitness import Condition, rank_of, rank_word, why_not_fit
+from zraft.wire.names import present
+from zraft.wire.requests import StallReason, Status
+from zraft.wire.scriptlease import LeaseView, ScriptRun
+
+_HEADERS = (
+    "NODE",
+    "ENDPOINT",
+    "ROLE",
+    "TERM",
+    "LEADER",
+    "VOTED",
+    "COMMIT",
+    "APPLIED",
+    "LAST",
+    "HEALTHY",
+    "UPTIME",
+    "PID",
+    "HOST",
+)
+_WIDE = ("ENDPOINT", "VOTED", "PID")
+"""Columns that only --wide shows. Without them, the table fits 80 columns."""
+_PLAIN = "none"
+
+Answers = Mapping[str, Status | None]
+
+
+def table(config: Config, answers: Answers, *, colour: bool, wide: bool = True) -> list[str]:
+    """Return the table of all nodes, followed by the size of the store, the script lease and the warnings."""
+    is_split = bool(split_brain(answers))
+    whole = {
+        name: _with_removal(answer, [answer] if is_split else answers.values()) for name, answer in answers.items()
+    }
+    hosts = hosts_of(answers.values())
+    rows = [_line(name, present(config.node(name).client), answer, hosts.get(name)) for name, answer in whole.items()]
+    warned = {name: warnings_of(answer, answers) for name, answer in answers.items() if answer is not None}
+    warnings = [f"{names}: {one_line(text)}" for text, names in drift.by_text(warned).items()]
+    lease = newest_lease(answers)
+    scripts = _fitness_lines(conditions_of(answers.values())) + [*map(one_line, addresses.describe(answers.values()))]
+    for each in filter(None, answers.values()):
+        command, pid = job(each)
+        if command and (pid or each.role == "leader"):
+            scripts.append(f"leader script: {command}" + (f" (pid {pid} on {each.node})" if pid else ""))
+    scripts += [] if lease is None else lease_lines(lease)
+    with_script = [each for each in answers.values() if each is not None and each.host_loss is not None]
+    likely_holder = max(with_script, key=lambda each: each.role == "leader", default=None)
+    if likely_holder and (loss := likely_holder.host_loss) and hostloss.is_worth_a_line(loss, config):
+        scripts.append(hostloss.describe(loss))
+    left_out = (*(() if wide else _WIDE), *(("HOST",) if not hosts else () if wide else ("APPLIED",)))
+    places = [place for place, header in enumerate(_HEADERS) if header not in left_out]
+    shown = [Line(tuple(row.cells[place] for place in places), row.style) for row in rows]
+    headers = [_HEADERS[place] for place in places]
+    store = [f"store: {use}"] if (use := StoreUse.of(answers.values())) else []
+    return [
+        *grid(headers, shown, colour=colour),
+        *store,
+        *_secret_lines(answers),
+        *(with_hosts(line, hosts) for line in (*scripts, *(f"warning: {warning}" for warning in warnings))),
+    ]
+
+
+def job_of(status: Status | None) -> tuple[str | None, int | None]:
+    """Return the command of a node's leader script and its process, if the caller may see the settings."""
+    if status is None or not status.has_script or not (report := drift.reports({"": status}).get("")):
+        return None, None
+    return summary.command_text(report.settings["hooks.leader.run"].value), report.script_pid
+
+
+def _fitness_lines(conditions: Mapping[str, Condition]) -> list[str]:
+    """Return the priorities if they differ, and the drained nodes. The verdict and the warnings name unfit nodes."""
+    priorities = ", ".join(f"{name} {each.priority}" for name, each in conditions.items())
+    drained = " ".join(name for name, each in conditions.items() if each.is_drained)
+    lines = [f"priority: {priorities}"] if priorities_differ(conditions) else []
+    return lines + ([f"drained: {drained}"] if drained else [])
+
+
+def warnings_of(status: Status, answers: Answers) -> list[str]:
+    """Return the warnings of a node.
+
+    In a split brain they omit the advice ``member replace``, which would mix the sides.
+    """
+    is_split = bool(status.lost_data and split_brain(answers))
+    return [each for each in status.warnings if not (is_split and StallReason.LOST_DATA in each)]
+
+
+def _secret_lines(answers: Answers) -> list[str]:
+    """Return which secrets the nodes have; nothing for a cluster in plain text."""
+    nodes: dict[str, list[str]] = {}
+    for name, answer in answers.items():
+        if answer is not None:
+            nodes.setdefault(_secrets_text(answer), []).append(name)
+    if len(nodes) == 1:
+        return [f"secret: {text}" for text in nodes if text != _PLAIN]
+    return [f"secret of {' '.join(names)}: {text}" for text, names in nodes.items()]
+
+
+def _secrets_text(status: Status) -> str:
+    first, *others = [*map(one_line, status.secrets)] or [_PLAIN]
+    return f"{first}, also accepted: {' '.join(others)}" if others else first
+
+
+def _with_removal(answer: Status | None, others: Iterable[Status | None]) -> Status | None:
+    """Return the status with the role ``removed`` if the node is no longer a member, or with ``stays out``."""
+    if answer is not None and answer.stays_out:
+        return msgspec.structs.replace(answer, role=STAYS_OUT)
+    if answer is None or not is_removed(answer, others):
+        return answer
+    return msgspec.structs.replace(answer, role="removed")
+
+
+def newest_lease(answers: Answers) -> LeaseView | None:
+    """Return the script lease as the newest leader reports it, or else the node that has applied most."""
+    known = [answer for answer in main_side(answers.values()) if answer.office is not None]
+    known.sort(key=lambda answer: (answer.role == "leader", answer.term, answer.last_applied))
+    return known[-1].office if known else None
+
+
+def lease_lines(lease: LeaseView) -> list[str]:
+    """Return the holder of the script lease, and what a leader without it waits for."""
+    lines = []
+    if lease.node is not None:
+        state = "held" if lease.held else "last held"
+        since = duration(lease.since_ms / 1_000)
+        lines.append(f"script lease: {state} by {lease.node}, acquired in term {lease.term}, {since} ago")
+    if lease.paused:
+        lines.append("script lease: scripts are paused and do not follow the leader; zraft hooks resume ends that")
+    elif lease.waits_for:
+        lines.append(f"script lease: the leader waits for {lease.waits_for}")
+    return [one_line(line) for line in lines]
+
+
+def block(status: Status) -> list[str]:
+    """Return the state of one node and its newest log entries; ``*`` marks those that are committed and applied."""
+    facts = {
+        "healthy": "yes" if status.healthy else "no",
+        "state": STAYS_OUT if status.stays_out else role_word(status.role),
+        "term": str(status.term),
+        "leader": text_or_dash(status.leader),
+        "voted for": text_or_dash(status.voted_for),
+        "commit index": f"{status.commit_index} (applied {status.last_applied}, last {status.last_index})",
+        "election timeout": f"{status.election_timer_ms}/{status.election_timeout_ms} ms",
+        "uptime": f"{duration(status.uptime_s)} (pid {status.pid})",
+        "version": (
+            f"zraft {status.version or '0.1.0'}, Python {status.python or '?'}, feature level {status.feature_level}"
+        ),
+    }
+    if status.host:
+        facts["host"] = status.host
+    if status.slowness:
+        facts["slow"] = status.slowness
+    if status.unconnected:
+        facts["not connected to"] = " ".join(status.unconnected)
+    if use := StoreUse.of([status]):
+        facts["store"] = str(use)
+    if status.machines:
+        facts["state machines"] = ", ".join(machine_texts([status]))
+    if status.secrets:
+        facts["secret"] = _secrets_text(status)
+    if status.script is not None:
+        facts["leader script"] = _run_text(status.script)
+    command, pid = job_of(status)
+    facts |= {"command": command + (f" (pid {pid})" if pid else "")} if command else {}
+    if status.floating_ips:
+        facts["floating IP"] = ", ".join(
+            f"{x.address} ({'here' if x.is_here else 'not here'})" for x in status.floating_ips
+        )
+    if status.condition is not None and status.condition.priority != 1:
+        facts["priority"] = str(status.condition.priority)
+    if status.condition is not None and (rank := rank_of(status.condition)) is not Rank.FIT:
+        facts["fitness"] = f"{rank_word(rank)}: {why_not_fit(status.condition)}"
+    width = max(map(len, facts))
+    lines = [f"{status.node} {status.endpoint}", *(f"  {name:<{width}}  {value}" for name, value in facts.items())]
+    lines += [f"  warning: {warning}" for warning in status.warnings]
+    if status.log:
+        lines.append("  log, newest first (* committed and applied)")
+    size = max((len(f"{entry.index}@{entry.term}") for entry in status.log), default=0)
+    for entry in status.log:
+        name = f"{entry.index}@{entry.term}"
+        lines.append(f"  {'*' if entry.committed else ' '} {name:<{size}}  {entry.kind:<10}  {entry.text}")
+    return [one_line(line) for line in lines]
+
+
+def _run_text(run: ScriptRun) -> str:
+    """Return what became of the newest run of the leader script at a node."""
+    state = run.state if run.state == "runs" else f"{run.state}, {run.ending}"
+    state += f", not ready: {run.why_not_ready}" if run.why_not_ready not in ("", run.ending) else ""
+    output = f": {run.output}" if run.output else ""
+    return f"{state} (term {run.term}, {duration(run.ago_ms / 1_000)} ago){output}"
+
+
+def _line(name: str, endpoint: str, answer: Status | None, host: str | None) -> Line:
+    if answer is None:
+        return Line((name, endpoint, *("-" for _ in _HEADERS[2:9]), "no", "-", "-", text_or_dash(host)), "down")
+    cells = (
+        name,
+        endpoint,
+        role_word(answer.role),
+        *map(text_or_dash, (answer.term, answer.leader, answer.voted_for)),
+        *map(str, (answer.commit_index, answer.last_applied, answer.last_index)),
+        "yes" if answer.healthy else "no",
+        duration(answer.uptime_s),
+        str(answer.pid),
+        text_or_dash(host),
+    )
+    return Line(cells, "leader" if answer.role == "leader" else "" if answer.healthy else "down")
