@@ -161,6 +161,12 @@ def test_directory_whose_locks_exclude_nobody_is_refused(place, monkeypatch):
         RunDirectory(place / "c").open()
 
 
+def test_sockets_leave_a_directory_whose_locks_exclude_nobody(place, monkeypatch):
+    settings = prepared(place).settings
+    monkeypatch.setattr(fcntl, "flock", lambda *_: None)
+    assert str(place) not in str(socket_directories(with_usable_sockets(settings)))
+
+
 def test_observer_of_a_lock_prevents_no_start(place, monkeypatch):
     with open(place / "lock", "w") as observer:
         fcntl.flock(observer, fcntl.LOCK_SH)

@@ -230,7 +230,8 @@ def lock_data(settings: Config) -> Lock:
         raise ConfigError(already_running(settings.path)) from None
     except OSError as error:
         raise ConfigError(
-            f"{directory}: cannot use this data directory: {error.strerror}; correct storage.directory, or use --dir"
+            f"{directory}: cannot use this data directory: {error.strerror};"
+            " correct storage.directory, or use --dir in place of --config"
         ) from error
 
 
@@ -256,7 +257,7 @@ def with_recorded_control(settings: Config) -> Config:
 
 def _recorded_control(lock: Path, file: str) -> str | None:
     with suppress(OSError, ValueError, KeyError, TypeError):  # No supervisor has written it, or it is a copy.
-        return json.loads(lock.read_text())[file]
+        return str(json.loads(lock.read_text())[file])
     return None
 
 

@@ -30,7 +30,7 @@ def with_usable_sockets(config: Config, node: NodeId | None = None, env: Mapping
     own = [getattr(each, end) for each in config.nodes if node in (None, each.id) for end in _ENDS]
     own += [config.supervisor.control] if node is None else []
     for text in {os.path.dirname(each): each for each in own if each.startswith("ipc://")}.values():
-        with suppress(OSError):  # Such as a socket in use. The bind meets the same error, and reports it.
+        with suppress(OSError):  # The bind meets the same error, and reports it.
             _mark_if_unusable(Path(text.removeprefix("ipc://")))
     try:
         nodes = [
@@ -48,7 +48,7 @@ def mode_warnings(config: Config) -> list[str]:
     directory = config.storage.directory
     text = (
         f"{directory}: this file system has no modes, so other users of this host may read and change data, logs,"
-        " secrets and scripts there; to protect them, choose another file system with --dir or storage.directory"
+        " secrets and scripts there; to protect them, move them to another file system (--dir, storage.directory)"
     )
     return [text] if lacks_modes(directory) else []
 
@@ -57,13 +57,16 @@ def _mark_if_unusable(path: Path) -> None:
     directory = path.parent
     make_directory(directory)
     if _refuses_socket(path) if is_private(directory.stat()) else lacks_modes(directory):
-        text = "This directory cannot hold private sockets. zraft config show tells where they are.\n"
+        text = "This directory cannot hold private sockets. They are under /tmp; see zraft help systems.\n"
         (directory / endpoints.MOVED).write_text(text)
 
 
 def _refuses_socket(path: Path) -> bool:
     """Do what each start does: remove the old socket, and bind a new socket. The lock protects a socket in use."""
-    lock = Lock(path.with_name(f"{path.name}.lock"))
+    try:
+        lock = Lock(path.with_name(f"{path.name}.lock"))
+    except OSError as error:
+        return error.errno == errno.ENOLCK
     try:
         if path.is_socket():
             path.unlink()

@@ -76,7 +76,7 @@ def describe(flaws: Iterable[Flaw]) -> str:
 
 def has_no_modes(flaws: Iterable[Flaw]) -> bool:
     """Return whether a flawed file is on a file system without modes, where chmod and chown are no cure."""
-    return any(lacks_modes(os.path.dirname(flaw.path)) for flaw in flaws if os.path.isfile(flaw.path))
+    return any(lacks_modes(os.path.dirname(flaw.path)) for flaw in flaws if flaw.is_error and os.path.isfile(flaw.path))
 
 
 def _is_read_only(path: str) -> bool:

@@ -60,7 +60,7 @@ def answers(host: str, port: int) -> bool:
     """Return whether a program of this host accepts connections there."""
     try:
         with socket.create_connection((_LOOPBACK_OF.get(host, host), port), timeout=_ANSWER_S) as probe:
-            return probe.getsockname() != probe.getpeername()  # TCP can connect a socket to itself.
+            return bool(probe.getsockname() != probe.getpeername())  # TCP can connect a socket to itself.
     except OSError:
         return False
 
