@@ -6,6 +6,7 @@ Each rule is a function that yields one line for each place that breaks it, and 
 import ast
 import re
 import sys
+import tomllib
 from collections.abc import Callable, Iterator
 from functools import cache
 from pathlib import Path
@@ -14,6 +15,7 @@ from typing import NamedTuple
 import pytest
 
 from tests.system.posix_python import NOT_POSIX
+from zraft.cli import commands
 
 ROOT = Path(__file__).parent.parent
 PACKAGE = ROOT / "zraft"
@@ -167,7 +169,7 @@ BANNED_IN_PURE = {
     "uuid": "the seeded Random that comes in",
     "secrets": "the seeded Random that comes in",
     "threading": "storage/writequeue.py",
-    "asyncio": "the loop of node/server.py",
+    "asyncio": "the loop of node/actor.py",
     "subprocess": "the guard",
     "socket": "the Network of replica/environment.py",
 }
@@ -297,6 +299,12 @@ RULES: list[Rule] = [
 def test_rule(rule: Rule) -> None:
     broken = sorted(set(rule(MODULES)))
     assert not broken, "\n" + "\n".join(broken)
+
+
+def test_import_rule_for_commands_names_each_command() -> None:
+    contracts = tomllib.loads((ROOT / "pyproject.toml").read_text())["tool"]["importlinter"]["contracts"]
+    (named,) = (each["modules"] for each in contracts if each["type"] == "independence")
+    assert named == sorted(f"zraft.cli.{name}" for name in commands.NAMES)
 
 
 def test_tests_share_code_through_modules_without_tests() -> None:

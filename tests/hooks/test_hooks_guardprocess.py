@@ -12,7 +12,7 @@ from tests.awaiting import alive
 from tests.hooks.hooks_rig import GRACE_MS, run_order
 from zraft import linux
 from zraft.hooks.guardprocess import BACKLOG_BYTES_MAX
-from zraft.node.server import LOADING_MS_MAX, CleanStop
+from zraft.node.cleanstop import LOADING_MS_MAX, CleanStop
 
 pytestmark = pytest.mark.processes
 

@@ -80,9 +80,9 @@ def test_guard_does_not_wait_for_a_stop_script_that_is_not_due(guard) -> None:
     [("ended", [9000], True), ("ended", [9000, 7900], False), ("killed", [9000], False)],
 )
 def test_slow_stop_script_is_reported_after_the_restart(tmp_path: Path, ending, durations, warns) -> None:
-    watch = StartStopWatch(hook_settings(load(tmp_path, "leader: /a, stop: /b"), "n1", {}))
+    settings = hook_settings(load(tmp_path, "leader: /a, stop: /b"), "n1", {})
     start, stop = {"hook": "/a", "event": "leader", "state": ending}, {"hook": "/b", "event": "stop", "state": "ended"}
-    watch.take_over(event for each in durations for event in (start, stop | {"duration_ms": each}))
+    watch = StartStopWatch(settings, [event for each in durations for event in (start, stop | {"duration_ms": each})])
     assert ("7,945 ms" in watch.warning(0)) == warns
 
 

@@ -35,7 +35,7 @@ def leader() -> VirtualNode:
     assert replica.raft.propose(EntryKind.TICK, b"", cluster.now) is not None
     replica.pending.confirmed = lambda reads: reads and leader.effects.append(("confirmed", reads))  # type: ignore[method-assign]
     replica.pending.reads_lost = lambda lost: lost and leader.effects.append(("lost", lost))  # type: ignore[method-assign]
-    replica._compaction.install = lambda snapshot: leader.effects.append(("install", snapshot))  # type: ignore[method-assign]
+    replica._parts.compaction.install = lambda snapshot: leader.effects.append(("install", snapshot))  # type: ignore[method-assign]
     replica.raft.applied = lambda index: leader.effects.append(("applied", index))  # type: ignore[method-assign]
     replica._log = lambda *line: leader.effects.append(("line", line))
     leader.publisher._emit = lambda event: leader.effects.append((event.kind, event))

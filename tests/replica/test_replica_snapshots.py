@@ -41,7 +41,7 @@ def test_snapshots_of_one_index_are_equal(cluster: VirtualCluster) -> None:
     grow(cluster, 50)
     cluster.settled()
     for node in cluster.nodes.values():
-        node.replica._compaction._due_at = 0
+        node.replica._parts.compaction._due_at = 0
         node.replica.turn()
     last = cluster.led().replica.raft.log.last_applied
 
@@ -249,7 +249,7 @@ def test_snapshot_has_committed_membership_and_time(cluster: VirtualCluster) -> 
     """A membership that is in the log and not committed may yet be rolled back, and time may have gone on behind it."""
     leader = cluster.led()
     cluster.settled()
-    raft, compaction = leader.replica.raft, leader.replica._compaction
+    raft, compaction = leader.replica.raft, leader.replica._parts.compaction
     applied = raft.log.entry(raft.log.last_applied)
     before = raft.memberships.at(applied.index)
     cluster.run(500)

@@ -267,7 +267,7 @@ def test_verify_does_not_wait_for_stuck_voters(cluster: VirtualCluster, leader: 
 def test_replica_that_the_name_lacks_says_so(cluster: VirtualCluster, follower: VirtualNode) -> None:
     """A new pod, while the name server still has the address of the old one."""
     lines = []
-    follower.replica._leaderless = Leaderless(
+    follower.replica._parts.leaderless = Leaderless(
         follower.replica.raft,
         lambda _, line: lines.append(line),
         lambda _: False,

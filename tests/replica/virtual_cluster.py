@@ -14,6 +14,7 @@ import msgspec
 from tests.replica.virtual_environment import CLUSTER_ID, Clock, Disk, Link, ListGuard, Packet
 from tests.storage.crashfs import CrashFS
 from zraft.hooks.healthcheck import CheckResult
+from zraft.hooks.previousruns import NO_RUNS, PreviousRuns
 from zraft.hooks.programs import HookSettings, Program
 from zraft.hooks.scheduler import HookScheduler
 from zraft.machines.kv.commands import Put, encode
@@ -26,6 +27,8 @@ from zraft.raft.messages import Message
 from zraft.raft.state import Settings
 from zraft.raft.types import Entry, Index, Membership, NodeId, Role, Term
 from zraft.replica.environment import Environment, Exporter, InstantExport
+from zraft.replica.inputs import Options, Stored
+from zraft.replica.membership.addresses import Addresses
 from zraft.replica.membership.autopilot import Discovery
 from zraft.replica.replica import Replica
 from zraft.storage.datadirectory import start_from
@@ -78,7 +81,7 @@ class VirtualNode:
         self.differences: list[Difference] = []
         """What its data directory says of them, as the event file does."""
 
-    def start(self, before_replay: Callable[[], None] = lambda: None) -> None:
+    def start(self, before_replay: Callable[[], None] = lambda: None, runs: PreviousRuns = NO_RUNS) -> None:
         self.boot_id += 1
         self.codec = Codec(CLUSTER_ID, self.id, self.boot_id)
         cluster = self.cluster
@@ -93,34 +96,34 @@ class VirtualNode:
         self.requests: list[tuple[bytes, Any, bytes | None]] = []
         self.publisher = Publisher("c", self.id, self.boot_id, lambda: 0, self.events.append)
         self.scheduler = HookScheduler(self._hooks())
-        self.replica = Replica(
+        options = Options(
             Settings(
                 self.id, storage.disk_id, *ELECTION_MS, HEARTBEAT_MS, **cluster.options.get(self.id, {}).get("raft", {})
             ),
-            start_from(storage, self.machines.restore, lambda line: self.lines.append(("ERROR", line))),
             Membership(
                 () if self.id in cluster.spares else tuple(id for id in cluster.ids if id not in cluster.spares)
             ),
-            environment=Environment(
-                Clock(cluster),
-                Random(cluster.random.getrandbits(64)),
-                Link(self),
-                self.disk,
-                self.guard,
-                secrets=Random(self.id),
-                export=lambda make: cluster.export(make),  # noqa: PLW0108 - tests replace it
-            ),
-            machines=self.machines,
-            describers=DESCRIBERS,
-            scheduler=self.scheduler,
-            publisher=self.publisher,
-            host=self,
-            log=lambda level, line: self.lines.append((level, line)),
-            snapshot_bytes=cluster.snapshot_bytes,
-            differences=self.differences,
+            Addresses({}),
+            DESCRIBERS,
+            cluster.snapshot_bytes,
             discovery=cluster.discovery,
             compare_every_ms=cluster.compare_every_ms,
         )
+        recovered = start_from(storage, self.machines.restore, lambda line: self.lines.append(("ERROR", line)))
+        stored = Stored(self.machines, recovered, differences=self.differences, runs=runs)
+        environment = Environment(
+            Clock(cluster),
+            Random(cluster.random.getrandbits(64)),
+            Link(self),
+            self.disk,
+            self.guard,
+            secrets=Random(self.id),
+            publisher=self.publisher,
+            host=self,
+            log=lambda level, line: self.lines.append((level, line)),
+            export=lambda make: cluster.export(make),  # noqa: PLW0108 - tests replace it
+        )
+        self.replica = Replica(options, stored, environment, self.scheduler)
         self.up = True
         before_replay()
         self.replica.turn()
@@ -146,9 +149,6 @@ class VirtualNode:
 
     def conflicts(self) -> list[str]:
         return []
-
-    def lookup(self) -> None:
-        """Return no survey: the nodes are listed."""
 
     slowed_by = ""
 

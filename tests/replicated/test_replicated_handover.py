@@ -119,7 +119,7 @@ def test_replay_from_a_legacy_snapshot_ends_with_the_agreed_state_and_no_alarm()
     cluster.do(Diary, "note", NINE.astimezone(UTC), is_local=True)
     cluster.take_snapshots()
     for node in cluster.running:
-        node.replica._compaction.is_due = lambda: False
+        node.replica._parts.compaction.is_due = lambda: False
         node.replica._worker = node.replica._new_worker()
     cluster.upgrade("n3")
     wanted = picture(machine(cluster.led()).state)
@@ -160,7 +160,7 @@ def held(monkeypatch: pytest.MonkeyPatch) -> Upgrading:
     """Give a cluster in the middle of a handover."""
     monkeypatch.setattr(Held, "is_released", False)
     cluster = diverged()
-    cluster["n1"].replica._handovers._begin_export = Held
+    cluster["n1"].replica._parts.handovers._begin_export = Held
     cluster.upgrade("n3")
     assert all(node.machines.handover.pieces for node in cluster.running)
     return cluster

@@ -8,8 +8,8 @@ Merging is safe, since it only adds addresses, and each is asked afresh who answ
 
 * A bootstrap never relies on a complete answer. It needs `expect` pledges, and is safe for any addresses (`bootstrap`).
   More addresses make a list longer or delay it; two lists that share a node still do.
-* A member is gone only if its address is missing (`replica.membership.autopilot`). More addresses delay a removal, and never cause
-  one.
+* A member is gone only if its address is missing (`replica.membership.autopilot`). More addresses delay a removal,
+  and never cause one.
 """
 
 from collections.abc import Collection

@@ -44,6 +44,9 @@ class PreviousRuns(NamedTuple):
     """A `leader` script has run, and no cleanup script has succeeded after it."""
 
 
+NO_RUNS = PreviousRuns(False, [], None, None)
+
+
 def read_previous_runs(recorded: Iterable[Event], directory: Path, *, has_cleanup: bool = True) -> PreviousRuns:
     """Read what became of the scripts of earlier node processes, and delete the reports of an orphaned guard.
 

@@ -34,7 +34,7 @@ def describe_bound(settings: HookSettings) -> str:
 class StartStopWatch:
     """Watches a node's `hook` events, to warn if a leader script without a mode needs ``mode: oneshot``."""
 
-    def __init__(self, settings: HookSettings) -> None:
+    def __init__(self, settings: HookSettings, past: Iterable[Mapping[str, Any]] = ()) -> None:
         self._settings = settings
         self._applies = settings.lasting is None
         self.advice = ""
@@ -47,8 +47,9 @@ class StartStopWatch:
         """The event name and the start time of the running cleanup script."""
         self._slow = ""
         """The event name of a cleanup script that took longer than the next leader waits."""
+        self._take_over(past)
 
-    def take_over(self, past: Iterable[Mapping[str, Any]]) -> None:
+    def _take_over(self, past: Iterable[Mapping[str, Any]]) -> None:
         """Replay earlier processes' `hook` events, as a `stop` script ends with its node. The last cleanup counts."""
         for event in past:
             self._slow = "" if self._needs_cleanup else self._slow

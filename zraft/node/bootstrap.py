@@ -8,7 +8,7 @@ import sys
 import time
 from collections.abc import Callable
 from functools import partial
-from typing import TYPE_CHECKING, Protocol
+from typing import TYPE_CHECKING
 
 from loguru import logger
 
@@ -42,7 +42,6 @@ from zraft.storage.datadirectory import refuse_if_unfinished, start_from
 from zraft.storage.filesystem import OsFileSystem
 from zraft.storage.wal import Storage
 from zraft.wire import names
-from zraft.wire.events import Event, Publisher
 from zraft.wire.generations import UNMARKED, Mark
 from zraft.wire.sockets import own_address
 
@@ -52,16 +51,6 @@ if TYPE_CHECKING:
 LOOKUP_AGAIN_S = 2.0
 FIRST_SOONER = 4
 """A new cluster elects its first leader so many times sooner than later ones."""
-
-
-class Audience(Protocol):
-    """Where events are published: the node's `Transport`."""
-
-    def has_subscribers_for(self, kind: str) -> bool:
-        """Return whether there is a subscription for events of this kind."""
-
-    def publish(self, event: Event) -> None:
-        """Publish to all subscribers."""
 
 
 def open_storage(config: Config, node_id: NodeId) -> Storage:
@@ -281,18 +270,3 @@ def check_movable(raft: Raft, addresses: Addresses) -> None:
             " voters are no majority that could move it; if this host is a clone, delete its data and let it join"
             f" under another id; if not, run on each host: zraft member move {raft.id}={own.peer}"
         )
-
-
-def publisher(
-    config: Config, node_id: NodeId, boot_id: int, *, clock: Clock, audience: Audience, record: Callable[[Event], None]
-) -> Publisher:
-    """Return the publisher of the node's events: for subscribers and for the event file."""
-    return Publisher(
-        config.cluster.name,
-        node_id,
-        boot_id,
-        clock.wall_ms,
-        audience.publish,
-        has_audience=audience.has_subscribers_for,
-        record=record,
-    )

@@ -12,7 +12,8 @@ import msgspec
 
 from zraft.config import Config
 from zraft.errors import ConfigError
-from zraft.node import server
+from zraft.machines.registry import mount
+from zraft.node import server  # noqa: F401 - the classes must meet all modules that a node has
 
 
 def main() -> None:
@@ -23,7 +24,7 @@ def main() -> None:
     with open(os.dup(1), "w", encoding="utf-8", errors="backslashreplace") as report:
         os.dup2(2, 1)  # What a module prints is no part of the report.
         try:
-            server.mount(config, warnings.append)  # type: ignore[attr-defined]  # With all modules that a node has.
+            mount(config, warnings.append)
             report.write("\n".join(warnings))
         except ConfigError as error:
             report.write(str(error))

@@ -11,7 +11,6 @@ from typing import Any, Protocol
 
 import msgspec
 
-from zraft.discovery.lookup import Lookup
 from zraft.errors import StorageError
 from zraft.hooks.healthcheck import CheckResult
 from zraft.machines.failures import describe_error
@@ -19,6 +18,7 @@ from zraft.raft.types import Index, NodeId
 from zraft.replica.budget import Budget
 from zraft.storage.writequeue import WriteQueue
 from zraft.wire.comparison import Digests
+from zraft.wire.events import Publisher
 from zraft.wire.generations import Generation
 from zraft.wire.requests import Reply
 from zraft.wire.scriptlease import PeerMessage
@@ -153,32 +153,11 @@ class InstantExport:
         self._pieces.clear()
 
 
-class Environment(msgspec.Struct, frozen=True):
-    """Bundles a replica's interfaces to the outside: clock, randomness, network, disk and guard."""
-
-    clock: Clock
-    random: Random
-    network: Network
-    disk: WriteQueue
-    guard: Guard
-    secrets: Random
-    """A generator for secrets, which must be unpredictable."""
-    digester: Digester = msgspec.field(default_factory=InstantDigester)
-    budget: Budget | None = None
-    """A custom time budget for work on the state; None to use the clock."""
-    export: Exporter = InstantExport
-    replay_digester: Digester = msgspec.field(default_factory=InstantDigester)
-    """A second digester for the replay check, which may run at the same time as a comparison of states."""
-
-
 class Host(Protocol):
     """Facts that only the node process knows."""
 
     def hello(self) -> dict[str, Any]:
         """Return what a client must know of the cluster: its name, id, endpoints and limits."""
-
-    def lookup(self) -> Lookup | None:
-        """Return the newest lookup of the cluster's DNS name; None without discovery, or before the first lookup."""
 
     def health(self) -> dict[str, Any]:
         """Return the fields of `Status` that concern the process."""
@@ -194,3 +173,29 @@ class Host(Protocol):
 
     def check_result(self) -> CheckResult:
         """Return what the health check has found so far."""
+
+
+class Environment(msgspec.Struct, frozen=True):
+    """Bundles a replica's interfaces to the outside: clock, randomness, network, disk and guard."""
+
+    clock: Clock
+    random: Random
+    network: Network
+    disk: WriteQueue
+    guard: Guard
+    secrets: Random
+    """A generator for secrets, which must be unpredictable."""
+    publisher: Publisher
+    host: Host
+    log: Callable[[str, str], None]
+    """Called with level and line, for the node's log."""
+    digester: Digester = msgspec.field(default_factory=InstantDigester)
+    budget: Budget | None = None
+    """A custom time budget for work on the state; None to use the clock."""
+    export: Exporter = InstantExport
+    replay_digester: Digester = msgspec.field(default_factory=InstantDigester)
+    """A second digester for the replay check, which may run at the same time as a comparison of states."""
+    on_refusal: Callable[[str], None] = lambda reason: None
+    """Called with the reason for which a client key was refused, for the log."""
+    drop_subscribers: Callable[[], None] = lambda: None
+    """Called when a key that may have subscribed to events is revoked."""

@@ -1,8 +1,27 @@
-"""Schedules the parts of a replica. `Replica._new_parts` registers each part once, with its turn and its deadline."""
+"""Schedules the parts of a replica. `assembly.schedules` registers each part once, with its turn and its deadline."""
 
+from collections import deque
 from collections.abc import Callable, Iterable
 from math import inf
 from typing import NamedTuple
+
+import msgspec
+
+from zraft.raft.types import Entry
+from zraft.replica.budget import IsLate
+
+
+class Turn(msgspec.Struct):
+    """What the parts may read of the current turn. Only the replica changes it."""
+
+    now: float
+    """When this turn began. Everything that the turn handles counts as received at this time."""
+    is_late: IsLate = bool
+    """Returns whether this turn has spent its budget."""
+    committed: deque[Entry] = msgspec.field(default_factory=deque)
+    """Entries that wait to be applied, in order. The first one may be applied in part."""
+    behind_since: float = 0.0
+    """Since when entries have waited to be applied."""
 
 
 class Part(NamedTuple):

@@ -5,7 +5,7 @@ disk and guard; a simulator supplies virtual ones. The code between them is the 
 """
 
 from collections import deque
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable
 from functools import partial
 from math import inf
 from typing import Any
@@ -15,7 +15,7 @@ import msgspec
 from zraft.hooks.scheduler import HookScheduler
 from zraft.machines.keys.commands import Key
 from zraft.machines.kv.commands import CHANGES
-from zraft.machines.state import Machines, Result
+from zraft.machines.state import Result
 from zraft.machines.work import Work
 from zraft.raft import invariants
 from zraft.raft.core import Raft
@@ -30,37 +30,17 @@ from zraft.raft.messages import (
     RequestVote,
 )
 from zraft.raft.ready import Note, Ready, RoleChange, Write
-from zraft.raft.state import Settings
-from zraft.raft.types import STOPPING, Endpoints, Entry, EntryKind, Index, Membership, NodeId, Recovered, Schemas
+from zraft.raft.types import STOPPING, Endpoints, Entry, EntryKind, Index, NodeId, Schemas
 from zraft.replica import logtext
+from zraft.replica.assembly import assemble, schedules
 from zraft.replica.budget import IsLate, Job, Worker, by_clock
-from zraft.replica.commitpoll import CommitPoll
-from zraft.replica.commitrecord import CommitRecord
-from zraft.replica.compaction import Compaction
-from zraft.replica.divergence.node import Comparison
-from zraft.replica.divergence.replaycheck import ReplayCheck
-from zraft.replica.divergence.verifier import Verifier
-from zraft.replica.environment import Environment, Host
-from zraft.replica.leaderless import Leaderless
-from zraft.replica.leadertasks import ROUND, LeaderTasks
-from zraft.replica.logtext import Describer
-from zraft.replica.membership.addresses import Addresses
-from zraft.replica.membership.autopilot import Discovery, Pilot
-from zraft.replica.membership.generations import Generations
-from zraft.replica.membership.moves import Moves
-from zraft.replica.parts import Part, Schedule
+from zraft.replica.environment import Environment
+from zraft.replica.inputs import Options, Stored
+from zraft.replica.leadertasks import ROUND
+from zraft.replica.parts import Turn
 from zraft.replica.requests.access import sees_private_status, sees_values
-from zraft.replica.requests.pending import PendingRequests
-from zraft.replica.requests.querywatches import QueryWatches
-from zraft.replica.scripts.placement import Placement
-from zraft.replica.scripts.scriptlease import LeaseHolder
-from zraft.replica.scripts.scriptstatus import ScriptStatus
-from zraft.replica.stalls import StallDetector
-from zraft.replica.status import StatusReporter
-from zraft.replica.upgrades.handover import Handovers
-from zraft.wire.comparison import Difference, Digests, Inquiry, Report
-from zraft.wire.events import Publisher
-from zraft.wire.generations import ORIGINAL, UNMARKED, Generation, Mark, Presence
+from zraft.wire.comparison import Digests, Inquiry, Report
+from zraft.wire.generations import ORIGINAL, Generation, Presence
 from zraft.wire.moves import AddressAnswer, AddressClaim
 from zraft.wire.requests import (
     QUERY_WATCHES,
@@ -89,37 +69,10 @@ _ROUTINE = frozenset({Report, Heartbeat, HeartbeatResponse, AppendEntriesRespons
 
 
 class Replica:
-    """One member of the cluster: drives the Raft core, the state machines and the scripts, without I/O of its own.
-
-    Parameters
-    ----------
-    bootstrap
-        The first membership of the cluster.
-    machines
-        Sessions and state machines: empty, or restored from the newest snapshot in `recovered`.
-    log
-        Called with level and line, for the node's log.
-    snapshot_bytes
-        Length of log after which a snapshot is due; see `compaction`.
-    differences
-        The divergences of this node that an earlier process has recorded.
-    discovery
-        For a cluster that is found by a DNS name: its members join and are removed by themselves.
-    last_digests
-        What `digests_to_keep` has returned in an earlier process.
-    compare_every_ms
-        How often a leader compares the states of the users' machines that have been used; 0 for never.
-    size_describers
-        For an encrypted cluster: like `describers`, but without values. Keys below the role ``read`` get these texts,
-        and so do all events, since such keys may subscribe. None for a cluster without keys.
-    mark
-        What the data directory records about generations.
-    """
+    """One member of the cluster: drives the Raft core, the state machines and the scripts, without I/O of its own."""
 
     _rounds_lost = 0, -ROUNDS_LOST_EVERY_MS
     """How many lost heartbeat rounds have no line in the log, and when the last line was written."""
-    _behind_since = 0.0
-    """Since when entries have waited to be applied."""
     _led = False
     """Whether this node was leader at the last role change."""
     _quiet_until = _parts_deadline = -inf
@@ -127,182 +80,35 @@ class Replica:
     busy = False
     """More work is ready than one turn may do. Call `turn` again at once, after polling the sockets."""
 
-    def __init__(
-        self,
-        settings: Settings,
-        recovered: Recovered,
-        bootstrap: Membership,
-        *,
-        environment: Environment,
-        machines: Machines,
-        describers: Mapping[str, Describer],
-        scheduler: HookScheduler,
-        publisher: Publisher,
-        host: Host,
-        log: Callable[[str, str], None],
-        snapshot_bytes: int,
-        heartbeats: bool = False,
-        addresses: Addresses | None = None,
-        differences: Iterable[Difference] = (),
-        discovery: Discovery | None = None,
-        last_digests: Digests | None = None,
-        compare_every_ms: int = 0,
-        size_describers: Mapping[str, Describer] | None = None,
-        mark: Mark = UNMARKED,
-    ) -> None:
-        machines.own.check_log(
-            (each for each in recovered.entries if each.index > machines.index), machines.feature_level
-        )
-        self._environment = environment
-        now = environment.clock.now_ms()
-        self.raft = Raft(settings, recovered, bootstrap, environment.random, now)
-        self._now = now  # When this turn began. Everything that the turn handles counts as received at this time.
-        self._machines = machines
-        self._describers, self._size_describers = describers, size_describers or {}
-        self._events_have_values = size_describers is None
-        self._publisher = publisher
-        self._host = host
-        self._log = log
-        self.heartbeats = heartbeats
-        """Whether an event is published for every heartbeat."""
-        self._first_new_index = self.raft.log.last_index + 1
+    def __init__(self, options: Options, stored: Stored, environment: Environment, scheduler: HookScheduler) -> None:
+        machines, entries = stored.machines, stored.recovered.entries
+        machines.own.check_log((each for each in entries if each.index > machines.index), machines.feature_level)
+        self._options, self._environment, self._machines = options, environment, machines
+        self._publisher, self._host, self._log = environment.publisher, environment.host, environment.log
+        self._turn = turn = Turn(environment.clock.now_ms())
+        self.raft = raft = Raft(options.settings, stored.recovered, options.bootstrap, environment.random, turn.now)
+        self._parts = parts = assemble(raft, options, stored, environment, scheduler=scheduler, turn=turn)
+        self.pending, self.placement, self.lease_holder = parts.pending, parts.placement, parts.lease_holder
+        self.generations, self.moves, self.comparison = parts.generations, parts.moves, parts.comparison
+        self._schedules = schedules(raft, machines, parts, turn, environment.clock.wall_ms)
+        self.heartbeats = options.heartbeats
+        self.deadline = raft.deadline
+        """When to call `tick` and `turn` next, if nothing happens before."""
+        self._first_new_index = raft.log.last_index + 1
         """Entries before this index were recovered; their events were published by an earlier process."""
-        self._addresses = addresses or Addresses({})
-        self.generations = Generations(self.raft, mark, self._addresses, environment, log)
-        self._commit_record = CommitRecord(self.raft, environment.disk, recovered.committed.index)
-        self.pending = PendingRequests(
-            self.raft,
-            machines,
-            environment.network,
-            self._addresses,
-            environment.clock.wall_ms,
-            bars_removed=bool(discovery),
-            hosts=lambda: host.health().get("hosts", {}),
-            export=environment.export,
-            split_brain=self.generations.split_brain,
-        )
-        self.moves = Moves(self.raft, self._addresses, environment.network, environment.secrets, log)
-        self._leader_tasks = LeaderTasks(self.raft, machines, environment.random)
-        self._levels = self.pending.levels
-        outside = (environment.disk, environment.network, environment.clock)
-        self._compaction = Compaction(self.raft, machines, *outside, bytes_min=snapshot_bytes, log=log)
-        self.pending.log_limit = self._compaction.limit
-        self.lease_holder = LeaseHolder(
-            self.raft,
-            machines,
-            scheduler,
-            clock=environment.clock,
-            send=environment.network.send,
-            guard=environment.guard,
-            draw_secret=environment.secrets.randbytes,
-            log=log,
-        )
-        self.placement = Placement(
-            self.raft,
-            machines,
-            scheduler,
-            self.lease_holder,
-            clock=environment.clock,
-            check=host.check_result,
-            log=log,
-            publish_status=self.publish_status,
-        )
-        self.pending.asked_to_lead = self.placement.asked_to_lead
-        self.comparison = Comparison(
-            self.raft,
-            machines,
-            environment.digester,
-            self.pending.usage,
-            known=differences,
-            log=log,
-            on_change=self._difference_changed,
-        )
-        self.placement.set_differs(differs=bool(self.comparison.refusal()))
-        self._stalls = StallDetector(self.raft, log)
-        self._leaderless = Leaderless(
-            self.raft,
-            log,
-            self.moves.is_refused,
-            slowness=host.why_slow,
-            lookup=discovery.lookup if discovery else None,
-        )
-        self._verifier = Verifier(self.raft, self.comparison, self._stalls, environment.network, compare_every_ms)
-        self._query_watches = QueryWatches(
-            self.raft, machines, environment.network, self.comparison.refusal, self.pending.usage
-        )
-        self._replay_check = ReplayCheck(machines, environment.replay_digester, last_digests, log)
-        self._handovers = Handovers(self.raft, machines, environment.export, log)
         self._waiting: deque[Write] = deque()
         """Writes whose responses wait for the disk, in order."""
-        self._committed: deque[Entry] = deque()
-        """Entries that wait to be applied, in order. The first one may be applied in part."""
+        self._committed = turn.committed
         self._budget = environment.budget or by_clock(environment.clock.now_ms)
         self._worker = self._new_worker()
-        self._is_late: IsLate = lambda: False
-        """Whether the current turn has spent its budget."""
-        pilot = None if discovery is None else Pilot(self.raft, discovery, self.lease_holder, log)
-        early, late = self._new_parts(pilot)
-        self._schedules = {leads: Schedule(early, late, leads=leads) for leads in (False, True)}
-        self._reporter = StatusReporter(
-            raft=self.raft,
-            machines=machines,
-            host=host,
-            clock=environment.clock,
-            addresses=self._addresses,
-            generations=self.generations,
-            moves=self.moves,
-            scripts=ScriptStatus(self.raft, machines, scheduler, self.lease_holder, self.placement),
-            comparison=self.comparison,
-            stalls=self._stalls,
-            compaction=self._compaction,
-            replay_check=self._replay_check,
-            handovers=self._handovers,
-            levels=self._levels,
-            describers_for=self._describers_for,
-            behind_since=lambda: self._behind_since if self._committed else inf,
-            role_since=now,
-        )
-        self.deadline = self.raft.deadline
-        """When to call `tick` and `turn` next, if nothing happens before."""
-
-    def _new_parts(self, pilot: Pilot | None) -> tuple[list[Part], list[Part]]:
-        """Register each part that acts as time passes: those before the core's `Ready`, and those after the jobs."""
-        pending, expiry, watches = self.pending, self.pending.expiry, self.pending.watches
-        tasks, levels, handovers, machines = self._leader_tasks, self._levels, self._handovers, self._machines
-        generations, moves, replay, compaction = self.generations, self.moves, self._replay_check, self._compaction
-        queries, record, poll = self._query_watches, self._commit_record, CommitPoll(self.raft)
-        of_leader, wall_ms = partial(Part, is_for_leader=True), self._environment.clock.wall_ms
-        early = [
-            Part(pending.handle_early, lambda _: pending.deadline),
-            of_leader(tasks.propose, tasks.deadline, polls=lambda: tasks.polls),
-            of_leader(levels.propose, None, polls=lambda: not levels.is_done),
-            of_leader(lambda now: expiry.propose(now, self._is_late), lambda _: expiry.deadline),
-            of_leader(handovers.turn, handovers.deadline, polls=lambda: handovers.polls),
-            of_leader(lambda now: tasks.forget_expired(wall_ms(), now) if machines.keys.next_end_ms else None, None),
-            *([] if pilot is None else [Part(pilot.turn, None, due_at=lambda: pilot.look_at)]),
-            Part(generations.turn, lambda _: generations.deadline),
-            Part(moves.turn, lambda _: moves.deadline, polls=lambda: moves.polls),
-            Part(self._verifier.turn, None, due_at=lambda: self._verifier.due_at),
-            Part(replay.turn, None, polls=lambda: replay.is_comparing),
-        ]
-        late = [
-            Part(None, lambda _: compaction.deadline, polls=lambda: compaction.deadline < inf),
-            # Long polls time out by the start of the turn, so that slow jobs do not count against a client.
-            Part(lambda _: pending.turn(self._now), lambda _: watches.deadline),
-            Part(lambda _: queries.turn(self._now), lambda _: queries.deadline),
-            Part(self.placement.turn, None),  # Like the core, the script lease has its deadline in quiet turns too.
-            Part(lambda now: poll.turn(now, is_watched=watches.is_waiting), lambda _: poll.deadline),
-            Part(record.turn, lambda _: record.deadline),
-        ]
-        return early, late
 
     def _new_worker(self) -> Worker:
         jobs: list[tuple[Callable[[], object], Job]] = [
             (lambda: self._committed, self._apply_committed),
-            (self._compaction.is_due, self._compaction.take),
+            (self._parts.compaction.is_due, self._parts.compaction.take),
             (self.pending.has_reads, partial(self.pending.answer_reads, now_ms=self._environment.clock.now_ms)),
             (self.pending.watches.has_work, self.pending.watches.serve),
-            (self._query_watches.has_work, self._query_watches.serve),
+            (self._parts.query_watches.has_work, self._parts.query_watches.serve),
         ]
         return Worker(self._budget, jobs)
 
@@ -313,11 +119,11 @@ class Replica:
 
         Must come first in every turn, so that no message is handled with an outdated time.
         """
-        self._now = self._environment.clock.now_ms()
-        if self._now >= self.deadline:
-            self.raft.tick(self._now)
-            self._stalls.look(self._now)
-        return self._now
+        self._turn.now = self._environment.clock.now_ms()
+        if self._turn.now >= self.deadline:
+            self.raft.tick(self._turn.now)
+            self._parts.stalls.look(self._turn.now)
+        return self._turn.now
 
     def receive(
         self, source: NodeId, message: PeerMessage, address: str = "", generation: Generation = ORIGINAL
@@ -328,10 +134,10 @@ class Replica:
         if isinstance(message, Notice):
             self.lease_holder.notices.take(source, message)
         elif isinstance(message, Presence):
-            self.generations.receive(source, message, self._now)
+            self.generations.receive(source, message, self._turn.now)
         elif generation != self.generations.mark.generation:
             self._quiet_until = -inf
-            self.generations.called(source, generation, message, address, self._now)
+            self.generations.called(source, generation, message, address, self._turn.now)
         elif not self.generations.mark.stays_out_for:
             self._receive_own(source, message, address)
 
@@ -340,13 +146,13 @@ class Replica:
     ) -> None:
         """Handle a message of this node's generation."""
         if isinstance(message, (Inquiry, Report)):
-            self._verifier.receive(source, message, self._now)
-            self._quiet_until = min(self._quiet_until, self._verifier.due_at)
+            self._parts.verifier.receive(source, message, self._turn.now)
+            self._quiet_until = min(self._quiet_until, self._parts.verifier.due_at)
             return
         if isinstance(message, (AddressClaim, AddressAnswer)):
-            self.moves.receive(source, message, self._now)
+            self.moves.receive(source, message, self._turn.now)
             return
-        if not self.moves.admits(source, address, message, self._now):
+        if not self.moves.admits(source, address, message, self._turn.now):
             return
         if isinstance(message, (PreVote, RequestVote)) and message.notice:
             self.lease_holder.notices.handle_attached(source, message.notice)
@@ -360,9 +166,9 @@ class Replica:
             self.placement.heard(message.report, message.term)
         elif isinstance(message, HeartbeatResponse) and message.report:
             self.placement.heard(message.report, message.term)
-        if isinstance(message, AppendEntries) and self._compaction.is_overrun and _has_commands(message):
+        if isinstance(message, AppendEntries) and self._parts.compaction.is_overrun and _has_commands(message):
             return  # Drop the message: the leader sends it again.
-        self.raft.step(source, message, self._now)
+        self.raft.step(source, message, self._turn.now)
 
     def request(self, client: bytes, request: Any, batch: bytes | None, key: Key | None = None) -> None:
         """Handle a client's request. A `key` must have passed `Access.check`; None stands for the cluster secret."""
@@ -380,29 +186,33 @@ class Replica:
                 recent = [msgspec.to_builtins(event) for event in self._publisher.recent(request.count)]
                 self._environment.network.reply(client, Reply(request.id, Outcome.DONE, recent, self.raft.leader))
             case BackupRequest() if self.generations.mark.stays_out_for and request.source != From.LEADER:
-                self.pending.request(client, msgspec.structs.replace(request, is_stale=True), batch, self._now, key)
+                self.pending.request(
+                    client, msgspec.structs.replace(request, is_stale=True), batch, self._turn.now, key
+                )
             case _ if self.raft.policy.abstains:
                 why = self.generations.refusal()
                 self._environment.network.reply(client, Reply(request.id, Outcome.REFUSED, None, None, why))
-            case Queries() if _reads_own_state(request) and (why := self._commit_record.refusal()):
+            case Queries() if _reads_own_state(request) and (why := self._parts.commit_record.refusal()):
                 self._environment.network.reply(client, Reply(request.id, Outcome.REFUSED, None, self.raft.leader, why))
             case VerifyRequest():
-                self._verifier.request(client, request, self._now)
+                self._parts.verifier.request(client, request, self._turn.now)
             case Queries() if request.machine == QUERY_WATCHES:
-                self._query_watches.request(client, request, self._now, key)
-            case Commands() if self._compaction.is_overrun:
+                self._parts.query_watches.request(client, request, self._turn.now, key)
+            case Commands() if self._parts.compaction.is_overrun:
                 why = "busy: its log grows faster than it can write snapshots"
                 self._environment.network.reply(client, Reply(request.id, Outcome.REFUSED, None, self.raft.leader, why))
             case _ if self.placement.differs and (why := self._distrust(request)):
                 self._environment.network.reply(client, Reply(request.id, Outcome.REFUSED, None, self.raft.leader, why))
             case _:
-                self.pending.request(client, request, batch, self._now, key)
+                self.pending.request(client, request, batch, self._turn.now, key)
 
     def hello(self) -> dict[str, Any]:
         """Return the answer to a `Hello`."""
         hello = {"node": self.raft.id, "leader": self.raft.leader, "term": self.raft.term, **self._host.hello()}
         current = self.raft.memberships.current
-        former = {node: [each.client for each in left] for node, left in self._addresses.former(current).items()}
+        former = {
+            node: [each.client for each in left] for node, left in self._options.addresses.former(current).items()
+        }
         rare = {"barred": current.barred, "former": former, "refusal": self.generations.refusal()}
         return hello | {name: each for name, each in rare.items() if each}
 
@@ -419,7 +229,7 @@ class Replica:
         """
         is_awaited = self.raft.log.commit_index > self.raft.log.stable_index or self.pending.watches.is_waiting
         self._count_writes()
-        if self._compaction.handle_disk_events() or is_awaited:
+        if self._parts.compaction.handle_disk_events() or is_awaited:
             self._quiet_until = -inf
 
     def _count_writes(self) -> None:
@@ -447,7 +257,7 @@ class Replica:
 
     def digests_to_keep(self, wait: Callable[[], object]) -> Digests | None:
         """Return the digests that the next process should check its replay with; see `ReplayCheck.digests`."""
-        return None if self._committed else self._replay_check.digests(wait)
+        return None if self._committed else self._parts.replay_check.digests(wait)
 
     def transfer_leadership(self) -> bool:
         """Start a leadership transfer before a clean stop; return False if that is not needed or not possible."""
@@ -463,13 +273,13 @@ class Replica:
         other input, at their deadlines, and when the core commits or confirms something.
         """
         self.busy = False
-        if self._now >= self._quiet_until:
-            self._quiet_until = self._now + QUIET_MS_MAX
-            self._is_late = self._budget()
-            self._schedules[self._led].run_early(self._now)
-            self._work(self._is_late)
+        if self._turn.now >= self._quiet_until:
+            self._quiet_until = self._turn.now + QUIET_MS_MAX
+            self._turn.is_late = self._budget()
+            self._schedules[self._led].run_early(self._turn.now)
+            self._work(self._turn.is_late)
             return
-        self.moves.led_at = self._now if self._led else max(self.moves.led_at, self.raft.role.timer_from)
+        self.moves.led_at = self._turn.now if self._led else max(self.moves.led_at, self.raft.role.timer_from)
         while (ready := self.raft.ready()) is not None:
             if not ready.is_routine:
                 self._carry_out(ready, is_late := self._budget())
@@ -483,10 +293,10 @@ class Replica:
 
     def _end_quiet_turn(self) -> None:
         """Finish a turn that concerned only the core: renew the script lease, and set the next deadline."""
-        self._compaction.after_heartbeat = False
+        self._parts.compaction.after_heartbeat = False
         placement = self.placement
-        if self._led or placement.is_stale or self._now >= placement.deadline:
-            self.busy = placement.turn(self._environment.clock.now_ms())
+        if self._led or placement.is_stale or self._turn.now >= placement.deadline:
+            self.busy = placement.turn(self._environment.clock.now_ms(), self._parts.reporter.publish)
         self.deadline = min(self.raft.deadline, placement.deadline, self._parts_deadline)
 
     def _work(self, is_late: IsLate) -> None:
@@ -517,17 +327,17 @@ class Replica:
         if ready.install is not None:
             self._worker.abandon()
             self._committed.clear()
-            self._compaction.install(ready.install)
-            self._levels.applied()
+            self._parts.compaction.install(ready.install)
+            self.pending.levels.applied()
             self.comparison.restored()
             self.pending.keys_changed()
         if ready.committed:
-            self._behind_since = self._behind_since if self._committed else self._now
+            self._turn.behind_since = self._turn.behind_since if self._committed else self._turn.now
             self._committed += ready.committed
             self._worker.run(is_late)
             self.busy = ready.committed[-1].index < self.raft.log.commit_index
         if ready.reads:
-            self.pending.confirmed(self._leader_tasks.confirmed(ready.reads))
+            self.pending.confirmed(self._parts.leader_tasks.confirmed(ready.reads))
         if ready.lost_reads:
             self.pending.reads_lost([context for context in ready.lost_reads if context != ROUND])
         for note in ready.notes:
@@ -548,12 +358,12 @@ class Replica:
             if isinstance(message, Heartbeat):
                 self._heartbeat("sent", target, message.round)
             if isinstance(message, InstallSnapshot):
-                self._compaction.fetch(target, message)
+                self._parts.compaction.fetch(target, message)
             elif not self._environment.network.send(target, message):
                 self.raft.unreachable(target)
 
     def _heartbeat(self, what: str, peer: NodeId, number: int) -> None:
-        self._compaction.after_heartbeat = True
+        self._parts.compaction.after_heartbeat = True
         if self.heartbeats:
             self._publisher.publish("heartbeat", what=what, peer=peer, round=number)
 
@@ -566,8 +376,8 @@ class Replica:
             result = yield from self._machines.applying(entry, batch=self.pending.batch_of(entry))
             if self._machines.own.enabled is not schemas:
                 self._report_enabled(level, schemas)
-            if entry.index == self._replay_check.at:
-                self._replay_check.compare(self._now)
+            if entry.index == self._parts.replay_check.at:
+                self._parts.replay_check.compare(self._turn.now)
             self._committed.popleft()
             self._report_applied(entry, result)
             self.raft.applied(entry.index)
@@ -576,7 +386,7 @@ class Replica:
 
     def _report_enabled(self, level: int, schemas: Schemas) -> None:
         """Record and log the feature level and schemas that an entry has enabled; the arguments are the old values."""
-        self._levels.applied()
+        self.pending.levels.applied()
         if self._machines.feature_level != level:
             self._log("INFO", f"the cluster has feature level {self._machines.feature_level} now")
         for name, schema in self._machines.own.enabled.items():
@@ -586,13 +396,13 @@ class Replica:
 
     def _report_applied(self, entry: Entry, result: Result) -> None:
         self.pending.applied(entry, result)
-        self.comparison.applied(entry, result, self._now)
-        self._query_watches.applied(entry)
+        self.comparison.applied(entry, result, self._turn.now)
+        self._parts.query_watches.applied(entry)
         if self._led and self._machines.own.classes:
-            self._handovers.applied(entry.id, self._now)
+            self._parts.handovers.applied(entry.id, self._turn.now)
         if (done := self._machines.last_handover) is not None:
-            self._handovers.completed(done, is_replayed=entry.index < self._first_new_index)
-            self._verifier.compare_soon([done.machine])  # That ends a divergence which was found earlier.
+            self._parts.handovers.completed(done, is_replayed=entry.index < self._first_new_index)
+            self._parts.verifier.compare_soon([done.machine])  # That ends a divergence which was found earlier.
         if len(entry.data) > ENTRY_KEPT_BYTES_MAX and self._machines.last_batch is not None:
             entry = logtext.abridged(entry, self._machines.last_batch)
         if len(entry.data) > ENTRY_KEPT_BYTES_MAX:
@@ -609,18 +419,17 @@ class Replica:
             "index": entry.index,
             "term": entry.term,
             "kind": kind,
-            "text": logtext.entry_text(entry, self._describers_for(with_values=self._events_have_values)),
+            "text": logtext.entry_text(
+                entry, self._options.describers_for(with_values=self._options.events_have_values)
+            ),
         }
-
-    def _describers_for(self, *, with_values: bool) -> Mapping[str, Describer]:
-        return self._describers if with_values else self._size_describers
 
     def _change_role(self, change: RoleChange) -> None:
         leads = change.leader == self.raft.id
         if self._led and not (leads and change.term == self._publisher.term):
             self.pending.leadership_lost()
-            self._query_watches.refuse_all("leadership moved")
-            self._handovers.close()
+            self._parts.query_watches.refuse_all("leadership moved")
+            self._parts.handovers.close()
         before, self._led, self._quiet_until = self._publisher.role, leads, -inf
         self._publisher.term, self._publisher.role = change.term, change.role
         data = {"role": change.role, "term": change.term, "leader": change.leader, "reason": change.reason}
@@ -628,63 +437,42 @@ class Replica:
             data["slow"] = slowness
         self._publisher.publish("role", **data, prev_role=before)
         if before != change.role:
-            self._reporter.role_since = self._now
+            self._parts.reporter.role_since = self._turn.now
         if change.leader is not None:
-            self._leaderless.end()
-            self.generations.found_leader(self._now)
+            self._parts.leaderless.end()
+            self.generations.found_leader(self._turn.now)
         self.placement.role_changed(change.reason)
         self.publish_status()
 
     def _report(self, note: Note) -> None:
-        if note.kind == "round_lost" and self._now < self._rounds_lost[1] + ROUNDS_LOST_EVERY_MS:
+        if note.kind == "round_lost" and self._turn.now < self._rounds_lost[1] + ROUNDS_LOST_EVERY_MS:
             self._rounds_lost = self._rounds_lost[0] + 1, self._rounds_lost[1]
             return
         level, text = logtext.line(note)
         if note.kind == "round_lost":
-            count, self._rounds_lost = self._rounds_lost[0], (0, self._now)
+            count, self._rounds_lost = self._rounds_lost[0], (0, self._turn.now)
             text += f" ({count} more before)" if count else ""
         if note.kind in ("round_lost", "candidacy_lost") and (slowness := self._host.why_slow()):
             text += f"; this node {slowness}"
-        if not self._leaderless.replaces(note, self._now):
+        if not self._parts.leaderless.replaces(note, self._turn.now):
             self._log(level, text)
         event = logtext.event(note)
         if event is not None:
             self._publisher.publish(event[0], **event[1])
 
-    def _difference_changed(self, difference: Difference) -> None:
-        self.placement.set_differs(differs=bool(self.comparison.refusal()))
-        standing = self.comparison.differences
-        self._publisher.publish(
-            "difference",
-            what="found" if difference.machine in standing else "ended",
-            machine=difference.machine,
-            text=difference.text,
-            standing=msgspec.to_builtins(list(standing.values())),
-        )
-        self.publish_status()
-        if why := self.comparison.refusal(CHANGES):
-            self.pending.watches.refuse_all(why)
-        if why := self.comparison.refusal(difference.machine):
-            self._query_watches.refuse_all(why)
-
     def endpoints(self) -> dict[NodeId, Endpoints]:
         """Return the endpoints of all current members."""
-        return self._addresses.shown(self.raft.memberships.current)
+        return self._options.addresses.shown(self.raft.memberships.current)
 
     # -- status --------------------------------------------------------------------------------------------------------
 
     def status(self, log: int = 0, until: Index = 0, *, with_values: bool = True, with_private: bool = True) -> Status:
         """Return the status of this node; see `StatusReporter.status`."""
-        return self._reporter.status(self._now, log, until, with_values=with_values, with_private=with_private)
+        return self._parts.reporter.status(log, until, with_values=with_values, with_private=with_private)
 
     def publish_status(self) -> None:
-        """Publish `status` as an event, without log entries. It is made only when a subscriber wants it."""
-        self._publisher.publish_made("status", self._status_data)
-
-    def _status_data(self) -> dict[str, Any]:
-        status: dict[str, Any] = msgspec.to_builtins(self.status(with_values=self._events_have_values))
-        status.pop("log")
-        return status
+        """Publish `status` as an event; see `StatusReporter.publish`."""
+        self._parts.reporter.publish()
 
 
 def _reads_own_state(request: Queries) -> bool:

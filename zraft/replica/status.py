@@ -1,7 +1,7 @@
 """Collects the `Status` of a node from the parts of its replica."""
 
-from collections.abc import Callable, Mapping
 from math import inf
+from typing import Any
 
 import msgspec
 
@@ -13,13 +13,13 @@ from zraft.raft.types import Index, NodeId
 from zraft.replica import logtext
 from zraft.replica.compaction import Compaction
 from zraft.replica.confidential import Confidential, confidential, shown
-from zraft.replica.divergence.node import Comparison
+from zraft.replica.divergence.node import Differences
 from zraft.replica.divergence.replaycheck import ReplayCheck
-from zraft.replica.environment import Clock, Host
-from zraft.replica.logtext import Describer
-from zraft.replica.membership.addresses import Addresses
+from zraft.replica.environment import Environment
+from zraft.replica.inputs import Options
 from zraft.replica.membership.generations import Generations
 from zraft.replica.membership.moves import Moves
+from zraft.replica.parts import Turn
 from zraft.replica.scripts.scriptstatus import ScriptStatus
 from zraft.replica.stalls import StallDetector
 from zraft.replica.upgrades.featurelevel import LevelRaiser
@@ -32,41 +32,48 @@ BEHIND_MS = 3_000
 """How long a node may have a backlog of entries to apply before its status warns of it."""
 
 
-class StatusReporter(msgspec.Struct, kw_only=True):
+class StatusReporter(msgspec.Struct):
     """The sources of a node's status. The reporter only reads them."""
 
     raft: Raft
     machines: Machines
-    host: Host
-    clock: Clock
-    addresses: Addresses
+    options: Options
+    environment: Environment
+    turn: Turn
     generations: Generations
     moves: Moves
     scripts: ScriptStatus
-    comparison: Comparison
+    differences: Differences
     stalls: StallDetector
     compaction: Compaction
     replay_check: ReplayCheck
     handovers: Handovers
     levels: LevelRaiser
-    describers_for: Callable[..., Mapping[str, Describer]]
-    """Returns how to describe log entries, with or without their values."""
-    behind_since: Callable[[], float]
-    """Returns since when entries have waited to be applied; infinite if none waits."""
     role_since: float
     """When this node got its current role."""
 
-    def status(self, now: float, log: int, until: Index, *, with_values: bool, with_private: bool) -> Status:
+    def publish(self) -> None:
+        """Publish `status` as an event, without log entries. It is made only when a subscriber wants it."""
+        self.environment.publisher.publish_made("status", self._event_data)
+
+    def _event_data(self) -> dict[str, Any]:
+        status = self.status(0, 0, with_values=self.options.events_have_values, with_private=True)
+        data: dict[str, Any] = msgspec.to_builtins(status)
+        data.pop("log")
+        return data
+
+    def status(self, log: int, until: Index, *, with_values: bool, with_private: bool) -> Status:
         """Return the status of this node, with up to `log` log entries, ending at index `until` (0: the last one).
 
         Without values, its entries and warnings show no data of the machines. Without the private parts, the status
         has no `Confidential` warning and no output of a script.
         """
         raft, role, scheduler = self.raft, self.raft.role, self.scripts.scheduler
-        conflicts = self.moves.conflicts(now) + self.host.conflicts()
+        now, host, clock = self.turn.now, self.environment.host, self.environment.clock
+        conflicts = self.moves.conflicts(now) + host.conflicts()
         warnings = self.generations.warnings() + conflicts + self._warnings(now)
-        warnings += self.scripts.warnings(self.clock.now_ms(), self.host.check_result().output) + self.host.warnings()
-        script = scheduler.last_run(self.clock.now_ms())
+        warnings += self.scripts.warnings(clock.now_ms(), host.check_result().output) + host.warnings()
+        script = scheduler.last_run(clock.now_ms())
         if not with_private:
             warnings = [each for each in warnings if not isinstance(each, Confidential)]
             script = script and msgspec.structs.replace(script, output="")
@@ -83,14 +90,14 @@ class StatusReporter(msgspec.Struct, kw_only=True):
             election_timeout_ms=int(role.timeout_ms),
             warnings=[shown(each, with_values=with_values) for each in warnings],
             first_index=raft.log.first_index,
-            log=logtext.recent_entries(raft.log, log, until, self.describers_for(with_values=with_values)),
-            members=self.addresses.shown(raft.memberships.current),
-            former=self.addresses.former(raft.memberships.current),
-            office=self.scripts.view(self.clock.now_ms()),
-            role_s=round((self.clock.now_ms() - self.role_since) / 1_000, 1),
+            log=logtext.recent_entries(raft.log, log, until, self.options.describers_for(with_values=with_values)),
+            members=self.options.addresses.shown(raft.memberships.current),
+            former=self.options.addresses.former(raft.memberships.current),
+            office=self.scripts.view(clock.now_ms()),
+            role_s=round((clock.now_ms() - self.role_since) / 1_000, 1),
             script=script,
             has_script=scheduler.has_script,
-            differences=list(self.comparison.differences.values()),
+            differences=list(self.differences.by_machine.values()),
             lost_data=sorted(role.reconfiguration.lost) if isinstance(role, Leader) else [],
             store_bytes=self.machines.quota.used_bytes,
             store_bytes_max=self.machines.quota.bytes_max or None,
@@ -106,10 +113,10 @@ class StatusReporter(msgspec.Struct, kw_only=True):
             condition=self.scripts.placement.condition,
             drained=raft.policy.excluded,
             is_cleaning=scheduler.is_cleaning,
-            outage=self.scripts.placement.outage(self.clock.now_ms()),
+            outage=self.scripts.placement.outage(clock.now_ms()),
             shows_data=with_values,
             fails_back=raft.settings.failback_after_ms != inf,
-            **self.host.health(),
+            **host.health(),
         )
 
     def _outgoing(self) -> list[NodeId]:
@@ -121,10 +128,10 @@ class StatusReporter(msgspec.Struct, kw_only=True):
     def _warnings(self, now: float) -> list[str]:
         """Return warnings about divergence, quota and state machines; as leader, also about the followers."""
         role = self.raft.role
-        own = [f"{each.text}; {each.advice}" for each in self.comparison.differences.values()]
+        own = [f"{each.text}; {each.advice}" for each in self.differences.by_machine.values()]
         own += filter(None, [self.machines.quota.warning(), self.compaction.limit.warning()])
         own += map(confidential, self.replay_check.warnings + self.machines.own.warnings() + self.handovers.warnings)
-        if now > self.behind_since() + BEHIND_MS:
+        if self.turn.committed and now > self.turn.behind_since + BEHIND_MS:
             own.append("is still applying its log, which has heavy requests; reads and writes wait for that")
         if not isinstance(role, Leader):
             return own
@@ -136,4 +143,4 @@ class StatusReporter(msgspec.Struct, kw_only=True):
     def _election_timer_ms(self) -> int:
         role = self.raft.role
         since = role.rounds.confirmed_sent_at if isinstance(role, Leader) else role.timer_from
-        return max(0, int(self.clock.now_ms() - since))
+        return max(0, int(self.environment.clock.now_ms() - since))

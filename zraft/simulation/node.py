@@ -1,7 +1,7 @@
 """A simulated node: a host with a clock and a disk, and the process that runs on it.
 
 The process runs the production code: `replica.replica.Replica` with everything below it, and the real log on a
-simulated disk. Only the event loop is new; it does the same steps as that of `node.server`. A process has three actors
+simulated disk. Only the event loop is new; it does the same steps as that of `node.actor`. A process has three actors
 with queues between them: the event loop, the disk thread and the guard. So a disk can stall while the loop continues,
 and a loop can hang while scripts run.
 """
@@ -26,6 +26,7 @@ from zraft.raft.state import Settings
 from zraft.raft.types import Endpoints, Entry, Membership, NodeId
 from zraft.replica.budget import IsLate
 from zraft.replica.environment import Environment
+from zraft.replica.inputs import Options, Stored
 from zraft.replica.membership.addressee import Addressee
 from zraft.replica.membership.addresses import Addresses
 from zraft.replica.replica import Replica
@@ -416,7 +417,7 @@ class Process:
         return Addresses(own, own, recorded=first) if is_joined else Addresses(first | own)
 
     def address_of(self, node: NodeId) -> str | None:
-        """Return where this process sends messages for `node`, as `node.network.peers` does; None without a connection."""
+        """Return where this process sends messages for `node`, as a real node does; None without a connection."""
         current = self.raft.memberships.current
         if (node in current.members or not current.members) and (at := self._addresses.one(node, current)):
             self._links[node] = at.peer
@@ -442,31 +443,24 @@ class Process:
             is_joined_host=plan.has_joined_hosts,
         )
         initial_voters = voters if id in voters and not self.node.joins else ()
-        return Replica(
-            settings,
-            start_from(self.storage, self.machines.restore, self._damage_reported),
-            Membership(
-                initial_voters, endpoints={each: endpoints_at(each) for each in initial_voters if plan.has_joined_hosts}
-            ),
-            environment=Environment(
-                self.clock,
-                Random(random.getrandbits(64)),  # noqa: S311 - not for cryptography
-                CheckedNetwork(self),
-                CheckedWriteQueue(self, self.disk_thread),
-                self.guard,
-                context.random.of(f"secrets/{self.address}"),
-                budget=self._begin_budget,
-            ),
-            machines=self.machines,
-            describers=DESCRIBERS,
-            scheduler=self._scheduler,
-            publisher=self._create_publisher(),
+        endpoints = {each: endpoints_at(each) for each in initial_voters if plan.has_joined_hosts}
+        first = Membership(initial_voters, endpoints=endpoints)
+        options = Options(settings, first, self._addresses, DESCRIBERS, plan.snapshot_bytes)
+        recovered = start_from(self.storage, self.machines.restore, self._damage_reported)
+        environment = Environment(
+            self.clock,
+            Random(random.getrandbits(64)),  # noqa: S311 - not for cryptography
+            CheckedNetwork(self),
+            CheckedWriteQueue(self, self.disk_thread),
+            self.guard,
+            context.random.of(f"secrets/{self.address}"),
+            self._create_publisher(),
             host=self,
-            snapshot_bytes=plan.snapshot_bytes,
             log=self._log,
-            addresses=self._addresses,
-            mark=generationfile.read(self.node.disk, Mark.decode) or UNMARKED,
+            budget=self._begin_budget,
         )
+        stored = Stored(self.machines, recovered, generationfile.read(self.node.disk, Mark.decode) or UNMARKED)
+        return Replica(options, stored, environment, self._scheduler)
 
     def _begin_budget(self) -> IsLate:
         """Return a budget that is spent at a random point, since work takes no virtual time."""
@@ -515,9 +509,6 @@ class Process:
     def warnings(self) -> list[str]:
         """Return the warnings about messages for other nodes."""
         return self._addressee.warnings()
-
-    def lookup(self) -> None:
-        """Return None: the nodes are listed, so there is no DNS lookup."""
 
     def why_slow(self) -> str:
         """Return no slowness: only a real process measures its host."""

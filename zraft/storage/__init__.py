@@ -32,7 +32,7 @@ The data directory (mode 0700) holds the log and, beside it, the node's event fi
     0000000000000002.wal
     snapshots/              two snapshots, named by index in 16 digits or more and term: 0000000000000400-3.snap
     events/                 the event file: see `zraft.node.reporting.eventfile`; the log neither reads nor needs it
-    digests.json            of users' machines at the last clean stop: see `zraft.node.disk.digestfile`; not needed either
+    digests.json            of users' machines at the last clean stop: see `node.disk.digestfile`; not needed either
     generation.json         only after a recovery, here or elsewhere: see `zraft.wire.generations`
     identity.json           only of identical replicas, with ``replica.lock`` and ``voted``: see `zraft.node.volume`
 

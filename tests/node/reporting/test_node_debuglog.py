@@ -85,7 +85,7 @@ def fake() -> FakeWorld:
 
 @pytest.fixture
 def environment(fake: FakeWorld) -> Environment:
-    return debuglog.logged(Environment(fake, random.Random(0), fake, fake, fake, random.Random(1)))
+    return debuglog.logged(Environment(fake, random.Random(0), fake, fake, fake, random.Random(1), fake, fake, print))
 
 
 @pytest.fixture

@@ -187,8 +187,8 @@ def test_zero_turns_it_off_but_for_a_wish() -> None:
     orders, leader = Orders(cluster), cluster.led()
     cluster.do("a", "add")
     cluster.run(PERIOD_MS)
-    assert not cluster.followers[0].replica._verifier.compare_soon(["b"])
-    assert leader.replica._verifier.compare_soon(["b"])
+    assert not cluster.followers[0].replica._parts.verifier.compare_soon(["b"])
+    assert leader.replica._parts.verifier.compare_soon(["b"])
     cluster.run(1_500)
     assert orders() == [("b",)] and leader.replica.comparison._verified.keys() == {"b"}
 

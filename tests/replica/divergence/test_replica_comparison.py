@@ -256,7 +256,7 @@ def test_difference_outlasts_the_end_of_the_leader(after_ms: int) -> None:
 def test_lost_inquiries_only_delay(cluster: VirtualCluster, leader: VirtualNode, follower: VirtualNode) -> None:
     own(follower).quirk = "odd"
     command(cluster, b"both")
-    referee = leader.replica._verifier._referee
+    referee = leader.replica._parts.verifier._referee
     cluster.until(lambda: referee._disputes, "the leader disputes it")
     cluster.isolate(follower.id)
     cluster.run(10_000)
@@ -289,7 +289,7 @@ def test_pickled_answers_count_by_their_values(cluster: VirtualCluster, follower
         own(node).apply = lambda command, at, answer=answer: answer
     command(cluster, b"equal")
     cluster.run(5_000)
-    assert not known(cluster) and not cluster.led().replica._verifier._referee._findings
+    assert not known(cluster) and not cluster.led().replica._parts.verifier._referee._findings
     for node in cluster.running:
         own(node).apply = lambda command, at, node=node: pickle.dumps([node is follower])
     entry = command(cluster, b"other")
@@ -356,7 +356,7 @@ def test_late_digests_of_an_earlier_order_do_not_count(
     command(cluster, b"both")
     cluster.isolate(follower.id)
     cluster.call(leader, VerifyRequest(0, leader.machines.index, 30_000))
-    leader.replica._verifier.receive(follower.id, late, cluster.now)
+    leader.replica._parts.verifier.receive(follower.id, late, cluster.now)
     found = verify(cluster)
     assert not found.differences and list(found.not_compared) == [follower.id]
 

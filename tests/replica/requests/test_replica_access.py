@@ -308,7 +308,7 @@ def test_key_with_a_prefix_does_not_learn_what_scripts_print(cluster: Keyed) -> 
 def test_key_with_a_prefix_gets_no_warning_about_a_class_whatever_its_words(cluster: Keyed) -> None:
     replica = cluster.leader.replica
     replica._host.warnings = lambda: [Confidential("slow: store('password')", "slow: store"), "the machine is hot"]
-    replica._replay_check.warnings.append("jobs has another state")
+    replica._parts.replay_check.warnings.append("jobs has another state")
     cluster.add("whole", "read")
     cluster.add("part", "admin", b"p")
     whole, part = (cluster.sends(name, StatusRequest(0)).result["warnings"] for name in ("whole", "part"))

@@ -302,7 +302,7 @@ def test_restarted_holder_proves_the_end_of_its_lease(cluster: VirtualCluster, h
     past = PreviousRuns(False, [], None, None)._replace(**{proof: Notice(holder.term, secret(holder, "released"))})
     holder.kill()
     other = cluster.led()
-    holder.start(lambda: holder.replica.lease_holder.take_over_leases(past))
+    holder.start(runs=past)
     assert office_after(cluster, other) < HANDOVER_MS / 2
 
 

@@ -238,8 +238,7 @@ def test_killed_cleanup_after_restart_blocks_no_leader(unbounded: bool) -> None:
     other = cluster.led(other_than=leader.id)
     if unbounded:
         paused(cluster, other, False)
-    leader.start()
-    leader.replica.lease_holder.take_over_leases(PreviousRuns(False, [], None, proof))
+    leader.start(runs=PreviousRuns(False, [], None, proof))
     leader.guard.reports[0] |= {"reason": "timeout", "exit_code": None, "signal": 9}
     cluster.run(500)
     assert (holds_lease(cluster) is not None) is unbounded, "where the wait has an end, that is waited for"

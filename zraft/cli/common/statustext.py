@@ -60,7 +60,7 @@ def table(config: Config, answers: Answers, *, colour: bool, wide: bool = True) 
     lease = newest_lease(answers)
     scripts = _fitness_lines(conditions_of(answers.values())) + [*map(one_line, addresses.describe(answers.values()))]
     for each in filter(None, answers.values()):
-        command, pid = job(each)
+        command, pid = job_of(each)
         if command and (pid or each.role == "leader"):
             scripts.append(f"leader script: {command}" + (f" (pid {pid} on {each.node})" if pid else ""))
     scripts += [] if lease is None else lease_lines(lease)

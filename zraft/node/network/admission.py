@@ -1,24 +1,22 @@
 """Connects a replica's `Access`, which authorizes client keys, to the sockets of its node."""
 
 from collections.abc import Callable, Iterator
-from functools import partial
 from typing import Any
 
 from zraft.machines.keys.commands import Key
-from zraft.node.network.transport import Rejections, Transport
+from zraft.node.network.transport import Transport
 from zraft.replica.requests.access import Access
-from zraft.wire.authenticator import CLIENT, EVENTS
+from zraft.wire.authenticator import EVENTS
 from zraft.wire.handshakes import ACCEPTED, UNDECIDED, UNKNOWN
 
 _STATUS = {True: ACCEPTED, False: UNKNOWN, None: UNDECIDED}
 
 
 class Admission:
-    """Authorizes each connection and each request of a client. Refusals are logged as `Rejections`."""
+    """Authorizes each connection and each request of a client."""
 
-    def __init__(self, access: Access, transport: Transport, rejected: Rejections, now_ms: Callable[[], float]) -> None:
+    def __init__(self, access: Access, transport: Transport, now_ms: Callable[[], float]) -> None:
         self._access, self._transport, self._now_ms = access, transport, now_ms
-        access.on_refusal, access.drop_subscribers = partial(rejected, CLIENT), transport.drop_subscribers
         transport.set_keys(self)
 
     def admission(self, port: str, key: str) -> int:

@@ -16,9 +16,10 @@ to be that of a majority. It is recorded as an event, so that it outlasts a rest
 Nothing of this is part of the replicated state, so it needs no feature level. Older nodes are not asked.
 """
 
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Mapping
 from functools import partial
 from math import inf
+from typing import NamedTuple
 
 import msgspec
 
@@ -37,6 +38,20 @@ _MACHINE_OF = {CHANGES: MACHINE, LEASE_TIMES: MACHINE}
 """Maps the query targets for watches and lease TTLs to the key-value store, which they read."""
 
 
+class Differences(NamedTuple):
+    """How a node differs from the others. Only its `Comparison` changes that."""
+
+    node: NodeId
+    by_machine: dict[str, Difference]
+
+    def refusal(self, machine: str | None = None) -> str:
+        """Return why this node must not answer reads of a machine, or for None of all machines; empty if it may."""
+        wanted = None if machine is None else _MACHINE_OF.get(machine, machine)
+        found = (each for each in self.by_machine.values() if wanted in (None, each.machine))
+        outvoted = next((each for each in found if each.outvotes(self.node)), None)
+        return "" if outvoted is None else f"has diverged from the majority in the state machine {outvoted.machine}"
+
+
 class Comparison:
     """Computes this node's checksums and digests, and tracks where it has diverged from the other nodes.
 
@@ -51,7 +66,7 @@ class Comparison:
         digester: Digester,
         usage: Usage,
         *,
-        known: Iterable[Difference],
+        known: Differences,
         log: Callable[[str, str], None],
         on_change: Callable[[Difference], None],
     ) -> None:
@@ -62,8 +77,7 @@ class Comparison:
         self._log = log
         self._on_change = on_change
         self.checksums = Checksums(machines.index)
-        self.differences = {each.machine: each for each in known if machines.has(each.machine)}
-        """By machine: how this node differs."""
+        self.differences, self.refusal = known.by_machine, known.refusal
         self._verified: dict[str, Index] = {}
         self._is_fresh = True
         """Whether this node has not reported since it started or installed a snapshot; see `Report`."""
@@ -126,13 +140,6 @@ class Comparison:
             line = f"the automatic comparison of states at entry {self._digests.at} is incomplete"
             self._log("WARNING", Confidential(f"{line}: this node {self._digests.failure}", line))
         return True
-
-    def refusal(self, machine: str | None = None) -> str:
-        """Return why this node must not answer reads of a machine, or for None of all machines; empty if it may."""
-        wanted = None if machine is None else _MACHINE_OF.get(machine, machine)
-        found = (each for each in self.differences.values() if wanted in (None, each.machine))
-        outvoted = next((each for each in found if each.outvotes(self._raft.id)), None)
-        return "" if outvoted is None else f"has diverged from the majority in the state machine {outvoted.machine}"
 
     # -- the leader's questions ----------------------------------------------------------------------------------------
 

@@ -8,7 +8,6 @@ A key that a node does not know may just have been created. So a follower calls 
 read that began when it had seen the key. Until then it cannot decide, and the client connects again.
 """
 
-from collections.abc import Callable
 from math import inf
 from typing import Any
 
@@ -23,7 +22,7 @@ from zraft.machines.state import Machines, Result
 from zraft.raft.core import Raft
 from zraft.raft.ready import ReadReady
 from zraft.raft.types import EntryKind, Index
-from zraft.replica.environment import Network
+from zraft.replica.environment import Environment
 from zraft.wire.requests import (
     FOREIGN_SESSION,
     REVOKED,
@@ -52,20 +51,12 @@ _decode_head = msgspec.msgpack.Decoder(BatchHead).decode
 
 
 class Access:
-    """Authorizes the connections and requests of clients at one node. Tokens expire by the leader's wall clock.
+    """Authorizes the connections and requests of clients at one node. Tokens expire by the leader's wall clock."""
 
-    Attributes
-    ----------
-    on_refusal : callable
-        Called with the reason of each refusal, for the log.
-    drop_subscribers : callable
-        Called when a key that may have subscribed to events is revoked.
-    """
-
-    def __init__(self, raft: Raft, machines: Machines, network: Network, wall_ms: Callable[[], int]) -> None:
-        self._raft, self._machines, self._network, self._wall_ms = raft, machines, network, wall_ms
-        self.on_refusal: Callable[[str], None] = lambda reason: None
-        self.drop_subscribers: Callable[[], None] = lambda: None
+    def __init__(self, raft: Raft, machines: Machines, environment: Environment) -> None:
+        self._raft, self._machines = raft, machines
+        self._network, self._wall_ms = environment.network, environment.clock.wall_ms
+        self.on_refusal, self.drop_subscribers = environment.on_refusal, environment.drop_subscribers
         self._subscribers: set[Key] = set()
         self._recovered: Index = raft.log.last_index
         self._replayed_at: Index | None = None

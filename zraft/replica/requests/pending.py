@@ -32,13 +32,13 @@ from zraft.raft.leader import Leader
 from zraft.raft.ready import ReadReady
 from zraft.raft.types import Entry, EntryId, EntryKind, Index
 from zraft.replica.budget import Budget, IsLate
-from zraft.replica.environment import Exporter, InstantExport, Network
+from zraft.replica.environment import Environment
 from zraft.replica.loglimit import LogLimit
 from zraft.replica.membership.addresses import Addresses
 from zraft.replica.requests.access import CONTEXTS, Access
 from zraft.replica.requests.backup import Backups
 from zraft.replica.requests.expiry import Expiry
-from zraft.replica.requests.members import HostsNow, MembershipRequests
+from zraft.replica.requests.members import MembershipRequests
 from zraft.replica.requests.successors import drain_refusal, pause_refusal, why_not_leader
 from zraft.replica.requests.watches import Watches
 from zraft.replica.upgrades.featurelevel import LevelRaiser
@@ -118,23 +118,23 @@ class _Read(msgspec.Struct, frozen=True):
 class PendingRequests:
     """Tracks the client requests of one node until they are answered.
 
-    Tokens expire by `wall_ms`. See `MembershipRequests` for `bars_removed`, and `Backups` for `split_brain`.
+    See `MembershipRequests` for `bars_removed`, and `Backups` for `split_brain`.
     """
 
     def __init__(
         self,
         raft: Raft,
         machines: Machines,
-        network: Network,
-        addresses: Addresses | None = None,
-        wall_ms: Callable[[], int] = lambda: 0,
+        environment: Environment,
+        addresses: Addresses,
         *,
-        bars_removed: bool = False,
-        hosts: HostsNow = dict,
-        export: Exporter = InstantExport,
-        split_brain: Callable[[], str] = str,
+        bars_removed: bool,
+        split_brain: Callable[[], str],
+        log_limit: LogLimit,
+        asked_to_lead: Callable[[], None],
     ) -> None:
-        self._wall_ms = wall_ms
+        network, host = environment.network, environment.host
+        self._wall_ms = environment.clock.wall_ms
         self._raft = raft
         self._machines = machines
         self._network = network
@@ -159,22 +159,22 @@ class PendingRequests:
         self.deadline = inf
         """When to refuse the requests that wait for the election, if it is still undecided."""
         self._membership_requests = MembershipRequests(
-            raft, network, addresses or Addresses({}), bars_removed=bars_removed, hosts=hosts
+            raft, network, addresses, bars_removed=bars_removed, hosts=lambda: host.health().get("hosts", {})
         )
-        self._backups = Backups(raft, machines, network, export, split_brain)
+        self._backups = Backups(raft, machines, network, environment.export, split_brain)
         self.expiry = Expiry(raft, machines)
         """Expires leases, and answers keep-alives and TTL queries."""
         self.watches = Watches(raft, machines, network)
         """Queries that wait for changes."""
-        self.access = Access(raft, machines, network, wall_ms)
+        self.access = Access(raft, machines, environment)
         """Checks connections and requests of keys."""
         self.levels = LevelRaiser(raft, machines)
         """Raises the feature level, and explains refusals until then."""
         self.usage = Usage(machines)
         """Tracks the machines whose states need a comparison."""
-        self.log_limit = LogLimit(machines)
+        self.log_limit = log_limit
         """Refuses commands if a machine has written no snapshot for too long."""
-        self.asked_to_lead: Callable[[], None] = lambda: None
+        self.asked_to_lead = asked_to_lead
         """Called when an operator transfers leadership to this node while it leads."""
 
     @property

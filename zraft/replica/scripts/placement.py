@@ -3,13 +3,12 @@
 `zraft.wire.fitness` has the rule. The safety of the script does not depend on this module, only on `scriptlease`.
 """
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable, Mapping
 from math import inf
 from typing import Any
 
 from msgspec.structs import replace
 
-from zraft.hooks.healthcheck import CheckResult
 from zraft.hooks.programs import Mode
 from zraft.hooks.runhistory import RunHistory
 from zraft.hooks.scheduler import HookScheduler
@@ -20,7 +19,7 @@ from zraft.raft.leader import Leader
 from zraft.raft.policy import Rank
 from zraft.raft.ready import Note
 from zraft.raft.types import NodeId, Report, Term
-from zraft.replica.environment import Clock
+from zraft.replica.environment import Environment
 from zraft.replica.scripts.scriptlease import LeaseHolder
 from zraft.wire.fitness import BY_COMMAND, Condition, condition_in, rank_of, why_not_fit, with_condition
 from zraft.wire.readiness import START_WITHIN_MS, Outage, RunSummary
@@ -36,12 +35,9 @@ FAST_WRITE_SHARE = 0.25
 class Placement:
     """Drives the `LeaseHolder` of a node, and moves leadership away while the node cannot serve.
 
-    `check` returns what the health check has found. `publish_status` is called when a leader with a script of the user
-    gets a step closer to the lease, or its run changes.
+    `past` has the data of the `hook` events of earlier processes.
     """
 
-    differs = False
-    """Whether this node's state differs from the majority's. Other nodes should lead then."""
     _is_reluctant = False
     """Whether other nodes should lead, because the script has failed here or the node stops."""
     _published: tuple[object, ...] = ()
@@ -59,15 +55,16 @@ class Placement:
         machines: Machines,
         scheduler: HookScheduler,
         lease: LeaseHolder,
+        environment: Environment,
         *,
-        clock: Clock,
-        check: Callable[[], CheckResult],
-        log: Callable[[str, str], None],
-        publish_status: Callable[[], None],
+        past: Iterable[Mapping[str, Any]],
+        differs: bool,
     ) -> None:
         self._raft, self._machines, self._scheduler, self._lease = raft, machines, scheduler, lease
-        self._clock, self._check, self._log, self._publish_status = clock, check, log, publish_status
-        self.start_stop = StartStopWatch(scheduler.settings)
+        self._clock, self._check, self._log = environment.clock, environment.host.check_result, environment.log
+        self.differs = differs
+        """Whether this node's state differs from the majority's. Other nodes should lead then."""
+        self.start_stop = StartStopWatch(scheduler.settings, past)
         self._history = RunHistory(raft.id, has_script=scheduler.has_script)
         self._handover: tuple[Term, str] = (0, "")
         """The term that the newest transfer from this node begins, and the reason that its scripts get for that."""
@@ -186,14 +183,19 @@ class Placement:
 
     # -- one turn ------------------------------------------------------------------------------------------------------
 
-    def turn(self, now: float) -> bool:
-        """Judge this node and let its lease follow, late in a turn; return whether the core was called."""
+    def turn(self, now: float, publish_status: Callable[[], None]) -> bool:
+        """Judge this node and let its lease follow, late in a turn; return whether the core was called.
+
+        `publish_status` is called when a leader with a script of the user gets closer to the lease, or its run changes.
+        """
         raft, lease, lease_state = self._raft, self._lease, self._machines.lease_state
         changes = (lease_state.changes, raft.memberships.changed_at)
         seen = (raft.is_established, *changes, raft.is_removed, lease_state.drained)
         if self.is_stale or lease.notices.has_news or seen != self._last_seen or now >= self.deadline:
             self.is_stale, self._last_seen = False, seen
-            return self._update(now)
+            has_called_core = self._update(now)
+            self._publish_progress(publish_status)
+            return has_called_core
         lease.renew_if_due()
         return False
 
@@ -213,7 +215,6 @@ class Placement:
         self.deadline = min(self.deadline, lease.deadline, self._run_changes_at(now))
         is_paused = self._machines.lease_state.paused
         self._history.observe(raft.term, now, has_leader=raft.leader is not None, is_paused=is_paused)
-        self._publish_progress()
         return is_leaving or lease.has_called_core
 
     def _run_changes_at(self, now: float) -> float:
@@ -275,9 +276,9 @@ class Placement:
         self._idle_peer_since = min(self._idle_peer_since, now) if idle else inf
         return idle[0] if now >= self._idle_peer_since + settings.election_timeout_upper_ms else None
 
-    def _publish_progress(self) -> None:
+    def _publish_progress(self, publish_status: Callable[[], None]) -> None:
         """Publish the status when the leader's wait changes. Otherwise monitors show the old one for up to a second."""
         progress = self._raft.term, self._lease.holds_lease, self._history.newest
         if self._raft.is_established and self._scheduler.has_script and progress != self._published:
             self._published = progress
-            self._publish_status()
+            publish_status()

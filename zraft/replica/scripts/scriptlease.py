@@ -12,7 +12,7 @@ from typing import Any
 from zraft.hooks.guard.protocol import RunOrder, ScriptOrder
 from zraft.hooks.guard.scriptlease import CLEANERS
 from zraft.hooks.handover import free_from
-from zraft.hooks.previousruns import OVER, PreviousRuns
+from zraft.hooks.previousruns import NO_RUNS, OVER, PreviousRuns
 from zraft.hooks.scheduler import HookScheduler, NodeRole
 from zraft.raft.types import EntryKind, NodeId, Role, Term
 from zraft.replica.environment import Clock, Guard
@@ -41,6 +41,7 @@ class LeaseHolder:
         guard: Guard,
         draw_secret: Callable[[int], bytes],
         log: Callable[[str, str], None],
+        past: PreviousRuns = NO_RUNS,
     ) -> None:
         self._raft, self._machines, self._scheduler = raft, machines, scheduler
         self._clock, self._guard, self._draw_secret = clock, guard, draw_secret
@@ -57,7 +58,7 @@ class LeaseHolder:
         """Number of the newest run of the `leader` script."""
         self._guard_deadline = -inf
         """Deadline of the lease as last sent to the guard."""
-        self._unbounded: Notice | None = None
+        self._unbounded = past.unbounded
         """Proof that an unbounded lease of an earlier process has ended; valid once this process has cleaned up."""
         self._guard_unbounded = False
         """Whether the guard was told that the lease has no deadline, because scripts are paused."""
@@ -69,6 +70,8 @@ class LeaseHolder:
         """Whether the core may have a new `Ready` since `settle` began."""
         self.deadline = inf
         """When to call `advance` next, if nothing happens before."""
+        if past.released is not None:
+            self.notices.take(raft.id, past.released)
 
     # -- input ---------------------------------------------------------------------------------------------------------
 
@@ -97,12 +100,6 @@ class LeaseHolder:
             self.notices.prove(self._unbounded, is_clean=event["state"] == "ended")
             self._unbounded = None
         return event
-
-    def take_over_leases(self, past: PreviousRuns) -> None:
-        """Take over what earlier processes of this node have left of their leases."""
-        self._unbounded = past.unbounded
-        if past.released is not None:
-            self.notices.take(self._raft.id, past.released)
 
     def _is_end_of_lease(self, report: dict[str, Any]) -> bool:
         if report["kind"] == "released":

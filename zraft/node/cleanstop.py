@@ -1,0 +1,92 @@
+"""The clean stop of a node: when its loop ends, and what a leader does before that."""
+
+import math
+import signal
+
+from loguru import logger
+
+from zraft.errors import ZraftError
+from zraft.hooks.guardprocess import GuardProcess
+from zraft.node.reporting import servicemanager
+from zraft.replica.environment import Clock
+from zraft.replica.replica import Replica
+from zraft.signals import StopSignals
+from zraft.system.descriptors import is_readable
+from zraft.wire.events import Publisher
+
+MISSES_MAX = 2
+"""How many renewals the guard may leave unanswered before it counts as hung."""
+LOADING_MS_MAX = 10_000
+"""How long the guard may take to start. It needs almost a second on a busy host."""
+
+
+class CleanStop:
+    """Stops a node on a signal, or when its guard is gone: transfers leadership first, then lets the loop end.
+
+    Without a guard no leader script may run. `patience_ms` is the timeout of the transfer.
+    """
+
+    def __init__(
+        self,
+        signals: StopSignals,
+        guard: GuardProcess,
+        replica: Replica,
+        *,
+        publisher: Publisher,
+        clock: Clock,
+        patience_ms: float,
+    ) -> None:
+        self.signals = signals
+        self._guard = guard
+        self._replica = replica
+        self._publisher = publisher
+        self._clock = clock
+        self._patience_ms = patience_ms
+        self._stopping = False
+        self.deadline = math.inf
+        """When to stop even if the leadership transfer has not finished."""
+
+    def finished(self) -> bool:
+        """Return whether the loop must end: a stop was requested, and the transfer is over or has taken too long.
+
+        It is over when this node has sent its vote, which the successor may need. A second signal ends the waiting.
+        """
+        numbers = self.signals.numbers
+        if not numbers and self._guard.closed is None:
+            return False
+        if not self._stopping:
+            self._begin(
+                signal.Signals(numbers[0]).name if numbers else str(self._guard.closed), is_planned=bool(numbers)
+            )
+        raft = self._replica.raft
+        waits = len(numbers) <= 1 and not self.signals.alone and self._clock.now_ms() < self.deadline < math.inf
+        if waits and raft.leader == raft.id:
+            return False
+        self._replica.stop_hooks()
+        writes_vote = raft.leader is None and raft.writing_since < math.inf
+        return not (waits and writes_vote)
+
+    def _begin(self, reason: str, *, is_planned: bool) -> None:
+        self._stopping = True
+        logger.info("stopping on {}", reason)
+        servicemanager.notify(servicemanager.STOPPING)
+        self._publisher.publish("stopping", reason=reason, planned=is_planned)
+        if self._replica.transfer_leadership():
+            self.deadline = self._clock.now_ms() + self._patience_ms
+            self._replica.turn()
+
+    def look_after_guard(self, now: float, late_ms_max: float) -> None:
+        """Close a guard that does not answer: it might not end its script in time."""
+        if self._guard.misses(now) < MISSES_MAX:
+            return
+        silent_ms = self._guard.silent_ms(now)
+        if silent_ms <= (late_ms_max if self._guard.obeys else LOADING_MS_MAX):
+            return
+        # If this process was stopped instead, answers of the guard are waiting to be read.
+        if not is_readable(self._guard.fileno(), 0):
+            self._guard.give_up(f"the guard has not answered for {silent_ms:.0f} ms")
+
+    def check_guard(self) -> None:
+        """Raise `ZraftError` if the node stops because its guard is gone."""
+        if self._guard.closed is not None and not self.signals.numbers:
+            raise ZraftError(f"{self._guard.closed}; without it no script may run, so this node has stopped")

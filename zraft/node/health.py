@@ -1,0 +1,119 @@
+"""What a node knows of its own process, for the status."""
+
+import os
+import socket
+from typing import Any
+
+import msgspec
+
+from zraft import __version__
+from zraft.config import Config
+from zraft.config.addresshooks import has_service
+from zraft.config.endpoints import url_for_others
+from zraft.discovery.hostnames import with_hosts
+from zraft.hooks.foreignprocesses import ForeignProcessWatch
+from zraft.hooks.guardprocess import GuardProcess
+from zraft.hooks.healthcheck import CheckResult
+from zraft.keys import fingerprint
+from zraft.node import bootstrap
+from zraft.node.disk.diskthread import DiskThread
+from zraft.node.network.connections import Connections
+from zraft.node.reporting import logsinks
+from zraft.node.reporting.turntimes import TurnTimes
+from zraft.node.scripts import HostChecks
+from zraft.raft.types import FEATURE_LEVEL
+from zraft.replica.confidential import Confidential
+from zraft.wire import names
+from zraft.wire.scriptlease import HostLoss
+from zraft.wire.slowness import describe_slowness
+
+STATUS_EVERY_MS = 1_000
+"""How often a node publishes its status and pings its guard."""
+
+
+class Health(msgspec.Struct, frozen=True):
+    """Implements the replica's `Host`. It only reads its sources."""
+
+    config: Config
+    connections: Connections
+    disk: DiskThread
+    guard: GuardProcess
+    foreign_processes: ForeignProcessWatch
+    checks: HostChecks
+    times: TurnTimes
+    host_loss: HostLoss | None
+    started_at: float
+
+    def hello(self) -> dict[str, Any]:
+        """Return what a client needs to know of the cluster."""
+        config = self.config
+        return {
+            "cluster": config.cluster.name,
+            "cluster_id": config.cluster_id,
+            "nodes": dict(self.connections.peers.clients),
+            "limits": {
+                "value_bytes_max": config.limits.value_bytes_max,
+                "key_bytes_max": config.limits.key_bytes_max,
+            },
+            **(
+                {}
+                if self.connections.resolver is None
+                else {"discovery": config.discovery.dns, "host": socket.gethostname()}
+            ),
+        }
+
+    def conflicts(self) -> list[str]:
+        """Return the warnings about addresses that degrade the cluster."""
+        return self.connections.conflicts()
+
+    def warnings(self) -> list[str]:
+        """Return the problems that the replica does not know of."""
+        connections = self.connections
+        others = (*connections.address_warnings(), self.foreign_processes.warning, *self.times.slow_calls.warnings())
+        return [*connections.faulty_links.warnings, *connections.addressee.warnings(), *filter(None, others)]
+
+    def check_result(self) -> CheckResult:
+        """Return what the health check has found so far."""
+        return self.checks.result()
+
+    def why_slow(self) -> str:
+        """Return what has slowed this node lately; empty if nothing has."""
+        now = self.times.now_ms()
+        return describe_slowness(self.disk.syncs.slowest_ms(now), self.times.slow_host.starved_ms(now))
+
+    def health(self) -> dict[str, Any]:
+        """Return the fields of `Status` that describe the process."""
+        now = self.times.now_ms()
+        patience = self.config.election.timeout_upper_ms
+        disk_answers = self.disk.oldest_pending_ms(now) < patience or self.disk.syncs.still_complete(now, patience)
+        silent_ms = (
+            self.guard.silent_ms(now) - self.times.slow_calls.spent_ms
+        )  # Its answer could not be read meanwhile.
+        guard_answers = self.guard.ready and silent_ms < 2 * STATUS_EVERY_MS
+        return {
+            "endpoint": names.present(self.connections.me.client),
+            "http": url_for_others(self.connections.me.http, self.connections.me.peer),
+            "version": __version__,
+            "python": bootstrap.python_version(),
+            "feature_level": FEATURE_LEVEL,
+            "healthy": disk_answers and guard_answers and self.times.longest_ms < patience,
+            "uptime_s": round((now - self.started_at) / 1_000, 1),
+            "pid": os.getpid(),
+            "host_loss": self.host_loss,
+            "sync_ms": round(self.disk.syncs.slowest_ms(now)),
+            "guard_pid": self.guard.pid,
+            "cut_off_from": self.connections.faulty_links.cut_off_from,
+            "unconnected": self.connections.transport.links.unconnected(),
+            "starved_ms": self.times.slow_host.starved_ms(now),
+            "secrets": [fingerprint(pair.public) for pair in self.connections.secret],
+            "mistaken_for": self.connections.addressee.mistaken_for(),
+            "host": socket.gethostname(),
+            "hosts": self.connections.hosts(),
+            "floating_ips": self.checks.floating_ips(),
+            "has_service": has_service(self.config.hooks),
+        }
+
+    def log(self, level: str, line: str) -> None:
+        """Log a line of the replica. A warning names the hosts of the replicas that it is about."""
+        is_advice = level == "WARNING" and not isinstance(line, Confidential)
+        logsinks.log(level, with_hosts(line, self.connections.hosts()) if is_advice else line)

@@ -1,0 +1,78 @@
+"""The chores of a node between its turns: above all the status that it publishes every second."""
+
+from collections.abc import Callable
+
+import msgspec
+from loguru import logger
+
+from zraft.config import Config
+from zraft.machines.state import Machines
+from zraft.node.cleanstop import CleanStop
+from zraft.node.health import STATUS_EVERY_MS, Health
+from zraft.node.reporting import logsinks, memory
+from zraft.node.reporting.failurelog import FailureLog
+from zraft.replica import logtext
+from zraft.replica.reminders import Reminders
+from zraft.replica.replica import Replica
+
+STATUS_SLACK_MS = 120
+"""How long the periodic status may wait for a turn that comes anyway, as with the next heartbeat."""
+
+
+class Housekeeping(msgspec.Struct):
+    """Does what no message asks for."""
+
+    config: Config
+    replica: Replica
+    machines: Machines
+    health: Health
+    stop: CleanStop
+    failure_log: FailureLog
+    line_every_s: float | None
+    """How often to log a line of status; None for never."""
+    on_voting: Callable[[], None] | None
+    """Called every second while this node is a voter and has a leader."""
+    deadline: float = 0.0
+    """When to call `turn` next."""
+    _status_at: float = 0.0
+    _line_at: float = 0.0
+    _quota_log: memory.QuotaLog = msgspec.field(default_factory=memory.QuotaLog)
+    _reminders: Reminders = msgspec.field(default_factory=lambda: Reminders(logger.warning))
+
+    def turn(self, now: float) -> None:
+        """Check the guard, and do the chores that are due."""
+        self.stop.look_after_guard(now, self.config.hooks.kill_margin_ms)
+        if self.line_every_s and now >= self._line_at:
+            self._line_at = now + self.line_every_s * 1_000
+            logger.info("status {}", logtext.status_line(self.replica.status()))
+        self.health.connections.follow_name()
+        if now >= self._status_at:
+            self._status_at = max(now - STATUS_SLACK_MS, self._status_at) + STATUS_EVERY_MS
+            self._look_at_members(now)
+            self.replica.publish_status()
+            self._look_at_process(now)
+        status_by = self._status_at + STATUS_SLACK_MS
+        self.deadline = min(status_by, self._line_at) if self.line_every_s else status_by
+
+    def _look_at_members(self, now: float) -> None:
+        connections, raft = self.health.connections, self.replica.raft
+        connections.look(raft, now)
+        self._reminders.log(connections.conflicts() + connections.address_warnings(), now)
+        connections.peers.renew_addresses()
+        if raft.leader is None:
+            connections.transport.check_own_address()
+        elif self.on_voting is not None and raft.is_voter:
+            self.on_voting()
+
+    def _look_at_process(self, now: float) -> None:
+        health = self.health
+        health.times.slow_host.log(health.why_slow(), now)
+        health.connections.transport.split_brain = self.replica.generations.split_brain()
+        self._quota_log.look(self.machines.quota, now)
+        self.replica.lease_holder.notices.remind()
+        health.times.start_over(self.config.heartbeat.interval_ms)
+        health.connections.rejected.log_rest()
+        self.failure_log.log_rest()
+        health.guard.ping(now)
+        health.foreign_processes.look_if_due(now)
+        logsinks.publish_pending()

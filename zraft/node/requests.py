@@ -1,0 +1,112 @@
+"""Passes the requests of clients to the replica, and answers those that concern the process itself."""
+
+from collections.abc import Collection
+
+import msgspec
+
+from zraft.config import Config
+from zraft.config.effective import Report, settings_of
+from zraft.discovery.twins import Process
+from zraft.machines.keys import rights
+from zraft.node import scriptrestart
+from zraft.node.network.admission import Admission
+from zraft.node.network.connections import Connections
+from zraft.node.network.joins import Joins
+from zraft.node.reporting.counters import drops, to_peers
+from zraft.node.reporting.eventfile import EventFile
+from zraft.node.scripts import Scripts
+from zraft.replica.budget import by_clock
+from zraft.replica.environment import Clock
+from zraft.storage.wal import Storage
+from zraft.wire.counters import Counters
+from zraft.wire.poller import Source
+from zraft.wire.requests import (
+    CountersRequest,
+    Hello,
+    HooksRestart,
+    JoinRequest,
+    LinkFaults,
+    Outcome,
+    PastEvents,
+    Reply,
+    StatusRequest,
+)
+
+
+class ClientRequests:
+    """Serves the client socket. `report` has the settings as loaded; None if a program has made the configuration."""
+
+    def __init__(
+        self,
+        config: Config,
+        connections: Connections,
+        scripts: Scripts,
+        *,
+        storage: Storage,
+        event_file: EventFile,
+        clock: Clock,
+        report: Report | None,
+    ) -> None:
+        self._config, self._connections, self._scripts = config, connections, scripts
+        self._storage, self._event_file, self._clock, self._report = storage, event_file, clock, report
+        self._replica, self._transport, self._budget = scripts.replica, connections.transport, by_clock(clock.now_ms)
+        self._admission = Admission(self._replica.pending.access, self._transport, clock.now_ms)
+        self._joins = Joins(config, self._replica.raft, connections.peers.addresses)
+
+    def serve(self, ready: Collection[Source], count_max: int) -> None:
+        """Take the requests that have arrived, and send the answers that the event file has found."""
+        if self._transport.clients in ready:
+            self._receive(count_max)
+        if self._event_file in ready:
+            for client, reply in self._event_file.answers():
+                self._transport.reply(client, reply)
+
+    def _receive(self, count_max: int) -> None:
+        for client, request, batch, key in self._admission.requests(count_max, self._budget()):
+            match request:
+                case PastEvents():
+                    self._event_file.ask(client, request)
+                case JoinRequest():
+                    self._transport.reply(client, self._joins.answer(request, self._clock.now_ms()))
+                case LinkFaults():
+                    self._transport.reply(client, self._connections.faulty_links.apply(request))
+                case HooksRestart():
+                    self._transport.reply(client, self._restart_script(request))
+                case CountersRequest():
+                    self._transport.reply(client, Reply(request.id, Outcome.DONE, self._counted()))
+                case StatusRequest(settings=True) if key is None or not rights.SETTINGS.refusal(key):
+                    self._transport.reply(client, self._status_with_settings(request))
+                case Hello(unlisted=(node, boot_id)) if key is None and self._connections.name_watch is not None:
+                    self._connections.name_watch.heard(Process(node, boot_id), self._clock.now_ms())
+                    self._replica.request(client, request, batch, key)
+                case _:
+                    self._replica.request(client, request, batch, key)
+
+    def _restart_script(self, request: HooksRestart) -> Reply:
+        reply = scriptrestart.answer(
+            request, self._config, self._replica.placement, self._scripts.scheduler, self._scripts.checks.checkup
+        )
+        if reply.outcome == Outcome.DONE and self._report is not None:
+            self._report = scriptrestart.with_current_files(self._report, self._config)
+        return reply
+
+    def _status_with_settings(self, request: StatusRequest) -> Reply:
+        replica = self._replica
+        self._report = self._report or Report(
+            "", settings_of(msgspec.structs.replace(self._config, path=""), self._connections.me.id)
+        )
+        advice, run = replica.placement.start_stop.advice, self._scripts.scheduler.last
+        report = msgspec.structs.replace(self._report, advice=advice, script_pid=run.pid, script_lines=run.last_lines)
+        status = msgspec.to_builtins(replica.status(request.log, request.until, with_values=True, with_private=True))
+        return Reply(request.id, Outcome.DONE, status | {"settings": msgspec.to_builtins(report)}, replica.raft.leader)
+
+    def _counted(self) -> Counters:
+        """Return what this node has counted, and the sizes that it knows without asking the disk, which may hang."""
+        unsent = self._transport.dropped
+        return self._connections.counters.view(
+            unsent=to_peers(unsent),
+            dropped=drops(self._connections.rejected.counts, unsent, self._connections.counters.peers.faults),
+            log_bytes=(len(self._storage.segments) + 1) * self._config.storage.segment_bytes,
+            snapshot_bytes=sum(snapshot.size for snapshot in list(self._storage.snapshots.kept)),
+            client_connections=self._transport.client_connections,
+        )

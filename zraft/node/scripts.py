@@ -1,0 +1,121 @@
+"""The node's side of its scripts: earlier runs, the guard's reports, the health check and the floating IPs."""
+
+import math
+from collections.abc import Mapping
+from pathlib import Path
+from typing import Any
+
+import msgspec
+from loguru import logger
+
+from zraft.config import Config
+from zraft.errors import StorageError
+from zraft.hooks.guard.scriptlease import CLEANERS
+from zraft.hooks.healthcheck import CheckResult
+from zraft.hooks.previousruns import PreviousRuns, read_previous_runs, take_orphan_reports
+from zraft.hooks.programs import hook_settings
+from zraft.hooks.scheduler import HookScheduler
+from zraft.node import bootstrap
+from zraft.node.reporting import logsinks
+from zraft.node.reporting.eventfile import EventFile
+from zraft.raft.types import NodeId
+from zraft.replica.replica import Replica
+from zraft.wire.events import Publisher
+from zraft.wire.requests import (
+    FloatingIpView,
+)
+
+
+def new_scheduler(
+    config: Config, node_id: NodeId, endpoints: Mapping[NodeId, str], past: PreviousRuns
+) -> HookScheduler:
+    """Return the scheduler of the scripts, which continues after the runs of earlier processes."""
+    settings = hook_settings(config, node_id, endpoints)
+    return HookScheduler(
+        msgspec.structs.replace(settings, interrupted=past.interrupted, owes_cleanup=past.owes_cleanup)
+    )
+
+
+def previous_runs(config: Config, node_id: NodeId, event_file: EventFile, publisher: Publisher) -> PreviousRuns:
+    """Return what earlier processes have left; publish what the previous guard did after its node had exited."""
+    cleans = any(config.hooks.program(event) for event in CLEANERS)
+    past = read_previous_runs(event_file.hooks, config.data_directory(node_id), has_cleanup=cleans)
+    for seen in past.alone:
+        publisher.publish("hook", **seen)
+    return past
+
+
+class HostChecks:
+    """Whether this host is fit for the leader script: by the health check, and by the links of its floating IPs."""
+
+    _link_state = "", True
+    """Why this host cannot hold its floating IPs, and whether it lacks one, as the replica was last told."""
+
+    def __init__(self, config: Config, node_id: NodeId) -> None:
+        self.checkup, self.links = bootstrap.health_check(config, node_id), bootstrap.link_watch(config)
+
+    def take_link_state(self, state: tuple[str, bool]) -> bool:
+        """Record a state of `links`; return whether it is new."""
+        before, self._link_state = self._link_state, state
+        if (failure := state[0]) != before[0]:
+            logger.log("ERROR" if failure else "INFO", "floating IP: {}", failure or "this host can hold it again")
+        return state != before
+
+    def result(self) -> CheckResult:
+        """Return what the health check has found so far."""
+        result = CheckResult() if self.checkup is None else self.checkup.result
+        failure, lacks_address = self._link_state
+        return result if self.links is None else result._replace(link_failure=failure, lacks_address=lacks_address)
+
+    def floating_ips(self) -> list[FloatingIpView]:
+        """Return the floating IPs, for the status."""
+        if self.links is None:
+            return []
+        sight = self.links.sight
+        return [FloatingIpView(each, each in sight.here, each in sight.contested) for each in self.links.addresses]
+
+    def close(self) -> None:
+        """End the health check."""
+        if self.checkup is not None:
+            self.checkup.close()
+
+
+class Scripts(msgspec.Struct):
+    """Tells the replica what its scripts have done. The replica itself sends its orders to the guard."""
+
+    replica: Replica
+    scheduler: HookScheduler
+    checks: HostChecks
+    publisher: Publisher
+    directory: Path
+    deadline: float = 0.0
+    """When to call `take` next."""
+    _previous_guard_may_run: bool = True
+    """Whether the guard of an earlier process of this node may still run scripts, and write reports."""
+
+    def take(self, reports: list[dict[str, Any]], now: float) -> None:
+        """Handle the reports of the guard, and run the checks that are due."""
+        for report in reports:
+            self.reported(report)
+        checkup, links = self.checks.checkup, self.checks.links
+        if checkup is not None and checkup.turn(now, self.scheduler.check_context):
+            self.replica.placement.fitness_changed()
+        if links is not None and self.checks.take_link_state(links.state):
+            self.replica.placement.fitness_changed()
+        self.deadline = math.inf if checkup is None else checkup.deadline
+
+    def reported(self, report: dict[str, Any]) -> None:
+        """Handle one report of the guard."""
+        if self._previous_guard_may_run and report["kind"] in ("started", "failed"):  # This guard has the lock.
+            self._previous_guard_may_run = False
+            self._publish_late_reports()
+        if (event := self.replica.guard_reported(report)) is not None:
+            logsinks.echo_output(event)
+
+    def _publish_late_reports(self) -> None:
+        """Publish what the previous guard did after this process had started, such as the end of a slow script."""
+        try:
+            for seen in take_orphan_reports(self.directory):
+                self.publisher.publish("hook", **seen)
+        except StorageError as error:
+            logger.warning("the history of hooks may lack runs: {}", error)
