@@ -1,30 +1,20 @@
-"""zraft: Raft consensus on ZeroMQ.
+"""zraft: Raft as ZeroMQ actors.
 
 A program needs two names: `Client`, or `AsyncClient` for asyncio, and `DistDict`, which uses a client. All errors are
 in `zraft.errors`, and derive from `ZraftError`.
 
-To understand the code, read the packages in this order. Each has a docstring with its own reading order:
+A supervisor starts one process for each node. Each node is an actor that runs Raft, orders hooks when its role changes,
+and publishes its state to the monitor. A tour, from ``zraft cluster up`` on:
 
-1. `raft`: the Raft protocol without any I/O. Its docstring is an essay on Raft.
-2. `wire`: what travels between processes: messages, requests, events and ZeroMQ sockets.
-3. `storage`: the data directory of a node: log, snapshots and recovery.
-4. `machines`: the replicated state, and the interface `StateMachine`.
-5. `hooks`: scripts that run on role changes; `hooks.guard` is the separate program that runs them.
-6. `replica`: one node without I/O, which joins the packages above.
-7. `node`: the node process: event loop, sockets and disk thread.
-8. `client`: `Client`, `DistDict`, and everything else that talks to nodes.
-9. `cluster`: runs all nodes of a cluster on one host.
-10. `simulation`: runs whole clusters in virtual time, with injected faults.
-11. `monitor`: what a person who watches a cluster sees, as a function of its events.
-12. `gateway`: HTTP for a cluster: page, API, metrics and probes.
-13. `cli`: the command ``zraft``.
-14. `testing`: for the tests of users' programs, with `pytest_plugin`.
-15. `contrib`: for Celery and other frameworks.
+1. `cluster/launch.py`: `prepare` turns the flags into a configuration, and `supervise` runs the supervisor.
+2. `supervisor/supervisor.py`: `_spawn` starts one process for each node.
+3. `node/actor.py`: `_turn` takes messages from the sockets, and steps the replica.
+4. `replica/replica.py`: `turn` carries out what Raft decides; `_change_role` publishes a new role.
+5. `replica/scripts/scriptlease.py`: `advance` sends the guard the order for the hook of that role.
+6. `hooks/guard/guard.py`: the guard process has a keeper run the hook.
+7. `monitor/feed.py`: the monitor subscribes to each node's PUB socket.
 
-`discovery` finds nodes by a DNS name, and `floatingip` is a leader script that holds addresses.
-`config` has all options and their defaults. The modules next to this one (`errors`, `text`, `files`,
-`keys`, `logwriter`, `namedfiles`, `orderedset`, `signals`) are small tools for all packages. Only `system`
-knows the operating system.
+`raft/__init__.py` is an essay on the protocol. `docs/architecture.md` lists all packages, and each has its own guide.
 """
 
 import importlib

@@ -19,7 +19,7 @@ PARTS = {
     "Start": "tutorial concepts",
     "Guides": "clusters hosts production containers security backup upgrading leader-scripts failover"
     " floating-ip keepalived redis patroni python coordination recipes state-machines etcd watching troubleshooting",
-    "Reference": f"commands {_CONFIGURATION} python-api gateway catalog limits speed systems changelog",
+    "Reference": f"commands {_CONFIGURATION} python-api events gateway catalog limits speed systems changelog",
     "Internals": "architecture contributing",
 }
 """The pages, in the order of reading."""

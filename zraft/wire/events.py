@@ -1,45 +1,11 @@
 """Events that a node publishes about itself, for the monitor, for programs, and for its event file.
 
-On the node's XPUB socket an event is ``[topic, body]``: topic ``node/kind`` in UTF-8, body a msgpack map of `Event`.
-`seq` increases by one per event within a `boot_id`, so a subscriber can detect missing events.
+`Publisher` numbers them, and `zraft.node.network.transport` sends them on the PUB socket. ``zraft/docs/events.md`` has
+the frames, and the `data` of each kind.
 
 A node keeps its newest events in memory, so that a late subscriber can ask for them (`requests.RecentEvents`). It keeps
 only the newest status and heartbeat, which would otherwise displace all other events. So numbers may be missing in such
 an answer.
-
-Kinds, and the `data` of each:
-
-================  ======================================================================================
-kind              data
-================  ======================================================================================
-role              role, term, leader, reason, prev_role: the node's role, term or leader has changed;
-                  slow, if its disk or a lack of CPU has slowed it lately
-status            the keys of `requests.Status` without `log`: at each change of role, and every second
-entry             index, term, kind, text: an entry was committed and applied here
-log               level, message: a line of the node's log
-hook              hook, seq, event, state (started, output, ended, killed, skipped, failed), and if they apply:
-                  line, stream, exit_code, signal, reason, term, duration_ms; output, the last line printed before
-                  it failed; at_ms, when it happened (since
-                  1970), which is before `wall_ms` if the node was not running; by_guard and life, if a later
-                  process of the node reports it
-vote              what (requested, granted, refused), term, pre, and if they apply: candidate, reason, transfer
-candidacy         term, outcome (won, timeout, refused, another_leads, higher_term), votes_for, votes_against,
-                  expected, cause, duration_ms: the node's own candidacy has ended; see `raft.types.Ballot`
-membership        index, term, voters, outgoing, learners, registered: a membership was committed
-transfer          target, done, why: the leader has told its successor to stand for election, or has given up;
-                  leader, done, why: this node was told so by the leader
-data_lost         node: this node has come back without its data
-difference        what (found, ended), machine, text: a state machine here differs from other nodes, or no longer does;
-                  standing, all its differences from here on, with the keys of `comparison.Difference`
-heartbeat         what (sent, received), peer, round: only with events.heartbeats
-rejected          socket, count, reason: dropped input, at a limited rate
-fault             lost_to, deaf_to: the nodes to and from which this node drops messages, for a test
-started           version, pid, entries: the node has recovered so many log entries, and serves requests
-stopping          reason; planned, if a signal has asked for the stop
-process           what, reason: the supervisor's record of a node's process. It has started, was paused or resumed;
-                  ended, and is started again by itself; stopped, until it is started by command; or failed.
-                  planned, if the process has ended for a restart by command
-================  ======================================================================================
 """
 
 from collections import deque
