@@ -14,6 +14,7 @@ from zraft.config import Config
 from zraft.config.effective import differences, settings_of
 from zraft.config.loading import load_file_alone
 from zraft.config.schema import PRIORITY_MAX
+from zraft.config.socketplace import mode_warnings
 from zraft.hooks import hostloss, summary
 from zraft.hooks.programs import Mode
 from zraft.supervisor.reload import check_scripts
@@ -106,8 +107,9 @@ def note_unsaved(settings: Config) -> None:
 
 
 def note_scripts(settings: Config, scripts: Scripts) -> None:
-    """Print the warnings about the scripts, as ``zraft cluster up`` does."""
-    for line in (*check_scripts(settings), *unread_variables(settings, scripts.commands, os.environ)):
+    """Print the warnings about the file system and the scripts, as ``zraft cluster up`` does."""
+    unread = unread_variables(settings, scripts.commands, os.environ)
+    for line in (*mode_warnings(settings), *check_scripts(settings), *unread):
         print_note(line)
 
 
