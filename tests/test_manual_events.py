@@ -45,7 +45,7 @@ def test_example_follows_role_changes(is_encrypted):
         with cluster.sandbox.running_command([sys.executable, "-c", program], cluster.place) as subscriber:
             output = subscriber.stdout
             eventually(
-                "a line", lambda: is_readable(output.fileno(), 0.5), step=lambda: cluster.transfer(cluster.whole(3))
+                "a line", lambda: is_readable(output.fileno(), 0.5), step=lambda: cluster.control("restart", "leader")
             )
             cluster.control("kill", "leader")
             led = cluster.whole(3)

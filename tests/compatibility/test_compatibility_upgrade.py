@@ -69,6 +69,11 @@ def test_installing_over_a_running_version(commit: str) -> None:
             if scripts < len(led(cluster)):
                 eventually("the leader runs its script", lambda: led(cluster)[-1] == leader)  # noqa: B023
             writer.goes_on()
+        eventually("the leader runs its script", lambda: led(cluster)[-1] == cluster.leader())
+        scripts = len(led(cluster))
+        cluster.control("kill", "leader")  # The supervisor is still the old one.
+        eventually("the script has failed over", lambda: led(cluster)[scripts:])
+        cluster.whole(3)
         cluster.remember()
         writer.finish()
         cluster.run("cluster", "down")

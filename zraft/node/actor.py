@@ -50,6 +50,7 @@ class Actor(msgspec.Struct, frozen=True):
     name_watch: NameWatch | None
     """With DNS discovery: knows whether two processes claim one node id."""
     clients: ClientRequests
+    """Checks the requests of clients, and passes them to the replica."""
     disk: DiskThread
     """Writes and syncs the log, so that the loop never waits for a disk."""
     guard: GuardProcess
@@ -57,7 +58,9 @@ class Actor(msgspec.Struct, frozen=True):
     scripts: Scripts
     """Passes the guard's reports and the health check to the replica."""
     housekeeping: Housekeeping
+    """Publishes the status every second, among other chores."""
     stop: CleanStop
+    """Says when the loop ends. A leader hands over first."""
     times: TurnTimes
     clock: Clock
 
@@ -88,7 +91,7 @@ class Actor(msgspec.Struct, frozen=True):
         # 3. Step: send to peers, write to the disk, apply entries, answer clients, publish events and order hooks.
         replica.turn()
 
-        # 4. Send the orders that start and end hooks, and publish the status when it is due.
+        # 4. Send and publish: reach new members, flush the orders for hooks, admit subscribers, publish the status.
         self.peers.connect_new(replica.raft)
         self.guard.flush()
         if transport.events in ready:

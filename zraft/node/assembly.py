@@ -137,7 +137,8 @@ def build(
     stop = CleanStop(
         StopSignals(), guard, replica, publisher=publisher, clock=clock, patience_ms=election.timeout_upper_ms
     )
-    chores = Housekeeping(config, replica, machines, health, stop, failure_log, status_every_s, on_voting)
+    watched = connections, guard, foreign, times, health.why_slow
+    chores = Housekeeping(config, replica, machines, *watched, stop, failure_log, status_every_s, on_voting)
     actor = Actor(
         replica, transport, peers, connections.name_watch, clients, disk, guard, scripts, chores, stop, times, clock
     )

@@ -86,9 +86,8 @@ class Health(msgspec.Struct, frozen=True):
         now = self.times.now_ms()
         patience = self.config.election.timeout_upper_ms
         disk_answers = self.disk.oldest_pending_ms(now) < patience or self.disk.syncs.still_complete(now, patience)
-        silent_ms = (
-            self.guard.silent_ms(now) - self.times.slow_calls.spent_ms
-        )  # Its answer could not be read meanwhile.
+        # During a slow call, the answer of the guard could not be read.
+        silent_ms = self.guard.silent_ms(now) - self.times.slow_calls.spent_ms
         guard_answers = self.guard.ready and silent_ms < 2 * STATUS_EVERY_MS
         return {
             "endpoint": names.present(self.connections.me.client),

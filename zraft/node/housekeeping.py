@@ -6,11 +6,15 @@ import msgspec
 from loguru import logger
 
 from zraft.config import Config
+from zraft.hooks.foreignprocesses import ForeignProcessWatch
+from zraft.hooks.guardprocess import GuardProcess
 from zraft.machines.state import Machines
 from zraft.node.cleanstop import CleanStop
-from zraft.node.health import STATUS_EVERY_MS, Health
+from zraft.node.health import STATUS_EVERY_MS
+from zraft.node.network.connections import Connections
 from zraft.node.reporting import logsinks, memory
 from zraft.node.reporting.failurelog import FailureLog
+from zraft.node.reporting.turntimes import TurnTimes
 from zraft.replica import logtext
 from zraft.replica.reminders import Reminders
 from zraft.replica.replica import Replica
@@ -25,7 +29,11 @@ class Housekeeping(msgspec.Struct):
     config: Config
     replica: Replica
     machines: Machines
-    health: Health
+    connections: Connections
+    guard: GuardProcess
+    foreign_processes: ForeignProcessWatch
+    times: TurnTimes
+    why_slow: Callable[[], str]
     stop: CleanStop
     failure_log: FailureLog
     line_every_s: float | None
@@ -45,7 +53,7 @@ class Housekeeping(msgspec.Struct):
         if self.line_every_s and now >= self._line_at:
             self._line_at = now + self.line_every_s * 1_000
             logger.info("status {}", logtext.status_line(self.replica.status()))
-        self.health.connections.follow_name()
+        self.connections.follow_name()
         if now >= self._status_at:
             self._status_at = max(now - STATUS_SLACK_MS, self._status_at) + STATUS_EVERY_MS
             self._look_at_members(now)
@@ -55,7 +63,7 @@ class Housekeeping(msgspec.Struct):
         self.deadline = min(status_by, self._line_at) if self.line_every_s else status_by
 
     def _look_at_members(self, now: float) -> None:
-        connections, raft = self.health.connections, self.replica.raft
+        connections, raft = self.connections, self.replica.raft
         connections.look(raft, now)
         self._reminders.log(connections.conflicts() + connections.address_warnings(), now)
         connections.peers.renew_addresses()
@@ -65,14 +73,13 @@ class Housekeeping(msgspec.Struct):
             self.on_voting()
 
     def _look_at_process(self, now: float) -> None:
-        health = self.health
-        health.times.slow_host.log(health.why_slow(), now)
-        health.connections.transport.split_brain = self.replica.generations.split_brain()
+        self.times.slow_host.log(self.why_slow(), now)
+        self.connections.transport.split_brain = self.replica.generations.split_brain()
         self._quota_log.look(self.machines.quota, now)
         self.replica.lease_holder.notices.remind()
-        health.times.start_over(self.config.heartbeat.interval_ms)
-        health.connections.rejected.log_rest()
+        self.times.start_over(self.config.heartbeat.interval_ms)
+        self.connections.rejected.log_rest()
         self.failure_log.log_rest()
-        health.guard.ping(now)
-        health.foreign_processes.look_if_due(now)
+        self.guard.ping(now)
+        self.foreign_processes.look_if_due(now)
         logsinks.publish_pending()

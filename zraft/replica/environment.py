@@ -176,7 +176,7 @@ class Host(Protocol):
 
 
 class Environment(msgspec.Struct, frozen=True):
-    """Bundles a replica's interfaces to the outside: clock, randomness, network, disk and guard."""
+    """Bundles a replica's interfaces to the outside."""
 
     clock: Clock
     random: Random

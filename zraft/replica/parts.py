@@ -12,11 +12,11 @@ from zraft.replica.budget import IsLate
 
 
 class Turn(msgspec.Struct):
-    """What the parts may read of the current turn. Only the replica changes it."""
+    """What the parts may read of the current turn and its backlog. Only the replica changes it."""
 
     now: float
     """When this turn began. Everything that the turn handles counts as received at this time."""
-    is_late: IsLate = bool
+    is_late: IsLate = lambda: False
     """Returns whether this turn has spent its budget."""
     committed: deque[Entry] = msgspec.field(default_factory=deque)
     """Entries that wait to be applied, in order. The first one may be applied in part."""

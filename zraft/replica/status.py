@@ -1,4 +1,4 @@
-"""Collects the `Status` of a node from the parts of its replica."""
+"""Collects the `Status` of a node from the parts of its replica, and publishes it."""
 
 from math import inf
 from typing import Any

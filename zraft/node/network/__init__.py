@@ -2,5 +2,5 @@
 
 `transport` has the ROUTER sockets and the PUB socket; `peers`, `heartbeats` and `claimants` have the DEALER sockets.
 `callers`, `admission`, `joins` and `connectionlimit` let clients and new nodes in. `otherclusters` and `namewatch`
-notice strangers at the cluster's addresses, and `memberfile` records those addresses.
+notice strangers at the cluster's addresses, and `memberfile` records those addresses. `connections` opens all this.
 """

@@ -1,5 +1,8 @@
 """The script lease of one node: acquires it when the node becomes leader, renews it, and releases it.
 
+Every hook starts here, also that of a follower. `placement` passes a role change to `role_changed`, and calls `advance`
+later in the turn, which sends the guard the orders for the hooks that are due.
+
 The script lease of a term permits its holder to run the `leader` script. `zraft.hooks.handover` proves that two
 `leader` scripts never run at once, and the comments here name the steps of that proof. `zraft.wire.scriptlease` defines
 what the log says of a lease. Whether a node *should* run the script is the job of `placement`.
