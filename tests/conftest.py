@@ -1,5 +1,6 @@
 """Settings and markers for all tests."""
 
+import gc
 import os
 import signal
 from pathlib import Path
@@ -73,6 +74,16 @@ def pytest_addoption(parser: pytest.Parser) -> None:
         help="write what the scenarios of tests/raft print into their files, instead of comparing; then read the diff",
     )
     parser.addoption("--commit", help="let tests/promises run the commands of this commit, to see a test fail there")
+
+
+@pytest.fixture(autouse=True, scope="module")
+def short_collections() -> None:
+    """Leave what pytest and earlier modules keep out of garbage collections, also of those that no test asks for.
+
+    A collection stops all threads. On a busy host, one of the whole heap outlasts a lease or an election timeout.
+    """
+    gc.collect()
+    gc.freeze()
 
 
 @pytest.fixture

@@ -36,14 +36,6 @@ def resources() -> tuple[set[threading.Thread], int]:
     return set(threading.enumerate()), len(os.listdir("/dev/fd"))
 
 
-@pytest.fixture(autouse=True)
-def short_collections():
-    """Leave the objects of earlier tests out: collecting them can stop all threads for longer than a lease."""
-    gc.freeze()
-    yield
-    gc.unfreeze()
-
-
 @pytest.fixture
 def started(monkeypatch: pytest.MonkeyPatch) -> list[str]:
     """Collect the names of the threads that are started."""

@@ -2,7 +2,8 @@
 
     scripts/planted                              all bugs
     scripts/planted no_noop vote_given_twice     only these bugs
-    scripts/planted --sample 6                   six bugs, different ones each day
+    scripts/planted --sample 6                   six bugs, chosen by the commit; first those in the files that it changes
+    scripts/planted --changed-since COMMIT       the bugs in the files that have changed since a commit
     scripts/planted --expected                   run only the checks that are expected to find a bug
     scripts/planted --check simulator            run only this check
 
@@ -12,14 +13,15 @@ a bug was not found, or if a check fails without any bug.
 """
 
 import argparse
-import datetime
 import shutil
 import signal
+import subprocess
 import sys
 import tempfile
 from collections.abc import Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
+from hashlib import sha256
 from pathlib import Path
 
 from tests.planted import planted_checks
@@ -61,13 +63,27 @@ def run_without_bug(name: str) -> Verdict:
         return planted_checks.run(name, tree)
 
 
-def chosen(bugs: list[Bug], names: list[str], sample: int | None) -> list[Bug]:
-    """Return the selected bugs. Samples take turns, so that all bugs are used within some days."""
+def git(*words: str) -> list[str]:
+    return subprocess.check_output(["git", *words], cwd=ROOT, text=True).splitlines()
+
+
+def sample_of(bugs: list[Bug], count: int, commit: str, changed: Sequence[str]) -> list[Bug]:
+    """Return the same bugs for the same commit: first those in its `changed` files."""
+    return sorted(bugs, key=lambda bug: (bug.file not in changed, sha256(f"{commit} {bug.name}".encode()).digest()))[
+        :count
+    ]
+
+
+def chosen(bugs: list[Bug], names: list[str], sample: int | None, since: str | None) -> list[Bug]:
+    """Return the selected bugs."""
     bugs = [bug for bug in bugs if not names or bug.name in names]
+    if since is not None:
+        changed = git("diff", "--name-only", since, "--")
+        bugs = [bug for bug in bugs if bug.file in changed]
     if sample is None:
         return bugs
-    first = datetime.datetime.now(datetime.UTC).toordinal() * sample
-    return [bugs[(first + number) % len(bugs)] for number in range(min(sample, len(bugs)))]
+    commit, *changed = git("log", "-1", "--first-parent", "--format=%H", "--name-only")
+    return sample_of(bugs, sample, commit, changed)
 
 
 def order(bug: Bug, check: str | None, *, expected: bool) -> list[str]:
@@ -96,6 +112,7 @@ def main() -> int:
     parser.add_argument("names", nargs="*", metavar="NAME")
     parser.add_argument("--jobs", type=int, default=2)
     parser.add_argument("--sample", type=int)
+    parser.add_argument("--changed-since", metavar="COMMIT")
     parser.add_argument("--check", choices=list(CHECKS))
     parser.add_argument("--expected", action="store_true")
     parser.add_argument("--no-sound", action="store_true", help="do not run the checks without a bug first")
@@ -103,7 +120,7 @@ def main() -> int:
     unknown = set(args.names) - {bug.name for bug in all_bugs()}
     if unknown:
         parser.error(f"unknown bug: {', '.join(sorted(unknown))}; see tests/planted/bugs")
-    bugs = chosen(all_bugs(), args.names, args.sample)
+    bugs = chosen(all_bugs(), args.names, args.sample, args.changed_since)
     orders = [order(bug, args.check, expected=args.expected) for bug in bugs]
     needed = [name for name in CHECKS if any(name == names[0] for names in orders)]
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(1))

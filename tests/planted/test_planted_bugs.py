@@ -5,6 +5,7 @@ import re
 
 import pytest
 
+from tests.planted.__main__ import sample_of
 from tests.planted.planted_bug import ROOT, Misplaced, all_bugs
 from tests.planted.planted_checks import CHECKS
 
@@ -61,3 +62,8 @@ def test_finding_of_a_test_has_its_name() -> None:
     assert finding is not None
     assert finding.replay == "python -m pytest 'tests/replica/test_replica_order.py'"
     assert CHECKS["replica"].read("243 passed in 13.87s\n") is None
+
+
+def test_sample_follows_from_the_commit() -> None:
+    assert sample_of(BUGS, 2, "a", []) == sample_of(BUGS[::-1], 2, "a", []) != sample_of(BUGS, 2, "b", [])
+    assert {bug.file for bug in sample_of(BUGS, 2, "a", ["zraft/raft/leader.py"])} == {"zraft/raft/leader.py"}
