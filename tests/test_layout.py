@@ -241,6 +241,17 @@ def only_system_knows_the_system(modules: list[Module]) -> Iterator[str]:
             yield f"{module.shown}:{line}: {name}; use a function of zraft.system"
 
 
+THREADED = ("client", "discovery", "contrib", "cluster", "monitor")
+"""The packages that a program may call from several threads."""
+
+
+def decoding_without_the_lock(modules: list[Module]) -> Iterator[str]:
+    for module in modules:
+        for name, line in uses(module) if module.name.split(".")[0] in THREADED else ():
+            if name in ("msgspec.convert", "msgspec.json.decode", "msgspec.msgpack.decode"):
+                yield f"{module.shown}:{line}: {name} can crash in a second thread; use wire/decoding.py"
+
+
 def outside_world_in_pure_code(modules: list[Module]) -> Iterator[str]:
     for module in modules:
         if module.name.split(".")[0] not in PURE:
@@ -288,6 +299,7 @@ RULES: list[Rule] = [
     only_wire_makes_sockets,
     guard_stands_alone,
     banned_methods,
+    decoding_without_the_lock,
     only_system_knows_the_system,
     outside_world_in_pure_code,
     swallowed_exceptions,
@@ -332,6 +344,7 @@ PLANTED: list[tuple[Rule, str, str]] = [
     (guard_stands_alone, "hooks/guard/guard.py", "import msgspec"),
     (guard_stands_alone, "hooks/guard/keeper.py", "from zraft.hooks.guard import notices"),
     (guard_stands_alone, "hooks/guard/run.py", "from zraft.hooks.programs import Program"),
+    (decoding_without_the_lock, "discovery/finding.py", "import msgspec\nmsgspec.convert(a, B)"),
     (banned_methods, "wire/codec.py", "socket.recv_pyobj()"),
     (only_system_knows_the_system, "node/server.py", "import os\nos.eventfd_read(1)"),
     (only_system_knows_the_system, "wire/poller.py", "from select import epoll\nepoll()"),

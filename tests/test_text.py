@@ -1,12 +1,13 @@
 """Times as text: `text.iso` and `text.since`."""
 
 from datetime import UTC, datetime
+from itertools import product
 
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from zraft.text import LATEST_MS, iso, since
+from zraft.text import LATEST_MS, common_prefix, iso, since
 
 NOW_MS = 1_769_860_800_123  # 2026-01-31T12:00:00.123Z
 
@@ -63,3 +64,10 @@ def test_since_reads_output_of_iso(ms: int) -> None:
 def test_iso_limits_times_to_calendar(ms: int, text: str) -> None:
     assert iso(ms) == text
     assert iso(NOW_MS) == datetime.fromtimestamp(NOW_MS / 1_000, UTC).isoformat(timespec="milliseconds")[:-6] + "Z"
+
+
+def test_common_prefix_is_the_longest():
+    words = ["".join(each) for size in range(4) for each in product("ab", repeat=size)]
+    for one, other in product(words, words):
+        longest = max((each for each in words if one.startswith(each) and other.startswith(each)), key=len)
+        assert (common_prefix(one, other), common_prefix(one.encode(), other.encode())) == (longest, longest.encode())

@@ -3,8 +3,10 @@
 import json
 import os
 import re
+from bisect import bisect_left
 from collections.abc import Mapping
 from datetime import UTC, datetime, time, timedelta
+from typing import AnyStr
 from unicodedata import east_asian_width
 
 _CONTROLS = {code: f"\\x{code:02x}" for code in (*range(32), *range(127, 160)) if chr(code) not in "\t\n"}
@@ -17,6 +19,11 @@ def one_line(text: str) -> str:
     So text from outside cannot move the cursor or change colours.
     """
     return text if text.isprintable() else text.translate(_ONE_LINE)
+
+
+def common_prefix(one: AnyStr, other: AnyStr) -> AnyStr:
+    """Return the longest beginning that two texts share."""
+    return one[: bisect_left(range(len(one)), True, key=lambda end: not other.startswith(one[: end + 1]))]
 
 
 def without_colours(text: str) -> str:

@@ -131,6 +131,25 @@ def test_worker_without_its_job_store_gives_way_and_returns(new, join, monkeypat
 
 
 @processes
+def test_lone_worker_without_one_job_store_goes_on_until_another_waits(new, join, monkeypatch, zraft_client):
+    monkeypatch.setattr(rounds, "FAILING_S", 0.1)
+    job = join(first := new())
+    token = job.token
+    zraft_client.kv.put("s/note", "a plain key is no standby")
+
+    @event.listens_for(first.engine, "before_cursor_execute")
+    def lose(*_):
+        raise OSError("no route to the database")
+
+    first.add_job(work, "interval", ["tick"], seconds=0.1, jobstore="memory")
+    eventually("the job in memory has run for seconds", lambda: len(RUNS) > 25)
+    assert job.is_active and job.token == token
+    zraft_client.kv.delete("s/note")
+    standby = join(new())
+    eventually("the handover", lambda: standby.is_active)
+
+
+@processes
 def test_stored_job_of_a_starting_worker_runs_once_although_its_row_stays(new, join):
     class Locked(SQLAlchemyJobStore):
         def remove_job(self, job_id):

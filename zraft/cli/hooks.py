@@ -305,7 +305,8 @@ def history(
     job ends: EXIT is then signal 15 if the job ended within the grace period, and signal 9 if not.
 
     A run without STARTED was skipped or could not start; done means that the guard had already run that cleanup. After
-    a crash, ENDED stays empty until the node is back, and its old scripts have finished.
+    a crash, ENDED stays empty until the node is back, and its old scripts have finished. With guard_died, ENDED is
+    when the node found its guard dead; the keeper kills the script at that moment.
 
     Each node keeps its newest 16 MiB of events, so older runs are missing.
     """

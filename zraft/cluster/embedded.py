@@ -30,6 +30,7 @@ from zraft.errors import ConfigError, Unavailable, ZraftError
 from zraft.raft.types import NodeId
 from zraft.supervisor.nodestate import describe_exit
 from zraft.system.descriptors import is_readable
+from zraft.wire import decoding
 
 MAIN = "__main__"
 _BOOT = (
@@ -285,7 +286,7 @@ class _Child:
                 self.is_up = True
                 self.settled.set()
             if has_ended:
-                return msgspec.json.decode([b"{}", *data.split(b"\n")[:-1]][-1], type=Report)
+                return decoding.from_json([b"{}", *data.split(b"\n")[:-1]][-1], Report)
 
     def _failure_of(self, code: int, report: Report) -> ZraftError | None:
         if report.error:

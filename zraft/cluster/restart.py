@@ -15,6 +15,7 @@ from zraft.errors import ClusterReplaced, InvalidRequest, KeyRefused
 from zraft.raft.types import NodeId
 from zraft.supervisor.control import ControlClient
 from zraft.supervisor.gateways import OPEN_MS, addresses, wait_until_open
+from zraft.wire import decoding
 
 _NO_RELOAD = "reload: no such "
 """How the refusal of a supervisor before version 0.12 begins. Its answer has no code for that."""
@@ -99,7 +100,7 @@ def _holder_refusal(holder: NodeId) -> InvalidRequest:
 
 def _reload(control: ControlClient, node: NodeId | None, timeout_s: float) -> _Reloaded:
     try:
-        return msgspec.convert(control.ask("reload", node, timeout_s=timeout_s).result, _Reloaded)
+        return decoding.convert(control.ask("reload", node, timeout_s=timeout_s).result, _Reloaded)
     except InvalidRequest as error:
         if str(error).startswith(_NO_RELOAD):
             return _Reloaded(node, {}, [_OLD_SUPERVISOR])

@@ -34,11 +34,13 @@ class _Orders(msgspec.Struct, frozen=True):
 
 _Content = TypeVar("_Content", _Record, _Orders)
 _ORDERS = ".moves"
+_read_record, _read_orders = msgspec.json.Decoder(_Record), msgspec.json.Decoder(_Orders)
+"""Prepared at the import, since two threads must not do that at once; see `zraft.wire.decoding`."""
 
 
 def read_members(config: Config) -> dict[NodeId, Endpoints]:
     """Return the recorded members; empty while the file is missing, damaged or of another cluster."""
-    record = _read(config, "", _Record)
+    record = _read(config, "", _read_record)
     return {} if record is None else {node: at for node, at in record.members.items() if _is_valid(node, at)}
 
 
@@ -49,7 +51,7 @@ def write_members(config: Config, members: Mapping[NodeId, Endpoints]) -> None:
 
 def read_orders(config: Config) -> dict[NodeId, Order]:
     """Return the orders of ``zraft member move`` on this host."""
-    record = _read(config, _ORDERS, _Orders)
+    record = _read(config, _ORDERS, _read_orders)
     return {} if record is None else {node: each for node, each in record.moves.items() if _is_valid(node, each.to)}
 
 
@@ -61,11 +63,11 @@ def write_orders(config: Config, orders: Mapping[NodeId, Order]) -> None:
         Path(f"{config.membership.file}{_ORDERS}").unlink(missing_ok=True)
 
 
-def _read(config: Config, suffix: str, kind: type[_Content]) -> _Content | None:
+def _read(config: Config, suffix: str, decoder: "msgspec.json.Decoder[_Content]") -> _Content | None:
     if config.membership.file is None:
         return None
     try:
-        record = msgspec.json.decode(Path(config.membership.file + suffix).read_bytes(), type=kind)
+        record = decoder.decode(Path(config.membership.file + suffix).read_bytes())
     except (OSError, ValueError, msgspec.MsgspecError):
         return None
     return record if record.cluster_id == f"{config.cluster_id:016x}" else None

@@ -155,7 +155,11 @@ class _SharedScheduler:
         return [each for each in self._scheduler._jobstores.copy().values() if isinstance(each, GuardedStore)]
 
     def _obstacle(self, token: int) -> str:
-        return next(filter(None, (each.rounds.obstacle(token) for each in self._stores())), "")
+        """Return why this worker gives way. A lone worker stays, since the jobs of its other stores still run."""
+        why = next(filter(None, (each.rounds.obstacle(token) for each in self._stores())), "")
+        holder = (self._job if isinstance(self._job, Singleton) else self._job._part)._holder
+        hangs = any(each.rounds.hangs for each in self._stores())  # Then no job runs, and the handover logs why.
+        return why if why and (hangs or (holder is not None and holder.poll_standby())) else ""
 
     def _has_claims(self) -> bool:
         """Return whether a run may be claimed, which only this scheduler can start."""

@@ -28,6 +28,7 @@ from msgspec.structs import replace
 
 from zraft.discovery.lookup import Lookup, Sighting
 from zraft.raft.types import NodeId
+from zraft.wire import decoding
 
 PATIENCE_MS = 10_000.0
 """How long a node that proposes a new cluster waits for the others to accept."""
@@ -248,8 +249,8 @@ class Bootstrap:
 def _standing_of(seen: Sighting) -> Standing | None:
     """Parse the bootstrap state in a node's answer; None if it is missing or invalid."""
     try:
-        msgspec.convert(seen.node, RandomId)
-        return msgspec.convert(seen.hello.get("founding"), Standing)
+        decoding.convert(seen.node, RandomId)
+        return decoding.convert(seen.hello.get("founding"), Standing)
     except msgspec.ValidationError:
         return None
 

@@ -14,6 +14,7 @@ from zraft.discovery.resolver import Resolver, resolver_of
 from zraft.errors import ClusterReplaced, KeyRefused, Unavailable
 from zraft.raft.types import NodeId
 from zraft.text import one_line
+from zraft.wire import decoding
 from zraft.wire.names import is_member
 from zraft.wire.sockets import is_own
 
@@ -99,8 +100,8 @@ def _described(sightings: Collection[Sighting]) -> Found:
     counts = Counter(frozenset(each.members) for each in sightings)
     best = max(sightings, key=lambda each: (each.leads, counts[frozenset(each.members)], len(each.members)))
     try:
-        hello = msgspec.convert(best.hello, _Hello)
-        limits = msgspec.convert(hello.limits, Limits)
+        hello = decoding.convert(best.hello, _Hello)
+        limits = decoding.convert(hello.limits, Limits)
     except msgspec.ValidationError as error:
         raise Unavailable(f"the answer of {best.node} cannot be read: {error}; check its version") from error
     members = tuple(sorted(best.members)) or (best.node,)

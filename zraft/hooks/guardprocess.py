@@ -83,6 +83,8 @@ class GuardProcess:
         """How late the guard woke up at worst, according to its last answer."""
         self.closed: str | None = None
         """Why the guard can no longer be used; None while it can. A node without a guard must not lead."""
+        self.died_ms: int | None = None
+        """When the guard was found dead, in milliseconds since 1970. Its keepers kill their scripts then."""
 
     def fileno(self) -> int:
         """Return the descriptor to poll for reading; when it is readable, call `receive`."""
@@ -261,7 +263,8 @@ class GuardProcess:
             return
         self.closed = why
         self._process.kill()
-        if self._process.wait() and cleans:
+        self.died_ms = time.time_ns() // 1_000_000 if self._process.wait() else None
+        if self.died_ms is not None and cleans:
             try:
                 self._owed.pass_on()
             except OSError as error:

@@ -24,6 +24,8 @@ LOCK = "hooks.lock"
 """The file that is locked while any process of a script may be left."""
 OVER = ("ended", "killed", "failed")
 """States of a run that has ended, successfully or not."""
+GUARD_DIED = "guard_died"
+"""The reason for the end of a run that its guard could not report. Such a cleanup is still owed."""
 _NEVER_RAN = ("skipped", "failed")
 _EVENT_FIELDS = ("hook", "seq", "event", "term", "life", "at_ms")
 _RESULT_FIELDS = ("exit_code", "signal", "reason", "duration_ms")
@@ -101,7 +103,7 @@ def _is_interrupted(runs: list[tuple[str, dict[str, Any]]]) -> bool:
         place = boot_order[boot], int(run.get("seq", 0))
         if run.get("event") == "leader" and run.get("state") not in _NEVER_RAN:
             led = max(led, place)
-        elif run.get("event") in CLEANERS and run.get("state") in OVER:
+        elif run.get("event") in CLEANERS and run.get("state") in OVER and run.get("reason") != GUARD_DIED:
             cleaned = max(cleaned, place)
     return led > cleaned
 

@@ -146,7 +146,7 @@ def _script_end(data: dict[str, Any]) -> str | None:
             return f"{script} FAILED: {how} ({program})"
         case "failed":
             return f"{script} FAILED: cannot be run: {data.get('reason')}"
-        case "killed" if data.get("reason") in ("timeout", "keeper_died"):
+        case "killed" if data.get("reason") in ("timeout", "keeper_died", "guard_died"):
             return f"{script} FAILED: {str(data['reason']).replace('_', ' ')} ({program})"
     return None
 

@@ -12,7 +12,7 @@ from zraft.config import Config
 from zraft.errors import StorageError
 from zraft.hooks.guard.scriptlease import CLEANERS
 from zraft.hooks.healthcheck import CheckResult
-from zraft.hooks.previousruns import PreviousRuns, read_previous_runs, take_orphan_reports
+from zraft.hooks.previousruns import GUARD_DIED, OVER, PreviousRuns, read_previous_runs, take_orphan_reports
 from zraft.hooks.programs import hook_settings
 from zraft.hooks.scheduler import HookScheduler
 from zraft.node import bootstrap
@@ -92,6 +92,8 @@ class Scripts(msgspec.Struct):
     """When to call `take` next."""
     _previous_guard_may_run: bool = True
     """Whether the guard of an earlier process of this node may still run scripts, and write reports."""
+    _running: dict[int, dict[str, Any]] = msgspec.field(default_factory=dict)
+    """The first event of each run that has not ended."""
 
     def take(self, reports: list[dict[str, Any]], now: float) -> None:
         """Handle the reports of the guard, and run the checks that are due."""
@@ -111,6 +113,15 @@ class Scripts(msgspec.Struct):
             self._publish_late_reports()
         if (event := self.replica.guard_reported(report)) is not None:
             logsinks.echo_output(event)
+            if event["state"] == "started":
+                self._running[event["seq"]] = event
+            elif event["state"] in OVER:
+                self._running.pop(event["seq"], None)
+
+    def guard_died(self, at_ms: int) -> None:
+        """Publish the end of the runs whose guard can no longer report it."""
+        for event in self._running.values():
+            self.publisher.publish("hook", **event | {"state": "killed", "reason": GUARD_DIED, "at_ms": at_ms})
 
     def _publish_late_reports(self) -> None:
         """Publish what the previous guard did after this process had started, such as the end of a slow script."""

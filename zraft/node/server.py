@@ -84,6 +84,11 @@ def run(
     bootstrap.check_reachable(config, listening)
     on_voting = None if directory is None else directory.note_voting
     node = build(config, listening, resets=resets, report=report, status_every_s=status_every_s, on_voting=on_voting)
+    publisher = node.connections.publisher
+    logsinks.attach(
+        lambda: (publisher.role, publisher.term),
+        lambda level, message: publisher.publish("log", level=level, message=message),
+    )
     watch = LockWatch(config.data_directory(node_id) / LOCK_NAME, logger.error) if watches_lock else None
     try:
         for warning in mode_warnings(config) if watches_lock else ():  # A supervisor says this for all its nodes.
@@ -117,10 +122,6 @@ def _start(node: Node) -> None:
     """Prepare the process for the event loop, and announce the node."""
     actor, signals, entries = node.actor, node.actor.stop.signals, node.storage.recovered.entries
     publisher = node.connections.publisher
-    logsinks.attach(
-        lambda: (publisher.role, publisher.term),
-        lambda level, message: publisher.publish("log", level=level, message=message),
-    )
     # A terminal that closes sends SIGHUP; nohup makes its programs ignore it, and that stays so.
     signals.catch(() if signal.getsignal(signal.SIGHUP) is signal.SIG_IGN else (signal.SIGHUP,))
     signals.catch_alone()
@@ -159,9 +160,8 @@ def _failed(node: Node, error: BaseException) -> None:
     The guard then ends the leader script and runs the cleanup script, before it announces that the lease has ended.
     """
     node.actor.guard.leave_alone()
-    is_confidential = node.connections.secret and isinstance(
-        error, RestoreFailed
-    )  # It has the text of a user's exception.
+    # `RestoreFailed` has the text of a user's exception.
+    is_confidential = node.connections.secret and isinstance(error, RestoreFailed)
     text = "a state machine cannot restore its snapshot; see the log of the node" if is_confidential else error
     node.connections.publisher.publish("stopping", reason=f"{type(error).__name__}: {text}")
 
@@ -175,6 +175,8 @@ def _close(node: Node) -> None:
     node.replay_digester.cancel()
     node.actor.replica.pending.close()
     node.actor.guard.close(0, node.actor.scripts.reported)
+    if node.actor.guard.died_ms is not None:
+        node.actor.scripts.guard_died(node.actor.guard.died_ms)
     node.actor.scripts.checks.close()
     with closing(node.storage), closing(node.actor.transport), closing(node.event_file):
         node.actor.disk.close()

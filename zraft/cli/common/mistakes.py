@@ -1,13 +1,13 @@
 """Mistakes in a command line, as one sentence that says what to type instead."""
 
 import difflib
-import os
 import re
 import shlex
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Any
 
 from zraft.errors import ConfigError
+from zraft.text import common_prefix
 
 _SYNONYMS = {
     "cat": ("get",),
@@ -91,7 +91,7 @@ def _closest(word: str, names: Sequence[str]) -> str | None:
 
 def _is_typo(word: str, name: str) -> bool:
     """Return whether `word` is `name` with one letter missing, added, wrong or swapped, or else is very much alike."""
-    same = len(os.path.commonprefix([word, name]))
+    same = len(common_prefix(word, name))
     typed, right = word[same:], name[same:]
     is_slip = right in (typed[1:], typed[:2][::-1] + typed[2:]) or right[1:] in (typed, typed[1:])
     return is_slip or difflib.SequenceMatcher(None, word, name).ratio() > _ALIKE_ABOVE

@@ -25,6 +25,7 @@ from zraft.keys import KEY_BYTES, KeyPair, Keyring, as_bytes, as_text, fingerpri
 from zraft.raft.types import Endpoints, NodeId
 from zraft.system.clock import monotonic
 from zraft.text import iso
+from zraft.wire.decoding import lazy_decoder
 from zraft.wire.requests import JoinRequest, Outcome, Welcome
 
 LASTS_S = 3_600
@@ -112,7 +113,7 @@ def _decode(letters: str) -> Token:
     body, crc = data[:-_CRC_BYTES], data[-_CRC_BYTES:]
     if zlib.crc32(body).to_bytes(_CRC_BYTES) != crc:
         raise ValueError("checksum")
-    token = msgspec.msgpack.decode(body, type=Token)
+    token = lazy_decoder(Token)(body)
     if not all(map(is_name, (token.cluster, *token.nodes))) or not all(map(is_canonical, token.nodes.values())):
         raise ValueError("names and endpoints")
     return token

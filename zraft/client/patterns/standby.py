@@ -1,15 +1,18 @@
 """The lock of a singleton. Its key names the process, and a standby watches the processes ahead in the queue."""
 
 from collections.abc import Callable
+from concurrent.futures import Future
+from contextlib import suppress
 
 from zraft.client.calls.caller import Caller
 from zraft.client.calls.operations import Program
 from zraft.client.leases import Lease
-from zraft.client.lockholders import SINGLETON, own_note
+from zraft.client.lockholders import SINGLETON, is_lock_key, own_note
 from zraft.client.locks import Attempt, Lock, Waiter
 from zraft.client.patterns.reaper import Reaper
 from zraft.client.patterns.witness import Witness
-from zraft.machines.kv.commands import KeyValue
+from zraft.errors import Unavailable
+from zraft.machines.kv.commands import Found, KeyValue, Range, end_of_prefix
 from zraft.system.identity import own_identity
 
 Report = Callable[[KeyValue, bool], None]
@@ -24,6 +27,7 @@ class StandbyWaiter(Waiter):
         super().__init__(caller, name, lease)
         self._report, self.witness = report, witness
         self._reaper: Reaper | None = None
+        self._queue: Future[Found] | None = None
         self.on_renewal: Callable[[], None] | None = None
         lease.on_renewal = self._renewed
 
@@ -47,6 +51,17 @@ class StandbyWaiter(Waiter):
             self._report(ahead[0], ahead[0].key == self.behind)
         if own is not None:  # No key can come ahead later.
             self._reaper = Reaper(self._kv, own, ahead)
+
+    def poll_standby(self) -> bool:
+        """Ask whether another process waits for the lock. This never blocks, so a later call has the answer."""
+        if self._queue is None:
+            with suppress(Unavailable):  # The client is closed, which releases the lock.
+                self._queue = self._kv.submit_read(Range(self.prefix, end_of_prefix(self.prefix), limit=_AHEAD_MAX))
+        if (asked := self._queue) is None or not asked.done():
+            return False
+        self._queue = None
+        entries = [] if asked.exception() else asked.result().entries
+        return any(each.create_revision > self.token and is_lock_key(each.key, each.lease) for each in entries)
 
     def _renewed(self) -> None:
         self.witness.renew()

@@ -7,8 +7,9 @@ from bisect import bisect_right
 from collections import Counter, defaultdict
 from collections.abc import Hashable, Iterable, Iterator, Sequence
 from operator import itemgetter
-from os.path import commonprefix
 from typing import Generic, TypeVar
+
+from zraft.text import common_prefix
 
 Owner = TypeVar("Owner", bound=Hashable)
 STEM_BYTES_MAX = 128
@@ -42,7 +43,7 @@ def stem_of(start: bytes, end: bytes) -> bytes:
     elif 0 <= at < len(start) and start[:at] == end[:at] and start[at] + 1 == end[at]:
         stem = start[: at + 1]
     else:
-        stem = commonprefix([start[:STEM_BYTES_MAX], end[:STEM_BYTES_MAX]]) or b""
+        stem = common_prefix(start[:STEM_BYTES_MAX], end[:STEM_BYTES_MAX])
     return stem[:STEM_BYTES_MAX]
 
 

@@ -4,10 +4,10 @@ Its client gets no answer in time, and asks the next leader. Without this, it wo
 for ever.
 """
 
-from os.path import commonprefix
 from typing import NamedTuple
 
 from zraft.errors import InvalidRequest
+from zraft.text import common_prefix
 
 PAUSE_MS_MIN, PAUSE_FACTOR = 30_000, 10
 """The minimum time for which a slow query is refused, and that time as a multiple of the query's duration."""
@@ -40,9 +40,7 @@ class SlowQueries:
         if bar is None or bar.until_ms <= now_ms - took_ms:
             self._bars[machine] = _Bar(query, False, took_ms, until_ms)
         else:
-            self._bars[machine] = _Bar(
-                commonprefix([bar.query, query]) or b"", True, took_ms, max(until_ms, bar.until_ms)
-            )
+            self._bars[machine] = _Bar(common_prefix(bar.query, query), True, took_ms, max(until_ms, bar.until_ms))
 
     def check(self, machine: str, query: bytes, now_ms: float) -> None:
         """Raise `InvalidRequest` if a query is refused."""

@@ -3,7 +3,6 @@
 Only answers and snapshots count, as between real nodes. So a class may read a clock for its log lines, or keep a cache.
 """
 
-from os.path import commonprefix
 from random import Random
 from typing import NamedTuple
 
@@ -16,7 +15,7 @@ from zraft.simulation.own.circumstances import Circumstances
 from zraft.simulation.own.memory import FIELD
 from zraft.simulation.own.steps import CommandCounts, Ending, Outcome, Step, is_refusal, perform
 from zraft.simulation.own.twin import Done, Draw, Play, Twin
-from zraft.text import one_line
+from zraft.text import common_prefix, one_line
 
 RESTARTS = 12
 """So many times a twin starts from a snapshot."""
@@ -254,7 +253,7 @@ def _differences(one: dict[str, str], other: dict[str, str], form: str, *kinds: 
 
 def _contrast(one: str, other: str) -> tuple[str, str]:
     """Shorten two texts to the part where they begin to differ."""
-    start = max(0, len(commonprefix([one, other])) - SHOWN_MAX // 2) if max(len(one), len(other)) > SHOWN_MAX else 0
+    start = max(0, len(common_prefix(one, other)) - SHOWN_MAX // 2) if max(len(one), len(other)) > SHOWN_MAX else 0
 
     def part(text: str) -> str:
         return "…" * bool(start) + text[start : start + SHOWN_MAX] + "…" * (len(text) > start + SHOWN_MAX)
