@@ -138,3 +138,9 @@ def test_proof_is_valid_when_idle_without_cleanup_script(tmp_path: Path) -> None
     (tmp_path / RELEASED).write_text(json.dumps({"term": 9, "secret": proof.secret.hex()}))
     assert read_previous_runs([], tmp_path, has_cleanup=False)[2:4] == (Notice(9, bytes(32)), None)
     os.close(lock.fd)
+
+
+def test_cleanup_that_died_with_its_guard_is_still_owed(tmp_path: Path) -> None:
+    cut_short = seen("follower", "killed", 4)
+    cut_short.data["reason"] = "guard_died"
+    assert read_previous_runs([STARTED, ENDED, cut_short], tmp_path).interrupted

@@ -331,4 +331,5 @@ def _script_run(event: Event) -> ScriptRun | None:
         return ScriptRun("done", run.term, 0, "exit code 0", is_bundled=is_bundled)
     has_failed = run.reason == "exit" or event.data.get("state") == "failed"
     how = f"killed by signal {run.signal}" if run.signal else f"exit code {run.exit_code}"
+    how = "killed, since its guard died" if run.reason == "guard_died" else how
     return ScriptRun("failed" if has_failed else "ended", run.term, 0, how, run.output)
