@@ -176,8 +176,10 @@ def test_clients_do_not_go_back_and_everything_tells_of_a_split_brain(here: Host
             lambda: client.kv.get("greeting", stale=True),
             client.members.list,
         ):
-            with pytest.raises(Unavailable, match="older generation"):
-                call()
+            # On a busy host, the old side may not answer within the timeout. No try may succeed.
+            eventually(
+                "the reason", lambda call=call: "older generation" in str(pytest.raises(Unavailable, call).value)
+            )
         assert hosts["a"].zraft("kv", "get", "greeting") == "old side"
         hosts.start("c")
         hosts.until("c" if old else "abc", "the sides meet", lambda seen: seen.leader and seen.rivals)

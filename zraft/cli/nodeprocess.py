@@ -48,7 +48,6 @@ def run(
     if node is not None or settings.discovery.dns is None:
         node = listed_node(settings, config_file, node)
         settings = config.apply_priority(config.apply_join(settings, node) if join else settings, node)
-        settings = settings if supervised is not None else with_usable_sockets(settings, node)
     is_given = "LOGURU_AUTOINIT" in os.environ
     os.environ.setdefault("LOGURU_AUTOINIT", "False")  # Else loguru adds a sink that we would have to remove.
     from zraft.node import server  # noqa: PLC0415 - only now, after the checks and that variable
@@ -61,12 +60,12 @@ def run(
 
         directory = identical.take_directory(settings)
         node = directory.identity.node
-    report = Report(settings.path, settings_of(settings, node), supervised is not None)
     # A supervisor logs the warnings once for all of its nodes.
     process = server.node_process(settings, node, quiet=quiet, log_file=log_file, warns=supervised is None)
-    if supervised is not None:
-        settings = as_supervised(settings)
     with _telling_supervisor(supervised is not None), process:
+        settings = with_usable_sockets(settings, node) if supervised is None else settings
+        report = Report(settings.path, settings_of(settings, node), supervised is not None)
+        settings = settings if supervised is None else as_supervised(settings)
         if directory is not None:
             code = identical.run(settings, directory, join=join, status_every_s=status_every, report=report)
         else:
