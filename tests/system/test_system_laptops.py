@@ -12,15 +12,16 @@ from contextlib import closing
 from functools import partial
 from types import SimpleNamespace
 
+import psutil
 import pytest
 
-from tests.awaiting import eventually
+from tests.awaiting import PATIENCE_S, eventually
 from tests.cluster.cluster_rig import temporary_cluster
 from tests.executables import write_script
 from tests.ports import free_port
 from tests.sandbox import ROOT, sandbox
 from tests.system import laptop_drive as drive
-from zraft import config
+from zraft import Client, config
 from zraft.cluster import launch
 from zraft.cluster.rundirectory import RunDirectory, record_control
 from zraft.cluster.scriptflags import Scripts
@@ -268,3 +269,23 @@ def test_cluster_and_honcho_work_on_a_mount_without_modes(place):
         finally:
             cluster.destroy()
             subprocess.run(["umount", "--lazy", cluster.place], check=True)
+
+
+@pytest.mark.processes
+def test_client_and_monitor_from_before_the_first_start_follow_the_sockets(monkeypatch):
+    with temporary_cluster("zl") as cluster:
+        cluster.directory.mkdir()
+        RunDirectory(cluster.directory).create(1, Scripts())
+        with (
+            Client(cluster.file, timeout_s=PATIENCE_S) as client,
+            cluster.sandbox.running("monitor", "--brief") as monitor,
+        ):
+            put = client.kv.submit_put("a", b"1")
+            eventually("the monitor has opened its sockets", lambda: psutil.Process(monitor.pid).num_threads() > 2)
+            with monkeypatch.context() as faulty:
+                drive.refuse_sockets(faulty)
+                (moved,) = socket_directories(with_usable_sockets(cluster.config))
+            cluster.up(nodes=1)
+            assert put.result() and any("leads" in line for line in monitor.stdout)
+        cluster.control("down")
+        shutil.rmtree(moved)

@@ -8,16 +8,13 @@ The same holds for a directory that `zraft.config.socketplace` has marked.
 
 import os
 import re
-import stat
 from collections.abc import Mapping
 from ipaddress import IPv4Address, IPv6Address, ip_address
 from pathlib import Path
 
-from zraft.system.modes import is_private as has_private_mode
+from zraft.system.socketpaths import is_moved, short_path
 
 SOCKET_PATH_BYTES_MAX = 100
-MOVED = "sockets-moved.txt"
-"""The marker file in a directory that cannot hold private sockets."""
 PATH_KEYS = frozenset(("storage.directory", "log.directory", "membership.file", "security.secret_file"))
 ENDPOINT_KEYS = frozenset(("supervisor.control",))
 _PORT_MAX = 65_535
@@ -59,8 +56,8 @@ def endpoint(text: str, base: Path, env: Mapping[str, str]) -> str:
 
 def relocated(text: str, env: Mapping[str, str]) -> str:
     """Return where a result of `endpoint` is now: a start may have moved the sockets since. Raises like `endpoint`."""
-    is_moved = text.startswith(_IPC) and _is_moved(text.removeprefix(_IPC))
-    return endpoint(text, Path("/"), env) if is_moved else text
+    has_moved = text.startswith(_IPC) and is_moved(text.removeprefix(_IPC))
+    return endpoint(text, Path("/"), env) if has_moved else text
 
 
 def url(text: str) -> str:
@@ -199,41 +196,10 @@ def _socket_path(name: str, base: Path, env: Mapping[str, str]) -> str:
     if not name or name[0] in "@*" or name.endswith("/") or "\0" in name:
         raise ValueError(f"must be ipc:// and the path of a socket file, not {_IPC + name!r}")
     path = Path(absolute(name, base))
-    if len(os.fsencode(path)) <= SOCKET_PATH_BYTES_MAX and not _is_moved(str(path)):
+    if len(os.fsencode(path)) <= SOCKET_PATH_BYTES_MAX and not is_moved(str(path)):
         return str(path)
-    from hashlib import sha256  # noqa: PLC0415 - loads OpenSSL, which short paths do not need
-
-    key = sha256(os.fsencode(path.parent)).hexdigest()[:16]
-    short = _short_directory(f"zraft-{key}", env) / path.name
-    if len(os.fsencode(short)) <= SOCKET_PATH_BYTES_MAX:
-        _check_owner(short.parent)
-        return str(short)
+    if len(os.fsencode(short := short_path(str(path), env))) <= SOCKET_PATH_BYTES_MAX:
+        return short
     raise ValueError(
         f"has a path that is too long for a socket, and so has its short form; use a shorter name: {path.name!r}"
     )
-
-
-def _is_moved(path: str) -> bool:
-    return os.access(f"{os.path.dirname(path)}/{MOVED}", os.F_OK)
-
-
-def _short_directory(name: str, env: Mapping[str, str]) -> Path:
-    """Return the directory for sockets with long paths.
-
-    Version 0.1.0 put it under XDG_RUNTIME_DIR or TMPDIR. Its nodes may still be running there.
-    """
-    usual = Path("/tmp", name)  # noqa: S108 - `_check_owner` checks it
-    former = [Path(parent, name) for variable in ("XDG_RUNTIME_DIR", "TMPDIR") if (parent := env.get(variable))]
-    if os.path.lexists(usual):
-        return usual
-    return next((each for each in former if each.is_absolute() and each.is_dir() and any(each.iterdir())), usual)
-
-
-def _check_owner(directory: Path) -> None:
-    # Other users can write to the temporary directory. A directory that one of them created would expose our sockets.
-    try:
-        info = directory.lstat()
-    except FileNotFoundError:
-        return  # The process that binds the socket creates it.
-    if not stat.S_ISDIR(info.st_mode) or not has_private_mode(info):
-        raise ValueError(f"needs {directory}, which must be a directory that belongs to you alone; remove it")

@@ -19,6 +19,7 @@ from zraft.errors import ConfigError
 from zraft.files import Lock, make_directory
 from zraft.raft.types import NodeId
 from zraft.system.modes import is_private, lacks_modes
+from zraft.system.socketpaths import MOVED
 
 _ENDS = ("peer", "client", "events")
 _UNSUPPORTED = (errno.EOPNOTSUPP, errno.ENOTSUP, errno.ENOSYS, errno.EPERM, errno.EINVAL, errno.EIO)
@@ -58,7 +59,7 @@ def _mark_if_unusable(path: Path) -> None:
     make_directory(directory)
     if _refuses_socket(path) if is_private(directory.stat()) else lacks_modes(directory):
         text = "This directory cannot hold private sockets. They are under /tmp; see zraft help systems.\n"
-        (directory / endpoints.MOVED).write_text(text)
+        (directory / MOVED).write_text(text)
 
 
 def _refuses_socket(path: Path) -> bool:

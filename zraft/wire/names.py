@@ -23,6 +23,7 @@ import zmq
 
 from zraft.system.clock import monotonic
 from zraft.system.ownthreads import own_thread
+from zraft.system.socketpaths import is_moved, short_path
 from zraft.wire.waiting import OUT, Source, wait
 
 UNRESOLVED = "cannot be looked up"
@@ -207,6 +208,8 @@ A process has several if it has several keys, and some may be refused.
 """
 shortcuts: dict[str, str] = {}
 """For endpoints of the nodes of this host: where they listen."""
+_awaiting_file: "WeakKeyDictionary[zmq.Socket[bytes], str]" = WeakKeyDictionary()
+"""The sockets whose ipc path does not exist yet."""
 _awaiting_shortcut: "WeakKeyDictionary[zmq.Socket[bytes], tuple[str, float]]" = WeakKeyDictionary()
 """Sockets at whose shortcut no process has listened so far: that shortcut, and when to try it again."""
 _connections: "WeakKeyDictionary[zmq.Socket[bytes], _Connection]" = WeakKeyDictionary()
@@ -331,6 +334,9 @@ def connect(socket: "zmq.Socket[bytes]", endpoint: str, wait_s: float = FIRST_WA
     name = host_name(endpoint)
     if name is None:
         socket.connect(endpoint)
+        if endpoint.startswith("ipc://"):
+            _awaiting_file[socket] = endpoint.removeprefix("ipc://")
+            _follow_file(socket)
         return
     numeric(endpoint, wait_s)
     _connections[socket] = _Connection(_hosts[name], endpoint.rpartition(":")[2])
@@ -353,6 +359,17 @@ def _is_listening(endpoint: str) -> bool:
             return probe.connect_ex((address, int(port))) == 0
     except OSError:
         return False
+
+
+def _follow_file(socket: "zmq.Socket[bytes]") -> None:
+    """Wait for a socket file. The first start of its cluster may move it; see `zraft.config.socketplace`."""
+    path = _awaiting_file[socket]
+    if is_moved(path):
+        with suppress(ValueError):  # The new place is not private, so no node starts there.
+            _move(socket, f"ipc://{short_path(path, os.environ)}")
+            del _awaiting_file[socket]
+    elif os.access(path, os.F_OK):
+        del _awaiting_file[socket]
 
 
 def _try_shortcut(socket: "zmq.Socket[bytes]") -> None:
@@ -398,6 +415,8 @@ def renew(socket: "zmq.Socket[bytes]") -> None:
 
     To be called often; it seldom has to do anything.
     """
+    if socket in _awaiting_file:
+        _follow_file(socket)
     if shortcuts and socket in _awaiting_shortcut:
         _try_shortcut(socket)
     connection = _connections.get(socket)
