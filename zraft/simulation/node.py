@@ -700,6 +700,8 @@ class CheckedNetwork:
     def reply(self, client: bytes, reply: Reply) -> None:
         """Send an answer to a client."""
         process = self._process
+        if process.ended:  # The garbage collector is closing a paused read, at a moment that no seed decides.
+            return
         process.checker.check_reply(process, client, reply)
         frames = process.codec.encode(reply)
         process.context.answered_at[client, frames[1]] = process.machines.term, process.machines.index
