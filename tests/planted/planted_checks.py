@@ -115,6 +115,7 @@ CHECKS = {
         _failed_test,
     ),
     "laptops": Check(_pytest("tests/system/test_system_laptops.py", "-m", "quick"), _failed_test),
+    "node": Check(_pytest("tests/hooks/test_hooks_previousruns.py", "tests/node/test_node_guard.py"), _failed_test),
     "script-end": Check(_pytest("tests/hooks/test_hooks_guard.py", "-k", "sigterm or sigkill"), _failed_test),
     "rest": Check(
         _pytest("tests/hooks/test_hooks_recoveries.py", "tests/replica/scripts/test_replica_rest.py"), _failed_test

@@ -78,7 +78,15 @@ def test_first_seed_names_the_mistake(name, told):
     assert re.search(told, report.violation), report.violation
 
 
-@pytest.mark.parametrize("name", ["Innocent", "Tagged", "NoField", "PickledTickets"])
+@pytest.mark.parametrize(
+    "name",
+    [
+        "Innocent",
+        pytest.param("Tagged", marks=pytest.mark.thorough),
+        pytest.param("NoField", marks=pytest.mark.thorough),
+        "PickledTickets",
+    ],
+)
 def test_sound_class_is_not_accused(name):
     report = run(plan(name))
     assert report.violation == ""

@@ -5,6 +5,7 @@ from collections import Counter
 
 import pytest
 
+from tests.measuring import size
 from tests.simulation.foundings import simulate_founding
 from zraft.discovery import bootstrap
 from zraft.simulation.violation import Violation
@@ -13,13 +14,14 @@ pytestmark = pytest.mark.long
 SEEDS = range(1_000)
 
 
+@pytest.mark.soak
 def test_foundings_end_with_one_cluster():
-    outcomes = [simulate_founding(seed) for seed in SEEDS]
+    outcomes = [simulate_founding(seed) for seed in SEEDS[: size(400, len(SEEDS))]]
     assert all(len({each.cluster for each in outcome.identities} - {None}) == 1 for outcome in outcomes)
     assert {len(outcome.identities) for outcome in outcomes} == {3, 4, 5}
     seen_in = Counter(what for outcome in outcomes for what in +outcome.happened)
     for what in ("late", "stale", "lost", "partial", "failed", "crashed", "torn", "moved", "given up", "joined"):
-        assert seen_in[what] > len(SEEDS) / 10, seen_in
+        assert seen_in[what] > len(outcomes) / 10, seen_in
 
 
 def test_founding_is_the_same_for_the_same_seed():

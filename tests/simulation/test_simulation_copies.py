@@ -6,11 +6,12 @@ from collections import Counter
 import msgspec
 import pytest
 
+from tests.measuring import size
 from zraft.simulation.plan import COPY_FAULTS, Plan, draw
 from zraft.simulation.run import run
 
 pytestmark = pytest.mark.long
-SEEDS = int(os.environ.get("ZRAFT_SEEDS", "16"))
+SEEDS = int(os.environ.get("ZRAFT_SEEDS", size(8, 16)))
 OTHERS = ("kill", "isolate", "split", "single_link", "transfer", "member_add", "member_replace", "member_remove")
 
 
@@ -20,6 +21,7 @@ def plan(seed: int) -> Plan:
 
 
 @pytest.mark.timeout(60 + 15 * SEEDS)
+@pytest.mark.soak
 def test_copies_of_disks_lose_nothing() -> None:
     hits = Counter()
     for seed in range(SEEDS):

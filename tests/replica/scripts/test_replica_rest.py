@@ -97,7 +97,8 @@ def test_transfer_to_the_leader_runs_its_failed_script_at_once():
     service = Service(1, 0, 0)
     service.served_by("n1")
     fail(service, "n1", 127)
-    service.run(10_000)
+    service.run(100)
+    assert starts(service) == 1
     transfer(service, "n1")
     service.run(100)
     assert starts(service) == 2
