@@ -13,6 +13,7 @@ def test_ended_process_sends_no_reply(monkeypatch):
     assert simulation.run_until(lambda: node.process, 60_000)
     network = CheckedNetwork(process := node.process)
     monkeypatch.setattr(simulation.context.network, "send", lambda *what: sent.append(what))
+    monkeypatch.setattr(process.checker, "check_reply", lambda *_: None)  # No client has asked.
     for process.ended in (False, True):
         network.reply(b"c1", Reply(1, Outcome.REFUSED))
     assert len(sent) == 1
