@@ -11,6 +11,7 @@ from contextlib import closing
 from pathlib import Path
 from urllib.parse import quote
 
+from tests.awaiting import eventually
 from tests.cli.command_process import Terminal
 from tests.cluster.cluster_rig import Cluster, temporary_cluster
 from tests.gateway.browser import Browser, Tab, browsing
@@ -97,11 +98,13 @@ def main(directory: Path | None) -> None:
             click(tab, f'#logs [data-node="{leader}"][data-index="{index}"]')
             tab.until("#text", f"({leader} before)")
             tab.until("#output", f"job runs on {tab.text('#text').split()[0]}")
+            eventually("the new run is ready", lambda: "not ready" not in tab.text())
             photograph(tab, "failover", WINDOW, directory)
             monitor.press("\x1b[B" * int(leader[1:]))
             monitor.shows("C reconnect")
             monitor.press("C")
             monitor.shows("REPLACED")
+            monitor.shows("5 of 5 nodes up")
             photograph_monitor(browser, monitor, directory)
 
 

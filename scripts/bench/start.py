@@ -12,18 +12,25 @@ import subprocess
 import sys
 import tempfile
 import time
+from contextlib import closing
+from http.client import HTTPConnection
 
 CLUSTER = (sys.executable, "-m", "zraft", "cluster")
 
 
-def start_s(*flags: str) -> float:
-    """Return the seconds until the command returns."""
+def start_s(port: int = 0) -> tuple[float, float]:
+    """Return the seconds until the command returns, and until all gateways have answered; none without a port."""
     with tempfile.TemporaryDirectory(prefix="zs") as place:
         began = time.monotonic()
-        _run("up", "--dir", place, "--nodes", "5", "--detach", *flags)
+        _run("up", "--dir", place, "--nodes", "5", "--detach", *(("--http", str(port)) if port else ()))
         seconds = time.monotonic() - began
+        for each in range(port, port + 5) if port else ():
+            with closing(HTTPConnection("127.0.0.1", each, timeout=60)) as gateway:
+                gateway.request("GET", "/version")
+                gateway.getresponse().read()
+        loaded = time.monotonic() - began
         _run("down", "--dir", place)
-    return seconds
+    return seconds, loaded
 
 
 def _run(*words: str) -> None:
@@ -31,14 +38,15 @@ def _run(*words: str) -> None:
 
 
 def main() -> None:
-    """Print both medians, and their ratio."""
+    """Print the medians, and their ratios."""
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
     parser.add_argument("--rounds", type=int, default=5)
-    parser.add_argument("--port", default="31379", help="the first of five free ports")
+    parser.add_argument("--port", type=int, default=31379, help="the first of five free ports")
     options = parser.parse_args()
-    rounds = [(start_s(), start_s("--http", options.port)) for _ in range(1 + options.rounds)]
-    plain, with_http = map(statistics.median, zip(*rounds[1:], strict=True))
+    rounds = [(start_s()[0], *start_s(options.port)) for _ in range(1 + options.rounds)]
+    plain, with_http, loaded = map(statistics.median, zip(*rounds[1:], strict=True))
     print(f"without --http {plain:.2f} s, with it {with_http:.2f} s: {with_http / plain:.2f} times as long")
+    print(f"until all gateways have answered {loaded:.2f} s: {loaded / plain:.2f} times as long")
 
 
 if __name__ == "__main__":

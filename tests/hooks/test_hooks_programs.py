@@ -113,7 +113,10 @@ def test_other_user_needs_root(load: Load, monkeypatch: pytest.MonkeyPatch) -> N
 
 
 def test_own_user_needs_no_change(load: Load) -> None:
-    own = pwd.getpwuid(os.geteuid()).pw_name
+    try:
+        own = pwd.getpwuid(os.geteuid()).pw_name
+    except KeyError:
+        pytest.skip("this user has no name, as under docker run --user")
     assert (
         hook_settings(load(f"hooks: {{stop: {{run: good.sh, user: {own}}}}}"), "n1", {}).programs["stop"].user is None
     )

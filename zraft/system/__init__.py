@@ -21,6 +21,7 @@ module         what                                  without the calls of Linux
 `disk`         write and sync files                  F_FULLFSYNC on macOS, else `fsync`
 `filelock`     lock files                            the same: `flock`
 `modes`        whether files can be private          the same
+`socketpaths`  a private place for sockets           the same
 `resources`    limits, memory and priority           children keep a raised limit; the use of memory is unknown
 `ports`        listen, find who listens on a port    a port in use names no cluster
 `traffic`      the bytes in flight on a connection   unknown; a slow network counts as a silent node
