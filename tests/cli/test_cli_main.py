@@ -206,6 +206,13 @@ def test_node_run_does_not_import_other_commands(tmp_path):
         assert not {name for name in loaded if name == package or name.startswith(f"{package}.")}
 
 
+def test_commands_for_a_local_cluster_do_not_import_the_logger(tmp_path):
+    """With asyncio and ssl, loguru would add an eighth to the time of each command. Only a supervisor needs it."""
+    loaded = python("-c", "import sys, zraft.cli.cluster; print(*sys.modules)", cwd=tmp_path).stdout.split()
+    assert "zraft.cluster.launch" in loaded
+    assert "loguru" not in loaded
+
+
 class TestNodeRun:
     """Mistakes are reported before anything is started."""
 

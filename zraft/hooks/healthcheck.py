@@ -3,14 +3,13 @@
 It has its own guard, so that the check and the other scripts never wait for each other.
 """
 
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from enum import IntEnum
 from math import inf
 from pathlib import Path
 from typing import Any, NamedTuple
 
 import msgspec
-from loguru import logger
 
 from zraft.hooks.guard.protocol import EndReport, RunOrder, as_end_report
 from zraft.hooks.guard.reports import CHECK
@@ -134,9 +133,9 @@ class HealthCheck:
     `lock`, which prevents two of their scripts from running at once.
     """
 
-    def __init__(self, settings: CheckSettings, lock: Path) -> None:
+    def __init__(self, settings: CheckSettings, lock: Path, log: Callable[[str, str], None]) -> None:
         self._state = CheckState(settings)
-        self._lock = lock
+        self._lock, self._log = lock, log
         self._guard: GuardProcess | None = None
         self._run = 0
         """Number of the newest run."""
@@ -154,7 +153,7 @@ class HealthCheck:
         for report in [] if self._guard is None else self._guard.receive():
             news = self._state.reported(report) or news
         if self._guard is not None and self._guard.closed is not None:
-            logger.error("guard of the health check failed: {}", self._guard.closed)
+            self._log("ERROR", f"guard of the health check failed: {self._guard.closed}")
             self._guard.close(0, lambda report: None)
             self._guard = None
             lost = {"kind": "failed", "seq": self._run, "exit_code": None, "reason": "its guard has ended"}
@@ -166,7 +165,7 @@ class HealthCheck:
         if self._guard is not None:
             self._guard.flush()
         if news:
-            logger.log("INFO" if self._state.fit else "ERROR", "{}", news)
+            self._log("INFO" if self._state.fit else "ERROR", news)
         before, self.result = self.result, self._state.result
         self.deadline = min(self._state.deadline, now_ms + FIRST_POLL_MS if self.result.is_unchecked else inf)
         return self.result != before

@@ -111,7 +111,7 @@ def health_check(config: Config, node_id: NodeId) -> HealthCheck | None:
         is_only_one=check.only_one,
         inherits_env=check.inherit_env,
     )
-    return HealthCheck(settings, config.data_directory(node_id) / "check.lock")
+    return HealthCheck(settings, config.data_directory(node_id) / "check.lock", logger.log)
 
 
 def link_watch(config: Config) -> "LinkWatch | None":
