@@ -65,7 +65,7 @@ def test_guard_notifies_peers_of_ended_lease(guard: Any, peer: Peer) -> None:
     assert peer.hear(0.2) is None
     guard.end()
     received = peer.hear()
-    assert received[:4] == (
+    assert (received.source, received.boot_id, received.message, received.batch) == (
         "n1",
         boot_id_towards("n2", BOOT_ID),
         Notice(7, bytes.fromhex(RELEASED), ("n3", "n2")),

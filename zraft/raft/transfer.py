@@ -122,9 +122,11 @@ class LeadershipTransfer:
 
     def heirs(self) -> list[NodeId]:
         """Return who should lead if this leader goes anyway: the successors, or else voters that only keep the log."""
+        if successors := self.successors():
+            return successors
         progress = self._reconfiguration.progress
         others = [peer for peer in self._answering() if can_stand_in(self.standing_of(peer))]
-        return self.successors() or sorted(others, key=lambda peer: -progress[peer].match_index)
+        return sorted(others, key=lambda peer: -progress[peer].match_index)
 
     def better_successors(self) -> list[NodeId]:
         """Return the successors that go before this leader by their rank."""

@@ -40,6 +40,9 @@ class Worker:
     def __init__(self, budget: Budget, jobs: Sequence[tuple[Callable[[], object], Job]]) -> None:
         self._budget = budget
         self._jobs = jobs
+        asked = [(place, is_ready) for place, (is_ready, _) in enumerate(jobs)]
+        self._orders = [asked[first:] + asked[:first] for first in range(len(jobs) + 1)]
+        """In which order the jobs are asked for work, by the index of the first."""
         self._rounds: Work[None] | None = None
         """The paused generator that runs the jobs; None if no work is paused."""
 
@@ -72,9 +75,7 @@ class Worker:
 
     def _next_ready(self, first: int) -> int | None:
         """Return the index of the next ready job, searching cyclically from `first`; None if no job is ready."""
-        count = len(self._jobs)
-        for place in range(first, first + count):
-            is_ready, _ = self._jobs[place % count]
+        for place, is_ready in self._orders[first]:
             if is_ready():
-                return place % count
+                return place
         return None

@@ -22,7 +22,7 @@ import os
 import zlib
 from collections.abc import Callable, Sequence
 from struct import Struct
-from typing import Any, NamedTuple
+from typing import Any
 
 import msgspec
 
@@ -100,7 +100,7 @@ _decoder_of: Callable[[Any], Any] = functools.cache(msgspec.msgpack.Decoder)
 encode_body = msgspec.msgpack.Encoder().encode
 
 
-class Received(NamedTuple):
+class Received(msgspec.Struct, frozen=True, gc=False):
     """A valid message."""
 
     source: str

@@ -302,10 +302,11 @@ class Channel(ConnectionWatch):
         self._unanswered -= 1
         codec = own.of_sender(frames)
         try:
-            source, self.boot_id, reply, _, _ = codec.decode(frames, REPLY_KINDS)
+            received = codec.decode(frames, REPLY_KINDS)
         except ProtocolError as error:
             self.mistake = error
             return None
+        source, self.boot_id, reply = received.source, received.boot_id, received.message
         self.cluster_id, self.mistake = codec.cluster_id, None
         if own.cluster_id not in (0, codec.cluster_id):
             mistake: ProtocolError = OtherCluster(codec.cluster_id)

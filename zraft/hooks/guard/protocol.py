@@ -324,10 +324,11 @@ def flaw(message: object, kinds: Kinds) -> str | None:
     if not isinstance(kind, str) or kind not in kinds:
         return f"unknown kind {str(kind)[:40]!r}"
     fields = kinds[kind]
-    if missing := fields.keys() - message.keys() - _OPTIONAL:
-        return f"{kind} without {', '.join(sorted(missing))}"
-    if unknown := message.keys() - fields.keys() - {"kind"}:
-        return f"{kind} with {', '.join(sorted(unknown))[:80]}"
+    if message.keys() != {"kind", *fields}:
+        if missing := fields.keys() - message.keys() - _OPTIONAL:
+            return f"{kind} without {', '.join(sorted(missing))}"
+        if unknown := message.keys() - fields.keys() - {"kind"}:
+            return f"{kind} with {', '.join(sorted(unknown))[:80]}"
     wrong = [name for name, check in fields.items() if name in message and not check(message[name])]
     if not wrong and "office" in fields and message["event"] != "leader":
         wrong = [name for name in _LEADERS_ALONE if message[name] is not None]
@@ -435,7 +436,7 @@ class Decoder:
 
     def _take(self, line: bytes, messages: list[Message], mistakes: list[str]) -> None:
         try:
-            message = json.loads(line)
+            message = json.loads(line.decode())
         except (ValueError, RecursionError) as error:
             mistakes.append(f"not JSON: {str(error)[:80]}")
             return

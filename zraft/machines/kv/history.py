@@ -119,18 +119,20 @@ class History:
 
     def add_puts(self, puts: list[Change]) -> None:
         """Record changes that remove nothing, each as a revision; in less time than `add` and `finish` take."""
-        block = self._open_block()
-        for change in puts:
-            key, before, _after = change
-            block.revisions.append((change,))
-            block.count += 1
-            block.replaced.setdefault(key, before)
-            self.bytes += CHANGE_BYTES if before is None else CHANGE_BYTES + len(before)
-            if self.bytes > self.bytes_max or self.first < self.compacted:
+        while puts:
+            block, size, count = self._open_block(), self.bytes, 0
+            size_max, note = 0 if self.first < self.compacted else self.bytes_max, block.replaced.setdefault
+            for key, before, _after in puts:  # Up to the put after which `finish` would sweep.
+                note(key, before)
+                count += 1
+                size += CHANGE_BYTES if before is None else CHANGE_BYTES + len(before)
+                if size > size_max:
+                    break
+            block.revisions += zip(puts[:count])
+            block.count += count
+            self.bytes, puts = size, puts[count:]
+            if size > size_max:
                 self.sweep()
-                block = self._open_block()
-        if not block.revisions:
-            self._blocks.pop()
 
     def _close_revision(self) -> None:
         changes = tuple(self.unfinished)
