@@ -30,7 +30,12 @@ def record(monkeypatch):
 
 
 @pytest.fixture
-def watched(monkeypatch, record):
+def peers():
+    return []
+
+
+@pytest.fixture
+def watched(peers, monkeypatch, record):
     """Yield the watch and the machines of a node for which 50 ms are long, and 500 ms too long for a query."""
     monkeypatch.setattr(slowcalls, "QUERY_MS_MIN", 0)
     monkeypatch.setattr(slowcalls, "LOOK_EVERY_S", 0.02)
@@ -42,7 +47,9 @@ def watched(monkeypatch, record):
         supervisor=Supervisor(hung_after_ms=500),
     )
     handlers = {number: signal.getsignal(number) for number in (signal.SIGURG, signal.SIGCONT)}
-    watch = slowcalls.SlowCalls(config, mounted, {name: describer(each) for name, each in mounted.items()})
+    watch = slowcalls.SlowCalls(
+        config, mounted, {name: describer(each) for name, each in mounted.items()}, lambda: bool(peers)
+    )
     machines = Machines(mounted, watch=watch)
     machines.own.replace(machines.own.offered)
     yield watch, machines
@@ -58,9 +65,9 @@ def now(monkeypatch):
     return clock
 
 
-def test_endless_query_is_interrupted_and_then_refused(watched):
-    watch, machines = watched
-    watch.has_peers = lambda: True
+def test_endless_query_is_interrupted_and_then_refused(watched, peers):
+    _, machines = watched
+    peers.append("n2")
     answer = machines.query("tags", b"100")
     assert answer[0] == Answer.INVALID
     assert f"interrupted after 0.5 s in the state machine tags ({place('sleeps')})" in answer.decode()

@@ -99,7 +99,6 @@ def build(
     bootstrap.check_scripts(config)
     secret = bootstrap.secret(config)
     mounted, describers = mount(config, logger.warning, resets=resets)
-    failure_log, slow_calls = FailureLog(clock.now_ms, mounted), SlowCalls(config, mounted, describers)
 
     # The outside: data directory, guard and sockets.
     storage, mark = bootstrap.open_storage(config, node), bootstrap.read_mark(config, node)
@@ -109,6 +108,7 @@ def build(
     foreign, event_file = ForeignProcessWatch(guard.pid, logger.error), bootstrap.event_file(config, node)
     connections = Connections(config, listening, secret, clock=clock, event_file=event_file, guard=guard)
     transport, peers, publisher = connections.transport, connections.peers, connections.publisher
+    failure_log, slow_calls = FailureLog(clock.now_ms, mounted), SlowCalls(config, mounted, describers, peers.has_peers)
     machines, recovered = bootstrap.recover(config, storage, mounted, failure_log.failed, slow_calls)
     disk = DiskThread(storage, clock.now_ms, connections.counters)
     slow_host = SlowHost(RunQueue(), election.timeout_lower_ms, logger.log)
@@ -127,7 +127,6 @@ def build(
     replica = Replica(options, stored, _environment(clock, health, *digesters), scheduler)
     bootstrap.check_repairable(replica.raft, storage)
     bootstrap.check_movable(replica.raft, peers.addresses)
-    slow_calls.has_peers = lambda: replica.raft.peers  # Only now: it has already watched the restore of the snapshot.
 
     # The actor.
     scripts = Scripts(replica, scheduler, checks, publisher, directory)

@@ -14,7 +14,6 @@ from typing import Any
 
 from zraft.errors import ProtocolError, StorageError
 from zraft.hooks.guard.reports import CHECK
-from zraft.hooks.healthcheck import CheckResult
 from zraft.hooks.programs import HookSettings
 from zraft.hooks.scheduler import HookScheduler
 from zraft.machines.machine import Applied
@@ -36,6 +35,7 @@ from zraft.simulation.diskthread import DiskThread
 from zraft.simulation.durable import Durable, Image
 from zraft.simulation.guard import SimulatedGuard
 from zraft.simulation.healthcheck import SimulatedCheck
+from zraft.simulation.host import SimulatedHost
 from zraft.simulation.invariants import Notes
 from zraft.simulation.machines import USER_MACHINE
 from zraft.simulation.network import Name
@@ -411,6 +411,9 @@ class Process:
         broken = self.context.broken[self.id]
         return SimulatedCheck(settings, random, lambda role: CHECK in broken, self.scripts.check_passed)
 
+    def _create_host(self) -> SimulatedHost:
+        return SimulatedHost(self.id, self.context, self._addressee, self.disk_thread, self._check)
+
     def _configured_addresses(self) -> Addresses:
         is_joined, own = self.context.plan.has_joined_hosts, {self.id: endpoints_at(self.address)}
         first = {id: endpoints_at(id) for id in self.context.voters}
@@ -455,7 +458,7 @@ class Process:
             self.guard,
             context.random.of(f"secrets/{self.address}"),
             self._create_publisher(),
-            host=self,
+            host=self._create_host(),
             log=self._log,
             budget=self._begin_budget,
         )
@@ -495,34 +498,6 @@ class Process:
     def _damage_reported(self, line: str) -> None:
         if not self.node.damaged_file:
             raise Violation("I17", line)
-
-    # -- the interface Host --------------------------------------------------------------------------------------------
-
-    def hello(self) -> dict[str, Any]:
-        """Return what clients must know of the cluster."""
-        return {"cluster": "simulated", "cluster_id": self.context.cluster_id, "nodes": {}, "limits": {}}
-
-    def conflicts(self) -> list[str]:
-        """Return no conflict: there is one cluster, and its nodes are listed."""
-        return []
-
-    def warnings(self) -> list[str]:
-        """Return the warnings about messages for other nodes."""
-        return self._addressee.warnings()
-
-    def why_slow(self) -> str:
-        """Return no slowness: only a real process measures its host."""
-        return ""
-
-    def check_result(self) -> CheckResult:
-        """Return what the health check has found so far."""
-        return CheckResult() if self._check is None else self._check.result
-
-    def health(self) -> dict[str, Any]:
-        """Return the fields of `Status` that concern the process."""
-        cut = self.context.network.cut_off(self.id, self.context.ids)
-        healthy = self.disk_thread.failure is None
-        return {"endpoint": self.id, "healthy": healthy, "uptime_s": 0.0, "pid": 1, "cut_off_from": cut}
 
     # -- input ---------------------------------------------------------------------------------------------------------
 

@@ -192,6 +192,10 @@ class PeerMembership:
         self._is_member: bool | None = None
         """Whether this node is a member, as last logged."""
 
+    def has_peers(self) -> bool:
+        """Return whether this node connects to any other."""
+        return bool(self._peers)
+
     def connect_new(self, raft: Raft) -> None:
         """Connect to new members; called in every turn of the event loop."""
         current, addresses = raft.memberships.current, self.addresses

@@ -56,10 +56,17 @@ class _Interrupted(BaseException):
 
 
 class SlowCalls:
-    """A `Watch` that reports slow calls of users' machines, and interrupts overdue queries. Main thread only."""
+    """A `Watch` that reports slow calls of users' machines, and interrupts overdue queries. Main thread only.
+
+    `has_peers` says whether there are other members. If not, a slow query costs no election.
+    """
 
     def __init__(
-        self, config: Config, machines: Mapping[str, StateMachine], describers: Mapping[str, Callable[[bytes], str]]
+        self,
+        config: Config,
+        machines: Mapping[str, StateMachine],
+        describers: Mapping[str, Callable[[bytes], str]],
+        has_peers: Callable[[], bool],
     ) -> None:
         self._names = {name: name.encode() for name in config.machines}
         self._describers = {(name, COMMAND): describe for name, describe in describers.items()}
@@ -77,8 +84,7 @@ class SlowCalls:
         """By machine: when a long call was last logged, and its duration."""
         self._closed = threading.Event()
         self._slow_queries = SlowQueries(config.election.timeout_upper_ms)
-        self.has_peers: Callable[[], object] = lambda: False
-        """Says whether there are other members. If not, a slow query costs no election."""
+        self._has_peers = has_peers
         self.spent_ms = 0.0
         """The total duration of long calls since the caller last reset this to 0."""
         if self._names:
@@ -132,7 +138,7 @@ class SlowCalls:
     def _report(self, call: Call, took_ms: float) -> None:
         (machine, kind, data), now = call, self._ended_ms
         self.spent_ms += took_ms
-        if kind == QUERY and self.has_peers():
+        if kind == QUERY and self._has_peers():
             self._slow_queries.note(machine, data, took_ms, now)
         head, whole = f"the state machine {machine} took {took_ms / 1_000:.1f} s for ", self._describe(call)
         public = f"the {kind} {self._size_describers[machine](data)}" if kind in (COMMAND, QUERY) else whole

@@ -11,6 +11,7 @@ from zraft.hooks.healthcheck import CheckResult
 from zraft.hooks.programs import HookSettings, OnFailure
 from zraft.simulation.guard import SimulatedGuard
 from zraft.simulation.healthcheck import SimulatedCheck
+from zraft.simulation.host import SimulatedHost
 from zraft.simulation.jobs.model import ONESHOT_TIMEOUT_MS, Run, Service
 from zraft.simulation.node import Process, SimulatedNode
 from zraft.simulation.plan import check_settings
@@ -98,6 +99,22 @@ class JobGuard(SimulatedGuard):
         return active is not None and active["event"] == "leader" and self.run is not None and self.run.is_reachable
 
 
+class JobHost(SimulatedHost, frozen=True):
+    """A host that may hold the floating IP."""
+
+    guard: JobGuard
+    holds_address: bool
+
+    def check_result(self) -> CheckResult:
+        """Return what the check has found, and whether the address is missing."""
+        return super().check_result()._replace(lacks_address=self.holds_address and not self.guard.has_address)
+
+    def health(self) -> dict[str, Any]:
+        """Return the fields of `Status` that concern the process, with the floating IP."""
+        addresses = [FloatingIpView(ADDRESS, self.guard.has_address, False)] * self.holds_address
+        return super().health() | {"floating_ips": addresses, "has_service": self.holds_address}
+
+
 class JobProcess(Process):
     """The process of a node that may have the job."""
 
@@ -133,11 +150,7 @@ class JobProcess(Process):
             run.doubted_at = min(run.doubted_at, now)
         return run is None or not run.answers(now)
 
-    def check_result(self) -> CheckResult:
-        """Return what the check has found, and whether the address is missing."""
-        return super().check_result()._replace(lacks_address=self._holds_address and not self.guard.has_address)
-
-    def health(self) -> dict[str, Any]:
-        """Return the fields of `Status` that concern the process, with the floating IP."""
-        addresses = [FloatingIpView(ADDRESS, self.guard.has_address, False)] * self._holds_address
-        return super().health() | {"floating_ips": addresses, "has_service": self._holds_address}
+    def _create_host(self) -> SimulatedHost:
+        return JobHost(
+            self.id, self.context, self._addressee, self.disk_thread, self._check, self.guard, self._holds_address
+        )
