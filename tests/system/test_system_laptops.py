@@ -22,6 +22,7 @@ from tests.ports import free_port
 from tests.sandbox import ROOT, sandbox
 from tests.system import laptop_drive as drive
 from zraft import Client, config
+from zraft.cli import commands
 from zraft.cluster import launch
 from zraft.cluster.rundirectory import RunDirectory, record_control
 from zraft.cluster.scriptflags import Scripts
@@ -130,6 +131,14 @@ def test_drive_without_modes_is_named_once_and_runs_a_job(place, monkeypatch):
     started = prepared(place, scripts=Scripts.of(None, None, None, None, job=[str(job)]))
     assert str(started.notes).count("modes") == 1 and "chmod" not in str(started.notes)
     assert str(place) not in str(socket_directories(started.settings))
+
+
+def test_new_secret_on_a_drive_without_modes_is_said_to_be_open(place, monkeypatch, capsys):
+    assert commands.run(["secret", "create", str(place / "private")]) == 0
+    assert not capsys.readouterr().err
+    drive.drop_modes(monkeypatch, place)
+    assert commands.run(["secret", "create", str(place / "open")]) == 0
+    assert "move it to a file system with modes" in capsys.readouterr().err
 
 
 def test_refused_script_on_a_drive_without_modes_names_a_cure_that_works(place, monkeypatch):

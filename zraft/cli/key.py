@@ -11,11 +11,13 @@ import typer
 
 from zraft import namedfiles
 from zraft.cli.common.options import AsJson, ConfigFile, Timeout
+from zraft.cli.common.streams import print_note
 from zraft.cli.common.target import client_config
 from zraft.cli.common.terminal import Line, grid
 from zraft.client.admin.keyfile import create_key_file, described, encrypted, send_key_file
 from zraft.client.client import Client
 from zraft.config import load
+from zraft.config.secret import exposure
 from zraft.errors import ConfigError
 from zraft.machines.keys.commands import JOIN, Key
 from zraft.machines.kv.commands import printable
@@ -70,6 +72,8 @@ def create(
         key, is_new = create_key_file(
             config, path, name, role.value, prefix=start, keep=keep, replace=replace, timeout_s=timeout
         )
+        if is_new and (warning := exposure(path)):
+            print_note(warning)
     elif replace:
         raise ConfigError(f"--replace needs a file, and {shown} is none; first run zraft key revoke {name}")
     elif keep:

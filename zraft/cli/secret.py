@@ -9,10 +9,19 @@ import typer
 
 from zraft import namedfiles
 from zraft.cli.common.options import ConfigFile
+from zraft.cli.common.streams import print_note
 from zraft.cli.common.target import find_config, load_config
 from zraft.client.transport.status import ask_all, is_removed, newest
 from zraft.config.clientfile import set_cluster_keys
-from zraft.config.secret import create_secret, new_secret_in, private_stream, read_secret, secret_text, write_secret
+from zraft.config.secret import (
+    create_secret,
+    exposure,
+    new_secret_in,
+    private_stream,
+    read_secret,
+    secret_text,
+    write_secret,
+)
 from zraft.errors import ConfigError, Unavailable
 from zraft.keys import fingerprint, new_pair, read_key
 
@@ -44,6 +53,8 @@ def create(
     if namedfiles.is_stream(file):
         _send(file, keep=keep)
     elif create_secret(file):
+        if warning := exposure(file):
+            print_note(warning)
         print(
             f"{file}: secret {fingerprint(read_secret(file)[0].public)};"
             " give all nodes this file as security.secret_file"
