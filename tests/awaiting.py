@@ -25,20 +25,24 @@ def eventually(
     condition: Callable[[], Any],
     within_s: float = PATIENCE_S,
     *,
-    pause_s: float = 0.01,
+    pause_s: float | None = None,
     step: Callable[[], object] | None = None,
 ) -> Any:
     """Wait until `condition` returns a true value, and return it; raise `Overdue` after `within_s`.
 
     `what` describes the expected event, or returns a description. Between two tries it sleeps for `pause_s`, or calls
-    `step` instead, such as a function that reads the next message.
+    `step` instead, such as a function that reads the next message. The default pause grows from 10 to 50 ms,
+    since many conditions cost the nodes a request.
     """
-    deadline = time.monotonic() + within_s
+    deadline, growing_s = time.monotonic() + within_s, 0.01
     while not (found := condition()):
         if time.monotonic() >= deadline:
             raise Overdue(f"not within {within_s} s: {what if isinstance(what, str) else what()}")
         if step is not None:
             step()
+        elif pause_s is None:
+            time.sleep(growing_s)
+            growing_s = min(0.05, growing_s * 1.1)
         elif pause_s:
             time.sleep(pause_s)
     return found

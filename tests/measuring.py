@@ -8,6 +8,9 @@ SOAK = os.environ.get("ZRAFT_SOAK") == "1"
 LIMIT_S = 1_200 if SOAK else 240
 """Time limit of one test."""
 
+LOAD_PAUSE_S = 0 if SOAK else 0.02
+"""The pause between two writes of a background load. Without it, the load takes a core from the other tests."""
+
 Size = TypeVar("Size")
 
 

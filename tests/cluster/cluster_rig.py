@@ -20,6 +20,7 @@ from zraft import Client, config
 from zraft.client.transport.status import ask, ask_nodes
 from zraft.config import Config
 from zraft.raft.types import NodeId
+from zraft.supervisor.control import ControlClient, listens
 from zraft.wire.requests import Outcome, Status, StatusRequest, TransferRequest
 
 NODES = ("n1", "n2", "n3", "n4", "n5")
@@ -187,7 +188,10 @@ class Cluster:
         return leaders[0] if same and roles == ["follower"] * (len(running) - 1) + ["leader"] else None
 
     def supervisor(self) -> int:
-        """Return the process id of the supervisor."""
+        """Return the process id of the supervisor; without the start of a command if its socket is at the usual place."""
+        if listens(endpoint := f"ipc://{self.directory}/run/supervisor.sock"):
+            with ControlClient(endpoint) as control:
+                return control.ask("status", timeout_s=PATIENCE_S).pid
         found = re.search(r"supervisor (\d+)\)", self.control("status"))
         assert found is not None
         return int(found[1])

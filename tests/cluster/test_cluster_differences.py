@@ -11,6 +11,7 @@ import pytest
 from tests.awaiting import eventually
 from tests.cluster.cluster_rig import Cluster
 from tests.cluster.faulty_store import plant_bug
+from tests.measuring import LOAD_PAUSE_S
 from zraft import Client, config
 from zraft.errors import Unavailable
 from zraft.gateway import metrics
@@ -47,7 +48,7 @@ def load(cluster: Cluster) -> Iterator[None]:
 
     def write() -> None:
         with client_of(cluster) as client:
-            while not ends.is_set():
+            while not ends.wait(LOAD_PAUSE_S):
                 written.append(client.kv.put("load", bytes(200)))
         written.append("all")
 

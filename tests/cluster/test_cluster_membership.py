@@ -9,6 +9,7 @@ import pytest
 
 from tests.awaiting import PATIENCE_S, eventually
 from tests.cluster.cluster_rig import Cluster
+from tests.measuring import LOAD_PAUSE_S
 from tests.sandbox import ZRAFT
 from zraft import config
 from zraft.client.client import Client
@@ -29,7 +30,7 @@ class Load:
         self._thread.start()
 
     def _write(self) -> None:
-        while not self._ended.is_set():
+        while not self._ended.wait(LOAD_PAUSE_S):
             try:
                 self.client.kv.put(f"key/{self.written:06}", str(self.written).encode())
             except ZraftError as error:

@@ -14,6 +14,7 @@ from tests.awaiting import eventually
 from tests.cluster.cluster_rig import Cluster
 from tests.compatibility import agenda
 from tests.compatibility.released_versions import LATEST, NEW, ROOT, V0_10, V0_11, V0_12, old_cluster
+from tests.measuring import size
 from zraft import Client
 
 NODES = ("n1", "n2", "n3")
@@ -103,7 +104,7 @@ def released_nodes(commit: str = V0_10) -> Iterator[Nodes]:
 )
 def test_class_is_upgraded_under_load_without_an_alarm(commit: str) -> None:
     with released_nodes(commit) as nodes:
-        for node in (*NODES, *NODES):  # To the new version, and once more for the replay.
+        for node in (*NODES, *size(NODES[:1], NODES)):  # To the new version, and once more for the replay.
             nodes.restart(node)
             assert not nodes.warnings()
             nodes.check()

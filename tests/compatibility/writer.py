@@ -4,6 +4,7 @@ import threading
 from pathlib import Path
 
 from tests.awaiting import eventually
+from tests.measuring import LOAD_PAUSE_S
 from zraft import Client, errors
 
 
@@ -22,7 +23,7 @@ class Writer:
     def _write(self) -> None:
         try:
             with Client(self._config, timeout_s=30) as client:
-                while not self._ends.is_set():
+                while not self._ends.wait(LOAD_PAUSE_S):
                     client.kv.put(f"written/{self.acknowledged}", b"%d" % self.acknowledged)
                     if self._tallies:
                         assert client.command("tally", b"written") == b"%d" % (self.acknowledged + 1)

@@ -108,7 +108,7 @@ class Model:
         return self.working == {*self.queue[:1]} and len(self.observer.locks("job")) == len(self.queue)
 
 
-@pytest.mark.parametrize("seed", [0, 1, *(pytest.param(seed, marks=pytest.mark.thorough) for seed in range(2, 6))])
+@pytest.mark.parametrize("seed", [0, *(pytest.param(seed, marks=pytest.mark.thorough) for seed in range(1, 6))])
 def test_calls_in_any_order_agree_with_the_model(zraft_client, seed):
     async def scenario():
         model = Model(random := Random(seed), zraft_client)

@@ -92,10 +92,10 @@ def form(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> Non
 
 
 @pytest.mark.usefixtures("form")
-@pytest.mark.parametrize("first", [0, *(pytest.param(at, marks=pytest.mark.thorough) for at in range(50, SEEDS, 50))])
+@pytest.mark.parametrize("first", [0, *(pytest.param(at, marks=pytest.mark.thorough) for at in range(25, SEEDS, 25))])
 def test_class_behind_the_codec_is_the_plain_object(first: int) -> None:
     """All that is drawn is on the page's list of what is kept, so no refusal is accepted."""
-    for seed in range(first, first + 50):
+    for seed in range(first, first + 25):
         drawer, random = Drawer(seed), Random(seed)
         drawn = drawer.draw()
         kind = class_for(drawn.hint)

@@ -100,7 +100,7 @@ def test_scripts_end_by_their_group_and_nodes_with_supervisor(system):
     eventually("nodes and scripts end", lambda: not system.left())
 
 
-@pytest.mark.parametrize("harm", ["none", "leaves its group", "keeper dies"])
+@pytest.mark.parametrize("harm", ["none", "leaves its group", pytest.param("keeper dies", marks=pytest.mark.thorough)])
 def test_next_leader_waits_unless_there_is_proof(system, harm):
     child = "setsid sleep 600 > /dev/null 2>&1" if harm == "leaves its group" else "sleep 600"
     lead = script(system, f"{child} & echo $$ $! >> pids; wait")
