@@ -64,3 +64,12 @@ def test_runs_ended_by_the_guard_belong_to_their_process() -> None:
         ("follower", 2, 25, None),
         ("follower", 3, 31, 40),
     ]
+
+
+def test_run_whose_node_and_guard_died_together_does_not_look_active():
+    events = [told("n1", 2, "started", 10), told("n2", 2, "started", 20, boot="c")]
+    assert [run.reason for run in hook_runs(events)] == [None, None]
+    events += [told("n1", 1, "started", 50, boot="b"), told("n1", 1, "ended", 60, boot="b", reason="exit")]
+    events.append(told("n1", 1, "started", 70, boot="d"))
+    found = [(run.reason, run.ended) for run in hook_runs(events)]
+    assert found == [("end_unknown", None), (None, None), ("exit", 60), (None, None)]

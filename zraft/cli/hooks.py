@@ -306,7 +306,8 @@ def history(
 
     A run without STARTED was skipped or could not start; done means that the guard had already run that cleanup. After
     a crash, ENDED stays empty until the node is back, and its old scripts have finished. With guard_died, ENDED is
-    when the node found its guard dead; the keeper kills the script at that moment.
+    when the node found its guard dead; the keeper kills the script at that moment. With end_unknown, node and guard
+    died together, as in a power cut: the run is over, but nobody has recorded when.
 
     Each node keeps its newest 16 MiB of events, so older runs are missing.
     """

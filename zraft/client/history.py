@@ -240,9 +240,11 @@ def hook_runs(events: Iterable[Event]) -> list[HookRun]:
 
     Events with the output of a run are ignored. If the event file of a node begins during a run, its start is computed
     from its duration. If the guard ended a run while the node was down, a later process of the node reports it. Such an
-    event names the process that started the run.
+    event names the process that started the run. A run whose end nobody has reported, as after a power cut, gets the
+    reason ``end_unknown`` once a later process of its node has started a run.
     """
     runs: dict[tuple[NodeId, str, int], HookRun] = {}
+    newest: dict[NodeId, tuple[str, HookRun]] = {}
     for event in events:
         data = event.data
         state, seq = data.get("state"), data.get("seq")
@@ -252,6 +254,11 @@ def hook_runs(events: Iterable[Event]) -> list[HookRun]:
         fresh = HookRun(event.node, seq, str(data.get("event", "")), int(data.get("term", 0)))
         run = runs.setdefault((event.node, process, seq), fresh)
         _update(run, state, data, int(data.get("at_ms", event.wall_ms)))
+        if state == "started":
+            earlier_process, earlier = newest.get(event.node, (process, run))
+            if earlier_process != process and earlier.ended is None:
+                earlier.reason = "end_unknown"
+            newest[event.node] = process, run
     return list(runs.values())
 
 
