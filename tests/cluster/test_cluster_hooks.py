@@ -111,6 +111,7 @@ def test_history_has_runs_of_guard_after_node_was_killed(clusters: Cluster) -> N
     node = clusters.leader()
     eventually("the leader script runs", lambda: [run for run in runs(clusters, node) if run["event"] == "leader"])
     clusters.say("kill", node)
+    eventually("the node answers again", lambda: clusters.statuses(node))
 
     def told() -> list[dict[str, Any]]:
         found = runs(clusters, node)

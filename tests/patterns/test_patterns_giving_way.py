@@ -150,6 +150,19 @@ def test_lone_worker_without_one_job_store_goes_on_until_another_waits(new, join
 
 
 @processes
+def test_lone_worker_whose_job_store_hangs_says_so(new, join, monkeypatch, caplog):
+    """No job of any store runs meanwhile, and APScheduler logs nothing."""
+    monkeypatch.setattr(rounds, "HANGING_S", 2.0)
+    join(first := new())
+    is_back = threading.Event()
+    event.listen(first.engine, "before_cursor_execute", lambda *_: is_back.wait(PATIENCE_S))
+    try:
+        eventually("the log names the cause", lambda: "has not answered for 2 s" in caplog.text)
+    finally:
+        is_back.set()
+
+
+@processes
 def test_stored_job_of_a_starting_worker_runs_once_although_its_row_stays(new, join):
     class Locked(SQLAlchemyJobStore):
         def remove_job(self, job_id):
