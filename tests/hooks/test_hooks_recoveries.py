@@ -3,8 +3,10 @@
 import pytest
 
 from tests.hooks.scheduler_rig import BOTH, following, scheduler
-from zraft.hooks.healthcheck import CheckContext, CheckSettings, CheckState, Recovery
+from zraft.hooks.healthcheck import CheckContext, CheckResult, CheckSettings, CheckState, Recovery
 from zraft.hooks.programs import Program
+from zraft.hooks.scheduler import NodeRole
+from zraft.raft.types import Role
 
 SETTINGS = CheckSettings(("/check",), "n1", "c", {}, "/", 1, 1, rise=2, fall=3, is_required=True)
 
@@ -78,3 +80,13 @@ def test_leader_changed_that_acts_with_a_delay_comes_to_rest_and_says_so() -> No
             hooks.ended(order["seq"])
             repointed.append(second)
     assert repointed[1:] == [0, 6] and "no longer repeated" in hooks.following.warning
+
+
+def test_leader_changed_that_has_failed_for_the_node_itself_is_not_blamed_under_the_next_leader() -> None:
+    hooks = scheduler(BOTH | {"leader_changed": Program(("/repoint",))})
+    hooks.ended(hooks.see(following(1))[0]["seq"])
+    (order,) = hooks.see(NodeRole(Role.LEADER, 2, "n1", False, 7, "election"))
+    assert order["event"] == "leader_changed"
+    hooks.ended(order["seq"], exit_code=1)
+    hooks.see(following(3, "n2"))
+    assert not hooks.condition(CheckResult(), 1, is_drained=False).leader_changed_failure

@@ -297,7 +297,16 @@ CHECKS = {
         _failed_test,
     ),
     "growth": Check(_pytest("tests/replica/test_replica_growth.py"), _failed_test),
-    "replica": Check(_pytest("tests/replica"), _failed_test),
+    "applying": Check(
+        _pytest(
+            "tests/replica/test_replica_budget.py",
+            "tests/replica/membership/test_replica_moves.py",
+            "tests/replica/test_replica_news_in_time.py",
+        ),
+        _failed_test,
+    ),
+    "levels": Check(_pytest("tests/replica/upgrades"), _failed_test),
+    "replica": Check(_pytest("tests/replica", "-m", "not thorough"), _failed_test),
     "storage": Check(_pytest("tests/storage"), _failed_test),
     "hooks": Check(_pytest("tests/hooks", "-m", "not alone"), _failed_test),
     "client": Check(

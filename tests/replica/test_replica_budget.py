@@ -150,6 +150,18 @@ def test_watch_that_keeps_asking_gets_a_long_revision(cluster: VirtualCluster, m
     assert any(news(cluster, each).changes for each in asked[:-1])
 
 
+def test_due_snapshot_waits_for_the_whole_entry() -> None:
+    cluster = VirtualCluster(snapshot_bytes=4_000).start()
+    cluster.until(lambda: levels(cluster) == [FEATURE_LEVEL] * 3, "all nodes have the newest level")
+    leader = cluster.settled()
+    session, save, saved = cluster.open_session(leader), leader.disk.save, []
+    leader.disk.save = lambda *draft: (saved.append(len(leader.machines.store.space.entries)), save(*draft))
+    cluster.answered(cluster.put(leader, session, b"large", bytes(8_000)))  # The next heartbeat would begin it.
+    slow_down(leader)
+    cluster.ask(leader, Commands(0), cluster.batch(session, WRITES))
+    assert cluster.until(lambda: saved, "a snapshot begins", 60_000) == [1 + 128]
+
+
 def test_snapshot_of_the_leader_ends_a_paused_entry() -> None:
     cluster = VirtualCluster(snapshot_bytes=4_000).start()
     cluster.until(lambda: levels(cluster) == [FEATURE_LEVEL] * 3, "all nodes have the newest level")

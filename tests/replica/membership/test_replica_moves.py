@@ -69,6 +69,21 @@ def test_leader_that_becomes_follower_answers_all_clients(
     cluster.settled()
 
 
+def test_command_of_the_next_leader_is_applied_and_not_the_own_one_at_its_index(
+    cluster: VirtualCluster, leader: VirtualNode, follower: VirtualNode, session: int
+) -> None:
+    cluster.isolate(leader.id)
+    cluster.put(leader, session, b"own")
+    cluster.run(10)
+    log = leader.replica.raft.log
+    term, index = log.last.term, log.last.index
+    batch = cluster.batch(session, Put(b"other", b""), sequence=1)
+    other = Entry(term + 1, index, EntryKind.COMMAND, log.last_time_ms, batch)
+    leader.hear(follower.id, AppendEntries(term + 1, EntryId(term, index - 1), index, [other]))
+    leader.turn()
+    assert [*leader.machines.store.space.entries] == [b"other"]
+
+
 def test_overwritten_entry_does_not_answer_request(
     cluster: VirtualCluster, leader: VirtualNode, follower: VirtualNode, session: int
 ) -> None:
