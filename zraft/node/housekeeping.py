@@ -50,10 +50,12 @@ class Housekeeping(msgspec.Struct):
     def turn(self, now: float) -> None:
         """Check the guard, and do the chores that are due."""
         self.stop.look_after_guard(now, self.config.hooks.kill_margin_ms)
+        self.connections.follow_name()
+        if now < self._status_at and not self.line_every_s:
+            return
         if self.line_every_s and now >= self._line_at:
             self._line_at = now + self.line_every_s * 1_000
             logger.info("status {}", logtext.status_line(self.replica.status()))
-        self.connections.follow_name()
         if now >= self._status_at:
             self._status_at = max(now - STATUS_SLACK_MS, self._status_at) + STATUS_EVERY_MS
             self._look_at_members(now)

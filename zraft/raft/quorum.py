@@ -35,7 +35,7 @@ def reached(values: Mapping[NodeId, int], membership: Membership) -> int:
 def _reached(values: Mapping[NodeId, int], voters: tuple[NodeId, ...]) -> int:
     if not voters:
         return 0  # Without voters nothing is decided, least of all by a node that waits to join.
-    ranked = sorted((values.get(voter, 0) for voter in voters), reverse=True)
+    ranked = sorted([values.get(voter, 0) for voter in voters], reverse=True)
     return ranked[majority(len(voters)) - 1]
 
 

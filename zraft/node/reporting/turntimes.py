@@ -28,7 +28,8 @@ class TurnTimes(msgspec.Struct):
     def ended(self, began: float) -> float:
         """Record the end of a turn; return the time."""
         now = self.now_ms()
-        self.longest_ms = max(self.longest_ms, now - began - self.slow_calls.spent_ms)
+        if (own_ms := now - began - self.slow_calls.spent_ms) > self.longest_ms:
+            self.longest_ms = own_ms
         self.counters.turn_ended((now - began) / 1_000)
         return now
 
