@@ -42,7 +42,7 @@ NAMES = st.text(min_size=1, max_size=64).filter(lambda name: len(name.encode()) 
 def test_message_survives_encoding(message: Any, batch: bytes, source: str, boot_id: int) -> None:
     third = batch if isinstance(message, Commands) else None
     received = CODEC.decode(Codec(CLUSTER_ID, source, boot_id).encode(message, third), KINDS)
-    assert received == (source, boot_id, message, third, ORIGINAL)
+    assert msgspec.structs.astuple(received) == (source, boot_id, message, third, ORIGINAL)
     assert type(received.message) is type(message)
 
 
