@@ -156,6 +156,7 @@ def test_answer_with_events_of_another_node_is_filtered(start, watch):
 
 
 def test_subscription_socket_options(watched, watch):
+    """The monitor has 200 ms to show the role of a restarted node: to reconnect, and to ask for missed events."""
     sub = watch("n1").sources.nodes["n1"].sockets[0]
     assert sub.getsockopt(zmq.TYPE) == zmq.SUB
     assert {
@@ -163,4 +164,4 @@ def test_subscription_socket_options(watched, watch):
         "rcvhwm": sub.getsockopt(zmq.RCVHWM),
         "max": sub.getsockopt(zmq.MAXMSGSIZE),
         "reconnect": (sub.getsockopt(zmq.RECONNECT_IVL), sub.getsockopt(zmq.RECONNECT_IVL_MAX)),
-    } == {"linger": 0, "rcvhwm": 20_000, "max": 16 << 20, "reconnect": (50, 200)}
+    } == {"linger": 0, "rcvhwm": 20_000, "max": 16 << 20, "reconnect": (50, 100)}

@@ -13,7 +13,7 @@ from zraft.wire.events import Event
 from zraft.wire.link import Channel, ConnectionWatch, Connector
 from zraft.wire.requests import Reply
 
-_OPTIONS = sockets.CONNECTING | {zmq.RECONNECT_IVL_MAX: 200, zmq.RCVHWM: 20_000}
+_OPTIONS = sockets.CONNECTING | {zmq.RCVHWM: 20_000}
 """The queue holds the events of some seconds of a busy cluster."""
 _MESSAGES_PER_TURN = 500
 
