@@ -32,13 +32,15 @@ SOAKED = (
 
 
 def pytest_configure() -> None:
-    """Let Ctrl-C reach the processes that tests start. A shell's ``&`` ignores SIGINT, and children inherit that.
+    """Let signals reach the processes that tests start. A shell's ``&`` and ``nohup`` ignore some, and children inherit that.
 
     The files of tests get the usual modes with any umask of the user: nodes refuse scripts that others can write to.
     """
     os.umask(0o022)
     if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
         signal.signal(signal.SIGINT, signal.default_int_handler)
+    if signal.getsignal(signal.SIGHUP) is signal.SIG_IGN:
+        signal.signal(signal.SIGHUP, lambda *_: None)  # pytest outlives its terminal; no program inherits a handler.
 
 
 def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool | None:
