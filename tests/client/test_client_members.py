@@ -206,6 +206,26 @@ def test_members_asks_a_leader_that_joined_later(grown: FakeCluster) -> None:
     client.close()
 
 
+def test_members_reads_no_connection_that_an_answer_of_the_same_poll_has_replaced(grown, monkeypatch):
+    """n1 tells that n2 has moved, while an answer from the old address of n2 waits too."""
+    Script(grown, DONE)
+    at = {node.id: node.client for node in grown.config.nodes}
+    topology = msgspec.structs.replace(Topology.of(grown.config), endpoints={"n1": at["n1"], "n2": at["n3"]})
+    readable = leaderrequest.readable
+
+    def together(sockets, timeout_s):
+        if len(sockets) > 2:  # The client has learned of all nodes.
+            return readable(sockets, timeout_s)
+        awaited = sockets if client._hello_ids else sockets[:1]
+        return awaited if all(readable([socket], 0.01) for socket in awaited) else []
+
+    monkeypatch.setattr(leaderrequest, "readable", together)
+    monkeypatch.setattr(leaderrequest, "read_moved", lambda _, known: {"n2"} if known["n2"] != at["n2"] else set())
+    with closing(leaderrequest.LeaderClient(topology, PATIENCE_S)) as client:
+        reply = client.ask(MembersRequest, time.monotonic() + PATIENCE_S, changes=False)
+    assert leaderrequest.read_result(reply, Members) == KNOWN
+
+
 def test_client_learns_new_nodes_before_the_old_ones_leave(grown: FakeCluster, monkeypatch: pytest.MonkeyPatch) -> None:
     grown.leader = "n1"
     client = Client(old(grown))

@@ -178,6 +178,7 @@ CHECKS = {
     "schemas": Check(_pytest("tests/replicated/test_replicated_editions.py"), _failed_test),
     "addresses": Check(_pytest("tests/node/network/test_node_transport_addressees.py"), _failed_test),
     "connections": Check(_pytest("tests/promises/test_promises_connections.py", "-m", "not thorough"), _failed_test),
+    "members": Check(_pytest("tests/client/test_client_members.py"), _failed_test),
     "subscription": Check(_pytest("tests/client/test_client_subscriptions.py"), _failed_test),
     "names": Check(
         _pytest("tests/discovery/test_discovery_answers.py", "tests/node/network/test_node_namewatch.py"), _failed_test

@@ -119,8 +119,8 @@ class LeaderClient:
                     self._send(link, make_request, now)
             wakes_at = min([until, *(link.due_at for link in self._links.values())])
             ready = readable([link.socket for link in self._links.values()], wakes_at - now)
-            for name in [name for name, link in self._links.items() if link.socket in ready]:
-                reply = self._receive(self._links[name]) if name in self._links else None
+            for name, link in [(name, link) for name, link in self._links.items() if link.socket in ready]:
+                reply = self._receive(link) if self._links.get(name) is link else None  # `_follow` replaces links.
                 if reply is None:
                     continue
                 self._answered = name
