@@ -109,8 +109,16 @@ def sandbox(prefix: str) -> Iterator[Path]:
 
 
 def processes_of(place: Path) -> list[int]:
-    """Return the running processes that are marked for `place`, or for a directory within it."""
-    return [pid for pid in psutil.pids() if f"{_mark(pid)}/".startswith(f"{place}/")]
+    """Return the running processes that are marked for `place`, or for a directory within it.
+
+    A listed process may start another and exit before it is read. So an empty result needs a list without new pids.
+    """
+    read: set[int] = set()
+    while new := {*psutil.pids()} - read:
+        if found := [pid for pid in sorted(new) if f"{_mark(pid)}/".startswith(f"{place}/")]:
+            return found
+        read |= new
+    return []
 
 
 def children(pid: int, *, recursive: bool = False) -> list[int]:

@@ -2,8 +2,10 @@
 
 import subprocess
 
+import psutil
+
 from tests.awaiting import alive
-from tests.sandbox import clean_environment, sandbox
+from tests.sandbox import clean_environment, processes_of, sandbox
 
 
 def detached(place):
@@ -21,3 +23,12 @@ def test_sandbox_kills_its_own_detached_processes_and_no_others():
             assert all(map(alive, own))
         assert not any(map(alive, own)) and not place.exists()
         assert alive(other)
+
+
+def test_scan_finds_a_process_that_started_after_the_listing(monkeypatch):
+    """As the guard that a node starts just before it exits."""
+    with sandbox("zs") as place:
+        listings, pids = [psutil.pids()], psutil.pids
+        late = detached(place)
+        monkeypatch.setattr(psutil, "pids", lambda: listings.pop() if listings else pids())
+        assert late in processes_of(place)
