@@ -10,9 +10,9 @@ from tests.awaiting import SOON_S
 class Worker(threading.Thread):
     """A thread that repeats a step until the end of the block, which then raises its error."""
 
-    def __init__(self, step: Callable[[], None]) -> None:
+    def __init__(self, step: Callable[[], None], pause_s: float = 0) -> None:
         super().__init__(daemon=True)
-        self._step = step
+        self._step, self._pause_s = step, pause_s
         self._stopping = threading.Event()
         self._failure: BaseException | None = None
 
@@ -21,6 +21,8 @@ class Worker(threading.Thread):
         try:
             while not self._stopping.is_set():
                 self._step()
+                if self._pause_s:
+                    self._stopping.wait(self._pause_s)
         except BaseException as error:  # noqa: BLE001 - raised again by __exit__
             self._failure = error
 

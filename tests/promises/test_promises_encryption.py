@@ -13,6 +13,7 @@ from tests.awaiting import eventually
 from tests.compatibility.released_versions import V0_3, unpack
 from tests.executables import write_script
 from tests.manual import blocks
+from tests.measuring import LOAD_PAUSE_S
 from tests.networktools import needs_root_and
 from tests.ports import free_port
 from tests.promises.promises_hosts import Host, configure, entry
@@ -115,7 +116,7 @@ def test_released_cluster_is_upgraded_encrypted_and_given_a_new_secret(here: Hos
     file = configure(here.place, listed)
     nodes.start(*NODES, under=("env", f"PYTHONPATH={unpack(V0_3, path / 'code')}"))
     assert {row["version"] for row in (here.leader(), *here.statuses().values())} == {"0.3.0"}
-    with closing(Writer(file, "plain")) as plain, Worker(plain.write):
+    with closing(Writer(file, "plain")) as plain, Worker(plain.write, LOAD_PAUSE_S):
         for _ in nodes.restart_each():
             plain.goes_on()
         assert not plain.failures
@@ -130,7 +131,7 @@ def test_released_cluster_is_upgraded_encrypted_and_given_a_new_secret(here: Hos
         (path / f"{name}.old").write_bytes((path / name).read_bytes())
     with closing(Writer(path / "app.yaml", "key")) as keyed, closing(Writer(file, "secret")) as admin:
         with keyed.client.kv.watch("last") as watch:
-            with Worker(keyed.write), Worker(admin.write):
+            with Worker(keyed.write, LOAD_PAUSE_S), Worker(admin.write, LOAD_PAUSE_S):
                 change_the_secret(here, nodes, keyed)
                 admin.goes_on()
             admin.client.kv.put("last", b"seen")
