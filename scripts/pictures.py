@@ -90,11 +90,10 @@ def main(directory: Path | None) -> None:
             photograph(tab, "data", (1200, 640), directory)
         tab.run("location.hash = ''")
         tab.look(*WINDOW, still=True)
-        leader = clusters.leader()
         with closing(Terminal("--config", str(file))) as monitor:
             monitor.shows("keep writing")
             monitor.press("e")
-            index = cut_off_while_writing(tab, leader)
+            leader, index = cut_off_while_writing(tab, clusters)
             click(tab, f'#logs [data-node="{leader}"][data-index="{index}"]')
             tab.until("#text", f"({leader} before)")
             tab.until("#output", f"job runs on {tab.text('#text').split()[0]}")

@@ -11,7 +11,7 @@ import pytest
 from tests.awaiting import eventually
 from tests.cli.command_process import Terminal
 from tests.cluster.cluster_rig import temporary_cluster
-from tests.cluster.shownlogs import await_same_as_log_show, log_of
+from tests.cluster.shownlogs import await_same_as_log_show, cut_off_with_a_lost_entry, log_of
 from zraft.cli.common.recording import Player
 from zraft.cli.common.screen import Screen
 from zraft.cli.monitor.interactive import MonitorApp
@@ -25,7 +25,7 @@ from zraft.monitor.noderow import NodeRow
 from zraft.wire.events import Event
 from zraft.wire.requests import EntryView
 
-DOWN, LEFT = "\x1b[B", "\x1b[D"
+UP, DOWN, LEFT = "\x1b[A", "\x1b[B", "\x1b[D"
 
 
 def told(node, term, *entries, text="x"):
@@ -121,6 +121,13 @@ def test_pre_candidate_is_shown_as_a_candidate():
 
 
 class Monitor(Terminal):
+    def do(self, node, verb):
+        before, after = ("cut off", "reconnect") if verb == "isolate" else ("reconnect", "cut off")
+        self.press(UP * 3 + DOWN * (int(node[1]) - 1))
+        self.shows(f"{node}: K kill  S stop  P pause  C {before}")
+        self.press("C")
+        self.shows(f"C {after}")
+
     def boxes(self):
         lines = self.screen()
         top = next((at for at, line in enumerate(lines) if "INDEX" in line), None)
@@ -138,18 +145,18 @@ def test_tutorial_by_keys():
     nodes = ("n1", "n2", "n3")
     with temporary_cluster("zm") as cluster:
         cluster.say("up", "--nodes", "3", "--detach")
-        leader, config = cluster.leader(), str(cluster.directory / "cluster.yaml")
+        config = str(cluster.file)
         with closing(Monitor("--config", config, NO_COLOR="1")) as monitor:
             monitor.shows("W keep writing")
             monitor.shows("TERM")
-            monitor.press("eW" + DOWN * int(leader[1]))
+            monitor.press("eW")
             eventually("a write", lambda: cluster.run("kv", "get", "demo/write-2", code=None).stdout)
-            monitor.press("C")
+            leader, index = cut_off_with_a_lost_entry(cluster, monitor.do)
             monitor.shows(f"before: {leader}")
             monitor.shows("behind")
             monitor.press("W")
             await_same_as_log_show(cluster, nodes, monitor.boxes)
-            entry = next(each for each in log_of(cluster, leader).values() if not each["applied"])
+            entry = log_of(cluster, leader)[index]
             monitor.press(LEFT)
             monitor.shows("(not known to be committed)")
             monitor.press("C")

@@ -1,8 +1,11 @@
 """The tutorial's scene on the page, by clicks: for its test, and for the picture of the README."""
 
 import json
+from functools import partial
 
 from tests.awaiting import eventually
+from tests.cluster.cluster_rig import Cluster
+from tests.cluster.shownlogs import cut_off_with_a_lost_entry
 from tests.gateway.browser import Tab
 
 _BOXES = """[...document.querySelectorAll('#logs .box')].map((box) => [box.dataset.node, Number(box.dataset.index),
@@ -31,16 +34,16 @@ def boxes(tab: Tab) -> dict[str, dict[int, tuple[int, bool]]]:
     return found
 
 
-def cut_off_while_writing(tab: Tab, leader: str) -> int:
-    """Cut the leader off, and wait until the others have committed another entry; return the index of its hollow one."""
+def cut_off_while_writing(tab: Tab, cluster: Cluster) -> tuple[str, int]:
+    """Cut the leader off, and wait until the page shows the others' entry; return the leader and its hollow box."""
     click(tab, "#write")
     tab.until("#written", "acknowledged")
-    do(tab, leader, "isolate")
+    leader, index = cut_off_with_a_lost_entry(cluster, partial(do, tab))
 
     def disputed():
-        rows = boxes(tab)
-        hollow = [(index, term) for index, (term, is_committed) in rows.pop(leader, {}).items() if not is_committed]
-        theirs = [row.get(hollow[0][0], (0, False)) for row in rows.values()] if hollow else []
-        return theirs and all(term > hollow[0][1] and is_committed for term, is_committed in theirs) and hollow[0][0]
+        column = {node: row.get(index, (0, False)) for node, row in boxes(tab).items()}
+        lost, is_filled = column.pop(leader)
+        return lost and not is_filled and all(term > lost and is_committed for term, is_committed in column.values())
 
-    return eventually("the others commit another entry at that index", disputed)
+    eventually("the others have filled that index with another entry", disputed)
+    return leader, index

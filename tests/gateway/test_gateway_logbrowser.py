@@ -25,9 +25,9 @@ NODES = ("n1", "n2", "n3", "n4", "n5")
 def test_tutorial_by_clicks_in_one_window():
     with temporary_cluster("zl") as cluster, browsing() as browser:
         cluster.say("up", "--nodes", "5", "--detach")
-        gateway, leader = Gateway(cluster), cluster.leader()
+        gateway = Gateway(cluster)
         tab = browser.open(gateway.url, width=1366, height=768)
-        index = cut_off_while_writing(tab, leader)
+        leader, index = cut_off_while_writing(tab, cluster)
         click(tab, "#write")
         await_same_as_log_show(cluster, NODES, lambda: boxes(tab))
         lowest = "Math.max(...['.picture', '#logs-part'].map((x) => document.querySelector(x).getBoundingClientRect().bottom))"
@@ -36,8 +36,8 @@ def test_tutorial_by_clicks_in_one_window():
         assert log_of(cluster, leader)[index]["text"] in tab.until("#entry", "not known to be committed")
 
         do(tab, leader, "reconnect")
-        marked = "document.querySelector('#logs .replaced')?.dataset.node"
-        assert eventually("a box is marked as replaced", lambda: tab.run(marked)) == leader
+        marked = "[...document.querySelectorAll('#logs .replaced')].map((box) => box.dataset.node)"
+        eventually("its box is marked as replaced", lambda: leader in tab.run(marked))
         tab.until("#happened", f"REPLACED entry {index} of term")
         await_same_as_log_show(cluster, NODES, lambda: boxes(tab))
 
