@@ -48,7 +48,7 @@ def test_readme_works_from_a_wheel(installed: Path) -> None:
     with reading(installed, from_checkout=False) as reader:
         text = reader.localised(README.read_text())
         install, _, up = re.search(r"```sh\n(.*)", text)[1].rpartition(" && ")
-        assert install.endswith("'.[gateway]'")
+        assert install == "scripts/setup && . .venv/bin/activate"  # test_setup.py has its tests.
         reader.type(f"{up} | grep -c '(5 nodes'", ["1"])
         page = re.search(r"http://[\d.:]+", text)[0]
         reader.type(

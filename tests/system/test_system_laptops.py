@@ -235,14 +235,6 @@ def test_limit_of_open_files_is_what_the_kernel_grants(monkeypatch):
     assert resources.raise_file_limit() == 200
 
 
-def test_old_python_is_named_and_makes_no_environment(place):
-    old = write_script(place / "python3", '[ "$1" = -V ] && echo Python 3.9.6')
-    variables = os.environ | {"PYTHON": str(old), "ZRAFT_VENV": str(place / "v")}
-    done = subprocess.run(["sh", ROOT / "scripts/test"], env=variables, capture_output=True, text=True, check=False)
-    assert done.returncode == 2 and "3.11" in done.stderr and "3.9.6" in done.stderr
-    assert not (place / "v").exists()
-
-
 @pytest.mark.processes
 @pytest.mark.skipif(
     not (shutil.which("bindfs") and os.geteuid() == 0 and os.path.exists("/dev/fuse")), reason="needs root and bindfs"

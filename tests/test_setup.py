@@ -1,0 +1,155 @@
+"""`scripts/setup`, on a small project with real environments. A stand-in for pip notes its calls, so no index is needed.
+
+The cases follow reports on environments: YelpArchive/venv-update#49, pypa/virtualenv#2308, pypa/pipx#146,
+pypa/pipenv#1918 and Strong-AI-Lab/Von#9.
+"""
+
+import os
+import shutil
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+from tests.executables import write_script
+from tests.sandbox import ROOT
+
+PIP = """
+import os, pathlib, sys
+with open("pip-calls", "a") as calls:
+    print(*sys.argv[1:], file=calls)
+if "--editable" in sys.argv:
+    pathlib.Path(__file__).parent.with_name("zraft.pth").write_text(os.getcwd())
+    pathlib.Path(sys.prefix, "bin/zraft").touch(0o755)
+"""
+ENSUREPIP = f"""
+import pathlib, sysconfig
+pip = pathlib.Path(sysconfig.get_path("purelib"), "pip")
+pip.mkdir(exist_ok=True)
+(pip / "__main__.py").write_text({PIP!r})
+"""
+VENV = f"""
+import os, subprocess, sys
+*options, place = sys.argv[1:]
+subprocess.run([sys.executable, "-I", "-m", "venv", "--without-pip", *options, place], check=True)
+subprocess.run([os.path.join(place, "bin/python"), "-c", {ENSUREPIP!r}], check=True)
+"""
+"""``python -m venv`` finds this in the project. It makes a real environment, with the stand-in in place of pip."""
+MODULES = ("cli/cluster.py", "cli/gateway.py", "gateway/server.py", "node/server.py")
+
+
+class Project:
+    def __init__(self, path: Path) -> None:
+        self.path = path
+        self.said = ""
+
+    def set_up(self, *words: str, code: int = 0, **variables: str) -> list[str]:
+        """Run the script from another directory; return the calls of pip."""
+        (calls := self.path / "pip-calls").write_text("")
+        usual = {"PATH": os.environ["PATH"], "PYTHON": sys.executable, "PYTHONDONTWRITEBYTECODE": "1"}
+        command = [self.path / "scripts/setup", *words]
+        done = subprocess.run(command, cwd="/", env=usual | variables, capture_output=True, text=True, check=False)
+        self.said = done.stderr
+        assert done.returncode == code, done
+        return calls.read_text().splitlines()
+
+    def installs_zraft(self, *words: str) -> bool:
+        return any("--editable" in call for call in self.set_up(*words))
+
+    def imported_file(self) -> Path:
+        """Return the zraft that a shell finds after ``activate``."""
+        line = ". .venv/bin/activate && python -I -c 'import zraft; print(zraft.__file__)'"
+        return Path(subprocess.check_output(["sh", "-c", line], cwd=self.path, text=True).strip())
+
+
+@pytest.fixture
+def project(tmp_path: Path) -> Project:
+    path = tmp_path.resolve() / "my clone"
+    for name in ("scripts/setup", "pyproject.toml"):
+        (path / name).parent.mkdir(parents=True, exist_ok=True)
+        shutil.copy(ROOT / name, path / name)
+    for name in MODULES:
+        (path / "zraft" / name).parent.mkdir(parents=True, exist_ok=True)
+        (path / "zraft" / name).touch()
+    (path / "zraft/__init__.py").write_text('__version__ = "1.0"\n')
+    (path / "zraft/unused.py").touch()
+    (path / "venv.py").write_text(VENV)
+    return Project(path)
+
+
+def test_old_python_is_named_and_makes_no_environment(project: Project) -> None:
+    old = write_script(project.path / "python3", '[ "$1" = -V ] && echo Python 3.9.6')
+    project.set_up(code=2, PYTHON=str(old))
+    assert "3.11" in project.said and "3.9.6" in project.said
+    assert not (project.path / ".venv").exists()
+
+
+@pytest.mark.processes
+def test_setup_installs_and_compiles_although_python_would_write_no_bytecode(project: Project) -> None:
+    project.set_up()
+    assert project.imported_file() == project.path / "zraft/__init__.py"
+    assert list(project.path.glob("zraft/__pycache__/unused.*.pyc"))
+    required = (project.path / ".venv/zraft-requirements.txt").read_text()
+    assert "pyzmq" in required and "fastapi" in required and "pytest" not in required
+
+
+@pytest.mark.processes
+def test_zraft_is_installed_again_only_if_it_has_changed(project: Project) -> None:
+    """While pip replaces it, the hooks of a running cluster would not find it."""
+    assert project.installs_zraft()
+    assert not project.installs_zraft()
+    assert not project.installs_zraft("--tests")
+    required = (project.path / ".venv/zraft-requirements.txt").read_text()
+    assert "pytest" in required and "zraft" not in required, "an index may have a stranger's package of that name"
+    (project.path / "zraft/__init__.py").write_text('__version__ = "1.10"\n')
+    assert project.installs_zraft()
+    (project.path / ".venv/bin/zraft").unlink()
+    assert project.installs_zraft()
+
+
+@pytest.mark.processes
+@pytest.mark.parametrize("carry", [shutil.move, lambda old, new: shutil.copytree(old, new, symlinks=True)])
+def test_moved_or_copied_project_gets_its_own_environment(project: Project, carry) -> None:
+    project.set_up()
+    other = Project(project.path.with_name("other"))
+    carry(project.path, other.path)
+    other.set_up()
+    assert "moved or copied" in other.said
+    assert other.imported_file() == other.path / "zraft/__init__.py"
+
+
+@pytest.mark.processes
+def test_environment_whose_python_is_gone_is_created_again(project: Project) -> None:
+    project.set_up()
+    for link in project.path.glob(".venv/bin/python*"):
+        link.unlink()
+        link.symlink_to("/no/longer/there")
+    project.set_up()
+    assert project.imported_file() == project.path / "zraft/__init__.py"
+
+
+@pytest.mark.processes
+@pytest.mark.parametrize("lost", ["bin/activate", "lib/*/site-packages/pip"])
+def test_half_made_environment_is_completed_and_keeps_its_packages(project: Project, lost: str) -> None:
+    project.set_up()
+    (own := project.path / ".venv/bin/own-program").touch()
+    (path,) = (project.path / ".venv").glob(lost)
+    shutil.move(path, project.path / "lost")
+    project.set_up()
+    assert own.exists() and project.imported_file() == project.path / "zraft/__init__.py"
+
+
+@pytest.mark.processes
+def test_directory_that_is_no_environment_keeps_its_files(project: Project, tmp_path: Path) -> None:
+    (tmp_path / "notes").mkdir()
+    (precious := tmp_path / "notes/precious").touch()
+    project.set_up(ZRAFT_VENV=str(tmp_path / "notes"))
+    assert precious.exists()
+
+
+@pytest.mark.processes
+def test_zraft_that_cannot_be_imported_is_an_error(project: Project) -> None:
+    (project.path / "zraft/node/server.py").write_text("import lost_dependency\n")
+    project.set_up(code=1)
+    assert "lost_dependency" in project.said and "delete .venv" in project.said
