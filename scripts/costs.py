@@ -27,6 +27,7 @@ from contextlib import ExitStack, contextmanager
 from pathlib import Path
 from typing import NamedTuple
 
+from bench.checkouts import unpack
 from bench.processortime import family_of, processor_s
 
 from zraft import AsyncClient, Client
@@ -339,9 +340,7 @@ def main() -> None:
         return
     with tempfile.TemporaryDirectory(prefix="zc-") as place:
         if args.against:
-            archive = subprocess.run(["git", "archive", args.against], cwd=ROOT, stdout=subprocess.PIPE, check=True)  # noqa: S603, S607
-            subprocess.run(["tar", "-x", "--no-same-permissions"], input=archive.stdout, cwd=place, check=True)  # noqa: S607
-            subprocess.run([sys.executable, "-m", "compileall", "-q", f"{place}/zraft", ROOT / "zraft"], check=True)  # noqa: S603
+            unpack(args.against, place)
         for name in args.kinds or (GROWING if args.growth else ["put"] if args.encrypted else COMPARED):
             size = KINDS[name].size
             first = (ROOT, size // 10, "ipc") if args.growth else (Path(place), size, "ipc")

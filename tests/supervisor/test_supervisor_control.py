@@ -110,6 +110,7 @@ def test_client_reads_reply_of_exited_supervisor(
     assert len(looks) == 2
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("timeout_s", [60, 0.1], ids=["before the timeout", "after the timeout"])
 def test_client_reports_exited_supervisor(
     control: ControlServer, endpoint: str, monkeypatch: pytest.MonkeyPatch, timeout_s: float

@@ -1,9 +1,14 @@
-"""When the supervisor starts a gateway, at first and again, and what it says of it."""
+"""When the supervisor starts a gateway, at first and again, and what it says of it.
+
+Some cases follow reports on programs that are started at their first connection: systemd/systemd#2105,
+mnot/redbot#421 and supabase/cli#6043.
+"""
 
 import os
 import socket
 import sys
 from collections.abc import Iterator
+from contextlib import ExitStack
 from math import inf
 from pathlib import Path
 from random import Random
@@ -14,7 +19,9 @@ import pytest
 
 from tests.ports import free_port
 from zraft.config import Node
-from zraft.supervisor.gateways import LOADING_MS, OPEN_MS, REFUSED_MS, Announcement, Gateways, how_to_install
+from zraft.supervisor.gateways import OPEN_MS, REFUSED_MS, Announcement, Gateways, how_to_install
+from zraft.system.descriptors import is_readable
+from zraft.system.ports import is_free
 
 
 class Rig:
@@ -42,6 +49,9 @@ class Rig:
         self.gateways.tick(now_ms)
         return [each.node for each in self.started[count:]]
 
+    def states(self) -> list[str]:
+        return [self.gateways.describe(node)["gateway"] for node in self.ports]
+
     def serve(self, node: str) -> None:
         self.gateways.handle_output(node, f"gateway: {self.urls[node]}")
 
@@ -62,12 +72,63 @@ def rig() -> Iterator[Rig]:
         each.close()
 
 
-def test_gateways_load_one_after_the_other(rig: Rig) -> None:
-    assert (rig.tick(1), rig.tick(2), rig.gateways.is_settled) == (["n1"], [], False)
+def test_only_the_first_gateway_loads_without_a_client(rig: Rig) -> None:
+    assert (rig.tick(1), rig.gateways.is_settled) == (["n1"], False)
+    assert rig.states() == ["starting", "waiting", "waiting"]
     rig.serve("n1")
-    assert (rig.gateways.is_settled, rig.tick(3), rig.tick(4)) == (True, ["n2"], [])
-    assert rig.gateways.deadline_ms == 3 + LOADING_MS, "one that hangs does not hold up the rest for ever"
-    assert (rig.tick(3 + LOADING_MS), rig.gateways.deadline_ms) == (["n3"], inf)
+    assert (rig.gateways.is_settled, rig.gateways.deadline_ms) == (True, inf)
+    assert rig.tick(86_400_000) == []
+    assert rig.states() == ["running", "waiting", "waiting"]
+
+
+def test_start_does_not_wait_for_idle_gateways_when_the_first_has_failed(rig: Rig) -> None:
+    rig.tick(1)
+    rig.exit(rig.started[0], 1, 2)
+    assert rig.gateways.is_settled
+    assert rig.gateways.lines() == [
+        "http: {n2} (n2)  {n3} (n3)".format(**rig.urls),
+        "the gateway of n1 is down (exit code 1: no memory)",
+    ]
+    assert rig.gateways.describe("n1") == {"gateway": "down", "gateway_reason": "exit code 1: no memory"}
+
+
+def test_many_first_clients_start_one_gateway_and_none_is_refused(rig: Rig) -> None:
+    rig.tick(1)
+    with ExitStack() as clients:
+        for _ in range(50):
+            clients.enter_context(rig.connect("n2"))
+        assert (rig.tick(2), rig.tick(3)) == (["n2"], [])
+        clients.enter_context(rig.connect("n2"))
+        for _ in range(51):
+            rig.started[-1].listener.accept()[0].close()
+
+
+def test_client_that_leaves_at_once_does_not_keep_the_supervisor_busy(rig: Rig) -> None:
+    rig.tick(1)
+    rig.connect("n2").close()
+    assert rig.tick(2) == ["n2"]
+    assert not any(is_readable(each, 0) for each in rig.gateways.listeners)
+
+
+def test_new_settings_and_new_nodes_start_no_gateway(rig: Rig) -> None:
+    rig.set_nodes("n1", "n2")
+    rig.tick(1)
+    rig.gateways.note_changes(["raft.heartbeat_ms"])
+    rig.gateways.renew("n2")
+    rig.set_nodes("n1", "n2", "n3")
+    assert rig.tick(2) == []
+    assert rig.states()[1:] == ["waiting", "waiting"]
+
+
+def test_looking_for_a_free_port_starts_no_gateway(rig: Rig) -> None:
+    rig.tick(1)
+    assert not is_free("127.0.0.1", rig.ports["n2"])
+    assert rig.tick(2) == []
+
+
+def test_gateway_whose_port_was_taken_is_started_so_that_it_says_why(rig: Rig) -> None:
+    with socket.create_server(("127.0.0.1", rig.ports["n3"])):
+        assert rig.tick(1) == ["n1", "n3"]
 
 
 def test_client_of_a_later_gateway_starts_it_and_is_handed_over(rig: Rig) -> None:
@@ -90,9 +151,15 @@ def test_port_of_a_gateway_that_is_down_or_removed_refuses_clients(rig: Rig) -> 
 
 def test_waiting_gateway_follows_a_new_port(rig: Rig) -> None:
     rig.tick(1)
-    rig.urls["n3"] = f"http://127.0.0.1:{free_port()}"
+    port = free_port()
+    rig.urls["n3"] = f"http://127.0.0.1:{port}"
     rig.set_nodes("n1", "n2", "n3")
-    assert rig.tick(2) == ["n3"] and rig.started[-1].listener is None
+    assert rig.tick(2) == []
+    with pytest.raises(ConnectionRefusedError):
+        rig.connect("n3")
+    rig.ports["n3"] = port
+    with rig.connect("n3"):
+        assert rig.tick(3) == ["n3"]
 
 
 @pytest.mark.parametrize(

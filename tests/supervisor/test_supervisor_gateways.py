@@ -43,6 +43,31 @@ def gateways(clusters: Cluster) -> dict[str, int]:
     return found
 
 
+def states(clusters: Cluster) -> list[str]:
+    return [row["gateway"] for row in clusters.status().values()]
+
+
+def test_own_commands_and_page_start_no_waiting_gateway(clusters: Cluster) -> None:
+    port = three_ports()
+    clusters.up("--http", str(port), nodes=3)
+    for path in ("", "metrics", "readyz"):
+        urllib.request.urlopen(f"http://127.0.0.1:{port}/{path}", timeout=SOON_S).close()
+    for line in ("status", "monitor --once", "member list", "config show"):
+        clusters.run(*line.split())
+    clusters.run("cluster", "up", "--http", str(port), "--detach", code=2)
+    clusters.run("cluster", "up", "--dir", "other", "--nodes", "1", "--http", str(port + 1), "--detach", code=2)
+    moved = free_port()
+    clusters.file.write_text(clusters.file.read_text().replace(f":{port + 2}", f":{moved}"))
+    assert f"http://127.0.0.1:{moved} (n3)" in clusters.control("restart")
+    eventually("the first one serves again", lambda: states(clusters) == ["running", "waiting", "waiting"])
+    assert [line.split()[-1] for line in clusters.control("status").splitlines()[1:]] == [
+        "gateway", "running", "waiting", "waiting",
+    ]  # fmt: skip
+    assert answers(moved)
+    eventually("only that one has loaded", lambda: states(clusters) == ["running", "waiting", "running"])
+    clusters.end_whole(3)
+
+
 def test_gateways_run_beside_the_nodes(clusters: Cluster) -> None:
     """They print their addresses, come back when they end, run again at the next start, and end with the cluster."""
     port = three_ports()
@@ -63,7 +88,7 @@ def test_gateways_run_beside_the_nodes(clusters: Cluster) -> None:
     clusters.end_whole(3)
 
     assert f"http://127.0.0.1:{port} (n1)" in clusters.run("cluster", "up", "--detach").stdout
-    eventually("all run again, without a client", lambda: len(gateways(clusters)) == 3)
+    assert list(gateways(clusters)) == [f"127.0.0.1:{port}"]
     pids = list(gateways(clusters).values())
     clusters.end_whole(3)
     assert not any(map(alive, pids))
@@ -115,5 +140,6 @@ def test_added_node_gets_a_gateway(clusters: Cluster) -> None:
     clusters.run("cluster", "up", "--nodes", "1", "--detach", "--http", str(port))
     eventually("the first one answers", lambda: answers(port))
     clusters.run("cluster", "add")
-    eventually("there are two", lambda: len(gateways(clusters)) == 2)
+    assert states(clusters) == ["running", "waiting"]
+    assert answers(int(clusters.config.node("n2").http.rpartition(":")[2]))
     clusters.run("cluster", "down")

@@ -9,6 +9,7 @@ import pytest
 from tests.cluster.statuses import status
 from zraft.client.transport.status import elected, leading
 from zraft.raft.types import Endpoints
+from zraft.supervisor.gateways import Gateways
 from zraft.supervisor.nodestate import Backoff, ManagedNode
 from zraft.supervisor.status import describe, ready_line
 from zraft.wire.requests import Status
@@ -78,7 +79,7 @@ def test_removed_node_is_shown_as_removed() -> None:
         name: ManagedNode(name, lambda _: None, Backoff(0, 0, Random()), hung_after_ms=0, stop_ms=0, log=str)  # type: ignore[arg-type, return-value]
         for name in found
     }
-    rows: Any = describe("c", nodes, found)["nodes"]
+    rows: Any = describe("c", nodes, found, Gateways(None, print, Random(1)))["nodes"]
     assert {row["node"]: row["role"] for row in rows} == {
         "n1": "leader",
         "n2": "follower",

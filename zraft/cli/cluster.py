@@ -48,7 +48,8 @@ from zraft.wire.requests import Members
 
 app = typer.Typer(help="Run a cluster on this host, and inject faults.", add_completion=False, no_args_is_help=True)
 
-_KEYS = ("node", "pid", "guard_pid", "state", "restarts", "role", "term")
+_KEYS = ("node", "pid", "guard_pid", "state", "restarts", "role", "term", "gateway")
+"""Those of a node in ``status --json``. Only a node whose gateway the supervisor runs has the last one."""
 _COLUMNS = ("node", "state", "role", "term", "pid", "guard", "restarts")
 _FOLLOW_TAIL = 20
 
@@ -204,13 +205,17 @@ def down(directory: Directory = None, config_file: ConfigFile = None) -> None:
 
 @app.command()
 def status(*, directory: Directory = None, config_file: ConfigFile = None, as_json: AsJson = False) -> None:
-    """Show the process of each node."""
+    """Show the process of each node, and the state of its gateway.
+
+    A gateway that is waiting has its port open, and loads when the first client connects.
+    """
     settings = _find_running(directory, config_file)
     with ControlClient.of(settings) as control:
         reply = control.ask("status", timeout_s=5)
     rows = reply.result["nodes"]
     if as_json:
-        print(json.dumps({**reply.result, "nodes": [{key: row[key] for key in _KEYS} for row in rows]}, indent=2))
+        shown = [{key: row[key] for key in _KEYS if key in row} for row in rows]
+        print(json.dumps({**reply.result, "nodes": shown}, indent=2))
         return
     print(f"cluster {reply.result['cluster']} ({settings.path}, supervisor {reply.pid})")
     for text in _table(rows):
@@ -218,18 +223,28 @@ def status(*, directory: Directory = None, config_file: ConfigFile = None, as_js
 
 
 def _table(rows: list[dict[str, Any]]) -> list[str]:
-    cells = [_COLUMNS] + [
-        (row["node"], row["state"], role_word(row["role"]))
-        + tuple("-" if row[key] is None else str(row[key]) for key in ("term", "pid"))
-        + ("-" if row["guard_pid"] is None else str(row["guard_pid"]), str(row["restarts"]))
-        for row in rows
-    ]
-    widths = [max(len(cell[column]) for cell in cells) for column in range(len(_COLUMNS))]
-    reasons = ["", *(row["reason"] for row in rows)]
+    has_gateways = any("gateway" in row for row in rows)
+    columns = [*_COLUMNS, "gateway"] if has_gateways else [*_COLUMNS]
+    cells = [columns, *(_cells(row, columns) for row in rows)]
+    widths = [max(len(cell[column]) for cell in cells) for column in range(len(columns))]
+    reasons = ["", *map(_reasons, rows)]
     return [
         "  ".join([*(text.ljust(width) for text, width in zip(cell, widths, strict=True)), reason]).rstrip()
         for cell, reason in zip(cells, reasons, strict=True)
     ]
+
+
+def _cells(row: dict[str, Any], columns: list[str]) -> list[str]:
+    values = row | {"role": role_word(row["role"]), "guard": row["guard_pid"]}
+    return ["-" if values.get(column) is None else str(values[column]) for column in columns]
+
+
+def _reasons(row: dict[str, Any]) -> str:
+    """Return why a node is not running, and why its gateway is down."""
+    reasons = [row["reason"]]
+    if of_gateway := row.get("gateway_reason"):
+        reasons.append(f"gateway: {of_gateway}")
+    return "; ".join(filter(None, reasons))
 
 
 @app.command()

@@ -14,7 +14,7 @@ from zraft.config.effective import describe_change, differences, settings_of
 from zraft.errors import ClusterReplaced, InvalidRequest, KeyRefused
 from zraft.raft.types import NodeId
 from zraft.supervisor.control import ControlClient
-from zraft.supervisor.gateways import OPEN_MS, addresses, wait_until_open
+from zraft.supervisor.gateways import OPEN_MS, GatewayState, addresses, wait_until_open
 from zraft.wire import decoding
 
 _NO_RELOAD = "reload: no such "
@@ -62,15 +62,25 @@ def restart(settings: Config, node: NodeId | None, timeout_s: float) -> Iterator
             new.origin for _, _, new in differences(report.settings, settings_of(settings, name)) if new.beats_file
         }
     yield from (f"changed {change}" for change in changes.values())
-    yield from addresses(settings) if node is None and any(key.endswith(".http") for key in changes) else ()
+    if node is None and any(key.endswith(".http") for key in changes):
+        yield from addresses(settings, _waiting_gateways(settings))
     yield from (f"note: {each} of this shell counts only after zraft cluster down and up" for each in sorted(ignored))
     yield from (f"note: {each}" for each in (*reloaded.notes, *drift.by_text(drift.file_warnings(settings, after))))
 
 
 def _await_gateway(settings: Config, node: NodeId) -> None:
     """Wait for the gateway of a restarted node, so that the next gateway stops only when this one serves again."""
+    if node in _waiting_gateways(settings):
+        return
     own = tuple(each for each in settings.nodes if each.id == node)
     wait_until_open(msgspec.structs.replace(settings, nodes=own), OPEN_MS / 1_000)
+
+
+def _waiting_gateways(settings: Config) -> set[NodeId]:
+    """Return the nodes whose gateways wait for their first client. Trying such a port would start the gateway."""
+    with ControlClient.of(settings) as control:
+        rows = control.ask("status", timeout_s=OPEN_MS / 1_000).result["nodes"]
+    return {row["node"] for row in rows if row.get("gateway") == GatewayState.WAITING}
 
 
 def _paused_holder(answers: drift.Answers) -> NodeId | None:

@@ -1,8 +1,10 @@
 """The gateways that the supervisor runs and restarts: one beside each node whose `http` endpoint is on loopback.
 
-A gateway takes about a second of processor time to load. So at the start, the supervisor listens on all their ports
-itself, and starts them one after the other. Each inherits its socket, with the connections that wait there. A gateway
-for which a client waits is started at once.
+A gateway takes about a second of processor time to load, and more memory than its node. Most people use only one. So
+the supervisor listens on all their ports itself, starts the first gateway, and lets the others wait until a client
+connects. A gateway inherits its socket, with the connections that wait there.
+
+Any connection starts a waiting gateway. So zraft's own commands ask the supervisor about it, and never try its port.
 """
 
 import os
@@ -11,8 +13,8 @@ import signal
 import socket
 import sys
 import time
-from collections.abc import Callable, Iterable, Sequence
-from contextlib import suppress
+from collections.abc import Callable, Collection, Iterable, Sequence
+from enum import StrEnum
 from importlib.util import find_spec
 from random import Random
 
@@ -47,13 +49,22 @@ OPEN_EVERY_S = 0.1
 """How often to try whether a gateway accepts connections."""
 OPEN_MS = 30_000
 """How long to wait for a gateway before a line says that it is still starting."""
-LOADING_MS = 10_000
-"""How long the next gateway waits for one that is loading."""
 _ADDRESSES = "http: "
 _UNUSED_SECTIONS = ("hooks", "storage", "supervisor")
 """A change of these is no reason to restart a gateway."""
 STEADY_MS = 10_000
 """After this long, a gateway that ends is started again without a longer delay."""
+
+
+class GatewayState(StrEnum):
+    """What ``zraft cluster status`` says of a gateway."""
+
+    WAITING = "waiting"
+    """It has no process yet. The supervisor holds its port, and starts it at the first connection."""
+    STARTING = "starting"
+    RUNNING = "running"
+    DOWN = "down"
+    """It has exited or could not be started, and has no new process yet."""
 
 
 class _Gateway:
@@ -64,11 +75,11 @@ class _Gateway:
         self.process: NodeProcess | None = None
         self.started_ms = 0.0
         self.start_at_ms: float | None = 0.0
-        """When to start it; None while it runs, or waits for its turn."""
+        """When to start it; None while it runs, or waits for a client."""
         self.is_new = True
-        """Whether it has neither been started nor got a `listener`."""
+        """Whether the supervisor has yet to listen on its port."""
         self.listener: socket.socket | None = None
-        """The socket that the supervisor keeps for it while it waits for its turn."""
+        """The socket that the supervisor keeps for it until it is started."""
         self.is_open = False
         """Whether its port takes connections, also if they have to wait."""
         self.serves = False
@@ -77,6 +88,14 @@ class _Gateway:
         """Why it last went down."""
         self.is_outdated = False
         """Whether the file has changed since its start."""
+
+    @property
+    def state(self) -> GatewayState:
+        if self.process is not None:
+            return GatewayState.RUNNING if self.serves else GatewayState.STARTING
+        if self.listener is not None:
+            return GatewayState.WAITING
+        return GatewayState.DOWN if self.failure else GatewayState.STARTING
 
     def close_listener(self) -> None:
         if self.listener is not None:
@@ -107,7 +126,7 @@ class Gateways:
             each = self._gateways.setdefault(name, _Gateway(node, self._random))
             if each.listener is not None and each.node.http != node.http:
                 each.close_listener()
-                each.start_at_ms, each.is_open = 0.0, False
+                each = self._gateways[name] = _Gateway(node, self._random)
             each.node = node
 
     def note_changes(self, keys: Iterable[str]) -> None:
@@ -127,7 +146,6 @@ class Gateways:
     def deadline_ms(self) -> float:
         """When to call `tick` next, unless one of the `listeners` is readable or a gateway prints."""
         due = [each.start_at_ms for each in self._gateways.values() if each.start_at_ms is not None]
-        due += [self._next_turn_ms] if self.listeners else []
         return float("inf") if self._is_stopping else min(due, default=float("inf"))
 
     @property
@@ -136,15 +154,17 @@ class Gateways:
         return {each.listener.fileno() for each in self._gateways.values() if each.listener is not None}
 
     @property
-    def _next_turn_ms(self) -> float:
-        loading = (each for each in self._gateways.values() if each.process is not None and not each.serves)
-        return max((each.started_ms + LOADING_MS for each in loading), default=0.0)
-
-    @property
     def is_settled(self) -> bool:
-        """Whether a gateway serves, or all have failed."""
-        gateways = self._gateways.values()
+        """Whether a gateway serves, or all have failed that do not wait for a client."""
+        gateways = [each for each in self._gateways.values() if each.state is not GatewayState.WAITING]
         return any(each.serves for each in gateways) or all(each.failure for each in gateways)
+
+    def describe(self, node: NodeId) -> dict[str, str]:
+        """Return the state of a node's gateway and why it is down, for its row in the status; empty if it has none."""
+        each = self._gateways.get(node)
+        if each is None:
+            return {}
+        return {"gateway": each.state.value, "gateway_reason": each.failure if each.state is GatewayState.DOWN else ""}
 
     def lines(self) -> list[str]:
         """Return where the gateways listen, which are still starting, and which are down."""
@@ -157,21 +177,27 @@ class Gateways:
         ]
 
     def tick(self, now_ms: float) -> None:
-        """Start the gateways that are due."""
+        """Listen on the ports of new gateways, and start those that are due or have a client."""
         if self._is_stopping:
             return
-        for each in self._gateways.values():
+        for position, each in enumerate(self._gateways.values()):
             if each.is_new:
-                each.is_new = False
-                with suppress(OSError):  # Then the gateway tries it, and says why it fails.
-                    each.listener, each.start_at_ms, each.is_open = ports.listen(*_place(each.node)), None, True
+                self._listen(each, waits_for_client=position > 0)
         for each in self._gateways.values():
-            if each.listener is None:
-                is_due = each.start_at_ms is not None and now_ms >= each.start_at_ms
-            else:
-                is_due = now_ms >= self._next_turn_ms or is_readable(each.listener.fileno(), 0)
-            if is_due:
+            is_due = each.start_at_ms is not None and now_ms >= each.start_at_ms
+            has_client = each.listener is not None and is_readable(each.listener.fileno(), 0)
+            if is_due or has_client:
                 self._start(each, now_ms)
+
+    def _listen(self, each: _Gateway, *, waits_for_client: bool) -> None:
+        each.is_new = False
+        try:
+            each.listener = ports.listen(*_place(each.node))
+        except OSError:
+            return  # The gateway is started at once. It tries the port itself, and says why that fails.
+        each.is_open = True
+        if waits_for_client:
+            each.start_at_ms = None
 
     def _start(self, each: _Gateway, now_ms: float) -> None:
         try:
@@ -271,7 +297,7 @@ def describe_unsupervised(config: Config) -> tuple[str, ...]:
 
 
 def wait_until_open(config: Config, timeout_s: float) -> None:
-    """Wait until all gateways of the supervisor accept connections, or the time is over."""
+    """Wait until all gateways of the supervisor accept connections, or the time is over. It starts waiting ones."""
     until = time.monotonic() + timeout_s
     while not all(map(_is_open, supervised(config.nodes))) and time.monotonic() < until:
         time.sleep(OPEN_EVERY_S)  # Nothing tells when another process begins to listen.
@@ -297,10 +323,13 @@ def gateway_command(config: Config, node: NodeId, listener: int | None) -> list[
     ]
 
 
-def addresses(config: Config) -> list[str]:
-    """Return where the supervisor's gateways listen, and which are still starting, by trying their ports."""
+def addresses(config: Config, waiting: Collection[NodeId]) -> list[str]:
+    """Return where the supervisor's gateways listen, and which are still starting.
+
+    It tries their ports, except those of the gateways that are `waiting` for a client.
+    """
     nodes = supervised(config.nodes)
-    opened = [node for node in nodes if _is_open(node)]
+    opened = [node for node in nodes if node.id in waiting or _is_open(node)]
     return _address_lines(opened, [node for node in nodes if node not in opened])
 
 

@@ -8,6 +8,7 @@ from zraft.client.transport.status import Elected, elected, is_removed, leading,
 from zraft.config import Config, listening
 from zraft.config.endpoints import on_this_host
 from zraft.raft.types import NodeId
+from zraft.supervisor.gateways import Gateways
 from zraft.supervisor.nodestate import ManagedNode, State
 from zraft.wire.link import Channel, Connector
 from zraft.wire.requests import Outcome, Status, StatusRequest
@@ -176,10 +177,11 @@ def diagnosis(nodes: Nodes, statuses: Mapping[NodeId, Status]) -> str:
     return "; ".join(reasons)
 
 
-def describe(cluster: str, nodes: Nodes, statuses: Mapping[NodeId, Status]) -> dict[str, object]:
-    """Return the keys of ``zraft cluster status --json``, and for each node also its `reason`."""
+def describe(cluster: str, nodes: Nodes, statuses: Mapping[NodeId, Status], gateways: Gateways) -> dict[str, object]:
+    """Return the keys of ``zraft cluster status --json``, and also why a node or its gateway is down."""
     leader = leading(statuses)
-    return {"cluster": cluster, "nodes": [_row(node, statuses.get(node.id), leader) for node in nodes.values()]}
+    rows = [{**_row(node, statuses.get(node.id), leader), **gateways.describe(node.id)} for node in nodes.values()]
+    return {"cluster": cluster, "nodes": rows}
 
 
 def _row(node: ManagedNode, status: Status | None, leader: Status | None) -> dict[str, object]:

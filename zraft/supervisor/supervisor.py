@@ -233,7 +233,7 @@ class Supervisor:
 
     def describe(self) -> dict[str, object]:
         """Return the keys of `zraft cluster status --json`, and for each node also its `reason`."""
-        return status.describe(self.config.cluster.name, self.nodes, self._statuses())
+        return status.describe(self.config.cluster.name, self.nodes, self._statuses(), self._gateways)
 
     # -- one turn of the loop ------------------------------------------------------------------------------------------
 

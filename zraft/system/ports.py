@@ -10,6 +10,7 @@ from ipaddress import IPv4Address, IPv6Address, ip_address
 from itertools import pairwise
 from pathlib import Path
 from shlex import quote
+from typing import Any
 
 from zraft.system.procfs import UNREADABLE
 
@@ -68,16 +69,18 @@ def answers(host: str, port: int) -> bool:
 def _bound(host: str, port: int) -> socket.socket:
     """Bind a socket, unless that takes the clients of another program.
 
-    With SO_REUSEADDR, macOS binds one address although a program listens on all, and the other way round.
+    With SO_REUSEADDR, macOS binds one address although a program listens on all, and the other way round. Only a
+    connection finds such a program. That is the last resort, since it starts a gateway that waits for a client.
     """
-    family, kind, protocol, _, address = socket.getaddrinfo(
-        host, port, type=socket.SOCK_STREAM, flags=socket.AI_PASSIVE
-    )[0]
-    with socket.socket(family, kind, protocol) as probe:
-        probe.bind((address[0], 0, *address[2:]))  # It fails for the address of another host, which is not called.
+    family, _, _, _, address = socket.getaddrinfo(host, port, type=socket.SOCK_STREAM, flags=socket.AI_PASSIVE)[0]
+    _bind(family, address).close()  # It fails for a port in use, and for another host's address, which is not called.
     if port and answers(str(address[0]), port):
         raise OSError(errno.EADDRINUSE, os.strerror(errno.EADDRINUSE))
-    bound = socket.socket(family, kind, protocol)
+    return _bind(family, address)
+
+
+def _bind(family: socket.AddressFamily, address: tuple[Any, ...]) -> socket.socket:
+    bound = socket.socket(family, socket.SOCK_STREAM, socket.IPPROTO_TCP)
     try:
         bound.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
         bound.bind(address)
