@@ -1,8 +1,6 @@
 """``zraft kv``, run as a process against fake nodes."""
 
 import json
-import subprocess
-import sys
 from pathlib import Path
 
 import msgspec
@@ -10,6 +8,7 @@ import pytest
 
 from tests.client.fake_cluster import FakeCluster
 from tests.sandbox import clean_environment
+from tests.short_commands import run_zraft
 from zraft.client.transport.topology import Topology
 from zraft.errors import ConfigError
 
@@ -26,15 +25,8 @@ class Shell:
 
     def kv(self, *arguments: str, stdin: bytes = b"", code: int = 0) -> bytes:
         """Return what the command prints; check its exit code."""
-        environment = clean_environment()
-        ended = subprocess.run(
-            [sys.executable, "-m", "zraft", "kv", *arguments],
-            input=stdin,
-            capture_output=True,
-            timeout=30,
-            check=False,
-            env=environment | {"ZRAFT_CONFIG": str(self.file)},
-        )
+        environment = clean_environment() | {"ZRAFT_CONFIG": str(self.file)}
+        ended = run_zraft(["kv", *arguments], cwd=Path.cwd(), env=environment, given=stdin)
         self.said = ended.stderr.decode()
         assert ended.returncode == code, self.said
         assert b"Traceback" not in ended.stderr

@@ -4,7 +4,6 @@ import json
 import os
 import signal
 import subprocess
-import sys
 import time
 from collections.abc import Callable, Iterator
 from pathlib import Path
@@ -13,8 +12,8 @@ import pytest
 
 from tests.awaiting import alive, eventually
 from tests.cli.command_process import Process
+from tests.cli.whole_command import run_short
 from tests.executables import write_script
-from tests.sandbox import ROOT, clean_environment
 from zraft.hooks.runner import GRACE_MS
 
 pytestmark = pytest.mark.processes
@@ -58,10 +57,7 @@ def watch(cluster_file) -> Iterator[Callable[..., Watch]]:
 
 
 def leader(file: Path, *arguments: str) -> subprocess.CompletedProcess[str]:
-    environment = clean_environment()
-    words = [sys.executable, "-m", "zraft", "leader", "--config", str(file), *arguments]
-    environment |= {"PYTHONPATH": str(ROOT)}
-    return subprocess.run(words, env=environment, capture_output=True, text=True, timeout=30, check=False)
+    return run_short("leader", "--config", str(file), *arguments, cwd=Path.cwd())
 
 
 def test_leader_prints_node_term_and_endpoint(start, cluster_file):

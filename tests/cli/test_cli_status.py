@@ -2,7 +2,6 @@
 
 import json
 import subprocess
-import sys
 import time
 from pathlib import Path
 
@@ -10,7 +9,7 @@ import msgspec
 import pytest
 
 import zraft
-from tests.sandbox import clean_environment
+from tests.cli.whole_command import run_short
 from zraft.cli.common import target as find
 from zraft.cli.common.statustext import block, table
 from zraft.cli.status import as_json
@@ -30,9 +29,7 @@ KEYS = [
 
 
 def run(*arguments: str, cwd: Path, **more: str) -> subprocess.CompletedProcess[str]:
-    environment = clean_environment() | more
-    command = [sys.executable, "-m", "zraft", "status", *arguments]
-    return subprocess.run(command, cwd=cwd, env=environment, capture_output=True, text=True, timeout=30, check=False)
+    return run_short("status", *arguments, cwd=cwd, **more)
 
 
 def test_status_json_has_documented_keys_and_all_nodes(start, cluster_file):

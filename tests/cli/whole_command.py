@@ -1,10 +1,11 @@
-"""Runs zraft in a process of its own, until it ends."""
+"""Runs zraft until it ends."""
 
 import subprocess
 import sys
 from pathlib import Path
 
 from tests.sandbox import clean_environment
+from tests.short_commands import as_text, run_zraft
 
 WAIT_S = 30.0
 
@@ -28,3 +29,8 @@ def python(*arguments: str, cwd: Path, stdout: int = subprocess.PIPE, **more: st
 
 def run(*arguments: str, cwd: Path, **more: str) -> subprocess.CompletedProcess[str]:
     return python("-m", "zraft", *arguments, cwd=cwd, **more)
+
+
+def run_short(*arguments: str, cwd: Path, **more: str) -> subprocess.CompletedProcess[str]:
+    """Do the same inside this process, if the command is a short one."""
+    return as_text(run_zraft(arguments, cwd=cwd, env=environment(**more), timeout_s=WAIT_S))

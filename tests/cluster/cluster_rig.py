@@ -16,11 +16,12 @@ import msgspec
 
 from tests.awaiting import FINE_PAUSE_S, PATIENCE_S, SOON_S, alive, eventually
 from tests.sandbox import ZRAFT, Sandbox, children, kill_all, sandbox
+from tests.short_commands import as_text, run_zraft
 from zraft import Client, config
 from zraft.client.transport.status import ask, ask_nodes
 from zraft.config import Config
 from zraft.raft.types import NodeId
-from zraft.supervisor.control import ControlClient, listens
+from zraft.supervisor.control import ControlClient, Reply, listens
 from zraft.wire.requests import Outcome, Status, StatusRequest, TransferRequest
 
 NODES = ("n1", "n2", "n3", "n4", "n5")
@@ -79,17 +80,12 @@ class Cluster:
     # Through commands, as a user does it.
 
     def run(self, *words: str | Path, code: int | None = 0, **environment: str) -> subprocess.CompletedProcess[str]:
-        """Run `zraft WORDS`; check that it prints no traceback, and its exit code unless `code` is None."""
-        done = subprocess.run(
-            [*self.command, *words],
-            cwd=self.place,
-            env=self.environment | environment,
-            stdin=subprocess.DEVNULL,
-            capture_output=True,
-            text=True,
-            timeout=COMMAND_S,
-            check=False,
-        )
+        """Run `zraft WORDS`; check that it prints no traceback, and its exit code unless `code` is None.
+
+        A short command runs inside this process; see `short_commands.py`.
+        """
+        variables = self.environment | environment
+        done = as_text(run_zraft(words, cwd=self.place, env=variables, command=self.command, timeout_s=COMMAND_S))
         assert code in (None, done.returncode), (words, done)
         assert "Traceback" not in done.stderr, done.stderr
         if done.returncode not in (0, 130):
@@ -118,11 +114,15 @@ class Cluster:
 
     def up_in_foreground(self, *words: str, output: int = subprocess.PIPE) -> None:
         """Run `zraft cluster up WORDS` in the foreground; read its output unless that goes to the descriptor `output`."""
+        self.in_foreground([*self.command, "cluster", "up", *words, *self._dir_option], output)
+
+    def in_foreground(self, command: list[str], output: int = subprocess.PIPE, **environment: str) -> None:
+        """Do the same for any command that starts the cluster."""
         self.lines = []
         self.foreground = subprocess.Popen(
-            [*self.command, "cluster", "up", *words, *self._dir_option],
+            command,
             cwd=self.place,
-            env=self.environment,
+            env=self.environment | environment,
             stdin=subprocess.DEVNULL,
             stdout=output,
             stderr=subprocess.STDOUT,
@@ -181,17 +181,26 @@ class Cluster:
         return eventually("one node leads, and all others follow it", self._leader)
 
     def _leader(self) -> str | None:
-        running = [row for row in self.status().values() if row["state"] == "running"]
+        reply = self._ask_supervisor()
+        rows = self.status().values() if reply is None else reply.result["nodes"]
+        self.pids |= {row[key] for row in rows for key in ("pid", "guard_pid") if row[key]}
+        running = [row for row in rows if row["state"] == "running"]
         leaders = [row["node"] for row in running if row["role"] == "leader"]
         roles = sorted(str(row["role"]) for row in running)
         same = len({row["term"] for row in running}) == 1
         return leaders[0] if same and roles == ["follower"] * (len(running) - 1) + ["leader"] else None
 
+    def _ask_supervisor(self) -> Reply | None:
+        """Return the supervisor's answer to ``status``; None if its socket is not at the usual place."""
+        if not listens(endpoint := f"ipc://{self.directory}/run/supervisor.sock"):
+            return None
+        with ControlClient(endpoint) as control:
+            return control.ask("status", timeout_s=PATIENCE_S)
+
     def supervisor(self) -> int:
-        """Return the process id of the supervisor; without the start of a command if its socket is at the usual place."""
-        if listens(endpoint := f"ipc://{self.directory}/run/supervisor.sock"):
-            with ControlClient(endpoint) as control:
-                return control.ask("status", timeout_s=PATIENCE_S).pid
+        """Return the process id of the supervisor."""
+        if (reply := self._ask_supervisor()) is not None:
+            return reply.pid
         found = re.search(r"supervisor (\d+)\)", self.control("status"))
         assert found is not None
         return int(found[1])

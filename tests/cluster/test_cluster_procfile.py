@@ -2,62 +2,19 @@
 
 import json
 import re
-import shutil
 import signal
-import subprocess
-import sys
-import threading
-from pathlib import Path
 
 import pytest
 
 from tests.awaiting import eventually
 from tests.cluster.cluster_rig import NODES, Cluster
-from tests.executables import write_script
-from tests.sandbox import ROOT
+from tests.cluster.procfile import ENDS, start_honcho
 
 pytestmark = pytest.mark.processes
 
-PROCFILE = ROOT / "Procfile"
-ENDS = ("peer", "client", "events")
-
-
-def example(place: Path) -> None:
-    """Create the Procfile and a configuration with sockets instead of fixed ports."""
-    shutil.copy(PROCFILE, place / "Procfile")
-    names = [f"n{number}" for number in range(1, 6)]
-    (place / "config").mkdir(mode=0o700)
-    (place / "config/cluster.yaml").write_text(
-        json.dumps(
-            {
-                "nodes": [{"id": name, **{end: f"ipc://{name}.{end}" for end in ENDS}} for name in names],
-                "storage": {"directory": "../.data"},
-                "log": {"directory": "../.data/log"},
-                "hooks": {"leader": "../scripts/leader.sh", "follower": "../scripts/follower.sh"},
-            }
-        )
-    )
-    shutil.copytree(ROOT / "scripts", place / "scripts")
-    subprocess.run(["chmod", "-R", "a+w", place / "scripts"], check=True)  # As in a clone with umask 000.
-    (place / "bin").mkdir()
-    write_script(place / "bin/zraft", f'exec {sys.executable} -m zraft "$@"')
-
 
 def test_honcho_shows_each_failover_once_and_ends(clusters: Cluster):
-    clusters.file = clusters.place / "config/cluster.yaml"
-    example(clusters.place)
-    path = f"{clusters.place}/bin:{clusters.environment['PATH']}"
-    clusters.foreground = subprocess.Popen(
-        [sys.executable, "-m", "honcho", "start"],
-        cwd=clusters.place,
-        env=clusters.environment | {"PATH": path},
-        stdin=subprocess.DEVNULL,
-        stdout=subprocess.PIPE,
-        stderr=subprocess.STDOUT,
-        text=True,
-        start_new_session=True,
-    )
-    threading.Thread(target=clusters._read, daemon=True).start()
+    start_honcho(clusters)
     eventually("one node leads and four follow", lambda: roles(clusters) == ["follower"] * 4 + ["leader"])
     assert "(5 nodes, " in clusters.printed("cluster ready: ")
     clusters.printed("leader: n")

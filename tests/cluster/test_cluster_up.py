@@ -64,18 +64,6 @@ def test_second_ctrl_c_kills_node_with_stubborn_script(clusters: Cluster):
     assert clusters.left() == []
 
 
-def test_sigkill_of_up_leaves_no_process(clusters: Cluster):
-    endless = str(write_script(clusters.place / "endless.sh", "exec sleep 1000"))
-    clusters.ready("--nodes", "3", "--leader-script", endless)
-    eventually("the script runs", lambda: any("hook leader" in line and "started" in line for line in clusters.lines))
-    clusters.say("pause", "follower")
-    clusters.remember()
-    assert clusters.foreground is not None
-    clusters.foreground.kill()
-    clusters.foreground.wait()
-    eventually("nothing is left", lambda: clusters.left() == [], 5)
-
-
 def test_killed_nodes_restart_with_their_data(clusters: Cluster):
     clusters.ready("--nodes", "3")
     clusters.run("kv", "put", "city", "Lisbon")

@@ -1,18 +1,20 @@
 """Data directories and snapshot files of released versions open, with all that is in them."""
 
 import json
-import os
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 
 from tests.cluster.cluster_rig import Cluster, temporary_cluster
+from tests.compatibility.record import version_of
 from tests.compatibility.released_versions import unpack_data
-from zraft.cli import commands
+from zraft import config
+from zraft.cluster import recovery
+from zraft.machines.kv.commands import decode_entry
 
 HERE = Path(__file__).parent
-RELEASED = sorted(HERE.glob("data-*.tar.xz"))
+RELEASED = sorted(HERE.glob("data-*.tar.xz"), key=version_of)
 """Each holds the run directory of a stopped cluster of three nodes, and a snapshot file of it. `record.py` makes them."""
 
 
@@ -24,49 +26,58 @@ def old(request: pytest.FixtureRequest) -> Iterator[Cluster]:
         yield made
 
 
-@pytest.fixture
-def said(old: Cluster, monkeypatch: pytest.MonkeyPatch, capfd: pytest.CaptureFixture[str]) -> Callable[..., str]:
-    """Run a command in this process, without the start of Python; return what it prints."""
-    monkeypatch.chdir(old.place)
-    for name in [name for name in os.environ if name.startswith("ZRAFT_")]:
-        monkeypatch.delenv(name)
-
-    def run(*words: str) -> str:
-        assert commands.run([*words]) == 0
-        return capfd.readouterr().out
-
-    return run
+def said(cluster: Cluster, *words: str) -> str:
+    return cluster.run(*words).stdout
 
 
-def check_contents(cluster: Cluster, said: Callable[..., str], *where: str) -> None:
+def check_contents(cluster: Cluster, *where: str) -> None:
     """Read what was written before the cluster of the old version was stopped."""
-    keys = said("kv", "list", *where).splitlines()
+    keys = said(cluster, "kv", "list", *where).splitlines()
     assert len(keys) == 322 and {"app/colour", "fence/backup", "key/1", "last", "many/299"} <= set(keys)
     assert "key/3" not in keys
-    assert said("kv", "get", "key/20", *where) == "value 20"
-    broker = json.loads(said("catalog", "broker", "get", "1", "--json", *where))
+    assert said(cluster, "kv", "get", "key/20", *where) == "value 20"
+    broker = json.loads(said(cluster, "catalog", "broker", "get", "1", "--json", *where))
     assert (broker["status"], broker["uuid"]) == ("FENCED", "5929f629-fed2-8122-bee4-9577495b592b")
     cluster.run("fence", "backup", "6", *where, "--", "true", code=1)
 
 
 @pytest.mark.processes
-def test_data_directory_opens(old: Cluster, said: Callable[..., str]) -> None:
+def test_data_directory_opens(old: Cluster) -> None:
     for node in ("n1", "n2", "n3"):
-        assert "no damage found" in said("log", "verify", f".zraft/data/{node}")
+        assert "no damage found" in said(old, "log", "verify", f".zraft/data/{node}")
     old.run("cluster", "up", "--detach")
     old.remember()
-    check_contents(old, said)
-    assert int(said("kv", "put", "next", "1")) > 1_524
-    history = json.loads(said("escort", "history", "--json"))
+    check_contents(old)
+    assert int(said(old, "kv", "put", "next", "1")) > 1_524
+    history = json.loads(said(old, "escort", "history", "--json"))
     assert [(step["leader"], step["move"]) for step in history] == [("n1", [3, -1])]
-    assert {row["node"] for row in json.loads(said("leaders", "--json"))} >= {"n1", "n2"}
+    assert {row["node"] for row in json.loads(said(old, "leaders", "--json"))} >= {"n1", "n2"}
     old.end_whole(3)
 
 
 @pytest.mark.processes
-def test_snapshot_file_opens(old: Cluster, said: Callable[..., str]) -> None:
-    assert "machine   kv: " in said("snapshot", "inspect", ".zraft/backup.snap")
-    said("snapshot", "restore", ".zraft/backup.snap", "--dir", "restored")
+def test_snapshot_file_is_restored_whole(old: Cluster) -> None:
+    """A restore writes today's format, whatever it has read. So the state is read here, without nodes."""
+    assert "machine   kv: " in said(old, "snapshot", "inspect", ".zraft/backup.snap")
+    old.run("snapshot", "restore", ".zraft/backup.snap", "--dir", "restored")
+    settings = config.load(old.place / "restored/cluster.yaml", env={})
+    survivors = recovery.find(settings, print)
+    states = [recovery.read_state(settings, each) for each in survivors]
+    for each in survivors:
+        each.fs.close()
+    assert states
+    for state in states:
+        values = {key: decode_entry(entry).value for key, entry in state.space.entries.items()}
+        assert len(values) == 322 and b"key/3" not in values
+        assert values.keys() >= {b"app/colour", b"fence/backup", b"key/1", b"last", b"many/299"}
+        assert (values[b"key/20"], values[b"fence/backup"]) == (b"value 20", b"7")
+        assert b"5929f629-fed2-8122-bee4-9577495b592b" in b"".join(state.snapshot()), "the broker of the catalog"
+
+
+@pytest.mark.processes
+@pytest.mark.parametrize("old", [RELEASED[0], RELEASED[-1]], ids=["oldest", "newest"], indirect=True)
+def test_restored_cluster_serves(old: Cluster) -> None:
+    old.run("snapshot", "restore", ".zraft/backup.snap", "--dir", "restored")
     old.run("cluster", "up", "--dir", "restored", "--detach")
-    check_contents(old, said, "--config", "restored/cluster.yaml")
+    check_contents(old, "--config", "restored/cluster.yaml")
     old.run("cluster", "down", "--dir", "restored")

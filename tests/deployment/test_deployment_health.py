@@ -8,7 +8,7 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from tests.cli.whole_command import run
+from tests.cli.whole_command import run_short as run
 from tests.ports import free_port
 from zraft import config
 from zraft.cli.common.target import local_node
@@ -69,6 +69,7 @@ def test_replica_works_while_it_waits_and_while_the_name_server_is_silent(name):
     assert name.run("health", *PATIENT, **own).endswith(" works\n")
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize(("host", "listen"), [("127.0.0.1", None), ("127.0.33.9", "0.0.0.0")])
 def test_probe_asks_where_the_node_listens_and_gives_up_in_time(tmp_path, host, listen):
     settings = listed(tmp_path, host)

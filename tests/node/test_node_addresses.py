@@ -2,7 +2,6 @@
 
 import json
 import subprocess
-import sys
 import time
 from collections.abc import Iterator
 from contextlib import closing
@@ -12,6 +11,7 @@ from tempfile import TemporaryDirectory
 import pytest
 
 from tests.awaiting import eventually
+from tests.cli.whole_command import run_short
 from tests.node.node_rig import ENDS, NodeRig
 from tests.sandbox import ROOT
 from zraft import Client, config
@@ -49,8 +49,7 @@ class Addresses:
         return path
 
     def zraft(self, *words: str, code: int = 0) -> subprocess.CompletedProcess[str]:
-        command = [sys.executable, "-m", "zraft", *words, "--config", str(self.file())]
-        done = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, timeout=60, check=False)
+        done = run_short(*words, "--config", str(self.file()), cwd=ROOT)
         assert done.returncode == code, done
         return done
 

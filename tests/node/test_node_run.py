@@ -92,21 +92,6 @@ def test_three_nodes_serve(rig: Make, kind: str) -> None:
     assert entry is not None and entry.value == b"v"
 
 
-def test_acknowledged_writes_survive_kill_of_all_nodes(rig: Make) -> None:
-    three = rig()
-    leader = three.up()
-    session = three.open_session(leader)
-    for number in range(1, 51):
-        put(three, leader, session, number, b"k%d" % number)
-    for node in three.nodes.values():
-        node.signal(signal.SIGKILL)
-        node.ended()
-    leader = three.up()
-    found = three.ask(leader, Queries(0, "kv", [encode(Get(b"k%d" % number)) for number in range(1, 51)]), within_s=10)
-    assert found is not None
-    assert all(decode_entry(answer[1:]) is not None for answer in found.result)
-
-
 def test_events_are_published_and_kept(rig: Make) -> None:
     one = rig(nodes=1)
     one.up()

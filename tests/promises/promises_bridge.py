@@ -46,6 +46,7 @@ class Machine(Host):
         self.pid = _hold(here, *_OWN, f"--wd={self.directory}")
         """Of the process that holds its namespaces."""
         super().__init__(here.place, here._ending, ["nsenter", f"--target={self.pid}", *_OWN, "--wd"])
+        self.keep_resident()
         self.run("hostname", name)
 
     def __repr__(self) -> str:

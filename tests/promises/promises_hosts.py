@@ -5,6 +5,7 @@ The tests that use them only run commands and look at processes. So they also ru
 
 import json
 import os
+import re
 import select
 import socket
 import subprocess
@@ -22,6 +23,7 @@ import yaml
 from tests.awaiting import SOON_S, eventually
 from tests.networktools import needs_root_and
 from tests.sandbox import ZRAFT, Sandbox
+from tests.short_commands import Resident, is_short, run_zraft
 from tests.worker import Worker
 
 needs_namespaces = needs_root_and("ip", "tc", "unshare", "nsenter", untested="several hosts are")
@@ -49,10 +51,25 @@ class Host:
         self.place = place
         self._ending = ending
         self._before = list(before)
+        self._resident: Resident | None = None
+        """Runs the short commands of a host in other namespaces."""
+        self._variables: dict[str, str] | None = None if before else {}
+        """What ``env`` adds among the words `before`; None if they also do what only a new process can show."""
 
     def under(self, *words: str | Path) -> "Host":
         """Return this host with more words before each command, such as ``prlimit --nofile=64``."""
-        return Host(self.place, self._ending, [*self._before, *map(str, words)])
+        first, *rest = map(str, words)
+        made = Host(self.place, self._ending, [*self._before, first, *rest])
+        if self._variables is not None and first == "env" and all(re.match(r"\w+=", each) for each in rest):
+            made._resident = self._resident
+            made._variables = self._variables | dict(each.split("=", 1) for each in rest)
+        return made
+
+    def keep_resident(self) -> None:
+        """Let one process run the short commands of this host, whose words `before` only enter its namespaces."""
+        self._resident = Resident(self._before, self.place.path)
+        self._variables = {}
+        self._ending.callback(self._resident.close)
 
     def failing(self, injection: str, also: str = "") -> "Host":
         """Return this host with a system call that fails, as strace writes it. The file ``calls`` gets it, and `also`."""
@@ -91,9 +108,20 @@ class Host:
         assert code in (None, process.returncode), f"exit code {process.returncode}: {output[-2_000:]}"
         return output
 
-    def zraft(self, *words: str | Path, **options: Any) -> str:
-        """Run `zraft WORDS`, as `run` does."""
-        return self.run(*ZRAFT, *words, **options)
+    def zraft(self, *words: str | Path, code: int | None = 0, given: str = "", within_s: float = 60) -> str:
+        """Run `zraft WORDS`, as `run` does. A short command needs no new process; see `short_commands.py`."""
+        line, variables = [*map(str, words)], self.place.environment | (self._variables or {})
+        if self._variables is None or not is_short(line, variables):
+            return self.run(*ZRAFT, *words, code=code, given=given, within_s=within_s)
+        began = time.monotonic()
+        if self._resident is None:
+            done = run_zraft(line, cwd=self.place.path, env=variables, given=given.encode("latin-1"), is_merged=True)
+        else:
+            done = self._resident.run(line, variables, given.encode("latin-1"))
+        output = done.stdout.decode("latin-1")
+        assert time.monotonic() - began < within_s, f"{line} took more than {within_s} s"
+        assert code in (None, done.returncode), f"exit code {done.returncode}: {output[-2_000:]}"
+        return output
 
     def up(self, *words: str | Path, nodes: int = 3) -> None:
         """Start a cluster in the background."""
@@ -105,8 +133,9 @@ class Host:
 
     def statuses(self) -> dict[str, dict[str, Any]]:
         """Return the rows of `zraft status --json` by node."""
-        asking = self.start(*ZRAFT, "status", "--json", stdout=subprocess.PIPE, stderr=subprocess.DEVNULL)
-        return {row["node"]: row for row in json.loads(asking.communicate(timeout=60)[0] or '{"nodes": []}')["nodes"]}
+        output = self.zraft("status", "--json", code=None)
+        answer = re.search(r"^\{$.*^\}$", output, re.DOTALL | re.MULTILINE)  # Notes and errors stand around it.
+        return {row["node"]: row for row in json.loads(answer[0])["nodes"]} if answer else {}
 
     def leader(self, nodes: int = 3, within_s: float = SOON_S) -> dict[str, Any]:
         """Wait until so many nodes follow a leader and have its entries; return its status.
@@ -177,6 +206,7 @@ class Network:
         self._ending.callback(os.close, devices[0])
         address = f"10.0.0.{len(self._devices) + 1}"
         made = self._here.under("nsenter", f"--target={holder.pid}", "--net", "--mount", "--wd")
+        made.keep_resident()
         made.run("ip", "-batch", "-", given=f"link set lo up\naddress add {address}/24 dev line\nlink set line up\n")
         if rate is not None:
             made.run(*f"tc qdisc add dev line root tbf rate {rate} burst 8kb latency 100ms".split())

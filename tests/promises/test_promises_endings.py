@@ -116,6 +116,7 @@ def test_sigkill_of_up_leaves_no_process(cluster: Cluster, place: Sandbox, scrip
     with place.running(*words) as process:
         Output(process).printed("cluster ready: ")
         eventually("everything runs", lambda: settled(place.remains()), SOON_S)
+        cluster.say("pause", "follower")  # A frozen node cannot notice that its supervisor has ended.
         before = place.remains()
         process.kill()
         seconds = place.gone(GONE_S)

@@ -29,9 +29,16 @@ _UNWRITABLE = 5
 def run() -> None:
     """Run the command line of this process and exit."""
     gc.set_threshold(_NEW_OBJECTS_MAX)
+    code = run_line(sys.argv[1:])  # noqa: TID251 - handed to typer
+    gc.freeze()  # Else the interpreter scans all objects several times as it exits.
+    sys.exit(code)
+
+
+def run_line(arguments: list[str]) -> int:
+    """Run a command on the standard streams, print its errors and notes, and return its exit code."""
     output = streams.prepare()
     try:
-        code = _guarded(sys.argv[1:], output)  # noqa: TID251 - handed to typer
+        code = _guarded(arguments, output)
     except SystemExit as leaving:  # As after --help, whose output must be checked too.
         code = int(leaving.code or 0)
     with suppress(OSError):  # `output` keeps the error.
@@ -47,8 +54,7 @@ def run() -> None:
         sys.stderr.flush()
     except OSError:
         _discard(sys.stderr)
-    gc.freeze()  # Else the interpreter scans all objects several times as it exits.
-    sys.exit(code)
+    return code
 
 
 def _discard(stream: TextIO) -> None:

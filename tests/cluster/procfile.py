@@ -1,0 +1,43 @@
+"""Runs the Procfile of the checkout under honcho, in a sandbox."""
+
+import json
+import shutil
+import subprocess
+import sys
+from pathlib import Path
+
+from tests.cluster.cluster_rig import Cluster
+from tests.executables import write_script
+from tests.sandbox import ROOT
+
+PROCFILE = ROOT / "Procfile"
+ENDS = ("peer", "client", "events")
+
+
+def start_honcho(cluster: Cluster) -> None:
+    """Run ``honcho start`` in the foreground of `cluster`."""
+    cluster.file = cluster.place / "config/cluster.yaml"
+    _example(cluster.place)
+    path = f"{cluster.place}/bin:{cluster.environment['PATH']}"
+    cluster.in_foreground([sys.executable, "-m", "honcho", "start"], PATH=path)
+
+
+def _example(place: Path) -> None:
+    """Create the Procfile and a configuration with sockets instead of fixed ports."""
+    shutil.copy(PROCFILE, place / "Procfile")
+    names = [f"n{number}" for number in range(1, 6)]
+    (place / "config").mkdir(mode=0o700)
+    (place / "config/cluster.yaml").write_text(
+        json.dumps(
+            {
+                "nodes": [{"id": name, **{end: f"ipc://{name}.{end}" for end in ENDS}} for name in names],
+                "storage": {"directory": "../.data"},
+                "log": {"directory": "../.data/log"},
+                "hooks": {"leader": "../scripts/leader.sh", "follower": "../scripts/follower.sh"},
+            }
+        )
+    )
+    shutil.copytree(ROOT / "scripts", place / "scripts")
+    subprocess.run(["chmod", "-R", "a+w", place / "scripts"], check=True)  # As in a clone with umask 000.
+    (place / "bin").mkdir()
+    write_script(place / "bin/zraft", f'exec {sys.executable} -m zraft "$@"')
