@@ -2,11 +2,16 @@
 
 import gc
 import os
+import re
 import signal
+from collections.abc import Generator
 from pathlib import Path
 
 import pytest
 from hypothesis import Phase, settings
+
+from tests import short_commands
+from tests.shares import CORE, SHARES, share_of
 
 # The same cases in each run, so that a red test is a bug and never an accident; no deadline, since machines differ.
 settings.register_profile("zraft", derandomize=True, deadline=None)
@@ -15,6 +20,7 @@ settings.load_profile("zraft")
 settings.register_profile("planted", settings.get_profile("zraft"), phases=[Phase.explicit, Phase.generate])
 
 
+HERE = Path(__file__).parent
 FAST = ("raft", "config", "test_paper.py")
 """The tests of the protocol core: virtual time, no port, half a minute for all of them."""
 NOT_QUICK = ("processes", "alone", "long", "thorough")
@@ -31,41 +37,66 @@ SOAKED = (
 """What scripts/soak runs besides all `thorough` tests."""
 
 
-def pytest_configure() -> None:
+def pytest_configure(config: pytest.Config) -> None:
     """Let signals reach the processes that tests start. A shell's ``&`` and ``nohup`` ignore some, and children inherit that.
 
     The files of tests get the usual modes with any umask of the user: nodes refuse scripts that others can write to.
     """
     os.umask(0o022)
+    short_commands.uses_processes = config.getoption("--real-commands")
     if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
         signal.signal(signal.SIGINT, signal.default_int_handler)
     if signal.getsignal(signal.SIGHUP) is signal.SIG_IGN:
         signal.signal(signal.SIGHUP, lambda *_: None)  # pytest outlives its terminal; no program inherits a handler.
 
 
+@pytest.hookimpl(wrapper=True)
+def pytest_collection() -> Generator[None, object, object]:
+    """Collect the tests without garbage collections. They would scan the growing heap again and again, and free little."""
+    gc.disable()
+    try:
+        return (yield)
+    finally:
+        gc.enable()
+
+
 def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool | None:
-    """With ``-m fast`` or ``-m quick``, do not import the tests that would be left out: that takes as long as half of them."""
-    here = Path(__file__).parent
-    if not collection_path.is_relative_to(here) or collection_path == here:
+    """Leave out the files of other shares. With ``-m fast`` or ``-m quick``, also those that have no such test.
+
+    Importing all tests takes half as long as running the quick ones.
+    """
+    if not collection_path.is_relative_to(HERE) or collection_path == HERE:
         return None
-    if config.option.markexpr == "fast":
-        return True if collection_path.relative_to(here).parts[0] not in FAST else None
-    if config.option.markexpr == "quick" and collection_path.suffix == ".py":
-        return True if "\npytestmark = pytest.mark.long\n" in collection_path.read_text() else None
+    path = collection_path.relative_to(HERE)
+    if config.option.markexpr == "fast" and path.parts[0] not in FAST:
+        return True
+    if not path.match("test_*.py"):
+        return None
+    if config.option.share not in (None, share_of(path.as_posix())):
+        return True
+    if config.option.markexpr == "quick" and has_no_quick_test(collection_path.read_text()):
+        return True
     return None
+
+
+def has_no_quick_test(source: str) -> bool:
+    """Return whether the source of a test file marks all its tests as too slow for ``scripts/test``."""
+    marks_all = re.search(rf"^pytestmark = .*pytest\.mark\.({'|'.join(NOT_QUICK)})\b", source, re.MULTILINE)
+    return marks_all is not None and "pytest.mark.quick" not in source
 
 
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
     """Mark the tests that are fast, those that are quick, and those of the soak."""
-    here = Path(__file__).parent
     for item in items:
         if item.name == "runTest":  # Hypothesis runs a state machine, which takes seconds.
             item.add_marker(pytest.mark.long)
-        if item.path.relative_to(here).parts[0] in FAST and item.get_closest_marker("processes") is None:
+        if item.get_closest_marker("medium"):
+            item.add_marker(pytest.mark.long)
+        if item.path.relative_to(HERE).parts[0] in FAST and item.get_closest_marker("processes") is None:
             item.add_marker(pytest.mark.fast)
         if not any(item.get_closest_marker(name) for name in NOT_QUICK):
             item.add_marker(pytest.mark.quick)
-        if item.get_closest_marker("thorough") or {*item.path.relative_to(here).parts} & {*SOAKED}:
+        if item.get_closest_marker("thorough") or {*item.path.relative_to(HERE).parts} & {*SOAKED}:
             item.add_marker(pytest.mark.soak)
 
 
@@ -76,6 +107,8 @@ def pytest_addoption(parser: pytest.Parser) -> None:
         help="write what the scenarios of tests/raft print into their files, instead of comparing; then read the diff",
     )
     parser.addoption("--commit", help="let tests/promises run the commands of this commit, to see a test fail there")
+    parser.addoption("--share", choices=(CORE, *SHARES), help="collect only the files of this share of tests/shares.py")
+    parser.addoption("--real-commands", action="store_true", help="start a process for each short command too")
 
 
 @pytest.fixture(autouse=True, scope="module")

@@ -4,42 +4,129 @@ The cases follow mishaps of other projects: matrix-org/synapse#10952, metadatace
 axiomantic/spellbook#482, reolink/reolink-cli#11 and nextstrain/cli#446.
 """
 
+import json
 import os
 import re
 import shutil
 import subprocess
 import sys
+from itertools import pairwise
 
 import pytest
 
+from tests.conftest import has_no_quick_test
 from tests.executables import write_script
 from tests.sandbox import ROOT
+from tests.shares import CORE_FILES, SHARES, share_of
 from zraft import __version__
 
-CALLED = "scripts/check scripts/test .ci/versions .ci/i386 .venv-ci/bin/python bin/curl bin/apt-get"
+CALLED = """
+    scripts/check scripts/setup scripts/test scripts/injections scripts/planted .ci/versions .ci/i386 .ci/conda
+    .venv-ci/bin/python .venv-ci/bin/zraft .venv-ci/compose/bin/docker-compose bin/micromamba bin/apt-get
+    bin/nginx bin/ip bin/nft bin/dnsmasq bin/unshare bin/strace bin/tcpdump bin/chromium bin/promtool bin/openssl bin/zsh
+    bin/fish bin/etcd bin/etcdctl bin/systemd-analyze bin/redis-server bin/dhcpcd bin/curl bin/bindfs bin/gcc
+"""
+LIST_TESTS = """
+import json, sys, pytest
+
+class Lister:
+    def pytest_collection_finish(self, session):
+        with open(sys.argv[1], "w") as file:
+            json.dump({item.nodeid: [mark.name for mark in item.iter_markers()] for item in session.items}, file)
+
+sys.exit(pytest.main(["--collect-only", "-qqq", "-p", "no:cacheprovider", *sys.argv[2:]], [Lister()]))
+"""
 HEADINGS = re.findall(r"^## (\d+\.\d+) \((.*)\)$", (ROOT / "zraft/docs/changelog.md").read_text(), re.MULTILINE)
 
 
 @pytest.fixture
 def ci(tmp_path):
-    """Run parts, of whose programs one may fail; return the exit code and the programs that were called."""
+    """Run parts, of whose programs one may fail; return the exit code and the command lines that were called."""
     if sys.platform != "linux" or shutil.which("bash") is None:
         pytest.skip("needs the bash of Linux")
 
-    def run(*parts, failing=""):
+    def run(*parts, failing="", code=7, commit="0" * 40):
         (calls := tmp_path / "calls").write_text("")
         for name in CALLED.split():
             (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
-            write_script(tmp_path / name, f"echo {name} >> '{calls}'\nexit {7 if name == failing else 0}")
+            note = f"""line={name}; for word; do line="$line\t$word"; done; echo "$line" >> '{calls}'"""
+            write_script(tmp_path / name, f"{note}\nexit {code if name == failing else 0}")
+        write_script(tmp_path / "bin/git", f"echo {commit}")
         variables = {"PATH": f"{tmp_path}/bin:{os.environ['PATH']}", "PYTHON": "true"}
         script = shutil.copy(ROOT / ".ci/run", tmp_path / ".ci")
-        return subprocess.call(["bash", script, *parts], env=variables), calls.read_text().split()
+        ended = subprocess.call(["bash", script, *parts], env=variables)
+        return ended, [tuple(line.split("\t")) for line in calls.read_text().splitlines()]
 
     return run
 
 
+def collect(place, *words):
+    """Return the markers of each test that pytest collects with these arguments."""
+    subprocess.run([sys.executable, "-c", LIST_TESTS, place / "tests.json", *words], cwd=ROOT, check=True)
+    return json.loads((place / "tests.json").read_text())
+
+
+def selected(tests, calls):
+    """Return the tests that these calls run, each as often as it is run."""
+    found = []
+    for call in calls:
+        if call == ("scripts/test",):
+            found += [name for name, markers in tests.items() if "quick" in markers]
+        elif call[1:3] == ("-m", "pytest"):
+            options = dict(pairwise(call[3:]))
+            expression = compile(options["-m"], "-m", "eval")
+            for name, markers in tests.items():
+                is_in_share = options.get("--share") in (None, share_of(name.partition("::")[0].removeprefix("tests/")))
+                if is_in_share and eval(expression, {each: each in markers for each in expression.co_names}):
+                    found.append(name)
+    return sorted(found)
+
+
+@pytest.mark.long
+def test_core_and_shares_together_run_exactly_the_tests_of_all(ci, tmp_path):
+    tests = collect(tmp_path)
+    everything = selected(tests, ci("all")[1])
+    assert everything == sorted(name for name, markers in tests.items() if "thorough" not in markers)
+    pieces = ci("quick", "core")[1] + [call for share in SHARES for call in ci("share", share)[1]]
+    assert selected(tests, pieces) == everything
+    # The model above takes two things on trust: what the option --share collects, and the files that -m quick skips.
+    in_core = [(".venv-ci/bin/python", "-m", "pytest", "-m", "True", "--share", "core")]
+    assert sorted(collect(tmp_path, "--share", "core")) == selected(tests, in_core)
+    with_quick_tests = {name.partition("::")[0] for name in selected(tests, [("scripts/test",)])}
+    assert [name for name in with_quick_tests if has_no_quick_test((ROOT / name).read_text())] == []
+
+
+def test_core_and_shares_together_run_the_other_parts_of_all(ci):
+    def others(calls):
+        return {call for call in calls if "pytest" not in call and call[0] != "scripts/setup"}
+
+    pieces = ci("lint", "quick", "core")[1] + [call for share in SHARES for call in ci("share", share)[1]]
+    assert others(pieces) == others(ci("all")[1]) >= {(".ci/conda",), (".ci/i386",)}
+
+
+def test_commit_chooses_the_share_that_follows_the_core(ci):
+    chosen = []
+    for number in range(len(SHARES)):
+        code, calls = ci(commit=f"{number:08x}{'f' * 32}")
+        assert (code, calls[:2]) == (0, [("scripts/check",), ("scripts/test",)])
+        assert "pytest" in calls[-1], "the run ends with pytest's summary"
+        core, share = dict.fromkeys(dict(pairwise(call))["--share"] for call in calls if "pytest" in call)
+        assert core == "core" and {*ci("share", share)[1]} - {("scripts/setup", "--tests")} <= {*calls}
+        chosen.append(share)
+    assert sorted(chosen) == [*SHARES]
+
+
+def test_each_file_of_the_core_exists():
+    assert [name for name in CORE_FILES if not (ROOT / "tests" / name).is_file()] == []
+
+
+@pytest.mark.parametrize(("words", "code", "ended"), [("core", 1, 1), ("core", 5, 0), ("long", 5, 5)])
+def test_ci_fails_with_pytest_unless_only_a_share_lacks_such_tests(ci, words, code, ended):
+    assert ci(words, failing=".venv-ci/bin/python", code=code)[0] == ended
+
+
 def test_ci_ends_at_a_lint_error_before_any_test(ci):
-    assert ci(failing="scripts/check") == (7, ["scripts/check"])
+    assert ci(failing="scripts/check") == (7, [("scripts/check",)])
 
 
 @pytest.mark.parametrize(("failing", "code"), [("", 0), (".ci/versions", 7), (".ci/i386", 7)])
@@ -47,8 +134,9 @@ def test_ci_fails_with_a_step_in_the_background(ci, failing, code):
     assert ci("checks", "long", failing=failing)[0] == code
 
 
-def test_ci_refuses_an_unknown_part_instead_of_passing_with_none(ci):
-    assert ci("quikc") == (2, [])
+@pytest.mark.parametrize("words", ["quikc", "share", "share 0", "share 6", "share 1 2", "share core", "all lint"])
+def test_ci_refuses_unknown_words_instead_of_passing_with_no_part(ci, words):
+    assert ci(*words.split()) == (2, [])
 
 
 def test_changelog_begins_with_this_version():
