@@ -638,6 +638,7 @@ def test_5_2_randomized_timeouts() -> None:
     assert all(TIMEOUT_LOWER_MS <= timeout <= TIMEOUT_UPPER_MS for timeout in drawn)
 
 
+@pytest.mark.medium
 def test_5_2_split_votes_are_resolved() -> None:
     """Raft uses randomized election timeouts to ensure that split votes are rare and that they are resolved quickly."""
     rounds = []

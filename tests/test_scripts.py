@@ -12,6 +12,7 @@ FOLDERS = [SCRIPTS, SCRIPTS / "bench"]
 LINKS = [SCRIPTS / "bench.py", SCRIPTS / "failover.py"]
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("folder", FOLDERS, ids=lambda folder: folder.name)
 def test_each_python_script_can_be_imported(folder):
     names = sorted(path.stem for path in folder.glob("[a-z]*.py") if path not in LINKS)
@@ -19,6 +20,7 @@ def test_each_python_script_can_be_imported(folder):
     subprocess.run(command, cwd=folder, env=clean_environment(), check=True)
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("link", ["bench.py", "failover.py"])
 def test_link_starts_its_benchmark(link):
     if not (SCRIPTS / link).is_symlink():

@@ -76,6 +76,7 @@ def test_invalid_arguments_are_one_line_and_exit_code_2(shell: Shell, fakes: Fak
     assert shell.json("history") == []
 
 
+@pytest.mark.medium
 def test_no_cluster_is_exit_code_3(shell: Shell, cluster: FakeCluster) -> None:
     cluster.stop()
     for line in ("move 1 1", "march --to 1 1", "positions", "history"):

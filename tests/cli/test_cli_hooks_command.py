@@ -76,6 +76,7 @@ def test_check_describes_programs_and_handover_time(shell: Shell) -> None:
     )
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize(
     ("mode", "words"),
     [
@@ -146,6 +147,7 @@ def test_run_refuses_invalid_arguments(shell: Shell, line: str, said: str) -> No
     assert shell.said.endswith(said)
 
 
+@pytest.mark.medium
 def test_run_and_check_start_no_program(shell: Shell, tmp_path: Path) -> None:
     shell.script.write_text(f"#!/bin/sh\ntouch {tmp_path}/ran\n")
     shell.run("run leader --dry-run")
@@ -177,6 +179,7 @@ def test_pause_is_repeated_after_an_unknown_outcome(shell: Shell, cluster: FakeC
     assert answers == []
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize(
     ("answer", "error"),
     [

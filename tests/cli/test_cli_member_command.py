@@ -153,6 +153,7 @@ def test_member_list_prints_json(shell: Shell) -> None:
     assert shown["members"][1]["endpoints"] is None
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize(
     ("line", "wish"),
     [
@@ -181,6 +182,7 @@ def test_add_takes_endpoints_from_the_configuration(shell: Shell, cluster: FakeC
     assert shell.asked[0].add[0].endpoints == Endpoints(node.peer, AT.client, node.events)
 
 
+@pytest.mark.medium
 def test_add_takes_promotion_from_the_configuration(shell: Shell) -> None:
     shell.document["membership"] = {"promote": "manual"}
     for options, manual in (("", True), ("--auto", False), ("--manual", True)):

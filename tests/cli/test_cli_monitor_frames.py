@@ -47,12 +47,14 @@ def frames(state: str) -> Iterator[tuple[Path, list[str]]]:
         yield FRAMES / f"{state}-{columns}x{height}.txt", [line.rstrip() for line in lines]
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("state", STATES)
 def test_frame(state: str) -> None:
     for file, lines in frames(state):
         assert lines == file.read_text().splitlines(), file.name
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("host", ["", "a-container"])
 def test_narrow_screen_leaves_room_for_the_note(host: str) -> None:
     shown = scene("cut")
@@ -61,6 +63,7 @@ def test_narrow_screen_leaves_room_for_the_note(host: str) -> None:
     assert any(line.startswith("! n1    CUT OFF") and "serves nothin" in line for line in lines)
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize(("is_up", "verb"), [(True, "asks"), (False, "asked")])
 def test_votes_show_only_a_running_candidate_as_asking(is_up: bool, verb: str) -> None:
     shown = scene("minority")

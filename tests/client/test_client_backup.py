@@ -130,6 +130,7 @@ def test_wrong_checksum_starts_the_backup_again(cluster: FakeCluster, fetch: Cal
     assert giver.begun == 2
 
 
+@pytest.mark.medium
 def test_backup_continues_with_the_next_leader(cluster: FakeCluster, fetch: Callable[..., BackupPiece]) -> None:
     def dies(request: BackupRequest) -> str:
         cluster.leader = "n2"
@@ -171,6 +172,7 @@ def test_timeout_counts_from_the_last_sign_of_progress(
     assert len([seen for seen in cluster.of(BackupRequest) if seen.node != "n1"]) < 10, "it stays with its node"
 
 
+@pytest.mark.medium
 def test_backup_starts_again_if_its_node_goes_before_the_first_piece(
     cluster: FakeCluster, fetch: Callable[..., BackupPiece]
 ) -> None:
@@ -182,6 +184,7 @@ def test_backup_starts_again_if_its_node_goes_before_the_first_piece(
     assert (fetch(timeout_s=1.0).node, giver.begun) == ("n2", 2)
 
 
+@pytest.mark.medium
 def test_wait_for_one_piece_has_a_limit(
     cluster: FakeCluster, fetch: Callable[..., BackupPiece], monkeypatch: pytest.MonkeyPatch
 ) -> None:

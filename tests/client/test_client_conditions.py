@@ -65,6 +65,7 @@ def test_retried_condition_returns_its_first_result(cluster: FakeCluster, connec
     assert len(cluster.of(requests.Commands)) > seen + 1
 
 
+@pytest.mark.medium
 def test_unanswered_pop_is_unknown_outcome(cluster: FakeCluster, connect: Connect) -> None:
     cluster.start()
     data = DistDict(connect(timeout_s=ANSWER_S))
@@ -110,6 +111,7 @@ def test_concurrent_write_is_detected(cluster: FakeCluster, connect: Connect) ->
     assert dict(data) == {"k": 7}
 
 
+@pytest.mark.medium
 def test_repeated_concurrent_writes_end_in_unavailable(cluster: FakeCluster, connect: Connect) -> None:
     cluster.start()
     data = DistDict(connect(timeout_s=ANSWER_S))

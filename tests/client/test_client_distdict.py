@@ -198,6 +198,7 @@ VALUES = st.recursive(
 )
 
 
+@pytest.mark.medium
 @settings(max_examples=50, deadline=None, suppress_health_check=[HealthCheck.function_scoped_fixture])
 @given(key=st.text(min_size=1, max_size=20), value=VALUES)
 def test_value_is_returned_unchanged(cluster: FakeCluster, connect: Connect, key: str, value: Any) -> None:

@@ -52,6 +52,7 @@ def test_busy_node_is_asked_again(watched: Config, three: list[Recorder]) -> Non
     assert len(three[1].asked) == 7
 
 
+@pytest.mark.medium
 def test_unconnected_nodes_are_given_up_after_a_second(watched: Config, record: Start) -> None:
     record("n1").file = [event("n1", 1)]
     began = time.monotonic()
@@ -62,6 +63,7 @@ def test_unconnected_nodes_are_given_up_after_a_second(watched: Config, record: 
     assert merged(found.streams) == [event("n1", 1)]
 
 
+@pytest.mark.medium
 def test_connected_node_has_the_whole_timeout_to_answer(watched: Config, three: list[Recorder]) -> None:
     three[2].silent = True
     for _ in range(5):  # On a busy machine, a connection may take longer than CONNECT_S.

@@ -146,6 +146,7 @@ def test_unanswered_command_is_unknown_outcome(cluster: FakeCluster, connect: Co
     assert SHORT_S <= time.monotonic() - started < SHORT_S + 5
 
 
+@pytest.mark.medium
 @pytest.mark.usefixtures("brisk")
 def test_later_refusals_do_not_settle_an_unanswered_command(cluster: FakeCluster, connect: Connect) -> None:
     cluster.start()

@@ -76,6 +76,7 @@ def test_token_shown_between_read_and_write_counts(
     assert other.kv.get(KEY) == (b"%d" % max(5, meanwhile))
 
 
+@pytest.mark.medium
 def test_unknown_outcome_is_resolved_by_reading(cluster: FakeCluster, connect: Callable[..., Client]) -> None:
     """The key is changed and the answer is lost. Reading the key shows the change."""
     cluster.start()

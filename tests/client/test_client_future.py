@@ -84,6 +84,7 @@ def race(*actions: Callable[[], None]) -> None:
         assert not thread.is_alive(), "a wake-up was lost"
 
 
+@pytest.mark.medium
 def test_no_wake_up_is_lost() -> None:
     for number in range(ROUNDS):
         future: QuickFuture[int] = QuickFuture()
@@ -97,6 +98,7 @@ def test_no_wake_up_is_lost() -> None:
         assert sorted(found, key=str) == sorted([number, 1], key=str)
 
 
+@pytest.mark.medium
 def test_each_callback_is_called_once() -> None:
     for number in range(ROUNDS):
         future: QuickFuture[int] = QuickFuture()
@@ -111,6 +113,7 @@ def test_each_callback_is_called_once() -> None:
         assert sorted(called) == [0, 1, 2]
 
 
+@pytest.mark.medium
 def test_it_is_either_started_or_cancelled() -> None:
     for _ in range(ROUNDS):
         future: QuickFuture[int] = QuickFuture()

@@ -90,6 +90,7 @@ def test_history_of_one_term(client: Asked, nodes: list[Recorder]) -> None:
     assert (history(client).elections(TERMS + 1), history(client).leaders(TERMS + 1)) == ([], [])
 
 
+@pytest.mark.medium
 def test_silent_node_is_noted(client: Asked, record: Callable[[str], Recorder]) -> None:
     for name in ("n1", "n3"):
         record(name)

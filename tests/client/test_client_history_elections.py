@@ -105,6 +105,7 @@ def test_events_without_a_candidacy_are_ignored(odd: Event) -> None:
 OUTCOMES = st.sampled_from(["won", "timeout", "refused", "another_leads", "higher_term"])
 
 
+@pytest.mark.medium
 @given(
     told=st.lists(st.tuples(st.integers(1, 4), st.sampled_from(NODES), st.booleans(), OUTCOMES, st.integers(0, 3))),
     heard=st.lists(st.tuples(st.sampled_from(NODES), st.integers(1, 4), st.sampled_from(NODES), st.booleans())),

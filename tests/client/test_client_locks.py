@@ -269,6 +269,7 @@ def test_lock_needs_a_name(connect) -> None:
         connect().lock("")
 
 
+@pytest.mark.medium
 def test_waiting_asks_nothing_but_keep_alives(cluster: FakeStore, connect, threads) -> None:
     asked = []
     with connect().lock("job", 600):

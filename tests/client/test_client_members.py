@@ -92,6 +92,7 @@ def test_invalid_change_raises_the_leaders_message(cluster: FakeCluster, client:
     assert len(script.asked) == 1
 
 
+@pytest.mark.medium
 def test_unanswered_change_is_unknown_and_read_unavailable(cluster: FakeCluster, brisk: None, connect: Connect) -> None:
     cluster.start()
     client = connect(timeout_s=ANSWER_S)
@@ -107,6 +108,7 @@ def test_change_without_any_node_is_unavailable(cluster: FakeCluster, connect: C
         connect(timeout_s=0.2).members.remove("n3")
 
 
+@pytest.mark.medium
 def test_timeout_error_lists_the_refusals(cluster: FakeCluster, brisk: None, connect: Connect) -> None:
     cluster.start()
     Script(cluster, Reply(0, Outcome.REFUSED, None, None, "another change is under way"))
@@ -114,6 +116,7 @@ def test_timeout_error_lists_the_refusals(cluster: FakeCluster, brisk: None, con
         connect(timeout_s=ANSWER_S).members.remove("n3")
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize(("last", "error"), [(BUSY, Unavailable), (SWALLOW, OutcomeUnknown)], ids=["refused", "lost"])
 def test_retry_in_flight_at_the_deadline_is_awaited(cluster, monkeypatch, last, error) -> None:
     """The client's clock stands still, and leaps to the deadline when the node gets the retry."""

@@ -35,6 +35,7 @@ def test_request_moves_as_soon_as_a_node_names_a_new_leader(silent):
     assert put.result(WAIT_S) and [each.node for each in cluster.of(Commands)] == ["n3"]
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("view", [("n1", 5), ("n1", 7), ("n2", 4), ("n2", 0), (None, 9)])
 def test_slow_request_is_sent_once_and_probes_are_bounded(silent, view):
     (cluster, put), began = silent, time.monotonic()

@@ -32,6 +32,7 @@ def belong_to(cluster: FakeCluster, cluster_id: int, *nodes: str) -> None:
         cluster.nodes[name].codec = Masked(Codec(cluster.config.cluster_id, name, 1), Codec(cluster_id, name, 1))
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("call", CALLS)
 @pytest.mark.parametrize("running", [("n1", "n2", "n3"), ("n2",)], ids=["all", "one"])
 def test_call_fails_with_the_cause_before_its_timeout(cluster, connect, monkeypatch, call, running) -> None:
@@ -163,6 +164,7 @@ def test_each_change_is_logged_once(cluster: FakeCluster, connect: Connect, capl
     assert {level for level, _ in of_n1} == {"WARNING"} and len({*of_n1}) == len(of_n1), logged
 
 
+@pytest.mark.medium
 @pytest.mark.usefixtures("brisk")
 def test_silence_and_an_expired_session_are_logged(cluster, connect, caplog) -> None:
     caplog.set_level(logging.INFO, "zraft.client")

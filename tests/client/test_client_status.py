@@ -2,12 +2,15 @@
 
 import time
 
+import pytest
+
 from tests.awaiting import ANSWER_S
 from tests.client.fake_cluster import FakeCluster
 from zraft.client.transport.status import ask_nodes
 from zraft.wire import requests
 
 
+@pytest.mark.medium
 def test_survey_returns_none_for_silent_nodes(cluster: FakeCluster) -> None:
     cluster.start("n1", "n3")
     answers = ask_nodes(cluster.config, requests.Hello, timeout_s=ANSWER_S)
@@ -25,6 +28,7 @@ def test_survey_ends_when_all_nodes_have_answered(cluster: FakeCluster) -> None:
     assert None not in answers.values()
 
 
+@pytest.mark.medium
 def test_survey_ends_at_its_timeout(cluster: FakeCluster) -> None:
     cluster.start()
     cluster.nodes["n2"].hold = True

@@ -101,6 +101,7 @@ def test_bad_job_is_refused_before_anything_is_written(job, more, why):
     assert not RUN.exists()
 
 
+@pytest.mark.medium
 def test_inherited_values_reach_the_job_and_are_shown_nowhere(monkeypatch, capsys):
     monkeypatch.delenv("PYTHONSAFEPATH", raising=False)
     for name, value in with_own_code(

@@ -2,12 +2,15 @@
 
 from pathlib import Path
 
+import pytest
+
 from tests.ports import free_ports_in_a_row
 from zraft import config
 from zraft.cluster import moving
 from zraft.config.members import read_orders, write_members
 
 
+@pytest.mark.medium
 def test_second_move_keeps_the_orders_of_the_first(tmp_path: Path) -> None:
     port, file = free_ports_in_a_row(3), tmp_path / "cluster.yaml"
     old = moving.read_moves([f"{node}=tcp://127.0.1.{ord(node)}:{port}" for node in "abc"])

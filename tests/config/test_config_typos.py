@@ -75,6 +75,7 @@ def file(tmp_path: Path) -> str:
     return str(tmp_path / "cluster.yaml")
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize(
     "words", ["cluster down", "cluster stop", "cluster status", "health --timeout 0.1", "kv get k --timeout 0.1"]
 )

@@ -232,6 +232,7 @@ async def test_stop_lets_a_call_end_and_takes_no_new_one():
     assert wire.status(1) == 0 and 3 not in wire.headers
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("authority", ["db1", "http://db1"])
 @in_loop
 async def test_long_headers_are_refused(authority):
@@ -304,6 +305,7 @@ def some_call(random, wire, stream, authority):
     return head + data(stream, body[:at], ends=False) + data(stream, body[at:])
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("damages_frames", [False, True])
 @pytest.mark.parametrize("seed", range(int(os.environ.get("ZRAFT_SEEDS", "10"))))
 @in_loop

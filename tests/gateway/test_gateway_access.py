@@ -146,6 +146,7 @@ def test_probes_need_no_password(users: Path) -> None:
     assert ask(control(users), path="/livez").body == b"NONE"
 
 
+@pytest.mark.medium
 def test_wrong_passwords_do_not_hold_up_others(users: Path) -> None:
     """Checking one takes a while, so it happens beside the requests of known users."""
 
@@ -161,6 +162,7 @@ def test_wrong_passwords_do_not_hold_up_others(users: Path) -> None:
     assert asyncio.run(run()) == [401] * 20
 
 
+@pytest.mark.medium
 def test_queue_of_passwords_is_bounded(users: Path) -> None:
     """Known passwords and probes pass a full queue, and it takes others again when it has room."""
 

@@ -41,6 +41,7 @@ def below(root: str, app: Any) -> Any:
     return lambda scope, *rest: app(scope | {"root_path": root, "path": root + scope["path"]}, *rest)
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("seed", range(8))
 def test_requests_in_any_order_get_the_right_of_the_table(
     seed: int, tmp_path: Path, monkeypatch: pytest.MonkeyPatch

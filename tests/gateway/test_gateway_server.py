@@ -23,6 +23,7 @@ def test_unknown_path_is_not_found(gateway: Gateway) -> None:
     assert gateway.get("/nowhere").code == 404
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize(
     ("words", "why"),
     [
@@ -37,6 +38,7 @@ def test_wrong_option_is_refused(cluster: Cluster, words: tuple[str, ...], why: 
     assert why in cluster.run("gateway", *words, code=2).stderr
 
 
+@pytest.mark.medium
 def test_port_in_use_is_named(cluster: Cluster, gateway: Gateway) -> None:
     place = f"127.0.0.1:{gateway.port}"
     assert (

@@ -5,6 +5,7 @@ import json
 import os
 import re
 
+import pytest
 from hypothesis import example, given
 from hypothesis import strategies as st
 
@@ -58,6 +59,7 @@ def pieces(data: bytes, cuts: list[int]) -> list[bytes]:
     return [data[begin:end] for begin, end in itertools.pairwise(at)]
 
 
+@pytest.mark.medium
 @given(st.lists(RUN_ORDERS | PINGS, max_size=5), st.lists(NUMBERS, max_size=8))
 def test_orders_survive_any_split_of_bytes(orders: list[dict], cuts: list[int]) -> None:
     decoder = wire.Decoder(wire.ORDERS)

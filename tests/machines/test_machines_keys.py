@@ -145,6 +145,7 @@ def test_older_nodes_meet_the_machine_in_no_snapshot_and_no_comparison(level: in
     assert (keys.MACHINE in machines.digests().machines) == (level == 4)
 
 
+@pytest.mark.medium
 def test_range_lies_under_a_prefix_if_all_its_keys_do() -> None:
     words = [bytes(word) for length in range(4) for word in product((0, 1, 2, 255), repeat=length)]
     everything = [word + last for word in words for last in (b"", b"\x03", b"\xff")]

@@ -51,6 +51,7 @@ def refused(history: History, transaction: Transaction, why: str) -> None:
     assert (history.store.space.present_revision, history.store.space.entries) == before
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("level", [1, 2])
 @pytest.mark.parametrize("seed", range(4))
 def test_transaction_is_refused_just_beyond_each_limit(seed: int, level: int, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -65,6 +65,7 @@ class Store:
         assert self.inner.space.used_bytes == used and [*self.inner.snapshot()] == chunks
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("seed", range(20))
 def test_store_agrees_with_a_dict(seed):
     random, store, model = Random(seed), Store(), {}

@@ -304,6 +304,7 @@ class AgainstAllRevisions(RuleBasedStateMachine):
 TestAgainstAllRevisions = AgainstAllRevisions.TestCase
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("seed", range(12))
 def test_long_histories(seed: int) -> None:
     """Take hundreds of steps with all rules: hypothesis leaves out many of them in each of its short histories."""

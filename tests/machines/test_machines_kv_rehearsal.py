@@ -33,6 +33,7 @@ CASES = {
 """Conditions, operations, and why levels 1 and 2 refuse them."""
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("level", [1, 2])
 @pytest.mark.parametrize("case", CASES)
 def test_transaction_limits(case: str, level: int) -> None:

@@ -3,7 +3,10 @@
 import subprocess
 import sys
 
+import pytest
 
+
+@pytest.mark.medium
 def test_node_imports_no_unused_package():
     program = "import sys, zraft.cli.main, zraft.cli.nodeprocess, zraft.node.server; print(*sys.modules)"
     loaded = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, check=True).stdout.split()

@@ -221,6 +221,7 @@ class Twins:
             self.raft.written(self.ids.pop(0), 0.0)
 
 
+@pytest.mark.medium
 @settings(max_examples=200)
 @given(ACTS)
 def test_log_and_disk_behave_like_lists(acts: list[tuple[str, int]]) -> None:

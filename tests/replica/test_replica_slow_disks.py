@@ -18,6 +18,7 @@ def slow(nodes, sync_ms):
         node.disk.sync_ms = sync_ms
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize(("sync_ms", "afterwards"), [(700, "fast"), (1_200, "idle"), (2_500, "fast"), (8_000, "fast")])
 def test_leader_stays_while_all_disks_are_slow(sync_ms, afterwards):
     """As in etcd#13587. At the start and at the end, the leader alone has a slow sync in progress."""
@@ -60,6 +61,7 @@ def test_idle_leader_does_not_probe_for_ever():
     assert leader.replica.raft.log.last_index == index + 1
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("count", [3, 5])
 @pytest.mark.parametrize("sync_ms", [700, 2_500, 20_000])
 def test_election_on_slow_disks_takes_one_term(count, sync_ms):

@@ -43,6 +43,7 @@ def test_nodes_take_snapshots_a_third_of_period_apart() -> None:
         assert all((at + BYTES * number // 3) % BYTES < 400 for at in marks), "at the first entry behind each mark"
 
 
+@pytest.mark.medium
 def test_period_grows_to_size_of_newest_snapshot() -> None:
     cluster = without_history()
     leader = cluster.led()
@@ -58,6 +59,7 @@ def test_period_grows_to_size_of_newest_snapshot() -> None:
     assert all(mark % period < 400 for mark in marks)
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize(("size", "period"), [(0.5, 2.25), (1.5, 5.0625), (4, 5.0625)])
 def test_small_state_gets_a_period_of_several_sizes(size: float, period: float) -> None:
     cluster = without_history()

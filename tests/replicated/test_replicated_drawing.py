@@ -61,6 +61,7 @@ def matching(pattern, **lengths):
     return Annotated[str, Meta(pattern=pattern, **lengths)]
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize(
     "hint",
     [

@@ -135,6 +135,7 @@ def test_snapshot_of_the_leader_ends_the_warning(story):
     assert not cluster.status(late).warnings
 
 
+@pytest.mark.medium
 def test_command_cures_it(story):
     story.fill()
     story.cluster.run(70_000)

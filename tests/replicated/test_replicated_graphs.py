@@ -46,6 +46,7 @@ def is_whole(head, count):
     return is_shared and count == 1
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize(("kind", "count"), [(Commit, 80), (Commit, 2_000), (Pair, 80)])
 def test_history_is_kept_as_state_argument_and_result(kind, count):
     node = holding(kind, *history(count, kind)[::-1])
@@ -64,6 +65,7 @@ def test_digest_and_handover_notice_a_change_at_the_root_of_the_history():
     assert node.difference_from(type(node.state)(other.state.held)).endswith("parents.number")
 
 
+@pytest.mark.medium
 def test_tuples_stay_shared_through_a_restart_after_each_step():
     node = holding(Any, ())
     for _ in range(40):
@@ -71,6 +73,7 @@ def test_tuples_stay_shared_through_a_restart_after_each_step():
         assert sum(map(len, node.snapshot())) < 200_000
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize(
     "make", [lambda: dict.fromkeys(range(400)), lambda: "x".join(["y"] * 8_000), lambda: bytearray(16_000)]
 )
@@ -149,6 +152,7 @@ def test_digests_of_different_values_differ():
     assert len({digest_of(holding(Any, each).snapshot()) for each in values}) == len(values)
 
 
+@pytest.mark.medium
 def test_no_error_spells_out_a_graph():
     head, cycle = history(kind=Pair)[-1], []
     cycle.append(cycle)

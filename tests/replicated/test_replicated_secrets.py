@@ -110,6 +110,7 @@ def test_annotation_of_an_error_with_a_url_is_ignored_as_by_the_last_release():
     assert answer(str | HttpUrl) == answer(Any) != answer(str)
 
 
+@pytest.mark.medium
 def test_table_of_sqlmodel_is_refused_with_advice_that_works():
     from sqlmodel import Field, SQLModel  # noqa: PLC0415 - slow to import
 

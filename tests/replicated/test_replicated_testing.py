@@ -57,6 +57,7 @@ class Shop(zraft.Replicated):
         return self.asked, self.at.version
 
 
+@pytest.mark.medium
 def test_it_is_reached_by_a_plain_import() -> None:
     subprocess.run([sys.executable, "-c", "import zraft; zraft.testing.machine"], check=True)
 

@@ -34,6 +34,7 @@ def test_older_node_is_named_as_the_reason(cluster: FakeCluster) -> None:
         client.watch_query("board", b"x").until(bool)
 
 
+@pytest.mark.medium
 def test_wait_may_take_longer_than_a_call(cluster: FakeCluster) -> None:
     answer_watches(cluster, SWALLOW)
     with Client(cluster.config, timeout_s=20) as client:

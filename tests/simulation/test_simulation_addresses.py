@@ -26,6 +26,7 @@ def plan(seed: int, kind: str) -> Plan:
     )
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("kind", ADDRESS_FAULTS)
 def test_wrong_addresses_break_nothing(kind: str, monkeypatch: pytest.MonkeyPatch) -> None:
     report = run(plan(1, kind))
@@ -34,6 +35,7 @@ def test_wrong_addresses_break_nothing(kind: str, monkeypatch: pytest.MonkeyPatc
     assert run(plan(1, kind)).broken == "I26"
 
 
+@pytest.mark.medium
 def test_unchecked_addressee_elects_with_anothers_vote(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(Addressee, "accepts", lambda *_: True)
     monkeypatch.setattr(InvariantChecker, "check_received", lambda *_: None)

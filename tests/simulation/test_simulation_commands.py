@@ -39,6 +39,7 @@ def test_drawn_commands_cause_no_overlap(seed):
     assert trial.context.checker.checked["I23"] > 1
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize(
     "steps", ["pause cut resume remove", "pause cut remove resume", "pause replace cut resume promote"]
 )
@@ -57,6 +58,7 @@ def test_no_pause_begins_while_its_holder_is_being_replaced():
     assert len(serving) == 1 and holder not in serving
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("is_old", [False, True])
 @pytest.mark.parametrize(
     ("steps", "warns"),

@@ -108,6 +108,7 @@ def test_old_members_let_the_newer_side_go_first_when_all_boot_at_once(recovered
     assert (recovered.out(), recovered.leading(), recovered.old_terms()) == (["n1", "n2"], ["n3"], terms)
 
 
+@pytest.mark.medium
 def test_joined_nodes_find_old_members_without_the_survivor(recovered: RecoveryScenario) -> None:
     for id in ("n4", "n5"):
         recovered.join(recovered.process("n3"), id)
@@ -120,6 +121,7 @@ def test_joined_nodes_find_old_members_without_the_survivor(recovered: RecoveryS
     assert recovered.out() == ["n1", "n2"] and recovered.leading() in (["n4"], ["n5"])
 
 
+@pytest.mark.medium
 def test_hosts_join_again_under_their_names_and_are_no_longer_asked(recovered: RecoveryScenario) -> None:
     """Users of RKE2 have reported members with different data after they had joined a reset cluster again."""
     for id in ("n1", "n2"):
@@ -170,6 +172,7 @@ def test_of_two_recovered_hosts_one_serves(night: RecoveryScenario, later_s: flo
     assert night.leading() == [winner] and len(night.out()) == 1
 
 
+@pytest.mark.medium
 def test_fresh_cluster_at_the_former_addresses_is_a_stranger(recovered: RecoveryScenario) -> None:
     for id in ("n1", "n2"):
         recovered.simulation.nodes[id].wipe()

@@ -26,6 +26,7 @@ def levels(verdicts):
     return {each.level for each in verdicts}
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("seed", [13, *(pytest.param(each, marks=pytest.mark.long) for each in (34, 45, 81, 143))])
 def test_verdict_is_true_for_a_drawn_job(seed):
     """In these seeds the leader changes or restarts during an outage, which must not count as an ordinary start."""
@@ -40,6 +41,7 @@ def test_verdict_that_is_always_ok_fails_truth(version, found):
         started(version, judge=lambda statuses: Verdict(Level.OK, "")).watch(20_000)
 
 
+@pytest.mark.medium
 def test_verdict_that_is_never_ok_is_a_false_alarm():
     with pytest.raises(Violation, match="V2.*the service is up"):
         started(nodes=1, judge=lambda statuses: Verdict(Level.DEGRADED, "")).expect_ok()

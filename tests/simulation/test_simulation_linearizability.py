@@ -148,6 +148,7 @@ def test_illegal_history_is_rejected(name: str) -> None:
         assert not is_possible(ILLEGAL[name])
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("machine", [kv.MACHINE, LISTS_MACHINE])
 def test_verdict_equals_that_of_exhaustive_search(machine: str) -> None:
     random = Random(f"mutations of {machine}")

@@ -72,6 +72,7 @@ def warnings(host: SimulatedNode) -> str:
     return " ".join(each for each in host.process.replica.status().warnings if "script" not in each)
 
 
+@pytest.mark.medium
 @BOTH
 @pytest.mark.parametrize("is_leader", [False, True])
 def test_clone_is_refused_while_the_original_answers(is_joined: bool, is_leader: bool) -> None:
@@ -88,6 +89,7 @@ def test_clone_is_refused_while_the_original_answers(is_joined: bool, is_leader:
     assert not warnings(cluster.nodes[witness]) + warnings(cluster.nodes[other])
 
 
+@pytest.mark.medium
 @BOTH
 @pytest.mark.parametrize("count", [3, 4, 5])
 def test_older_copy_takes_the_place_and_the_old_one_is_refused(is_joined: bool, count: int) -> None:

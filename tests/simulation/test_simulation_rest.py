@@ -6,6 +6,7 @@ from tests.simulation.serving_cluster import holders, serving
 from zraft.simulation.rest import Rest
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("check", [Rest.check_failing_script, Rest.check_slow_disk, Rest.check_role_script])
 def test_scripts_come_to_rest_and_one_node_serves(check) -> None:
     settings = {"priorities": (2, 1, 1), "is_check_required": True, "disk_stall_ms": 1_000, "check_timeouts": 0.5}

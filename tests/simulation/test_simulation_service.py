@@ -66,6 +66,7 @@ def test_lease_outlasts_a_script_that_is_slow_to_end() -> None:
     assert cluster.context.checker.checked["I34"]
 
 
+@pytest.mark.medium
 def test_script_that_stays_on_unfit_node_is_found() -> None:
     cluster, holder, _ = serving(faults={})  # No node runs the check.
     cluster.context.broken[holder.id].add("check")

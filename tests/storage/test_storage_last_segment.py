@@ -88,6 +88,7 @@ def is_whole(found: State, state: State) -> bool:
     return known and ours == theirs
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("prepare", [idle, busy])
 @pytest.mark.parametrize("batches", range(5))
 def test_lost_segment_is_always_detected(batches: int, prepare: Prepare) -> None:

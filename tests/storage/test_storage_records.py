@@ -41,6 +41,7 @@ def resealed(data: bytes, serial: int, offset: int, at: int, byte: int) -> bytes
     return bytes(changed)
 
 
+@pytest.mark.medium
 @given(serials, st.lists(st.lists(values, min_size=1, max_size=6), max_size=6))
 def test_every_value_is_decoded_with_its_offset(serial: int, groups: list[list]) -> None:
     data = segment(serial, *groups)

@@ -143,6 +143,7 @@ def test_open_descriptors_are_found_without_a_listing(monkeypatch):
     assert far not in descriptors.open_descriptors()
 
 
+@pytest.mark.medium
 def test_python_without_ctypes_knows_only_groups():
     """As one that was compiled on a machine without libffi."""
     program = """

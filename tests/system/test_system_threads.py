@@ -3,6 +3,8 @@
 import subprocess
 import sys
 
+import pytest
+
 from tests.sandbox import clean_environment
 
 PROGRAM = """
@@ -34,6 +36,7 @@ assert not gc.isenabled()
 """
 
 
+@pytest.mark.medium
 def test_garbage_collection_does_not_deadlock_the_reader_of_stacks():
     """Freeing a `threading.local` needs a lock that `sys._current_frames` holds."""
     subprocess.run([sys.executable, "-c", PROGRAM], env=clean_environment(), timeout=20, check=True)

@@ -45,6 +45,7 @@ def read(poller: Poller, socket: zmq.Socket, count_max: int) -> list[list[bytes]
     return found
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("seed", range(5))
 def test_no_message_waits_unnoticed(context: zmq.Context, poller: Poller, seed: int) -> None:
     """Each request waits for the answer to the one before, so a message that goes unnoticed stops everything."""

@@ -93,6 +93,7 @@ STEPS = st.lists(
 )
 
 
+@pytest.mark.medium
 @settings(max_examples=200)
 @given(steps=STEPS, cut=st.integers(0, 50), since_ms=st.integers(0, 6_000), page=st.integers(1, 4))
 def test_each_revision_has_one_event_also_after_snapshot(steps: list[Any], cut: int, since_ms: int, page: int) -> None:

@@ -98,6 +98,7 @@ def held_up(gate: Path, pieces: Iterable[bytes] = PIECES) -> Callable[[], Iterat
     return state
 
 
+@pytest.mark.medium
 def test_snapshot_equals_one_written_in_steps(disk: Disk, tmp_path: Path) -> None:
     disk.thread.save(drafted(7), lambda: PIECES)
     saved = disk.news()

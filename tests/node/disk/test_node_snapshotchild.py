@@ -71,6 +71,7 @@ def test_child_has_no_descriptors_of_node(tmp_path: Path) -> None:
     assert found[listing].startswith("/proc/"), "what it lists them by"
 
 
+@pytest.mark.medium
 def test_output_of_child_is_discarded(capfd: pytest.CaptureFixture[str], tmp_path: Path) -> None:
     def prints() -> str:
         os.write(1, b"from a state machine")

@@ -83,6 +83,7 @@ def test_connection_follows_a_corrected_address(ends: Ends, place: Path) -> None
     renew_until_reached(one, two, three)
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("addresses", [("127.0.0.2",), ("127.0.0.3", "127.0.0.2")], ids=["replaced", "added"])
 @needs_loopback_addresses
 def test_connection_follows_a_corrected_name(

@@ -79,6 +79,7 @@ def test_reply_to_disconnected_client_is_counted(ends: Ends, kind: str) -> None:
     assert answers(other, 1) == [2]
 
 
+@pytest.mark.medium
 def test_slow_client_does_not_block_replies(ends: Ends) -> None:
     station = ends.one()
     client = ends.as_client(station, {zmq.RCVHWM: 10})

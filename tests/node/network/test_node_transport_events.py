@@ -89,6 +89,7 @@ def test_events_are_not_created_without_subscribers() -> None:
     assert [(event.seq, event.data["index"]) for event in quiet.recent(5)] == [(1, 1), (2, 2)]
 
 
+@pytest.mark.medium
 def test_slow_subscriber_sees_gap_and_blocks_nothing(ends: Ends) -> None:
     station = ends.one()
     slow = ends.connect(zmq.SUB, station.me.events, {zmq.SUBSCRIBE: b"", zmq.RCVHWM: 10})
@@ -155,6 +156,7 @@ def test_too_many_subscriptions_replace_the_socket(ends: Ends, kind: str) -> Non
         assert Path(station.me.events.removeprefix("ipc://")).is_socket()
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("kind", ["tcp", "ipc"])
 def test_replaced_socket_can_bind_again(ends: Ends, kind: str) -> None:
     """ZeroMQ unbinds asynchronously. Without waiting for that, this fails on tcp every few hundred times."""

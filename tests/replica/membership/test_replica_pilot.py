@@ -261,6 +261,7 @@ def test_new_leader_knows_the_addresses_that_it_saw_as_a_follower():
     cluster.until_members(FIVE - {old}, within_ms=LONG_MS)
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("doubt", ["failure", "empty", "without the leader", "hangs", "new leader"])
 def test_doubt_starts_the_time_again(doubt):
     cluster = running(5)

@@ -250,6 +250,7 @@ def test_standby_takes_over_after_a_rollback():
     assert running(service) is not first
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize(("how", "within_ms"), [("stop", 100), ("loss", 1_100)])
 def test_job_that_fails_everywhere_delays_no_election(how, within_ms):
     service = Service(1, 1, 1)
