@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 import yaml
 
+from tests.cluster.saved_flags import save_flags
 from tests.sandbox import ROOT
 from zraft import config
 from zraft.cli.service import unit_text
@@ -110,14 +111,14 @@ def test_scripts_go_behind_the_addresses_and_keep_the_default_limits(tmp_path):
 def test_later_flags_keep_the_addresses_and_drop_the_short_limits(tmp_path):
     file = tmp_path / "cluster.yaml"
     file.write_text(written(tmp_path, addresses=BOTH[2:]))
-    assert not Scripts.of("sleep 9", "true", "oneshot", None, "true x").save(file)
+    assert not save_flags(file, Scripts.of("sleep 9", "true", "oneshot", None, "true x"))
     shell, cwd = ["/bin/sh", "-c"], str(Path.cwd())
     assert yaml.safe_load(file.read_text())["hooks"] == {
         "leader": {"run": [*BOTH, "--", *shell, "sleep 9"], "mode": "oneshot", "cwd": cwd},
         "follower": {"run": [*BOTH, "--", *shell, "true"], "cwd": cwd},
         "check": {"run": [*shell, "true x"], "cwd": cwd},
     }
-    Scripts.of("none", None, None, None, "none").save(file)
+    save_flags(file, Scripts.of("none", None, None, None, "none"))
     hooks = yaml.safe_load(file.read_text())["hooks"]
     assert hooks["leader"]["run"] == BOTH and "check" not in hooks
 
@@ -217,3 +218,12 @@ def test_wider_subnet_does_not_stand_in_for_an_interface_that_has_lost_its_addre
     judge, without = LinkJudge(Call(("10.1.5.9/24",), ())), [each for each in HOST if each.name != "wlan"]
     looks = [judge.look(seen, 10.0 * at) for at, seen in enumerate([without, HOST, without, without, HOST])]
     assert looks == ["", "", "", "wlan has lost its own address", ""]
+
+
+def test_address_on_a_loopback_device_gets_neither_prefix_nor_route():
+    loopback = Interface("lo", True, b"", [], is_loopback=True)
+    floating = FloatingIp.parse("10.0.1.100/24@lo").fitted_to(loopback)
+    assert not floating.needs_prefix(loopback)
+    assert [line.split()[:3] for line in floating.additions(loopback, expires=True)] == [
+        ["address", "replace", "10.0.1.100/32"]
+    ]

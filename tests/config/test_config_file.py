@@ -335,7 +335,7 @@ class TestSocketPaths:
                 short.mkdir(mode=0o755)
             else:
                 short.symlink_to(tmp_path) if trouble == "a link" else short.touch()
-            with pytest.raises(ConfigError, match="must be a directory that belongs to you alone; remove it"):
+            with pytest.raises(ConfigError, match="must be a directory that belongs to you alone; (chmod|remove it)"):
                 config.load(deep, env={})
         finally:
             short.rmdir() if trouble == "open to others" else short.unlink()

@@ -6,8 +6,10 @@ import pytest
 import yaml
 
 from zraft import config
-from zraft.config.edit import with_option
-from zraft.config.hooklist import save_flags
+from zraft.config.edit import UnusualLayout, with_option
+from zraft.config.hooklist import with_scripts
+from zraft.config.loading import load_file_alone
+from zraft.config.upoptions import Flags, with_flags
 
 NODES = "nodes:  # ours\n  - {id: n1, peer: 'ipc://p', client: 'ipc://c', events: 'ipc://e'}\n"
 CASES = {
@@ -42,6 +44,16 @@ CASES = {
     ),
     "same path": ("hooks:\n  leader: /new\n", "hooks:\n  leader: /new\n"),
 }
+
+
+def save_flags(file: Path, flags: Flags) -> bool:
+    """Write the flags into a file; return False if its format does not allow that."""
+    text, hooks = file.read_bytes().decode(), load_file_alone(str(file)).hooks
+    try:
+        file.write_bytes(with_scripts(text, hooks, with_flags(hooks, flags), file).encode())
+    except UnusualLayout:
+        return False
+    return True
 
 
 @pytest.mark.parametrize(("before", "after"), CASES.values(), ids=CASES)

@@ -14,9 +14,9 @@ from random import Random
 import pytest
 import yaml
 
+from tests.cluster.saved_flags import save_flags
 from tests.networktools import needs_root_and
 from zraft import config
-from zraft.cluster.ownmachines import keep
 from zraft.cluster.scriptflags import Scripts
 from zraft.config import nodelist
 from zraft.config.clientfile import set_cluster_keys
@@ -112,21 +112,21 @@ def document_of(random: Random) -> dict:
 
 
 def script_flags(file: Path, model: dict, random: Random) -> None:
-    Scripts(Path("/new"), Path("/stop"), "oneshot").save(file)
+    save_flags(file, Scripts(Path("/new"), Path("/stop"), "oneshot"))
     hooks = model["hooks"] = model.get("hooks") or {}
     old = hooks["leader"] if isinstance(hooks.get("leader"), dict) else {}
     hooks |= {"leader": old | {"run": "/new", "mode": "oneshot"}, "follower": "/stop"}
 
 
 def machine_flag(file: Path, model: dict, random: Random) -> None:
-    keep(file, Choice({"yes": "m:New"}, ("/c",)))
+    save_flags(file, machines=Choice({"yes": "m:New"}, ("/c",)))
     model["machines"] = (model.get("machines") or {}) | {"yes": "m:New"}
     model["modules"] = {"path": ["/c", *model.get("modules", {}).get("path", [])]}
 
 
 def http_flag(file: Path, model: dict, random: Random) -> None:
     port = random.choice([0, 2379])
-    nodelist.set_gateways(config.load(file, env={}), port, {}, lambda _: None)
+    save_flags(file, http=port)
     for number, node in enumerate(model["nodes"]):
         if port and node.get("http") != OWN_URL:
             node["http"] = f"http://127.0.0.1:{port + number}"

@@ -43,6 +43,7 @@ from zraft.namedfiles import standard_input
 from zraft.supervisor import output
 from zraft.supervisor.control import ControlClient, listens
 from zraft.system.clock import boot_ms, monotonic, process_start_ms
+from zraft.system.socketpaths import describe_unseen
 from zraft.text import wants_colour
 from zraft.wire.requests import Members
 
@@ -149,7 +150,18 @@ def up(
         job=job_of(context),
         run_directory=place,
     )
-    options = launch.UpOptions(nodes, place, file, fresh, scripts, env_file, http, Choice.of(machine), log is None)
+    options = launch.UpOptions(
+        nodes=nodes,
+        directory=place,
+        file=file,
+        fresh=fresh,
+        scripts=scripts,
+        env_file=env_file,
+        http=http,
+        machines=Choice.of(machine),
+        tries_machines=log is None,
+        own_line=() if detach and not wait else tuple(sys.orig_argv),  # noqa: TID251 - as ps shows it; it is not parsed
+    )
     prepared = launch.prepare(options, dict(os.environ), lambda question: yes or _confirm(question))
     if env_file is not None:
         _note_env_file(env_file, prepared.settings)
@@ -205,7 +217,7 @@ def down(directory: Directory = None, config_file: ConfigFile = None) -> None:
 
 @app.command()
 def status(*, directory: Directory = None, config_file: ConfigFile = None, as_json: AsJson = False) -> None:
-    """Show the process of each node, and the state of its gateway.
+    """Show the process and the gateway of each node.
 
     A gateway that is waiting has its port open, and loads when the first client connects.
     """
@@ -542,6 +554,8 @@ def _find_running(directory: Path | None, config_file: Path | None, *, strict: b
         raise ConfigError(
             f"{settings.path}: is the file of a client; give zraft cluster commands on the host of a node"
         )
+    if unseen := describe_unseen([settings.supervisor.control]):
+        raise Unavailable(f"{settings.path}: this cluster is not running, or cannot be reached from here; {unseen}")
     if settings.spans_hosts:
         raise Unavailable(
             f"{settings.path}: no supervisor is running here;"

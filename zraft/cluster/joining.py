@@ -12,12 +12,11 @@ from zraft.client.admin.tokens import Token, ask_to_join
 from zraft.client.client import Client
 from zraft.client.observe import addresses
 from zraft.client.transport.status import ask_all, ask_statuses
-from zraft.cluster import launch, ownmachines, resize
+from zraft.cluster import fileflags, launch, ownmachines, resize
 from zraft.cluster.host import Machine
 from zraft.cluster.rundirectory import RUNNING, SECRET
 from zraft.config import Config, nodelist
 from zraft.config.addresshooks import addresses_of, has_service
-from zraft.config.edit import rewrite
 from zraft.config.environment import read_text
 from zraft.config.schema import SHARED_SECTIONS
 from zraft.config.secret import read_secret
@@ -101,18 +100,17 @@ def _keep_flags(machine: Machine, settings: Config, note: Callable[[str], None])
     others = addresses.configured(ask_all(settings)[1].values()) if has_addresses else {}
     machine.check_free({*addresses_of(settings.hooks)}.union(*others.values()) if others else None)
     text = machine.with_floating_ips(before, {})
+    if priority != own.priority:
+        text = nodelist.with_priority(text, settings, own.id, priority, machine.environment)
+    text, replaced = fileflags.with_flags(file, text, machine.scripts, choice, machine.environment)
     checked = launch.check_text(file, machine.environment, machine.scripts, text)
     ownmachines.check_machines(checked, choice, machine.environment)
-    if text != before:
-        rewrite(file, text)
-    if priority != own.priority:
-        nodelist.set_priority(settings, own.id, priority, machine.environment)
-    for line in machine.scripts.save(file):
-        note(line.removeprefix("note: "))
-    ownmachines.keep(file, choice)
-    if machine.scripts.unkept(file, {}) or ownmachines.pass_on(file, choice, {}):
+    if machine.scripts.unkept(file, text, {}) or ownmachines.pass_on(file, text, choice, {}):
         raise ConfigError(f"{file}: cannot be changed automatically in this format; add scripts and machines by hand")
-    if read_text(file, "the configuration") != before and ask_statuses(settings, [own.id])[own.id] is not None:
+    fileflags.save(file, before, text)
+    for line in replaced:
+        note(line.removeprefix("note: "))
+    if text != before and ask_statuses(settings, [own.id])[own.id] is not None:
         note(f"the new flags are saved in {file}; {own.id} runs without them until its restart: zraft cluster restart")
     old, settings = addresses_of(settings.hooks), config.load(file, env=machine.environment)
     if dropped := [each for each in old if each not in addresses_of(settings.hooks)]:

@@ -14,7 +14,8 @@ from typing import NamedTuple, NoReturn
 
 from zraft import config
 from zraft.client.transport.status import Elected, ask_all
-from zraft.cluster.ownmachines import check_machines, describe_forgotten, keep, pass_on
+from zraft.cluster import fileflags
+from zraft.cluster.ownmachines import check_machines, describe_forgotten, pass_on
 from zraft.cluster.rundirectory import (
     NODES_DEFAULT,
     NODES_MAX,
@@ -29,13 +30,16 @@ from zraft.cluster.scriptflags import Scripts
 from zraft.cluster.scriptnotes import logs_output, unread_variables
 from zraft.config import Config
 from zraft.config.edit import keep_copy
+from zraft.config.environment import read_text
 from zraft.config.machinelist import Choice
-from zraft.config.nodelist import has_own_gateway, set_gateways
+from zraft.config.nodelist import has_own_gateway
+from zraft.config.projectpaths import FileBase
 from zraft.config.socketplace import mode_warnings, with_usable_sockets
 from zraft.config.upoptions import Additions
 from zraft.errors import ConfigError, StorageError, Unavailable, ZraftError
 from zraft.files import Lock, LockWatch, Release
 from zraft.hooks import echo, hostloss, summary
+from zraft.hooks.processsearch import search_warnings
 from zraft.logwriter import RotatingFile
 from zraft.namedfiles import is_special
 from zraft.supervisor.control import ControlClient, Reply, error_of, listens
@@ -85,6 +89,8 @@ class UpOptions(NamedTuple):
     machines: Choice = Choice()
     tries_machines: bool = True
     """False if the classes have just been tried."""
+    own_line: tuple[str, ...] = ()
+    """The command line of this process, if it goes on running beside the health check."""
 
 
 class Launch(NamedTuple):
@@ -124,47 +130,69 @@ def prepare(options: UpOptions, environment: dict[str, str], confirm: Callable[[
 
 
 def _prepare_file(file: Path, options: UpOptions, environment: dict[str, str]) -> Launch:
-    settings = load_supervised(file, environment)
+    text = read_text(file, "the configuration")
+    settings = load_supervised(file, environment, text)
     if listens(settings.supervisor.control):
         raise ConfigError(already_running(str(file)))
     warnings = check_scripts(settings, options.scripts.commands)
     check_gateways(settings)
     warnings += _check_machines(settings, options, environment)
-    notes = _notes(settings, options, warnings) + _pass_on_flags(file, options, environment)
-    return Launch(settings, environment, lock_data(settings), ("--config", settings.path), notes)
+    notes = _notes(settings, options, warnings) + _pass_on_flags(file, text, options, environment)
+    with _released_on_error(lock_data(settings)) as lock:
+        FileBase(file).remember(text)
+    return Launch(settings, environment, lock, ("--config", settings.path), notes)
 
 
 def _prepare_directory(
     directory: RunDirectory, options: UpOptions, environment: dict[str, str], confirm: Callable[[str], bool]
 ) -> Launch:
+    """Apply the flags to the text of the configuration, check the result, and only then write it."""
     if options.fresh or options.nodes not in (None, 1):
         _refuse_one_of_several(directory, "--fresh" if options.fresh else "--nodes")
-    is_new = options.fresh or not directory.file.exists()
-    warnings = _check_new_cluster(directory, options, environment) if is_new else []
-    lock = directory.open()
-    try:
-        forgotten = _clear(directory, options, confirm) if options.fresh and directory.file.exists() else ()
-        directory.check_size(options.nodes)
-        if not (reused := directory.file.exists()):
-            directory.create(options.nodes or NODES_DEFAULT, options.scripts)
-        settings = load_supervised(directory.file, environment)
-        if reused:
-            warnings += _check_machines(settings, options, environment)
-        warnings += check_scripts(settings, options.scripts.commands)
-        if options.http is not None:
-            settings = set_gateways(settings, options.http, environment, check_gateways)
+    draft = None
+    if options.fresh or not directory.file.exists():  # A mistake must be found before the directory is created.
+        text = directory.text(options.nodes or NODES_DEFAULT, options.scripts)
+        draft = _checked_draft(directory.file, text, options, environment)
+    with _released_on_error(directory.open()) as lock:
+        is_reused = draft is None or (directory.file.exists() and not options.fresh)
+        if draft is None or is_reused:
+            directory.check_size(options.nodes)
+            text = read_text(directory.file, "the configuration")
+            draft = _checked_draft(directory.file, text, options, environment)
+        check_gateways(draft.settings)
+        notes = draft.notes + _pass_on_flags(directory.file, draft.text, options, environment)
+        if is_reused:
+            fileflags.save(directory.file, text, draft.text)
+            notes += (_reuse_note(directory, draft.settings),)
         else:
-            check_gateways(settings)
-        notes = _notes(settings, options, warnings) + options.scripts.save(directory.file)
-        keep(directory.file, options.machines)
-        notes += _pass_on_flags(directory.file, options, environment) + forgotten
-        if options.machines.machines:
-            settings = load_supervised(directory.file, environment)
+            notes += _clear(directory, options, confirm) if directory.file.exists() else ()
+            directory.write(draft.text)
+    return Launch(draft.settings, environment, lock, ("--dir", str(directory.path)), notes)
+
+
+class _Draft(NamedTuple):
+    """The text of a configuration with the flags of a start, what it means, and notes for the user."""
+
+    text: str
+    settings: Config
+    notes: tuple[str, ...]
+
+
+def _checked_draft(file: Path, text: str, options: UpOptions, environment: dict[str, str]) -> _Draft:
+    """Return the configuration that the flags make of `text`; raise `ConfigError` if it could not be started."""
+    text, replaced = fileflags.with_flags(file, text, options.scripts, options.machines, environment, http=options.http)
+    settings = load_supervised(file, environment, text)
+    warnings = check_scripts(settings, options.scripts.commands) + _check_machines(settings, options, environment)
+    return _Draft(text, options.machines.added_to(settings), _notes(settings, options, warnings) + replaced)
+
+
+@contextmanager
+def _released_on_error(lock: Lock) -> Iterator[Lock]:
+    try:
+        yield lock
     except BaseException:
         lock.release()
         raise
-    notes += (_reuse_note(directory, settings),) if reused else ()
-    return Launch(settings, environment, lock, ("--dir", str(directory.path)), notes)
 
 
 def starting_line(settings: Config) -> str:
@@ -371,12 +399,6 @@ def _refuse_one_of_several(directory: RunDirectory, flag: str) -> None:
         )
 
 
-def _check_new_cluster(directory: RunDirectory, options: UpOptions, environment: dict[str, str]) -> list[str]:
-    """Raise `ConfigError` for an invalid new cluster, before any file is created or deleted; return warnings."""
-    text = directory.text(options.nodes or NODES_DEFAULT, options.scripts)
-    return _check_machines(check_text(directory.file, environment, options.scripts, text), options, environment)
-
-
 def _check_machines(settings: Config, options: UpOptions, environment: dict[str, str]) -> list[str]:
     return check_machines(settings, options.machines, environment) if options.tries_machines else []
 
@@ -397,13 +419,13 @@ def _environment(options: UpOptions, own: dict[str, str]) -> dict[str, str]:
     return additions.added_to(own | ({} if file is None else config.read_env_file(file)))
 
 
-def _pass_on_flags(file: Path, options: UpOptions, environment: dict[str, str]) -> tuple[str, ...]:
+def _pass_on_flags(file: Path, text: str, options: UpOptions, environment: dict[str, str]) -> tuple[str, ...]:
     """Leave only those flags in the environment that the file does not keep; return a note for each."""
-    unkept = options.scripts.unkept(file, environment)
+    unkept = options.scripts.unkept(file, text, environment)
     if any(options.scripts):
         flags = {key: options.scripts.by_key[key] for key in unkept}
         environment |= Additions.of(environment)._replace(flags=flags).added_to({})
-    return (*filter(None, unkept.values()), *pass_on(file, options.machines, environment))
+    return (*filter(None, unkept.values()), *pass_on(file, text, options.machines, environment))
 
 
 def _clear(directory: RunDirectory, options: UpOptions, confirm: Callable[[str], bool]) -> tuple[str, ...]:
@@ -418,6 +440,7 @@ def _clear(directory: RunDirectory, options: UpOptions, confirm: Callable[[str],
 
 def _notes(settings: Config, options: UpOptions, warnings: list[str]) -> tuple[str, ...]:
     found = [*settings.warnings, *warnings, *unread_variables(settings, options.scripts.commands, os.environ)]
+    found += search_warnings(settings, options.own_line)
     if options.http is not None:
         found += [
             f"--http leaves {each.http} of {each.id} as it is" for each in settings.nodes if has_own_gateway(each)

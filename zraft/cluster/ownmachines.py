@@ -10,8 +10,6 @@ import msgspec
 
 from zraft import config
 from zraft.config import Config
-from zraft.config.edit import rewrite
-from zraft.config.environment import read_text
 from zraft.config.machinelist import Choice, as_supervised, as_variables
 from zraft.errors import ConfigError
 from zraft.supervisor.nodestate import describe_exit
@@ -57,23 +55,14 @@ def _by_option(line: str, settings: Config, choice: Choice) -> str:
     return line
 
 
-def keep(file: Path, choice: Choice) -> None:
-    """Write the machines into the file of a run directory, for later starts, if its format allows that."""
-    if choice.machines:
-        before = read_text(file, "the configuration")
-        after = choice.written_in(file, before)
-        if after is not None and after != before:
-            rewrite(file, after)
-
-
-def pass_on(file: Path, choice: Choice, environment: dict[str, str]) -> tuple[str, ...]:
+def pass_on(file: Path, text: str, choice: Choice, environment: dict[str, str]) -> tuple[str, ...]:
     """Put the state machines into the nodes' environment, if needed; return notes on what is not kept."""
     if not choice.machines:
         return ()
-    settings = config.load(file, env=environment)
+    settings = config.load(file, text=text, env=environment)
     if choice.added_to(settings) != settings:
         environment |= as_variables(choice.added_to(settings))
-    kept = config.load(file, env={}).machines
+    kept = config.load(file, text=text, env={}).machines
     return tuple(
         f"note: state machine {name}: {class_path}, for this start only; to keep it, add it to machines in {file}"
         for name, class_path in choice.machines.items()

@@ -1,7 +1,8 @@
 """The run directory ``.zraft/``, in which `zraft cluster up` creates a cluster without any configuration.
 
 It holds ``cluster.yaml``, ``data/`` and ``log/`` with an entry for each node, the sockets in ``run/``, and a lock that
-prevents a second supervisor. Only its owner can access it (mode 0700), and git ignores it.
+prevents a second supervisor. If scripts or modules are in the project around it, ``project.json`` notes where that is.
+Only its owner can access it (mode 0700), and git ignores it.
 """
 
 import json
@@ -24,6 +25,9 @@ from zraft.config.environment import read_text
 from zraft.config.hooklist import as_written
 from zraft.config.machinelist import Choice
 from zraft.config.nodelist import NUMBERED, read_node_names
+from zraft.config.places import LOCK
+from zraft.config.projectpaths import FileBase
+from zraft.config.projectrecord import RECORD
 from zraft.config.schema import scripts_of
 from zraft.config.upoptions import with_flags
 from zraft.errors import ConfigError
@@ -33,17 +37,19 @@ from zraft.raft.types import NodeId
 from zraft.storage.datadirectory import RECOVERING, RESTORING
 from zraft.supervisor.control import listens
 from zraft.system.modes import lacks_modes
+from zraft.system.socketpaths import describe_unseen
 
 NODES_DEFAULT, NODES_MAX = 3, 9
 FILE = "cluster.yaml"
 MEMBERS, SECRET = "members.json", "secret"
 """What `zraft init` and `zraft join` add."""
 RUNNING = "this cluster is already running"
-_LOCK = "supervisor.lock"
 _CONTROL = "ipc://run/supervisor.sock"
 _DRAFT = f"{FILE}.draft"
 IGNORE = ".gitignore"
-_OWN_ENTRIES = frozenset((FILE, _DRAFT, _LOCK, IGNORE, f"{IGNORE}.draft", "data", "log", "run"))
+_OWN_ENTRIES = frozenset(
+    (FILE, _DRAFT, LOCK, IGNORE, f"{IGNORE}.draft", RECORD, f"{RECORD}.draft", "data", "log", "run")
+)
 _NAMES = tuple(f"n{number}" for number in range(1, NODES_MAX + 1))
 """Names of the nodes of a new run directory; nodes that are added later may have other names."""
 
@@ -81,23 +87,23 @@ class RunDirectory:
                 )
             if has_modes and stat.S_IMODE(info.st_mode) != 0o700:  # noqa: PLR2004
                 self.path.chmod(0o700)
-            if self._has_supervisor():
+            if any(map(listens, self._controls())):  # A lock file can be removed, or fail.
                 raise ConfigError(already_running(str(self.path)))
-            return Lock(self.path / _LOCK)
+            return Lock(self.path / LOCK)
         except BlockingIOError:
-            raise ConfigError(already_running(str(self.path))) from None
+            raise ConfigError(already_running(str(self.path), *self._controls())) from None
         except OSError as error:
             raise ConfigError(
                 f"{self.path}: cannot use this run directory: {error.strerror}; choose another with --dir"
             ) from error
 
-    def _has_supervisor(self) -> bool:
-        """Ask the control socket, since a lock file can be removed, or fail. The configuration may be invalid."""
+    def _controls(self) -> list[str]:
+        """Return where a supervisor of this directory would listen. The configuration may be invalid."""
         path = self.path.resolve()
-        found = {_recorded_control(path / _LOCK, str(path / FILE))}
+        found = {_recorded_control(path / LOCK, str(path / FILE))}
         with suppress(ValueError):  # Loading the configuration reports this.
             found.add(endpoint(_CONTROL, path, os.environ))
-        return any(map(listens, filter(None, found)))
+        return [*filter(None, found)]
 
     def nodes(self) -> tuple[NodeId, ...]:
         """Return the nodes of its cluster; empty when it holds none."""
@@ -111,8 +117,7 @@ class RunDirectory:
 
     def check_size(self, nodes: int | None) -> None:
         """Raise `ConfigError` when its cluster has another number of nodes than `nodes`."""
-        has = len(self.nodes())
-        if nodes is not None and has not in (0, nodes):
+        if nodes is not None and (has := len(self.nodes())) not in (0, nodes):
             resize = f"add {nodes - has}" if nodes > has else "remove NODE"
             raise ConfigError(
                 f"{self.path} holds a cluster of {has}: start it with --nodes {has}"
@@ -131,6 +136,7 @@ class RunDirectory:
     def write(self, text: str) -> None:
         """Create the subdirectories, then the configuration file; without that file the directory holds no cluster."""
         self.hide_from_git()
+        FileBase(self.file).remember(text)
         try:
             for name in ("data", "log", "run"):
                 (self.path / name).mkdir(mode=0o700, exist_ok=True)
@@ -225,9 +231,9 @@ def lock_data(settings: Config) -> Lock:
     directory = Path(settings.storage.directory)
     try:
         make_directory(directory)
-        return Lock(directory / _LOCK)
+        return Lock(directory / LOCK)
     except BlockingIOError:
-        raise ConfigError(already_running(settings.path)) from None
+        raise ConfigError(already_running(settings.path, settings.supervisor.control)) from None
     except OSError as error:
         raise ConfigError(
             f"{directory}: cannot use this data directory: {error.strerror};"
@@ -238,7 +244,7 @@ def lock_data(settings: Config) -> Lock:
 def lock_files(settings: Config) -> list[Path]:
     """Return the files of which the supervisor of a configuration holds one locked until it exits."""
     path = Path(settings.path)
-    return [Path(settings.storage.directory) / _LOCK, *([path.with_name(_LOCK)] if path.name == FILE else [])]
+    return [Path(settings.storage.directory) / LOCK, *([path.with_name(LOCK)] if path.name == FILE else [])]
 
 
 def record_control(lock: Lock, settings: Config) -> None:
@@ -261,9 +267,10 @@ def _recorded_control(lock: Path, file: str) -> str | None:
     return None
 
 
-def already_running(where: str) -> str:
-    """Return the error message for a cluster that is already running."""
-    return f"{where}: {RUNNING}; see zraft cluster status, or stop it with zraft cluster down"
+def already_running(where: str, *controls: str) -> str:
+    """Return the error message for a cluster that is already running, whose supervisor listens at one of `controls`."""
+    advice = describe_unseen(controls) or "see zraft cluster status, or stop it with zraft cluster down"
+    return f"{where}: {RUNNING}; {advice}"
 
 
 def packaged_scripts() -> dict[str, str]:

@@ -13,9 +13,10 @@ from typing import NamedTuple
 
 from zraft import config
 from zraft.config import HookCheck, HookProgram, Hooks
-from zraft.config.hooklist import save_flags
+from zraft.config.edit import UnusualLayout
+from zraft.config.hooklist import with_scripts
 from zraft.config.loading import load_file_alone
-from zraft.config.projectpaths import typed_directory, typed_path
+from zraft.config.projectpaths import LOST, typed_directory, typed_path
 from zraft.config.schema import scripts_of
 from zraft.config.upoptions import (
     ENV_FILE,
@@ -112,27 +113,29 @@ class Scripts(NamedTuple):
         job = f" -- {flags.pop(JOB)}" if JOB in flags else ""
         return "".join(f" {flag} {shlex.quote(value)}" for flag, value in flags.items()) + job
 
-    def save(self, file: Path) -> tuple[str, ...]:
-        """Write the scripts into a configuration file, if its format allows that; return notes on what is dropped."""
+    def written_in(self, file: Path, text: str) -> tuple[str, tuple[str, ...]]:
+        """Return the text of `file` with the scripts, if its format allows that, and notes on what they replace."""
         if not any(self):
-            return ()
-        before = load_file_alone(str(file)).hooks
-        if not save_flags(file, self.by_key):
-            return ()
+            return text, ()
+        before = load_file_alone(str(file), text).hooks
         after = with_flags(before, self.by_key)
+        try:
+            text = with_scripts(text, before, after, file)
+        except UnusualLayout:
+            return text, ()  # `unkept` then says that the flags count for this start only.
         notes = (*(f"{each} in {file}" for each in _losses(before, after)), *_without_variables(before, after))
         kept = after.program("leader")
         if self.leader and "hooks.leader.sigterm" not in self.by_key and kept and kept.inherit_env:
             notes += (
                 f"the leader script keeps mode, inherit_env and sigterm of {file}; --leader-script none drops them",
             )
-        return tuple(f"note: {each}" for each in notes)
+        return text, tuple(f"note: {each}" for each in notes)
 
-    def unkept(self, file: Path, environment: Mapping[str, str]) -> dict[str, str]:
+    def unkept(self, file: Path, text: str, environment: Mapping[str, str]) -> dict[str, str]:
         """Return a note, by key, for each flag that a start without flags would not follow; empty for implied keys."""
         if not any(self):
             return {}
-        plain, notes = config.load(file, env=Additions().added_to(environment)), {}
+        plain, notes = config.load(file, text=text, env=Additions().added_to(environment)), {}
         hooks = plain.hooks
         for key, value in self.by_key.items():
             before, hooks = hooks, with_flags(hooks, {key: value})
@@ -227,7 +230,8 @@ def _losses(before: Hooks, after: Hooks) -> Iterator[str]:
         if (old.run[1:] if call is None else call.command) and new.run != old.run:
             yield f"{event} script: {_shown(new)} replaces {_shown(old)}"
         for name in ("cwd", "env_file"):
-            if (was := getattr(old, name, None)) not in (None, now := getattr(new, name, None)):
+            was, now = getattr(old, name), getattr(new, name)
+            if was not in (None, now) and not was.startswith(LOST):
                 yield f"{event} script: {name}: {now or NONE} replaces {was}"
 
 

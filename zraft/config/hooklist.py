@@ -1,37 +1,15 @@
-"""Writes the flags for scripts into a configuration file. Each changes only the keys that it names."""
+"""Writes the flags for scripts into the text of a configuration. Each changes only the keys that it names."""
 
 from pathlib import Path
 from typing import Any
 
 from zraft.config.addresshooks import SHORT_LIMITS, has_only_addresses
-from zraft.config.edit import UnusualLayout, rewrite, with_value, without
-from zraft.config.environment import read_text
-from zraft.config.loading import load_file_alone
-from zraft.config.projectpaths import saved_path
+from zraft.config.edit import with_value, without
+from zraft.config.projectpaths import FileBase
 from zraft.config.schema import HookCheck, HookProgram, Hooks, scripts_of
-from zraft.config.upoptions import Flags, with_flags
 from zraft.config.yamlreader import read
 
 _Script = HookProgram | HookCheck
-
-
-def save_flags(file: Path, flags: Flags) -> bool:
-    """Write the flags into a valid file; return False if its format does not allow that, and leave the file as it is.
-
-    Raises
-    ------
-    ConfigError
-        The file cannot be read or written.
-    """
-    hooks = load_file_alone(str(file)).hooks
-    before = read_text(file, "the configuration")
-    try:
-        text = with_scripts(before, hooks, with_flags(hooks, flags), file)
-    except UnusualLayout:
-        return False
-    if text != before:
-        rewrite(file, text)
-    return True
 
 
 def with_scripts(text: str, before: Hooks, after: Hooks, file: Path) -> str:
@@ -72,8 +50,9 @@ def _with_script(text: str, event: str, old: _Script | None, new: _Script, file:
 def _changes(old: _Script, new: _Script, file: Path) -> dict[str, Any]:
     """Return the fields of `new` that differ, as a file has them."""
     found = {name: getattr(new, name) for name in new.__struct_fields__ if getattr(new, name) != getattr(old, name)}
-    found |= {name: saved_path(found[name], file) for name in ("cwd", "env_file") if found.get(name)}
-    return found | ({"run": [*new.run] if new.run[1:] else saved_path(new.run[0], file)} if "run" in found else {})
+    saved_path = FileBase(file).saved_path
+    found |= {name: saved_path(found[name]) for name in ("cwd", "env_file") if found.get(name)}
+    return found | ({"run": [*new.run] if new.run[1:] else saved_path(new.run[0])} if "run" in found else {})
 
 
 def _without_key(text: str, name: str) -> str:

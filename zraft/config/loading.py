@@ -18,6 +18,7 @@ from zraft.config.environment import (
     priority,
     read_text,
 )
+from zraft.config.projectpaths import Base, FileBase
 from zraft.config.schema import OPTIONS, Config, Node
 from zraft.config.settings import Layer, Settings
 from zraft.config.upoptions import Additions
@@ -60,11 +61,11 @@ def load(
     """
     env = os.environ if env is None else env
     shown = "the environment" if path is None else str(path)
-    file = Path(os.path.realpath(Path(shown).parent)) / Path(shown).name
+    base = FileBase(shown)
     if text is None:
         text = "{}" if path is None else read_text(Path(path), "the configuration")
     document = read(text)
-    settings, additions = _of_document(document, shown, file.parent, env), Additions.of(env)
+    settings, additions = _of_document(document, shown, base, env), Additions.of(env)
     warnings = _put_environment(settings, env)
     _put_overrides(settings, overrides or {})
     additions.put_flags(settings)
@@ -84,7 +85,7 @@ def load(
         raise ConfigError(*_truncate(settings.mistakes))
     warnings.extend(validation.warnings(settings))
     additions.put_defaults(settings)
-    return settings.config("" if path is None else str(file), tuple(warnings))
+    return settings.config("" if path is None else str(base.file), tuple(warnings))
 
 
 def _has_only_typos(settings: Settings) -> bool:
@@ -97,19 +98,23 @@ def load_again(path: str | None) -> Config:
     return load(path, on_unknown=lambda _: None)
 
 
-def load_file_alone(path: str) -> Config:
-    """Return what a file says without any variable; raise `ConfigError` if it cannot be read. It may be incomplete."""
-    settings = _of_document(read(read_text(Path(path), "the configuration")), path, Path(path).parent, os.environ)
+def load_file_alone(path: str, text: str | None = None) -> Config:
+    """Return what a file says without any variable; raise `ConfigError` if it cannot be read. It may be incomplete.
+
+    `text` is as for `load`.
+    """
+    text = read_text(Path(path), "the configuration") if text is None else text
+    settings = _of_document(read(text), path, FileBase(path), os.environ)
     if settings.mistakes:
         raise ConfigError(*_truncate(settings.mistakes))
     return settings.config(path, tuple(validation.mistakes(settings)))  # Variables may resolve these conflicts.
 
 
-def _of_document(document: Document, shown: str, directory: Path, env: Mapping[str, str]) -> Settings:
+def _of_document(document: Document, shown: str, base: Base, env: Mapping[str, str]) -> Settings:
     settings = Settings(env)
     settings.mistakes.extend(f"{shown}:{line}: {why}" for line, why in document.mistakes)
-    _put_defaults(settings, Layer(shown, directory, strict=True))
-    settings.put_document(document.value, Layer(shown, directory, strict=True, lines=document.lines))
+    _put_defaults(settings, Layer(shown, base, strict=True))
+    settings.put_document(document.value, Layer(shown, base, strict=True, lines=document.lines))
     return settings
 
 
@@ -207,7 +212,7 @@ def _put_defaults(settings: Settings, layer: Layer) -> None:
 def _put_environment(settings: Settings, env: Mapping[str, str]) -> list[str]:
     warnings: list[str] = []
     for given in options(env, settings.mistakes, warnings):
-        layer = Layer(given.variable, Path.cwd(), strict=False)
+        layer = Layer(given.variable, Base(Path.cwd()), strict=False)
         if given.variable == NODES:
             settings.put_text("nodes", str(given.value), layer)
         elif given.variable == MACHINES:
@@ -224,7 +229,7 @@ def _put_environment(settings: Settings, env: Mapping[str, str]) -> list[str]:
 
 def _put_overrides(settings: Settings, overrides: Mapping[str, Any]) -> None:
     for key, value in overrides.items():
-        layer = Layer(_flag(key), Path.cwd(), strict=False)
+        layer = Layer(_flag(key), Base(Path.cwd()), strict=False)
         if value is not None and key == "nodes":
             settings.put_nodes(value, layer)
         elif value is not None:

@@ -13,6 +13,7 @@ import msgspec
 from zraft.config.edit import with_option
 from zraft.config.environment import MACHINES
 from zraft.config.loading import load
+from zraft.config.projectpaths import LOST, FileBase
 from zraft.config.schema import Config, Modules
 from zraft.config.settings import CLASS_PATH, MACHINE_NAME
 from zraft.errors import ConfigError
@@ -47,7 +48,9 @@ class Choice(NamedTuple):
 
     def added_to(self, config: Config) -> Config:
         """Return the configuration with these machines."""
-        both = self.after(config.machines, config.modules.path)
+        is_given_again = bool(self.directories)  # They then replace those of a project that is lost.
+        kept = [each for each in config.modules.path if not (is_given_again and each.startswith(LOST))]
+        both = self.after(config.machines, kept)
         return msgspec.structs.replace(config, machines=dict(both.machines), modules=Modules(both.directories))
 
     def written_in(self, file: Path, text: str) -> str | None:
@@ -58,7 +61,7 @@ class Choice(NamedTuple):
             for name, class_path in wanted.machines.items():
                 text = with_option(text, "machines", name, class_path)
             if wanted.modules != before.modules:
-                path = [_from(Path(before.path).parent, each) for each in wanted.modules.path]
+                path = [*map(FileBase(file).saved_directory, wanted.modules.path)]
                 text = with_option(text, "modules", "path", path)
             after = load(file, text=text, env={})
         except ConfigError:
@@ -144,8 +147,3 @@ def _if_there(class_path: str, directory: Path) -> list[str]:
 
 def _unique(directories: Iterable[str]) -> tuple[str, ...]:
     return tuple(dict.fromkeys(directories))
-
-
-def _from(base: Path, directory: str) -> str:
-    """Return a relative path for a directory that holds `base`, so that a project can be moved with its cluster."""
-    return os.path.relpath(directory, base) if base.is_relative_to(directory) else directory

@@ -7,7 +7,7 @@ in the list.
 
 import os
 import re
-from collections.abc import Callable, Mapping
+from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
 
@@ -51,29 +51,18 @@ def has_own_gateway(node: Node) -> bool:
     return url is not None and not (url.startswith("http:") and endpoints.is_loopback(endpoints.host_of(url)))
 
 
-def set_gateways(config: Config, port: int, env: Mapping[str, str], check: Callable[[Config], None]) -> Config:
-    """Give each node an `http` endpoint on this host, from `port` up; return the new configuration.
+def with_gateways(text: str, config: Config, port: int, env: Mapping[str, str]) -> str:
+    """Return the text of `config` with an `http` endpoint on this host for each node, from `port` up.
 
-    Port 0 removes these endpoints. A node that `has_own_gateway` always keeps its endpoint. `check` gets the new
-    configuration before it is written, and may raise.
-
-    Raises
-    ------
-    ConfigError
-        As `add_node` does.
+    Port 0 removes these endpoints. A node that `has_own_gateway` always keeps its endpoint. Raises as `add_node` does.
     """
-    text, items = _read_items(config, env)
-    wanted = [f"http://127.0.0.1:{port + number}" if port else None for number in range(len(items))]
-    wanted = [node.http if has_own_gateway(node) else at for node, at in zip(config.nodes, wanted, strict=True)]
-    nodes = [msgspec.structs.replace(node, http=at) for node, at in zip(config.nodes, wanted, strict=True)]
-    check(msgspec.structs.replace(config, nodes=tuple(nodes)))
-    if [node.http for node in config.nodes] == wanted:
-        return config
-    for number, (node, at) in enumerate(zip(config.nodes, wanted, strict=True)):
-        if node.http != at:
+    _check_file_lists_nodes(config, env)
+    for number, node in enumerate(config.nodes):
+        wanted = f"http://127.0.0.1:{port + number}" if port else None
+        if not has_own_gateway(node) and node.http != wanted:
             place = ("nodes", number, "http")
-            text = without(text, place) if at is None else with_value(text, place, at)
-    return _write(config, text, env, {node.id for node in config.nodes})
+            text = without(text, place) if wanted is None else with_value(text, place, wanted)
+    return text
 
 
 def remove_node(config: Config, name: NodeId, env: Mapping[str, str]) -> Config:
@@ -105,13 +94,11 @@ def set_endpoints(config: Config, moves: Mapping[NodeId, Endpoints], env: Mappin
     return _write(msgspec.structs.replace(config, nodes=tuple(nodes)), text, env, {node.id for node in nodes})
 
 
-def set_priority(config: Config, name: NodeId, priority: int, env: Mapping[str, str]) -> Config:
-    """Write the priority of a node into the file; return the new configuration, or raise as `add_node` does."""
-    text, items = _read_items(config, env)
-    for number, item in enumerate(items):
-        if item["id"] == name:
-            text = with_value(text, ("nodes", number, "priority"), priority)
-    return _write(config, text, env, {node.id for node in config.nodes})
+def with_priority(text: str, config: Config, name: NodeId, priority: int, env: Mapping[str, str]) -> str:
+    """Return the text of `config` with another priority for a node; raises as `add_node` does."""
+    _check_file_lists_nodes(config, env)
+    number = [node.id for node in config.nodes].index(name)
+    return with_value(text, ("nodes", number, "priority"), priority)
 
 
 def read_node_names(file: Path) -> list[NodeId]:
@@ -133,11 +120,15 @@ def next_name(config: Config) -> NodeId:
     return f"n{max(numbers, default=0) + 1}"
 
 
-def _read_items(config: Config, env: Mapping[str, str]) -> tuple[str, list[dict[str, Any]]]:
+def _check_file_lists_nodes(config: Config, env: Mapping[str, str]) -> None:
     if "nodes" in config.origins:
         raise ConfigError(f"{config.origins['nodes']} lists the nodes, not {config.path}; change the list there")
     if env.get("ZRAFT_CONTAINER_PORT"):
         raise ConfigError("ZRAFT_CONTAINER_PORT is the port of one node, and more would share it; unset it")
+
+
+def _read_items(config: Config, env: Mapping[str, str]) -> tuple[str, list[dict[str, Any]]]:
+    _check_file_lists_nodes(config, env)
     text = read_text(Path(config.path), "the configuration")
     load(config.path, text=text, env=env)  # The user may be editing the file.
     return text, read(text).value["nodes"]

@@ -6,7 +6,6 @@ import os
 import re
 import shlex
 from collections.abc import Mapping
-from pathlib import Path
 from types import NoneType
 from typing import Annotated, Any, Literal, NamedTuple, Union, get_args, get_origin
 
@@ -14,6 +13,7 @@ import msgspec
 
 from zraft.config import endpoints
 from zraft.config.environment import PREFIX, nearest
+from zraft.config.projectpaths import Base
 from zraft.config.schema import OPTIONS, PROGRAMS, RETRIED_EVENTS, SECTIONS, Config, HookCheck, HookProgram, Node
 from zraft.config.typos import is_misplaced, may_affect_connection
 from zraft.config.yamlreader import Place, missing_space, read
@@ -48,7 +48,7 @@ class Layer:
     `strict`, values have types, as in YAML; otherwise they are text, as in a variable.
     """
 
-    def __init__(self, name: str, base: Path, *, strict: bool, lines: Mapping[Place, int] | None = None) -> None:
+    def __init__(self, name: str, base: Base, *, strict: bool, lines: Mapping[Place, int] | None = None) -> None:
         self._name = name
         self.base = base
         self.strict = strict
@@ -223,7 +223,7 @@ class Settings:
             self.sources |= found.sources
             self.origins |= {} if layer.strict else {f"{key}.*": layer.at()}
         elif isinstance(before, HookProgram | HookCheck):
-            return msgspec.structs.replace(before, run=(endpoints.absolute(value, layer.base),))
+            return msgspec.structs.replace(before, run=(layer.base.project_path(value),))
         return found.value
 
     def _check_directories(self, key: str, value: Any, at: str, layer: Layer) -> Any:
@@ -232,7 +232,7 @@ class Settings:
         if not isinstance(value, list | tuple) or not all(_is_text(each) and each for each in value):
             self.mistakes.append(f"{at}: {key}: must be a list of directories, not {describe_value(value)}")
             return INVALID
-        return tuple(endpoints.absolute(each, layer.base) for each in value)
+        return tuple(map(layer.base.project_path, value))
 
     def _check_value(self, key: str, value: Any, kind: Any, at: str, layer: Layer, *, endpoint: bool = False) -> Any:
         try:
@@ -244,7 +244,7 @@ class Settings:
             return checked
         try:
             if endpoint or key in endpoints.ENDPOINT_KEYS:
-                return endpoints.endpoint(checked, layer.base, self._env)
+                return endpoints.endpoint(checked, layer.base.directory, self._env)
             if key.startswith("nodes[") and (check := _NODE_CHECKS.get(key.rpartition(".")[2])):
                 return check(checked)
             if key == "security.secret_file" and is_secret(checked):
@@ -254,7 +254,7 @@ class Settings:
         except ValueError as error:
             self.mistakes.append(f"{at}: {key}: {error}")
             return INVALID
-        return endpoints.absolute(checked, layer.base) if key in endpoints.PATH_KEYS else checked
+        return endpoints.absolute(checked, layer.base.directory) if key in endpoints.PATH_KEYS else checked
 
 
 class ProgramResult(NamedTuple):
@@ -309,7 +309,7 @@ class _ProgramReader:
                 line = json.dumps(shlex.join(map(str, value)), ensure_ascii=False)
                 why += f"; zraft adds arguments, so write a command as {{run: [/bin/sh, -c, {line}]}}"
             return self._refuse((), why)
-        path = endpoints.absolute(value, self._layer.base)
+        path = self._layer.base.project_path(value)
         return HookCheck((path,)) if self._kind is HookCheck else path
 
     def _read_map(self, content: dict[str, Any]) -> Any:
@@ -338,14 +338,14 @@ class _ProgramReader:
             return self._refuse((name,), str(error))
         if isinstance(found, str) and (not found or "\0" in found):
             return self._refuse((name,), f"must be text or null, not {describe_value(value)}")
-        return endpoints.absolute(found, self._layer.base) if name in ("cwd", "env_file") and found else found
+        return self._layer.base.project_path(found) if name in ("cwd", "env_file") and found else found
 
     def _read_arguments(self, value: Any) -> Any:
         words = value if isinstance(value, list) else [value]
         if not words or not words[0] or not all(map(_is_text, words)):
             hint = "; put numbers in quotes" if any(isinstance(word, int | float) for word in words) else ""
             return self._refuse(("run",), f"must be a path, or a list of a path and arguments, all of them text{hint}")
-        return (endpoints.absolute(words[0], self._layer.base), *words[1:])
+        return (self._layer.base.project_path(words[0]), *words[1:])
 
     def _read_variables(self, value: Any) -> Any:
         if not isinstance(value, dict | None):

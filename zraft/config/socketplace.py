@@ -19,7 +19,7 @@ from zraft.errors import ConfigError
 from zraft.files import Lock, make_directory
 from zraft.raft.types import NodeId
 from zraft.system.modes import is_private, lacks_modes
-from zraft.system.socketpaths import MOVED
+from zraft.system.socketpaths import MOVED, is_listening
 
 _ENDS = ("peer", "client", "events")
 _UNSUPPORTED = (errno.EOPNOTSUPP, errno.ENOTSUP, errno.ENOSYS, errno.EPERM, errno.EINVAL, errno.EIO)
@@ -63,7 +63,9 @@ def _mark_if_unusable(path: Path) -> None:
 
 
 def _refuses_socket(path: Path) -> bool:
-    """Do what each start does: remove the old socket, and bind a new socket. The lock protects a socket in use."""
+    """Do what each start does: remove the old socket, and bind a new socket. A socket in use is left alone."""
+    if is_listening(path):
+        return False
     try:
         lock = Lock(path.with_name(f"{path.name}.lock"))
     except OSError as error:

@@ -1,0 +1,20 @@
+"""Saves flags in a configuration file as a start does, but without its checks."""
+
+from pathlib import Path
+
+from zraft.cluster import fileflags
+from zraft.cluster.scriptflags import Scripts
+from zraft.config.environment import read_text
+from zraft.config.machinelist import Choice
+
+NO_SCRIPTS, NO_MACHINES = Scripts(), Choice()
+
+
+def save_flags(
+    file: Path, scripts: Scripts = NO_SCRIPTS, machines: Choice = NO_MACHINES, http: int | None = None
+) -> tuple[str, ...]:
+    """Return the notes on what the flags have replaced."""
+    before = read_text(file, "the configuration")
+    after, notes = fileflags.with_flags(file, before, scripts, machines, {}, http=http)
+    fileflags.save(file, before, after)
+    return notes
