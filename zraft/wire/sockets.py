@@ -15,6 +15,7 @@ from zmq.backend import Socket as RawSocket
 from zraft.errors import ConfigError, Unavailable
 from zraft.keys import Keyring, as_bytes
 from zraft.system.modes import is_private
+from zraft.system.socketpaths import is_listening
 from zraft.wire import names
 from zraft.wire.codec import FRAME_BYTES_MAX
 
@@ -270,7 +271,10 @@ def _claim_ipc(path: Path, endpoint: str, purpose: str) -> "Lock":
                 f"chmod 700 {directory}"
             )
         _check_path(path, endpoint, purpose)
-        return Lock(path.with_name(path.name + ".lock"))
+        lock = path.with_name(path.name + ".lock")
+        if not lock.exists() and is_listening(path):  # A daily job deletes old files in /tmp, but leaves sockets.
+            raise BlockingIOError
+        return Lock(lock)
     except BlockingIOError:
         raise ConfigError(
             f"{endpoint}: the {purpose} is in use by another process; stop that one, or give this node another endpoint"

@@ -22,6 +22,7 @@ from zraft.config.members import with_members
 from zraft.config.places import CHECKOUT, FILE, run_directory
 from zraft.errors import ConfigError, Unavailable
 from zraft.namedfiles import STANDARD
+from zraft.system.socketpaths import describe_unseen
 from zraft.wire.requests import Hello
 
 _PROBE_S = 0.4
@@ -173,7 +174,9 @@ def unanswered(config: Config, node: str | None = None) -> Unavailable:
     who = f"no node of {config.cluster.name} answers" if node is None else f"{node} does not answer"
     if config.discovery.dns is not None:
         return Unavailable(f"{who} at {config.source}; see zraft member list, and the logs of the nodes")
-    return Unavailable(f"{who} ({config.path}); start the cluster with zraft cluster up, or see zraft cluster status")
+    advice = describe_unseen(each.client for each in config.nodes)
+    advice = advice or "start the cluster with zraft cluster up, or see zraft cluster status"
+    return Unavailable(f"{who} ({config.path}); {advice}")
 
 
 @contextmanager

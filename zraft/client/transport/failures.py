@@ -12,6 +12,7 @@ from zraft.errors import (
     ZraftError,
 )
 from zraft.raft.types import NodeId
+from zraft.system.socketpaths import describe_unseen
 from zraft.wire import requests
 from zraft.wire.handshakes import NO_MAJORITY
 from zraft.wire.names import UNRESOLVED
@@ -29,7 +30,9 @@ def unavailable_error(route: Route, now: float) -> Unavailable:
         return Unavailable(f"the request was not served in time; nothing happened; {_busy_advice(leader)}")
     if route.absence:
         return Unavailable(f"{route.absence}; nothing happened")
-    advice = "is the cluster running? zraft cluster up" if route.is_disconnected else NO_MAJORITY_ADVICE
+    advice = NO_MAJORITY_ADVICE
+    if route.is_disconnected:
+        advice = describe_unseen(route.endpoints.values()) or "is the cluster running? zraft cluster up"
     advice = route.unreached_leader() or advice
     if NO_MAJORITY in route.reasons():
         advice = "is a majority of the nodes up? zraft status on a node"
