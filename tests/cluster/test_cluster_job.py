@@ -10,8 +10,8 @@ import sys
 import pytest
 
 from tests.awaiting import eventually
-from tests.cluster.cluster_rig import temporary_cluster
-from tests.executables import write_program
+from tests.cluster.cluster_rig import Cluster, temporary_cluster
+from tests.executables import write_program, write_script
 from zraft.hooks.programs import VARIABLES
 from zraft.hooks.scriptenv import SHIM_DIRECTORY
 
@@ -140,3 +140,23 @@ def test_monitor_in_a_subdirectory_names_the_cluster_above() -> None:
         (cluster.place / ".zraft/cluster.yaml").touch()
         with cluster.sandbox.running_command([*cluster.command, "monitor"], cluster.place / "src") as monitor:
             assert "add --dir ../.zraft" in monitor.stdout.readline()
+
+
+def test_no_log_level_writes_the_arguments(clusters: Cluster):
+    job = ("sh", "-c", "touch runs; exec sleep 600", "--password", "hunter2")
+    clusters.environment |= {"ZRAFT_LOG_LEVEL": "TRACE"}
+    clusters.up("--wait", "--check", "true", "--", *job, nodes=1)
+    for line in ("status", "hooks restart", "cluster restart", "cluster kill n1"):
+        clusters.run(*line.split())
+    clusters.whole(1)
+    events = clusters.run("events", "--json").stdout
+    clusters.control("down")
+    files = [path for name in ("log", "data") for path in (clusters.directory / name).rglob("*") if path.is_file()]
+    assert "order to the guard" in (clusters.directory / "log/n1.log").read_text()
+    assert [path for path in files if b"hunter2" in path.read_bytes()] == [] and "hunter2" not in events
+
+
+def test_start_in_the_foreground_warns_of_a_check_that_finds_it(clusters: Cluster):
+    write_script(clusters.place / "pgrep")
+    clusters.ready("--nodes", "1", "--check", "./pgrep -f shop.py", "--", "sleep", "600")
+    clusters.printed("pgrep -f also finds the command line of this command")

@@ -3,6 +3,7 @@
 import json
 import shutil
 import subprocess
+import sys
 from pathlib import Path
 
 import pytest
@@ -14,9 +15,11 @@ from zraft.cli import commands
 from zraft.cluster.launch import UpOptions, prepare
 from zraft.cluster.scriptflags import Scripts
 from zraft.errors import ConfigError
+from zraft.floatingip.commandline import Call, setting_text
 from zraft.hooks import echo, summary
 from zraft.hooks.healthcheck import CheckSettings, CheckState
-from zraft.hooks.programs import RunContext, hook_settings, run_order
+from zraft.hooks.programs import HookSettings, Program, RunContext, hook_settings, run_order
+from zraft.hooks.scriptenv import with_all_variables
 from zraft.supervisor.output import Prefixer, QuietPrinter, ScriptLog, recorded
 from zraft.supervisor.process import with_own_code
 
@@ -250,3 +253,28 @@ def test_quiet_supervisor_prints_the_last_words_of_a_job():
             printer.line("n1", text)
         printer.close(10)
     assert Path("screen").read_text() == "n1    | bye\n"
+
+
+@pytest.mark.parametrize("first", [(), ("A=1 2",)])
+def test_job_gets_a_variable_with_a_dot_and_exactly_its_arguments(here, monkeypatch, first):
+    monkeypatch.setenv("spring.profiles.active", "prod")
+    program = "import os, sys; print(os.environ['spring.profiles.active'], os.environ['PWD'], sys.argv[1:])"
+    order = order_of(up(*first, sys.executable, "-c", program, "a b", "$HOME"))
+    assert subprocess.check_output(order["argv"], env=order["env"], text=True) == f"prod {here} ['a b', '$HOME']\n"
+
+
+@pytest.mark.parametrize("line", ["exec a $B", "exec a | b", "exec a; b", "a", "exec ./a=b", "exec a *", "exec 'a"])
+def test_line_that_needs_the_shell_keeps_it(line):
+    argv = ["/bin/sh", "-c", line, "leader"]
+    assert with_all_variables(argv, {"a.b": "1"}, "/") == (argv, {"a.b": "1"})
+
+
+def test_large_environment_reaches_a_job_behind_a_floating_ip():
+    variables = {f"a.{number}": '"é' * 10_000 for number in range(3)}
+    holder = ("/usr/bin/env", "zraft-floating-ip", "10.0.0.9/24", "--")
+    job = Program((*holder, "/bin/sh", "-c", "exec job"), addresses=Call.of((*holder, "job")), inherits_env=True)
+    settings = HookSettings("n1", "c", {"leader": job}, 1, variables, "/c", {})
+    order = run_order(settings, "leader", 1, RunContext("leader", None, 1, "election", "n1", None, 1))
+    subprocess.run(["/usr/bin/env", "true"], env=order["env"], check=True)  # The kernel takes each variable.
+    assert json.loads(setting_text(order["env"]))["env"].items() >= variables.items()
+    assert order["argv"][-4:] == ["--", "/usr/bin/env", "--", "job"]

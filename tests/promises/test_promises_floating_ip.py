@@ -5,6 +5,7 @@ import os
 import random
 import re
 import signal
+import subprocess
 import sys
 import time
 
@@ -375,3 +376,23 @@ def test_address_returns_soon_after_the_link(bridge):
         bridge.set_carrier(a, is_up=True)
         eventually("the address is back", lambda: has(a), 5)
         bridge.set_carrier(a, is_up=False)
+
+
+@pytest.mark.parametrize("address", ["10.0.1.100/24", "fd01::100/64"])
+def test_address_on_loopback_takes_no_neighbour(bridge, address):
+    host, ip = bridge.machine("a"), address.partition("/")[0]
+    script = lead(host, f"{address}@lo")
+    assert f"{ip}/{128 if ':' in ip else 32} " in host.run("ip", "-o", "address", "show", "dev", "lo")
+    assert "dev lo" not in host.run("ip", "route", "get", ip.replace("100", "77"), code=None)
+    stop(script)
+    assert not has(host, address)
+
+
+def test_standby_can_listen_on_the_address_while_the_leader_does(hosts):
+    listen = "import zraft.system.ports as p; s = p.listen('10.0.0.100', 2379); print('listens', flush=True); input()"
+    script = lead(hosts[0])
+    for count, host in enumerate(hosts[:2], 1):
+        host.run("sh", "-c", "echo 1 > /proc/sys/net/ipv4/ip_nonlocal_bind")
+        host.start(sys.executable, "-c", listen, stdin=subprocess.PIPE)
+        eventually(lambda host=host: host.output, lambda host=host, count=count: host.output.count("listens") == count)
+    stop(script)

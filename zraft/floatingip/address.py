@@ -40,6 +40,7 @@ class Interface(NamedTuple):
     mac: bytes
     """Its Ethernet address; empty if it has no neighbours to tell, as in a tunnel."""
     assigned: list[Assigned]
+    is_loopback: bool = False
 
 
 class FloatingIp(NamedTuple):
@@ -79,6 +80,13 @@ class FloatingIp(NamedTuple):
         address. See `needs_prefix` for an interface without one.
         """
         return IPv4Interface(self.address.ip) if isinstance(self.address, IPv4Interface) else self.address
+
+    def fitted_to(self, interface: Interface) -> "FloatingIp":
+        """Return the address as an interface may have it: on a loopback device, without a prefix or a route.
+
+        The kernel takes a whole subnet on such a device for its own (``fib_add_ifaddr`` in net/ipv4/fib_frontend.c).
+        """
+        return self._replace(address=ip_interface(self.address.ip)) if interface.is_loopback else self
 
     def needs_prefix(self, interface: Interface) -> bool:
         """Return whether only this IPv4 address can tell programs the netmask, as a DHCP server needs it."""
@@ -211,6 +219,7 @@ def _interfaces(output: str) -> list[Interface]:
             is_up="LOWER_UP" in link["flags"],
             mac=bytes.fromhex(link["address"].replace(":", "")) if link.get("link_type") == "ether" else b"",
             assigned=[_assigned(each) for each in link["addr_info"] if each.get("family") in ("inet", "inet6")],
+            is_loopback="LOOPBACK" in link["flags"],
         )
         for line in output.splitlines()
         for link in json.loads(line)

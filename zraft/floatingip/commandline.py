@@ -1,7 +1,7 @@
 """The command line of ``zraft-floating-ip``, and what else the program and its node tell each other."""
 
 import os
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from ipaddress import ip_address
 from typing import NamedTuple
 
@@ -11,6 +11,8 @@ ON_PATH = ("/usr/bin/env", PROGRAM)
 EVENTS = ("leader", "follower", "stop", "candidate", "leader_changed")
 SETTING = "_ZRAFT_COMMAND"
 """The variable in which a node passes the `user`, `cwd` and `env` of the command, and how that may end."""
+_PIECE = 100_000
+"""Linux refuses a variable of over 128 KiB (MAX_ARG_STRLEN). So a long `SETTING` goes on in numbered variables."""
 PREFIX = "floating-ip: "
 LEFT, NONE_LEFT = f"{PREFIX}the command has exited, but left process ", f"{PREFIX}those processes have ended"
 """The lines from which the node learns that processes outlive the command. The first goes on with their ids."""
@@ -26,6 +28,24 @@ CANNOT_RUN = (126, 127)
 def said(words: str, line: str) -> str:
     """Return what follows the program's `words` in a line. An unfinished line of the command may precede them."""
     return line.partition(words)[2]
+
+
+def setting_variables(text: str) -> dict[str, str]:
+    """Return the variables that carry an ASCII text as the `SETTING`."""
+    pieces = [text[at : at + _PIECE] for at in range(0, len(text), _PIECE)]
+    return {_piece_name(number): piece for number, piece in enumerate(pieces)}
+
+
+def setting_text(variables: Mapping[str, str]) -> str:
+    """Return the text that `setting_variables` has divided; empty outside a hook."""
+    pieces: list[str] = []
+    while (piece := variables.get(_piece_name(len(pieces)))) is not None:
+        pieces.append(piece)
+    return "".join(pieces)
+
+
+def _piece_name(number: int) -> str:
+    return f"{SETTING}_{number}" if number else SETTING
 
 
 class Call(NamedTuple):

@@ -29,7 +29,8 @@ class Holder:
         self._say, self._warn, self._expires = say, warn, expires
         interfaces = read_interfaces()
         self._own_macs = own_macs(interfaces)
-        self._places = {each: each.usable_interface(interfaces, expires=expires) for each in addresses}
+        chosen = {each: each.usable_interface(interfaces, expires=expires) for each in addresses}
+        self._places = {each.fitted_to(interface): interface for each, interface in chosen.items()}
         """The interface of each address, as it was at the start or at its last change that matters."""
         self._prefixed = {each for each, at in self._places.items() if expires and self._takes_prefix(each, at)}
         self._renewals, self._usable_at = 0, time.monotonic()

@@ -13,7 +13,7 @@ from collections.abc import Sequence
 from math import inf
 from typing import NoReturn
 
-from zraft.floatingip.commandline import CANNOT_RUN, EXITED, KILLED, LEFT, NONE_LEFT, RUN_AGAIN, SETTING, STARTED
+from zraft.floatingip.commandline import CANNOT_RUN, EXITED, KILLED, LEFT, NONE_LEFT, RUN_AGAIN, STARTED, setting_text
 from zraft.system import family
 from zraft.system.execute import NOT_RUNNABLE, become, become_user, inherited_environment
 from zraft.system.parent import die_with_parent
@@ -42,7 +42,7 @@ class Service:
 
     def __init__(self, command: Sequence[str], addresses: Sequence[str]) -> None:
         self._command, self._addresses = command, addresses
-        self._setting = json.loads(os.environ.get(SETTING, "{}"))
+        self._setting = json.loads(setting_text(os.environ) or "{}")
         self._has_own_group = bool(self._setting.get("signals_group"))
         """Whether only the command's process group gets SIGTERM, and only from this program."""
         self._keeper = int(status_fields(os.getsid(0)).get("PPid", 0)) if "ZRAFT_HOOK_API" in os.environ else None

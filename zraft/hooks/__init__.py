@@ -13,7 +13,8 @@ Read in this order:
 1. `handover`: why two `leader` scripts never run at once. `lifecycle`: the states of that script. `scheduler`: which
    script is due. `lastrun`, `runhistory`, `probation`, `following` and `leftovers` judge what scripts have done.
 2. `programs`: the configured scripts, their checks (with `permissions` and `bundled`), and the orders that run them.
-   `shellcheck`, with `shellwords`, checks the scripts that are command lines. `echo` passes output to a supervisor.
+   `shellcheck`, with `shellwords`, checks the scripts that are command lines. `processsearch` warns of a
+   check that would find zraft itself. `echo` passes output to a supervisor.
 3. `guardprocess`: the node's handle of its guard.
 4. `previousruns`: what earlier processes of the node have left.
 5. `healthcheck`: the script that decides whether the node is fit to lead.

@@ -3,7 +3,7 @@
 import json
 import os
 
-from zraft.floatingip.commandline import ON_PATH, PROGRAM, SETTING, Call
+from zraft.floatingip.commandline import ON_PATH, PROGRAM, Call, setting_variables
 from zraft.hooks.bundled import SHELL
 from zraft.hooks.guard.protocol import RunOrder
 from zraft.hooks.scriptenv import SHIM_DIRECTORY
@@ -28,5 +28,6 @@ def for_addresses(order: RunOrder, call: Call, of_node: dict[str, str], *, may_e
         env = {name: text for name, text in order["env"].items() if not name.startswith("ZRAFT_")}
         setting = {"user": order["user"], "cwd": order["cwd"], "env": env, "may_exit": may_exit, "may_fail": may_fail}
         setting["signals_group"] = order.get("signals_group", False)
-        order["env"], order["user"], order["cwd"] = of_node | kept | {SETTING: json.dumps(setting)}, None, "/"
+        order["env"] = of_node | kept | setting_variables(json.dumps(setting))
+        order["user"], order["cwd"] = None, "/"
     return order

@@ -15,6 +15,7 @@ from zraft.hooks.guard.protocol import EndReport, RunOrder, as_end_report
 from zraft.hooks.guard.reports import CHECK
 from zraft.hooks.guardprocess import GuardProcess
 from zraft.hooks.programs import base_environment
+from zraft.hooks.scriptenv import with_all_variables
 from zraft.raft.types import NodeId
 from zraft.text import one_line, without_colours
 
@@ -284,11 +285,12 @@ class CheckState:
             "ZRAFT_LEADER": self._context.leader,
             "ZRAFT_LEADER_HOST": self._context.leader_host,
         }
+        argv, env = with_all_variables([*settings.argv], env, settings.cwd)
         return {
             "kind": "run",
             "seq": self._seq,
             "event": CHECK,
-            "argv": [*settings.argv],
+            "argv": argv,
             "env": env,
             "cwd": settings.cwd,
             "user": settings.user,

@@ -22,7 +22,9 @@ import msgspec
 
 from zraft.config import Config, HookProgram
 from zraft.config.endpoints import host_of
+from zraft.config.projectpaths import LOST
 from zraft.config.schema import HOOK_EVENTS, RETRIED_EVENTS, HookCheck, scripts_of
+from zraft.config.upoptions import ENV_FILE, FLAGS, JOB
 from zraft.errors import ConfigError
 from zraft.floatingip.commandline import Call
 from zraft.hooks import bundled
@@ -31,7 +33,7 @@ from zraft.hooks.addressorder import for_addresses
 from zraft.hooks.guard.protocol import RunOrder
 from zraft.hooks.guard.scriptlease import CLEANERS
 from zraft.hooks.permissions import MAKE_EXECUTABLE, Flaw, describe, flaws_of
-from zraft.hooks.scriptenv import ScriptEnvironment, inherited
+from zraft.hooks.scriptenv import ScriptEnvironment, inherited, with_all_variables
 from zraft.raft.types import NodeId, Term
 
 HOOK_API = 1
@@ -295,13 +297,17 @@ def run_order(settings: HookSettings, event: str, seq: int, now: RunContext, *, 
     """
     assert now.reason in REASONS, f"unknown reason: {now.reason}"
     program = settings.programs[event]
+    cwd = program.cwd or settings.cwd
+    argv, env = with_all_variables(
+        [*program.argv, event, now.role, settings.node, str(now.term)], _environment(settings, event, seq, now), cwd
+    )
     order: RunOrder = {
         "kind": "run",
         "seq": seq,
         "event": event,
-        "argv": [*program.argv, event, now.role, settings.node, str(now.term)],
-        "env": _environment(settings, event, seq, now),
-        "cwd": program.cwd or settings.cwd,
+        "argv": argv,
+        "env": env,
+        "cwd": cwd,
         "user": program.user,
         "timeout_ms": program.timeout_ms,
         "grace_ms": settings.grace_ms,
@@ -381,6 +387,8 @@ class _Script(NamedTuple):
 
 def check_hooks(config: Config) -> tuple[list[str], list[str]]:
     """Return the errors and the warnings for all configured scripts, as `check_script` does."""
+    if lost := _lost_project(config):
+        return [lost], []
     errors: list[str] = []
     warnings: list[str] = []
     scripts: list[_Script] = []
@@ -391,6 +399,24 @@ def check_hooks(config: Config) -> tuple[list[str], list[str]]:
     script_errors, script_warnings = _check_scripts(scripts, checks_permissions=config.hooks.check_permissions)
     warnings += [] if errors else address_warnings(config)
     return errors + script_errors, script_warnings + warnings
+
+
+def _lost_project(config: Config) -> str:
+    """Return the error for scripts whose paths lead into a project that cannot be found; empty if there are none."""
+    fixes = []
+    for event, script in scripts_of(config.hooks).items():
+        if any(path and path.startswith(LOST) for path in (script.run[0], script.cwd)):
+            flag = f"{JOB} or --leader-script" if event == "leader" else FLAGS.get(f"hooks.{event}")
+            fixes.append(flag or f"an absolute path in hooks.{event}")
+        if script.env_file and script.env_file.startswith(LOST):
+            fixes.append(FLAGS[ENV_FILE])
+    if not fixes:
+        return ""
+    return (
+        f"{os.path.dirname(config.path)} was moved or copied without its project, and zraft cannot tell where the"
+        " scripts are; go to the project, and give them again with zraft cluster up:"
+        f" {', '.join(dict.fromkeys(fixes))}. Or make run, cwd and env_file absolute in {config.path}"
+    )
 
 
 def _own_program(program: HookProgram | HookCheck, config_path: str) -> tuple[str, ...]:

@@ -9,7 +9,9 @@ from typing import Any, NamedTuple
 
 from zraft.config.environment import PREFIX, read_env_file
 from zraft.config.schema import HookCheck, HookProgram
+from zraft.config.upoptions import SHELL
 from zraft.errors import ConfigError
+from zraft.floatingip.commandline import ON_PATH, own_command
 from zraft.hooks.permissions import steps_to
 from zraft.system.disk import has_acl
 
@@ -118,6 +120,24 @@ def inherited(of_node: Mapping[str, str]) -> dict[str, str]:
         and name not in ("", "NOTIFY_SOCKET")
         and SAFE_PATH.get(name) != text
     }
+
+
+def with_all_variables(argv: list[str], env: dict[str, str], cwd: str) -> tuple[list[str], dict[str, str]]:
+    """Return a command line and its variables, changed if need be so that the program gets all of these.
+
+    A job is saved as a line for ``/bin/sh``, but dash drops variables with names such as ``spring.profiles.active``.
+    If there are any, a line that only becomes one program is therefore started by ``env``, without the shell.
+    """
+    if all(name.isascii() and name.isidentifier() for name in env):
+        return argv, env
+    from zraft.hooks.shellwords import words_of_exec_line  # noqa: PLC0415 - nodes start faster without it
+
+    command = own_command(argv)
+    words = words_of_exec_line(command[2]) if command[:2] == SHELL and command[2:] else []
+    if not words or "=" in words[0]:  # env would take such a program for a variable.
+        return argv, env
+    holder = argv[: len(argv) - len(command)]
+    return [*holder, ON_PATH[0], "--", *words], env | {"PWD": cwd}  # The shell would have set that.
 
 
 def _path_env(path: str | None) -> dict[str, str]:

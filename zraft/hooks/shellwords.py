@@ -61,6 +61,16 @@ def exec_line(words: Sequence[str]) -> str:
     return " ".join(["exec", *env, shlex.join(command)]) if command and command[0] else ""
 
 
+def words_of_exec_line(line: str) -> list[str]:
+    """Return the program and the arguments of a result of `exec_line`; empty for any other line."""
+    try:
+        words = shlex.split(line)[1:]
+    except ValueError:  # An open quote.
+        return []
+    typed = [words, words[1:]] if words[:1] == ["env"] else [words]
+    return words if line in map(exec_line, typed) else []
+
+
 def only_program(line: str) -> tuple[int, str] | None:
     """Return position and name of the program if a line is one simple command, and that name is known."""
     tokens = [*_TOKEN.finditer(line.rstrip())]

@@ -74,9 +74,17 @@ def _bound(host: str, port: int) -> socket.socket:
     """
     family, _, _, _, address = socket.getaddrinfo(host, port, type=socket.SOCK_STREAM, flags=socket.AI_PASSIVE)[0]
     _bind(family, address).close()  # It fails for a port in use, and for another host's address, which is not called.
-    if port and answers(str(address[0]), port):
+    if port and _may_ask(str(address[0])) and answers(str(address[0]), port):
         raise OSError(errno.EADDRINUSE, os.strerror(errno.EADDRINUSE))
     return _bind(family, address)
+
+
+def _may_ask(address: str) -> bool:
+    """Return whether a program that answers at an address, which could be bound, is on this host.
+
+    With ``ip_nonlocal_bind``, Linux also binds a floating IP that another host has. So only loopback is asked there.
+    """
+    return sys.platform != "linux" or ip_address(_LOOPBACK_OF.get(address, address)).is_loopback
 
 
 def _bind(family: socket.AddressFamily, address: tuple[Any, ...]) -> socket.socket:

@@ -178,7 +178,7 @@ def test_guard_orders_are_logged_without_environment(
     environment.guard.renew(3, 5, ["n2"], 1.0)
     environment.guard.tell(end)
     assert lines == [
-        "order to the guard: run event=leader seq=3 argv=['/x', 'leader'] timeout_ms=None",
+        "order to the guard: run event=leader seq=3 timeout_ms=None program=/x",
         "order to the guard: end",
     ]
     assert fake.through == [run | {"office": office}, (3, 5, ["n2"], 1.0), end], "all of it gets there"

@@ -168,8 +168,10 @@ class LoggedGuard:
     def tell(self, order: dict[str, object]) -> None:
         """Send an order to the guard, and log it unless it is a ping."""
         if order["kind"] != "ping":
-            # Without the environment, which may contain secrets.
-            shown = (f"{key}={order[key]}" for key in ("event", "seq", "argv", "timeout_ms") if key in order)
+            # Without arguments and variables, which may contain secrets.
+            shown = [f"{key}={order[key]}" for key in ("event", "seq", "timeout_ms") if key in order]
+            if isinstance(argv := order.get("argv"), list):
+                shown.append(f"program={argv[0]}")
             logger.debug("order to the guard: {}", " ".join((str(order["kind"]), *shown)))
         self._guard.tell(order)
 

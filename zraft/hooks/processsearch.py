@@ -1,0 +1,86 @@
+"""Warns of a health check that searches the command lines of processes, if it would find one of zraft's own.
+
+A check such as ``pgrep -f job.py`` should fail when the job is gone. But the words of the job and of the check are also
+in the command line of a ``zraft cluster up`` in the foreground. The check finds that, and passes for ever.
+"""
+
+import os
+import re
+import shlex
+from collections.abc import Iterator, Sequence
+from contextlib import suppress
+from itertools import takewhile
+
+from zraft.config import Config, HookCheck
+from zraft.config.addresshooks import call_of
+from zraft.config.upoptions import command_line
+
+_SEARCHERS = ("pgrep", "pkill")
+_FULL = re.compile(r"--full|-[a-z]*f[a-z]*")
+_EXACT = re.compile(r"--exact|-[a-z]*x[a-z]*")
+_END = re.compile(r"[;&|<>()`]+")
+_DESCRIPTOR = re.compile(r"(?<=\s)[0-9](?=[<>])")
+_SEARCHED_BYTES = 1 << 14
+
+
+def search_warnings(config: Config, own_line: Sequence[str]) -> list[str]:
+    """Return a warning if the check would find a process of zraft. `own_line` is that of a command that runs on."""
+    if config.hooks.check is None:
+        return []
+    lines = {"this command": " ".join(own_line), "a node": f"zraft node run --config {config.path}"}
+    if (call := call_of(config.hooks)) is not None:
+        lines["the holder of the floating IP"] = " ".join(call.run)
+    for program, pattern in _searches(_text_of(config.hooks.check)):
+        for whose, line in lines.items():
+            if line and _matches(pattern, line):
+                option = config.origins.get("hooks.check", "hooks.check")
+                warning = (
+                    f"{option}: {program} -f also finds the command line of {whose}, so the check cannot fail while"
+                    f" that runs; begin the pattern with ^ and the job's program, or use {program} -x NAME"
+                )
+                return [warning]
+    return []
+
+
+def _text_of(check: HookCheck) -> str:
+    """Return the lines for the shell that a check runs, as far as they can be read."""
+    if (line := command_line(check)) is not None:
+        return line
+    with suppress(OSError), open(check.run[0], "rb") as file:  # The check of the scripts reports such a file.
+        if (start := file.read(_SEARCHED_BYTES)).startswith(b"#!"):
+            return os.fsdecode(start)
+    return shlex.join(check.run)
+
+
+def _searches(text: str) -> Iterator[tuple[str, str]]:
+    """Yield the program and the pattern of each search in whole command lines."""
+    for line in text.splitlines():
+        words = _words(line)
+        for at, word in enumerate(words):
+            if at and words[at - 1] == "-c":  # The text of sh -c.
+                yield from _searches(word)
+            if (program := os.path.basename(word).lstrip("`")) not in _SEARCHERS:
+                continue
+            arguments = [*takewhile(lambda each: not _END.fullmatch(each), words[at + 1 :])]
+            operands = [each for each in arguments if not each.startswith("-")]
+            if operands and any(map(_FULL.fullmatch, arguments)) and not any(map(_EXACT.fullmatch, arguments)):
+                yield program, operands[-1].rstrip("`")
+
+
+def _words(line: str) -> list[str]:
+    """Split a line. Unlike `shellwords`, this keeps the text of a word with ``*`` or ``[``, as a pattern has them."""
+    lexer = shlex.shlex(_DESCRIPTOR.sub("", line), posix=True, punctuation_chars=True)
+    lexer.whitespace_split = True
+    try:
+        return [*lexer]
+    except ValueError:  # A quote goes on in the next line.
+        return []
+
+
+def _matches(pattern: str, line: str) -> bool:
+    if "[[" in pattern:  # Python reads a class such as [[:space:]] in another way.
+        return False
+    try:
+        return re.search(pattern, line) is not None
+    except re.error:
+        return False
