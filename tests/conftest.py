@@ -23,7 +23,7 @@ settings.register_profile("planted", settings.get_profile("zraft"), phases=[Phas
 HERE = Path(__file__).parent
 FAST = ("raft", "config", "test_paper.py")
 """The tests of the protocol core: virtual time, no port, half a minute for all of them."""
-NOT_QUICK = ("processes", "alone", "long", "thorough")
+NOT_QUICK = ("processes", "alone", "long", "medium", "thorough")
 SOAKED = (
     "promises",
     "engines",

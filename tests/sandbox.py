@@ -128,6 +128,11 @@ def children(pid: int, *, recursive: bool = False) -> list[int]:
     return []
 
 
+def is_exiting(pid: int) -> bool:
+    """Return whether a process has ended, or has given up its memory on the way to that."""
+    return _command(pid) == "(ended)"
+
+
 def kill_all(place: Path, others: Iterable[int] = ()) -> None:
     """Kill the processes of `place`, the `others`, and all their descendants; wait until they have ended."""
     found = {*filter(alive, others)}

@@ -21,6 +21,8 @@ from zraft.system import family
 from zraft.wire import requests
 from zraft.wire.requests import HooksPause, Outcome, Reply
 
+pytestmark = pytest.mark.medium
+
 
 class Shell(TypedCommands):
     """Runs ``zraft hooks`` with a configuration that has hooks, and three fake nodes."""
@@ -76,7 +78,6 @@ def test_check_describes_programs_and_handover_time(shell: Shell) -> None:
     )
 
 
-@pytest.mark.medium
 @pytest.mark.parametrize(
     ("mode", "words"),
     [
@@ -147,7 +148,6 @@ def test_run_refuses_invalid_arguments(shell: Shell, line: str, said: str) -> No
     assert shell.said.endswith(said)
 
 
-@pytest.mark.medium
 def test_run_and_check_start_no_program(shell: Shell, tmp_path: Path) -> None:
     shell.script.write_text(f"#!/bin/sh\ntouch {tmp_path}/ran\n")
     shell.run("run leader --dry-run")
@@ -179,7 +179,6 @@ def test_pause_is_repeated_after_an_unknown_outcome(shell: Shell, cluster: FakeC
     assert answers == []
 
 
-@pytest.mark.medium
 @pytest.mark.parametrize(
     ("answer", "error"),
     [

@@ -13,6 +13,8 @@ from zraft.raft.types import Endpoints
 from zraft.wire import requests
 from zraft.wire.requests import Joining, Member, Members, MembershipChange, MembersRequest, Outcome, Reply
 
+pytestmark = pytest.mark.medium
+
 AT = Endpoints("tcp://127.0.0.1:1", "tcp://127.0.0.1:2", "tcp://127.0.0.1:3")
 PLACE = "--peer tcp://127.0.0.1:1 --client tcp://127.0.0.1:2 --events tcp://127.0.0.1:3"
 KNOWN = Members(
@@ -153,7 +155,6 @@ def test_member_list_prints_json(shell: Shell) -> None:
     assert shown["members"][1]["endpoints"] is None
 
 
-@pytest.mark.medium
 @pytest.mark.parametrize(
     ("line", "wish"),
     [
@@ -182,7 +183,6 @@ def test_add_takes_endpoints_from_the_configuration(shell: Shell, cluster: FakeC
     assert shell.asked[0].add[0].endpoints == Endpoints(node.peer, AT.client, node.events)
 
 
-@pytest.mark.medium
 def test_add_takes_promotion_from_the_configuration(shell: Shell) -> None:
     shell.document["membership"] = {"promote": "manual"}
     for options, manual in (("", True), ("--auto", False), ("--manual", True)):

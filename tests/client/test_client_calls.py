@@ -17,6 +17,8 @@ from zraft.machines.kv import commands
 from zraft.machines.kv.commands import KeyValue
 from zraft.wire import requests
 
+pytestmark = pytest.mark.medium
+
 Connect = Callable[..., Client]
 
 

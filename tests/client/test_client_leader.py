@@ -16,6 +16,8 @@ from zraft.errors import ClusterReplaced, Unavailable, ZraftError
 from zraft.wire import events
 from zraft.wire.requests import Status
 
+pytestmark = pytest.mark.medium
+
 WAIT_S = 10.0
 
 
@@ -140,7 +142,6 @@ def test_watch_asks_a_node_whose_events_are_missing(watched, start, watch, monke
     assert len(node.asked) > asked
 
 
-@pytest.mark.medium
 @pytest.mark.parametrize("report", [(None, 0), ("n2", 3)])
 def test_watch_ends_when_most_nodes_have_forgotten_their_term(watched, start, watch, monkeypatch, report):
     monkeypatch.setattr(leadership, "SILENT_MS", 20)

@@ -21,6 +21,8 @@ from zraft.raft.types import Endpoints
 from zraft.wire import requests
 from zraft.wire.requests import Joining, Member, Members, MembershipChange, MembersRequest, Outcome, Reply
 
+pytestmark = pytest.mark.medium
+
 Connect = Callable[..., Client]
 AT = Endpoints("tcp://127.0.0.1:1", "tcp://127.0.0.1:2", "tcp://127.0.0.1:3")
 KNOWN = Members("n1", 1, 7, False, (Member("n1", "voter", True, None, None, 7, True, False, AT),))
@@ -92,7 +94,6 @@ def test_invalid_change_raises_the_leaders_message(cluster: FakeCluster, client:
     assert len(script.asked) == 1
 
 
-@pytest.mark.medium
 def test_unanswered_change_is_unknown_and_read_unavailable(cluster: FakeCluster, brisk: None, connect: Connect) -> None:
     cluster.start()
     client = connect(timeout_s=ANSWER_S)
@@ -108,7 +109,6 @@ def test_change_without_any_node_is_unavailable(cluster: FakeCluster, connect: C
         connect(timeout_s=0.2).members.remove("n3")
 
 
-@pytest.mark.medium
 def test_timeout_error_lists_the_refusals(cluster: FakeCluster, brisk: None, connect: Connect) -> None:
     cluster.start()
     Script(cluster, Reply(0, Outcome.REFUSED, None, None, "another change is under way"))
@@ -116,7 +116,6 @@ def test_timeout_error_lists_the_refusals(cluster: FakeCluster, brisk: None, con
         connect(timeout_s=ANSWER_S).members.remove("n3")
 
 
-@pytest.mark.medium
 @pytest.mark.parametrize(("last", "error"), [(BUSY, Unavailable), (SWALLOW, OutcomeUnknown)], ids=["refused", "lost"])
 def test_retry_in_flight_at_the_deadline_is_awaited(cluster, monkeypatch, last, error) -> None:
     """The client's clock stands still, and leaps to the deadline when the node gets the retry."""

@@ -15,7 +15,7 @@ from typing import Any, NamedTuple, Self
 import msgspec
 
 from tests.awaiting import FINE_PAUSE_S, PATIENCE_S, SOON_S, alive, eventually
-from tests.sandbox import ZRAFT, Sandbox, children, kill_all, sandbox
+from tests.sandbox import ZRAFT, Sandbox, children, is_exiting, kill_all, sandbox
 from tests.short_commands import as_text, run_zraft
 from zraft import Client, config
 from zraft.client.transport.status import ask, ask_nodes
@@ -211,8 +211,11 @@ class Cluster:
         self.pids |= {root, *children(root, recursive=True)}
 
     def left(self) -> list[int]:
-        """Return the processes in `pids` that are still running."""
-        return [pid for pid in self.pids if alive(pid)]
+        """Return the processes in `pids` that are still running.
+
+        ``cluster down`` returns when the kernel closes the supervisor's files, a moment before it marks the process as ended.
+        """
+        return [pid for pid in self.pids if alive(pid) and not is_exiting(pid)]
 
     def end_whole(self, nodes: int) -> None:
         """Stop the detached cluster; check that all nodes were running, and that no process is left."""

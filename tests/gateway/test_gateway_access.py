@@ -15,6 +15,8 @@ from zraft.gateway.logins import common_name
 from zraft.gateway.settings import Settings
 from zraft.gateway.users import CHECKS_MAX, Passwords, Right, hash_password, read_users
 
+pytestmark = pytest.mark.medium
+
 
 @pytest.fixture(scope="module")
 def users(tmp_path_factory: pytest.TempPathFactory) -> Path:
@@ -146,7 +148,6 @@ def test_probes_need_no_password(users: Path) -> None:
     assert ask(control(users), path="/livez").body == b"NONE"
 
 
-@pytest.mark.medium
 def test_wrong_passwords_do_not_hold_up_others(users: Path) -> None:
     """Checking one takes a while, so it happens beside the requests of known users."""
 
@@ -162,7 +163,6 @@ def test_wrong_passwords_do_not_hold_up_others(users: Path) -> None:
     assert asyncio.run(run()) == [401] * 20
 
 
-@pytest.mark.medium
 def test_queue_of_passwords_is_bounded(users: Path) -> None:
     """Known passwords and probes pass a full queue, and it takes others again when it has room."""
 

@@ -26,6 +26,8 @@ from zraft.machines.kv.commands import (
 )
 from zraft.wire.requests import Answer
 
+pytestmark = pytest.mark.medium
+
 DONE, DEFERRED = Answer.DONE, Answer.DEFERRED
 MANY = 20_000
 
@@ -40,7 +42,6 @@ def filled(count: int, value: bytes = b"") -> Log:
     return log
 
 
-@pytest.mark.medium
 def test_one_delete_removes_100000_keys_in_one_revision() -> None:
     log = filled(100_000)
     before = log.store.revision
@@ -61,7 +62,6 @@ def test_lease_with_many_keys_ends_in_one_revision_in_order() -> None:
     assert [key for key, _, _ in changes] == keys and log.pauses > len(keys) / work.SLICE_ITEMS
 
 
-@pytest.mark.medium
 @pytest.mark.parametrize(
     "heavy",
     [
@@ -156,7 +156,6 @@ def test_level_3_answers_as_etcd_does(command: object, kinds: list[Answer]) -> N
     assert [*Log(level=2).kinds(command), *Log().kinds(command)] == kinds
 
 
-@pytest.mark.medium
 @pytest.mark.parametrize("seed", range(6))
 def test_results_do_not_depend_on_slices_and_blocks(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
     """Transactions and reads of any revision that is still known, compared with the plain model."""
@@ -204,7 +203,6 @@ def test_revision_that_moves_to_a_new_block_counts_once() -> None:
     assert [history.count_after(revision) for revision in (1, 2, 3)] == [many + 1, many, 0]
 
 
-@pytest.mark.medium
 @pytest.mark.parametrize("history_bytes", [0, 1_000, 20_000])
 def test_puts_in_one_pass_leave_what_single_ones_do(history_bytes: int, monkeypatch: pytest.MonkeyPatch) -> None:
     random = Random(history_bytes)

@@ -16,6 +16,8 @@ from zraft.replica import compaction
 from zraft.replica.budget import Worker
 from zraft.wire.requests import Commands, From, Header, Outcome, Queries
 
+pytestmark = pytest.mark.medium
+
 __all__ = ["cluster"]
 
 WRITES = Transaction([], [Write(b"w%03d" % number) for number in range(128)], [])

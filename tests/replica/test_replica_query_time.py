@@ -11,6 +11,8 @@ from zraft.raft.types import EntryKind
 from zraft.wire.querywatch import Watched
 from zraft.wire.requests import QUERY_WATCHES, From, Outcome, Queries
 
+pytestmark = pytest.mark.medium
+
 IDLE_MS = 10_000
 
 

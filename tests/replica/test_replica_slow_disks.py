@@ -115,3 +115,15 @@ def test_syncs_that_complete_are_told_from_one_that_hangs():
     syncs.began()
     assert syncs.still_complete(5_400, 1_000) and not syncs.still_complete(9_000, 1_000)
     assert syncs.slowest_ms(9_000) == 6_500
+
+
+def test_leader_does_not_probe_while_the_others_that_answer_are_no_majority():
+    """No majority could store the probe, so it would only add an entry."""
+    cluster = VirtualCluster(5).start()
+    leader = cluster.settled()
+    for node in others(cluster, leader)[:2]:
+        cluster.isolate(node.id)
+    cluster.run(3_000)
+    slow([leader], 900)
+    index = cluster.open_session(leader)
+    assert leader.replica.raft.log.last_index == index

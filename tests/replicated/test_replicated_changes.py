@@ -20,6 +20,8 @@ from zraft.errors import InvalidRequest, MachineFailed, UnfitMachine
 from zraft.machines.replicated.adapter import Adapter
 from zraft.machines.user.versions import OwnMachines
 
+pytestmark = pytest.mark.medium
+
 
 def taking(hint: Any) -> Adapter:
     class Own(zraft.Replicated):

@@ -12,6 +12,8 @@ from tests.replicated.changing import Changing
 from zraft.errors import InvalidRequest, UnfitMachine
 from zraft.machines.replicated.adapter import Adapter
 
+pytestmark = pytest.mark.medium
+
 HEAD = """
 import dataclasses, datetime as dt, os, random, secrets, time, uuid
 from datetime import UTC, date, datetime, timedelta

@@ -24,6 +24,8 @@ from zraft.raft import follower
 from zraft.raft.types import FEATURE_LEVEL, Endpoints, Entry, EntryKind, Schema
 from zraft.wire.requests import Answer, Batch, Commands, Joining, MembershipChange, Outcome, Queries
 
+pytestmark = pytest.mark.medium
+
 
 def first() -> type:
     @dataclasses.dataclass(frozen=True)
@@ -129,7 +131,6 @@ class Observing(Plain):
         self.seen.append(-at.index)
 
 
-@pytest.mark.medium
 @pytest.mark.parametrize("leader", ["n1", "n3"])
 @pytest.mark.parametrize("number", [2, 1], ids=["version raised", "version forgotten"])
 def test_what_is_new_is_refused_alike_until_all_have_it(leader: str, number: int) -> None:
@@ -164,7 +165,6 @@ def test_what_is_new_is_refused_alike_until_all_have_it(leader: str, number: int
     cluster.agree()
 
 
-@pytest.mark.medium
 def test_replay_and_snapshots_give_the_same_state() -> None:
     """The nodes get the new class at different entries, with different snapshots, one of them from a newer leader."""
     cluster = Changing(FIRST, FIRST, FIRST, snapshot_bytes=1_500)
@@ -201,7 +201,6 @@ def test_new_query_waits_for_its_version() -> None:
         cluster.do(SECOND, "counted")
 
 
-@pytest.mark.medium
 @pytest.mark.parametrize("kind", [FIRST, Plain, Observing])
 @pytest.mark.parametrize("leader", ["n1", "n2"])
 def test_new_machine_waits_for_all_members(kind: type, leader: str) -> None:
@@ -326,7 +325,6 @@ def without_clear() -> type:
     return Shelf
 
 
-@pytest.mark.medium
 @pytest.mark.parametrize("snapshot_bytes", [300, 1 << 30])
 @pytest.mark.parametrize(
     ("kind", "words"),

@@ -17,6 +17,8 @@ from zraft.replica import loglimit
 from zraft.replica.requests.access import sees_private_status
 from zraft.wire.requests import Answer, Commands, Outcome
 
+pytestmark = pytest.mark.medium
+
 PERIOD, VALUE = 20_000, bytes(5_000)
 LIMIT, ROOM = loglimit.PERIODS * PERIOD, 12_000
 
@@ -135,7 +137,6 @@ def test_snapshot_of_the_leader_ends_the_warning(story):
     assert not cluster.status(late).warnings
 
 
-@pytest.mark.medium
 def test_command_cures_it(story):
     story.fill()
     story.cluster.run(70_000)

@@ -21,6 +21,8 @@ from zraft.replica.environment import InstantExport
 from zraft.replica.upgrades import handover as sending
 from zraft.wire.requests import Commands
 
+pytestmark = pytest.mark.medium
+
 BERLIN = ZoneInfo("Europe/Berlin")
 NINE = datetime(2027, 3, 27, 9, tzinfo=BERLIN)
 

@@ -18,6 +18,8 @@ from zraft.simulation.plan import draw
 from zraft.simulation.violation import Violation
 from zraft.wire.requests import Batch, Commands, Queries
 
+pytestmark = pytest.mark.medium
+
 CLIENT_KINDS = {"client_crash": 0.1, "client_gives_up": 0.2, "client_idle": 0.05}
 
 

@@ -13,6 +13,8 @@ from zraft.simulation.node import Process, SimulatedNode, endpoints_at
 from zraft.wire.codec import REPLY_KINDS
 from zraft.wire.requests import Outcome, TransferRequest
 
+pytestmark = pytest.mark.medium
+
 BOTH = pytest.mark.parametrize("is_joined", [True, False], ids=["joined", "listed"])
 
 
@@ -72,7 +74,6 @@ def warnings(host: SimulatedNode) -> str:
     return " ".join(each for each in host.process.replica.status().warnings if "script" not in each)
 
 
-@pytest.mark.medium
 @BOTH
 @pytest.mark.parametrize("is_leader", [False, True])
 def test_clone_is_refused_while_the_original_answers(is_joined: bool, is_leader: bool) -> None:
@@ -89,7 +90,6 @@ def test_clone_is_refused_while_the_original_answers(is_joined: bool, is_leader:
     assert not warnings(cluster.nodes[witness]) + warnings(cluster.nodes[other])
 
 
-@pytest.mark.medium
 @BOTH
 @pytest.mark.parametrize("count", [3, 4, 5])
 def test_older_copy_takes_the_place_and_the_old_one_is_refused(is_joined: bool, count: int) -> None:

@@ -16,6 +16,8 @@ from zraft.simulation.plan import LONG_GRACE_MS
 from zraft.simulation.violation import Violation
 from zraft.wire.scriptlease import Drain, entry_data
 
+pytestmark = pytest.mark.medium
+
 
 def transfer(cluster: Simulation, holder: Process, standby: Process) -> None:
     holder.call_soon(lambda: holder.raft.transfer(standby.id, holder.clock.now_ms()))
@@ -66,7 +68,6 @@ def test_lease_outlasts_a_script_that_is_slow_to_end() -> None:
     assert cluster.context.checker.checked["I34"]
 
 
-@pytest.mark.medium
 def test_script_that_stays_on_unfit_node_is_found() -> None:
     cluster, holder, _ = serving(faults={})  # No node runs the check.
     cluster.context.broken[holder.id].add("check")

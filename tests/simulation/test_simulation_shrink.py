@@ -11,6 +11,8 @@ from zraft.simulation.campaign import SHRINK_RUNS_MAX, Shrinker
 from zraft.simulation.plan import Plan, Recipe
 from zraft.simulation.run import Report
 
+pytestmark = pytest.mark.medium
+
 SEED = 11
 FAILED = Report(SEED, events=5_000, broken="I5", violation="I5 does not hold")
 

@@ -16,6 +16,8 @@ from zraft.raft.messages import HeartbeatResponse, InstallSnapshot
 from zraft.raft.ready import Write
 from zraft.raft.types import Entry, EntryId, EntryKind, HardState, Membership, Snapshot
 
+pytestmark = pytest.mark.medium
+
 PATIENCE_S = 10
 
 

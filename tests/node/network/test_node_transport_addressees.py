@@ -23,6 +23,8 @@ from zraft.wire.requests import Outcome
 from zraft.wire.scriptlease import Notice
 from zraft.wire.sockets import addressed_to
 
+pytestmark = pytest.mark.medium
+
 VOTE = RequestVoteResponse(1, True, "", "0" * 32)
 
 
@@ -83,7 +85,6 @@ def test_connection_follows_a_corrected_address(ends: Ends, place: Path) -> None
     renew_until_reached(one, two, three)
 
 
-@pytest.mark.medium
 @pytest.mark.parametrize("addresses", [("127.0.0.2",), ("127.0.0.3", "127.0.0.2")], ids=["replaced", "added"])
 @needs_loopback_addresses
 def test_connection_follows_a_corrected_name(

@@ -15,6 +15,8 @@ from zraft.wire.codec import Codec
 from zraft.wire.requests import BATCH_BYTES_MAX
 from zraft.wire.sockets import PEER_QUEUE_MAX
 
+pytestmark = pytest.mark.medium
+
 CLUSTER_ID = 0xC0FFEE
 
 

@@ -13,6 +13,8 @@ from zraft.wire.comparison import STATE, Report, read_order
 from zraft.wire.querywatch import Watched
 from zraft.wire.requests import QUERY_WATCHES, From, Outcome, Queries, VerifyRequest
 
+pytestmark = pytest.mark.medium
+
 EVERY_MS = 10_000
 PERIOD_MS = EVERY_MS + 1_500
 """Each use is compared within this time."""

@@ -33,6 +33,8 @@ from zraft.wire.requests import (
     VerifyRequest,
 )
 
+pytestmark = pytest.mark.medium
+
 SOON_MS = 3_000
 """A difference in an answer is known within this time."""
 

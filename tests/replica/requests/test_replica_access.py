@@ -31,6 +31,8 @@ from zraft.wire.requests import (
 )
 from zraft.wire.scriptlease import ScriptRun
 
+pytestmark = pytest.mark.medium
+
 
 def public(name: str) -> str:
     return as_text(name.encode().ljust(32))

@@ -20,6 +20,8 @@ from zraft.replica.environment import InstantExport
 from zraft.replica.requests import backup as copies
 from zraft.wire.requests import IN_PROGRESS, BackupPiece, BackupRequest, From, Outcome, Reply
 
+pytestmark = pytest.mark.medium
+
 
 @pytest.fixture(autouse=True)
 def _small_pieces(monkeypatch: pytest.MonkeyPatch) -> None:

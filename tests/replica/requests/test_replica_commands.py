@@ -24,6 +24,8 @@ from zraft.wire.requests import (
     TransferRequest,
 )
 
+pytestmark = pytest.mark.medium
+
 
 def test_command_is_answered_after_apply(cluster: VirtualCluster, leader: VirtualNode, session: int) -> None:
     leader.effects.clear()
@@ -157,7 +159,6 @@ def test_largest_batch_is_applied(cluster: VirtualCluster, leader: VirtualNode, 
     assert {node.machines.store.revision for node in cluster.nodes.values()} == {12}
 
 
-@pytest.mark.medium
 def test_leader_without_quorum_limits_entries(cluster: VirtualCluster, leader: VirtualNode, session: int) -> None:
     cluster.isolate(leader.id)
     value = bytes(1 << 20)

@@ -18,6 +18,8 @@ from zraft.machines.kv.commands import (
 )
 from zraft.wire.requests import Commands, From, Outcome, Queries, TransferRequest
 
+pytestmark = pytest.mark.medium
+
 __all__ = ["cluster"]
 
 

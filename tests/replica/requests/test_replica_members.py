@@ -20,6 +20,8 @@ from zraft.wire.requests import (
     TransferRequest,
 )
 
+pytestmark = pytest.mark.medium
+
 
 def joining(name: str, replaces: str | None = None) -> Joining:
     return Joining(name, at(name), replaces)
@@ -141,7 +143,6 @@ def test_manual_learner_waits_for_promotion(cluster: VirtualCluster, leader: Vir
     assert roles(members_in(cluster.call(leader, change(promote=("n4",)))))["n4"] == "voter"
 
 
-@pytest.mark.medium
 def test_node_is_promoted_under_constant_reads(cluster: VirtualCluster, leader: VirtualNode) -> None:
     """Each round of reads puts the next heartbeat off; what the leader does with one must not be put off for ever."""
     members_in(cluster.call(leader, change(add=(joining("n4"),))))

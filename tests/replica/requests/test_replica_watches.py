@@ -20,6 +20,8 @@ from zraft.machines.kv.commands import (
 )
 from zraft.wire.requests import Commands, From, MembershipChange, Outcome, Queries
 
+pytestmark = pytest.mark.medium
+
 __all__ = ["cluster"]
 
 

@@ -27,6 +27,8 @@ from zraft.wire.fitness import Condition, with_condition
 from zraft.wire.readiness import Course, Crashes, Readiness, RunSummary
 from zraft.wire.requests import FloatingIpView
 
+pytestmark = pytest.mark.medium
+
 
 def running(service):
     """Wait until a leader script runs, and return its node."""
@@ -250,7 +252,6 @@ def test_standby_takes_over_after_a_rollback():
     assert running(service) is not first
 
 
-@pytest.mark.medium
 @pytest.mark.parametrize(("how", "within_ms"), [("stop", 100), ("loss", 1_100)])
 def test_job_that_fails_everywhere_delays_no_election(how, within_ms):
     service = Service(1, 1, 1)

@@ -11,6 +11,8 @@ from zraft.hooks.probation import Probation
 from zraft.hooks.programs import Mode, Program
 from zraft.wire.requests import OpenSession, Outcome, TransferRequest
 
+pytestmark = pytest.mark.medium
+
 REQUIRED = {"is_required": True}
 
 
@@ -43,7 +45,6 @@ def on_probation():
 # -- probation ---------------------------------------------------------------------------------------------------------
 
 
-@pytest.mark.medium
 def test_time_alone_brings_no_failback_after_a_failed_script():
     """As in keepalived#1703, where the preferred host has no link."""
     service = on_probation()
@@ -74,7 +75,6 @@ def test_transfer_to_a_node_that_stops_is_still_refused():
     assert transfer(service, "n1").outcome == Outcome.INVALID
 
 
-@pytest.mark.medium
 def test_script_that_has_served_for_long_earns_another_doubtful_failback():
     service = on_probation()
     for count in (1, 2):
@@ -106,7 +106,6 @@ def test_transfer_to_the_leader_runs_its_failed_script_at_once():
     assert starts(service) == 2
 
 
-@pytest.mark.medium
 @pytest.mark.parametrize(
     ("recovery", "failbacks"),
     [
@@ -127,7 +126,6 @@ def test_recovery_that_a_script_may_explain_counts_once(recovery, failbacks):
     assert len(runs(service["n1"], "leader")) == 1 + failbacks
 
 
-@pytest.mark.medium
 def test_check_that_fails_only_on_the_leader_comes_to_rest_and_still_fails_over():
     """As in keepalived#198: the check passes on any node that lacks the address."""
     service = pair()
@@ -156,7 +154,6 @@ def test_node_without_a_fault_is_tried_before_one_on_probation():
     assert starts(service) == 3
 
 
-@pytest.mark.medium
 @pytest.mark.parametrize(("recovery", "is_run"), [(Recovery.AFTER_SCRIPT, True), (Recovery.OTHER_QUESTION, False)])
 def test_recovered_check_ends_a_long_pause(recovery, is_run):
     """As in keepalived#637: the switch of the service's network has been away for a minute."""
@@ -175,7 +172,6 @@ def test_recovered_check_ends_a_long_pause(recovery, is_run):
 # -- disks -------------------------------------------------------------------------------------------------------------
 
 
-@pytest.mark.medium
 def test_preferred_node_gets_the_script_back_only_when_its_disk_is_fast_again():
     """An idle cluster must notice the recovery too; in tikv/pd#10637 the leaders never returned."""
     service = Service(10, 1, 1)

@@ -28,6 +28,8 @@ from zraft.raft.types import EntryId, NodeId, Role
 from zraft.wire.requests import HooksPause, Outcome
 from zraft.wire.scriptlease import Notice, hash_secret
 
+pytestmark = pytest.mark.medium
+
 STANDS_STILL_MS = 800
 """Less than an election timeout, after which it would lead no more."""
 
@@ -49,6 +51,16 @@ def test_lease_entry_has_hashes_of_secrets(
     assert entrusted(holder)["term"] == holder.term
     assert hash_secret(secret(holder, "released")) == office.released_hash
     assert hash_secret(secret(holder, "died")) == office.died_hash
+
+
+def test_only_a_won_election_is_recorded_and_only_once(cluster: VirtualCluster, holder: VirtualNode) -> None:
+    """The wait for the last leader's script begins then. A follower that counted its terms would begin too early."""
+    lease = holder.replica.lease_holder
+    elected = lease.elected
+    cluster.run(HEARTBEAT_MS)
+    lease.role_changed("election")
+    assert lease.elected == elected and elected[0] == holder.term
+    assert [node.replica.lease_holder.elected[0] for node in others(cluster, holder)] == [0, 0]
 
 
 def test_uncommitted_lease_runs_nothing(cluster: VirtualCluster) -> None:

@@ -15,6 +15,8 @@ from zraft.hooks.programs import OnFailure
 from zraft.monitor.noderow import Cluster, Seen, node_row
 from zraft.wire.requests import HooksPause, MembershipChange, Outcome, TransferRequest
 
+pytestmark = pytest.mark.medium
+
 # -- who runs the script -----------------------------------------------------------------------------------------------
 
 
@@ -205,7 +207,6 @@ def test_ignored_failures_are_not_repeated():
     service.says(Level.OK)
 
 
-@pytest.mark.medium
 @pytest.mark.parametrize("cause", ["host", "check", "script", "stop", "transfer", "drain"])
 def test_follower_script_that_always_fails_stops_no_failover(cause):
     service = Service(1, 1, 0, failing=("follower",))
@@ -269,7 +270,6 @@ def test_removal_ends_a_drain():
     assert "not a member" in service.drain("n2").message
 
 
-@pytest.mark.medium
 @pytest.mark.parametrize("fault", ["check", "link"])
 @pytest.mark.parametrize(("configured", "first_ms"), [(None, 2_000), (5_000, 5_000)])
 def test_flapping_node_waits_longer_each_time(fault, configured, first_ms):
