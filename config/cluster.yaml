@@ -172,13 +172,16 @@ storage:
 #     mode: service                         # only for leader, see there
 #     timeout_ms: 30000                     # time limit; see hooks.timeout_ms
 #     on_failure: retry                     # only for leader, see there
+#     on_success: restart                   # only for leader, see there
 #     user: backup                          # run as this user, with its groups and HOME; needs root for another user
 #     cwd: ../work                          # working directory; default: that of this file, or / if closed to `user`
 #     env: {TARGET: "/srv/backup"}          # extra variables; names must not start with ZRAFT_
 #     env_file: /etc/app.env                # up to 64 KiB more, as KEY=VALUE lines; env wins. Read at the node's start,
 #                                           # and by zraft hooks restart
 #     inherit_env: true                     # first the node's whole environment, without ZRAFT_*; default: false
-#     sigterm: group                        # SIGTERM only for its process group; default: all, for all descendants
+#     sigterm: group                        # signal its process group first, and its other descendants once that is
+#                                           # empty; default: all, at once
+#     stop_signal: QUIT                     # the signal that asks it to end; default: TERM
 #
 # In a variable, write the map as YAML in one line: ZRAFT_HOOKS_LEADER='{run: /srv/lead, mode: service}'.
 # A path there replaces only `run`.
@@ -193,11 +196,14 @@ hooks:
   #              program, as long as the script lease lasts.
   #   oneshot    It exits within its timeout. Its effects last until the follower program has undone them, so the next
   #              leader waits for that too.
-  #   service    It runs as long as the node leads; if it exits earlier, it has failed. After exit code 0, its other
-  #              processes go on in its place.
+  #   service    It runs as long as the node leads; if it exits earlier, it has failed, and its other processes are
+  #              ended. They go on in its place only if it exits with 0 within 5 s, or within the check's start period.
+  # on_success, for a service:
+  #   fail       (default) An exit with 0 is a failure like any other.
+  #   restart    After a run of 1 s or more, start it again at once on the same node. Without a mode, this means service.
   # on_failure:
   #   step_down  (default) Another node becomes leader.
-  #   retry      Run it again on this node, after a pause that doubles from 1 s to 5 min.
+  #   retry      Run it again on this node, after a pause that doubles from 1 s to backoff_max_ms.
   #   ignore     Do nothing.
   # Exit code 75 always asks for another run. 126 and 127 always step down.
   leader: ../scripts/leader.sh
@@ -229,6 +235,8 @@ hooks:
   # fails, the next leader may have to wait this long before it starts its own program. If only the node process fails,
   # its program gets at most 4000 ms.
   grace_ms: 5000
+  # The longest pause before a node runs its failed leader program again. Null: 10000 for a service, else 300000.
+  backoff_max_ms: null
   # Time limit of each program without its own `timeout_ms`. A leader program has no limit, except in mode `oneshot`.
   timeout_ms: 60000
   # zraft stops the leader program if no majority has answered the node for this long. Null: election.timeout_upper_ms.

@@ -1,12 +1,13 @@
 #!/usr/bin/env python3
 """Measures failovers, on clusters of its own. Run it on a quiet host, with the Python of the tests.
 
-    etcd        writes, leader script and singleton, beside the newest etcd on the PATH
-    keepalived  the floating IP, beside keepalived
-    tuning      the settings that `zraft help failover` shows
+    etcd         writes, leader script and singleton, beside the newest etcd on the PATH
+    supervisord  the time without a running job, beside supervisord
+    keepalived   the floating IP, beside keepalived
+    tuning       the settings that `zraft help failover` shows
 
 The last two need root, for network namespaces. failover_PART.py has the method of a part.
-On Debian: apt install etcd-server etcd-client keepalived iproute2 nftables
+On Debian: apt install etcd-server etcd-client supervisor keepalived iproute2 nftables
 """
 
 import argparse
@@ -15,11 +16,17 @@ import platform
 
 import failover_etcd
 import failover_keepalived
+import failover_supervisord
 import failover_tuning
 
 import zraft
 
-PARTS = {"etcd": failover_etcd.table, "keepalived": failover_keepalived.table, "tuning": failover_tuning.table}
+PARTS = {
+    "etcd": failover_etcd.table,
+    "supervisord": failover_supervisord.table,
+    "keepalived": failover_keepalived.table,
+    "tuning": failover_tuning.table,
+}
 
 
 def main() -> None:
@@ -30,7 +37,7 @@ def main() -> None:
     args = parser.parse_args()
     if args.runs < 1:
         parser.error("--runs must be at least 1")
-    if os.geteuid() and set(args.parts) != {"etcd"}:
+    if os.geteuid() and {*args.parts} & {"keepalived", "tuning"}:
         parser.error("network namespaces need root")
     host = f"{platform.system()} {platform.release()}, {os.cpu_count()} cores, load {os.getloadavg()[0]:.1f}"
     print(f"zraft {zraft.__version__}, Python {platform.python_version()}, {host}")

@@ -25,6 +25,7 @@ KEYS = [
     "version", "python", "feature_level", "http", "warnings", "store_bytes", "store_bytes_max", "secrets",
     "machines", "host", "sync_ms", "starved_ms", "unconnected", "floating_ips", "generation", "stays_out",
     "priority", "drained", "fitness", "fitness_reason", "host_loss_ms", "readiness", "script_command", "script_pid",
+    "script_restarts",
 ]  # fmt: skip
 
 

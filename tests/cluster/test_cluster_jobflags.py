@@ -278,3 +278,20 @@ def test_large_environment_reaches_a_job_behind_a_floating_ip():
     subprocess.run(["/usr/bin/env", "true"], env=order["env"], check=True)  # The kernel takes each variable.
     assert json.loads(setting_text(order["env"]))["env"].items() >= variables.items()
     assert order["argv"][-4:] == ["--", "/usr/bin/env", "--", "job"]
+
+
+def test_restart_and_stop_signal_are_saved_and_reach_the_guard():
+    scripts = Scripts.of("./job", None, None, None, on_success="Restart", stop_signal="sigquit", run_directory=RUN)
+    prepare(UpOptions(scripts=scripts, directory=RUN), {}, lambda _: True).lock.release()
+    assert (saved()["leader"]["on_success"], saved()["leader"]["stop_signal"]) == ("restart", "QUIT")
+    order = order_of(up())
+    assert (order["is_service"], order["stop_signal"], order["daemon_within_ms"]) == (True, 3, 0)
+
+
+@pytest.mark.parametrize(
+    ("flags", "message"),
+    [({"on_success": "always"}, "--on-success: "), ({"stop_signal": "QUITE"}, "--stop-signal: ")],
+)
+def test_wrong_keyword_of_a_job_is_refused(flags, message):
+    with pytest.raises(ConfigError, match=message):
+        Scripts.of(None, None, None, None, job=("./job",), **flags)

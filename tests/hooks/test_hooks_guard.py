@@ -13,7 +13,7 @@ import pytest
 from tests.awaiting import eventually
 from zraft import linux
 from zraft.hooks.guard import spawn
-from zraft.hooks.guard.run import LINE_BYTES_MAX
+from zraft.hooks.guard.output import LINE_BYTES_MAX
 from zraft.hooks.guardprocess import GUARD
 
 pytestmark = pytest.mark.processes
@@ -344,7 +344,7 @@ def loaded(program: str, lock: Path) -> set[str]:
 def test_guard_and_keeper_load_only_standard_library(tmp_path: Path) -> None:
     shared = {"children", "protocol", "spawn"}
     guard = shared | {"executor", "keeperprocess", "lock", "reports", "runqueue", "scriptlease"}
-    for program, own in ((str(GUARD), guard), (spawn.KEEPER, shared | {"run"})):
+    for program, own in ((str(GUARD), guard), (spawn.KEEPER, shared | {"output", "run"})):
         modules = loaded(program, tmp_path / "hooks.lock")
         ours = {name for name in modules if name.startswith("zraft")}
         assert {name for name in ours if not name.startswith("zraft.system")} == {

@@ -3,7 +3,8 @@
 import pytest
 
 from tests.sandbox import ROOT
-from zraft.hooks.lifecycle import Cleared, Ended, Lifecycle, Observed, Outcome, State, Stop
+from zraft.hooks.lifecycle import Cleared, Ended, Lifecycle, Observed, State, Stop
+from zraft.hooks.restartpolicy import Outcome
 
 EVENTS = {
     "follows": Observed(0),
@@ -15,6 +16,9 @@ EVENTS = {
     "next-term": Observed(0, 2, has_lease=True),
     "paused": Observed(0, is_paused=True),
     "stopping": Observed(0, is_stopping=True),
+    "drained": Observed(0, 1, has_lease=True, may_restart=False),
+    "paused-drained": Observed(0, is_paused=True, may_restart=False),
+    "leads-stopping": Observed(0, 1, has_lease=True, is_stopping=True),
     "cleared": Cleared(),
     "stop": Stop(),
 } | {outcome.name.lower(): Ended(0, outcome) for outcome in Outcome}
@@ -34,6 +38,10 @@ EVENTS = {
         ("lease transfer later", "STANDBY SERVING FAILED SERVING"),
         ("lease transfer cleared lease", "STANDBY SERVING FAILED SERVING"),
         ("lease stopping next-term", "STANDBY SERVING STOPPED"),
+        ("lease restart lease", "STANDBY SERVING RESTARTING SERVING"),
+        ("lease restart paused", "STANDBY SERVING RESTARTING SERVING"),
+        ("lease restart drained paused-drained leads-stopping", "STANDBY SERVING RESTARTING"),
+        ("lease restart follows", "STANDBY SERVING RESTARTING STANDBY"),
         ("stop lease", "STOPPED"),
     ],
 )

@@ -3,7 +3,16 @@
 from hypothesis import given
 from hypothesis import strategies as st
 
-from zraft.hooks.guard.run import BURST_LINES_MAX, LINE_BYTES_MAX, LINES_PER_S_MAX, Budget, Line, Lines, _cost
+from zraft.hooks.guard.output import (
+    BURST_LINES_MAX,
+    LINE_BYTES_MAX,
+    LINES_PER_S_MAX,
+    Budget,
+    Line,
+    Lines,
+    Output,
+    _cost,
+)
 
 
 @given(st.lists(st.binary(max_size=40), max_size=20))
@@ -59,3 +68,23 @@ def test_budget_allows_burst_then_rate() -> None:
     assert budget.left(1_000.0) == 0
     assert budget.left(1_500.0) == LINES_PER_S_MAX // 2
     assert budget.left(3_600_000.0) == BURST_LINES_MAX
+
+
+def test_last_lines_of_a_flood_are_kept_on_both_streams() -> None:
+    """As in balena-io-modules/open-balena-base#40, the rate limit must not drop the cause of a crash."""
+    output = Output(0)
+    passed = []
+    for stream, word, count in (("stdout", b"row", 3_000), ("stderr", b"error", 30), ("stdout", b"bye", 5)):
+        output.feed(stream, b"".join(b"%s %d\n" % (word, number) for number in range(count)), 0)
+        passed += output.take(0)
+    texts = [line.text for _, line in passed + output.take_all()]
+    assert texts[:BURST_LINES_MAX] == [f"row {number}" for number in range(BURST_LINES_MAX)]
+    assert texts[-25:] == [f"error {number}" for number in range(10, 30)] + [f"bye {number}" for number in range(5)]
+    assert len(texts) + output.dropped == 3_035
+
+
+def test_held_lines_pass_when_the_rate_allows() -> None:
+    output = Output(0)
+    output.feed("stdout", b"x\n" * BURST_LINES_MAX + b"last\n", 0)
+    assert len(output.take(0)) == BURST_LINES_MAX and output.is_waiting
+    assert (output.take(1_000), output.dropped, output.is_waiting) == ([("stdout", Line("last", 0))], 0, False)

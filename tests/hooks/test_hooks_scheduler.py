@@ -8,8 +8,8 @@ from tests.hooks.scheduler_rig import BASE_ENV, BOTH, Hooks, following, schedule
 from zraft import config
 from zraft.hooks.handover import free_from
 from zraft.hooks.healthcheck import CheckResult
-from zraft.hooks.lifecycle import RETRY_DELAY_LOWER_MS, RETRY_DELAY_UPPER_MS
 from zraft.hooks.programs import REASONS, VARIABLES, Mode, OnFailure, Program
+from zraft.hooks.restartpolicy import BACKOFF_FIRST_MS, OTHER_BACKOFF_MAX_MS
 from zraft.hooks.scheduler import NodeRole
 from zraft.raft.types import Role
 from zraft.wire.scriptlease import HeldLease, ScriptLease
@@ -407,7 +407,7 @@ def test_failed_script_requests_transfer_and_delays_node() -> None:
     hooks = leading()
     hooks.ended(2, 3)
     assert (hooks.take_transfer_request(), hooks.take_transfer_request()) == (True, False)
-    assert hooks.is_reluctant(RETRY_DELAY_LOWER_MS - 1) and not hooks.is_reluctant(RETRY_DELAY_LOWER_MS)
+    assert hooks.is_reluctant(BACKOFF_FIRST_MS - 1) and not hooks.is_reluctant(BACKOFF_FIRST_MS)
     assert "in 1.0 s" in hooks.retry_text(0)
     assert not hooks.wants_lease(waiting(2), 0)
 
@@ -418,7 +418,7 @@ def test_follower_gets_reason_of_failure() -> None:
     assert history(hooks, following(2, "n2", "transfer")) == ["follower@2 hook_failed"]
     hooks = leading()
     hooks.ended(2, 3)
-    hooks.now_ms = RETRY_DELAY_LOWER_MS
+    hooks.now_ms = BACKOFF_FIRST_MS
     assert history(hooks, established(1)) == ["leader@1 election"]
     assert history(hooks, following(2, "n2", "transfer")) == ["follower@2 transfer"]
 
@@ -448,14 +448,14 @@ def test_retry_runs_script_again_after_growing_delay() -> None:
     for hooks, code in ((leading(on_failure=OnFailure.RETRY), 1), (leading(), 75)):
         hooks.ended(2, code)
         assert not hooks.take_transfer_request()
-        assert hooks.deadline == RETRY_DELAY_LOWER_MS
+        assert hooks.deadline == BACKOFF_FIRST_MS
         assert history(hooks, established(1)) == []
         hooks.now_ms = hooks.deadline
         (again,) = hooks.see(established(1))
         assert (again["event"], again["env"]["ZRAFT_TERM"]) == ("leader", "1")
         assert history(hooks, established(1)) == []
         hooks.ended(again["seq"], code)
-        assert hooks.deadline == hooks.now_ms + 2 * RETRY_DELAY_LOWER_MS
+        assert hooks.deadline == hooks.now_ms + 2 * BACKOFF_FIRST_MS
 
 
 def test_retry_delay_is_limited_and_reset_by_success() -> None:
@@ -467,10 +467,10 @@ def test_retry_delay_is_limited_and_reset_by_success() -> None:
             pauses.append(hooks.deadline - hooks.now_ms)
             hooks.now_ms = hooks.deadline
             seq = hooks.see(established(1))[0]["seq"]
-    assert pauses[:3] == [1_000, 2_000, 4_000] and pauses[-1] == RETRY_DELAY_UPPER_MS
+    assert pauses[:3] == [1_000, 2_000, 4_000] and pauses[-1] == OTHER_BACKOFF_MAX_MS
     history(hooks, established(2))
     hooks.ended(hooks._seq - 1, 1)
-    assert hooks.deadline == hooks.now_ms + RETRY_DELAY_LOWER_MS
+    assert hooks.deadline == hooks.now_ms + BACKOFF_FIRST_MS
 
 
 def test_stopping_node_does_not_retry() -> None:
@@ -494,7 +494,7 @@ def test_unrelieved_leader_retries_after_delay() -> None:
     hooks = leading()
     hooks.ended(2, 1)
     assert hooks.last_run(0).is_broken is False
-    hooks.now_ms = RETRY_DELAY_LOWER_MS
+    hooks.now_ms = BACKOFF_FIRST_MS
     assert history(hooks, established(1)) == ["leader@1 election"]
 
 
@@ -570,7 +570,7 @@ def test_paused_node_runs_follower_at_start() -> None:
 def test_retry_due_during_pause_runs_after_it() -> None:
     hooks = leading(on_failure=OnFailure.RETRY)
     hooks.ended(2, 1)
-    hooks.now_ms = RETRY_DELAY_LOWER_MS
+    hooks.now_ms = BACKOFF_FIRST_MS
     assert history(hooks, established(1)._replace(paused=True)) == []
     assert hooks.deadline == float("inf"), "and no deadline stays in the past"
     assert history(hooks, established(1), established(1)) == ["leader@1 election"]

@@ -119,6 +119,17 @@ CHECKS = {
     "search": Check(_pytest("tests/hooks/test_hooks_processsearch.py"), _failed_test),
     "laptops": Check(_pytest("tests/system/test_system_laptops.py", "-m", "quick"), _failed_test),
     "node": Check(_pytest("tests/hooks/test_hooks_previousruns.py", "tests/node/test_node_guard.py"), _failed_test),
+    "restarts": Check(
+        _pytest(
+            "tests/hooks/test_hooks_restartpolicy.py",
+            "tests/hooks/test_hooks_lifecycle.py",
+            "tests/simulation/test_simulation_jobs.py",
+            "-k",
+            "not drawn_job",
+        ),
+        _failed_test,
+    ),
+    "service-end": Check(_pytest("tests/hooks/test_hooks_serviceend.py"), _failed_test),
     "script-end": Check(_pytest("tests/hooks/test_hooks_guard.py", "-k", "sigterm or sigkill"), _failed_test),
     "rest": Check(
         _pytest("tests/hooks/test_hooks_recoveries.py", "tests/replica/scripts/test_replica_rest.py"), _failed_test

@@ -34,7 +34,7 @@ case "$mode" in *leaves*)
     ;;
 esac
 echo "holds $ZRAFT_NODE $ZRAFT_TERM $ZRAFT_HOOK_SEQ $mode" >&8
-exec 8>&- sleep 1000
+exec 8>&- sleep "${{RUN_S:-1000}}"
 """
 FOLLOWER = 'echo "follower $ZRAFT_NODE $ZRAFT_TERM $ZRAFT_HOOK_SEQ $ZRAFT_REASON" 1<>{place}/told >&1'
 

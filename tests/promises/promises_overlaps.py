@@ -2,7 +2,7 @@
 
     scripts/overlaps                           300 trials
     scripts/overlaps --trials 20 --seed 7      with other modes of the scripts
-    scripts/overlaps --job                     as `-- CMD`, so that only the script's process group gets SIGTERM
+    scripts/overlaps --job                     as `--on-success restart -- CMD`, with a worker that recycles itself
     scripts/overlaps --dir DIR                 in this directory (with a short path), which is kept
 
 All leader scripts take the same lock without waiting. Their children inherit it, so it is free when no process of the
@@ -33,6 +33,8 @@ from zraft.raft.types import NodeId
 
 PATIENCE_S = 30.0
 """How long a step may take before it counts as stuck: ten times the expected time."""
+RUN_S = 1.05
+"""How long a run of the job lasts, so that most faults meet an automatic restart."""
 FAULTY_DISK = Path(__file__).parent / "faulty_disk"
 
 
@@ -83,13 +85,8 @@ class Chaos:
             "ZRAFT_HOOKS_GRACE_MS": str(GRACE_MS),
             "ZRAFT_SUPERVISOR_BACKOFF_UPPER_MS": "400",
         }
-        scripts = (
-            "--follower-script",
-            self._ledger.follower,
-            "--" if is_job else "--leader-script",
-            self._ledger.leader,
-        )
-        self._cluster.up(*scripts, nodes=self._nodes)
+        flags = ("--on-success", "restart", "--", "env", f"RUN_S={RUN_S}") if is_job else ("--leader-script",)
+        self._cluster.up("--follower-script", self._ledger.follower, *flags, self._ledger.leader, nodes=self._nodes)
 
     def trial(self, kind: str) -> Trial:
         """Give the leader a fault while its script is running; return the result."""
@@ -109,7 +106,7 @@ class Chaos:
     def _holder(self) -> tuple[Led, Line] | None:
         led = self._cluster.whole(self._nodes)
         holding = [line for line in self._ledger.lines if line.what == "holds" and line[2:4] == led]
-        return (led, holding[0]) if holding else None
+        return (led, holding[-1]) if holding else None
 
     # -- checks --------------------------------------------------------------------------------------------------------
 
@@ -188,7 +185,7 @@ def main(arguments: list[str]) -> int:
     parser.add_argument("--trials", type=int, default=300)
     parser.add_argument("--seed", type=int, default=1)
     parser.add_argument("--nodes", type=int, choices=(3, 5), default=len(NODES))
-    parser.add_argument("--job", action="store_true", help="with sigterm: group")
+    parser.add_argument("--job", action="store_true", help="a worker that recycles itself, with sigterm: group")
     parser.add_argument("--dir", type=Path, help="a new directory, which is kept")
     asked = parser.parse_args(arguments)
     if asked.trials < 1:

@@ -342,6 +342,20 @@ def test_job_behind_an_address_gets_one_sigterm_and_its_task_none(bridge):
     assert (a.directory / "seen").read_text() == "1 None ['a b'] blue" and not a.processes()
 
 
+def test_job_behind_an_address_recycles_itself_and_gets_its_stop_signal(bridge):
+    a = bridge.machine("a")
+    runs = a.directory / "runs"
+    job = """trap 'echo QUIT >>runs; exit' QUIT; trap 'echo TERM >>runs; exit' TERM; echo $ZRAFT_TERM >>runs
+    sleep 600 & if [ $(wc -l <runs) = 3 ]; then wait; else sleep 1.1; fi"""
+    flags = "--floating-ip", V4, "--on-success", "restart", "--stop-signal", "QUIT", "--grace", "0.5"
+    a.zraft("init", "--listen", "tcp://10.0.0.1:7100", *flags, "--", "sh", "-c", job)
+    eventually("the third run", lambda: runs.exists() and len(runs.read_text().split()) == 3, SOON_S)
+    await_verdict(a, "OK")
+    assert has(a) and "2 automatic restarts" in a.zraft("status")
+    a.zraft("cluster", "down")
+    assert runs.read_text().split() == [runs.read_text()[0]] * 3 + ["QUIT"] and not (a.processes() or has(a))
+
+
 def test_hosts_that_differ_and_a_second_owner_are_reported(hosts):
     a, b, c = hosts
     token = re.search(r"zraft1\w+", enter(a, "--floating-ip", V4, "--floating-ip", V6))[0]

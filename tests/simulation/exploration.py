@@ -14,11 +14,11 @@ def main() -> int:
     parser.add_argument("--mode", type=Mode, help="one search with this mode of the leader script, and these bounds:")
     for name, default in (("ticks", 2), ("faults", 0), ("terms", 3), ("yield-ticks", 1)):
         parser.add_argument(f"--{name}", type=int, default=default)
+    parser.add_argument("--restarts", action="store_true", help="the service has on_success: restart")
     given = parser.parse_args()
     form = LONG if given.long else SHORT
-    for bounds in (
-        [Bounds(given.mode, given.ticks, given.faults, given.terms, given.yield_ticks)] if given.mode else form
-    ):
+    chosen = Bounds(given.mode, given.ticks, given.faults, given.terms, given.yield_ticks, given.restarts)
+    for bounds in [chosen] if given.mode else form:
         began = time.process_time()
         result = explore(bounds)
         named = ", ".join(f"{name} {value}" for name, value in bounds._asdict().items() if name != "purpose")

@@ -64,6 +64,13 @@ def test_leader_that_does_not_wait_gives_the_shortest_trace(monkeypatch: pytest.
     ]
 
 
+@pytest.mark.long
+def test_automatic_restart_in_a_pause_overlaps_with_nothing() -> None:
+    purpose = Situation.AUTOMATIC_RESTART, Situation.RESTART_OF_A_FOLLOWER
+    result = explore(Bounds(Mode.SERVICE, ticks=0, faults=2, terms=2, restarts=True, purpose=purpose))
+    assert (result.trace, result.serving) == ([], {1, 2})
+
+
 def test_search_that_misses_its_purpose_fails() -> None:
     with pytest.raises(AssertionError, match="has not reached: renewal"):
         explore(Bounds(Mode.SERVICE, ticks=1, faults=0, terms=1, purpose=(Situation.RENEWAL,)))

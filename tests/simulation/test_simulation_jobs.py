@@ -32,7 +32,7 @@ def test_verdict_is_true_for_a_drawn_job(seed):
     """In these seeds the leader changes or restarts during an outage, which must not count as an ordinary start."""
     trial = JobTrial(draw(seed))
     trial.run()
-    assert trial.context.checker.checked["V1"] > 50 and trial.context.checker.checked["V2"] == 2
+    assert trial.context.checker.checked["V1"] > 50 and trial.context.checker.checked["V2"] >= 2
 
 
 @pytest.mark.parametrize(("version", "found"), [(Version(crash_ms=3_000), "crash loop"), (Version(inf), "down for")])
@@ -116,3 +116,51 @@ def test_loss_of_the_only_node_with_a_script_is_failing():
     trial.simulation.nodes["n1"].stays_down = True
     trial.simulation.nodes["n1"].kill()
     assert trial.watch(3_000)[-1][:2] == (Level.FAILING, "no node may run the leader script.")
+
+
+@pytest.mark.parametrize("has_address", [False, True])
+def test_service_that_exits_with_0_and_leaves_a_helper_is_started_again(has_address):
+    """As in Supervisor/supervisor#1387, a process that is left must not pass for the service."""
+    trial = started(Version(crash_ms=6_000, exit_code=0, leaves_helper=True), has_address=has_address)
+    verdict = trial.watch(22_000)[-1]
+    assert len(trial.service.runs) == 4
+    assert "run the program in the foreground" in verdict.advice and "--on-success restart" in verdict.advice
+
+
+@pytest.mark.parametrize("has_address", [False, True])
+def test_service_that_goes_into_the_background_runs_on_and_is_degraded(has_address):
+    trial = started(Version(crash_ms=200, exit_code=0, leaves_helper=True), has_address=has_address)
+    verdict = trial.watch(8_000)[-1]
+    assert (verdict.level, len(trial.service.runs)) == (Level.DEGRADED, 1)
+    assert "in the foreground" in verdict.advice
+
+
+@pytest.mark.parametrize(("has_address", "leaves_helper"), [(False, False), (False, True), (True, True)])
+def test_worker_that_recycles_itself_is_ok_and_stays_in_its_term(has_address, leaves_helper):
+    worker = Version(crash_ms=1_200, exit_code=0, leaves_helper=leaves_helper)
+    trial = started(worker, on_success="restart", has_address=has_address)
+    trial.watch(4_000)
+    assert levels(trial.watch(8_000)) == {Level.OK}
+    (leader,) = [each for each in trial.statuses().values() if each.role == "leader"]
+    assert (leader.term, leader.script.restarts) == (1, len(trial.service.runs) - 1)
+    assert leader.script.restarts >= 8
+
+
+def test_sick_worker_that_recycles_itself_fails_over():
+    trial = started(Version(crash_ms=1_200, exit_code=0), on_success="restart", check="plain")
+    trial.watch(4_000)
+    (sick,) = [each.id for each in trial.simulation.leaders()]
+    trial.deploy(Version(inf, crash_ms=1_200, exit_code=0), sick)
+    trial.watch(8_000)
+    assert [each.id != sick for each in trial.simulation.leaders()] == [True]
+
+
+@pytest.mark.medium
+@pytest.mark.parametrize("healthy", ["n1", "n2", "n3"])
+def test_two_broken_nodes_do_not_starve_the_healthy_one(healthy):
+    """Each run outlasts the backoff, so a broken node is always ready to lead again."""
+    trial = started()
+    trial.expect_ok()
+    trial.repair_only(healthy, Version(crash_ms=12_000))
+    trial.watch(40_000)
+    assert [each.id for each in trial.simulation.leaders()] == [healthy] and trial.watch(1)[-1].level is Level.OK

@@ -7,6 +7,7 @@ import json
 import os
 import shlex
 import sys
+from datetime import UTC, datetime
 from functools import partial
 from pathlib import Path
 from typing import Annotated, Any
@@ -20,8 +21,10 @@ from zraft.cli.common.hostoptions import (
     Grace,
     LeaderMode,
     LeaderScript,
+    OnSuccess,
     ScriptEnvFile,
     StartPeriod,
+    StopSignal,
 )
 from zraft.cli.common.nearby import cluster_above, is_named, note_which, other_cluster
 from zraft.cli.common.options import TWO_CLUSTERS, AsJson, Machines, Yes
@@ -95,6 +98,8 @@ def up(
     check: Check = None,
     start_period: StartPeriod = None,
     grace: Grace = None,
+    on_success: OnSuccess = None,
+    stop_signal: StopSignal = None,
     script_env_file: ScriptEnvFile = None,
     machine: Machines = None,
     env_file: Annotated[
@@ -147,6 +152,8 @@ def up(
         check,
         start_period_s=start_period,
         grace_s=grace,
+        on_success=on_success,
+        stop_signal=stop_signal,
         job=job_of(context),
         run_directory=place,
     )
@@ -281,7 +288,11 @@ def logs(
     settings = _load(directory, config_file)
     settings = _supervised(settings, is_named(directory, config_file)) or settings
     names, node = [member.id for member in settings.nodes], node and resolve_role(settings, node)
+    if scripts and settings.spans_hosts and (note := scriptnotes.job_elsewhere(settings)):
+        print_note(note)
     if node is not None and node not in (*names, "supervisor"):
+        if settings.spans_hosts:
+            raise InvalidRequest(f"{node}: this host has only the logs of {', '.join(names)} and supervisor")
         raise InvalidRequest(f"{node}: no such node; there are {', '.join(names)}, and supervisor")
     shown = names if node is None else [node]
     kind = output.ScriptLog if scripts else output.LogFile
@@ -293,7 +304,7 @@ def logs(
 
     def text_of(line: output.LogLine) -> str:
         head = prefixer.head(line.node) if scripts or node is None else ""
-        return f"{line.time[11:19]} " * scripts + head + line.text
+        return f"{output.short_time(line, datetime.now(UTC).date())} " * scripts + head + line.text
 
     for line in output.recorded(files, _FOLLOW_TAIL if follow and tail is None else tail):
         print(text_of(line), flush=follow)

@@ -2,6 +2,7 @@
 
 from zraft.cli.common.streams import print_note
 from zraft.client.client import Client
+from zraft.client.observe.readywait import default_timeout_s
 from zraft.client.transport.status import ask_all
 from zraft.config import Config
 from zraft.errors import InvalidRequest
@@ -13,12 +14,13 @@ _REQUEST_S = 5.0
 """The longest wait for a leader. The rest of the time limit is for the scripts."""
 
 
-def set_drained(config: Config, node: NodeId, timeout_s: float, *, is_drained: bool) -> Members:
+def set_drained(config: Config, node: NodeId, timeout_s: float | None, *, is_drained: bool) -> Members:
     """Drain a member and wait until the leader script is ready elsewhere, or end a drain; return the members."""
     config, statuses = ask_all(config)
     if old := [name for name, each in statuses.items() if each and each.leader and each.feature_level < DRAINS]:
         # An older leader would not answer at all.
         raise InvalidRequest(f"this needs zraft 0.13 or later on all nodes; upgrade {', '.join(old)}")
+    timeout_s = timeout_s or default_timeout_s(config, statuses)
     with Client(config, timeout_s=min(timeout_s, _REQUEST_S)) as client:
         if not is_drained:
             return client.members.undrain(node)

@@ -13,7 +13,7 @@ import msgspec
 import typer
 
 from zraft.cli.common.nearby import note_which
-from zraft.cli.common.options import AsJson, ConfigFile, Timeout
+from zraft.cli.common.options import AsJson, ConfigFile, JobTimeout, Timeout
 from zraft.cli.common.streams import print_note
 from zraft.cli.common.target import client_config, find_config, load_config
 from zraft.cli.common.terminal import Line, grid, text_or_dash
@@ -157,7 +157,10 @@ def _properties(config: Config, event: str, program: Program) -> Iterator[str]:
     if configured is not None and configured.env_file is not None:
         yield f"variables from {configured.env_file}"
     yield from ["inherits the environment"] * program.inherits_env
-    yield from ["SIGTERM only for its process group"] * program.signals_group
+    yield from ["SIGTERM first for its process group"] * program.signals_group
+    if configured is not None and configured.stop_signal != "TERM":
+        yield f"SIG{configured.stop_signal} in place of SIGTERM"
+    yield from ["starts again at once after an exit with 0"] * program.restarts_on_success
     yield _owner(program.argv[0])
 
 
@@ -174,7 +177,7 @@ def _as_keys(config: Config, settings: HookSettings) -> dict[str, Any]:
 def _program_keys(config: Config, event: str, program: Program) -> dict[str, Any]:
     configured = config.hooks.program(event)
     assert configured is not None, f"a program for {event} that is not configured"
-    leaders = {"mode": program.mode.value} if event == "leader" else {}
+    leaders = {"mode": program.mode.value, "on_success": configured.on_success} if event == "leader" else {}
     leaders |= {"on_failure": on_failure} if (on_failure := config.hooks.on_failure_of(event)) else {}
     return {
         "run": list(program.argv),
@@ -182,6 +185,7 @@ def _program_keys(config: Config, event: str, program: Program) -> dict[str, Any
         "env_file": configured.env_file,
         "inherit_env": configured.inherit_env,
         "sigterm": configured.sigterm,
+        "stop_signal": configured.stop_signal,
         **leaders,
         "timeout_ms": program.timeout_ms,
         "user": configured.user,
@@ -344,10 +348,7 @@ def _cells(run: HookRun) -> tuple[str, ...]:
 @app.command()
 def restart(
     config_file: ConfigFile = None,
-    timeout: Annotated[
-        float | None,
-        typer.Option(metavar="SECONDS", min=0.1, help="How long to wait; default: 60, plus the grace period."),
-    ] = None,
+    timeout: JobTimeout = None,
     as_json: AsJson = False,
 ) -> None:
     """Restart the leader script on its node.
@@ -359,7 +360,7 @@ def restart(
     """
     config = client_config(config_file)
     note_which(config, config_file)
-    status = restart_script(config, timeout or 60 + config.hooks.grace_ms / 1_000, print_note)
+    status = restart_script(config, timeout, print_note)
     text = f"the leader script is restarted, and ready on {status.node} in term {status.term}"
     print(json.dumps({"node": status.node, "term": status.term}) if as_json else text)
 

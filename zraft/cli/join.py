@@ -53,6 +53,8 @@ def join(
     check: options.Check = None,
     start_period: options.StartPeriod = None,
     grace: options.Grace = None,
+    on_success: options.OnSuccess = None,
+    stop_signal: options.StopSignal = None,
     script_env_file: options.ScriptEnvFile = None,
     floating_ip: options.FloatingIp = None,
     machines: Machines = None,
@@ -82,6 +84,8 @@ def join(
         check,
         start_period_s=start_period,
         grace_s=grace,
+        on_success=on_success,
+        stop_signal=stop_signal,
         job=job,
         run_directory=directory or run_directory(),
     )

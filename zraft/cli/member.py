@@ -14,7 +14,7 @@ import typer
 import zmq
 
 from zraft import config as configuration
-from zraft.cli.common.options import AsJson, ConfigFile, Timeout, Yes
+from zraft.cli.common.options import AsJson, ConfigFile, JobTimeout, Timeout, Yes
 from zraft.cli.common.removal import confirm
 from zraft.cli.common.streams import print_note
 from zraft.cli.common.target import client_config, config_to_change, find_config, load_config
@@ -139,7 +139,7 @@ def add(
 
 
 @app.command()
-def drain(node: Name, config_file: ConfigFile = None, timeout: Timeout = 60.0, as_json: AsJson = False) -> None:
+def drain(node: Name, config_file: ConfigFile = None, timeout: JobTimeout = None, as_json: AsJson = False) -> None:
     """Move the leader script off a member, and keep it off.
 
     The member still votes. The drain lasts until zraft member undrain, also across restarts. The command waits until

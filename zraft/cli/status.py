@@ -193,6 +193,7 @@ def as_json(config: Config, answers: Answers, *, with_log: bool = False, verdict
         shown["host_loss_ms"] = answer and answer.host_loss and answer.host_loss.pause_ms
         shown["readiness"] = (run_state(answer)[0] or None) if answer and answer.has_script else None
         shown["script_command"], shown["script_pid"] = job_of(answer)
+        shown["script_restarts"] = answer and answer.script and answer.script.restarts
         if with_log:
             shown["log"] = known.get("log", [])
         nodes.append(shown)

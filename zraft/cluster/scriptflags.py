@@ -17,7 +17,8 @@ from zraft.config.edit import UnusualLayout
 from zraft.config.hooklist import with_scripts
 from zraft.config.loading import load_file_alone
 from zraft.config.projectpaths import LOST, typed_directory, typed_path
-from zraft.config.schema import scripts_of
+from zraft.config.schema import OnSuccess, StopSignal, scripts_of
+from zraft.config.settings import convert, signal_name
 from zraft.config.upoptions import (
     ENV_FILE,
     FLAGS,
@@ -25,7 +26,9 @@ from zraft.config.upoptions import (
     JOB,
     LEADER_MODE,
     NONE,
+    ON_SUCCESS,
     START_PERIOD,
+    STOP_SIGNAL,
     Additions,
     Command,
     command_line,
@@ -56,6 +59,8 @@ class Scripts(NamedTuple):
     start_period: str | None = None
     grace: str | None = None
     """Both in seconds."""
+    on_success: str | None = None
+    stop_signal: str | None = None
 
     @classmethod
     def of(
@@ -68,6 +73,8 @@ class Scripts(NamedTuple):
         *,
         start_period_s: float | None = None,
         grace_s: float | None = None,
+        on_success: str | None = None,
+        stop_signal: str | None = None,
         job: Sequence[str] | None = None,
         run_directory: Path | None = None,
     ) -> "Scripts":
@@ -85,6 +92,8 @@ class Scripts(NamedTuple):
             None if env_file is None else NONE if _is_none(env_file) else typed_path(env_file, here),
             None if start_period_s is None else _seconds(start_period_s, "--start-period", 0),
             None if grace_s is None else _seconds(grace_s, "--grace", 0.001),
+            None if on_success is None else _keyword(on_success, OnSuccess, "--on-success"),
+            None if stop_signal is None else _keyword(signal_name(stop_signal), StopSignal, "--stop-signal"),
         )
 
     @property
@@ -188,6 +197,13 @@ def _seconds(seconds: float, flag: str, least: float) -> str:
     return f"{seconds:.8g}"
 
 
+def _keyword(text: str, kind: object, flag: str) -> str:
+    try:
+        return str(convert(text, kind, strict=False))
+    except ValueError as error:
+        raise ConfigError(f"{flag}: {error}") from None
+
+
 def _is_none(text: str) -> bool:
     return text == NONE and not os.path.isfile(text)
 
@@ -215,6 +231,9 @@ def _setting(key: str, hooks: Hooks, event: str) -> tuple[str, str | None]:
         return "start period in seconds", None if hooks.check is None else f"{hooks.check.start_period_ms / 1_000:.8g}"
     if key == LEADER_MODE:
         return "leader mode", script.mode if isinstance(script, HookProgram) else None
+    if key in (ON_SUCCESS, STOP_SIGNAL):
+        field = key.rpartition(".")[2]
+        return f"{field} of the leader script", getattr(script, field, None)
     return f"{key.removeprefix('hooks.')} script", None if script is None else _shown(script)
 
 

@@ -128,7 +128,7 @@ def _values(config: Config, node: NodeId | None) -> Iterator[tuple[str, Place, A
 def _program_values(event: str, program: HookProgram | HookCheck | None) -> Iterator[tuple[str, Place, Any]]:
     yield f"hooks.{event}.run", ("hooks", event), program and program.run
     for name in () if program is None else program.__struct_fields__[1:]:
-        if name != "on_failure" and (event == "leader" or name != "mode"):
+        if name != "on_failure" and (event == "leader" or name not in ("mode", "on_success")):
             yield f"hooks.{event}.{name}", ("hooks", event, name), getattr(program, name)
 
 

@@ -145,6 +145,10 @@ class Storage(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """Size of the log between two snapshots of a node; raised in steps until the newest snapshot is not larger."""
 
 
+OnSuccess = Literal["fail", "restart"]
+StopSignal = Literal["TERM", "INT", "QUIT", "HUP", "USR1", "USR2", "WINCH", "ALRM", "ABRT", "KILL"]
+
+
 class HookProgram(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """A program that runs when a node's role changes."""
 
@@ -170,7 +174,11 @@ class HookProgram(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     inherit_env: bool = False
     """Whether it gets the whole environment of the node, except zraft's own variables."""
     sigterm: Literal["all", "group"] = "all"
-    """Who gets SIGTERM: all its descendants, or only its process group. SIGKILL always reaches all."""
+    """Who gets SIGTERM: all its descendants at once, or first its process group, and the others when that is empty."""
+    on_success: OnSuccess = "fail"
+    """Only for `leader`. Whether a service that exits with 0 has failed, or starts again at once on the same node."""
+    stop_signal: StopSignal = "TERM"
+    """The signal that asks it to end, in place of SIGTERM."""
 
 
 class HookCheck(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -222,6 +230,8 @@ class Hooks(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """Allowed error of a clock's rate; 0.1 is ten percent, more than a time service may use to correct a clock."""
     check_permissions: bool = True
     """Whether to refuse programs that other users could replace; False for a file system without owners and modes."""
+    backoff_max_ms: Milliseconds | None = None
+    """The longest wait before a node runs its failed leader program again; None: 10 s for a service, else 5 min."""
 
     def program(self, event: str) -> HookProgram | None:
         """Return the program for `event`, one of `HOOK_EVENTS`, or None; a path becomes a `HookProgram` too."""

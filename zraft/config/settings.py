@@ -36,7 +36,7 @@ _LEADER = "hooks.leader"
 _PROGRAM_KEYS = frozenset(f"hooks.{event}" for event in PROGRAMS)
 """Options whose value is a program."""
 _RETRIED = tuple(f"hooks.{event}" for event in RETRIED_EVENTS)
-_ONLY_FOR = {"mode": (_LEADER,), "on_failure": (_LEADER, *_RETRIED)}
+_ONLY_FOR = {"mode": (_LEADER,), "on_success": (_LEADER,), "on_failure": (_LEADER, *_RETRIED)}
 """The fields that only some programs may have."""
 _VARIABLE_NAME = re.compile(r"[A-Za-z_][A-Za-z0-9_]*")
 
@@ -331,6 +331,8 @@ class _ProgramReader:
             return self._read_variables(value)
         if name in _ONLY_FOR and self._key not in _ONLY_FOR[name]:
             return self._refuse((name,), f"is only for {', '.join(_ONLY_FOR[name])}; remove it")
+        if name == "stop_signal" and isinstance(value, str):
+            value = signal_name(value)
         is_retried = name == "on_failure" and self._key in _RETRIED
         try:
             found = convert(value, Literal["retry", "ignore"] if is_retried else self._fields[name].type, strict=True)
@@ -366,6 +368,11 @@ class _ProgramReader:
     def _refuse(self, place: tuple[str, ...], why: str) -> Any:
         self._mistakes.append(f"{self._at(*place)}: {'.'.join((self._key, *place))}: {why}")
         return INVALID
+
+
+def signal_name(text: str) -> str:
+    """Return the name of a signal as the configuration has it: ``sigquit`` is ``QUIT``."""
+    return text.upper().removeprefix("SIG")
 
 
 def _is_text(value: Any) -> bool:

@@ -20,6 +20,7 @@ DEFAULT_OF_UP = "default of zraft cluster up"
 """The origin of such a default."""
 LEADER_MODE, ENV_FILE = "hooks.leader.mode", "hooks.*.env_file"
 START_PERIOD, GRACE = "hooks.check.start_period_ms", "hooks.grace_ms"
+ON_SUCCESS, STOP_SIGNAL = "hooks.leader.on_success", "hooks.leader.stop_signal"
 JOB = "-- CMD"
 FLAGS = {
     "hooks.leader": "--leader-script",
@@ -29,6 +30,8 @@ FLAGS = {
     ENV_FILE: "--script-env-file",
     START_PERIOD: "--start-period",
     GRACE: "--grace",
+    ON_SUCCESS: "--on-success",
+    STOP_SIGNAL: "--stop-signal",
 }
 """The flags for scripts by the key that each sets, in the order in which they are applied. `JOB` sets further keys."""
 NONE = "none"
@@ -77,7 +80,7 @@ class Additions(NamedTuple):
             hooks = Hooks(**{event: settings.values[f"hooks.{event}"] for event in PROGRAMS})
             changed = set_by(key, value, hooks)
             if not changed and value != NONE:
-                script = "leader script" if key == LEADER_MODE else "script"
+                script = "leader script" if key.startswith("hooks.leader.") else "script"
                 lack = "check; add --check" if key == START_PERIOD else f"{script}; add --leader-script"
                 settings.mistakes.append(f"{flag_of(key, value)}: there is no {lack}")
             for event, hook in changed.items():

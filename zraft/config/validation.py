@@ -161,7 +161,12 @@ def _timing(settings: Settings) -> Iterator[str]:
 
 def _hooks(settings: Settings) -> Iterator[str]:
     value, at = settings.values, settings.sources
-    check = value["hooks.check"]
+    leader, check = value["hooks.leader"], value["hooks.check"]
+    if isinstance(leader, HookProgram) and leader.on_success == "restart" and leader.mode not in (None, "service"):
+        yield (
+            f"{at['hooks.leader']}: hooks.leader: on_success: restart is for a service, and the mode is {leader.mode};"
+            " use --leader-mode service, or --on-success fail"
+        )
     if check is not None and check.timeout_ms >= check.interval_ms:
         key = "timeout_ms" if "hooks.check.timeout_ms" in at else "interval_ms"
         yield (

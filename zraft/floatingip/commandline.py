@@ -19,6 +19,9 @@ LEFT, NONE_LEFT = f"{PREFIX}the command has exited, but left process ", f"{PREFI
 KILLED = f"{NONE_LEFT}: they were killed at the time limit"
 STARTED = f"{PREFIX}the command has pid "
 EXITED = f"{PREFIX}the addresses stay; the command has ended with exit code "
+SUCCEEDED = f"{PREFIX}the command has exited with 0 after "
+"""For a service. The line goes on with the milliseconds, and with `WITH_PROCESSES` if it has left any."""
+WITH_PROCESSES = ", and has left processes"
 RUN_AGAIN = 75
 """Exit code of a script that asks to be run again (EX_TEMPFAIL of sysexits)."""
 CANNOT_RUN = (126, 127)

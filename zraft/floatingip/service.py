@@ -13,7 +13,18 @@ from collections.abc import Sequence
 from math import inf
 from typing import NoReturn
 
-from zraft.floatingip.commandline import CANNOT_RUN, EXITED, KILLED, LEFT, NONE_LEFT, RUN_AGAIN, STARTED, setting_text
+from zraft.floatingip.commandline import (
+    CANNOT_RUN,
+    EXITED,
+    KILLED,
+    LEFT,
+    NONE_LEFT,
+    RUN_AGAIN,
+    STARTED,
+    SUCCEEDED,
+    WITH_PROCESSES,
+    setting_text,
+)
 from zraft.system import family
 from zraft.system.execute import NOT_RUNNABLE, become, become_user, inherited_environment
 from zraft.system.parent import die_with_parent
@@ -38,19 +49,27 @@ class Service:
     has_processes = False
     _pid = 0
     _kill_at = _timeout_at = _report_at = inf
-    _has_reported = _is_ending = False
+    _has_reported = _is_ending = _has_spared_others = False
+    _started_at = 0.0
+    _lasted_ms = 0
 
     def __init__(self, command: Sequence[str], addresses: Sequence[str]) -> None:
         self._command, self._addresses = command, addresses
         self._setting = json.loads(setting_text(os.environ) or "{}")
-        self._has_own_group = bool(self._setting.get("signals_group"))
-        """Whether only the command's process group gets SIGTERM, and only from this program."""
+        self._stop_signal: int = self._setting.get("stop_signal", signal.SIGTERM)
+        self._signals_group = bool(self._setting.get("signals_group"))
+        """Whether processes outside the command's process group are signalled only once that is empty."""
+        self._has_own_group = self._signals_group or "stop_signal" in self._setting
+        """Whether the command has a process group of its own, so that only this program signals it."""
+        self._daemon_within_ms: int | None = self._setting.get("daemon_within_ms")
+        """For a service, see `zraft.hooks.restartpolicy`; None in other modes, and under a node of version 0.15."""
         self._keeper = int(status_fields(os.getsid(0)).get("PPid", 0)) if "ZRAFT_HOOK_API" in os.environ else None
         """The process of the node that ends this script. A script leads its own session."""
 
     def start(self) -> None:
         """Start the command as a child."""
         family.become_subreaper()
+        self._started_at = time.monotonic()
         parent, timeout_ms = os.getpid(), int(os.environ.get("ZRAFT_TIMEOUT_MS", "0"))
         self._pid, self.has_processes = os.fork(), True  # noqa: TID251 - the child execs the command
         if self._pid == 0:
@@ -91,7 +110,7 @@ class Service:
         return sender == self._keeper
 
     def end(self, *, has_signal: bool = False) -> None:
-        """Send SIGTERM to all processes, unless they have just got a signal; `look` kills them after the grace."""
+        """Signal the processes, unless they have just got a signal; `look` kills them after the grace period."""
         if not self._is_ending:
             self._is_ending = True
             self._terminate(has_signal=has_signal)
@@ -99,17 +118,25 @@ class Service:
     def _terminate(self, *, has_signal: bool = False) -> None:
         if self._kill_at == inf:
             self._kill_at = time.monotonic() + int(os.environ.get("ZRAFT_GRACE_MS", GRACE_MS)) / 1_000
-            if self._has_own_group:
+            if self._signals_group:
                 self._terminate_group()
-            elif not has_signal:
-                self._send(signal.SIGTERM, signal.SIGCONT)
+            elif self._has_own_group or not has_signal:
+                self._send(self._stop_signal, signal.SIGCONT)
 
     def _terminate_group(self) -> None:
         """Signal the command's group, or the command itself if it has not made that group yet."""
         found = family.own_descendants()
         has_group = -self._pid in map(family.group_of, found)
-        for number in (signal.SIGTERM, signal.SIGCONT) if has_group or self._pid in found else ():
+        for number in (self._stop_signal, signal.SIGCONT) if has_group or self._pid in found else ():
             family.send(-self._pid if has_group else self._pid, number)
+        self._has_spared_others = True
+        self._terminate_others_after_group()
+
+    def _terminate_others_after_group(self) -> None:
+        """Signal the other processes once the command has exited, and its group is empty."""
+        if self.code is not None and -self._pid not in map(family.group_of, family.own_descendants()):
+            self._has_spared_others = False
+            self._send(self._stop_signal, signal.SIGCONT)
 
     def look(self) -> int | None:
         """Collect the processes that have exited; return the exit code of the run if the command ends it."""
@@ -119,6 +146,9 @@ class Service:
             if pid == self._pid and self.code is None:
                 code = os.waitstatus_to_exitcode(status)
                 self.code, self._report_at = code if code >= 0 else 128 - code, now + LEFT_AFTER_S
+                self._lasted_ms = int((now - self._started_at) * 1_000)
+        if self._has_spared_others:
+            self._terminate_others_after_group()
         if self.has_processes and now >= self._kill_at:
             self._send(signal.SIGKILL)
         if self.has_processes and now >= self._timeout_at and not self._is_ending:
@@ -129,12 +159,24 @@ class Service:
         is_ignored = self._setting.get("may_fail") and self.code not in (RUN_AGAIN, *CANNOT_RUN)
         if self._is_ending or (self.code and not is_ignored):
             return self.code
+        if self.code == 0 and self._daemon_within_ms is not None:
+            return self._end_of_service(now, self._daemon_within_ms)
         self._report(now)
         if self.has_processes or self._setting.get("may_exit"):
             return None
         if self._setting:
             print("floating-ip: the command has exited with 0; if it may, set mode: oneshot", file=sys.stderr)
         return int(bool(self._setting))
+
+    def _end_of_service(self, now: float, daemon_within_ms: int) -> int | None:
+        """Return 0 for a service that has exited with 0, or None while it goes on as a daemon."""
+        is_daemon = self.has_processes and self._lasted_ms < daemon_within_ms
+        if self._report_at < inf and (now >= self._report_at or not is_daemon):
+            print(f"{SUCCEEDED}{self._lasted_ms} ms{WITH_PROCESSES * self.has_processes}", flush=True)
+        if not is_daemon:
+            return 0
+        self._report(now)
+        return None
 
     def _report(self, now: float) -> None:
         """Tell the node what its guard cannot see: the exit of the command, and what becomes of leftovers."""

@@ -10,8 +10,9 @@ killed at once, outside of a control group, processes of the script can be left.
 
 Read in this order:
 
-1. `handover`: why two `leader` scripts never run at once. `lifecycle`: the states of that script. `scheduler`: which
-   script is due. `lastrun`, `runhistory`, `probation`, `following` and `leftovers` judge what scripts have done.
+1. `handover`: why two `leader` scripts never run at once. `lifecycle`: the states of that script. `restartpolicy`:
+   what follows its exit. `scheduler`: which script is due.
+   `lastrun`, `runhistory`, `probation`, `following` and `leftovers` judge what scripts have done.
 2. `programs`: the configured scripts, their checks (with `permissions` and `bundled`), and the orders that run them.
    `shellcheck`, with `shellwords`, checks the scripts that are command lines. `processsearch` warns of a
    check that would find zraft itself. `echo` passes output to a supervisor.

@@ -23,11 +23,19 @@ def for_addresses(order: RunOrder, call: Call, of_node: dict[str, str], *, may_e
         order["argv"] = [SHELL, os.path.join(SHIM_DIRECTORY, PROGRAM), *order["argv"][len(ON_PATH) :]]
     if may_exit and call.expires:
         order["timeout_ms"] = None
+    # The holder of the addresses stops at SIGTERM, and passes the stop signal on. Another hook becomes its command.
+    stop_signal = order.pop("stop_signal", None) if order["event"] == "leader" or not call.command else None
     if call.command:
         kept = {name: text for name, text in order["env"].items() if name.startswith("ZRAFT_") or name == _PYTHON}
         env = {name: text for name, text in order["env"].items() if not name.startswith("ZRAFT_")}
         setting = {"user": order["user"], "cwd": order["cwd"], "env": env, "may_exit": may_exit, "may_fail": may_fail}
         setting["signals_group"] = order.get("signals_group", False)
+        if "daemon_within_ms" in order:
+            setting["daemon_within_ms"] = order["daemon_within_ms"]
+        if stop_signal is not None:
+            setting["stop_signal"] = stop_signal
+            # So the keeper's SIGTERM does not reach the command, which has its own group.
+            order["signals_group"] = True
         order["env"] = of_node | kept | setting_variables(json.dumps(setting))
         order["user"], order["cwd"] = None, "/"
     return order

@@ -19,6 +19,8 @@ from zraft.system.clock import boot_ms
 GUARD = Path(__file__).parent / "guard" / "guard.py"
 READ_BYTES = 1 << 14
 """How much to read from the guard at once: some hundred lines. The node's event loop has other work between reads."""
+KEPT_REPORTS_MAX = 2_000
+"""More than a burst of output. Beyond this, the pipe fills up, and the guard drops lines."""
 BACKLOG_BYTES_MAX = 1 << 20
 """If this many bytes of orders are unread, the guard has hung and is killed."""
 EXIT_MARGIN_S = 1.0
@@ -57,6 +59,8 @@ class GuardProcess:
         os.set_blocking(self._orders.fileno(), False)
         os.set_blocking(self._reports.fileno(), False)
         self._writer = Writer(self._orders.fileno(), BACKLOG_BYTES_MAX)
+        self._kept: deque[dict[str, Any]] = deque()
+        """Reports that were read, and are not returned yet."""
         self._decoder = Decoder(REPORTS)
         self._pings = 0
         """Number of the last ping."""
@@ -116,21 +120,33 @@ class GuardProcess:
         if self.closed is None:
             self._writer.flush()
 
-    def receive(self) -> list[dict[str, Any]]:
-        """Read a limited amount from the guard; handle its acknowledgements here, and return the other reports."""
-        if self.closed is not None:
-            return []
+    def receive(self, count_max: int | None = None) -> list[dict[str, Any]]:
+        """Read a limited amount from the guard; handle its acknowledgements here, and return the other reports.
+
+        Reports beyond `count_max` are kept for the next call. The acknowledgements behind them count at once.
+        """
+        if self.closed is None and len(self._kept) < KEPT_REPORTS_MAX:
+            self._read()
+        count = len(self._kept) if count_max is None or self.closed is not None else min(count_max, len(self._kept))
+        return [self._kept.popleft() for _ in range(count)]
+
+    @property
+    def has_reports(self) -> bool:
+        """Whether `receive` has kept reports, so that it must be called although the pipe may be empty."""
+        return bool(self._kept)
+
+    def _read(self) -> None:
         try:
             data = os.read(self.fileno(), READ_BYTES)
         except BlockingIOError:
-            return []
+            return
         if not data:
             self._kill("the guard was stopped" if self._stopping else "the guard ended by itself")
-            return []
+            return
         reports, errors = self._decoder.feed(data)
         if errors:
             self._kill(f"the guard sent an invalid report: {errors[0]}")
-        return [report for report in reports if self._is_for_node(report)]
+        self._kept.extend(filter(self._is_for_node, reports))
 
     def ping(self, now_ms: float) -> None:
         """Send a ping, unless one is unanswered."""
@@ -192,6 +208,8 @@ class GuardProcess:
             return
         self.tell({"kind": "stop"})
         self._stopping = True
+        while self._kept:
+            deliver(self._kept.popleft())
         self._receive_until_closed(timeout_s, deliver, hurry)
         if self._owed.is_put_off and not (hurry is not None and hurry.wanted()):
             self.leave_alone()

@@ -122,6 +122,11 @@ class CheckResult(NamedTuple):
     """One interval and one timeout."""
 
     @property
+    def has_passed(self) -> bool:
+        """Whether there is a check, and it passes under the leader script that is in effect."""
+        return bool(self.round_ms) and not (self.failure or self.is_unchecked or self.is_unproven)
+
+    @property
     def fails_run(self) -> bool:
         """Whether the run of the leader script that is in effect has failed by the check."""
         return bool(self.failure) and not (self.is_starting or self.is_failure_old)

@@ -1,28 +1,36 @@
 """Gathers the evidence on the newest `leader` run of a node, and judges it by `zraft.wire.readiness`. No I/O."""
 
+import re
 from collections.abc import Mapping
 from math import inf
 from typing import Any
 
 from msgspec.structs import replace
 
-from zraft.floatingip.commandline import EXITED, PREFIX, RUN_AGAIN, STARTED, said
+from zraft.floatingip.commandline import EXITED, PREFIX, RUN_AGAIN, STARTED, SUCCEEDED, WITH_PROCESSES, said
+from zraft.hooks.guard.output import LAST_LINES
 from zraft.hooks.healthcheck import OUTPUT_MAX, CheckResult
-from zraft.hooks.programs import Mode, Program
+from zraft.hooks.programs import Program
+from zraft.hooks.restartpolicy import Mode, Outcome, RestartPolicy
 from zraft.raft.types import Term
 from zraft.wire.readiness import READY_AFTER_MS, Course, Evidence, Readiness, readiness_of
 from zraft.wire.scriptlease import ScriptRun
 
 NOT_FAILURES = ("end", "replaced", "stop", "deadline", "node_died")
 """Reasons for ending a script that are not failures of the script."""
-LINES_KEPT = 10
+RESTART_WITHIN_MS = 500
+"""A service stays ready for so long between an exit with 0 and its automatic restart."""
 _DIGITS_MAX = 10
+_SUCCESS = re.compile(rf"([0-9]{{1,15}}) ms({WITH_PROCESSES})?")
 LONG_RUN_MS = 10_000
 """A script without a mode that exits with 0 after this time is more likely a stopped worker than a start script."""
 
 
 class LastRun:
-    """Tracks the newest run of the `leader` script, which is `program`, and the last output of each script."""
+    """Tracks the newest run of the `leader` script, which is `program`, and the last output of each script.
+
+    An automatic restart continues a run: the new process has the `course` and the readiness of the old one.
+    """
 
     course = Course()
     started_at = 0.0
@@ -35,9 +43,22 @@ class LastRun:
     _changed_at = _lasts_from = 0.0
     """When the run last changed its state, and since when it has had its floating IPs."""
     _is_in_effect = False
+    is_daemon = False
+    """Whether the service has exited with 0 at its start, and goes on in the processes that it has left."""
+    continued_ms = 0.0
+    """How long the runs have lasted that the newest one continues."""
+    _restarts = _continuing_seq = 0
+    """The number of automatic restarts in this term, and the newest run that one of them has ordered."""
+    _exit_ms: int | None = None
+    """When the service itself has exited with 0, counted from its start, if that was reported before the run's end."""
+    _has_left_processes = False
+    _idle_since = inf
+    """Since when the service waits for its automatic restart."""
+    _advice = ""
 
-    def __init__(self, program: Program) -> None:
+    def __init__(self, program: Program, policy: RestartPolicy) -> None:
         self._program = program
+        self._policy = policy
         self._lines: dict[int, str] = {}
         """The last non-empty line of output, by run number."""
 
@@ -54,15 +75,46 @@ class LastRun:
             self._lines[seq] = own_words.strip()[:OUTPUT_MAX]
         if event == "leader" and kind != "skipped":
             if seq != self.course.seq:
-                self.course, self._is_in_effect, self.warning = Course(term, seq, Readiness.STARTING), is_held, ""
-                self._run = ScriptRun("runs", term, 0)
-                self.started_at = self._changed_at = self._lasts_from = now_ms
-                self.pid, self.last_lines = report.get("pid"), ()
+                self._begin(seq, term, now_ms, is_held=is_held)
+                self.pid = report.get("pid")
             if own_words.strip():
-                self.last_lines = (*self.last_lines, own_words[:OUTPUT_MAX])[-LINES_KEPT:]
+                self.last_lines = (*self.last_lines, own_words[:OUTPUT_MAX])[-LAST_LINES:]
             self._leader_reported(report, now_ms, is_held=is_held)
         last = self._lines.pop(seq, "") if kind in ("ended", "failed", "skipped") else ""
         return "" if report.get("exit_code") == 0 else last
+
+    def continue_with(self, seq: int) -> None:
+        """Record that the run of this number is an automatic restart."""
+        self._continuing_seq = seq
+
+    def is_continued_by(self, seq: int) -> bool:
+        """Return whether the run of this number is an automatic restart."""
+        return seq == self._continuing_seq
+
+    def _begin(self, seq: int, term: Term, now_ms: float, *, is_held: bool) -> None:
+        if self.is_continued_by(seq):
+            self.course = self.course._replace(seq=seq)
+            self.continued_ms = now_ms - self.started_at
+            self._restarts += 1
+        else:
+            self._restarts = self._restarts if term == self.course.term else 0
+            self.course = Course(term, seq, Readiness.STARTING)
+            self.continued_ms = 0.0
+            self.started_at = self._lasts_from = now_ms
+        self._run = ScriptRun("runs", term, 0)
+        self._changed_at = now_ms
+        self._is_in_effect = is_held
+        self.last_lines = ()
+        self.warning = self._advice = ""
+        self.is_daemon = self._has_left_processes = False
+        self._exit_ms = None
+        self._idle_since = inf
+
+    def own_exit_after_ms(self, report: Mapping[str, Any]) -> int:
+        """Return how long the script of an end report has lasted; 0 if zraft has ended it, as at its timeout."""
+        if report.get("reason", "exit") != "exit":
+            return 0
+        return int(report.get("duration_ms", 0)) if self._exit_ms is None else self._exit_ms
 
     def _leader_reported(self, report: Mapping[str, Any], now_ms: float, *, is_held: bool) -> None:
         kind, may_exit = report["kind"], not self._program.is_service
@@ -70,10 +122,17 @@ class LastRun:
             self.pid = int(told)
         if self._program.addresses and (told := said(EXITED, report.get("line", ""))[:_DIGITS_MAX]).isdecimal():
             kind, may_exit, report = "exited", True, {"kind": "exited", "exit_code": int(told)}
+        if self._program.addresses and (success := _SUCCESS.match(said(SUCCEEDED, report.get("line", "")))):
+            kind = "exited"
+            report = {"kind": kind, "exit_code": 0, "duration_ms": int(success[1]), "left": bool(success[2])}
         if kind not in ("exited", "ended", "failed"):  # After ``exited``, other processes of the script are left.
             return
         self.pid = None
         code, is_own_exit = report["exit_code"], is_held and report.get("reason") not in NOT_FAILURES
+        self.is_daemon = False
+        if is_own_exit and code == 0 and self._program.mode is Mode.SERVICE:
+            self._service_exited(report, now_ms)
+            return
         if is_own_exit and (code != 0 or not (may_exit or kind == "exited")):
             self._set("failed", report, now_ms)
             self.course = self.course._replace(is_excused=code == RUN_AGAIN)
@@ -84,6 +143,21 @@ class LastRun:
         if is_own_exit and may_exit:
             self.course = self.course._replace(has_succeeded=True)
             self.warning = "" if kind == "exited" else _mode_warning(self._program, now_ms - self.started_at)
+
+    def _service_exited(self, report: Mapping[str, Any], now_ms: float) -> None:
+        """Judge an exit of the service with 0, and again the end of its last process."""
+        lasted_ms, is_over = self.own_exit_after_ms(report), report["kind"] == "ended"
+        if not is_over:
+            self._exit_ms, self._has_left_processes = lasted_ms, bool(report["left"])
+        if not is_over and self._has_left_processes and self._policy.is_daemon(lasted_ms):
+            self.is_daemon = True
+        elif self._policy.outcome(0, lasted_ms) is Outcome.RESTART:
+            self._set("done", report, now_ms)
+            self._idle_since = min(self._idle_since, now_ms)
+        else:
+            self._set("failed", report, now_ms)
+            if report.get("reason", "exit") == "exit":
+                self._advice = self._policy.advice(has_left_processes=self._has_left_processes)
 
     def _set(self, state: str, report: Mapping[str, Any], now_ms: float) -> None:
         line = "" if state == "done" else self._lines.get(self.course.seq, "")
@@ -104,7 +178,8 @@ class LastRun:
         check_failure = f"its health check fails: {check.failure}" if check.fails_run and not is_over else ""
         readiness, why = readiness_of(
             Evidence(
-                lasted_ms=now_ms - self._lasts_from,
+                lasted_ms=self.continued_ms or now_ms - self._lasts_from,
+                awaits_restart=now_ms >= self._idle_since + RESTART_WITHIN_MS,
                 is_oneshot=self._program.mode is Mode.ONESHOT,
                 has_succeeded=before.has_succeeded,
                 failure=run.ending if has_failed else check_failure,
@@ -129,9 +204,11 @@ class LastRun:
         return self._run is not None and self._run.state == "failed"
 
     @property
-    def ready_at(self) -> float:
-        """When a starting run will have lasted long enough; else infinite."""
-        return self._lasts_from + READY_AFTER_MS if self.course.readiness is Readiness.STARTING else inf
+    def changes_at(self) -> float:
+        """When time alone makes a starting run ready, or a run that waits for its restart unready; else infinite."""
+        if self.course.readiness is Readiness.STARTING:
+            return self._lasts_from + READY_AFTER_MS
+        return self._idle_since + RESTART_WITHIN_MS
 
     def view(self, now_ms: float, retry_at: float | None, *, has_lost_processes: bool) -> ScriptRun | None:
         """Return the newest run of the `leader` script; None if there was none. `retry_at` is when it may run again."""
@@ -149,6 +226,8 @@ class LastRun:
             readiness=self.course.readiness or "",
             why_not_ready=self.course.why,
             has_lost_processes=has_lost_processes,
+            restarts=self._restarts,
+            advice=self._advice,
         )
 
 

@@ -3,20 +3,19 @@
 ::
 
     NEW -> STANDBY <-> SERVING <-> FAILED or RETRYING        any state -> STOPPED
-              ^                            |
+              ^          ^                 |
+              |          +-> RESTARTING    |
               +--------- BACKOFF <---------+
 
+`restartpolicy` decides what an exit of the script asks for.
 `HookScheduler` gives the guard its orders on entering a state. `handover` explains why no two nodes serve at once.
 """
 
 from enum import Enum, auto
 from typing import NamedTuple
 
+from zraft.hooks.restartpolicy import OTHER_BACKOFF_MAX_MS, Backoff, Outcome
 from zraft.raft.types import Term
-
-RETRY_DELAY_LOWER_MS = 1_000.0
-RETRY_DELAY_UPPER_MS = 300_000.0
-"""The backoff after a failure of the `leader` script; doubles from the lower to the upper value."""
 
 
 class State(Enum):
@@ -28,6 +27,8 @@ class State(Enum):
     """The `follower` script was ordered. As leader, the node may acquire the script lease."""
     SERVING = auto()
     """The `leader` script was ordered under the script lease: it runs, or has done its work."""
+    RESTARTING = auto()
+    """The service has exited with 0, and starts again under the same lease as soon as the node may start it."""
     RETRYING = auto()
     """The script has failed. The node keeps the lease, and runs the script again after the backoff."""
     FAILED = auto()
@@ -37,7 +38,7 @@ class State(Enum):
     STOPPED = auto()
 
 
-HOLDING = (State.SERVING, State.RETRYING, State.FAILED)
+HOLDING = (State.SERVING, State.RESTARTING, State.RETRYING, State.FAILED)
 """The states in which the guard holds a script lease for the node."""
 
 
@@ -52,15 +53,8 @@ class Observed(NamedTuple):
     may_start: bool = True
     is_paused: bool = False
     is_stopping: bool = False
-
-
-class Outcome(Enum):
-    """What the end of a `leader` script asks for."""
-
-    DONE = auto()
-    RETRY = auto()
-    TRANSFER = auto()
-    IGNORED = auto()
+    may_restart: bool = True
+    """False on a node that is drained or hands over, and on one that may not start the script for its fitness."""
 
 
 class Ended(NamedTuple):
@@ -69,6 +63,7 @@ class Ended(NamedTuple):
     now_ms: float
     outcome: Outcome
     duration_ms: float = 0
+    """With the runs before it that an automatic restart has continued."""
 
 
 class Cleared(NamedTuple):
@@ -89,18 +84,19 @@ Event = Observed | Ended | Cleared | Restart | Stop
 class Lifecycle:
     """Decides the next state of the `leader` script."""
 
-    def __init__(self) -> None:
+    def __init__(self, backoff_max_ms: float = OTHER_BACKOFF_MAX_MS) -> None:
         self.state = State.NEW
         self.term: Term = 0
         """The newest term in which the node has served."""
         self.retry_at: float | None = None
         """When the backoff of the failed script ends; None if there is none."""
-        self._delay_ms = RETRY_DELAY_LOWER_MS
+        self._backoff = Backoff(backoff_max_ms)
 
     def advance(self, event: Event) -> bool:
         """Make at most one transition; return whether the state has changed."""
         if isinstance(event, Cleared | Restart):
-            self.retry_at, self._delay_ms = None, RETRY_DELAY_LOWER_MS
+            self.retry_at = None
+            self._backoff.reset()
         elif isinstance(event, Observed) and not self.is_delayed(event.now_ms):
             self.retry_at = None
         before, self.state = self.state, self._next(event)
@@ -116,12 +112,16 @@ class Lifecycle:
                 return State.STOPPED
             case State.SERVING, Ended() as ended:
                 return self._after(ended)
-            case State.RETRYING | State.FAILED, Restart():
+            case State.RESTARTING | State.RETRYING | State.FAILED, Restart():
                 return State.SERVING
             case State.NEW, Observed():
                 return State.STANDBY
             case State.BACKOFF, Observed() if self.retry_at is None:
                 return State.STANDBY
+            case State.RESTARTING, Observed(may_restart=True, is_stopping=False) as seen if (
+                seen.is_paused or seen.led_term == self.term
+            ):
+                return State.SERVING
             case _, Observed(is_paused=True):
                 return self.state
             case state, Observed(led_term=term, is_stopping=is_stopping) if state in HOLDING and term != self.term:
@@ -134,10 +134,12 @@ class Lifecycle:
         return self.state
 
     def _after(self, ended: Ended) -> State:
-        if ended.outcome is Outcome.DONE or ended.duration_ms > RETRY_DELAY_UPPER_MS:
-            self._delay_ms = RETRY_DELAY_LOWER_MS
+        self._backoff.served(ended.duration_ms)
+        if ended.outcome is Outcome.DONE:
+            self._backoff.reset()
+        if ended.outcome is Outcome.RESTART:
+            return State.RESTARTING
         if ended.outcome in (Outcome.DONE, Outcome.IGNORED):
             return State.SERVING
-        self.retry_at = ended.now_ms + self._delay_ms
-        self._delay_ms = min(RETRY_DELAY_UPPER_MS, 2 * self._delay_ms)
+        self.retry_at = ended.now_ms + self._backoff.next_wait_ms()
         return State.RETRYING if ended.outcome is Outcome.RETRY else State.FAILED

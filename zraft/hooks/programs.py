@@ -13,9 +13,9 @@ import json
 import os
 import re
 import shlex
+import signal
 import stat
 from collections.abc import Mapping
-from enum import StrEnum
 from typing import Any, NamedTuple
 
 import msgspec
@@ -33,6 +33,7 @@ from zraft.hooks.addressorder import for_addresses
 from zraft.hooks.guard.protocol import RunOrder
 from zraft.hooks.guard.scriptlease import CLEANERS
 from zraft.hooks.permissions import MAKE_EXECUTABLE, Flaw, describe, flaws_of
+from zraft.hooks.restartpolicy import Mode, OnFailure, RestartPolicy
 from zraft.hooks.scriptenv import ScriptEnvironment, inherited, with_all_variables
 from zraft.raft.types import NodeId, Term
 
@@ -85,28 +86,6 @@ _FIRST_LINE_BYTES = 256
 """Length of the first line that the kernel reads."""
 
 
-class Mode(StrEnum):
-    """How long a `leader` script runs compared with the script lease."""
-
-    ANY = "any"
-    """The script may exit by itself, or run until the lease ends."""
-    ONESHOT = "oneshot"
-    """The script exits by itself within its timeout. Its effects last until the `follower` script has undone them."""
-    SERVICE = "service"
-    """The script runs until the lease ends. An earlier exit is a failure."""
-
-
-class OnFailure(StrEnum):
-    """What happens when a `leader` script fails. The scripts of `RETRIED_EVENTS` are repeated unless ignored."""
-
-    STEP_DOWN = "step_down"
-    """Another node should lead."""
-    RETRY = "retry"
-    """The script runs again on this node, after a delay."""
-    IGNORE = "ignore"
-    """The node stays leader, and does not run the script again."""
-
-
 class Program(msgspec.Struct, frozen=True):
     """One configured script."""
 
@@ -131,7 +110,9 @@ class Program(msgspec.Struct, frozen=True):
     """The floating IPs that a script holds or removes, and the command behind them; None for any other script."""
     inherits_env: bool = False
     signals_group: bool = False
-    """Whether only the script's process group gets SIGTERM."""
+    """Whether processes outside the script's process group get the stop signal only once that group is empty."""
+    stop_signal: int = signal.SIGTERM.value
+    restarts_on_success: bool = False
 
     @property
     def is_service(self) -> bool:
@@ -179,6 +160,21 @@ class HookSettings(msgspec.Struct, frozen=True):
     """The previous process of this node died while its `leader` script may have been running."""
     owes_cleanup: bool = False
     """An earlier process of this node has run the `leader` script, and no cleanup has succeeded since."""
+    start_period_ms: int = 0
+    """That of the health check."""
+    backoff_max_ms: int | None = None
+
+    @property
+    def restart_policy(self) -> RestartPolicy:
+        """What follows an exit of the `leader` script."""
+        leader = self.programs.get("leader") or Program(())
+        return RestartPolicy(
+            mode=leader.mode,
+            on_failure=leader.on_failure,
+            restarts_on_success=leader.restarts_on_success,
+            start_period_ms=self.start_period_ms,
+            configured_backoff_max_ms=self.backoff_max_ms,
+        )
 
     def retries(self, event: str) -> bool:
         """Return whether a failure of this script makes the node unfit until a retry has succeeded."""
@@ -243,6 +239,8 @@ def hook_settings(config: Config, node_id: NodeId, endpoints: Mapping[NodeId, st
         yield_after_ms=hooks.yield_after_ms or config.election.timeout_upper_ms,
         kill_margin_ms=hooks.kill_margin_ms,
         clock_drift_max=hooks.clock_drift_max,
+        start_period_ms=0 if hooks.check is None else hooks.check.start_period_ms,
+        backoff_max_ms=hooks.backoff_max_ms,
     )
 
 
@@ -258,7 +256,8 @@ def _program(config: Config, event: str) -> Program | None:
         raise ConfigError(f"{config.origins.get(option, option)}: {error} (in {config.path})") from error
     call = Call.of(found.run)
     # Without a mode, an exit of the command must not leave the addresses without their service.
-    mode = found.mode or (Mode.SERVICE if event == "leader" and call is not None and call.command else None)
+    is_service = found.on_success == "restart" or (event == "leader" and call is not None and bool(call.command))
+    mode = found.mode or (Mode.SERVICE if is_service else None)
     return Program(
         argv=found.run,
         timeout_ms=config.hooks.timeout_of(event),
@@ -273,6 +272,8 @@ def _program(config: Config, event: str) -> Program | None:
         addresses=call,
         inherits_env=found.inherit_env,
         signals_group=found.sigterm == "group",
+        stop_signal=signal.Signals[f"SIG{found.stop_signal}"].value,
+        restarts_on_success=found.on_success == "restart",
     )
 
 
@@ -320,6 +321,10 @@ def run_order(settings: HookSettings, event: str, seq: int, now: RunContext, *, 
     }
     if program.signals_group:
         order["signals_group"] = True
+    if program.stop_signal != signal.SIGTERM:
+        order["stop_signal"] = program.stop_signal
+    if event == "leader" and program.mode is Mode.SERVICE:
+        order["daemon_within_ms"] = settings.restart_policy.daemon_within_ms
     if program.addresses is None:
         return order
     may_exit = event == "leader" and program.mode is not Mode.SERVICE

@@ -11,22 +11,21 @@ A failed `follower` or `leader_changed` script is repeated on followers.
 
 import math
 from collections.abc import Mapping
-from signal import SIGTERM
 from typing import Any, NamedTuple
 
 import msgspec
 
 from zraft.config.schema import RETRIED_EVENTS
-from zraft.floatingip.commandline import CANNOT_RUN, RUN_AGAIN
 from zraft.hooks.following import Following
 from zraft.hooks.guard.protocol import EndReport, RunOrder, ScriptOrder, as_end_report
 from zraft.hooks.guard.scriptlease import CLEANERS
 from zraft.hooks.healthcheck import CheckContext, CheckResult, Recovery
 from zraft.hooks.lastrun import NOT_FAILURES, LastRun, ending
 from zraft.hooks.leftovers import Leftovers
-from zraft.hooks.lifecycle import HOLDING, Cleared, Ended, Lifecycle, Observed, Outcome, Restart, State, Stop
+from zraft.hooks.lifecycle import HOLDING, Cleared, Ended, Lifecycle, Observed, Restart, State, Stop
 from zraft.hooks.probation import Probation
 from zraft.hooks.programs import HookSettings, OnFailure, Program, RunContext, run_order
+from zraft.hooks.restartpolicy import Mode, Outcome
 from zraft.hooks.retries import Retry
 from zraft.raft.types import Index, NodeId, Role, Term
 from zraft.text import without_colours
@@ -59,6 +58,8 @@ class NodeRole(NamedTuple):
     """As leader, this node may start the `leader` script, by the rule of `zraft.wire.fitness`."""
     is_leader_unproven: bool = False
     """The leader says that its `leader` script has not served in this term."""
+    may_restart: bool = True
+    """See `Observed.may_restart`."""
 
 
 class _OrderedRun(NamedTuple):
@@ -82,6 +83,8 @@ class HookScheduler:
     """The last known result of the health check."""
     _check_failed_term: Term = 0
     """See `Condition.check_failed_term`."""
+    _failed_term: Term = 0
+    """See `Condition.failed_term`."""
     _role_retry_at = math.inf
     """When the next retry of a `follower` or `leader_changed` script is due, if only time holds it back."""
     _served_term: Term = 0
@@ -92,7 +95,7 @@ class HookScheduler:
         self.probation = Probation()
         self.leftovers = Leftovers()
         self.following = Following()
-        self._life = Lifecycle()
+        self._life = Lifecycle(settings.restart_policy.backoff_max_ms)
         self._leader_run: int | None = None
         """Number of the newest `leader` run, until its `follower` run is ordered."""
         self._leader: NodeId | None = None
@@ -120,7 +123,7 @@ class HookScheduler:
         """How the `leader` script failed last, such as ``exit code 1``."""
         self.cleanup_failure = ""
         """How the newest `follower` script failed, such as ``exit code 1``; empty if it did not."""
-        self.last = LastRun(settings.programs.get("leader") or Program(("",)))
+        self.last = LastRun(settings.programs.get("leader") or Program(("",)), settings.restart_policy)
         self._retries = {event: Retry() for event in RETRIED_EVENTS}
         self._first_tries: dict[str, RunContext] = {}
         """The context of the newest run of each script that is no retry. Retries keep its reason and previous role."""
@@ -147,6 +150,7 @@ class HookScheduler:
             is_starting=check.is_starting,
             is_unproven=check.is_unproven,
             check_failed_term=self._check_failed_term,
+            failed_term=self._failed_term if self.probation.cause else 0,
             follower_failure=follower.failure,
             leader_changed_failure=self.following.blame(self._retries["leader_changed"].failure),
             probation=self.probation.cause,
@@ -194,6 +198,11 @@ class HookScheduler:
         return any(run.event in ("follower", "stop") for run in self._active.values())
 
     @property
+    def awaits_restart(self) -> bool:
+        """Whether the service has exited with 0, and the node may not start it again at the moment."""
+        return self._life.state is State.RESTARTING
+
+    @property
     def lease_term(self) -> Term:
         """The term whose `leader` script runs here, or may run again; 0 if there is none."""
         return self._life.term if self._is_holder else 0
@@ -225,13 +234,19 @@ class HookScheduler:
         retry_at = self._life.retry_at
         if self.check_context.is_restarting:
             return "the end of its last run, for a restart"
+        if self.awaits_restart:
+            return "the next leader, since its job has exited with 0, and this node may not start it again"
         if retry_at is None or retry_at <= now_ms:
             return ""
         return f"the next attempt to run its leader script, which has failed, in {(retry_at - now_ms) / 1_000:.1f} s"
 
     def last_run(self, now_ms: float) -> ScriptRun | None:
         """Return the newest run of the `leader` script at this node, for people; None if there was none."""
-        return self.last.view(now_ms, self._life.retry_at, has_lost_processes=self.has_lost_processes)
+        run = self.last.view(now_ms, self._life.retry_at, has_lost_processes=self.has_lost_processes)
+        if run is None:
+            return None
+        is_unwatched = self.last.is_daemon and self._is_holder and not self._check.has_passed
+        return msgspec.structs.replace(run, is_unwatched_daemon=is_unwatched, grace_ms=self.settings.grace_ms)
 
     @property
     def has_lost_processes(self) -> bool:
@@ -267,7 +282,7 @@ class HookScheduler:
         self._role_retry_at = math.inf
         has_lease = now.holds_lease if "leader" in self.settings.programs else now.established
         led_term = now.term if now.role == Role.LEADER else 0
-        event = Observed(now_ms, led_term, has_lease, now.may_start, now.paused, self.is_stopping)
+        event = Observed(now_ms, led_term, has_lease, now.may_start, now.paused, self.is_stopping, now.may_restart)
         orders: list[ScriptOrder] = []
         before = self._life.state
         while self._life.advance(event):
@@ -315,7 +330,8 @@ class HookScheduler:
                 self._served_term = self._life.term
             self.probation.serves()
         elif before in HOLDING:
-            fault = "script" if before is not State.SERVING else "check" if self._check.failure else ""
+            fault = "script" if before in (State.RETRYING, State.FAILED) else "check" if self._check.failure else ""
+            self._failed_term = self._life.term if fault else 0
             run = self.last.course if self.last.course.term == self._life.term else Course()
             self.probation.served(run.ready_until_ms or 0, fault)
             if run.readiness is Readiness.FAILED and fault == "check" and self._check.is_unproven:
@@ -334,10 +350,18 @@ class HookScheduler:
             now = now._replace(reason="hook_failed")
         if state is State.STOPPED and "stop" in self.settings.programs:
             return [self._run("stop", previous, now)]
+        if state is State.SERVING and before is State.RESTARTING:
+            return [self._continue_service(now)]
         if state is State.SERVING:
             return [self._run("leader", previous, now)] if before in HOLDING else self._change("leader", previous, now)
         is_due = before in HOLDING or (before is State.NEW and state is State.STANDBY)
         return self._change("follower", previous, now) if is_due else []
+
+    def _continue_service(self, now: NodeRole) -> RunOrder:
+        """Return the order of an automatic restart. In a pause the node may follow by now, under the same lease."""
+        order = self._run("leader", "leader", now._replace(term=self._life.term, reason="restart"))
+        self.last.continue_with(order["seq"])
+        return order
 
     def reported(self, report: Mapping[str, Any], now_ms: float) -> dict[str, Any] | None:
         """Handle a report of the guard; return the data of the `hook` event for it, or None."""
@@ -353,30 +377,23 @@ class HookScheduler:
         if kind == "started" and run.event == "leader":
             self.cleanup_failure = ""  # What was not undone is in use again.
             self._owes_cleanup = True
-            self._set_leader_run(seq if self._is_holder else 0)
-        self.leftovers.reported(run.event, report, has_timeout=self.settings.programs[run.event].timeout_ms is not None)
+            if not self.last.is_continued_by(seq):  # For the health check, an automatic restart is no new run.
+                self._set_leader_run(seq if self._is_holder else 0)
+        output = self.last.reported(seq, run.event, run.term, report, now_ms, is_held=is_held)
+        program = self.settings.programs[run.event]
+        if not (kind == "exited" and program.mode is Mode.SERVICE and not self.last.is_daemon):  # Those are ended.
+            self.leftovers.reported(run.event, report, has_timeout=program.timeout_ms is not None)
         is_restarting = self.check_context.is_restarting and not is_held
         self.check_context = self.check_context._replace(
             killed_run=self.leftovers.killed_run, is_restarting=is_restarting
         )
-        output = self.last.reported(seq, run.event, run.term, report, now_ms, is_held=is_held)
         if kind in ("ended", "skipped", "failed"):
             self._active.pop(seq, None)
         if (end := as_end_report(report)) is not None and is_held:
             self._handle_leader_end(end, now_ms)
         elif end is not None and run.event in RETRIED_EVENTS:
             self._handle_role_script_end(run, end, now_ms)
-        data = {"hook": run.hook, "seq": seq, "event": run.event, "term": run.term, "state": _state(report)}
-        for name in ("line", "stream", "exit_code", "signal", "reason", "duration_ms", "at_ms"):
-            if report.get(name) is not None:
-                data[name] = report[name]
-        if self.settings.programs[run.event].is_bundled:
-            data["is_bundled"] = True
-        if output:
-            data["output"] = output
-        if kind in ("exited", "dropped", "stuck"):
-            data |= {"stream": "guard", "line": _report_text(report)}
-        return data
+        return _event_data(run, program, report, output)
 
     # Failures
 
@@ -412,12 +429,23 @@ class HookScheduler:
     def _handle_leader_end(self, report: EndReport, now_ms: float) -> None:
         if report["reason"] in NOT_FAILURES:
             return
-        outcome = _outcome(self.settings.programs["leader"], report["exit_code"])
-        if outcome is not Outcome.DONE:
+        outcome = self._outcome(report)
+        if outcome not in (Outcome.DONE, Outcome.RESTART):
             self.failure = ending(report)
-        if self._life.advance(Ended(now_ms, outcome, report.get("duration_ms", 0))):
+        lasted_ms = self.last.continued_ms + report.get("duration_ms", 0)
+        if self._life.advance(Ended(now_ms, outcome, lasted_ms)) and outcome is not Outcome.RESTART:
             self._set_leader_run(0)
             self._wants_transfer = self._life.state is State.FAILED
+
+    def _outcome(self, report: EndReport) -> Outcome:
+        """Return what the restart policy makes of the end of the `leader` script."""
+        program, policy = self.settings.programs["leader"], self.settings.restart_policy
+        if program.is_service and program.mode is not Mode.SERVICE:
+            # A holder of floating IPs outlasts such a command, so its own exit is a failure. If it ignores failures of
+            # the command, it exits only when it has lost the addresses.
+            on_failure = OnFailure.STEP_DOWN if program.may_fail_behind_addresses else policy.on_failure
+            policy = policy._replace(mode=Mode.SERVICE, on_failure=on_failure)
+        return policy.outcome(report["exit_code"], self.last.own_exit_after_ms(report))
 
     def _set_leader_run(self, seq: int) -> None:
         self.check_context = self.check_context._replace(leader_run=seq)
@@ -501,17 +529,19 @@ def _role_in(state: State) -> str | None:
     return None if state is State.NEW else "leader" if state in HOLDING else "follower"
 
 
-def _outcome(program: Program, exit_code: int | None) -> Outcome:
-    """Return what the exit code of a `leader` script asks for; None is the end by a signal."""
-    if exit_code == 0 and not program.is_service:
-        return Outcome.DONE
-    if exit_code in CANNOT_RUN:
-        return Outcome.TRANSFER
-    if exit_code == RUN_AGAIN or program.on_failure is OnFailure.RETRY:
-        return Outcome.RETRY
-    # A holder of floating IPs that ignores the failure of its command exits only if it has lost the addresses.
-    is_ignored = program.on_failure is OnFailure.IGNORE and not program.may_fail_behind_addresses
-    return Outcome.IGNORED if is_ignored else Outcome.TRANSFER
+def _event_data(run: _OrderedRun, program: Program, report: Mapping[str, Any], output: str) -> dict[str, Any]:
+    """Return the data of the `hook` event for a report. `output` is the last line of a script that has failed."""
+    data = {"hook": run.hook, "seq": report["seq"], "event": run.event, "term": run.term, "state": _state(report)}
+    for name in ("line", "stream", "exit_code", "signal", "reason", "duration_ms", "at_ms"):
+        if report.get(name) is not None:
+            data[name] = report[name]
+    if program.is_bundled:
+        data["is_bundled"] = True
+    if output:
+        data["output"] = output
+    if report["kind"] in ("exited", "dropped", "stuck"):
+        data |= {"stream": "guard", "line": _report_text(report, program.stop_signal)}
+    return data
 
 
 def _state(report: Mapping[str, Any]) -> str:
@@ -522,12 +552,12 @@ def _state(report: Mapping[str, Any]) -> str:
     return _STATES.get(kind, kind)
 
 
-def _report_text(report: Mapping[str, Any]) -> str:
+def _report_text(report: Mapping[str, Any], stop_signal: int) -> str:
     """Return the text of a report that is neither output of the script nor its end."""
     if report["kind"] == "dropped":
         return f"({report['lines']} lines of output dropped)"
     pids = ", ".join(map(str, report["left"] if report["kind"] == "exited" else report["pids"]))
-    if report["kind"] == "exited" and report.get("signal") == SIGTERM:  # A shell ends before its command does.
+    if report["kind"] == "exited" and report.get("signal") == stop_signal:  # A shell ends before its command does.
         return f"(waiting for process {pids} to end)"
     if report["kind"] == "exited":
         return f"(the script has exited; still running: process {pids})"

@@ -29,6 +29,7 @@ def start_lines(config: Config, *, is_for_log: bool = False) -> list[str]:
         directory = ScriptEnvironment.of(script, config.path).cwd or os.path.dirname(config.path) or "/"
         first = "inherited from this environment" if script.inherit_env else "PATH, HOME and a few more"
         sources = ", then ".join(filter(None, (first, script.env_file, "env" * bool(script.env))))
-        mode = f"; mode: {script.mode or ('service' if call else 'not given')}" if event == "leader" else ""
+        implied = "service" if call or script.on_success == "restart" else "not given"
+        mode = f"; mode: {script.mode or implied}" if event == "leader" else ""
         return [one_line(f"{event} script: {what}; in {directory}; variables: {sources}{mode}")]
     return []

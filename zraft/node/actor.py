@@ -37,6 +37,9 @@ from zraft.wire.poller import Source
 MESSAGES_PER_TURN_MAX = 256
 """How many messages from peers, and how many from clients, one turn takes. Neither can starve the other."""
 
+REPORTS_PER_TURN_MAX = 10
+"""Most reports are lines that a script has printed. Logging a burst of them in one turn would delay heartbeats."""
+
 
 class Actor(msgspec.Struct, frozen=True):
     """The event loop of a node."""
@@ -104,11 +107,11 @@ class Actor(msgspec.Struct, frozen=True):
         """Sleep until there is work; return what can be read, or None if no step is needed, and the guard's reports."""
         replica, guard = self.replica, self.guard
         deadline = min(replica.deadline, self.housekeeping.deadline, self.stop.deadline, self.scripts.deadline)
-        wait_ms = 0.0 if replica.busy else deadline - self.clock.now_ms()
+        wait_ms = 0.0 if replica.busy or guard.has_reports else deadline - self.clock.now_ms()
         if replica.busy:
             self.disk.give_way(BUDGET_MS)
         ready = self.transport.poller.poll(max(0, math.ceil(wait_ms)))
-        reports = guard.receive() if guard in ready else []
+        reports = guard.receive(REPORTS_PER_TURN_MAX) if guard in ready or guard.has_reports else []
         if guard in ready and len(ready) == 1 and not reports and wait_ms > 0 and self.clock.now_ms() < deadline:
             guard.flush()
             return None, reports  # Only the answer to a ping or a renewal.

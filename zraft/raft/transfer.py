@@ -111,13 +111,17 @@ class LeadershipTransfer:
     def successors(self, named: NodeId | None = None) -> list[NodeId]:
         """Return the other voters that answer and may lead, the best first: by merit, then log, then priority.
 
+        Nodes on probation take turns, the one with the oldest failure first. Otherwise two broken nodes could pass
+        leadership between them for ever, while a third one has long recovered.
+
         `named` is the node that a request for a transfer names.
         """
         progress, merits = self._reconfiguration.progress, {}
         for peer in self._answering():
             standing = self.standing_of(peer).on_request if peer == named else self.standing_of(peer)
             if can_take_over(standing) and not progress[peer].is_busy:
-                merits[peer] = _merit(standing), progress[peer].match_index, standing.priority
+                turn = -standing.failed_term if standing.is_on_probation else 0
+                merits[peer] = _merit(standing), turn, progress[peer].match_index, standing.priority
         return sorted(merits, key=merits.__getitem__, reverse=True)
 
     def heirs(self) -> list[NodeId]:

@@ -70,6 +70,8 @@ class SimulatedGuard:
         """Whether the running script ignores SIGTERM."""
         self._ending = ""
         """Why the running script is being ended; empty if it is not."""
+        self._started_ms = 0.0
+        """When the running script has started."""
         self._candidates: tuple[NodeId, ...] = ()
         """Preferred next leaders if the node exits."""
         self._orphaned = self._killed = False
@@ -218,7 +220,7 @@ class SimulatedGuard:
 
     def _run(self, order: RunOrder) -> None:
         self._checker.started(order)
-        self._ending = ""
+        self._ending, self._started_ms = "", self._clock.now_ms()
         self._stubborn = self._random.random() < STUBBORN_SHARE
         if order["event"] == "leader":
             lasting = bool(order["office"] and order["office"]["lasting"])
@@ -263,10 +265,14 @@ class SimulatedGuard:
         now_ms, by_itself = self._clock.now_ms(), why == "exit"
         self._scripts.ended(self, order["event"])
         self._checker.ended(order["event"], exit_code, now_ms)
-        result = {"exit_code": exit_code, "signal": None if by_itself else 15}
-        self._report({"kind": "ended", "seq": order["seq"], **result, "duration_ms": 1, "reason": why, "late_ms": 0})
+        result = {"exit_code": exit_code, "signal": None if by_itself else 15, "duration_ms": self._lasted_ms}
+        self._report({"kind": "ended", "seq": order["seq"], **result, "reason": why, "late_ms": 0})
         self._queue.ended(RunEnd(exit_code, is_done=by_itself, has_exited=by_itself), now_ms)
         return self._turn()
+
+    @property
+    def _lasted_ms(self) -> int:
+        return int(self._clock.now_ms() - self._started_ms)
 
     @property
     def is_busy(self) -> bool:

@@ -15,8 +15,8 @@ from functools import partial
 from typing import Protocol
 
 from zraft.hooks.guard.scriptlease import RETRY_DOUBLINGS_MAX, retry_delay_ms
-from zraft.hooks.lifecycle import RETRY_DELAY_UPPER_MS
 from zraft.hooks.programs import Mode
+from zraft.hooks.restartpolicy import OTHER_BACKOFF_MAX_MS
 from zraft.raft.diskstall import HANG_LIMITS
 from zraft.raft.leader import Leader
 from zraft.raft.state import RELUCTANCE_TIMEOUTS, ROUND_DOUBLINGS_MAX
@@ -324,7 +324,7 @@ class Liveness:
     def check_service(self, connected: Sequence[NodeId]) -> None:
         """Check that the leader script comes to stay on a fit node, if the `connected` nodes have one."""
         context, plan = self._context, self._context.plan
-        backoff_ms = retry_delay_ms(RETRY_DOUBLINGS_MAX + 1) + RETRY_DELAY_UPPER_MS * self._scripts_fail
+        backoff_ms = retry_delay_ms(RETRY_DOUBLINGS_MAX + 1) + OTHER_BACKOFF_MAX_MS * self._scripts_fail
         within = SETTLE_TIMEOUTS * self._timeout_ms + backoff_ms / (1 - plan.clock_drift)
         until = context.now + within
         terms: list[int] = []

@@ -11,6 +11,7 @@ import os
 import re
 import time
 from collections.abc import Callable, Iterable, Iterator
+from datetime import date
 from pathlib import Path
 from typing import BinaryIO, NamedTuple
 
@@ -159,6 +160,12 @@ class LogLine(NamedTuple):
     """As sortable text. A line without a time, as in a traceback, has that of the line before."""
     node: NodeId
     text: str
+
+
+def short_time(line: LogLine, today: date) -> str:
+    """Return the time of a line to the second, with its day unless that is `today`. Logs are in UTC."""
+    day, time_of_day = line.time[:10], line.time[11:19]
+    return time_of_day if day == today.isoformat() else f"{day} {time_of_day}"
 
 
 class LogFile:

@@ -84,6 +84,8 @@ class Condition(msgspec.Struct, frozen=True, omit_defaults=True, gc=False):
     """Whether the follower or stop script runs, or waits to run."""
     runs: RunSummary | None = None
     """The newest run in the cluster that the node knows of."""
+    failed_term: int = 0
+    """The term in which the node has lost the leader script, while it is on probation for that."""
 
 
 def rank_of(node: Condition) -> Rank:
@@ -118,7 +120,7 @@ def standing_of(node: Condition) -> Standing:
         is_working=node.is_holder,
         is_undecided=node.is_unchecked,
         is_pending=node.is_pending,
-        failed_term=node.check_failed_term,
+        failed_term=max(node.check_failed_term, node.failed_term),
         # So that transfers work where the follower script fails on all nodes.
         floor=Rank.UNCLEAN if node.follower_failure else Rank.FIT,
     )

@@ -38,6 +38,8 @@ class Evidence(NamedTuple):
     awaits_check: bool = False
     """Whether there is a check that has not passed under this run."""
     lacks_address: bool = False
+    awaits_restart: bool = False
+    """Whether the service has exited with 0, and its automatic restart is late."""
 
 
 def readiness_of(run: Evidence) -> tuple[Readiness, str]:
@@ -45,6 +47,7 @@ def readiness_of(run: Evidence) -> tuple[Readiness, str]:
     if run.failure:
         return Readiness.FAILED, run.failure
     lacks = {
+        "it has exited with 0, and has not started again": run.awaits_restart,
         "its floating IP is not there": run.lacks_address,
         "the oneshot has not exited": run.is_oneshot and not run.has_succeeded,
         "its health check has not passed": run.awaits_check,

@@ -135,6 +135,14 @@ class ScriptRun(msgspec.Struct, frozen=True):
     """Whether zraft has ended leftovers of the script at its time limit, and no check has passed since."""
     seq: int = 0
     """The number of the run in its node's process."""
+    restarts: int = 0
+    """How often ``on_success: restart`` has started the script again in this term."""
+    advice: str = ""
+    """What to do about a failure that zraft can explain."""
+    is_unwatched_daemon: bool = False
+    """Whether the service has put itself into the background, and no check shows that it works."""
+    grace_ms: int = 0
+    """The node's ``hooks.grace_ms``; 0 from a version up to 0.15."""
 
 
 _encode = msgspec.msgpack.Encoder().encode

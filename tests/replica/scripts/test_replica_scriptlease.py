@@ -19,9 +19,9 @@ from tests.replica.virtual_leases import (
     secret,
     successor,
 )
-from zraft.hooks.lifecycle import RETRY_DELAY_LOWER_MS
 from zraft.hooks.previousruns import PreviousRuns
 from zraft.hooks.programs import Program
+from zraft.hooks.restartpolicy import BACKOFF_FIRST_MS
 from zraft.raft.membership import Change
 from zraft.raft.messages import Message, PreVote, RequestVoteResponse
 from zraft.raft.types import EntryId, NodeId, Role
@@ -209,14 +209,14 @@ def test_failed_script_transfers_leadership_and_delays_node(cluster: VirtualClus
     last = holder.guard.orders[-1]
     assert (last["event"], last["env"]["ZRAFT_REASON"]) == ("follower", "hook_failed")
     assert holder.replica.raft.priority == 0
-    cluster.run(RETRY_DELAY_LOWER_MS)
+    cluster.run(BACKOFF_FIRST_MS)
     assert holder.replica.raft.priority == 1
 
 
 def test_leader_keeps_leadership_while_script_is_retried(cluster: VirtualCluster, holder: VirtualNode) -> None:
     term = holder.term
     failed(holder, 75)
-    cluster.run(RETRY_DELAY_LOWER_MS + AT_ONCE_MS)
+    cluster.run(BACKOFF_FIRST_MS + AT_ONCE_MS)
     assert (holder.role, holder.term) == (Role.LEADER, term)
     assert runs(holder, "leader") == [term, term]
 

@@ -84,6 +84,16 @@ StartPeriod = Annotated[
 Grace = Annotated[
     float | None, typer.Option(metavar="SECONDS", help="Time of a script from SIGTERM to SIGKILL; default: 5.")
 ]
+OnSuccess = Annotated[
+    str | None,
+    typer.Option(
+        metavar="restart|fail",
+        help="restart: a job that exits with 0 after 1 s or more starts again at once, on its node; default: fail.",
+    ),
+]
+StopSignal = Annotated[
+    str | None, typer.Option(metavar="NAME", help="The signal that asks the leader script to end; default: TERM.")
+]
 FloatingIp = Annotated[
     list[str] | None,
     typer.Option(

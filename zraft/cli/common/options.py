@@ -65,6 +65,12 @@ ConfigFile = Annotated[
     ),
 ]
 Timeout = Annotated[float, typer.Option("--timeout", min=0.001, metavar="SECONDS", help="Give up after this long.")]
+JobTimeout = Annotated[
+    float | None,
+    typer.Option(
+        "--timeout", min=0.001, metavar="SECONDS", help="How long to wait; default: 60, plus the grace period."
+    ),
+]
 LocalNode = Annotated[str | None, typer.Option("--id", metavar="NODE", help="Default: the only one of this host.")]
 Yes = Annotated[bool, typer.Option("--yes", help="Do not ask.")]
 Machines = Annotated[

@@ -63,6 +63,9 @@ def table(config: Config, answers: Answers, *, colour: bool, wide: bool = True) 
         command, pid = job_of(each)
         if command and (pid or each.role == "leader"):
             scripts.append(f"leader script: {command}" + (f" (pid {pid} on {each.node})" if pid else ""))
+    for each in answers.values():
+        if each and each.script and each.script.restarts and each.condition and each.condition.is_holder:
+            scripts.append(f"leader script on {each.node}: {_restarts_text(each.script)}")
     scripts += [] if lease is None else lease_lines(lease)
     with_script = [each for each in answers.values() if each is not None and each.host_loss is not None]
     likely_holder = max(with_script, key=lambda each: each.role == "leader", default=None)
@@ -202,10 +205,15 @@ def block(status: Status) -> list[str]:
     return [one_line(line) for line in lines]
 
 
+def _restarts_text(run: ScriptRun) -> str:
+    return f"{run.restarts:,} automatic restart{'s' * (run.restarts > 1)} after an exit with 0"
+
+
 def _run_text(run: ScriptRun) -> str:
     """Return what became of the newest run of the leader script at a node."""
     state = run.state if run.state == "runs" else f"{run.state}, {run.ending}"
     state += f", not ready: {run.why_not_ready}" if run.why_not_ready not in ("", run.ending) else ""
+    state += f", {_restarts_text(run)}" if run.restarts else ""
     output = f": {run.output}" if run.output else ""
     return f"{state} (term {run.term}, {duration(run.ago_ms / 1_000)} ago){output}"
 

@@ -6,7 +6,7 @@ from functools import partial
 
 from zraft.client.observe import drift
 from zraft.client.observe.leader import find_leader
-from zraft.client.observe.readywait import POLL_S, Statuses, awaited_run
+from zraft.client.observe.readywait import POLL_S, Statuses, awaited_run, default_timeout_s
 from zraft.client.observe.runs import newest_summary
 from zraft.client.transport.status import ask_all, ask_nodes, ask_statuses
 from zraft.config import Config
@@ -19,16 +19,18 @@ from zraft.wire.requests import HooksRestart, Outcome, Status
 _ANSWER_S = 5.0
 
 
-def restart_script(config: Config, timeout_s: float, note: Callable[[str], None]) -> Status:
+def restart_script(config: Config, timeout_s: float | None, note: Callable[[str], None]) -> Status:
     """Restart the leader script on its node; return that node's status once the run is ready.
 
     Raises `InvalidRequest` if nothing was restarted, and `ZraftError` if the run fails or is not ready in time.
     """
-    until, patience_s = monotonic() + timeout_s, min(timeout_s, _ANSWER_S)
+    began, patience_s = monotonic(), min(timeout_s or _ANSWER_S, _ANSWER_S)
     if (found := find_leader(config, patience_s)) is None:
         raise Unavailable("no node leads, so nothing was restarted; see zraft status")
     name = found.node
     config, statuses = ask_all(config)
+    timeout_s = timeout_s or default_timeout_s(config, statuses)
+    until = began + timeout_s
     if (leader := statuses.get(name) or ask_statuses(config, [name], timeout_s=patience_s)[name]) is None:
         raise Unavailable(f"the leader {name} does not answer; nothing was restarted")
     if leader.outage is None:  # An older node would not answer at all.

@@ -6,6 +6,7 @@ from typing import NamedTuple
 
 from zraft.client.observe.runs import newest_summary, run_state
 from zraft.client.transport.status import leading
+from zraft.config import Config
 from zraft.errors import ZraftError
 from zraft.floatingip.commandline import RUN_AGAIN
 from zraft.raft.types import NodeId
@@ -16,6 +17,7 @@ from zraft.wire.readiness import Readiness
 from zraft.wire.requests import Status
 
 POLL_S = 0.1
+TIMEOUT_S = 60
 Statuses = Mapping[NodeId, Status | None]
 
 
@@ -26,6 +28,12 @@ class Awaited(NamedTuple):
     """Empty while there is no such run."""
     text: str
     node: NodeId = ""
+
+
+def default_timeout_s(config: Config, statuses: Statuses) -> float:
+    """Return how long to wait for a job to end and start again. The nodes' grace period may differ from `config`."""
+    graces_ms = [each.script.grace_ms for each in statuses.values() if each is not None and each.script is not None]
+    return TIMEOUT_S + max([config.hooks.grace_ms, *graces_ms]) / 1_000
 
 
 def awaited_run(statuses: Statuses, waited_ms: float, but: NodeId = "") -> Awaited:

@@ -86,11 +86,19 @@ def service_doubt(nodes: VoterCount, leader: Status) -> ServiceFailure | None:
     if overdue := overdue_start(leader, voters):
         is_starting = leader.condition is not None and leader.condition.is_starting
         return ServiceFailure(overdue[0], overdue[1] + "; failures do not count within --start-period" * is_starting)
+    return _doubt_about_daemon(leader)
+
+
+def _doubt_about_daemon(leader: Status) -> ServiceFailure | None:
+    """Return what is wrong with processes that the leader script has left behind; else None."""
     if leader.script is not None and leader.script.term == leader.term and leader.script.has_lost_processes:
         text = f"zraft has killed what the leader script left on {leader.node}, at the script's timeout"
         return ServiceFailure(
             text, "run a daemon in the foreground with --leader-mode service, or by a service manager"
         )
+    if leader.script is not None and leader.script.is_unwatched_daemon:
+        text = f"the leader script has put itself into the background on {leader.node}, so zraft cannot watch it"
+        return ServiceFailure(text, "run the program in the foreground, or add a health check")
     return None
 
 
@@ -115,7 +123,11 @@ def _failed_run(nodes: VoterCount, leader: Status) -> ServiceFailure | None:
     where = "every node" if len(failed) == len(nodes.voters.names) > 1 else " ".join(failed)
     waits = [run.retry_ms for run in runs.values() if run.retry_ms is not None]
     again = f"  Next try in {spoken(math.ceil(min(waits) / 1_000))}." if waits and own is not None else ""
-    advice = [newest.output, *(f"{name} is drained: zraft member undrain {name}" for name in leader.drained[:1])]
+    advice = [
+        newest.output,
+        newest.advice,
+        *(f"{name} is drained: zraft member undrain {name}" for name in leader.drained[:1]),
+    ]
     if broken := [name for name in failed if is_broken(runs[name])]:
         advice[0] = f"it cannot be run on {' '.join(broken)}: repair it, then restart the node{'s' * (len(broken) > 1)}"
     return ServiceFailure(
@@ -130,6 +142,7 @@ def _crash_loop(nodes: VoterCount) -> ServiceFailure | None:
     failed = [each.script for each in voters if each.script and each.script.readiness == Readiness.FAILED]
     last = max(failed, key=lambda run: run.term, default=None)
     why = "" if last is None else ": ".join(filter(None, (last.why_not_ready, last.output))) + "; "
+    why += f"{last.advice}; " if last is not None and last.advice else ""
     ends = f"the loop ends when a run succeeds, or lasts {math.ceil(crashes.outlasted_ms / 1_000)} s"
     count = f"  {crashes.count} runs in a row have failed."
     return ServiceFailure("the leader script is in a crash loop.", f"{why}{ends}: zraft hooks history", count)

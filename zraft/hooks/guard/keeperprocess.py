@@ -3,10 +3,12 @@
 import os
 import select
 import signal
+from collections import deque
 from typing import Any
 
 from zraft.hooks.guard.children import KillRounds
-from zraft.hooks.guard.protocol import KEEPER_REPORTS, KEEPER_WAIT_MS, Decoder, RunOrder, Writer
+from zraft.hooks.guard.output import LAST_LINES, STREAMS
+from zraft.hooks.guard.protocol import KEEPER_REPORTS, KEEPER_WAIT_MS, SCRIPT_OPTIONS, Decoder, RunOrder, Writer
 from zraft.hooks.guard.reports import Reporter
 from zraft.hooks.guard.runqueue import RunEnd
 from zraft.hooks.guard.spawn import spawn_keeper
@@ -17,7 +19,7 @@ READ_BYTES = 1 << 16
 ORDER_BACKLOG_BYTES_MAX = 1 << 22
 KEEPER_MARGIN_MS = 200.0
 """How late a keeper may report SIGKILL. After that, the guard kills the processes itself."""
-_FIELDS = ("seq", "argv", "env", "cwd", "user", "timeout_ms", "grace_ms", "is_service", "signals_group")
+_FIELDS = ("seq", "argv", "env", "cwd", "user", "timeout_ms", "grace_ms", *SCRIPT_OPTIONS)
 """Fields of a `run` order that the keeper gets. The secrets stay with the guard."""
 
 
@@ -77,6 +79,8 @@ class ActiveRun:
         self._late_ms = 0
         self._keeper_deadline_ms: int | None = None
         """The lease deadline that was last sent to the keeper."""
+        self._refused: deque[dict[str, Any]] = deque()
+        """The newest lines for which the pipe to the node had no room."""
         self._dropped = 0
         """Number of dropped lines that are not reported yet."""
         self._listening = True
@@ -192,6 +196,8 @@ class ActiveRun:
         """Report the end of the run."""
         if self._dropped:
             self._reporter.put({"kind": "dropped", "seq": self.seq, "lines": self._dropped})
+        for line in self._refused:
+            self._reporter.put(line)
         if self._final is None:
             reason = self._reason or "keeper_died"
             self._final = {"kind": "ended", "seq": self.seq, **self._result, "reason": reason, "late_ms": 0}
@@ -237,9 +243,14 @@ class ActiveRun:
             self._reporter.put(report)
 
     def _pass_on(self, line: dict[str, Any]) -> None:
+        """Pass on a line. If the node is too far behind, keep the newest ones: they may be the last of the run."""
         if self._dropped and self._reporter.offer({"kind": "dropped", "seq": self.seq, "lines": self._dropped}):
             self._dropped = 0
-        if not self._reporter.offer(line):
+        self._refused.append(line)
+        while self._refused and self._reporter.offer(self._refused[0]):
+            self._refused.popleft()
+        if len(self._refused) > LAST_LINES * len(STREAMS):
+            self._refused.popleft()
             self._dropped += 1
 
     def _lose_keeper(self) -> None:

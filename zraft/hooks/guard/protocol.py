@@ -8,15 +8,17 @@ Orders, from the node to the guard. Times are in milliseconds of `zraft.system.c
 
 =======  =====================================================================================================
 run      seq, event, argv, env, cwd, user, timeout_ms, grace_ms, deadline_ms, office, follows, afterwards, retries,
-         is_service, signals_group: run `argv` once no earlier script is left. These may be null: `user` (the user
+         is_service, daemon_within_ms, signals_group, stop_signal:
+         run `argv` once no earlier script is left. These may be null: `user` (the user
          of the node), `timeout_ms`, and `follows`, the ``leader`` run that this run cleans up after. The following
          belong to ``leader`` runs, and are null for all others. `deadline_ms`: when the script lease ends. `office`:
          the script lease, with its term, two secrets of 32 bytes in hex (released, died), and lasting: whether the
          effects of the script outlast it, or null if they do once it has exited by itself. `afterwards`: a whole run
          order without ZRAFT_REASON, for the cleanup that the guard starts by itself when the deadline passes or the
          node dies. These may be left out: `retries`, whether this run is repeated if it fails, so that a lease waits
-         for the retries of its cleanup; `is_service`, whether a failure of the script ends its other processes;
-         and `signals_group`, whether only its process group gets SIGTERM
+         for the retries of its cleanup; `is_service`, whether the exit of the script ends its other processes, unless
+         it exits with 0 before `daemon_within_ms`; `signals_group`, whether processes outside its process group are
+         signalled only once that is empty; and `stop_signal`, the number of the signal in place of SIGTERM
 renew    seq, n, deadline_ms, order: extend the lease of that ``leader`` run to the deadline, or remove the deadline
          if it is null. `order` lists the nodes that should campaign if this node dies, the preferred one first
 end      no fields: end the ``leader`` script and its lease, and drop a waiting ``leader`` run
@@ -90,7 +92,9 @@ class RunOrder(TypedDict):
     afterwards: "RunOrder | None"
     retries: NotRequired[bool]
     is_service: NotRequired[bool]
+    daemon_within_ms: NotRequired[int]
     signals_group: NotRequired[bool]
+    stop_signal: NotRequired[int]
 
 
 class EndOrder(TypedDict):
@@ -122,7 +126,9 @@ _SECRET_DIGITS = 64
 _NICE = range(-20, 20)
 _LEADERS_ALONE = ("deadline_ms", "office", "afterwards")
 """Fields that only ``leader`` runs have."""
-_OPTIONAL = {"retries", "is_service", "signals_group"}
+SCRIPT_OPTIONS = ("is_service", "daemon_within_ms", "signals_group", "stop_signal")
+"""The optional fields of a run that the guard passes on to the keeper."""
+_OPTIONAL = {"retries", *SCRIPT_OPTIONS}
 """Fields that a node of an older version leaves out. It may start a guard after the package was upgraded."""
 
 Check = Callable[[object], bool]
@@ -255,7 +261,9 @@ ORDERS: Kinds = {
         "afterwards": _is_afterwards_or_null,
         "retries": _is_flag,
         "is_service": _is_flag,
+        "daemon_within_ms": _is_integer,
         "signals_group": _is_flag,
+        "stop_signal": _is_integer,
     },
     "renew": {"seq": _is_integer, "n": _is_integer, "deadline_ms": _is_integer_or_null, "order": _is_texts},
     "end": {},
@@ -287,8 +295,7 @@ REPORTS: Kinds = {
 KEEPER_ORDERS: Kinds = {
     "run": {
         **{name: ORDERS["run"][name] for name in ("seq", "argv", "env", "cwd", "user", "timeout_ms", "grace_ms")},
-        "is_service": _is_flag,
-        "signals_group": _is_flag,
+        **{name: ORDERS["run"][name] for name in SCRIPT_OPTIONS},
         "nice": _is_nice,
     },
     "until": {"deadline_ms": _is_integer_or_null},

@@ -2,23 +2,24 @@
 
 The script leads its own session and process group. The keeper is a subreaper: all processes that the script leaves
 behind, in any group or session, stay descendants of the keeper. So the run has ended when the keeper has no children,
-and the processes to kill are its descendants. If the script has exited but descendants are left, the run continues,
-with the same time limits. A service that has failed is the exception: its descendants are ended at once.
+and the processes to kill are its descendants. If a hook has exited but descendants are left, the run continues, with
+the same time limits. A service is its main process, so its descendants are ended when it exits. The exception is a
+daemon that puts itself into the background; see `zraft.hooks.restartpolicy`.
 
 Where the keeper cannot be a subreaper, the process group stands for the descendants. A process that has left the group
 cannot be ended. The keeper reports that one is left if it still holds the tether, a pipe that the script has inherited.
 
-Output is split into lines. A script must not wait for the reader of its output, and must not take the processor from
-the node by printing, nor push everything else out of the log. So long lines are cut at `LINE_BYTES_MAX`, and lines
-beyond `LINES_PER_S_MAX` (after a first burst) are dropped and counted. After each read, there is a pause.
+`output` limits what the script prints. After each read of a pipe, there is a pause.
 """
 
 import os
 import select
 import signal
-from typing import Any, NamedTuple
+from math import inf
+from typing import Any
 
 from zraft.hooks.guard.children import KillRounds
+from zraft.hooks.guard.output import Line, Output
 from zraft.hooks.guard.protocol import KEEPER_WAIT_MS, Writer
 from zraft.hooks.guard.spawn import NOT_NOW, spawn
 from zraft.system import family
@@ -30,16 +31,14 @@ DRAIN_BYTES_MAX = 1 << 20
 LEFT_AFTER_MS = 100.0
 """Delay between the exit of the script and the report of its remaining processes.
 The processes of a pipeline exit one after the other."""
-LINE_BYTES_MAX = 8_192
-LINES_PER_S_MAX = 200
-"""The rate limit for a script's output. Each line takes time in the node's loop, which must answer heartbeats."""
-BURST_LINES_MAX = 1_000
-COUNTED_LENGTH = 256
-"""For the output rate limit, a line counts once more for each this many characters that it has in the log."""
 TELL_DROPPED_MS = 1_000.0
 """How often the number of dropped lines is reported."""
 PAUSE_MS = 10.0
 """Pause after each read of a pipe. A pipe holds 64 KiB, so a script can still print 6 MB a second."""
+HELD_LINES_MS = 50.0
+"""How often lines that the rate limit has held back are tried again."""
+GROUP_LOOK_MS = 20.0
+"""How often to look whether the script's group is empty. The keeper is not the parent of all its members."""
 
 
 class Run:
@@ -60,6 +59,10 @@ class Run:
         self._grace_ms: int = order["grace_ms"]
         self._is_service: bool = order.get("is_service", False)
         self._signals_group: bool = order.get("signals_group", False)
+        self._stop_signal: int = order.get("stop_signal", signal.SIGTERM.value)
+        self._daemon_within_ms: float = order.get("daemon_within_ms", inf)  # A node of version 0.15 sets no limit.
+        self._has_spared_others = False
+        """Whether the processes outside the script's group still have to get the stop signal."""
         self._writer = writer
         self._poll = poll
         spawned = spawn(order)
@@ -70,11 +73,9 @@ class Run:
         """The pipe for an exec error; open until it is known whether the script could be started."""
         self._failure = b""
         """Why the script could not be started."""
-        self._streams = {spawned.stdout: ("stdout", Lines()), spawned.stderr: ("stderr", Lines())}
+        self._streams = {spawned.stdout: "stdout", spawned.stderr: "stderr"}
         """Open output pipes of the script."""
-        self._budget = Budget(self._started_ms)
-        self._dropped = 0
-        """Number of dropped lines that are not reported yet."""
+        self._output = Output(self._started_ms)
         self._tell_dropped_at = 0.0
         """When the number of dropped lines may be reported next."""
         self._paused: dict[int, float] = {}
@@ -101,7 +102,9 @@ class Run:
             self._rounds.due_ms,
             None if self.reason else self._timeout_at,
             None if self.reason or self.deadline_ms is None else self.deadline_ms + KEEPER_WAIT_MS,
-            self._tell_dropped_at if self._dropped else None,
+            self._tell_dropped_at if self._output.dropped else None,
+            boot_ms() + HELD_LINES_MS if self._output.is_waiting else None,
+            boot_ms() + GROUP_LOOK_MS if self._has_spared_others and self._status is not None else None,
             None if self._tether is None or self._status is None else boot_ms() + family.LOOK_EVERY_MS,
             *self._paused.values(),
         ]
@@ -112,13 +115,16 @@ class Run:
         if descriptor == self._start_pipe:
             self._read_start()
         elif descriptor in self._streams:
+            if self._streams[descriptor] == "stderr":  # An error comes after what was printed during the pause.
+                for other in self._paused.keys() - {descriptor}:
+                    self._read_stream(other)
             self._read_stream(descriptor)
             if descriptor in self._streams:
                 self._paused[descriptor] = boot_ms() + PAUSE_MS
                 self._poll.modify(descriptor, 0)
 
     def end(self, reason: str, grace_ms: int) -> None:
-        """End the script: SIGTERM now, SIGKILL after the grace period.
+        """End the script: its stop signal now, SIGKILL after the grace period.
 
         If called again, the first reason and the shortest period apply.
         """
@@ -146,14 +152,15 @@ class Run:
         if self._rounds.began and not began:
             self._has_killed_leftovers = self._status is not None
             self._writer.put({"kind": "killing"})
+        if self._has_spared_others and self._status is not None:
+            self._terminate_others_after_group()
         if self._left_at is not None and now_ms >= self._left_at:
-            self._left_at = None
-            left = [abs(pid) for pid in family.own_descendants()]
-            self._writer.put({"kind": "exited", "seq": self.seq, **self._result(), "left": left})
-        if self._dropped and now_ms >= self._tell_dropped_at:
+            self._report_leftovers()
+        self._pass_on(self._output.take(now_ms))
+        if self._output.dropped and now_ms >= self._tell_dropped_at:
             self._tell_dropped_at = now_ms + TELL_DROPPED_MS
-            if self._writer.offer({"kind": "dropped", "seq": self.seq, "lines": self._dropped}):
-                self._dropped = 0
+            if self._writer.offer({"kind": "dropped", "seq": self.seq, "lines": self._output.dropped}):
+                self._output.dropped = 0
         for descriptor in [each for each, until in self._paused.items() if now_ms >= until]:
             del self._paused[descriptor]
             self._poll.modify(descriptor, select.POLLIN)
@@ -163,8 +170,22 @@ class Run:
         self._status = status
         self._exited_ms = boot_ms()
         self._left_at = self._exited_ms + LEFT_AFTER_MS
-        if self._is_service and status and self.reason is None:
+        is_daemon = not status and self._exited_ms - self._started_ms < self._daemon_within_ms
+        if self._is_service and not is_daemon and self.reason is None:
+            if not status and family.own_descendants():  # The node must know of them, however fast they end.
+                self._report_leftovers()
             self.end("exit", self._grace_ms)
+
+    def _report_leftovers(self) -> None:
+        """Report that the script itself has exited, after its last lines."""
+        self._left_at = None
+        if self._start_pipe is not None:
+            self._read_start()
+        for descriptor in tuple(self._streams):
+            self._read_stream(descriptor)
+        self._pass_on_last_lines()
+        left = [abs(pid) for pid in family.own_descendants()]
+        self._writer.put({"kind": "exited", "seq": self.seq, **self._result(), "left": left})
 
     def finish(self) -> None:
         """Report the end of the run. No process of the script is left."""
@@ -172,10 +193,10 @@ class Run:
             self._read_start()
         for descriptor in tuple(self._streams):
             self._drain(descriptor)
-        if self._dropped:
-            self._writer.put({"kind": "dropped", "seq": self.seq, "lines": self._dropped})
+        self._pass_on_last_lines()
         if self._has_escaped():
-            self._pass_on("guard", "(a process has left the process group of the script; this system cannot end it)", 0)
+            text = "(a process has left the process group of the script; this system cannot end it)"
+            self._pass_on([("guard", Line(text, 0))])
             self._writer.put({"kind": "escaped"})
         if self._failure:
             code, _, sentence = self._failure.decode().partition(" ")
@@ -183,7 +204,7 @@ class Run:
             self._writer.put({"kind": "failed", "seq": self.seq, "exit_code": exit_code, "reason": sentence})
         else:
             reason, result = self.reason or "exit", self._result()
-            if reason != "exit" and result["signal"] == signal.SIGTERM and self._has_killed_leftovers:
+            if reason != "exit" and result["signal"] == self._stop_signal and self._has_killed_leftovers:
                 # A shell dies of SIGTERM at once. Its status would hide that the cleanup of its job was cut short.
                 result["signal"] = signal.SIGKILL.value
             self._writer.put({"kind": "ended", "seq": self.seq, **result, "reason": reason, "late_ms": self._late_ms})
@@ -224,28 +245,36 @@ class Run:
 
     def _read_stream(self, descriptor: int) -> int:
         """Read once from a pipe; return the number of bytes."""
-        name, lines = self._streams[descriptor]
         try:
             data = os.read(descriptor, READ_BYTES)
         except BlockingIOError:
             return 0
-        limit = self._budget.left(boot_ms())
-        if data:
-            whole, dropped = lines.feed(data, limit)
-        else:
-            whole, dropped = (lines.last(), 0) if limit else ([], len(lines.last()))
-            self._close(descriptor)
-            del self._streams[descriptor]
-        self._budget.spend(sum(_cost(line.text) for line in whole))
-        for line in whole:
-            self._pass_on(name, line.text, line.cut)
-        self._dropped += dropped
+        self._feed(descriptor, data)
         return len(data)
 
-    def _pass_on(self, stream: str, text: str, cut: int) -> None:
-        report = {"kind": "output", "seq": self.seq, "stream": stream, "line": text, "cut": cut}
-        if not self._writer.offer(report):
-            self._dropped += 1
+    def _feed(self, descriptor: int, data: bytes) -> None:
+        """Pass on what a pipe has given. Without data, the stream has ended."""
+        now_ms = boot_ms()
+        self._output.feed(self._streams[descriptor], data, now_ms)
+        self._pass_on(self._output.take(now_ms))
+        if not data:
+            self._close(descriptor)
+            del self._streams[descriptor]
+
+    def _pass_on(self, lines: list[tuple[str, Line]]) -> None:
+        for stream, line in lines:
+            if not self._writer.offer(self._line_report(stream, line)):
+                self._output.dropped += 1
+
+    def _pass_on_last_lines(self) -> None:
+        if self._output.dropped:
+            self._writer.put({"kind": "dropped", "seq": self.seq, "lines": self._output.dropped})
+            self._output.dropped = 0
+        for stream, line in self._output.take_all():
+            self._writer.put(self._line_report(stream, line))
+
+    def _line_report(self, stream: str, line: Line) -> dict[str, object]:
+        return {"kind": "output", "seq": self.seq, "stream": stream, "line": line.text, "cut": line.cut}
 
     def _drain(self, descriptor: int) -> None:
         taken = 0
@@ -253,8 +282,7 @@ class Run:
             taken += count
         if descriptor in self._streams:
             # No process of the script is left, but another one holds the pipe open. The keeper does not wait for it.
-            self._close(descriptor)
-            del self._streams[descriptor]
+            self._feed(descriptor, b"")
 
     def _close(self, descriptor: int) -> None:
         self._poll.unregister(descriptor)
@@ -264,89 +292,23 @@ class Run:
     # Signals
 
     def _terminate(self) -> None:
-        """Send SIGTERM to the processes of the script or its group, and SIGCONT, so that stopped ones can handle it."""
-        for number in (signal.SIGTERM, signal.SIGCONT):
-            found = family.own_descendants()
-            outside = [pid for pid in found if family.group_of(pid) != -self.pid]
-            # While a descendant is in the group, the group belongs to the script. One signal to the group reaches all
-            # members at once.
-            if len(outside) < len(found):
-                family.send(-self.pid, number)
-            for pid in () if self._signals_group else outside:
+        """Send the stop signal to the script's group, and to its other processes unless the group comes first."""
+        found = family.own_descendants()
+        outside = [pid for pid in found if family.group_of(pid) != -self.pid]
+        # While a descendant is in the group, the group belongs to the script. One signal to the group reaches all
+        # members at once.
+        has_group = len(outside) < len(found)
+        self._has_spared_others = self._signals_group and has_group
+        self._signal([-self.pid] * has_group + ([] if self._has_spared_others else outside))
+
+    def _terminate_others_after_group(self) -> None:
+        """Signal the other processes once the group is empty. Until then, a worker could wait for its task."""
+        found = family.own_descendants()
+        if -self.pid not in map(family.group_of, found):
+            self._has_spared_others = False
+            self._signal(found)
+
+    def _signal(self, pids: list[int]) -> None:
+        for number in (self._stop_signal, signal.SIGCONT):  # A stopped process handles a signal only when it continues.
+            for pid in pids:
                 family.send(pid, number)
-
-
-class Line(NamedTuple):
-    """One line of output, without its line end."""
-
-    text: str
-    cut: int
-    """Number of bytes cut off its end."""
-
-
-class Lines:
-    """Splits the bytes of one stream into lines."""
-
-    def __init__(self) -> None:
-        self._kept = bytearray()
-        """The beginning of the current line, at most `LINE_BYTES_MAX`."""
-        self._cut = 0
-        """Number of bytes cut off the current line."""
-
-    def feed(self, data: bytes, limit: int) -> tuple[list[Line], int]:
-        """Add `data`; return up to `limit` complete lines, and the number of further ones, which are dropped."""
-        *pieces, rest = data.split(b"\n", limit)
-        lines = [self._complete(piece) for piece in pieces]
-        # The rest may contain more lines than `limit` allows. They are only counted.
-        dropped = rest.count(b"\n")
-        if dropped:
-            self._forget()
-            rest = rest[rest.rindex(b"\n") + 1 :]
-        self._keep(rest)
-        return lines, dropped
-
-    def last(self) -> list[Line]:
-        """Return the last line if the stream ended without a line end."""
-        return [self._complete(b"")] if self._kept else []
-
-    def _complete(self, piece: bytes) -> Line:
-        self._keep(piece)
-        line = Line(self._kept.decode("utf-8", "replace"), self._cut)
-        self._forget()
-        return line
-
-    def _keep(self, piece: bytes) -> None:
-        limit = LINE_BYTES_MAX - len(self._kept)
-        self._kept += piece[:limit]
-        self._cut += max(0, len(piece) - limit)
-
-    def _forget(self) -> None:
-        self._kept.clear()
-        self._cut = 0
-
-
-def _cost(text: str) -> int:
-    """Return a line's cost against the output rate limit. Unprintable characters count as the log escapes them."""
-    length = len(text) if text.isprintable() else len(text.encode("unicode_escape"))
-    return 1 + length // COUNTED_LENGTH
-
-
-class Budget:
-    """A token bucket for a script's output on both streams: `BURST_LINES_MAX` at once, then `LINES_PER_S_MAX`."""
-
-    def __init__(self, now_ms: float) -> None:
-        self._left = float(BURST_LINES_MAX)
-        """Number of lines that may pass now; grows with time."""
-        self._at_ms = now_ms
-        """When `_left` was last updated."""
-
-    def left(self, now_ms: float) -> int:
-        """Return the number of lines that may pass now."""
-        earned = (now_ms - self._at_ms) * LINES_PER_S_MAX / 1000
-        self._left = min(float(BURST_LINES_MAX), self._left + earned)
-        self._at_ms = now_ms
-        return max(0, int(self._left))
-
-    def spend(self, lines: int) -> None:
-        """Subtract `lines` that have passed."""
-        self._left -= lines

@@ -210,17 +210,26 @@ class Placement:
         is_interim = not (self.may_start or (raft.is_established and scheduler.lease_term == raft.term))
         raft.set_policy(replace(raft.policy, is_busy=now >= slow_from, is_interim=is_interim))
         is_leaving = isinstance(raft.role, Leader) and self._leave_if_unable(raft.role, now)
-        lease.advance(now, may_start=self.may_start)
+        lease.advance(now, may_start=self.may_start, may_restart=self._may_restart())
         self._report_condition()
+        if scheduler.awaits_restart:  # No event tells that a transfer has failed.
+            self.deadline = min(self.deadline, now + raft.settings.heartbeat_interval_ms)
         self.deadline = min(self.deadline, lease.deadline, self._run_changes_at(now))
         is_paused = self._machines.lease_state.paused
         self._history.observe(raft.term, now, has_leader=raft.leader is not None, is_paused=is_paused)
         return is_leaving or lease.has_called_core
 
+    def _may_restart(self) -> bool:
+        """Return whether a service that has exited with 0 may start again here. A pause keeps it on its node."""
+        if self._machines.lease_state.paused:
+            return self._raft.standing.rank > Rank.BARRED
+        role = self._raft.role
+        return self.may_start and isinstance(role, Leader) and role.transfer.current is None
+
     def _run_changes_at(self, now: float) -> float:
         """Return when time alone makes the run ready, or ends a crash loop."""
         last, crashes = self._scheduler.last, self._history.newest.crashes
-        times = last.ready_at, last.started_at + crashes.outlasted_ms if crashes.is_loop else inf
+        times = last.changes_at, last.started_at + crashes.outlasted_ms if crashes.is_loop else inf
         return min((each + ROUNDING_MS for each in times if each + ROUNDING_MS > now), default=inf)
 
     def _cleanup_slow_from(self, now: float) -> float:

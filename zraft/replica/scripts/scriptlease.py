@@ -130,12 +130,16 @@ class LeaseHolder:
         self.has_called_core, self.notices.has_news = self.notices.has_news, False
         self._release_unused_claim()
 
-    def advance(self, now: float, *, may_start: bool) -> None:
-        """Acquire, renew or lose the lease, and order the scripts that are due. An unfit node has no `may_start`."""
+    def advance(self, now: float, *, may_start: bool, may_restart: bool = True) -> None:
+        """Acquire, renew or lose the lease, and order the scripts that are due.
+
+        An unfit node has no `may_start`. Without `may_restart`, a service that exits with 0 is not started again.
+        """
         self.deadline = inf
         if self._leads and self._guard_has_lease:
             self._keep_lease(now)
-        for order in self._scheduler.observe(self._node_role(may_start=may_start), now):
+        role = self._node_role(may_start=may_start)._replace(may_restart=may_restart)
+        for order in self._scheduler.observe(role, now):
             self._send_order(order)
         if self._scheduler.wants_lease(self._node_role(may_start=may_start), now):
             self._request_lease(now)
@@ -248,15 +252,19 @@ class LeaseHolder:
 
         From now on only the guard has the secrets.
         """
-        claim = self._claim
-        assert self._leads, "leader script ordered on a node that does not lead"
-        if claim is not None:
-            self._guard_claim, self._claim = claim, None
+        if self._claim is not None:
+            self._guard_claim, self._claim = self._claim, None
         current = self._guard_claim
-        assert current.term == self._raft.term, f"secrets of term {current.term} for a lease of term {self._raft.term}"
         self._leader_run = order["seq"]
-        self._guard_deadline = self._script_deadline()
-        order["deadline_ms"] = int(self._guard_deadline)
+        if self._machines.lease_state.keeps_script_running(current.term):
+            # An automatic restart in a pause, when this node may no longer lead. The new run has the lease as the old
+            # one had it. If that has ended meanwhile, the guard skips the run.
+            order["deadline_ms"] = None if self._guard_deadline == inf else int(self._guard_deadline)
+        else:
+            assert self._leads, "leader script ordered on a node that does not lead"
+            assert current.term == self._raft.term, f"secrets of term {current.term} in term {self._raft.term}"
+            self._guard_deadline = self._script_deadline()
+            order["deadline_ms"] = int(self._guard_deadline)
         order["office"] = {
             "term": current.term,
             "released": current.released.hex(),

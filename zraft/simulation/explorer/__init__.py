@@ -14,7 +14,8 @@ answered heartbeat; the arrival of a notice or of a newer term; the end of a scr
 time: that is a partition, or a slow script.
 
 **Faults.** A node crashes, and may start again. A guard crashes. A node freezes, and may wake. The reports of a guard
-are late. A script fails. The operator restarts the script, or pauses scripts and may resume them.
+are late. A script fails. A service exits with 0, and ``on_success: restart`` starts it again. The operator restarts the
+script, or pauses scripts and may resume them.
 
 **Assumptions.**
 

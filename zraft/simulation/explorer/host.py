@@ -8,6 +8,7 @@ from typing import Any, NamedTuple, cast
 from zraft.hooks.guard.protocol import LeaseClaim, RunOrder
 from zraft.hooks.guard.runqueue import End, Release, RunEnd, RunQueue, Skip, Start
 from zraft.hooks.programs import HookSettings, Mode, Program
+from zraft.hooks.restartpolicy import RESTART_AFTER_MS
 from zraft.hooks.scheduler import HookScheduler
 from zraft.raft.state import EndedLeader, Settings
 from zraft.raft.types import EntryId, EntryKind, NodeId, Role, Term
@@ -34,11 +35,17 @@ class Situation(StrEnum):
     """The guard ends a script by itself."""
     UNBOUNDED = "unbounded"
     RESTART = "restart"
+    AUTOMATIC_RESTART = "automatic restart"
+    RESTART_OF_A_FOLLOWER = "restart of a follower"
+    """A service starts again after an exit with 0: on the leader, or in a pause on a node that no longer leads."""
 
 
-def settings_of(node: NodeId, mode: Mode, yield_ticks: int = 1) -> HookSettings:
+def settings_of(node: NodeId, mode: Mode, yield_ticks: int = 1, *, restarts_on_success: bool = False) -> HookSettings:
     """Return the settings of a host whose `leader` script has this mode."""
-    programs = {"leader": Program(("leader",), mode=mode), "follower": Program(("follower",), timeout_ms=TICK_MS)}
+    programs = {
+        "leader": Program(("leader",), mode=mode, restarts_on_success=restarts_on_success),
+        "follower": Program(("follower",), timeout_ms=TICK_MS),
+    }
     return HookSettings(
         node,
         "",
@@ -212,11 +219,12 @@ class Host:
         self.node.lease.notices.take(self.node.raft.peers[0], notice)
 
     def end_script(self, exit_code: int | None) -> None:
-        """Let the script exit by itself, or by the signal that it has got."""
+        """Let the script exit by itself, or by the signal that it has got. It has lasted long enough to restart."""
         assert self.script is not None, "no script runs"
         order, reason = self.script.order, self.script.reason or "exit"
         self._kill_script()
         report = {"kind": "ended", "seq": order["seq"], "exit_code": exit_code, "reason": reason}
+        report["duration_ms"] = RESTART_AFTER_MS
         self._report(self._queues[0], report)
         self._queues[0].ended(RunEnd(exit_code, reason == "exit", reason == "exit"), self._now_ms)
 
@@ -294,7 +302,7 @@ class Host:
                 case Start(order):
                     self.script = Script(order, self._now_ms + (order["timeout_ms"] or inf))
                     self.is_in_effect |= order["event"] == "leader"
-                    self.reached |= {Situation.RESTART} if order["env"]["ZRAFT_REASON"] == "restart" else set()
+                    self.reached |= self._restarts_of(order)
                     self._report(queue, {"kind": "started", "seq": order["seq"]})
                 case End(reason, grace_ms):
                     self.reached |= {Situation(reason)} if reason in ("deadline", "node_died") else set()
@@ -303,6 +311,14 @@ class Host:
                     self._report(queue, {"kind": "skipped", "seq": seq, "reason": reason})
                 case Release(claim):
                     self._release(queue, claim)
+
+    def _restarts_of(self, order: RunOrder) -> set[Situation]:
+        """Return the kinds of restart that the start of this order is."""
+        if order["env"]["ZRAFT_REASON"] != "restart":
+            return set()
+        if self.node is None or not self.node.scheduler.last.is_continued_by(order["seq"]):
+            return {Situation.RESTART}
+        return {Situation.AUTOMATIC_RESTART if self.node.raft.is_established else Situation.RESTART_OF_A_FOLLOWER}
 
     def _terminate(self, reason: str, grace_ms: int) -> None:
         if (script := self.script) is not None:

@@ -22,6 +22,8 @@ class Bounds(NamedTuple):
     terms: int = 3
     yield_ticks: int = 1
     """``yield_after_ms``. With one tick, each deadline passes before a heartbeat can extend it."""
+    restarts: bool = False
+    """Whether the service has ``on_success: restart``. Each exit with 0 counts as a fault, so that the search ends."""
     purpose: tuple[Situation, ...] = ()
     """What the search must reach."""
 
@@ -30,17 +32,26 @@ _HANDOVERS = Situation.NOTICE, Situation.WAIT
 _RENEWALS = Situation.RENEWAL, Situation.QUIET_RENEWAL
 _FAULTS = Situation.NOTICE, Situation.ORPHAN, Situation.UNBOUNDED
 _OF_A_SERVICE = *_FAULTS, Situation.WAIT, Situation.DEADLINE, Situation.RESTART
+_RECYCLING = Situation.AUTOMATIC_RESTART, Situation.DEADLINE, *_HANDOVERS
 SHORT = (
     Bounds(Mode.SERVICE, ticks=2, faults=0, purpose=(*_HANDOVERS, Situation.DEADLINE)),
     Bounds(Mode.SERVICE, ticks=0, faults=1, purpose=(*_FAULTS, Situation.RESTART)),
     Bounds(Mode.ONESHOT, ticks=0, faults=1, purpose=_FAULTS),
     Bounds(Mode.ONESHOT, ticks=4, faults=0, terms=2, purpose=_HANDOVERS),
     Bounds(Mode.SERVICE, ticks=4, faults=1, terms=2, yield_ticks=2, purpose=(*_OF_A_SERVICE, *_RENEWALS)),
+    Bounds(Mode.SERVICE, ticks=2, faults=1, terms=2, restarts=True, purpose=_RECYCLING),
 )
 """The searches of continuous integration. The handover takes `yield_ticks` + 1 for a service, and + 3 for a oneshot."""
 LONG = (
     Bounds(Mode.SERVICE, ticks=2, faults=1, purpose=_OF_A_SERVICE),
-    Bounds(Mode.SERVICE, ticks=2, faults=2, terms=2, purpose=_OF_A_SERVICE),
+    Bounds(
+        Mode.SERVICE,
+        ticks=2,
+        faults=2,
+        terms=2,
+        restarts=True,
+        purpose=(*_OF_A_SERVICE, *_RECYCLING, Situation.RESTART_OF_A_FOLLOWER),
+    ),
     Bounds(Mode.ONESHOT, ticks=4, faults=1, terms=2, purpose=(*_FAULTS, Situation.WAIT)),
 )
 
@@ -85,7 +96,7 @@ class _Search:
         self._bounds = bounds
         self._states: list[HostStates] = []
         for node in HOSTS:
-            host = Host(settings_of(node, bounds.mode, bounds.yield_ticks))
+            host = Host(settings_of(node, bounds.mode, bounds.yield_ticks, restarts_on_success=bounds.restarts))
             host.settle()
             host.end_script(0)  # The search begins after the first `follower` script.
             host.settle()
@@ -145,7 +156,7 @@ class _Search:
                 yield from self._steps_of_raft(world, host, view, views[1 - host])
             for text, event in _free_events(view, self._bounds.mode):
                 yield host, text, self._at(world, host, event)
-            for text, event in _faults(view, self._bounds.mode) if world.faults else ():
+            for text, event in _faults(view, self._bounds) if world.faults else ():
                 yield host, text, self._at(world._replace(faults=world.faults - 1), host, event)
 
     def _heartbeats(self, world: World, host: int, view: View) -> Iterator[Step]:
@@ -199,11 +210,13 @@ def _free_events(view: View, mode: Mode) -> Iterator[tuple[str, Event]]:
         yield "the node reads its late reports", ("read_reports",)
 
 
-def _faults(view: View, mode: Mode) -> Iterator[tuple[str, Event]]:
+def _faults(view: View, bounds: Bounds) -> Iterator[tuple[str, Event]]:
     """Yield the faults of a host. One that neither leads nor runs a script just takes no part, as in a partition."""
     if view.script and not view.is_terminated:
         yield f"its {view.script} script fails", ("end_script", 1)
-    if view.leads and view.is_holder and not view.is_frozen and mode is not Mode.ONESHOT:
+    if view.script == "leader" and not view.is_terminated and bounds.restarts:
+        yield "its leader script exits with 0", ("end_script", 0)
+    if view.leads and view.is_holder and not view.is_frozen and bounds.mode is not Mode.ONESHOT:
         yield "the operator restarts the script", ("restart_script",)
     if view.is_up and (view.leads or view.is_holder or view.script):
         yield "the node crashes", ("crash",)

@@ -5,7 +5,7 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from zraft.floatingip.commandline import EXITED, KILLED, LEFT, Call
+from zraft.floatingip.commandline import EXITED, KILLED, LEFT, SUCCEEDED, WITH_PROCESSES, Call
 from zraft.hooks.guard.protocol import RunOrder
 from zraft.hooks.healthcheck import CheckResult
 from zraft.hooks.programs import HookSettings, OnFailure
@@ -19,6 +19,7 @@ from zraft.storage.wal import Storage
 from zraft.wire.requests import FloatingIpView
 
 ADDRESS = "10.0.0.100"
+HELPER_ENDS_MS = 20.0
 _NEVER_IGNORED, _TIMED_OUT = (75, 126, 127), 124
 
 
@@ -38,9 +39,12 @@ class JobGuard(SimulatedGuard):
             return
         setup, version = self.service.setup, self.service.versions[self._node]
         is_reachable = not setup.has_address or (self.holds_address and version.gets_address)
-        run = self.run = Run(version, self._context.now, is_reachable)
+        continues = order["env"]["ZRAFT_REASON"] == "restart" and self.run is not None and self.run.has_succeeded
+        run = self.run = Run(version, self._context.now, is_reachable, continues=continues)
         self.service.runs.append(run)
-        if version.crash_ms < inf:
+        if version.crash_ms < inf and version.exit_code == 0 and setup.mode == "service":
+            self._after(version.crash_ms, lambda: self._exit_with_0(order, run))
+        elif version.crash_ms < inf:
             self._after(version.crash_ms, lambda: self._crash(order, run, version.exit_code))
         elif setup.mode == "oneshot":
             self._after(min(version.start_ms, ONESHOT_TIMEOUT_MS), lambda: self._finish(order, run))
@@ -58,6 +62,22 @@ class JobGuard(SimulatedGuard):
             self._say(order, f"{EXITED}{code}")
         else:
             self._ended(order, "exit", code)
+
+    def _exit_with_0(self, order: RunOrder, run: Run) -> None:
+        """Let a service exit with 0. Like the keeper, end its helper, unless the order makes that a daemon."""
+        if not self._runs(order):
+            return
+        self._stop_service()
+        has_helper, lasted_ms = run.version.leaves_helper, self._lasted_ms
+        is_daemon = has_helper and lasted_ms < order.get("daemon_within_ms", inf)
+        run.has_succeeded = run.version.recycles(self.service.setup)
+        run.has_crashed = not (run.has_succeeded or is_daemon)
+        if self.holds_address:
+            self._say(order, f"{SUCCEEDED}{lasted_ms} ms{WITH_PROCESSES * has_helper}", *[f"{LEFT}2"] * is_daemon)
+        elif has_helper:
+            self._report({"kind": "exited", "seq": order["seq"], "exit_code": 0, "duration_ms": lasted_ms, "left": [2]})
+        if not is_daemon:
+            self._after(HELPER_ENDS_MS * has_helper, lambda: self._ended(order, "exit", 0))
 
     def _finish(self, order: RunOrder, run: Run) -> None:
         """Let a oneshot exit, or reach its time limit."""
@@ -131,11 +151,16 @@ class JobProcess(Process):
     def _hook_settings(self) -> HookSettings:
         settings = super()._hook_settings()
         programs, call = dict(settings.programs), Call((f"{ADDRESS}/24",), ("/job",), program=("/floating-ip",))
-        leader = replace(programs.pop("leader"), on_failure=OnFailure(self._setup.on_failure))
+        leader = replace(
+            programs.pop("leader"),
+            on_failure=OnFailure(self._setup.on_failure),
+            restarts_on_success=self._setup.on_success == "restart",
+        )
         if self.id not in self._setup.without_script:
             programs["leader"] = replace(leader, addresses=call if self._holds_address else None)
         grace_ms, yield_after_ms = self._limits or (settings.grace_ms, settings.yield_after_ms)
-        return replace(settings, programs=programs, grace_ms=grace_ms, yield_after_ms=yield_after_ms)
+        settings = replace(settings, grace_ms=grace_ms, yield_after_ms=yield_after_ms)
+        return replace(settings, programs=programs, start_period_ms=self._setup.start_period_ms)
 
     def _create_check(self) -> SimulatedCheck:
         settings = replace(check_settings(self.id, self.context.plan), is_only_one=self._setup.check == "only_one")

@@ -11,6 +11,8 @@ from zraft.simulation.timeline import chance, log_uniform
 SERVES_AFTER_MS = 900.0
 """A program that crashes sooner has served no client."""
 ONESHOT_TIMEOUT_MS = 12_000
+ON_PURPOSE_AFTER_MS = 1_000.0
+"""With ``on_success: restart``, an exit with 0 after this time is no crash."""
 TOLERANCE = 0.9
 """A node measures a run a little differently. A crash loop is certain only within this share of its limits."""
 
@@ -26,6 +28,7 @@ class Setup(NamedTuple):
     has_address: bool = False
     without_script: tuple[NodeId, ...] = ()
     without_address: tuple[NodeId, ...] = ()
+    on_success: str = "fail"
 
 
 class Version(NamedTuple):
@@ -40,6 +43,12 @@ class Version(NamedTuple):
     forks: bool = False
     """Whether a oneshot leaves its daemon as a child, which zraft kills at the timeout."""
     gets_address: bool = True
+    leaves_helper: bool = False
+    """Whether a process that serves no client outlives an exit with 0."""
+
+    def recycles(self, setup: Setup) -> bool:
+        """Return whether the run exits on purpose, to be started again."""
+        return setup.on_success == "restart" and self.exit_code == 0 and ON_PURPOSE_AFTER_MS <= self.crash_ms < inf
 
 
 def draw_setup(random: Random, ids: tuple[NodeId, ...]) -> Setup:
@@ -72,6 +81,18 @@ def draw_bad(random: Random, setup: Setup) -> Version:
     return random.choice(found + [good._replace(gets_address=False)] * setup.has_address)
 
 
+def with_exits(random: Random, setup: Setup, version: Version, *, is_good: bool) -> Version:
+    """Let some versions of a service exit with 0: on purpose, or by mistake, and with or without a helper left."""
+    if setup.mode != "service" or version.crash_ms < inf or not chance(random, 0.5):
+        return version
+    exits = version._replace(exit_code=0, leaves_helper=chance(random, 0.5))
+    if setup.on_success == "restart" and version.start_ms in (0, inf) and version.hang_ms == inf:
+        return exits._replace(crash_ms=random.uniform(1_100, 4_000))  # A sick worker recycles itself too.
+    if setup.on_success != "restart" and not is_good:
+        return exits._replace(crash_ms=random.uniform(100, 20_000))
+    return version
+
+
 @dataclass
 class Run:
     """One run of the job, in true time."""
@@ -85,6 +106,8 @@ class Run:
     has_succeeded: bool = False
     doubted_at: float = inf
     """When a check first failed under this run."""
+    continues: bool = False
+    """Whether the run before it has exited on purpose, so that clients just go on."""
 
     def answers(self, now: float) -> bool:
         """Return whether the service answers on its own host."""
@@ -107,7 +130,8 @@ class Service:
     def has_served(self, since: float, until: float) -> bool:
         """Return whether clients were served at some time in this span."""
         for run in self.runs[-3:]:
-            up_at = run.started_at + max(run.version.start_ms, 0 if run.has_succeeded else SERVES_AFTER_MS)
+            is_proven = run.has_succeeded or run.continues
+            up_at = run.started_at + max(run.version.start_ms, 0 if is_proven else SERVES_AFTER_MS)
             if run.is_reachable and up_at <= until and run.answers(max(since, up_at + 0.001)):
                 return True
         return False

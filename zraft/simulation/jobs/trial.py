@@ -6,10 +6,10 @@ from math import inf
 from zraft.client.observe.verdict import Level, Verdict, judge
 from zraft.raft.types import NodeId
 from zraft.simulation.jobs.cluster import JobCluster
-from zraft.simulation.jobs.model import Setup, Version, draw_bad, draw_good, draw_setup
+from zraft.simulation.jobs.model import Setup, Version, draw_bad, draw_good, draw_setup, with_exits
 from zraft.simulation.network import between
 from zraft.simulation.plan import Plan
-from zraft.simulation.timeline import SeededRandom
+from zraft.simulation.timeline import SeededRandom, chance
 from zraft.simulation.violation import Violation
 from zraft.wire.requests import DrainRequest, Status, TransferRequest
 
@@ -22,6 +22,8 @@ RECOVERY_MS_MAX = 420_000.0
 """The longest backoff, and twice the longest run of a crash loop."""
 STEADY_MS = 5_000.0
 STEPS = 4
+BROKEN_NODES = 2
+"""So many can pass the job between them."""
 Judge = Callable[[Mapping[NodeId, Status | None]], Verdict]
 
 
@@ -31,7 +33,11 @@ class JobTrial(JobCluster):
     def __init__(self, plan: Plan, setup: Setup | None = None, judge: Judge = judge) -> None:
         self._random, self._judge = SeededRandom(plan.seed).of("jobs"), judge
         ids = tuple(f"n{number}" for number in range(1, min(plan.nodes, 4) + 1))
-        setup = setup or draw_setup(self._random, ids)
+        self._exits = SeededRandom(plan.seed).of("jobs/exits")
+        if setup is None:
+            setup = draw_setup(self._random, ids)
+            if setup.mode == "service" and chance(self._exits, 0.4):
+                setup = setup._replace(on_success="restart")
         super().__init__(plan, setup, len(ids))
         round_ms = 2 * self.context.plan.check_timeouts * self.context.plan.election_upper_ms * bool(setup.check)
         self._down_ms_max = DOWN_MS_MAX + (plan.check_fall + 1) * round_ms
@@ -44,16 +50,30 @@ class JobTrial(JobCluster):
         self.expect_ok()
         for step in range(STEPS):
             if step % 2 == 0:
-                self.deploy(draw_bad(random, setup), *random.choice((ids, ids, random.sample(ids, 1))))
+                bad = with_exits(self._exits, setup, draw_bad(random, setup), is_good=False)
+                self.deploy(bad, *random.choice((ids, ids, random.sample(ids, 1))))
                 self.context.hits["bad_deployment"] += 1
             self._disturb()
             self.watch(random.uniform(2_000, 25_000))
-        self.deploy(draw_good(random, setup), *ids)
+        self.deploy(with_exits(self._exits, setup, draw_good(random, setup), is_good=True), *ids)
         for id in ids:
             while any(id in each.raft.policy.excluded for each in self.simulation.running()):
                 self.ask(DrainRequest(1, id, False))
                 self.watch(LOOK_EVERY_MS)
         self.restart_leader()
+        self.expect_ok()
+        without_job = {*setup.without_script, *(setup.without_address if setup.has_address else ())}
+        able = [id for id in ids if self.context.priority_of(id) and id not in without_job]
+        if setup.mode == "service" and setup.on_failure == "step_down" and len(able) > BROKEN_NODES:
+            self.repair_only(self._exits.choice(able), Version(crash_ms=self._exits.uniform(10, 3_000)))
+
+    def repair_only(self, healthy: NodeId, broken: Version) -> None:
+        """Let the job fail on all nodes, and then repair one. The others must not keep the job from it (V2)."""
+        self.context.hits["one_healthy_node"] += 1
+        self.deploy(broken, *self.context.ids)
+        self.restart_leader()
+        self.watch(self._exits.uniform(15_000, 40_000))
+        self.deploy(Version(), healthy)
         self.expect_ok()
 
     # -- what an operator does, and what happens to hosts --------------------------------------------------------------

@@ -1,0 +1,39 @@
+"""What ``cluster logs --scripts`` adds to the lines of a job, and how long commands wait for its end."""
+
+from datetime import date
+from types import SimpleNamespace
+
+import pytest
+from msgspec.structs import replace
+
+from zraft.client.observe.readywait import default_timeout_s
+from zraft.cluster import scriptnotes
+from zraft.config import Config, Node
+from zraft.supervisor.output import short_time
+from zraft.wire.scriptlease import ScriptRun
+
+HERE = Config(nodes=(Node("a", "ipc:///p", "ipc:///c", "ipc:///e"),))
+
+
+@pytest.mark.parametrize(
+    ("today", "shown"), [(date(2027, 1, 2), "23:59:01"), (date(2027, 1, 3), "2027-01-02 23:59:01")]
+)
+def test_line_has_its_day_unless_that_is_today(today, shown):
+    assert short_time(SimpleNamespace(time="2027-01-02T23:59:01.123Z"), today) == shown
+
+
+@pytest.mark.parametrize(("holder", "said"), [("a", ""), ("b", "b on the host db2 runs the job"), (None, "")])
+def test_standby_names_the_node_that_runs_the_job(monkeypatch, holder, said):
+    """As in hashicorp/nomad#277."""
+    statuses = {
+        name: SimpleNamespace(has_script=True, condition=SimpleNamespace(is_holder=name == holder), host="db2")
+        for name in "ab"
+    }
+    monkeypatch.setattr(scriptnotes, "ask_all", lambda settings: (settings, statuses | {"c": None}))
+    assert scriptnotes.job_elsewhere(HERE).partition(";")[0] == said
+
+
+def test_wait_for_a_job_adds_the_longest_grace_period():
+    slow = SimpleNamespace(script=ScriptRun("runs", 1, 0, grace_ms=120_000))
+    assert default_timeout_s(HERE, {"a": None, "b": slow}) == 180
+    assert default_timeout_s(replace(HERE, hooks=replace(HERE.hooks, grace_ms=30_000)), {"a": None}) == 90
