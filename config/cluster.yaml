@@ -223,13 +223,15 @@ hooks:
   leader_changed: null
   # Health check: exit code 0 means that this node is fit to lead. A path, or a map:
   #   {run: [PATH, ARG], interval_ms: 2000, timeout_ms: 1000, rise: 2, fall: 3, required: false, start_period_ms: 0,
-  #    only_one: false, user: NAME, cwd: PATH, env_file: PATH, inherit_env: false}
+  #    only_one: false, only_leader: false, user: NAME, cwd: PATH, env_file: PATH, inherit_env: false}
   # It runs at the node's start and then every `interval_ms`, and fails if it takes longer than `timeout_ms`, which must
   # be shorter. The node is unfit until the check has passed, and after `fall` failures in a row. After `rise` successes
   # in a row it is fit again. An unfit node runs the leader program only if no node is fit; with `required`, never.
   # For `start_period_ms` after the start of the leader program, failures do not count until a run has passed.
   # With 0, a program that was ended before its check ever passed gets twice as long at its next try on that node.
   # `only_one`: the check passes on one host at a time, so a standby that fails it leaves the verdict OK.
+  # `only_leader`: the check runs only beside the leader program, as with --leader-check. A standby passes it.
+  # After each start of the leader program, it has extra runs until it passes. Their failures do not count.
   check: null
   # When a node loses leadership, its leader program gets SIGTERM, and SIGKILL after this time. If a whole host
   # fails, the next leader may have to wait this long before it starts its own program. If only the node process fails,

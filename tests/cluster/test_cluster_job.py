@@ -91,7 +91,10 @@ def test_deployment_is_one_command() -> None:
         led = cluster.whole(3)
         job.write_text(WORKER.replace("version 1", "version 2"))
         variables.write_text("DB=new\n")
-        assert json.loads(cluster.run("hooks", "restart", "--json").stdout) == {"node": led.node, "term": led.term}
+        assert json.loads(cluster.run("hooks", "restart", "--watch", "0", "--json").stdout) == {
+            "node": led.node,
+            "term": led.term,
+        }
         lines = [line.partition("| ")[2] for line in cluster.control("logs", "--scripts").splitlines()]
         assert lines == ["version 1 uses old", "the task has ended with 0", "version 2 uses new"]
         status = cluster.run("status").stdout
@@ -160,3 +163,23 @@ def test_start_in_the_foreground_warns_of_a_check_that_finds_it(clusters: Cluste
     write_script(clusters.place / "pgrep")
     clusters.ready("--nodes", "1", "--check", "./pgrep -f shop.py", "--", "sleep", "600")
     clusters.printed("pgrep -f also finds the command line of this command")
+
+
+def test_broken_release_is_refused_or_watched_and_the_verdict_knows_the_standbys(clusters: Cluster):
+    """A release that dies while it loads is not ready, as in Unitech/pm2#5013."""
+    job = write_script(clusters.place / "job", "echo $$ > pid; exec sleep 600")
+    clusters.environment |= {"SHOP_DATABASE": "production"}
+    clusters.up("--wait", "--", "./job")
+    pid = int((clusters.place / "pid").read_text())
+    job.chmod(0o644)
+    assert "job: is not executable" in clusters.run("hooks", "restart", code=2).stderr
+    eventually("the verdict", lambda: "is unfit: it cannot start the job" in clusters.run("status").stdout)
+    os.kill(pid, 0)
+    write_script(job, "sleep 2; echo 'no module named shop'; exit 1")
+    said = clusters.run("hooks", "restart", code=1).stderr
+    assert "watches the new run for 5 s" in said and "no module named shop" in said
+    write_script(job, "exec sleep 600")
+    clusters.control("down")
+    del clusters.environment["SHOP_DATABASE"]
+    clusters.up("--wait")
+    assert "the job was given with SHOP_DATABASE" in clusters.run("status").stdout

@@ -295,3 +295,19 @@ def test_restart_and_stop_signal_are_saved_and_reach_the_guard():
 def test_wrong_keyword_of_a_job_is_refused(flags, message):
     with pytest.raises(ConfigError, match=message):
         Scripts.of(None, None, None, None, job=("./job",), **flags)
+
+
+def test_leader_check_is_a_check_until_a_plain_one_replaces_it():
+    scripts = Scripts.of(None, None, None, None, leader_check="./job x", job=("./job",), run_directory=RUN)
+    assert "--leader-check 'exec ./job x'" in scripts.words
+    prepare(UpOptions(scripts=scripts, directory=RUN), {}, lambda _: True).lock.release()
+    assert saved()["check"] == {
+        "run": ["/bin/sh", "-c", "exec ./job x"],
+        "cwd": "..",
+        "inherit_env": True,
+        "only_leader": True,
+    }
+    assert up().settings.hooks.check.only_leader
+    assert not up(check="./job y").settings.hooks.check.only_leader and "only_leader" not in saved()["check"]
+    with pytest.raises(ConfigError, match="exclude each other"):
+        Scripts.of(None, None, None, None, "./job", leader_check="./job")

@@ -78,7 +78,7 @@ def test_task_of_a_cron_daemon_cleans_up_at_a_restart(clusters: Cluster):
     (place / "tabs" / subprocess.check_output(["id", "-un"], text=True).strip()).write_text(f"* * * * * {task}\n")
     clusters.up("--wait", "--", "busybox", "crond", "-f", "-c", place / "tabs", nodes=1)
     eventually("the task runs", (place / "lock").exists, 130)
-    clusters.run("hooks", "restart")
+    clusters.run("hooks", "restart", "--watch", "0")
     assert not (place / "lock").exists()
 
 
@@ -93,5 +93,5 @@ def test_nginx_finishes_a_download_with_its_stop_signal(clusters: Cluster):
         download.sendall(b"GET /big HTTP/1.0\r\n\r\n")
         first = download.recv(1_000)
         rest = thread.submit(download.makefile("rb").read)
-        clusters.run("hooks", "restart")
+        clusters.run("hooks", "restart", "--watch", "0")
         assert len((first + rest.result()).partition(b"\r\n\r\n")[2]) == size

@@ -92,7 +92,7 @@ class Hosts:
 
 @pytest.fixture(scope="module")
 def booted():
-    with box_with("systemd", "systemd-sysv", "systemd-container", "dbus", "sudo") as box:
+    with box_with("systemd", "systemd-sysv", "systemd-container", "dbus", "sudo", "python3-gunicorn") as box:
         box.add_clone("new")
         box.run(
             "python3 -m venv /opt/zraft; /opt/zraft/bin/pip install --no-index -f /shared/wheels '/shared/new[gateway]'"
@@ -191,3 +191,79 @@ def test_systemd_runs_and_reloads_a_gateway(hosts):
     hosts.until("b", "sudo journalctl --identifier zraft-gateway", "gateway: http://127.0.0.1:2379")
     hosts.run("b", "echo wrong > users; sudo systemctl reload zraft-gateway")
     hosts.until("b", "sudo journalctl --unit zraft-gateway --priority warning", "keeps the old users")
+
+
+def test_systemd_restarts_a_frozen_node(hosts):
+    leader = hosts.leader()
+    pid = hosts.run(leader, "systemctl show --value -p MainPID zraft").strip()
+    hosts.run(leader, f"kill -STOP {pid}")
+    hosts.run(leader, f"timeout 90 tail --pid {pid} -f /dev/null")
+    hosts.journal(leader, "its guard has killed it", "--priority err")
+    assert hosts.cleanups(leader)[0] == "follower quorum_lost"
+
+
+GUNICORN = """
+import os, threading, time
+
+def beat():
+    while True:
+        with open("/shared/out/terms", "a") as file:
+            print(os.environ["ZRAFT_TERM"], file=file)
+        time.sleep(0.05)
+
+threading.Thread(target=beat, daemon=True).start()
+
+def app(environ, start_response):
+    start_response("200 OK", [])
+    return [b"version VERSION"]
+"""
+NEW_RELEASE = """
+mkdir -p releases/{name}; cd releases/{name}
+python3 -m venv --without-pip --system-site-packages venv
+printf '#!%s/venv/bin/python\\nfrom gunicorn.app.wsgiapp import run; run()\\n' "$PWD" > venv/bin/shop-server
+chmod 755 venv/bin/shop-server
+echo {code} > shop.py
+"""
+
+
+def test_systemd_runs_a_job_of_a_virtual_environment_through_deployments_and_reboots(hosts):
+    """The test replaces the leader script, so it comes last."""
+
+    def release(name, code):
+        for host in ADDRESSES:
+            hosts.run(host, NEW_RELEASE.format(name=name, code=shlex.quote(code.replace("VERSION", name))))
+        switch_to(name)
+
+    def switch_to(name):
+        for host in ADDRESSES:
+            hosts.run(host, f"ln -sfn releases/{name} current")
+
+    def serves(name):
+        hosts.until("a", "zraft status --strict", "3 of 3 nodes up")
+        get = f"import urllib.request as u; print(u.urlopen('http://{ADDRESSES[hosts.leader()]}:8000').read())"
+        hosts.until("a", f'python3 -c "{get}"', f"version {name}")
+
+    release("1", GUNICORN)
+    for host in ADDRESSES:
+        give = "zraft cluster up --dir ~/.zraft --detach -- shop-server --bind :8000 shop:app"
+        hosts.run(host, f"sudo systemctl stop zraft; cd current; . venv/bin/activate; {give}; cd; zraft cluster down")
+        hosts.run(host, "sudo systemctl start zraft")
+    serves("1")
+    release("2", GUNICORN)
+    hosts.run("a", "zraft hooks restart")
+    serves("2")
+    release("3", "import time; time.sleep(2); import missing")
+    assert "No module named 'missing'" in hosts.attempt("a", "zraft hooks restart").stdout
+    switch_to("2")
+    serves("2")
+    for host in ADDRESSES:
+        hosts.run(host, "rm -r releases/1 releases/3")
+        hosts.attempt(host, "sudo systemctl reboot")
+        hosts.running[host].wait(WAIT_S)
+        hosts.boot(host)
+        serves("2")
+    standby = min({*ADDRESSES} - {hosts.leader()})
+    hosts.run(standby, "mv releases/2/venv gone")
+    hosts.until("a", "zraft status", f"{standby} is unfit: it cannot start the job")
+    hosts.run(standby, "mv gone releases/2/venv")
+    serves("2")

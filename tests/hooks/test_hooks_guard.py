@@ -343,7 +343,7 @@ def loaded(program: str, lock: Path) -> set[str]:
 
 def test_guard_and_keeper_load_only_standard_library(tmp_path: Path) -> None:
     shared = {"children", "protocol", "spawn"}
-    guard = shared | {"executor", "keeperprocess", "lock", "reports", "runqueue", "scriptlease"}
+    guard = shared | {"executor", "keeperprocess", "lock", "reports", "runqueue", "scriptlease", "watchdog"}
     for program, own in ((str(GUARD), guard), (spawn.KEEPER, shared | {"output", "run"})):
         modules = loaded(program, tmp_path / "hooks.lock")
         ours = {name for name in modules if name.startswith("zraft")}

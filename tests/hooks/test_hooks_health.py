@@ -22,7 +22,7 @@ class Checked(CheckState):
 
     def run(self, code: int | None, reason: str = "exit", **changed: Any) -> str:
         """Let the next run come and end; return what people are told."""
-        self.now = max(self.now, self.deadline)
+        self.now = max(self.now, self._due_at)  # A regular run, also after a start of the leader script.
         self.observe(self.context, self.now)
         order = self.order = self.tick(self.now)
         assert order is not None

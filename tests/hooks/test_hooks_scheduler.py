@@ -8,8 +8,8 @@ from tests.hooks.scheduler_rig import BASE_ENV, BOTH, Hooks, following, schedule
 from zraft import config
 from zraft.hooks.handover import free_from
 from zraft.hooks.healthcheck import CheckResult
-from zraft.hooks.programs import REASONS, VARIABLES, Mode, OnFailure, Program
-from zraft.hooks.restartpolicy import BACKOFF_FIRST_MS, OTHER_BACKOFF_MAX_MS
+from zraft.hooks.programs import REASONS, VARIABLES, Program
+from zraft.hooks.restartpolicy import BACKOFF_FIRST_MS, OTHER_BACKOFF_MAX_MS, Mode, OnFailure
 from zraft.hooks.scheduler import NodeRole
 from zraft.raft.types import Role
 from zraft.wire.scriptlease import HeldLease, ScriptLease

@@ -129,6 +129,15 @@ CHECKS = {
         ),
         _failed_test,
     ),
+    "deployments": Check(
+        _pytest(
+            *(f"tests/hooks/test_hooks_{each}.py" for each in ("preflight", "probes", "watchdog")),
+            "tests/cluster/test_cluster_jobshell.py",
+            "tests/replica/scripts/test_replica_restart.py",
+        ),
+        _failed_test,
+    ),
+    "snapshots": Check(_pytest("tests/storage/test_storage_snapshots.py"), _failed_test),
     "service-end": Check(_pytest("tests/hooks/test_hooks_serviceend.py"), _failed_test),
     "script-end": Check(_pytest("tests/hooks/test_hooks_guard.py", "-k", "sigterm or sigkill"), _failed_test),
     "rest": Check(

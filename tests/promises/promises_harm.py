@@ -89,7 +89,7 @@ def node_cut_off(victim: Victim) -> Iterator[None]:
 @contextmanager
 def restarted_and_cut_off(victim: Victim) -> Iterator[None]:
     """Restart the script, and isolate the node: a restart that had released the lease would now let two scripts run."""
-    victim.cluster.run("hooks", "restart", "--dir", victim.cluster.directory)
+    victim.cluster.run("hooks", "restart", "--watch", "0", "--dir", victim.cluster.directory)
     with node_cut_off(victim):
         yield
 

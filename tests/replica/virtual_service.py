@@ -3,7 +3,8 @@
 from tests.replica.virtual_cluster import VirtualCluster
 from zraft.client.observe.verdict import judge
 from zraft.hooks.healthcheck import CheckResult
-from zraft.hooks.programs import OnFailure, Program
+from zraft.hooks.programs import Program
+from zraft.hooks.restartpolicy import OnFailure
 from zraft.wire.requests import DrainRequest
 
 FAILS = {"failure": "exit code 1"}

@@ -48,7 +48,11 @@ def watched(peers, monkeypatch, record):
     )
     handlers = {number: signal.getsignal(number) for number in (signal.SIGURG, signal.SIGCONT)}
     watch = slowcalls.SlowCalls(
-        config, mounted, {name: describer(each) for name, each in mounted.items()}, lambda: bool(peers)
+        config,
+        mounted,
+        {name: describer(each) for name, each in mounted.items()},
+        lambda: bool(peers),
+        callrecord.inherited_descriptor(),
     )
     machines = Machines(mounted, watch=watch)
     machines.own.replace(machines.own.offered)

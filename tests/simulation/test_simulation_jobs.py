@@ -8,7 +8,7 @@ from msgspec.structs import replace
 from tests.simulation.established_cluster import plan
 from zraft.client.observe.readywait import awaited_run
 from zraft.client.observe.verdict import Level, Verdict, judge
-from zraft.simulation.jobs.model import Setup, Version
+from zraft.simulation.jobs.model import MISSING, Setup, Version
 from zraft.simulation.jobs.trial import JobTrial
 from zraft.simulation.plan import draw
 from zraft.simulation.violation import Violation
@@ -164,3 +164,50 @@ def test_two_broken_nodes_do_not_starve_the_healthy_one(healthy):
     trial.repair_only(healthy, Version(crash_ms=12_000))
     trial.watch(40_000)
     assert [each.id for each in trial.simulation.leaders()] == [healthy] and trial.watch(1)[-1].level is Level.OK
+
+
+@pytest.mark.parametrize("check", ["", "required"])
+def test_standby_without_the_program_is_unfit_and_is_passed_over(check):
+    trial = started(check=check)
+    trial.watch(6_000)
+    (old,) = trial.simulation.leaders()
+    broken, able = sorted({*trial.context.ids} - {old.id})
+    trial.deploy(MISSING, old.id, broken)
+    verdict = trial.watch(5_000)[-1]
+    assert verdict.level is Level.DEGRADED and f"{broken} is unfit: it cannot start the job" in " ".join(
+        verdict.lines()
+    )
+    assert len(trial.service.runs) == 1, "the check never ends a running job"
+    trial.restart_leader()
+    trial.watch(4_000)
+    assert [each.id for each in trial.simulation.leaders()] == [able] and len(trial.service.runs) == 2
+
+
+def test_verdict_that_misses_a_standby_without_the_program_fails_truth():
+    trial = started(judge=lambda statuses: Verdict(Level.OK, ""))
+    trial.deploy(MISSING, "n2", "n3")
+    with pytest.raises(Violation, match="V1.*without its program"):
+        trial.watch(1_000)
+
+
+def test_check_that_passes_only_beside_the_job_gets_the_advice_of_the_flag():
+    trial = started(check="only_one")
+    trial.watch(10_000)
+    statuses = trial.statuses()
+    plain = {
+        id: replace(each, condition=replace(each.condition, is_check_only_one=False)) for id, each in statuses.items()
+    }
+    assert "--leader-check" in " ".join(judge(plain).lines()) and judge(statuses).level is Level.OK
+
+
+def test_restart_does_not_bring_back_the_verdict_of_an_old_failover():
+    trial = started(check="plain", start_period_ms=15_000)
+    trial.deploy(Version(hang_ms=3_000), *trial.context.ids)
+    trial.watch(3_000)
+    (old,) = trial.simulation.leaders()
+    trial.deploy(Version(start_ms=2_000), *trial.context.ids)
+    assert trial.watch(20_000)[-1].level is Level.OK
+    (new,) = trial.simulation.leaders()
+    new.replica.placement.restart_script()
+    assert new is not old and Level.FAILING not in levels(trial.watch(10_000))
+    assert len(trial.service.runs) == 3

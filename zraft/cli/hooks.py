@@ -29,17 +29,8 @@ from zraft.config import Config
 from zraft.config.schema import HOOK_EVENTS
 from zraft.errors import ConfigError, Unavailable
 from zraft.hooks.handover import parts, sentence, waits_ms
-from zraft.hooks.programs import (
-    HookSettings,
-    Mode,
-    OnFailure,
-    Program,
-    RunContext,
-    check_hooks,
-    hook_settings,
-    run_order,
-    with_bundled,
-)
+from zraft.hooks.programs import HookSettings, Program, RunContext, check_hooks, hook_settings, run_order, with_bundled
+from zraft.hooks.restartpolicy import Mode, OnFailure
 from zraft.hooks.shellcheck import check_commands
 from zraft.hooks.startstop import describe_bound
 from zraft.system import family
@@ -131,6 +122,7 @@ def _as_text(config: Config, settings: HookSettings) -> Iterator[str]:
     if found is not None:
         given = "required; " if found.required else ""
         given += "passes on one host only; " if found.only_one else ""
+        given += "only beside the leader script; " if found.only_leader else ""
         given += f"start period {found.start_period_ms:,} ms; " if found.start_period_ms else ""
         given += "inherits the environment; " if found.inherit_env else ""
         given += "" if found.user is None else f"as user {found.user}; "
@@ -350,17 +342,24 @@ def restart(
     config_file: ConfigFile = None,
     timeout: JobTimeout = None,
     as_json: AsJson = False,
+    watch: Annotated[
+        float | None,
+        typer.Option(
+            metavar="SECONDS", min=0, max=86_400, help="How long the new run must last; default: 5, or 0 with a check."
+        ),
+    ] = None,
 ) -> None:
     """Restart the leader script on its node.
 
-    The new run has today's code. Of the configuration, only each env_file is read again, and is checked first. There
-    is no election, and no follower script runs. The command waits until the run is ready.
+    The new run has today's code. Of the configuration, only each env_file is read again. If that file or the job's
+    program is broken, the old run goes on. There is no election, and no follower script runs. The command waits until
+    the new run is ready, and has lasted for --watch.
 
     Exit code 1: the run has failed, or is not ready in time. Exit code 2: nothing was restarted.
     """
     config = client_config(config_file)
     note_which(config, config_file)
-    status = restart_script(config, timeout, print_note)
+    status = restart_script(config, timeout, print_note, watch)
     text = f"the leader script is restarted, and ready on {status.node} in term {status.term}"
     print(json.dumps({"node": status.node, "term": status.term}) if as_json else text)
 

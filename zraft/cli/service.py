@@ -20,9 +20,11 @@ from zraft.config import Config
 from zraft.config.addresshooks import call_of
 from zraft.config.endpoints import host_of, is_loopback
 from zraft.config.environment import VARIABLES
+from zraft.config.jobrecord import JobRecord
 from zraft.config.schema import scripts_of
 from zraft.config.validation import is_name
 from zraft.errors import ConfigError
+from zraft.hooks.jobshell import lost_variables_warning
 from zraft.namedfiles import is_special
 from zraft.raft.types import NodeId
 
@@ -136,17 +138,36 @@ def unit(
         print(gateway_unit_text(config, own, options, insecure=insecure, name=name), end="")
         return
     print(unit_text(config, own, name), end="")
-    if heirs := [f"hooks.{event}" for event, script in scripts_of(config.hooks).items() if script.inherit_env]:
-        print_note(
-            f"{', '.join(heirs)}: inherit_env passes on the environment of systemd, not that of this shell;"
-            " put the job's variables, and its PATH, into an env_file"
-        )
+    for note in _environment_notes(config):
+        print_note(note)
     if report := drift.local_reports(config, drift.running(config)).get(own or ""):
         for option, each in report.settings.items():
             if each.beats_file and not os.environ.get(each.origin):
                 print_note(
                     f"{own} runs with {option} from {each.origin}, which the unit lacks; put it into {config.path}"
                 )
+
+
+def _environment_notes(config: Config) -> list[str]:
+    """Return which variables the scripts will lack under systemd."""
+    heirs = [f"hooks.{event}" for event, script in scripts_of(config.hooks).items() if script.inherit_env]
+    try:
+        if heirs and JobRecord.of(config).path is not None:
+            return [*filter(None, [lost_variables_warning(config, _unit_variables(), "a start by systemd")])]
+    except ValueError as error:
+        return [f"cannot tell which variables the job will lack: {error}"]
+    unrecorded = (
+        f"{', '.join(heirs)}: inherit_env passes on the environment of systemd, not that of this shell;"
+        " put the job's variables, and its PATH, into an env_file"
+    )
+    return [unrecorded] if heirs else []
+
+
+def _unit_variables() -> dict[str, str]:
+    """Return the variables of this process that a unit sets."""
+    variables = {key: os.environ[key] for key in (*VARIABLES, "PYTHONPATH") if os.environ.get(key)}
+    variables.pop("ZRAFT_SECURITY_KEY", None)  # All users can read a unit, and a node has no use for it.
+    return variables
 
 
 def unit_text(config: Config, node: NodeId | None, name: str | None = None) -> str:
@@ -196,8 +217,7 @@ def _file(option: str, path: Path) -> str:
 
 def _fields(config: Config, node: NodeId | None, command: list[str], name: str | None) -> dict[str, str]:
     """Return what the units of a node and of its gateway have in common."""
-    variables = {key: os.environ[key] for key in (*VARIABLES, "PYTHONPATH") if os.environ.get(key)}
-    variables.pop("ZRAFT_SECURITY_KEY", None)  # All users can read a unit, and a node has no use for it.
+    variables = _unit_variables()
     # Variables may have relative paths, and state machines may lie in the working directory.
     directory = Path.cwd() if variables or config.machines else Path(config.path).parent
     words = ["-m", "zraft", *command, *(["--config", config.path] if config.path else [])]

@@ -189,11 +189,13 @@ class Machine(NamedTuple):
         """Write the secret, the members, and then the configuration."""
         self.directory.hide_from_git()
         write_secret(self.directory.path / SECRET, secret)
+        settings = config.load(self.directory.file, text=text, env={})
         try:
-            write_members(config.load(self.directory.file, text=text, env={}), members)
+            write_members(settings, members)
         except OSError as error:
             raise ConfigError(f"{error.filename}: cannot be written: {why_unwritable(error)}") from error
         self.directory.write(text)
+        self.scripts.record_shell(self.directory.file, settings.hooks, self.environment)
 
     def start(self, timeout_s: float, process_start_ms: float) -> str:
         """Start the node as `zraft cluster up --detach` does; return the line that says how it is."""

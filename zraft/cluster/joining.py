@@ -108,6 +108,7 @@ def _keep_flags(machine: Machine, settings: Config, note: Callable[[str], None])
     if machine.scripts.unkept(file, text, {}) or ownmachines.pass_on(file, text, choice, {}):
         raise ConfigError(f"{file}: cannot be changed automatically in this format; add scripts and machines by hand")
     fileflags.save(file, before, text)
+    machine.scripts.record_shell(file, checked.hooks, machine.environment)
     for line in replaced:
         note(line.removeprefix("note: "))
     if text != before and ask_statuses(settings, [own.id])[own.id] is not None:

@@ -38,7 +38,7 @@ from zraft.config.socketplace import mode_warnings, with_usable_sockets
 from zraft.config.upoptions import Additions
 from zraft.errors import ConfigError, StorageError, Unavailable, ZraftError
 from zraft.files import Lock, LockWatch, Release
-from zraft.hooks import echo, hostloss, summary
+from zraft.hooks import echo, hostloss, jobshell, summary
 from zraft.hooks.processsearch import search_warnings
 from zraft.logwriter import RotatingFile
 from zraft.namedfiles import is_special
@@ -137,7 +137,7 @@ def _prepare_file(file: Path, options: UpOptions, environment: dict[str, str]) -
     warnings = check_scripts(settings, options.scripts.commands)
     check_gateways(settings)
     warnings += _check_machines(settings, options, environment)
-    notes = _notes(settings, options, warnings) + _pass_on_flags(file, text, options, environment)
+    notes = _notes(settings, options, environment, warnings) + _pass_on_flags(file, text, options, environment)
     with _released_on_error(lock_data(settings)) as lock:
         FileBase(file).remember(text)
     return Launch(settings, environment, lock, ("--config", settings.path), notes)
@@ -167,6 +167,8 @@ def _prepare_directory(
         else:
             notes += _clear(directory, options, confirm) if directory.file.exists() else ()
             directory.write(draft.text)
+        if "hooks.leader" not in Additions.of(environment).flags:  # Otherwise the job is for this start only.
+            options.scripts.record_shell(directory.file, draft.settings.hooks, environment)
     return Launch(draft.settings, environment, lock, ("--dir", str(directory.path)), notes)
 
 
@@ -183,7 +185,9 @@ def _checked_draft(file: Path, text: str, options: UpOptions, environment: dict[
     text, replaced = fileflags.with_flags(file, text, options.scripts, options.machines, environment, http=options.http)
     settings = load_supervised(file, environment, text)
     warnings = check_scripts(settings, options.scripts.commands) + _check_machines(settings, options, environment)
-    return _Draft(text, options.machines.added_to(settings), _notes(settings, options, warnings) + replaced)
+    return _Draft(
+        text, options.machines.added_to(settings), _notes(settings, options, environment, warnings) + replaced
+    )
 
 
 @contextmanager
@@ -438,8 +442,9 @@ def _clear(directory: RunDirectory, options: UpOptions, confirm: Callable[[str],
     return notes if copy is None else (*notes, f"note: the new cluster has a new file; your settings are in {copy}")
 
 
-def _notes(settings: Config, options: UpOptions, warnings: list[str]) -> tuple[str, ...]:
+def _notes(settings: Config, options: UpOptions, environment: dict[str, str], warnings: list[str]) -> tuple[str, ...]:
     found = [*settings.warnings, *warnings, *unread_variables(settings, options.scripts.commands, os.environ)]
+    found += jobshell.start_warnings(settings, environment)
     found += search_warnings(settings, options.own_line)
     if options.http is not None:
         found += [

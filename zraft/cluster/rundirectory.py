@@ -2,6 +2,7 @@
 
 It holds ``cluster.yaml``, ``data/`` and ``log/`` with an entry for each node, the sockets in ``run/``, and a lock that
 prevents a second supervisor. If scripts or modules are in the project around it, ``project.json`` notes where that is.
+``job.json`` has the PATH with which the job was given.
 Only its owner can access it (mode 0700), and git ignores it.
 """
 
@@ -18,11 +19,12 @@ from msgspec.structs import replace
 
 from zraft import config
 from zraft.cluster.scriptflags import Scripts
-from zraft.config import Config, Hooks
+from zraft.config import Config, Hooks, jobrecord
 from zraft.config.edit import in_one_line
 from zraft.config.endpoints import endpoint
 from zraft.config.environment import read_text
 from zraft.config.hooklist import as_written
+from zraft.config.jobrecord import JOB_RECORD
 from zraft.config.machinelist import Choice
 from zraft.config.nodelist import NUMBERED, read_node_names
 from zraft.config.places import LOCK
@@ -48,7 +50,7 @@ _CONTROL = "ipc://run/supervisor.sock"
 _DRAFT = f"{FILE}.draft"
 IGNORE = ".gitignore"
 _OWN_ENTRIES = frozenset(
-    (FILE, _DRAFT, LOCK, IGNORE, f"{IGNORE}.draft", RECORD, f"{RECORD}.draft", "data", "log", "run")
+    (FILE, _DRAFT, LOCK, IGNORE, f"{IGNORE}.draft", RECORD, f"{RECORD}.draft", JOB_RECORD, "data", "log", "run")
 )
 _NAMES = tuple(f"n{number}" for number in range(1, NODES_MAX + 1))
 """Names of the nodes of a new run directory; nodes that are added later may have other names."""
@@ -172,6 +174,7 @@ class RunDirectory:
 
     def clear(self) -> None:
         """Delete its cluster, but no file that zraft has not created."""
+        jobrecord.forget(self.file)
         try:
             for path in self._own_files():
                 if path.is_dir() and not path.is_symlink():

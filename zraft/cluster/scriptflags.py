@@ -12,7 +12,7 @@ from shutil import which
 from typing import NamedTuple
 
 from zraft import config
-from zraft.config import HookCheck, HookProgram, Hooks
+from zraft.config import HookCheck, HookProgram, Hooks, jobrecord
 from zraft.config.edit import UnusualLayout
 from zraft.config.hooklist import with_scripts
 from zraft.config.loading import load_file_alone
@@ -24,6 +24,7 @@ from zraft.config.upoptions import (
     FLAGS,
     GRACE,
     JOB,
+    LEADER_CHECK,
     LEADER_MODE,
     NONE,
     ON_SUCCESS,
@@ -37,6 +38,7 @@ from zraft.config.upoptions import (
 )
 from zraft.errors import ConfigError
 from zraft.floatingip.commandline import Call, own_command
+from zraft.hooks.jobshell import names_to_save
 from zraft.hooks.shellcheck import with_exec
 from zraft.hooks.shellwords import exec_line, is_plain_word
 
@@ -54,6 +56,7 @@ class Scripts(NamedTuple):
     follower: Script | None = None
     mode: str | None = None
     check: Script | None = None
+    leader_check: Script | None = None
     env_file: Path | str | None = None
     """A file, or `NONE`."""
     start_period: str | None = None
@@ -71,6 +74,7 @@ class Scripts(NamedTuple):
         env_file: str | None,
         check: str | None = None,
         *,
+        leader_check: str | None = None,
         start_period_s: float | None = None,
         grace_s: float | None = None,
         on_success: str | None = None,
@@ -81,14 +85,16 @@ class Scripts(NamedTuple):
         """Return what the texts of the flags mean in the working directory; raise `ConfigError` if nothing."""
         if job is not None and leader is not None:
             raise ConfigError(f"{JOB} and --leader-script exclude each other: a cluster has one leader script")
-        here = typed_directory(run_directory) if job or leader or follower or check or env_file else ""
-        checked = None if check is None else _script(check, "--check", here)
+        if check is not None and leader_check is not None:
+            raise ConfigError("--check and --leader-check exclude each other: a node has one health check")
+        here = typed_directory(run_directory) if any((job, leader, follower, check, leader_check, env_file)) else ""
         script = None if leader is None else _script(leader, "--leader-script", here)
         return cls(
             script if job is None else _job(job, here),
             None if follower is None else _script(follower, "--follower-script", here),
             mode,
-            checked._replace(line=with_exec(checked.line)) if isinstance(checked, Command) else checked,
+            None if check is None else _check(check, "--check", here),
+            None if leader_check is None else _check(leader_check, "--leader-check", here),
             None if env_file is None else NONE if _is_none(env_file) else typed_path(env_file, here),
             None if start_period_s is None else _seconds(start_period_s, "--start-period", 0),
             None if grace_s is None else _seconds(grace_s, "--grace", 0.001),
@@ -107,6 +113,7 @@ class Scripts(NamedTuple):
         if not (isinstance(self.leader, Command) and self.leader.is_job):
             return given
         scripts = [key for key in ("hooks.leader", "hooks.follower", "hooks.check") if given.get(key, NONE) != NONE]
+        scripts += ["hooks.check"] if given.get(LEADER_CHECK, NONE) != NONE else []
         given |= {LEADER_MODE: given.get(LEADER_MODE, "service"), "hooks.leader.sigterm": "group"}
         return given | {f"{key}.inherit_env": "true" for key in scripts}
 
@@ -140,6 +147,13 @@ class Scripts(NamedTuple):
             )
         return text, tuple(f"note: {each}" for each in notes)
 
+    def record_shell(self, file: Path, hooks: Hooks, environment: Mapping[str, str]) -> None:
+        """Save the `JobRecord` of a job that the flags have saved in `file`, or remove that of a job that is gone."""
+        if isinstance(self.leader, Command) and self.leader.is_job:
+            jobrecord.save(file, environment.get("PATH"), names_to_save(environment), self.leader.cwd)
+        elif self.leader is not None and not any(each.inherit_env for each in scripts_of(hooks).values()):
+            jobrecord.forget(file)
+
     def unkept(self, file: Path, text: str, environment: Mapping[str, str]) -> dict[str, str]:
         """Return a note, by key, for each flag that a start without flags would not follow; empty for implied keys."""
         if not any(self):
@@ -171,6 +185,11 @@ def _script(text: str, flag: str, here: str) -> Script:
     if (os.path.lexists(text) and not hides_program) or (is_word and "/" in text):
         return typed_path(text, here)
     return _checked(Command(text, here), flag)
+
+
+def _check(text: str, flag: str, here: str) -> Script:
+    script = _script(text, flag, here)
+    return script._replace(line=with_exec(script.line)) if isinstance(script, Command) else script
 
 
 def _job(words: Sequence[str], here: str) -> Command:
@@ -234,7 +253,7 @@ def _setting(key: str, hooks: Hooks, event: str) -> tuple[str, str | None]:
     if key in (ON_SUCCESS, STOP_SIGNAL):
         field = key.rpartition(".")[2]
         return f"{field} of the leader script", getattr(script, field, None)
-    return f"{key.removeprefix('hooks.')} script", None if script is None else _shown(script)
+    return f"{key.split('.')[1]} script", None if script is None else _shown(script)
 
 
 def _losses(before: Hooks, after: Hooks) -> Iterator[str]:

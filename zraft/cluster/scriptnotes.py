@@ -52,7 +52,7 @@ def missing_variables(settings: Config, variables: Mapping[str, str], file: Path
     wanted = [name for name in variables if not name.startswith(PREFIX) and name not in base_environment(variables)]
     lacking: dict[tuple[str, ...], list[str]] = {}
     for event, script in _own_scripts(settings).items():
-        given = ScriptEnvironment.of(script, settings.path).env
+        given = ScriptEnvironment.of(script, settings).env
         if names := tuple(name for name in wanted if name not in given and not script.inherit_env):
             lacking.setdefault(names, []).append(event)
     if file.is_file() and not any(name.startswith(PREFIX) for name in variables):
@@ -73,7 +73,7 @@ def unread_variables(settings: Config, flags: Mapping[str, str], shell: Mapping[
             continue
         if any(each.words[:1] in (["."], ["eval"]) for each in simple_commands(line)):
             continue  # It may set any variable.
-        given = {*VARIABLES, *_SET_ANYWAY, *base_environment(shell), *ScriptEnvironment.of(script, settings.path).env}
+        given = {*VARIABLES, *_SET_ANYWAY, *base_environment(shell), *ScriptEnvironment.of(script, settings).env}
         used = [name for name, is_expanded in variables_read(line).items() if is_expanded or name in shell]
         lacking = [f"${name}" for name in used if name not in given]
         file = Path(script.cwd or "", ".env")

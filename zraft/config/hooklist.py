@@ -43,7 +43,9 @@ def _with_script(text: str, event: str, old: _Script | None, new: _Script, file:
         return with_value(text, ("hooks", event), fields | {"run": written} if keeps_path else fields)
     for name, value in _changes(old, new, file).items():
         place = ("hooks", event, name)
-        text = without(text, place) if value is None else with_value(text, place, value)
+        # Without the key, an older version can read the file again.
+        is_default = name != "run" and getattr(new, name) == getattr(type(new)(()), name)
+        text = without(text, place) if is_default else with_value(text, place, value)
     return text
 
 

@@ -207,6 +207,8 @@ class HookCheck(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     cwd: str | None = None
     inherit_env: bool = False
     """Both as in `HookProgram`."""
+    only_leader: bool = False
+    """Whether the check runs only beside the leader program. On a standby it counts as passed."""
 
 
 class Hooks(msgspec.Struct, frozen=True, forbid_unknown_fields=True):

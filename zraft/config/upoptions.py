@@ -21,12 +21,15 @@ DEFAULT_OF_UP = "default of zraft cluster up"
 LEADER_MODE, ENV_FILE = "hooks.leader.mode", "hooks.*.env_file"
 START_PERIOD, GRACE = "hooks.check.start_period_ms", "hooks.grace_ms"
 ON_SUCCESS, STOP_SIGNAL = "hooks.leader.on_success", "hooks.leader.stop_signal"
+LEADER_CHECK = "hooks.check.only_leader"
+"""Its flag sets the check itself too."""
 JOB = "-- CMD"
 FLAGS = {
     "hooks.leader": "--leader-script",
     "hooks.follower": "--follower-script",
     LEADER_MODE: "--leader-mode",
     "hooks.check": "--check",
+    LEADER_CHECK: "--leader-check",
     ENV_FILE: "--script-env-file",
     START_PERIOD: "--start-period",
     GRACE: "--grace",
@@ -83,11 +86,12 @@ class Additions(NamedTuple):
                 script = "leader script" if key.startswith("hooks.leader.") else "script"
                 lack = "check; add --check" if key == START_PERIOD else f"{script}; add --leader-script"
                 settings.mistakes.append(f"{flag_of(key, value)}: there is no {lack}")
+            place = "hooks.check" if key == LEADER_CHECK else key
             for event, hook in changed.items():
                 settings.values[f"hooks.{event}"] = hook
-                settings.origins[key.replace("*", event)] = flag_of(key, value)
+                settings.origins[place.replace("*", event)] = flag_of(key, value)
             if isinstance(value, Command):
-                settings.origins[f"{key}.cwd"] = flag_of(key, value)
+                settings.origins[f"{place}.cwd"] = flag_of(key, value)
 
     def put_defaults(self, settings: Settings) -> None:
         """Set the options that still have no value."""
@@ -116,11 +120,12 @@ def set_by(key: str, value: str | Command, hooks: Hooks) -> dict[str, Hook | int
     event, _, field = key.removeprefix("hooks.").partition(".")
     if key == GRACE:
         return {event: _milliseconds(value)}
+    if key in ("hooks.check", LEADER_CHECK):
+        check = replace(hooks.check or HookCheck(()), only_leader=key == LEADER_CHECK)
+        return {event: _with_script(check, value)}
     if field:
         given = _milliseconds(value) if key == START_PERIOD else True if field == "inherit_env" else value
         return {event: replace(scripts[event], **{field: given})} if event in scripts else {}
-    if event == "check":
-        return {event: _with_script(hooks.check or HookCheck(()), value)}
     before = hooks.program(event)
     if before is not None and (call := Call.of(before.run)) is not None:
         return {event: _behind_addresses(before, call, value)}

@@ -23,7 +23,7 @@ def address_warnings(config: Config) -> Iterator[str]:
             parse_all(call.addresses)
         except ConfigError as error:
             yield f"hooks.{event}: {error}"
-        path = ScriptEnvironment.of(scripts_of(config.hooks)[event], config.path).path_env["PATH"]
+        path = ScriptEnvironment.of(scripts_of(config.hooks)[event], config).path_env["PATH"]
         if call.command and "/" not in call.command[0] and not which(call.command[0], path=path):
             yield f"hooks.{event}: {call.command[0]}: no such program is on the PATH; correct the name, or install it"
     if len({frozenset(call.ips) for call in calls.values()}) > 1:

@@ -28,7 +28,8 @@ def for_addresses(order: RunOrder, call: Call, of_node: dict[str, str], *, may_e
     if call.command:
         kept = {name: text for name, text in order["env"].items() if name.startswith("ZRAFT_") or name == _PYTHON}
         env = {name: text for name, text in order["env"].items() if not name.startswith("ZRAFT_")}
-        setting = {"user": order["user"], "cwd": order["cwd"], "env": env, "may_exit": may_exit, "may_fail": may_fail}
+        setting: dict[str, object] = {"user": order["user"], "cwd": order["cwd"], "env": env}
+        setting |= {"may_exit": may_exit, "may_fail": may_fail}
         setting["signals_group"] = order.get("signals_group", False)
         if "daemon_within_ms" in order:
             setting["daemon_within_ms"] = order["daemon_within_ms"]

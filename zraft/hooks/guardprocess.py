@@ -13,7 +13,7 @@ from typing import Any, Protocol
 
 from zraft.hooks.guard.protocol import REPORTS, Decoder, Writer, encode
 from zraft.hooks.guard.scriptlease import CLEANERS
-from zraft.system import family, resources
+from zraft.system import callrecord, family, resources
 from zraft.system.clock import boot_ms
 
 GUARD = Path(__file__).parent / "guard" / "guard.py"
@@ -45,13 +45,14 @@ class GuardProcess:
     """The guard, the child process that runs the hook scripts; implements `zraft.replica.environment.Guard`.
 
     `grace_ms` is the longest time between SIGTERM and SIGKILL of any script; `close` waits accordingly. The file `lock`
-    keeps the scripts of two guards from running at once; its directory must exist.
+    keeps the scripts of two guards from running at once; its directory must exist. `calls` is the descriptor of a
+    `zraft.system.callrecord`, for `watch`.
     """
 
-    def __init__(self, grace_ms: int, lock: Path) -> None:
+    def __init__(self, grace_ms: int, lock: Path, calls: int | None = None) -> None:
         self._grace_s = grace_ms / 1000
         self._owed = _OwedCleanup(lock)
-        self._process = _start(lock)
+        self._process = _start(lock, calls=calls)
         assert self._process.stdin is not None
         assert self._process.stdout is not None
         self._orders = self._process.stdin
@@ -167,6 +168,10 @@ class GuardProcess:
             self._unanswered.append((self._renewals, now_ms))
             fields = {"seq": seq, "n": self._renewals, "deadline_ms": deadline_ms, "order": list(order)}
             self.tell({"kind": "renew", **fields})
+
+    def watch(self, limit_ms: int) -> None:
+        """Have the guard kill this process if that stops sending pings for `limit_ms`; 0 ends the watch."""
+        self.tell({"kind": "watch", "limit_ms": limit_ms})
 
     def secret(self, keys: list[str]) -> None:
         """Give the guard the secret keys of the nodes. Call this before `peers`."""
@@ -337,7 +342,7 @@ class _OwedCleanup:
                 self.pass_on()
 
 
-def _start(lock: Path, *more: str, stdout: int = subprocess.PIPE) -> subprocess.Popen[bytes]:
+def _start(lock: Path, *more: str, stdout: int = subprocess.PIPE, calls: int | None = None) -> subprocess.Popen[bytes]:
     # The guard gets its own session, so that Ctrl-C in a terminal reaches only the node, which decides what happens.
     # -S -E -s: without site-packages and PYTHON* variables the guard starts at once, and no .pth file runs in it.
     process = subprocess.Popen(  # noqa: S603 - a fixed program, run by this interpreter
@@ -346,6 +351,8 @@ def _start(lock: Path, *more: str, stdout: int = subprocess.PIPE) -> subprocess.
         stdout=stdout,
         bufsize=0,
         close_fds=True,
+        pass_fds=() if calls is None else (calls,),
+        env=None if calls is None else {**os.environ, callrecord.VARIABLE: str(calls)},
         start_new_session=True,
     )
     resources.restore_file_limit(process.pid)  # Its scripts inherit the limit.

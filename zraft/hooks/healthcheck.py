@@ -25,6 +25,10 @@ EARNED_START_MS_MAX = 300_000
 """The longest start period that a node gives a leader script by itself."""
 AFTEREFFECT_MS = 30_000
 """For how long a role script may still make the check fail, as by a restart that it does not wait for."""
+PROBE_AFTER_MS, PROBE_EVERY_MS_MAX, PROBING_MS = 250, 2_000, 60_000
+"""After a start of the leader script, the check has extra runs until it passes: when the first is, the longest time
+between two, and for how long, unless the start period is longer. Their failures do not count, so a slow service has as
+much time as `interval_ms` and `fall` give it."""
 FIRST_POLL_MS = 20.0
 """How often to look for the result of the first run. No heartbeat wakes the node before there is a leader."""
 
@@ -58,6 +62,8 @@ class CheckSettings(msgspec.Struct, frozen=True):
     is_only_one: bool = False
     """Whether the check passes on one host at a time."""
     inherits_env: bool = False
+    is_only_leader: bool = False
+    """Whether the check runs only beside the leader script, and counts as passed at all other times."""
 
 
 class CheckContext(NamedTuple):
@@ -114,6 +120,8 @@ class CheckResult(NamedTuple):
     """Why the host cannot hold its floating IPs. The node finds that out itself, beside the user's check."""
     lacks_address: bool = False
     """Whether a floating IP of the leader script is not on this host; found in the same way."""
+    job_failure: str = ""
+    """Why the host could not start the leader script, by `zraft.hooks.preflight`."""
     is_failure_old: bool = False
     """Whether the check failed before the leader script started, and has not failed `fall` times under it."""
     passed_after_kill: int = 0
@@ -203,8 +211,12 @@ class CheckState:
         self.variables = settings.env
         self.fit = False
         """Whether the check passes. The first run decides alone; later it takes `rise` or `fall` runs in a row."""
-        self.deadline = 0.0
-        """When the next health check is due, so that `tick` must be called."""
+        self._due_at = 0.0
+        """When the next regular run is due."""
+        self._probe_at, self._probe_wait_ms, self._probing_until = inf, 0.0, 0.0
+        """When the next extra run is due, how long it has been waited for, and when such runs end."""
+        self._is_probe = False
+        """Whether the newest run is an extra one."""
         self._seq = 0
         """Number of the newest run."""
         self._running = False
@@ -233,6 +245,11 @@ class CheckState:
         """How many more failures show that the leader script has failed, if it has started on an unfit node."""
 
     @property
+    def deadline(self) -> float:
+        """When the next run is due, so that `tick` must be called."""
+        return min(self._due_at, self._probe_at)
+
+    @property
     def result(self) -> CheckResult:
         """What the runs have found so far."""
         return CheckResult(
@@ -257,6 +274,11 @@ class CheckState:
             self._streak = 0  # Runs for another role have asked another question.
             self._start_period_until = now_ms + self._start_period_ms(context) if context.leader_run else -inf
             self._failures_left = self._settings.fall if context.leader_run and not self.fit else 0
+            self._probe_at = now_ms + PROBE_AFTER_MS if context.leader_run else inf
+            self._probe_wait_ms, self._probing_until = (
+                PROBE_AFTER_MS,
+                max(now_ms + PROBING_MS, self._start_period_until),
+            )
         if (context.leader_run, context.role_run) != (self._context.leader_run, self._context.role_run):
             self._results = set()
         if context.role_run != self._context.role_run:
@@ -276,12 +298,19 @@ class CheckState:
         """Return the order for the next run if one is due and no run is active."""
         if now_ms < self.deadline:
             return None
-        settings = self._settings
-        self.deadline = now_ms + settings.interval_ms
+        settings, is_regular = self._settings, now_ms >= self._due_at
+        if is_regular:
+            self._due_at, self._is_probe = now_ms + settings.interval_ms, False  # An extra run may take its place.
+        if now_ms >= self._probe_at:
+            self._probe_wait_ms = min(2 * self._probe_wait_ms, PROBE_EVERY_MS_MAX)
+            self._probe_at = now_ms + self._probe_wait_ms if now_ms < self._probing_until else inf
         if self._running:
             return None
         self._seq += 1
-        self._running, self._run_context, self._output = True, self._context, ""
+        self._running, self._run_context, self._output, self._is_probe = True, self._context, "", not is_regular
+        if settings.is_only_leader and not self._context.leader_run:
+            self.reported({"kind": "ended", "seq": self._seq, "exit_code": 0, "reason": "exit"})
+            return None
         env = base_environment(settings.base_env, inherits=settings.inherits_env) | dict(self.variables)
         env |= {
             "ZRAFT_NODE": settings.node,
@@ -318,7 +347,8 @@ class CheckState:
             return ""
         self._running, before = False, self.result
         good = end["kind"] == "ended" and end["exit_code"] == 0 and end["reason"] == "exit"
-        if self._run_context.leader_run != self._context.leader_run or (before.is_starting and not good):
+        is_excused = not good and (before.is_starting or self._is_probe)
+        if self._run_context.leader_run != self._context.leader_run or is_excused:
             return ""
         if self._context.is_restarting or self._run_context.is_restarting:
             return ""
@@ -333,6 +363,8 @@ class CheckState:
         else:
             self._failures_left -= 1
             self._last_failure, self._failed_output = _failure_text(end), self._output
+        if good and (self.fit or changes):
+            self._probe_at = inf
         if not changes:
             return ""
         self.fit, self._streak, self._failures_left = good, 0, 0

@@ -55,6 +55,8 @@ class LastRun:
     _idle_since = inf
     """Since when the service waits for its automatic restart."""
     _advice = ""
+    _ready_term: Term = 0
+    """The newest term in which a run has been ready."""
 
     def __init__(self, program: Program, policy: RestartPolicy) -> None:
         self._program = program
@@ -190,6 +192,7 @@ class LastRun:
         if before.readiness is Readiness.FAILED and (is_over or readiness is Readiness.FAILED):
             return
         state, lasted_ms = None if is_over and not has_failed else readiness, int(now_ms - self.started_at)
+        self._ready_term = run.term if state is Readiness.READY else self._ready_term
         self.course = before._replace(
             readiness=state,
             why=why if state else "",
@@ -202,6 +205,11 @@ class LastRun:
     def has_crashed(self) -> bool:
         """Whether the script itself has failed."""
         return self._run is not None and self._run.state == "failed"
+
+    @property
+    def has_done_its_work(self) -> bool:
+        """Whether the script is no service, and its newest run has exited with 0 and is still in effect."""
+        return self._is_in_effect and self.course.has_succeeded and self._program.mode is not Mode.SERVICE
 
     @property
     def changes_at(self) -> float:
@@ -228,6 +236,7 @@ class LastRun:
             has_lost_processes=has_lost_processes,
             restarts=self._restarts,
             advice=self._advice,
+            has_been_ready=self._ready_term == self._run.term,
         )
 
 

@@ -80,6 +80,7 @@ PASSED_THROUGH = ("PATH", "HOME", "USER", "LOGNAME", "LANG", "TZ", "TMPDIR")
 FINDING = ("ZRAFT_DISCOVERY_DNS", "ZRAFT_DISCOVERY_PORT", "ZRAFT_SECURITY_SECRET_FILE")
 """The DNS discovery variables, passed on if the first is set, so that a script's zraft commands find the cluster."""
 _CALLS_ZRAFT = re.compile(rb"^[^#\n]*\bzraft}?\"? +[a-z](?!.*--config)", re.MULTILINE)
+_PATH_VARIABLE = re.compile(r"\$(PATH\b|\{PATH\})")
 _NO_INTERPRETER = "has no interpreter in its first line; begin it with: #!/bin/sh"
 _SEARCHED_BYTES = 1 << 14
 _FIRST_LINE_BYTES = 256
@@ -250,7 +251,7 @@ def _program(config: Config, event: str) -> Program | None:
     if found is None:
         return None
     try:
-        script_env = ScriptEnvironment.of(found, config.path)
+        script_env = ScriptEnvironment.of(found, config)
     except ValueError as error:
         option = f"hooks.{event}"
         raise ConfigError(f"{config.origins.get(option, option)}: {error} (in {config.path})") from error
@@ -400,7 +401,7 @@ def check_hooks(config: Config) -> tuple[list[str], list[str]]:
     for event, program in scripts_of(config.hooks).items():
         path, *arguments = _own_program(program, config.path)
         script = _Script(path, *_origin(config, f"hooks.{event}"), arguments=tuple(arguments))
-        scripts.append(_check_environment(program, config.path, script, errors, warnings))
+        scripts.append(_check_environment(program, config, script, errors, warnings))
     script_errors, script_warnings = _check_scripts(scripts, checks_permissions=config.hooks.check_permissions)
     warnings += [] if errors else address_warnings(config)
     return errors + script_errors, script_warnings + warnings
@@ -439,13 +440,19 @@ def _origin(config: Config, option: str) -> tuple[str, str]:
 
 
 def _check_environment(
-    program: HookProgram | HookCheck, config_path: str, script: _Script, errors: list[str], warnings: list[str]
+    program: HookProgram | HookCheck, config: Config, script: _Script, errors: list[str], warnings: list[str]
 ) -> _Script:
     """Check a script's user, directory and variables; return the script with that user as a trusted owner."""
     option, where = script.option, f" (in {script.config_path})" if script.config_path else ""
-    account, cwd = None, program.cwd
+    account, cwd, config_path = None, program.cwd, config.path
     try:
-        account = ScriptEnvironment.of(program, config_path).account
+        found = ScriptEnvironment.of(program, config)
+        account = found.account
+        if program.env_file and (names := [name for name, text in found.env.items() if _PATH_VARIABLE.search(text)]):
+            warnings.append(
+                f"{option}: $PATH in {', '.join(names)} stays as it is, since variables in {program.env_file} are not"
+                " expanded; write the directories out"
+            )
     except ValueError as error:
         errors.append(f"{option}: {error}{where}")
     if cwd is not None and not os.path.isdir(cwd):

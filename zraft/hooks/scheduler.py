@@ -24,8 +24,8 @@ from zraft.hooks.lastrun import NOT_FAILURES, LastRun, ending
 from zraft.hooks.leftovers import Leftovers
 from zraft.hooks.lifecycle import HOLDING, Cleared, Ended, Lifecycle, Observed, Restart, State, Stop
 from zraft.hooks.probation import Probation
-from zraft.hooks.programs import HookSettings, OnFailure, Program, RunContext, run_order
-from zraft.hooks.restartpolicy import Mode, Outcome
+from zraft.hooks.programs import HookSettings, Program, RunContext, run_order
+from zraft.hooks.restartpolicy import Mode, OnFailure, Outcome
 from zraft.hooks.retries import Retry
 from zraft.raft.types import Index, NodeId, Role, Term
 from zraft.text import without_colours
@@ -139,6 +139,9 @@ class HookScheduler:
         awaits_leader = self._leader is None and "leader_changed" in self.settings.programs
         is_unconfirmed = check.confirmed_run < self.check_context.role_run
         is_busy = not unfinished.isdisjoint(RETRIED_EVENTS)
+        has_fault = bool(self.probation.cause or check.link_failure)
+        # A deployment may be half done, so the preflight check never ends a running job.
+        job_failure = "" if self._life.state in (State.SERVING, State.RESTARTING) else check.job_failure
         return Condition(
             priority=priority,
             is_drained=is_drained,
@@ -147,6 +150,7 @@ class HookScheduler:
             is_check_required=check.is_required,
             is_check_only_one=check.is_only_one,
             link_failure=check.link_failure,
+            job_failure=job_failure,
             is_starting=check.is_starting,
             is_unproven=check.is_unproven,
             check_failed_term=self._check_failed_term,
@@ -155,7 +159,7 @@ class HookScheduler:
             leader_changed_failure=self.following.blame(self._retries["leader_changed"].failure),
             probation=self.probation.cause,
             is_cleanup_stuck=self._owes_cleanup and follower.count > 1 and not is_holder,
-            is_pending=is_busy or awaits_leader or is_unconfirmed or bool(self.probation.cause or check.link_failure),
+            is_pending=is_busy or awaits_leader or is_unconfirmed or has_fault or bool(job_failure),
             is_holder=is_holder,
             has_script=self.has_script,
             has_addresses=self.settings.programs["leader"].addresses is not None if self.has_script else None,
@@ -171,7 +175,7 @@ class HookScheduler:
             self._check_failed_term = self._life.term if check.failure else 0
         elif passes_again and check.is_required and has_followed and self.following.check_recovered(check.recovery):
             self._retries["leader_changed"].due_at = -math.inf
-        if before.link_failure and not check.link_failure:
+        if (before.link_failure and not check.link_failure) or (before.job_failure and not check.job_failure):
             self.probation.check_recovered(Recovery.BY_ITSELF)
             self.end_backoff()
         if check.recoveries != before.recoveries or (before.failure and not check.failure):
@@ -196,6 +200,12 @@ class HookScheduler:
     def is_cleaning(self) -> bool:
         """Whether a cleanup script runs here, or waits to run."""
         return any(run.event in ("follower", "stop") for run in self._active.values())
+
+    @property
+    def has_nothing_to_restart(self) -> bool:
+        """Whether the `leader` script has done its work and left no process, as a start script does."""
+        has_left_processes = bool(self.leftovers.warning) or self.has_lost_processes
+        return self._life.state is State.SERVING and self.last.has_done_its_work and not has_left_processes
 
     @property
     def awaits_restart(self) -> bool:

@@ -8,7 +8,8 @@ from collections.abc import Mapping
 from typing import Any, NamedTuple
 
 from zraft.config.environment import PREFIX, read_env_file
-from zraft.config.schema import HookCheck, HookProgram
+from zraft.config.jobrecord import JobRecord
+from zraft.config.schema import Config, HookCheck, HookProgram
 from zraft.config.upoptions import SHELL
 from zraft.errors import ConfigError
 from zraft.floatingip.commandline import ON_PATH, own_command
@@ -89,20 +90,21 @@ class ScriptEnvironment(NamedTuple):
     """The variables that put ``zraft`` on the script's PATH; they override `env`."""
 
     @classmethod
-    def of(cls, program: HookProgram | HookCheck, config_path: str) -> "ScriptEnvironment":
+    def of(cls, program: HookProgram | HookCheck, config: Config) -> "ScriptEnvironment":
         """Look up the user, and read the `env_file`; raise ValueError, with the key and the fix, if that fails."""
         account = account_of(program.user)
+        saved_path = JobRecord.of(config).path if program.inherit_env else None
         if program.inherit_env and len(json.dumps(inherited(os.environ))) > INHERITED_BYTES_MAX:
             raise ValueError(f"inherit_env: the environment has over {INHERITED_BYTES_MAX >> 10} KiB; unset a part")
         cwd, env = program.cwd, program.env if isinstance(program, HookProgram) else {}
         if (
             cwd is None
             and account is not None
-            and not all(map(has_acl, account.obstacles(os.path.dirname(config_path))))
+            and not all(map(has_acl, account.obstacles(os.path.dirname(config.path))))
         ):
             cwd = "/"  # As under systemd. A run directory is closed to other users.
         env = ({} if account is None else account.environment) | _read(program.env_file) | env
-        return cls(account, cwd, env, _path_env(env.get("PATH", os.environ.get("PATH"))))
+        return cls(account, cwd, env, _path_env(env.get("PATH", saved_path or os.environ.get("PATH"))))
 
     @property
     def user(self) -> dict[str, Any] | None:

@@ -1,11 +1,11 @@
 """Checks the scripts that are command lines for the shell, so that a typo shows at the start and not at a failover.
 
 Nothing of a command is run. So the check follows a line only as far as it can know the directory and the PATH, and
-skips words with variables or patterns. A node itself checks only the shell: see `programs`.
+skips words with variables or patterns. A node refuses to start only if the shell is missing (`programs`).
+While it runs, `preflight` checks what is certain.
 """
 
 import os
-import re
 import subprocess
 from collections.abc import Mapping, Sequence
 from pathlib import Path
@@ -16,7 +16,15 @@ from zraft.config.upoptions import SHELL, command_line
 from zraft.hooks.permissions import Flaw, describe, flaws_of, has_no_modes
 from zraft.hooks.programs import start_error
 from zraft.hooks.scriptenv import ScriptEnvironment
-from zraft.hooks.shellwords import SimpleCommand, has_bash_redirection, only_program, simple_commands
+from zraft.hooks.shellwords import (
+    SimpleCommand,
+    has_bash_redirection,
+    is_interpreter,
+    only_program,
+    script_operand,
+    simple_commands,
+    wrapped_command,
+)
 from zraft.system.modes import lacks_modes
 
 _LOOK_UP = 'command -v -- "$0"'
@@ -24,15 +32,6 @@ _OPAQUE = (".", "eval", "alias", "case", "command", "type", "which", "hash", "["
 """After these, a program may be found in another way, or may be missing on purpose."""
 _WITHOUT_EFFECT = (":", "cd", "date", "echo", "export", "for", "printf", "set", "sleep", "trap", "true", "umask")
 """Without a redirection, these create no file for a later command."""
-_INTERPRETER = re.compile(r"(python|pypy|ruby|perl|php)[0-9.]*|(ba|da|z)?sh|node")
-_SWITCH = re.compile(r"-[uBOvwx]+")
-"""Options that take no value in any interpreter, and leave its first operand a file."""
-_WRAPPERS = {
-    "stdbuf": re.compile(r"(-[ioe] ?\w+ )+"),
-    "timeout": re.compile(r"[0-9.]+[smhd]? "),
-    "nice": re.compile(r"(-n ?-?[0-9]+ )?"),
-}
-"""Programs that run another one, with the usual forms of the words before that one."""
 
 
 def check_commands(config: Config, flags: Mapping[str, str] = {}) -> tuple[list[str], list[str]]:
@@ -83,19 +82,11 @@ def _ask_shell(cwd: str, path: str, *arguments: str) -> subprocess.CompletedProc
     )
 
 
-def _wrapped(program: str, arguments: list[str | None]) -> list[str | None]:
-    """Return the command that a wrapper such as ``timeout 60`` runs; empty for other programs, or unusual options."""
-    words = "".join(f"{each} " if each and " " not in each else "$ " for each in arguments)
-    found = _WRAPPERS[program].match(words) if program in _WRAPPERS else None
-    inner = arguments[found[0].count(" ") :] if found else []
-    return [] if inner and (inner[0] or "").startswith("-") else inner
-
-
 class _Walk:
     """Goes through one command line, with the directory and the PATH that the shell will have."""
 
     def __init__(self, script: HookProgram | HookCheck, config: Config) -> None:
-        found = ScriptEnvironment.of(script, config.path)
+        found = ScriptEnvironment.of(script, config)
         self._cwd = found.cwd or os.path.dirname(config.path) or "/"
         self._path = found.path_env["PATH"]
         self._trusted = (0, os.geteuid(), *([found.account.uid] if found.account else []))
@@ -135,10 +126,10 @@ class _Walk:
         if name == "cd":
             return self._change_directory(arguments) and command.end in ("&&", "||", ";", "\n")
         self._check_program(name, line)
-        while (inner := _wrapped(name, arguments)) and inner[0]:
+        while (inner := wrapped_command(name, arguments)) and inner[0]:
             name, arguments = inner[0], inner[1:]
             self._check_program(name, line)
-        if _INTERPRETER.fullmatch(os.path.basename(name)):
+        if is_interpreter(name):
             self._check_operand(name, arguments)
         self._may_create |= command.end != "|" and (name not in _WITHOUT_EFFECT or ">" in line)
         return command.end != ")"  # A subshell may have changed the directory.
@@ -174,8 +165,7 @@ class _Walk:
 
     def _check_operand(self, interpreter: str, arguments: Sequence[str | None]) -> None:
         """Check the file that an interpreter is to run."""
-        operand = next((each for each in arguments if each is None or not _SWITCH.fullmatch(each)), None)
-        if not operand or operand[0] in "-+":
+        if not (operand := script_operand(arguments)):
             return
         path, name = self._whole(operand), os.path.basename(interpreter)
         if os.path.exists(path):

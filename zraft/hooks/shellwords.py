@@ -32,6 +32,15 @@ _LITERAL = re.compile(r"""\\.|'[^']*+'|(?P<double>"(?:\\.|[^"\\])*+")""")
 _SETTING = re.compile(r"(?<![\w-])(?:(\w++)=(?![^ ]*\$\{?\1\b)|for (\w+)|read ([\w -]+))")
 _INNER_LINE = re.compile(r"""\bsh -[a-z]*c '((?:[^']|'"'"')*+)'""")
 _PLAIN = re.compile(r"""[^\s;&|<>()'"\\$`*?\[#~=]+""")
+_INTERPRETER = re.compile(r"(python|pypy|ruby|perl|php)[0-9.]*|(ba|da|z)?sh|node")
+_SWITCH = re.compile(r"-[uBOvwx]+")
+"""Options that take no value in any interpreter, and leave its first operand a file."""
+_WRAPPERS = {
+    "stdbuf": re.compile(r"(-[ioe] ?\w+ )+"),
+    "timeout": re.compile(r"[0-9.]+[smhd]? "),
+    "nice": re.compile(r"(-n ?-?[0-9]+ )?"),
+}
+"""Programs that run another one, with the usual forms of the words before that one."""
 
 
 class SimpleCommand(NamedTuple):
@@ -122,6 +131,39 @@ def simple_commands(line: str) -> Iterator[SimpleCommand]:
                 command.words.append(_value(token["word"]))
         is_target = bool(token["redirection"])
     yield command
+
+
+def wrapped_command(program: str, arguments: Sequence[str | None]) -> list[str | None]:
+    """Return the command that a wrapper such as ``timeout 60`` runs; empty for other programs, or unusual options."""
+    words = "".join(f"{each} " if each and " " not in each else "$ " for each in arguments)
+    found = _WRAPPERS[program].match(words) if program in _WRAPPERS else None
+    inner = [*arguments[found[0].count(" ") :]] if found else []
+    return [] if inner and (inner[0] or "").startswith("-") else inner
+
+
+def is_interpreter(program: str) -> bool:
+    """Return whether a program, such as ``python3``, runs the file that its first operand names."""
+    return bool(_INTERPRETER.fullmatch(os.path.basename(program)))
+
+
+def script_operand(arguments: Sequence[str | None]) -> str:
+    """Return the file that an interpreter with these arguments runs; empty if there is none, or it is not known."""
+    operand = next((each for each in arguments if each is None or not _SWITCH.fullmatch(each)), None)
+    return "" if not operand or operand[0] in "-+" else operand
+
+
+def chain_of(line: str) -> list[SimpleCommand]:
+    """Return the commands of a line that fails if any of them does, as ``cd app && ./run``; empty for other lines."""
+    if words := words_of_exec_line(line):  # Its arguments are quoted, whatever they look like.
+        settings = [*takewhile(_ASSIGNMENT.match, words[1:])] if words[0] == "env" else []
+        return [SimpleCommand(settings, [*words[len(settings) + 1 if settings else 0 :]], "")]
+    tokens = [*_TOKEN.finditer(line.strip())]
+    if _NESTED.search(line) or any(each["word"] == "!" or each["operator"] not in (None, "&&") for each in tokens):
+        return []
+    try:
+        return [*simple_commands(line.strip())]
+    except ValueError:  # An open quote.
+        return []
 
 
 def _value(word: str) -> str | None:

@@ -5,6 +5,7 @@ import shlex
 from collections.abc import Sequence
 
 from zraft.config import Config, HookProgram
+from zraft.config.jobrecord import JobRecord
 from zraft.config.upoptions import command_line
 from zraft.floatingip.commandline import Call, own_command
 from zraft.hooks import bundled
@@ -26,8 +27,10 @@ def start_lines(config: Config, *, is_for_log: bool = False) -> list[str]:
             continue
         what = own_command(script.run)[0] if is_for_log else command_text(script.run)
         what += "" if command_line(script) else ", with four more arguments (event, role, node, term)"
-        directory = ScriptEnvironment.of(script, config.path).cwd or os.path.dirname(config.path) or "/"
+        directory = ScriptEnvironment.of(script, config).cwd or os.path.dirname(config.path) or "/"
         first = "inherited from this environment" if script.inherit_env else "PATH, HOME and a few more"
+        if script.inherit_env and JobRecord.of(config).path is not None:
+            first += ", with the saved PATH"
         sources = ", then ".join(filter(None, (first, script.env_file, "env" * bool(script.env))))
         implied = "service" if call or script.on_success == "restart" else "not given"
         mode = f"; mode: {script.mode or implied}" if event == "leader" else ""

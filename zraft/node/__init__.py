@@ -1,6 +1,7 @@
 """A node: an actor that runs a `Replica` with real sockets, files, processes and time.
 
-`actor` is the event loop; start there. Its collaborators are `requests` of clients, `scripts` with `scriptrestart`,
+`actor` is the event loop; start there. Its collaborators are `requests` of clients, `scripts` with `scriptrestart`
+and `preflightwatch`,
 `health`, `housekeeping` and `cleanstop`. `assembly` builds them, with `bootstrap`, and `server` runs the process.
 Below them lie the packages `network`, `disk` and `reporting`.
 

@@ -106,7 +106,13 @@ class Actor(msgspec.Struct, frozen=True):
     def _wait(self) -> tuple[set[Source] | None, list[dict[str, Any]]]:
         """Sleep until there is work; return what can be read, or None if no step is needed, and the guard's reports."""
         replica, guard = self.replica, self.guard
-        deadline = min(replica.deadline, self.housekeeping.deadline, self.stop.deadline, self.scripts.deadline)
+        deadline = min(
+            replica.deadline,
+            self.housekeeping.deadline,
+            self.stop.deadline,
+            self.scripts.deadline,
+            self.clients.restarts.deadline,
+        )
         wait_ms = 0.0 if replica.busy or guard.has_reports else deadline - self.clock.now_ms()
         if replica.busy:
             self.disk.give_way(BUDGET_MS)

@@ -29,7 +29,7 @@ from zraft.node.disk.exportchild import ForkedExport
 from zraft.node.health import Health
 from zraft.node.housekeeping import Housekeeping
 from zraft.node.network.connections import Connections
-from zraft.node.reporting import debuglog, logsinks
+from zraft.node.reporting import debuglog, logsinks, servicemanager
 from zraft.node.reporting.eventfile import EventFile
 from zraft.node.reporting.failurelog import FailureLog
 from zraft.node.reporting.slowcalls import SlowCalls
@@ -45,6 +45,7 @@ from zraft.replica.logtext import Describer
 from zraft.replica.replica import Replica
 from zraft.signals import StopSignals
 from zraft.storage.wal import Storage
+from zraft.system import callrecord
 from zraft.system.clock import CLOCK
 from zraft.system.runqueue import RunQueue
 from zraft.wire.authenticator import CLIENT
@@ -72,6 +73,8 @@ class Node(msgspec.Struct, frozen=True):
     event_file: EventFile
     digester: ForkedDigester
     replay_digester: ForkedDigester
+    guard_watches: bool
+    """Whether the guard is to kill this process if it hangs."""
 
 
 def build(
@@ -102,13 +105,18 @@ def build(
 
     # The outside: data directory, guard and sockets.
     storage, mark = bootstrap.open_storage(config, node), bootstrap.read_mark(config, node)
-    guard = GuardProcess(config.hooks.grace_ms, directory / LOCK)
+    calls = callrecord.inherited_descriptor()  # A supervisor gives one, and restarts a node that hangs.
+    guard_watches = calls is None and servicemanager.runs_this_process()
+    if guard_watches:
+        calls = callrecord.create()
+    guard = GuardProcess(config.hooks.grace_ms, directory / LOCK, calls if guard_watches else None)
     if secret:
         guard.secret([pair.secret for pair in secret])
     foreign, event_file = ForeignProcessWatch(guard.pid, logger.error), bootstrap.event_file(config, node)
     connections = Connections(config, listening, secret, clock=clock, event_file=event_file, guard=guard)
     transport, peers, publisher = connections.transport, connections.peers, connections.publisher
-    failure_log, slow_calls = FailureLog(clock.now_ms, mounted), SlowCalls(config, mounted, describers, peers.has_peers)
+    failure_log = FailureLog(clock.now_ms, mounted)
+    slow_calls = SlowCalls(config, mounted, describers, peers.has_peers, calls)
     machines, recovered = bootstrap.recover(config, storage, mounted, failure_log.failed, slow_calls)
     disk = DiskThread(storage, clock.now_ms, connections.counters)
     slow_host = SlowHost(RunQueue(), election.timeout_lower_ms, logger.log)
@@ -141,7 +149,7 @@ def build(
     actor = Actor(
         replica, transport, peers, connections.name_watch, clients, disk, guard, scripts, chores, stop, times, clock
     )
-    return Node(config, actor, connections, storage, event_file, *digesters)
+    return Node(config, actor, connections, storage, event_file, *digesters, guard_watches)
 
 
 def _options(

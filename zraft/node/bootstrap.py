@@ -13,14 +13,14 @@ from typing import TYPE_CHECKING
 from loguru import logger
 
 from zraft import __version__
-from zraft.config import Config, Node
+from zraft.config import Config, Node, upoptions
 from zraft.config.addresshooks import call_of
 from zraft.config.endpoints import is_private
 from zraft.config.secret import exposure, node_secret
 from zraft.discovery.lookup import Lookup
 from zraft.discovery.members import endpoints_of
 from zraft.errors import ConfigError, StorageError, Unavailable
-from zraft.hooks import hostloss, summary
+from zraft.hooks import bundled, hostloss, jobshell, summary
 from zraft.hooks.healthcheck import CheckSettings, HealthCheck
 from zraft.hooks.programs import check_hooks
 from zraft.hooks.scriptenv import ScriptEnvironment
@@ -47,6 +47,7 @@ from zraft.wire.sockets import own_address
 
 if TYPE_CHECKING:
     from zraft.floatingip.watch import LinkWatch
+    from zraft.node.preflightwatch import PreflightWatch
 
 LOOKUP_AGAIN_S = 2.0
 FIRST_SOONER = 4
@@ -94,7 +95,7 @@ def health_check(config: Config, node_id: NodeId) -> HealthCheck | None:
     check = config.hooks.check
     if check is None:
         return None
-    script_env = ScriptEnvironment.of(check, config.path)
+    script_env = ScriptEnvironment.of(check, config)
     cwd = script_env.cwd or os.path.dirname(config.path) or "/"
     limits = (check.interval_ms, check.timeout_ms, check.rise, check.fall)
     settings = CheckSettings(
@@ -110,6 +111,7 @@ def health_check(config: Config, node_id: NodeId) -> HealthCheck | None:
         start_period_ms=check.start_period_ms,
         is_only_one=check.only_one,
         inherits_env=check.inherit_env,
+        is_only_leader=check.only_leader,
     )
     return HealthCheck(settings, config.data_directory(node_id) / "check.lock", logger.log)
 
@@ -121,6 +123,17 @@ def link_watch(config: Config) -> "LinkWatch | None":
     from zraft.floatingip.watch import LinkWatch  # noqa: PLC0415 - other nodes start faster without it
 
     return LinkWatch(call)
+
+
+def preflight_watch(config: Config) -> "PreflightWatch | None":
+    """Return the watch of what the leader script needs; None without a script of the user."""
+    script = config.hooks.program("leader")
+    if script is None or bundled.is_default(script.run):
+        return None
+    from zraft.hooks.preflight import Job  # noqa: PLC0415 - other nodes start faster without these
+    from zraft.node.preflightwatch import PreflightWatch  # noqa: PLC0415
+
+    return PreflightWatch(Job.of(config, script))
 
 
 def every_second(log: Callable[[str], None], now_s: Callable[[], float] = time.monotonic) -> Callable[[str], None]:
@@ -196,6 +209,9 @@ def check_scripts(config: Config) -> None:
         logger.warning("{}", warning)
     if errors:
         raise ConfigError(*errors)
+    if upoptions.VARIABLE not in os.environ:  # `zraft cluster up` says this once for all its nodes.
+        for warning in jobshell.start_warnings(config, os.environ):
+            logger.warning("{}", warning)
     for line in (*summary.start_lines(config, is_for_log=True), *hostloss.start_lines(config)):
         logger.info("{}", line)
 

@@ -70,6 +70,7 @@ class CleanStop:
         self._stopping = True
         logger.info("stopping on {}", reason)
         servicemanager.notify(servicemanager.STOPPING)
+        self._guard.watch(0)
         self._publisher.publish("stopping", reason=reason, planned=is_planned)
         if self._replica.transfer_leadership():
             self.deadline = self._clock.now_ms() + self._patience_ms

@@ -70,7 +70,8 @@ class Health(msgspec.Struct, frozen=True):
         """Return the problems that the replica does not know of."""
         connections = self.connections
         others = (*connections.address_warnings(), self.foreign_processes.warning, *self.times.slow_calls.warnings())
-        return [*connections.faulty_links.warnings, *connections.addressee.warnings(), *filter(None, others)]
+        found = [*connections.faulty_links.warnings, *connections.addressee.warnings(), *filter(None, others)]
+        return found + self.checks.warnings()
 
     def check_result(self) -> CheckResult:
         """Return what the health check has found so far."""

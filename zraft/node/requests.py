@@ -1,6 +1,7 @@
 """Passes the requests of clients to the replica, and answers those that concern the process itself."""
 
 from collections.abc import Collection
+from math import inf
 
 import msgspec
 
@@ -51,12 +52,16 @@ class ClientRequests:
         self._storage, self._event_file, self._clock, self._report = storage, event_file, clock, report
         self._replica, self._transport, self._budget = scripts.replica, connections.transport, by_clock(clock.now_ms)
         self._admission = Admission(self._replica.pending.access, self._transport, clock.now_ms)
+        self.restarts = scriptrestart.ReleaseChecks(config)
         self._joins = Joins(config, self._replica.raft, connections.peers.addresses)
 
     def serve(self, ready: Collection[Source], count_max: int) -> None:
-        """Take the requests that have arrived, and send the answers that the event file has found."""
+        """Take the requests that have arrived, and send the answers that other threads have found."""
         if self._transport.clients in ready:
             self._receive(count_max)
+        if self.restarts.deadline < inf:
+            for client, request, release in self.restarts.finished(self._clock.now_ms()):
+                self._transport.reply(client, self._restart_script(request, release))
         if self._event_file in ready:
             for client, reply in self._event_file.answers():
                 self._transport.reply(client, reply)
@@ -71,7 +76,7 @@ class ClientRequests:
                 case LinkFaults():
                     self._transport.reply(client, self._connections.faulty_links.apply(request))
                 case HooksRestart():
-                    self._transport.reply(client, self._restart_script(request))
+                    self.restarts.begin(client, request, self._clock.now_ms())
                 case CountersRequest():
                     self._transport.reply(client, Reply(request.id, Outcome.DONE, self._counted()))
                 case StatusRequest(settings=True) if key is None or not rights.SETTINGS.refusal(key):
@@ -82,10 +87,9 @@ class ClientRequests:
                 case _:
                     self._replica.request(client, request, batch, key)
 
-    def _restart_script(self, request: HooksRestart) -> Reply:
-        reply = scriptrestart.answer(
-            request, self._config, self._replica.placement, self._scripts.scheduler, self._scripts.checks.checkup
-        )
+    def _restart_script(self, request: HooksRestart, release: scriptrestart.Release) -> Reply:
+        scripts = self._scripts
+        reply = scriptrestart.answer(request, release, self._replica.placement, scripts.scheduler, scripts.checks)
         if reply.outcome == Outcome.DONE and self._report is not None:
             self._report = scriptrestart.with_current_files(self._report, self._config)
         return reply

@@ -1,6 +1,7 @@
 """The node's side of its scripts: earlier runs, the guard's reports, the health check and the floating IPs."""
 
 import math
+import os
 from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
@@ -12,6 +13,7 @@ from zraft.config import Config
 from zraft.errors import StorageError
 from zraft.hooks.guard.scriptlease import CLEANERS
 from zraft.hooks.healthcheck import CheckResult
+from zraft.hooks.jobshell import lost_variables_warning
 from zraft.hooks.previousruns import GUARD_DIED, OVER, PreviousRuns, read_previous_runs, take_orphan_reports
 from zraft.hooks.programs import hook_settings
 from zraft.hooks.scheduler import HookScheduler
@@ -46,13 +48,35 @@ def previous_runs(config: Config, node_id: NodeId, event_file: EventFile, publis
 
 
 class HostChecks:
-    """Whether this host is fit for the leader script: by the health check, and by the links of its floating IPs."""
+    """Whether this host is fit for the leader script: by the health check, the preflight check, and its links."""
 
     _link_state = "", True
     """Why this host cannot hold its floating IPs, and whether it lacks one, as the replica was last told."""
+    _job_failure = ""
+    """Why this host could not start the leader script, as the replica was last told."""
 
     def __init__(self, config: Config, node_id: NodeId) -> None:
-        self.checkup, self.links = bootstrap.health_check(config, node_id), bootstrap.link_watch(config)
+        self.checkup = bootstrap.health_check(config, node_id)
+        self.links = bootstrap.link_watch(config)
+        self.preflight = bootstrap.preflight_watch(config)
+        self.lost_variables = lost_variables_warning(config, os.environ)
+        """Which variables the job lacks on this node; empty if it has all."""
+
+    def take_preflight(self) -> bool:
+        """Record the result of `preflight`; return whether it is new."""
+        if self.preflight is None or (failure := self.preflight.failure) == self._job_failure:
+            return False
+        self._job_failure = failure
+        if failure:
+            logger.error("this node cannot start the job: {}", failure)
+        else:
+            logger.info("this node can start the job again")
+        return True
+
+    def warnings(self) -> list[str]:
+        """Return what the job lacks here. The verdict tells that only of a standby."""
+        cannot_start = self._job_failure and f"it cannot start the job: {self._job_failure}"
+        return [*filter(None, (cannot_start, self.lost_variables))]
 
     def take_link_state(self, state: tuple[str, bool]) -> bool:
         """Record a state of `links`; return whether it is new."""
@@ -64,6 +88,8 @@ class HostChecks:
     def result(self) -> CheckResult:
         """Return what the health check has found so far."""
         result = CheckResult() if self.checkup is None else self.checkup.result
+        if self._job_failure:
+            result = result._replace(job_failure=self._job_failure)
         failure, lacks_address = self._link_state
         return result if self.links is None else result._replace(link_failure=failure, lacks_address=lacks_address)
 
@@ -75,7 +101,9 @@ class HostChecks:
         return [FloatingIpView(each, each in sight.here, each in sight.contested) for each in self.links.addresses]
 
     def close(self) -> None:
-        """End the health check."""
+        """End the checks."""
+        if self.preflight is not None:
+            self.preflight.close()
         if self.checkup is not None:
             self.checkup.close()
 
@@ -103,6 +131,8 @@ class Scripts(msgspec.Struct):
         if checkup is not None and checkup.turn(now, self.scheduler.check_context):
             self.replica.placement.fitness_changed()
         if links is not None and self.checks.take_link_state(links.state):
+            self.replica.placement.fitness_changed()
+        if self.checks.take_preflight():
             self.replica.placement.fitness_changed()
         self.deadline = math.inf if checkup is None else checkup.deadline
 

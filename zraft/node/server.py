@@ -138,6 +138,8 @@ def _start(node: Node) -> None:
     actor.peers.connect_new(actor.replica.raft)
     actor.replica.turn()
     servicemanager.notify(servicemanager.READY)
+    if node.guard_watches:
+        actor.guard.watch(max(servicemanager.HUNG_AFTER_MS, node.config.supervisor.hung_after_ms))
 
 
 def _finish(node: Node) -> int:

@@ -16,7 +16,8 @@ import msgspec
 
 from zraft.errors import ConfigError
 from zraft.hooks.healthcheck import CheckSettings
-from zraft.hooks.programs import HookSettings, Mode, Program
+from zraft.hooks.programs import HookSettings, Program
+from zraft.hooks.restartpolicy import Mode
 from zraft.raft.types import NodeId
 from zraft.simulation.timeline import SeededRandom, chance, log_uniform
 
@@ -147,7 +148,7 @@ DISASTER_FAULTS: Final = {
 }
 """These lose acknowledged writes, so they happen in a second cluster; see `disasters`. Their rates mean nothing."""
 JOB_FAULTS: Final = {
-    "bad_deployment": "the user's job crashes, hangs or lacks its address, on one host or on all",
+    "bad_deployment": "the user's job crashes, hangs, or lacks its address or its program, on one host or on all",
     "operator_commands": "pauses, restarts of the script, drains, removals and other time limits, during partitions",
 }
 """Each of these too happens in a cluster of its own, and has no rate; see `jobs`."""

@@ -1,13 +1,15 @@
-"""Memory in which a node tells its supervisor that it is in a method of a user's machine, and so not hung.
+"""Memory in which a node tells its supervisor or guard that it is in a method of a user's machine, and so not hung.
 
 A message could not tell that: the method may hold the interpreter, so that no thread of the node runs.
 """
 
-import mmap
 import os
 from contextlib import suppress
 from struct import Struct
-from typing import NamedTuple
+from typing import TYPE_CHECKING, NamedTuple
+
+if TYPE_CHECKING:
+    import mmap
 
 VARIABLE = "_ZRAFT_CALL_RECORD"
 """Has the number of the inherited descriptor. It is no option, so its name is not like theirs."""
@@ -49,15 +51,24 @@ def read(fd: int) -> CallState:
     return CallState(began_ms, until_ms, ended_ms, machine.rstrip(b"\0").decode(errors="replace"))
 
 
-def inherited() -> mmap.mmap:
-    """Return the record that the supervisor has given to this process; without one, a record that is never read."""
+def inherited_descriptor() -> int | None:
+    """Return the descriptor of the record that the parent has given to this process; None without one. Call it once."""
     with suppress(KeyError, ValueError, OSError):  # A program in between may have closed the descriptor.
         fd = int(os.environ.pop(VARIABLE))
         if (found := os.fstat(fd)).st_size == _RECORD.size and not found.st_nlink:
-            record = mmap.mmap(fd, _RECORD.size)
-            os.close(fd)
-            return record
-    return mmap.mmap(-1, _RECORD.size)
+            return fd
+    return None
+
+
+def mapped(fd: int | None) -> "mmap.mmap":
+    """Return the memory of a record, and close its descriptor; for None, memory that is never read."""
+    import mmap  # noqa: PLC0415 - the guard starts faster without it
+
+    if fd is None:
+        return mmap.mmap(-1, _RECORD.size)
+    record = mmap.mmap(fd, _RECORD.size)
+    os.close(fd)
+    return record
 
 
 write = _RECORD.pack_into

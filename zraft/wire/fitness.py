@@ -10,6 +10,7 @@ the host cannot hold its floating IPs                  ``BARRED``   no
 check or role script fails, and the check is required  ``BARRED``   no
 check fails, and the node declines to lead             ``BARRED``   no
 check or `leader_changed` fails, or the node declines  ``UNFIT``    if no node has a higher rank
+the preflight check finds that the job cannot start    ``UNFIT``    if no node has a higher rank
 `follower` script fails                                ``UNCLEAN``  if no node has a higher rank
 otherwise                                              ``FIT``      yes
 =====================================================  ===========  ==================================
@@ -86,6 +87,8 @@ class Condition(msgspec.Struct, frozen=True, omit_defaults=True, gc=False):
     """The newest run in the cluster that the node knows of."""
     failed_term: int = 0
     """The term in which the node has lost the leader script, while it is on probation for that."""
+    job_failure: str = ""
+    """Why the host could not start the leader script; empty while that runs. It also reports `is_pending`, as above."""
 
 
 def rank_of(node: Condition) -> Rank:
@@ -97,8 +100,8 @@ def rank_of(node: Condition) -> Rank:
     if (node.follower_failure or node.leader_changed_failure) and not node.is_holder:
         if node.is_check_required:
             return Rank.BARRED
-        return Rank.UNFIT if node.leader_changed_failure or node.declines else Rank.UNCLEAN
-    return Rank.UNFIT if node.declines else Rank.FIT
+        return Rank.UNFIT if node.leader_changed_failure or node.declines or node.job_failure else Rank.UNCLEAN
+    return Rank.UNFIT if node.declines or node.job_failure else Rank.FIT
 
 
 def rank_word(rank: Rank) -> str:
@@ -165,8 +168,9 @@ def lack_of(node: Condition) -> str:
 
 
 def fault_of(node: Condition) -> str:
-    """Return which link, check and role scripts fail on a node, as text; empty if none does."""
+    """Return which link, checks and role scripts fail on a node, as text; empty if none does."""
     faults = [f"it cannot hold its floating IP: {node.link_failure}"] if node.link_failure else []
+    faults += [f"it cannot start the job: {node.job_failure}"] if node.job_failure else []
     faults += ["its health check has not passed yet"] if node.is_unchecked else []
     faults += [f"its health check fails: {node.check_failure}"] if node.check_failure else []
     if not node.is_holder:

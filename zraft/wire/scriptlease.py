@@ -143,6 +143,8 @@ class ScriptRun(msgspec.Struct, frozen=True):
     """Whether the service has put itself into the background, and no check shows that it works."""
     grace_ms: int = 0
     """The node's ``hooks.grace_ms``; 0 from a version up to 0.15."""
+    has_been_ready: bool = False
+    """Whether a run of this term has been ready, such as the one before a restart."""
 
 
 _encode = msgspec.msgpack.Encoder().encode

@@ -8,7 +8,8 @@ from zraft.client.observe.service import failback_warning
 from zraft.client.observe.verdict import Level
 from zraft.hooks.healthcheck import Recovery
 from zraft.hooks.probation import Probation
-from zraft.hooks.programs import Mode, Program
+from zraft.hooks.programs import Program
+from zraft.hooks.restartpolicy import Mode
 from zraft.wire.requests import OpenSession, Outcome, TransferRequest
 
 pytestmark = pytest.mark.medium

@@ -1,7 +1,11 @@
 """``zraft hooks restart`` at a node. In virtual time."""
 
+import threading
+from types import SimpleNamespace
+
 import pytest
 
+from tests.awaiting import eventually
 from tests.hooks.scheduler_rig import following, scheduler
 from tests.replica.virtual_environment import ended
 from tests.replica.virtual_service import REQUIRED, Service, pair
@@ -10,9 +14,11 @@ from zraft.client.admin.scriptrestart import why_not_restarted
 from zraft.client.observe.verdict import Level
 from zraft.errors import ZraftError
 from zraft.hooks.healthcheck import CheckSettings, CheckState
-from zraft.hooks.programs import Mode, Program
+from zraft.hooks.programs import Program
+from zraft.hooks.restartpolicy import Mode
 from zraft.hooks.scheduler import NodeRole
-from zraft.node.scriptrestart import answer
+from zraft.node import scriptrestart
+from zraft.node.scriptrestart import answer, read_release
 from zraft.raft.types import Role
 from zraft.wire.requests import HooksPause, HooksRestart, Outcome
 
@@ -23,10 +29,12 @@ hooks: {leader: {run: /a, env_file: vars}, follower: /b, leader_changed: /c}"""
 
 @pytest.fixture
 def ask(tmp_path):
-    def restart(node, variables="", is_leader=True):
+    def restart(node, variables="", is_leader=True, job="/bin/true"):
         (tmp_path / "vars").write_text(variables)
-        settings = config.load(tmp_path / "cluster.yaml", text=FILE, env={})
-        reply = answer(HooksRestart(1, node.term * is_leader), settings, node.replica.placement, node.scheduler, None)
+        settings = config.load(tmp_path / "cluster.yaml", text=FILE.replace("/a,", f"{job},"), env={})
+        checks = SimpleNamespace(checkup=None, preflight=None)
+        request = HooksRestart(1, node.term * is_leader)
+        reply = answer(request, read_release(settings), node.replica.placement, node.scheduler, checks)
         node.turn()
         return reply
 
@@ -122,3 +130,36 @@ def test_checks_count_again_after_a_handover_during_the_restart():
 def test_colours_are_dropped_and_other_escapes_stay():
     event = serving().hear(kind="output", seq=1, stream="stdout", line="\x1b[1;38:5:2mgreen\x1b(B\x1b[m \x1b[2J")
     assert event["line"] == "green \x1b[2J"
+
+
+def test_release_that_cannot_start_leaves_the_old_run_alone(ask, tmp_path):
+    node = pair()["n1"]
+    (tmp_path / "job").write_text("#!/bin/sh\n")
+    orders, reply = len(node.guard.orders), ask(node, job=tmp_path / "job")
+    assert reply.outcome == Outcome.INVALID and "is not executable" in reply.message
+    assert [each for each in node.guard.orders[orders:] if each["kind"] == "run"] == []
+
+
+@pytest.mark.parametrize(("left", "is_refused"), [([], True), ([7], False)])
+def test_start_script_without_a_process_has_nothing_to_restart(left, is_refused):
+    hooks = scheduler({"leader": Program(("/start",))})
+    (order,) = hooks.see(LEADS)
+    hooks.hear(kind="started", seq=order["seq"], pid=1)
+    assert not hooks.has_nothing_to_restart
+    hooks.hear(kind="exited" if left else "ended", seq=order["seq"], exit_code=0, reason="exit", left=left)
+    assert hooks.has_nothing_to_restart is is_refused
+
+
+def test_file_system_that_hangs_refuses_the_restart_and_blocks_nothing(monkeypatch):
+    answers = threading.Event()
+    monkeypatch.setattr(scriptrestart, "read_release", lambda config: answers.wait() and scriptrestart.Release())
+    checks = scriptrestart.ReleaseChecks(None)
+    checks.begin(b"first", HooksRestart(1, 1), 0)
+    assert [*checks.finished(3_999)] == [] and checks.deadline < 4_100
+    assert [(client, "within 4 s" in release.error) for client, _, release in checks.finished(4_000)] == [
+        (b"first", True)
+    ]
+    answers.set()
+    checks.begin(b"second", HooksRestart(2, 1), 5_000)
+    ((client, _, release),) = eventually("the answer", lambda: [*checks.finished(5_000)])
+    assert (client, release.error, checks.deadline) == (b"second", "", float("inf"))

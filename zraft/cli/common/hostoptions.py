@@ -16,7 +16,7 @@ from zraft.config.loading import load_file_alone
 from zraft.config.schema import PRIORITY_MAX
 from zraft.config.socketplace import mode_warnings
 from zraft.hooks import hostloss, summary
-from zraft.hooks.programs import Mode
+from zraft.hooks.restartpolicy import Mode
 from zraft.supervisor.reload import check_scripts
 
 Listen = Annotated[
@@ -74,6 +74,10 @@ LeaderMode = Annotated[
 Check = Annotated[
     str | None,
     typer.Option(metavar="SCRIPT", help="A health check, given like the scripts: a node that fails it gives way."),
+]
+LeaderCheck = Annotated[
+    str | None,
+    typer.Option(metavar="SCRIPT", help="A health check that runs only beside the job, as most jobs need it."),
 ]
 StartPeriod = Annotated[
     float | None,

@@ -63,8 +63,8 @@ def table(config: Config, answers: Answers, *, colour: bool, wide: bool = True) 
         command, pid = job_of(each)
         if command and (pid or each.role == "leader"):
             scripts.append(f"leader script: {command}" + (f" (pid {pid} on {each.node})" if pid else ""))
-    for each in answers.values():
-        if each and each.script and each.script.restarts and each.condition and each.condition.is_holder:
+    for each in filter(None, answers.values()):
+        if each.script and each.script.restarts and each.condition and each.condition.is_holder:
             scripts.append(f"leader script on {each.node}: {_restarts_text(each.script)}")
     scripts += [] if lease is None else lease_lines(lease)
     with_script = [each for each in answers.values() if each is not None and each.host_loss is not None]

@@ -3,6 +3,7 @@
 import time
 from collections.abc import Callable, Iterator
 from functools import partial
+from math import inf
 
 from zraft.client.observe import drift
 from zraft.client.observe.leader import find_leader
@@ -13,14 +14,20 @@ from zraft.config import Config
 from zraft.errors import AccessDenied, InvalidRequest, OutcomeUnknown, Unavailable, ZraftError
 from zraft.system.clock import monotonic
 from zraft.text import one_line
-from zraft.wire.readiness import Readiness
+from zraft.wire.readiness import START_WITHIN_MS, Readiness
 from zraft.wire.requests import HooksRestart, Outcome, Status
 
 _ANSWER_S = 5.0
+WATCH_S = 5.0
+"""Without a health check, a run is ready after a second. But a release with a missing import may load for longer."""
 
 
-def restart_script(config: Config, timeout_s: float | None, note: Callable[[str], None]) -> Status:
-    """Restart the leader script on its node; return that node's status once the run is ready.
+def restart_script(
+    config: Config, timeout_s: float | None, note: Callable[[str], None], watch_s: float | None = None
+) -> Status:
+    """Restart the leader script on its node; return that node's status once the run is ready, and has been watched.
+
+    `watch_s` is how long the new run must last: by default `WATCH_S` without a health check, and else 0.
 
     Raises `InvalidRequest` if nothing was restarted, and `ZraftError` if the run fails or is not ready in time.
     """
@@ -42,10 +49,15 @@ def restart_script(config: Config, timeout_s: float | None, note: Callable[[str]
         raise AccessDenied(reply.message)
     if reply.outcome != Outcome.DONE:
         raise InvalidRequest(f"nothing was restarted on {name}: {reply.message}")
+    started_at = inf
     while True:
         now = ask_statuses(config, [name], settings=True)[name]
         lack = f"{name} does not answer" if now is None else why_not_restarted(leader, reply.result, now, note)
-        if not lack or monotonic() >= until:
+        if now is not None and now.script is not None and now.script.seq >= reply.result:
+            started_at = min(started_at, monotonic())
+            watch_s = _default_watch_s(now, note) if watch_s is None else watch_s
+        is_watching = watch_s is not None and monotonic() < started_at + watch_s < inf
+        if not is_watching and (not lack or monotonic() >= until):
             break
         time.sleep(POLL_S)
     for line in _tell_standbys(config, {node: each for node, each in statuses.items() if node != name}):
@@ -57,13 +69,21 @@ def restart_script(config: Config, timeout_s: float | None, note: Callable[[str]
     return now
 
 
+def _default_watch_s(leader: Status, note: Callable[[str], None]) -> float:
+    """Return how long to watch a new run on this node, and say so."""
+    if leader.outage is not None and leader.outage.allowed_ms > START_WITHIN_MS:  # A check adds its interval.
+        return 0.0
+    note(f"the job has no health check, so this command watches the new run for {WATCH_S:g} s; --watch changes that")
+    return WATCH_S
+
+
 def why_not_restarted(before: Status, seq: int, now: Status, note: Callable[[str], None]) -> str:
     """Return why no run from number `seq` on is ready yet; raise `ZraftError` if that run has failed or moved.
 
     `note` gets the last lines of a failed run.
     """
     run = now.script if now.pid == before.pid and now.script is not None and now.script.seq >= seq else None
-    found = awaited_run({now.node: now} if run else {}, float("inf"))
+    found = awaited_run({now.node: now} if run else {}, inf)
     if run is not None and found.readiness == Readiness.FAILED:
         report = drift.reports({now.node: now}).get(now.node)
         for line in report.script_lines if report else ():

@@ -161,7 +161,9 @@ def _failed_holder(
             advice = "scripts are paused: zraft hooks resume" if is_paused else f"repair the service on {name}"
             return ServiceFailure(text, "; ".join(filter(None, (advice, _START_PERIOD * each.is_unproven, others))))
         failed = [other for other, its in voters.items() if its.check_failed_term == leader.term - 1 > 0]
-        if each.is_holder and each.is_unproven and failed:
+        run = nodes.known[name].script
+        has_taken_over = run is not None and run.term == leader.term and run.has_been_ready
+        if each.is_holder and each.is_unproven and failed and not has_taken_over:
             text = f"the health check has failed on {failed[0]}, and has not passed on the new leader {name} yet."
             return ServiceFailure(text, f"see zraft cluster logs; {_START_PERIOD}")
     return None
@@ -245,9 +247,19 @@ def unfit_nodes(nodes: VoterCount, leader: Status) -> str:
         for fault, names in names_by_fault.items()
     ]
     own = voters.get(leader.node)
+    if own is not None and _fails_only_on_standbys(own, voters.values()):
+        found.append("if the check can pass only beside the job, give it with --leader-check")
     if own is not None and rank_of(own) is Rank.NEVER and any(each.has_script for each in voters.values()):
         found.append(f"{leader.node} leads only until another node can: {why_not_fit(own)}")
     return "; ".join(found)
+
+
+def _fails_only_on_standbys(leader: Condition, voters: Iterable[Condition]) -> bool:
+    """Return whether the health check passes beside the job, and fails on a standby. A `required` one is meant to."""
+    standbys = [each for each in voters if not each.is_holder and rank_of(each) is not Rank.NEVER]
+    is_meant_so = leader.is_check_required or leader.is_check_only_one
+    passes = leader.is_holder and not (leader.check_failure or leader.is_unproven or is_meant_so)
+    return passes and any(each.check_failure for each in standbys)
 
 
 def failback_warning(statuses: Mapping[NodeId, Status | None], leader: NodeId) -> str:

@@ -6,7 +6,7 @@ its node.
 
 Read in this order:
 
-1. `guard`: the program of the guard, and what it guarantees.
+1. `guard`: the program of the guard, and what it guarantees. `watchdog` finds a node that hangs under systemd.
 2. `protocol`: the messages between node, guard and keeper.
 3. `runqueue`: which run is next, without I/O. The simulator runs it too.
 4. `scriptlease`: deadlines and secrets of script leases, and the cleanup after them.

@@ -17,6 +17,7 @@ advance.
   (`notices`).
 - When the node exits or its pipe closes, the guard ends a ``leader`` script and then runs the cleanup that is due. A
   cleanup script that runs already may finish. No other waiting run is started. Then the guard exits.
+- Under systemd, a node that has been silent for too long is killed (`watchdog`).
 - When the guard dies first, its node starts another one for that cleanup alone: ``guard.py LOCKFILE BOOT_ID``. Its
   standard input then has only that order.
 - When the guard fails after its node has died, it kills all scripts, and starts again for that cleanup alone.
@@ -54,7 +55,8 @@ from zraft.hooks.guard.lock import HookLock
 from zraft.hooks.guard.protocol import ORDERS, Decoder, LeaseClaim, RunOrder, Writer
 from zraft.hooks.guard.reports import Reporter
 from zraft.hooks.guard.runqueue import RunQueue
-from zraft.system import family, resources
+from zraft.hooks.guard.watchdog import LOOK_EVERY_MS, Watchdog
+from zraft.system import callrecord, family, procfs, resources
 from zraft.system.clock import boot_ms
 from zraft.system.parent import signal_at_parent_exit
 from zraft.system.timer import BootTimer
@@ -82,9 +84,12 @@ class Guard:
 
     `orders` and `reports` are the non-blocking pipes from and to the node. `lock` is taken before the first script.
     `node` is the process id of the node, which is the parent; None if it has exited already.
+    `calls` is the descriptor of the node's `zraft.system.callrecord`, if the guard has inherited one.
     """
 
-    def __init__(self, orders: int, reports: int, lock: HookLock, node: int | None) -> None:
+    def __init__(self, orders: int, reports: int, lock: HookLock, node: int | None, calls: int | None = None) -> None:
+        self._calls = calls
+        self._watchdog: Watchdog | None = None
         self._orders = orders
         self._reports = reports
         self._lock = lock
@@ -155,6 +160,7 @@ class Guard:
         notices_ms = None if self._notices is None else self._notices.due_ms()
         looks = self._orphaned and self._node is not None and not self._is_told_of_exit
         moments = [self._executor.due_ms(), notices_ms, self._exit_at, boot_ms() + NODE_LOOK_MS if looks else None]
+        moments.append(None if self._watchdog is None else self._watchdog.due_ms)
         due_ms = min((moment for moment in moments if moment is not None), default=None)
         self._timer.set(due_ms)
         if not self._orphaned:
@@ -203,6 +209,8 @@ class Guard:
         self._executor.act(now_ms)
         if self._writer.broken:
             self._orphan()
+        if self._watchdog is not None and self._watchdog.is_hung(now_ms):
+            self._kill_node(self._watchdog.limit_ms)
         if self._notices is not None:
             self._notices.act(now_ms)
         self._executor.release(now_ms)
@@ -234,6 +242,8 @@ class Guard:
         if not data:
             self._orphan()
             return
+        if self._watchdog is not None:
+            self._watchdog.heard(boot_ms())
         orders, errors = self._decoder.feed(data)
         for error in errors:
             self._reporter.put({"kind": "rejected", "reason": error})
@@ -256,8 +266,11 @@ class Guard:
             self._secret = order["keys"]
         elif kind == "peers":
             self._set_peers(order)
+        elif kind == "watch":
+            self._watchdog = Watchdog(order["limit_ms"], boot_ms(), self._is_in_call) if order["limit_ms"] else None
         else:
             assert kind == "stop", f"unknown order: {kind}"
+            self._watchdog = None
             self._queue.stop(boot_ms())
 
     def _renew(self, order: dict[str, Any]) -> None:
@@ -282,6 +295,25 @@ class Guard:
         except (ImportError, ValueError) as error:
             self._reporter.put({"kind": "rejected", "reason": f"peers: {error}"})
 
+    # A node that hangs
+
+    def _is_in_call(self, now_ms: float) -> bool:
+        """Return whether the node works in a method of a user's state machine, which a restart would only repeat."""
+        if self._calls is None or self._node is None:
+            return False
+        is_stopped = procfs.status_fields(self._node).get("State", "").startswith("T")
+        call = callrecord.read(self._calls)
+        return not is_stopped and (now_ms < call.until_ms or now_ms - call.ended_ms < LOOK_EVERY_MS)
+
+    def _kill_node(self, silent_ms: float) -> None:
+        self._watchdog = None
+        if self._node == os.getppid():
+            family.send(self._node, signal.SIGKILL)
+            line = f"the node has not answered for {silent_ms / 1_000:g} s; its guard has killed it, for a restart\n"
+            if select.select([], [2], [], 0)[1]:  # The journal may be what the node hangs in.
+                with suppress(OSError):  # There is no other place to say it; systemd logs the signal.
+                    os.write(2, f"{'<3>' if 'JOURNAL_STREAM' in os.environ else ''}{line}".encode())
+
     # End of a lease, and of the node
 
     def _publish(self, claim: LeaseClaim) -> None:
@@ -304,7 +336,7 @@ class Guard:
         """Switch to working without the node: stop reading orders, end the script, and clean up."""
         if self._orphaned:
             return
-        self._orphaned = True
+        self._orphaned, self._watchdog = True, None
         self._poll.unregister(self._orders)
         self._poll.unregister(self._reports)
         self._reporter.continue_alone()
@@ -318,7 +350,8 @@ def main(arguments: list[str]) -> int:
         print("the guard is started by a node; run: zraft node run", file=sys.stderr)
         return 2
     inherited = json.load(sys.stdin) if arguments[1:] else None
-    orders, reports = children.claim_pipes()
+    calls = callrecord.inherited_descriptor()
+    orders, reports = children.claim_pipes(*([] if calls is None else [calls]))
     children.ignore_signals()
     family.become_subreaper()
     os.chdir("/")
@@ -327,7 +360,7 @@ def main(arguments: list[str]) -> int:
     except OSError as error:
         print(f"the guard cannot open its lock file {arguments[0]}: {error.strerror}", file=sys.stderr)
         return 2
-    guard = Guard(orders, reports, lock, os.getppid())
+    guard = Guard(orders, reports, lock, os.getppid(), calls)
     try:
         if inherited is not None:
             guard.inherit(inherited, arguments[1])

@@ -23,6 +23,7 @@ renew    seq, n, deadline_ms, order: extend the lease of that ``leader`` run to 
          if it is null. `order` lists the nodes that should campaign if this node dies, the preferred one first
 end      no fields: end the ``leader`` script and its lease, and drop a waiting ``leader`` run
 ping     n
+watch    limit_ms: from now on, kill the node if it sends no order for so long; 0 ends that, and so does `stop`
 stop     no fields: as `end`; then let other scripts finish, start the waiting run, and exit. A second `stop` ends all
          scripts
 secret   keys: the secret keys of the nodes, with which the notices are encrypted; before the first `peers`
@@ -268,6 +269,7 @@ ORDERS: Kinds = {
     "renew": {"seq": _is_integer, "n": _is_integer, "deadline_ms": _is_integer_or_null, "order": _is_texts},
     "end": {},
     "ping": {"n": _is_integer},
+    "watch": {"limit_ms": _is_integer},
     "stop": {},
     "secret": {"keys": _is_texts},
     "peers": {

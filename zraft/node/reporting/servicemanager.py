@@ -10,8 +10,15 @@ from loguru import logger
 
 VARIABLE = "NOTIFY_SOCKET"
 READY, STOPPING = "READY=1", "STOPPING=1"
+HUNG_AFTER_MS = 60_000
+"""After a silence of this length, the guard kills a node that systemd runs."""
 _SEND_S = 0.2
 """The timeout for sending a notification to systemd, whose socket may be full."""
+
+
+def runs_this_process() -> bool:
+    """Return whether systemd has started this process, and so starts another one when it is killed."""
+    return bool(os.environ.get(VARIABLE)) or os.environ.get("SYSTEMD_EXEC_PID") == str(os.getpid())
 
 
 def notify(state: str) -> None:

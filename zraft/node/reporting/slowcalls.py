@@ -58,7 +58,8 @@ class _Interrupted(BaseException):
 class SlowCalls:
     """A `Watch` that reports slow calls of users' machines, and interrupts overdue queries. Main thread only.
 
-    `has_peers` says whether there are other members. If not, a slow query costs no election.
+    `has_peers` says whether there are other members. If not, a slow query costs no election. `record` is the
+    descriptor of the call record, which is closed here.
     """
 
     def __init__(
@@ -67,6 +68,7 @@ class SlowCalls:
         machines: Mapping[str, StateMachine],
         describers: Mapping[str, Callable[[bytes], str]],
         has_peers: Callable[[], bool],
+        record: int | None = None,
     ) -> None:
         self._names = {name: name.encode() for name in config.machines}
         self._describers = {(name, COMMAND): describe for name, describe in describers.items()}
@@ -74,7 +76,7 @@ class SlowCalls:
         self._size_describers = size_describers(machines)
         self._long_ms = config.election.timeout_lower_ms / 2
         self._query_ms_max = max(QUERY_MS_MIN, config.supervisor.hung_after_ms)
-        self._record = callrecord.inherited()
+        self._record = callrecord.mapped(record)
         self._call: Call | None = None
         self._began_ms = self._ended_ms = 0.0
         """When the present call began, and when the last long one ended."""

@@ -9,7 +9,7 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from zraft.hooks.programs import Mode
+from zraft.hooks.restartpolicy import Mode
 from zraft.hooks.runhistory import RunHistory
 from zraft.hooks.scheduler import HookScheduler
 from zraft.hooks.startstop import StartStopWatch
@@ -136,6 +136,11 @@ class Placement:
             return "it has no leader script of yours"
         if scheduler.settings.programs["leader"].mode is Mode.ONESHOT:
             return "the script is a oneshot, so zraft does not hold its service; use the service manager"
+        if scheduler.has_nothing_to_restart:
+            return (
+                "the script has exited with 0 and has left no process, so zraft does not hold its service; use the"
+                " service manager"
+            )
         if self._machines.lease_state.paused:
             return "scripts are paused, so none is started or ended; first run: zraft hooks resume"
         own = replace(self.condition, declines=False, is_drained=raft.id in (self._machines.lease_state.drained or ()))

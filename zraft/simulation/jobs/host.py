@@ -8,7 +8,8 @@ from msgspec.structs import replace
 from zraft.floatingip.commandline import EXITED, KILLED, LEFT, SUCCEEDED, WITH_PROCESSES, Call
 from zraft.hooks.guard.protocol import RunOrder
 from zraft.hooks.healthcheck import CheckResult
-from zraft.hooks.programs import HookSettings, OnFailure
+from zraft.hooks.programs import HookSettings
+from zraft.hooks.restartpolicy import OnFailure
 from zraft.simulation.guard import SimulatedGuard
 from zraft.simulation.healthcheck import SimulatedCheck
 from zraft.simulation.host import SimulatedHost
@@ -113,6 +114,12 @@ class JobGuard(SimulatedGuard):
             self.run.ended_at = min(self.run.ended_at, self._context.now)
 
     @property
+    def lacks_program(self) -> bool:
+        """Whether this host has the job in its configuration, and lacks its program."""
+        service = self.service
+        return service.versions[self._node].is_missing and self._node not in service.setup.without_script
+
+    @property
     def has_address(self) -> bool:
         """Whether the floating IP is on this host."""
         active = self._queue.active
@@ -126,8 +133,9 @@ class JobHost(SimulatedHost, frozen=True):
     holds_address: bool
 
     def check_result(self) -> CheckResult:
-        """Return what the check has found, and whether the address is missing."""
-        return super().check_result()._replace(lacks_address=self.holds_address and not self.guard.has_address)
+        """Return what the checks have found, and whether the address is missing."""
+        result = super().check_result()._replace(lacks_address=self.holds_address and not self.guard.has_address)
+        return result._replace(job_failure="there is no file /job") if self.guard.lacks_program else result
 
     def health(self) -> dict[str, Any]:
         """Return the fields of `Status` that concern the process, with the floating IP."""
@@ -145,8 +153,8 @@ class JobProcess(Process):
         self._limits = service.limits.get(node.id)
         self._setup = setup = service.setup
         self._holds_address = setup.has_address and node.id not in (*setup.without_address, *setup.without_script)
+        self._service = service
         super().__init__(node, storage)
-        self.guard.service, self.guard.holds_address = service, self._holds_address
 
     def _hook_settings(self) -> HookSettings:
         settings = super()._hook_settings()
@@ -176,6 +184,7 @@ class JobProcess(Process):
         return run is None or not run.answers(now)
 
     def _create_host(self) -> SimulatedHost:
+        self.guard.service, self.guard.holds_address = self._service, self._holds_address
         return JobHost(
             self.id, self.context, self._addressee, self.disk_thread, self._check, self.guard, self._holds_address
         )

@@ -45,10 +45,15 @@ class Version(NamedTuple):
     gets_address: bool = True
     leaves_helper: bool = False
     """Whether a process that serves no client outlives an exit with 0."""
+    is_missing: bool = False
+    """Whether the host lacks the program, which the preflight check sees."""
 
     def recycles(self, setup: Setup) -> bool:
         """Return whether the run exits on purpose, to be started again."""
         return setup.on_success == "restart" and self.exit_code == 0 and ON_PURPOSE_AFTER_MS <= self.crash_ms < inf
+
+
+MISSING = Version(inf, crash_ms=1.0, exit_code=127, is_missing=True)
 
 
 def draw_setup(random: Random, ids: tuple[NodeId, ...]) -> Setup:

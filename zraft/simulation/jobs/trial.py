@@ -6,7 +6,8 @@ from math import inf
 from zraft.client.observe.verdict import Level, Verdict, judge
 from zraft.raft.types import NodeId
 from zraft.simulation.jobs.cluster import JobCluster
-from zraft.simulation.jobs.model import Setup, Version, draw_bad, draw_good, draw_setup, with_exits
+from zraft.simulation.jobs.host import JobProcess
+from zraft.simulation.jobs.model import MISSING, Setup, Version, draw_bad, draw_good, draw_setup, with_exits
 from zraft.simulation.network import between
 from zraft.simulation.plan import Plan
 from zraft.simulation.timeline import SeededRandom, chance
@@ -64,12 +65,26 @@ class JobTrial(JobCluster):
         self.expect_ok()
         without_job = {*setup.without_script, *(setup.without_address if setup.has_address else ())}
         able = [id for id in ids if self.context.priority_of(id) and id not in without_job]
+        if able[1:] and chance(self._exits, 0.5):
+            self.lose_program(*self._exits.sample(able, self._exits.randrange(1, len(able))))
         if setup.mode == "service" and setup.on_failure == "step_down" and len(able) > BROKEN_NODES:
             self.repair_only(self._exits.choice(able), Version(crash_ms=self._exits.uniform(10, 3_000)))
 
+    def lose_program(self, *ids: NodeId) -> None:
+        """Delete the job's program on these hosts, and bring it back. Another host has it all the while."""
+        good, runs = self.service.versions[ids[0]], self.service.runs
+        self.deploy(MISSING, *ids)
+        running = runs[-1]
+        self.watch(STEADY_MS)
+        if running.ended_at < inf and not (running.has_succeeded or running.has_crashed):
+            raise Violation("V2", f"a healthy run was ended when {' '.join(ids)} lost the program")
+        self.restart_leader()
+        self.watch(self._exits.uniform(2_000, 10_000))
+        self.deploy(good, *ids)
+        self.expect_ok()
+
     def repair_only(self, healthy: NodeId, broken: Version) -> None:
         """Let the job fail on all nodes, and then repair one. The others must not keep the job from it (V2)."""
-        self.context.hits["one_healthy_node"] += 1
         self.deploy(broken, *self.context.ids)
         self.restart_leader()
         self.watch(self._exits.uniform(15_000, 40_000))
@@ -80,7 +95,11 @@ class JobTrial(JobCluster):
 
     def deploy(self, version: Version, *ids: NodeId) -> None:
         """Let later runs on these hosts be of that version."""
+        changed = [id for id in ids if self.service.versions[id].is_missing != version.is_missing]
         self.service.versions |= dict.fromkeys(ids, version)
+        for process in self.simulation.running():
+            if process.id in changed:  # The preflight check is instant here. The next heartbeat brings the turn.
+                process.replica.placement.fitness_changed()
 
     def restart_leader(self, *, is_killed: bool = False) -> None:
         """Restart the process of the leader, and wait until it runs again."""
@@ -140,8 +159,21 @@ class JobTrial(JobCluster):
         self._loop_since = min(self._loop_since, now) if service.is_in_crash_loop(now) else inf
         if verdict.level is Level.OK and now > self._down_since + self._down_ms_max:
             raise Violation("V1", self._describe(f"down for {now - self._down_since:.0f} ms", verdict))
+        if verdict.level is Level.OK and (standbys := self._standbys_without_program()):
+            raise Violation("V1", self._describe(f"without its program on {' '.join(standbys)}", verdict))
         if verdict.level is Level.OK and now > self._loop_since + LOOP_MS_MAX:
             raise Violation("V1", self._describe("in a crash loop", verdict))
+
+    def _standbys_without_program(self) -> list[NodeId]:
+        """Return the nodes that a failover could choose, although they cannot start the job."""
+        return [
+            each.id
+            for each in self.simulation.running()
+            if isinstance(each, JobProcess)
+            and each.guard.lacks_program
+            and each.raft.leader != each.id
+            and self.context.priority_of(each.id)
+        ]
 
     def expect_ok(self) -> None:
         """Check that a healthy job comes up, and that the verdict then becomes and stays OK (V2)."""

@@ -1,0 +1,102 @@
+"""What a run directory remembers of the shell in which its job was given: the PATH, and the names of other variables.
+
+A job inherits the environment of each start. After a reboot, or under systemd, that is no longer the shell with the
+active virtual environment. So the PATH is saved, and the job always gets it. Other variables may hold secrets, so only
+their names are saved, and a start can say which ones it lacks.
+
+The record is ``job.json`` beside the configuration. It counts for each script with ``inherit_env``.
+"""
+
+import json
+import os
+from collections.abc import Iterable
+from pathlib import Path
+from typing import NamedTuple
+
+import msgspec
+
+from zraft.config.projectpaths import FileBase
+from zraft.config.schema import Config
+from zraft.config.upoptions import JOB
+from zraft.errors import ConfigError
+
+JOB_RECORD = "job.json"
+
+
+class PathEntry(msgspec.Struct, frozen=True, omit_defaults=True):
+    """One directory of a PATH."""
+
+    directory: str
+    in_project: bool = False
+    """Whether it is saved relative to the configuration. Other entries stay as they were written."""
+
+
+class _Content(msgspec.Struct):
+    path: list[PathEntry] | None
+    variables: list[str]
+
+
+class JobRecord(NamedTuple):
+    """The shell in which the job was given. The defaults stand for a job without a record, such as one of 0.15."""
+
+    path: str | None = None
+    variables: tuple[str, ...] = ()
+
+    @classmethod
+    def of(cls, config: Config) -> "JobRecord":
+        """Return the record for the job of a configuration; raise `ValueError` if its file is damaged."""
+        if not config.path or config.origins.get("hooks.leader") == JOB:  # The job is given in this very shell.
+            return cls()
+        base = FileBase(config.path)
+        file = base.directory / JOB_RECORD
+        try:
+            content = msgspec.convert(json.loads(file.read_text()), _Content)
+        except FileNotFoundError:
+            return cls()
+        except (OSError, ValueError) as error:
+            why = error.strerror if isinstance(error, OSError) else "it is damaged"
+            raise ValueError(f"{file}: cannot be read: {why}; repair or remove it, or give the job again") from error
+        if content.path is None:
+            return cls(None, tuple(content.variables))
+        entries = [base.project_path(each.directory) if each.in_project else each.directory for each in content.path]
+        return cls(os.pathsep.join(entries), tuple(content.variables))
+
+
+def save(file: Path, path: str | None, variables: Iterable[str], typed_in: str) -> None:
+    """Write the record beside the configuration `file`, for a job that was typed in the directory `typed_in`."""
+    from zraft.files import replace_text, why_unwritable  # noqa: PLC0415 - clients start faster without it
+
+    base = FileBase(file)
+    entries = None if path is None else [_entry(each, typed_in, base) for each in path.split(os.pathsep)]
+    text = json.dumps(msgspec.to_builtins(_Content(entries, sorted(variables))), indent=1) + "\n"
+    try:
+        replace_text(base.directory / JOB_RECORD, text, 0o600)
+    except OSError as error:
+        raise ConfigError(f"{base.directory / JOB_RECORD}: cannot be written: {why_unwritable(error)}") from error
+
+
+def forget(file: Path) -> None:
+    """Remove the record beside the configuration `file`, if there is one."""
+    record = FileBase(file).directory / JOB_RECORD
+    try:
+        record.unlink(missing_ok=True)
+    except OSError as error:
+        raise ConfigError(f"{record}: cannot be deleted: {error.strerror}; delete it yourself") from error
+
+
+def _entry(directory: str, typed_in: str, base: FileBase) -> PathEntry:
+    """Return a directory of the PATH in the form in which it follows the project, and a link such as ``current``.
+
+    ``activate`` adds the real path of a release, which is gone some deployments later.
+    """
+    if not os.path.isabs(directory):
+        return PathEntry(directory)
+    release, real = Path(os.path.realpath(typed_in)), Path(os.path.realpath(directory))
+    forms = [real] if ".." in Path(directory).parts else [Path(directory), real]
+    inside = [each for each in forms if each.is_relative_to(release) and release.parents]
+    if inside:
+        directory = str(typed_in / inside[0].relative_to(release))
+    for form in [directory] if inside else map(str, forms):
+        if not os.path.isabs(saved := base.saved_path(form)):
+            return PathEntry(saved, in_project=True)
+    return PathEntry(directory)

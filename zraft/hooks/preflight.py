@@ -1,0 +1,150 @@
+"""The preflight check: could this host start the leader script now? It looks at files, and runs no program.
+
+Without it, a standby that has lost the job's program would look healthy until a failover needs it. A standby that fails
+the check is unfit, so the check fails only on what is certain. It passes a shell line that it cannot follow.
+
+`shellcheck` looks further into a line, since a start may also warn of what is merely likely.
+"""
+
+import os
+import sys
+from collections.abc import Sequence
+from typing import NamedTuple
+
+from zraft.config import Config, HookProgram
+from zraft.config.upoptions import SHELL
+from zraft.floatingip.commandline import Call
+from zraft.hooks.guard.spawn import KEEPER
+from zraft.hooks.jobshell import programs_named
+from zraft.hooks.programs import start_error
+from zraft.hooks.scriptenv import Account, ScriptEnvironment, account_of
+from zraft.hooks.shellwords import chain_of, is_interpreter, script_operand, wrapped_command
+from zraft.system.disk import has_acl
+
+_OF_THE_SHELL = frozenset(
+    """. : [ [[ alias bg bind break builtin caller case cd chdir command compgen complete continue coproc declare dirs
+    disown echo enable eval exit export false fc fg for function getopts hash help history jobs kill let local logout
+    mapfile popd printf pushd pwd read readarray readonly return select set shift shopt source test time times trap true
+    type typeset ulimit umask unalias unset wait""".split()  # noqa: SIM905 - a list would take sixty lines
+)
+"""What dash or bash knows without a PATH."""
+_INNER_LINES_MAX = 3
+
+
+class Job(NamedTuple):
+    """What the leader script needs of its host."""
+
+    run: tuple[str, ...]
+    """The user's command, without a holder of floating IPs."""
+    cwd: str
+    path: str
+    user: str | None = None
+
+    @classmethod
+    def of(cls, config: Config, script: HookProgram) -> "Job":
+        """Return the needs of a script of this configuration; raise as `ScriptEnvironment.of` does."""
+        found = ScriptEnvironment.of(script, config)
+        call = Call.of(script.run)
+        cwd = found.cwd or os.path.dirname(config.path) or "/"
+        return cls(script.run if call is None else call.command, cwd, found.path_env["PATH"], script.user)
+
+
+def why_cannot_run(job: Job) -> str:
+    """Return why a start of the job is certain to fail on this host; empty if nothing shows that. This may block."""
+    for own in (sys.executable, KEEPER):  # Each run needs a new keeper.
+        if _is_gone(own):
+            return f"zraft's own installation is gone ({own}); install it outside the releases, and restart the node"
+    try:
+        account = account_of(job.user)
+    except ValueError as error:
+        return str(error)
+    start = _Start(job.cwd, job.path, account)
+    return start.directory_error() or start.command_error(job.run, by_shell=False)
+
+
+def _is_gone(path: str) -> bool:
+    """Return whether there is certainly no such file. Another error, such as that of a network disk, may pass."""
+    try:
+        os.stat(path)
+    except OSError as error:
+        return isinstance(error, FileNotFoundError | NotADirectoryError)
+    return False
+
+
+class _Start(NamedTuple):
+    """The directory, the PATH and the user with which a command starts. Each method returns an error, or nothing."""
+
+    cwd: str
+    path: str
+    account: Account | None
+    depth: int = 0
+    """The number of shells around the command."""
+
+    def directory_error(self) -> str:
+        if _is_gone(self.cwd) or os.path.isfile(self.cwd):
+            return f"there is no directory {self.cwd}"
+        if os.path.isdir(self.cwd) and not os.access(self.cwd, os.X_OK):
+            return f"the directory {self.cwd} cannot be entered"
+        return self._user_error(self.cwd)
+
+    def command_error(self, words: Sequence[str | None], *, by_shell: bool) -> str:
+        name, arguments = next(iter(words), None), words[1:]
+        if not name or name.startswith("-") or (by_shell and name in _OF_THE_SHELL):
+            return ""
+        if error := self._program_error(name, by_shell=by_shell):
+            return error
+        if inner := wrapped_command(name, arguments):
+            return self.command_error(inner, by_shell=True)
+        if name in ("sh", SHELL[0]) and arguments[1:] and arguments[0] == SHELL[1]:
+            return self._line_error(arguments[1] or "")
+        return self._operand_error(name, script_operand(arguments)) if is_interpreter(name) else ""
+
+    def _line_error(self, line: str) -> str:
+        """Follow a line through its changes of directory, up to its first program. That may create the later ones."""
+        start = self._replace(depth=self.depth + 1)
+        for command in chain_of(line) if self.depth < _INNER_LINES_MAX else ():
+            if any(each.startswith("PATH=") for each in command.assignments):
+                break
+            match command.words:
+                case ["cd", str(directory)] if directory.startswith(("/", "./")) and ".." not in directory:
+                    start = start._replace(cwd=os.path.normpath(os.path.join(start.cwd, directory)))
+                    if error := start.directory_error():
+                        return error
+                case words:  # Any other `cd` depends on CDPATH, or on links.
+                    return start.command_error(words, by_shell=True)
+        return ""
+
+    def _program_error(self, name: str, *, by_shell: bool) -> str:
+        if "/" in name:
+            return self._file_error(os.path.join(self.cwd, name.removeprefix("./")), by_shell=by_shell)
+        errors = [self._file_error(each, by_shell=True) for each in programs_named(name, self.path, self.cwd)]
+        if not errors:
+            return f"there is no program {name} on the job's PATH"
+        return errors[0] if all(errors) else ""  # A search goes on after a file that cannot be started.
+
+    def _file_error(self, file: str, *, by_shell: bool) -> str:
+        if _is_gone(file):
+            return f"there is no file {file}"
+        try:
+            why = start_error(file, through_shell=by_shell) if os.path.exists(file) else None
+        except OSError:  # It has changed just now, or its disk fails. Neither is certain to last.
+            return ""
+        return f"{file}: {why}" if why else self._user_error(file)
+
+    def _operand_error(self, interpreter: str, operand: str) -> str:
+        name = os.path.basename(interpreter)
+        searches = (name == "node" and not os.path.splitext(operand)[1]) or (name.endswith("sh") and "/" not in operand)
+        file = os.path.join(self.cwd, operand.removeprefix("./"))
+        if not operand or not _is_gone(file):
+            return ""
+        is_on_path = any(not _is_gone(os.path.join(self.cwd, each, operand)) for each in self.path.split(os.pathsep))
+        return "" if searches and (name == "node" or is_on_path) else f"there is no file {file} for {name}"
+
+    def _user_error(self, path: str) -> str:
+        if self.account is None:
+            return ""
+        try:
+            closed = [step for step in self.account.obstacles(path) if not has_acl(step)]
+        except OSError:  # As in `_file_error`.
+            return ""
+        return f"{closed[0]} is not accessible to the user {self.account.name}" if closed else ""

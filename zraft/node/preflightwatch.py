@@ -1,0 +1,41 @@
+"""Repeats the preflight check of the leader script in a thread, so that a slow file system never blocks the loop."""
+
+import threading
+
+from zraft.hooks.preflight import Job, why_cannot_run
+from zraft.text import one_line
+
+EVERY_S = 3.0
+_FAILURE_LENGTH_MAX = 400
+"""The text is part of each heartbeat."""
+
+
+class PreflightWatch:
+    """Knows whether this host could start `job`. The first check runs at once, in the caller's thread."""
+
+    def __init__(self, job: Job) -> None:
+        self._job = job
+        self._is_due = threading.Event()
+        self._is_closed = False
+        self.failure = self._check()
+        """What the newest check has found. It stays as it is while the file system does not answer."""
+        threading.Thread(target=self._repeat, name="preflight", daemon=True).start()
+
+    def follow(self, job: Job) -> None:
+        """Check this job from now on, and do so at once."""
+        self._job = job
+        self._is_due.set()
+
+    def close(self) -> None:
+        """Let the thread end. This does not wait for it, since it may hang."""
+        self._is_closed = True
+        self._is_due.set()
+
+    def _check(self) -> str:
+        return one_line(why_cannot_run(self._job))[:_FAILURE_LENGTH_MAX]
+
+    def _repeat(self) -> None:
+        while not self._is_closed:
+            self._is_due.wait(EVERY_S)
+            self._is_due.clear()
+            self.failure = self._check()
