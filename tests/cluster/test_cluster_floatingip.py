@@ -19,8 +19,9 @@ from zraft.errors import ConfigError
 from zraft.floatingip.address import Assigned, FloatingIp, Interface, parse_all
 from zraft.floatingip.commandline import Call
 from zraft.floatingip.watch import LinkJudge
-from zraft.hooks.leftovers import Leftovers
-from zraft.hooks.programs import RunContext, check_hooks, hook_settings, run_order
+from zraft.hooks.checking.startcheck import check_hooks
+from zraft.hooks.deciding.leftovers import Leftovers
+from zraft.hooks.programs import RunContext, hook_settings, run_order
 
 HOST = [
     Interface(name, True, b"", [Assigned(ip_interface(each), ".100/" in each) for each in addresses.split()])

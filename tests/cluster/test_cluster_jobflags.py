@@ -16,9 +16,10 @@ from zraft.cluster.launch import UpOptions, prepare
 from zraft.cluster.scriptflags import Scripts
 from zraft.errors import ConfigError
 from zraft.floatingip.commandline import Call, setting_text
-from zraft.hooks import echo, summary
-from zraft.hooks.healthcheck import CheckSettings, CheckState
+from zraft.hooks.checking import summary
+from zraft.hooks.deciding.healthcheck import CheckSettings, CheckState
 from zraft.hooks.programs import HookSettings, Program, RunContext, hook_settings, run_order
+from zraft.hooks.running import echo
 from zraft.hooks.scriptenv import with_all_variables
 from zraft.supervisor.output import Prefixer, QuietPrinter, ScriptLog, recorded
 from zraft.supervisor.process import with_own_code

@@ -23,7 +23,7 @@ from zraft.cluster.scriptflags import Scripts
 from zraft.config.loading import load_file_alone
 from zraft.config.machinelist import Choice
 from zraft.errors import ConfigError
-from zraft.hooks.programs import check_hooks
+from zraft.hooks.checking.startcheck import check_hooks
 
 JOBS = {"file": "job.sh", "command": "sh job.sh"}
 MOVES = [("in place", ""), *itertools.product(["linked", "--dir"], ["zraft", ".zraft"])]

@@ -17,7 +17,7 @@ from tests.awaiting import alive, eventually
 from tests.cluster.cluster_rig import Cluster
 from tests.sandbox import ZRAFT
 from zraft import Client
-from zraft.hooks.runner import GUARD
+from zraft.hooks.running.runner import GUARD
 
 pytestmark = pytest.mark.processes
 TRANSACTION = """

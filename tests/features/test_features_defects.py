@@ -14,7 +14,7 @@ from tests.replica.replies import value_in
 from tests.replica.virtual_cluster import CLIENT, ELECTION_MS, HEARTBEAT_MS, VirtualCluster, VirtualNode
 from zraft.client.observe.subscriptions import Feed
 from zraft.errors import ProtocolError
-from zraft.hooks.guardprocess import GuardProcess
+from zraft.hooks.running.guardprocess import GuardProcess
 from zraft.machines.kv.commands import Delete, Deleted, Get, Put, decode_deleted
 from zraft.monitor.clusterview import DOWN_AFTER_MS, ClusterView
 from zraft.raft.messages import AppendEntries, PreVote, PreVoteResponse, RequestVote, RequestVoteResponse

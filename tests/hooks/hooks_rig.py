@@ -12,7 +12,7 @@ from typing import Any
 
 from tests.awaiting import eventually
 from zraft import linux
-from zraft.hooks.guardprocess import GuardProcess
+from zraft.hooks.running.guardprocess import GuardProcess
 from zraft.system import procfs
 
 PATIENCE_S = 15.0
@@ -164,7 +164,7 @@ def await_gone(pid: int, timeout_s: float = PATIENCE_S) -> None:
 NODE = """
 import json, os, select, sys
 from pathlib import Path
-from zraft.hooks.guardprocess import GuardProcess
+from zraft.hooks.running.guardprocess import GuardProcess
 guard = GuardProcess({grace}, Path(sys.argv[1]))
 told = dict(kind="guard", pid=guard.pid)
 rest = b""

@@ -2,8 +2,8 @@
 
 from typing import Any
 
+from zraft.hooks.deciding.scheduler import HookScheduler, NodeRole
 from zraft.hooks.programs import HookSettings, Program
-from zraft.hooks.scheduler import HookScheduler, NodeRole
 from zraft.raft.types import Role
 
 BOTH = {"leader": Program(("/hooks/lead",)), "follower": Program(("/hooks/follow", "-v"), 60_000)}

@@ -14,7 +14,7 @@ from tests.awaiting import eventually
 from zraft import linux
 from zraft.hooks.guard import spawn
 from zraft.hooks.guard.output import LINE_BYTES_MAX
-from zraft.hooks.guardprocess import GUARD
+from zraft.hooks.running.guardprocess import GUARD
 
 pytestmark = pytest.mark.processes
 

@@ -11,7 +11,7 @@ import pytest
 from tests.awaiting import alive
 from tests.hooks.hooks_rig import GRACE_MS, run_order
 from zraft import linux
-from zraft.hooks.guardprocess import BACKLOG_BYTES_MAX
+from zraft.hooks.running.guardprocess import BACKLOG_BYTES_MAX
 from zraft.node.cleanstop import LOADING_MS_MAX, CleanStop
 
 pytestmark = pytest.mark.processes

@@ -5,8 +5,8 @@ from typing import Any
 import msgspec
 import pytest
 
+from zraft.hooks.deciding.healthcheck import CheckContext, CheckSettings, CheckState
 from zraft.hooks.guard.protocol import ORDERS, flaw
-from zraft.hooks.healthcheck import CheckContext, CheckSettings, CheckState
 
 SETTINGS = CheckSettings(
     ("/check", "-q"), "n1", "demo", {"PATH": "/bin", "SECRET": "x"}, "/srv", 2_000, 1_000, rise=2, fall=3

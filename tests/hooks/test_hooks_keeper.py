@@ -12,7 +12,7 @@ import pytest
 from tests.awaiting import eventually
 from tests.hooks.hooks_rig import GRACE_MS, lease, run_order
 from zraft import linux
-from zraft.hooks import guardprocess
+from zraft.hooks.running import guardprocess
 from zraft.system import procfs
 
 pytestmark = pytest.mark.processes

@@ -3,8 +3,8 @@
 import pytest
 
 from tests.sandbox import ROOT
-from zraft.hooks.lifecycle import Cleared, Ended, Lifecycle, Observed, State, Stop
-from zraft.hooks.restartpolicy import Outcome
+from zraft.hooks.deciding.lifecycle import Cleared, Ended, Lifecycle, Observed, State, Stop
+from zraft.hooks.deciding.restartpolicy import Outcome
 
 EVENTS = {
     "follows": Observed(0),

@@ -12,9 +12,9 @@ import pytest
 
 from tests.awaiting import eventually
 from tests.hooks.hooks_rig import await_gone, lease, run_order
+from zraft.hooks.deciding.previousruns import ORPHAN
 from zraft.hooks.guard.lock import HookLock
-from zraft.hooks.guardprocess import GUARD
-from zraft.hooks.previousruns import ORPHAN
+from zraft.hooks.running.guardprocess import GUARD
 
 pytestmark = pytest.mark.processes
 

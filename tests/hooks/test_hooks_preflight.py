@@ -9,8 +9,8 @@ import pytest
 
 from tests.awaiting import eventually
 from tests.executables import write_program, write_script
-from zraft.hooks import preflight
-from zraft.hooks.preflight import Job, why_cannot_run
+from zraft.hooks.checking import preflight
+from zraft.hooks.checking.preflight import Job, why_cannot_run
 from zraft.hooks.shellwords import exec_line
 from zraft.node import preflightwatch
 from zraft.raft.policy import Rank

@@ -9,9 +9,9 @@ import msgspec
 import pytest
 
 from zraft.errors import StorageError
+from zraft.hooks.deciding.previousruns import LOCK, ORPHAN, read_previous_runs
 from zraft.hooks.guard.lock import HookLock
 from zraft.hooks.guard.reports import RELEASED, UNBOUNDED
-from zraft.hooks.previousruns import LOCK, ORPHAN, read_previous_runs
 from zraft.wire.events import Event
 from zraft.wire.scriptlease import Notice
 

@@ -2,7 +2,7 @@
 
 import pytest
 
-from zraft.hooks.healthcheck import CheckContext, CheckSettings, CheckState
+from zraft.hooks.deciding.healthcheck import CheckContext, CheckSettings, CheckState
 
 LEADS = CheckContext(leader_run=2)
 

@@ -4,7 +4,7 @@ import pytest
 
 from tests.executables import write_script
 from zraft.config import Config, HookCheck, HookProgram, Hooks
-from zraft.hooks.processsearch import search_warnings
+from zraft.hooks.checking.processsearch import search_warnings
 
 JOB = ("python3", "bot.py")
 

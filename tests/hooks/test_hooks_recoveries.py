@@ -3,9 +3,9 @@
 import pytest
 
 from tests.hooks.scheduler_rig import BOTH, following, scheduler
-from zraft.hooks.healthcheck import CheckContext, CheckResult, CheckSettings, CheckState, Recovery
+from zraft.hooks.deciding.healthcheck import CheckContext, CheckResult, CheckSettings, CheckState, Recovery
+from zraft.hooks.deciding.scheduler import NodeRole
 from zraft.hooks.programs import Program
-from zraft.hooks.scheduler import NodeRole
 from zraft.raft.types import Role
 
 SETTINGS = CheckSettings(("/check",), "n1", "c", {}, "/", 1, 1, rise=2, fall=3, is_required=True)

@@ -6,9 +6,9 @@ import pytest
 
 from tests.hooks.scheduler_rig import BOTH, following, scheduler
 from tests.hooks.test_hooks_scheduler import cleaned, established, history, told
-from zraft.hooks.healthcheck import CheckResult
+from zraft.hooks.deciding.healthcheck import CheckResult
+from zraft.hooks.deciding.restartpolicy import Backoff, Mode, OnFailure, Outcome, RestartPolicy
 from zraft.hooks.programs import Program
-from zraft.hooks.restartpolicy import Backoff, Mode, OnFailure, Outcome, RestartPolicy
 from zraft.wire.readiness import Readiness
 
 

@@ -6,11 +6,11 @@ import pytest
 
 from tests.hooks.scheduler_rig import BASE_ENV, BOTH, Hooks, following, scheduler
 from zraft import config
-from zraft.hooks.handover import free_from
-from zraft.hooks.healthcheck import CheckResult
+from zraft.hooks.deciding.handover import free_from
+from zraft.hooks.deciding.healthcheck import CheckResult
+from zraft.hooks.deciding.restartpolicy import BACKOFF_FIRST_MS, OTHER_BACKOFF_MAX_MS, Mode, OnFailure
+from zraft.hooks.deciding.scheduler import NodeRole
 from zraft.hooks.programs import REASONS, VARIABLES, Program
-from zraft.hooks.restartpolicy import BACKOFF_FIRST_MS, OTHER_BACKOFF_MAX_MS, Mode, OnFailure
-from zraft.hooks.scheduler import NodeRole
 from zraft.raft.types import Role
 from zraft.wire.scriptlease import HeldLease, ScriptLease
 

@@ -12,8 +12,8 @@ import pytest
 
 from tests.hooks.hooks_rig import DIED, GRACE_MS, RELEASED, await_gone, in_ms, lease, run_order
 from zraft import linux
+from zraft.hooks.deciding.previousruns import read_previous_runs
 from zraft.hooks.guard.protocol import KEEPER_WAIT_MS
-from zraft.hooks.previousruns import read_previous_runs
 
 pytestmark = pytest.mark.processes
 

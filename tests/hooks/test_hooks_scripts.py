@@ -6,8 +6,8 @@ from pathlib import Path
 
 import pytest
 
+from zraft.hooks.deciding.scheduler import HookScheduler, NodeRole
 from zraft.hooks.programs import HookSettings, Program
-from zraft.hooks.scheduler import HookScheduler, NodeRole
 from zraft.raft.types import Role
 
 SCRIPTS = Path(__file__).parents[2] / "scripts"

@@ -10,8 +10,9 @@ from tests.hooks.hooks_rig import lease
 from zraft import config
 from zraft.errors import ConfigError
 from zraft.hooks import bundled
-from zraft.hooks.programs import check_hooks, hook_settings
-from zraft.hooks.startstop import StartStopWatch
+from zraft.hooks.checking.startcheck import check_hooks
+from zraft.hooks.deciding.startstop import StartStopWatch
+from zraft.hooks.programs import hook_settings
 
 NODES = "nodes: [{id: n1, peer: 'ipc://p', client: 'ipc://c', events: 'ipc://e'}]\n"
 

@@ -13,10 +13,10 @@ import msgspec
 
 from tests.replica.virtual_environment import CLUSTER_ID, Clock, Disk, Link, ListGuard, Packet
 from tests.storage.crashfs import CrashFS
-from zraft.hooks.healthcheck import CheckResult
-from zraft.hooks.previousruns import NO_RUNS, PreviousRuns
+from zraft.hooks.deciding.healthcheck import CheckResult
+from zraft.hooks.deciding.previousruns import NO_RUNS, PreviousRuns
+from zraft.hooks.deciding.scheduler import HookScheduler
 from zraft.hooks.programs import HookSettings, Program
-from zraft.hooks.scheduler import HookScheduler
 from zraft.machines.kv.commands import Put, encode
 from zraft.machines.kv.store import KeyValueStore
 from zraft.machines.machine import StateMachine

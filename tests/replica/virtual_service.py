@@ -2,9 +2,9 @@
 
 from tests.replica.virtual_cluster import VirtualCluster
 from zraft.client.observe.verdict import judge
-from zraft.hooks.healthcheck import CheckResult
+from zraft.hooks.deciding.healthcheck import CheckResult
+from zraft.hooks.deciding.restartpolicy import OnFailure
 from zraft.hooks.programs import Program
-from zraft.hooks.restartpolicy import OnFailure
 from zraft.wire.requests import DrainRequest
 
 FAILS = {"failure": "exit code 1"}

@@ -5,7 +5,7 @@ import os
 import pytest
 
 from zraft.cluster.launch import next_steps
-from zraft.hooks.echo import line_of
+from zraft.hooks.running.echo import line_of
 from zraft.supervisor.output import OWN_NAME, BriefPrinter, Prefixer, Printer, QuietPrinter
 from zraft.supervisor.process import LineSplitter
 from zraft.text import wants_colour

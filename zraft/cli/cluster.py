@@ -42,7 +42,7 @@ from zraft.config.loading import refuse_discovery
 from zraft.config.machinelist import Choice
 from zraft.config.places import CHECKOUT, run_directory
 from zraft.errors import ConfigError, InvalidRequest, KeyRefused, Unavailable
-from zraft.hooks import summary
+from zraft.hooks.checking import summary
 from zraft.namedfiles import standard_input
 from zraft.supervisor import output
 from zraft.supervisor.control import ControlClient, listens

@@ -28,11 +28,12 @@ from zraft.cluster.localrecords import LocalRecords
 from zraft.config import Config
 from zraft.config.schema import HOOK_EVENTS
 from zraft.errors import ConfigError, Unavailable
-from zraft.hooks.handover import parts, sentence, waits_ms
-from zraft.hooks.programs import HookSettings, Program, RunContext, check_hooks, hook_settings, run_order, with_bundled
-from zraft.hooks.restartpolicy import Mode, OnFailure
-from zraft.hooks.shellcheck import check_commands
-from zraft.hooks.startstop import describe_bound
+from zraft.hooks.checking.shellcheck import check_commands
+from zraft.hooks.checking.startcheck import check_hooks, with_bundled
+from zraft.hooks.deciding.handover import parts, sentence, waits_ms
+from zraft.hooks.deciding.restartpolicy import Mode, OnFailure
+from zraft.hooks.deciding.startstop import describe_bound
+from zraft.hooks.programs import HookSettings, Program, RunContext, hook_settings, run_order
 from zraft.system import family
 from zraft.text import iso, one_line, wants_colour
 from zraft.wire.names import present

@@ -17,7 +17,7 @@ import zmq
 from zraft.client.observe.leader import SILENT_MS, Leader, Leadership
 from zraft.config import Config
 from zraft.errors import ConfigError
-from zraft.hooks.runner import Runner
+from zraft.hooks.running.runner import Runner
 from zraft.signals import STOPPING, StopSignals
 
 UNANSWERED_MS = 2 * SILENT_MS

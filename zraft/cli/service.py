@@ -24,7 +24,7 @@ from zraft.config.jobrecord import JobRecord
 from zraft.config.schema import scripts_of
 from zraft.config.validation import is_name
 from zraft.errors import ConfigError
-from zraft.hooks.jobshell import lost_variables_warning
+from zraft.hooks.checking.jobshell import lost_variables_warning
 from zraft.namedfiles import is_special
 from zraft.raft.types import NodeId
 

@@ -38,8 +38,9 @@ from zraft.config.socketplace import mode_warnings, with_usable_sockets
 from zraft.config.upoptions import Additions
 from zraft.errors import ConfigError, StorageError, Unavailable, ZraftError
 from zraft.files import Lock, LockWatch, Release
-from zraft.hooks import echo, hostloss, jobshell, summary
-from zraft.hooks.processsearch import search_warnings
+from zraft.hooks.checking import hostloss, jobshell, summary
+from zraft.hooks.checking.processsearch import search_warnings
+from zraft.hooks.running import echo
 from zraft.logwriter import RotatingFile
 from zraft.namedfiles import is_special
 from zraft.supervisor.control import ControlClient, Reply, error_of, listens
@@ -140,7 +141,9 @@ def _prepare_file(file: Path, options: UpOptions, environment: dict[str, str]) -
     notes = _notes(settings, options, environment, warnings) + _pass_on_flags(file, text, options, environment)
     with _released_on_error(lock_data(settings)) as lock:
         FileBase(file).remember(text)
-    return Launch(settings, environment, lock, ("--config", settings.path), notes)
+    return Launch(
+        settings=settings, environment=environment, lock=lock, arguments=("--config", settings.path), notes=notes
+    )
 
 
 def _prepare_directory(
@@ -169,7 +172,13 @@ def _prepare_directory(
             directory.write(draft.text)
         if "hooks.leader" not in Additions.of(environment).flags:  # Otherwise the job is for this start only.
             options.scripts.record_shell(directory.file, draft.settings.hooks, environment)
-    return Launch(draft.settings, environment, lock, ("--dir", str(directory.path)), notes)
+    return Launch(
+        settings=draft.settings,
+        environment=environment,
+        lock=lock,
+        arguments=("--dir", str(directory.path)),
+        notes=notes,
+    )
 
 
 class _Draft(NamedTuple):
@@ -182,7 +191,14 @@ class _Draft(NamedTuple):
 
 def _checked_draft(file: Path, text: str, options: UpOptions, environment: dict[str, str]) -> _Draft:
     """Return the configuration that the flags make of `text`; raise `ConfigError` if it could not be started."""
-    text, replaced = fileflags.with_flags(file, text, options.scripts, options.machines, environment, http=options.http)
+    text, replaced = fileflags.with_flags(
+        file=file,
+        text=text,
+        scripts=options.scripts,
+        machines=options.machines,
+        environment=environment,
+        http=options.http,
+    )
     settings = load_supervised(file, environment, text)
     warnings = check_scripts(settings, options.scripts.commands) + _check_machines(settings, options, environment)
     return _Draft(
@@ -278,7 +294,8 @@ def detach(
     ZraftError
         The cluster could not be started, or was not ready in time. No process of it is left then.
     """
-    settings, log = launch.settings, Path(launch.settings.log.directory) / LOG
+    settings = launch.settings
+    log = Path(launch.settings.log.directory) / LOG
     child, begin = _spawn(launch, log)
     deadline = time.monotonic() + timeout_s
     try:
@@ -297,7 +314,8 @@ def detach(
     except BaseException:
         _stop_child(child, settings)
         raise
-    found, gateways = _elected(reply), []
+    found = _elected(reply)
+    gateways = []
     if first := supervised(settings.nodes)[:1]:
         if progress:
             progress(f"starting the gateway of {first[0].id} ...")
@@ -416,7 +434,8 @@ def check_text(file: Path, environment: dict[str, str], flags: Scripts, text: st
 
 def _environment(options: UpOptions, own: dict[str, str]) -> dict[str, str]:
     """Return the variables of the nodes, still with all flags. A detached supervisor inherits those of its command."""
-    inherited, file = Additions.of(own), options.env_file
+    inherited = Additions.of(own)
+    file = options.env_file
     defaults = {"cluster.faults": "enabled", **({} if options.file else packaged_scripts())}
     env_file = inherited.env_file if file is None or is_special(file) else str(file.absolute())
     additions = Additions(options.scripts.by_key or inherited.flags, defaults, env_file)

@@ -38,8 +38,8 @@ from zraft.config.upoptions import (
 )
 from zraft.errors import ConfigError
 from zraft.floatingip.commandline import Call, own_command
-from zraft.hooks.jobshell import names_to_save
-from zraft.hooks.shellcheck import with_exec
+from zraft.hooks.checking.jobshell import names_to_save
+from zraft.hooks.checking.shellcheck import with_exec
 from zraft.hooks.shellwords import exec_line, is_plain_word
 
 _DAY_S = 86_400

@@ -62,7 +62,7 @@ class Service:
         self._has_own_group = self._signals_group or "stop_signal" in self._setting
         """Whether the command has a process group of its own, so that only this program signals it."""
         self._daemon_within_ms: int | None = self._setting.get("daemon_within_ms")
-        """For a service, see `zraft.hooks.restartpolicy`; None in other modes, and under a node of version 0.15."""
+        """For a service, see `zraft.hooks.deciding.restartpolicy`; None in other modes, and under version 0.15."""
         self._keeper = int(status_fields(os.getsid(0)).get("PPid", 0)) if "ZRAFT_HOOK_API" in os.environ else None
         """The process of the node that ends this script. A script leads its own session."""
 

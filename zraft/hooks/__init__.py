@@ -8,19 +8,15 @@ that no process of its script is left.
 Node and guard may be killed at the same moment; the keeper then kills the script. If node, guard and keeper are all
 killed at once, outside of a control group, processes of the script can be left. No program can prevent this.
 
-Read in this order:
+This package has three jobs, and each has a package with a guide of its own:
 
-1. `handover`: why two `leader` scripts never run at once. `lifecycle`: the states of that script. `restartpolicy`:
-   what follows its exit. `scheduler`: which script is due.
-   `lastrun`, `runhistory`, `probation`, `following` and `leftovers` judge what scripts have done.
-2. `programs`: the configured scripts, their checks (with `permissions` and `bundled`), and the orders that run them.
-   `shellcheck`, with `shellwords`, checks the scripts that are command lines. `processsearch` warns of a
-   check that would find zraft itself. `echo` passes output to a supervisor.
-3. `guardprocess`: the node's handle of its guard.
-4. `previousruns`: what earlier processes of the node have left.
-5. `healthcheck`: the script that decides whether the node is fit to lead.
-6. `guard`: the package with the programs of guard and keeper.
-7. `runner`: runs the ``-- CMD`` of the command line, under a smaller guard.
+1. `checking`: whether a script could run, before it does.
+2. `deciding`: when a script runs, and what follows its end. Start here to see why two never run at once.
+3. `running`: the node's side of running a script safely. `guard` has the programs of guard and keeper.
 
-`guard.py` and `keeper.py` beside the package `guard` are small programs for processes of version 0.1.0.
+All three build on what a script *is*. `programs` has its settings, and the order that runs it. `scriptenv` finds its
+user, directory and variables, and `shellwords` takes a command line apart. `bundled` knows the default scripts.
+
+Processes of released versions may still run when this one is installed over them, and they find files by their paths.
+So `guard`, `bin` and `shellwords` must stay where they are, as must ``guard.py`` and ``keeper.py``, for version 0.1.0.
 """

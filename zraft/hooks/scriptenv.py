@@ -13,7 +13,7 @@ from zraft.config.schema import Config, HookCheck, HookProgram
 from zraft.config.upoptions import SHELL
 from zraft.errors import ConfigError
 from zraft.floatingip.commandline import ON_PATH, own_command
-from zraft.hooks.permissions import steps_to
+from zraft.hooks.checking.permissions import steps_to
 from zraft.system.disk import has_acl
 
 ENV_FILE_BYTES_MAX = 1 << 16

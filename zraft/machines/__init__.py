@@ -8,8 +8,22 @@ Read these modules first:
 3. `kv`: the key-value store, the simplest built-in machine that takes commands.
 4. `work` and `quota`: how a long request pauses, and how much the machines may hold.
 
-Clients use only the `commands` module of each machine, and `records` of the catalog. `registry` lists the
-built-in machines and loads those that the configuration names. The package `user` imports these, and names their
-mistakes. `replicated` makes a state machine of a class with marked methods. `featurelevel` and `user.versions`
-say what is enabled.
+`registry` lists the machines of a node. Beside `kv`, the built-in ones are `keys` (of clients), `history` (of leaders),
+`catalog` and `escort`. Clients use only the `commands` module of each machine, and `records` of the catalog.
+
+For the user's machines:
+
+* `user` imports them, and names their mistakes. `failures` and `errortext` turn their exceptions into an answer that is
+  the same on all nodes.
+* `replicated` makes a state machine of a class with marked methods. `classes` and `snapshotmarks` have the little that
+  every node must know of such classes.
+* `migration` gives all nodes the leader's state of a class when its codec changes.
+* `reset` empties them between two tests, for the pytest plugin.
+
+For all machines:
+
+* `sessiontable` has the newest answers to each client.
+* `featurelevel` and `schemas` say which versions of zraft and of a class are enabled.
+* `digest` lets nodes compare their states.
+* `leap` says where numbers continue after a recovery or a restore.
 """

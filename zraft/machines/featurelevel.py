@@ -19,7 +19,7 @@ level  version  data format  what begins with it
 3      0.6.0    4            a quota; larger transactions; deferred commands; refusals with codes
 4      0.8.0    5            keys of clients and tokens; owners of sessions and leases
 5      0.9.0    6            users' machines are enabled; their failures have a code; str and None as results
-6      0.11.0   7            exact codec and `handover` of classes; moves; users of leases; TTLs; increment
+6      0.11.0   7            exact codec and `migration` of classes; moves; users of leases; TTLs; increment
 7      0.12.0   8            graphs and more types in classes; expired keys are missing for commands
 8      0.13.0   9            drained members; URLs and secrets of pydantic in classes
 =====  =======  ===========  ===========================================================================

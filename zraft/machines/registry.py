@@ -13,7 +13,7 @@ import msgspec
 
 from zraft.config import Config
 from zraft.errors import ConfigError, UnfitMachine
-from zraft.machines import featurelevel, handover, reset
+from zraft.machines import featurelevel, migration, reset
 from zraft.machines.catalog import commands as catalog
 from zraft.machines.catalog.store import Catalog
 from zraft.machines.classes import is_adapter
@@ -40,11 +40,11 @@ DESCRIBERS: Mapping[str, Callable[[bytes], str]] = {
     history.MACHINE: history.describe,
     keys.MACHINE: keys.describe,
     featurelevel.MACHINE: featurelevel.describe,
-    handover.MACHINE: handover.describe,
+    migration.MACHINE: migration.describe,
 }
 """The functions that describe a command on one line, by machine; they never raise.
 
-They cover the built-in machines, the feature level and the handover.
+They cover the built-in machines, the feature level and the migration.
 """
 
 

@@ -25,7 +25,7 @@ from random import Random
 import msgspec
 
 from zraft.errors import AccessDenied, AnswerTooLong, InvalidRequest, StoreFull, UnfitMachine, ZraftError
-from zraft.machines import failures, featurelevel, handover
+from zraft.machines import failures, featurelevel, migration
 from zraft.machines.catalog.store import Catalog
 from zraft.machines.classes import SHELL_MARK, is_adapter
 from zraft.machines.digest import digest_of
@@ -165,10 +165,10 @@ class Machines:
         """The commands of the last entry applied; None if it has none. Not part of the state."""
         self.last_key: Key | None = None
         """The key that has sent them; None for the secret. Not part of the state."""
-        self.handover: handover.Attempt | None = None
-        """The handover that has begun. No snapshot may be taken until it has ended."""
-        self.last_handover: handover.Completed | None = None
-        """The handover that the last entry applied has completed. Not part of the state."""
+        self.migration: migration.Attempt | None = None
+        """The migration that has begun. No snapshot may be taken until it has ended."""
+        self.last_migration: migration.Completed | None = None
+        """The migration that the last entry applied has completed. Not part of the state."""
         self.time_queries = 0
         """How many queries have read the cluster's time. Not part of the state."""
 
@@ -200,7 +200,7 @@ class Machines:
         assert entry.index == self.index + 1, f"entry {entry.index} applied right after {self.index}"
         assert entry.time_ms >= self.time_ms, f"time fell from {self.time_ms} to {entry.time_ms} at {entry.index}"
         self.sessions.expire(entry.time_ms)
-        self.last_batch = self.last_key = self.last_handover = None
+        self.last_batch = self.last_key = self.last_migration = None
         is_command = entry.kind == EntryKind.COMMAND
         result = (yield from self._apply_command(entry, batch)) if is_command else self._apply_other(entry)
         self.index, self.term, self.time_ms = entry.index, entry.term, entry.time_ms
@@ -212,7 +212,7 @@ class Machines:
             return self._apply_session_change(entry)
         if entry.kind == EntryKind.NOOP:
             ballot = _decode_ballot(entry.data)
-            self.leader, self.handover = ballot.leader, None
+            self.leader, self.migration = ballot.leader, None
             for name, observer in self._observers:
                 observer.leader_elected(ballot, self._at(entry, 0, name))
         elif entry.kind == EntryKind.MEMBERSHIP:
@@ -276,8 +276,8 @@ class Machines:
     def _apply_batch(self, batch: Batch, entry: Entry) -> Work[Result]:
         if batch.machine == featurelevel.MACHINE:
             return self._raise_level(*featurelevel.read_all(batch.commands), entry)
-        if batch.machine == handover.MACHINE and batch.session == OWN_SESSION:
-            return (yield from self._hand_over(handover.decode(batch.commands[0])))
+        if batch.machine == migration.MACHINE and batch.session == OWN_SESSION:
+            return (yield from self._migrate(migration.decode(batch.commands[0])))
         if batch.machine not in self._machines and self.feature_level < featurelevel.OWN_MACHINES:
             raise not_mounted(batch.machine, f"entry {entry.index} of the log is for")
         if self.own.waits(batch.machine, self.feature_level):
@@ -285,19 +285,19 @@ class Machines:
         answers = _Answers(self.feature_level)
         at = self._at(entry, batch.session, batch.machine)
         yield from self._apply_commands(batch, at, answers)
-        if self.handover is not None and self.handover.machine == batch.machine:
+        if self.migration is not None and self.migration.machine == batch.machine:
             applied = batch.commands[: len(answers.given)]
-            self.handover.noted.extend((msgspec.structs.replace(batch, commands=[each]), at) for each in applied)
+            self.migration.noted.extend((msgspec.structs.replace(batch, commands=[each]), at) for each in applied)
         return Result(Outcome.DONE, answers.given + [_DEFERRED] * (len(batch.commands) - len(answers.given)))
 
-    def _hand_over(self, command: handover.Command) -> Work[Result]:
-        """Apply one step of a handover."""
-        attempt, machine = self.handover, self.own.classes[command.machine]
-        if command.step is handover.Step.BEGIN:
-            self.handover = handover.Attempt(command.machine, [], []) if machine.awaits_handover else None
-        elif attempt is None or command.step is handover.Step.ABORT:
-            self.handover = None
-        elif command.step is handover.Step.PIECE:
+    def _migrate(self, command: migration.Command) -> Work[Result]:
+        """Apply one step of a migration."""
+        attempt, machine = self.migration, self.own.classes[command.machine]
+        if command.step is migration.Step.BEGIN:
+            self.migration = migration.Attempt(command.machine, [], []) if machine.awaits_migration else None
+        elif attempt is None or command.step is migration.Step.ABORT:
+            self.migration = None
+        elif command.step is migration.Step.PIECE:
             attempt.pieces.append(command.piece)
         else:
             own_state = machine.state
@@ -307,14 +307,14 @@ class Machines:
                 yield from self._apply_commands(batch, at, _Answers(self.feature_level))
             if not (difference := machine.difference_from(own_state)):
                 machine.state = own_state
-            machine.awaits_handover = False
-            self.handover, self.last_handover = None, handover.Completed(command.machine, difference)
+            machine.awaits_migration = False
+            self.migration, self.last_migration = None, migration.Completed(command.machine, difference)
         return _NOTHING
 
     def _raise_level(self, level: int, schemas: Schemas, entry: Entry) -> Result:
         """Use new features from here on. A later leader may have proposed the same again."""
         self.own.add(schemas, self.feature_level, level)
-        self.handover = None
+        self.migration = None
         if level > self.feature_level:
             self.feature_level = level
             for name, machine in sorted(self._machines.items()):
@@ -564,7 +564,7 @@ class Machines:
         """
         head, sessions, self.feature_level = read_snapshot(chunks, self._machines, self.own, self._watch)
         self.index, self.term, self.time_ms = head.index, head.term, head.time_ms
-        self.leader, self.membership, self.handover = head.leader, head.membership, None
+        self.leader, self.membership, self.migration = head.leader, head.membership, None
         self.lease_state, self.log_bytes = head.lease_state, head.log_bytes
         self.sessions.restore(sessions, head.session_ttl_ms, head.sessions_max)
 
@@ -590,7 +590,7 @@ class Machines:
         assert last.index > self.index and last.term > self.term, f"no leap: {last} after {self.index}@{self.term}"
         revisions, by = self._revisions(), last.term - self.term
         self.index, self.term = last.index, last.term
-        self.leader, self.membership, self.handover = None, membership, None
+        self.leader, self.membership, self.migration = None, membership, None
         if not keeps_sessions:
             self.sessions.restore((), self.sessions.ttl_ms, self.sessions.count_max)
         for name, observer in self._observers:

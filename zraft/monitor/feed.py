@@ -108,7 +108,8 @@ class LiveFeed:
     """
 
     def __init__(self, config: Config, nodes: Sequence[NodeId], warn: Callable[[str], None] | None = None) -> None:
-        self._warn, self._has_warned = warn, False
+        self._warn = warn
+        self._has_warned = False
         self._config = config
         self._sources = Sources(config, nodes, lambda: Feed(0, is_whole=False), LIVE_KINDS)
         self.poller = self._sources.poller
@@ -188,27 +189,71 @@ class LiveFeed:
 
     def _gone(self, wall_ms: int) -> list[Event]:
         """Return an event for each node whose connection has broken."""
-        before, self._connected = self._connected, self._sources.connected
+        before = self._connected
+        self._connected = self._sources.connected
         name = self._config.cluster.name
-        return [Event(1, name, node, "", 0, wall_ms, 0, None, "gone", {}) for node in sorted(before - self._connected)]
+        return [
+            Event(
+                v=1,
+                cluster=name,
+                node=node,
+                boot_id="",
+                seq=0,
+                wall_ms=wall_ms,
+                term=0,
+                role=None,
+                kind="gone",
+                data={},
+            )
+            for node in sorted(before - self._connected)
+        ]
 
     def _misdirected(self, wall_ms: int) -> list[Event]:
         """Return an event for each node at whose address another one has begun to answer."""
-        before, self._reached = self._reached, self._sources.misdirected
+        before = self._reached
+        self._reached = self._sources.misdirected
         name = self._config.cluster.name
         news = sorted(self._reached.items() - before.items())
-        return [Event(1, name, node, "", 0, wall_ms, 0, None, "gone", {"reached": other}) for node, other in news]
+        return [
+            Event(
+                v=1,
+                cluster=name,
+                node=node,
+                boot_id="",
+                seq=0,
+                wall_ms=wall_ms,
+                term=0,
+                role=None,
+                kind="gone",
+                data={"reached": other},
+            )
+            for node, other in news
+        ]
 
     def _supervisor(self, now_ms: float, wall_ms: int) -> list[Event]:
         """Return an event if the supervisor has begun or ended: without it, no node is started again."""
         if now_ms < self._probe_at:
             return []
         self._probe_at = now_ms + PROBE_EVERY_MS
-        before, self._has_supervisor = self._has_supervisor, listens(self._config.supervisor.control)
+        before = self._has_supervisor
+        self._has_supervisor = listens(self._config.supervisor.control)
         if before is self._has_supervisor:
             return []
         data = {"runs": self._has_supervisor}
-        return [Event(1, self._config.cluster.name, "", "", wall_ms, wall_ms, 0, None, "supervisor", data)]
+        return [
+            Event(
+                v=1,
+                cluster=self._config.cluster.name,
+                node="",
+                boot_id="",
+                seq=wall_ms,
+                wall_ms=wall_ms,
+                term=0,
+                role=None,
+                kind="supervisor",
+                data=data,
+            )
+        ]
 
     def _take_past(self) -> list[Event]:
         found: list[Event] = []
@@ -241,6 +286,8 @@ class LiveFeed:
             timeout_s=_TIMEOUT_S,
             keyring=keyring_of(self._config),
         )
-        for event in completed(past, LocalRecords(self._config), endpoints, PAST_KINDS, since_ms).events():
+        for event in completed(
+            past=past, records=LocalRecords(self._config), nodes=endpoints, kinds=PAST_KINDS, since_ms=since_ms
+        ).events():
             if is_relevant(event) or event.kind == "vote":
                 yield event

@@ -19,7 +19,7 @@ from typing import Any
 
 import msgspec
 
-from zraft.hooks.guardprocess import GuardProcess
+from zraft.hooks.running.guardprocess import GuardProcess
 from zraft.node.cleanstop import CleanStop
 from zraft.node.disk.diskthread import DiskThread
 from zraft.node.housekeeping import Housekeeping
@@ -73,7 +73,8 @@ class Actor(msgspec.Struct, frozen=True):
             self._turn()
 
     def _turn(self) -> None:
-        replica, transport = self.replica, self.transport
+        replica = self.replica
+        transport = self.transport
 
         # 1. Wait.
         ready, reports = self._wait()
@@ -105,7 +106,8 @@ class Actor(msgspec.Struct, frozen=True):
 
     def _wait(self) -> tuple[set[Source] | None, list[dict[str, Any]]]:
         """Sleep until there is work; return what can be read, or None if no step is needed, and the guard's reports."""
-        replica, guard = self.replica, self.guard
+        replica = self.replica
+        guard = self.guard
         deadline = min(
             replica.deadline,
             self.housekeeping.deadline,

@@ -12,11 +12,11 @@ from loguru import logger
 from zraft.config import Config
 from zraft.config import Node as NodeConfig
 from zraft.config.effective import Report
-from zraft.hooks import hostloss
-from zraft.hooks.foreignprocesses import ForeignProcessWatch
-from zraft.hooks.guardprocess import GuardProcess
-from zraft.hooks.previousruns import LOCK
-from zraft.hooks.programs import with_bundled
+from zraft.hooks.checking import hostloss
+from zraft.hooks.checking.startcheck import with_bundled
+from zraft.hooks.deciding.previousruns import LOCK
+from zraft.hooks.running.foreignprocesses import ForeignProcessWatch
+from zraft.hooks.running.guardprocess import GuardProcess
 from zraft.machines.machine import StateMachine
 from zraft.machines.registry import mount, size_describers
 from zraft.node import bootstrap
@@ -95,8 +95,12 @@ def build(
     StorageError
         The data directory is damaged, belongs to another node, or cannot be used.
     """
-    config, node, clock = with_bundled(config), listening.id, NodeClock()
-    started_at, directory, election = clock.now_ms(), config.data_directory(node), config.election
+    config = with_bundled(config)
+    node = listening.id
+    clock = NodeClock()
+    started_at = clock.now_ms()
+    directory = config.data_directory(node)
+    election = config.election
 
     # What the user has written comes first: a mistake there leaves the data directory untouched.
     bootstrap.check_scripts(config)
@@ -104,7 +108,8 @@ def build(
     mounted, describers = mount(config, logger.warning, resets=resets)
 
     # The outside: data directory, guard and sockets.
-    storage, mark = bootstrap.open_storage(config, node), bootstrap.read_mark(config, node)
+    storage = bootstrap.open_storage(config, node)
+    mark = bootstrap.read_mark(config, node)
     calls = callrecord.inherited_descriptor()  # A supervisor gives one, and restarts a node that hangs.
     guard_watches = calls is None and servicemanager.runs_this_process()
     if guard_watches:
@@ -112,44 +117,106 @@ def build(
     guard = GuardProcess(config.hooks.grace_ms, directory / LOCK, calls if guard_watches else None)
     if secret:
         guard.secret([pair.secret for pair in secret])
-    foreign, event_file = ForeignProcessWatch(guard.pid, logger.error), bootstrap.event_file(config, node)
+    foreign = ForeignProcessWatch(guard.pid, logger.error)
+    event_file = bootstrap.event_file(config, node)
     connections = Connections(config, listening, secret, clock=clock, event_file=event_file, guard=guard)
-    transport, peers, publisher = connections.transport, connections.peers, connections.publisher
+    peers = connections.peers
+    publisher = connections.publisher
     failure_log = FailureLog(clock.now_ms, mounted)
-    slow_calls = SlowCalls(config, mounted, describers, peers.has_peers, calls)
-    machines, recovered = bootstrap.recover(config, storage, mounted, failure_log.failed, slow_calls)
+    slow_calls = SlowCalls(
+        config=config, machines=mounted, describers=describers, has_peers=peers.has_peers, record=calls
+    )
+    machines, recovered = bootstrap.recover(
+        config=config, storage=storage, mounted=mounted, on_failure=failure_log.failed, watch=slow_calls
+    )
     disk = DiskThread(storage, clock.now_ms, connections.counters)
     slow_host = SlowHost(RunQueue(), election.timeout_lower_ms, logger.log)
-    times, checks = TurnTimes(clock.now_ms, connections.counters, slow_calls, slow_host), HostChecks(config, node)
+    times = TurnTimes(clock.now_ms, connections.counters, slow_calls, slow_host)
+    checks = HostChecks(config, node)
 
     # The replica.
     past = previous_runs(config, node, event_file, publisher)
     scheduler = new_scheduler(config, node, peers.clients, past)
     host_loss = hostloss.host_loss(scheduler.settings, election.timeout_upper_ms)
-    health = Health(config, connections, disk, guard, foreign, checks, times, host_loss, started_at)
-    digesters, hook_events = (ForkedDigester(), ForkedDigester()), [each.data for each in event_file.hooks]
-    options = _options(
-        config, bootstrap.core_settings(config, node, storage.disk_id, clock), connections, mounted, describers
+    health = Health(
+        config=config,
+        connections=connections,
+        disk=disk,
+        guard=guard,
+        foreign_processes=foreign,
+        checks=checks,
+        times=times,
+        host_loss=host_loss,
+        started_at=started_at,
     )
-    stored = Stored(machines, recovered, mark, event_file.differences, digestfile.read(directory), past, hook_events)
-    replica = Replica(options, stored, _environment(clock, health, *digesters), scheduler)
+    digester = ForkedDigester()
+    replay_digester = ForkedDigester()
+    options = _options(
+        config=config,
+        settings=bootstrap.core_settings(config, node, storage.disk_id, clock),
+        connections=connections,
+        mounted=mounted,
+        describers=describers,
+    )
+    stored = Stored(
+        machines=machines,
+        recovered=recovered,
+        mark=mark,
+        differences=event_file.differences,
+        digests=digestfile.read(directory),
+        runs=past,
+        hook_events=[each.data for each in event_file.hooks],
+    )
+    replica = Replica(options, stored, _environment(clock, health, digester, replay_digester), scheduler)
     bootstrap.check_repairable(replica.raft, storage)
     bootstrap.check_movable(replica.raft, peers.addresses)
 
     # The actor.
-    scripts = Scripts(replica, scheduler, checks, publisher, directory)
+    scripts = Scripts(replica=replica, scheduler=scheduler, checks=checks, publisher=publisher, directory=directory)
     clients = ClientRequests(
         config, connections, scripts, storage=storage, event_file=event_file, clock=clock, report=report
     )
     stop = CleanStop(
         StopSignals(), guard, replica, publisher=publisher, clock=clock, patience_ms=election.timeout_upper_ms
     )
-    watched = connections, guard, foreign, times, health.why_slow
-    chores = Housekeeping(config, replica, machines, *watched, stop, failure_log, status_every_s, on_voting)
-    actor = Actor(
-        replica, transport, peers, connections.name_watch, clients, disk, guard, scripts, chores, stop, times, clock
+    chores = Housekeeping(
+        config=config,
+        replica=replica,
+        machines=machines,
+        connections=connections,
+        guard=guard,
+        foreign_processes=foreign,
+        times=times,
+        why_slow=health.why_slow,
+        stop=stop,
+        failure_log=failure_log,
+        line_every_s=status_every_s,
+        on_voting=on_voting,
     )
-    return Node(config, actor, connections, storage, event_file, *digesters, guard_watches)
+    actor = Actor(
+        replica=replica,
+        transport=connections.transport,
+        peers=peers,
+        name_watch=connections.name_watch,
+        clients=clients,
+        disk=disk,
+        guard=guard,
+        scripts=scripts,
+        housekeeping=chores,
+        stop=stop,
+        times=times,
+        clock=clock,
+    )
+    return Node(
+        config=config,
+        actor=actor,
+        connections=connections,
+        storage=storage,
+        event_file=event_file,
+        digester=digester,
+        replay_digester=replay_digester,
+        guard_watches=guard_watches,
+    )
 
 
 def _options(
@@ -160,11 +227,11 @@ def _options(
     describers: Mapping[str, Describer],
 ) -> Options:
     return Options(
-        settings,
-        Membership(() if connections.me.join else config.initial_voters),
-        connections.peers.addresses,
-        describers,
-        config.storage.snapshot_bytes,
+        settings=settings,
+        bootstrap=Membership(() if connections.me.join else config.initial_voters),
+        addresses=connections.peers.addresses,
+        describers=describers,
+        snapshot_bytes=config.storage.snapshot_bytes,
         heartbeats=config.events.heartbeats,
         discovery=bootstrap.discovery(config, connections.lookup),
         compare_every_ms=config.comparison.every_ms,
@@ -177,13 +244,13 @@ def _environment(
 ) -> Environment:
     connections = health.connections
     environment = Environment(
-        clock,
-        random.Random(secrets.randbits(64)),  # noqa: S311 - only for timeouts
-        connections.transport,
-        health.disk,
-        health.guard,
-        secrets.SystemRandom(),
-        connections.publisher,
+        clock=clock,
+        random=random.Random(secrets.randbits(64)),  # noqa: S311 - only for timeouts
+        network=connections.transport,
+        disk=health.disk,
+        guard=health.guard,
+        secrets=secrets.SystemRandom(),
+        publisher=connections.publisher,
         host=health,
         log=logsinks.log if connections.resolver is None else health.log,
         digester=digester,

@@ -20,9 +20,10 @@ from zraft.config.secret import exposure, node_secret
 from zraft.discovery.lookup import Lookup
 from zraft.discovery.members import endpoints_of
 from zraft.errors import ConfigError, StorageError, Unavailable
-from zraft.hooks import bundled, hostloss, jobshell, summary
-from zraft.hooks.healthcheck import CheckSettings, HealthCheck
-from zraft.hooks.programs import check_hooks
+from zraft.hooks import bundled
+from zraft.hooks.checking import hostloss, jobshell, summary
+from zraft.hooks.checking.startcheck import check_hooks
+from zraft.hooks.deciding.healthcheck import CheckSettings, HealthCheck
 from zraft.hooks.scriptenv import ScriptEnvironment
 from zraft.keys import KeyPair
 from zraft.machines.machine import StateMachine
@@ -130,7 +131,7 @@ def preflight_watch(config: Config) -> "PreflightWatch | None":
     script = config.hooks.program("leader")
     if script is None or bundled.is_default(script.run):
         return None
-    from zraft.hooks.preflight import Job  # noqa: PLC0415 - other nodes start faster without these
+    from zraft.hooks.checking.preflight import Job  # noqa: PLC0415 - other nodes start faster without these
     from zraft.node.preflightwatch import PreflightWatch  # noqa: PLC0415
 
     return PreflightWatch(Job.of(config, script))

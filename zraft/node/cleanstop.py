@@ -6,7 +6,7 @@ import signal
 from loguru import logger
 
 from zraft.errors import ZraftError
-from zraft.hooks.guardprocess import GuardProcess
+from zraft.hooks.running.guardprocess import GuardProcess
 from zraft.node.reporting import servicemanager
 from zraft.replica.environment import Clock
 from zraft.replica.replica import Replica

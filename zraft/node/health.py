@@ -11,9 +11,9 @@ from zraft.config import Config
 from zraft.config.addresshooks import has_service
 from zraft.config.endpoints import url_for_others
 from zraft.discovery.hostnames import with_hosts
-from zraft.hooks.foreignprocesses import ForeignProcessWatch
-from zraft.hooks.guardprocess import GuardProcess
-from zraft.hooks.healthcheck import CheckResult
+from zraft.hooks.deciding.healthcheck import CheckResult
+from zraft.hooks.running.foreignprocesses import ForeignProcessWatch
+from zraft.hooks.running.guardprocess import GuardProcess
 from zraft.keys import fingerprint
 from zraft.node import bootstrap
 from zraft.node.disk.diskthread import DiskThread

@@ -6,8 +6,8 @@ import msgspec
 from loguru import logger
 
 from zraft.config import Config
-from zraft.hooks.foreignprocesses import ForeignProcessWatch
-from zraft.hooks.guardprocess import GuardProcess
+from zraft.hooks.running.foreignprocesses import ForeignProcessWatch
+from zraft.hooks.running.guardprocess import GuardProcess
 from zraft.machines.state import Machines
 from zraft.node.cleanstop import CleanStop
 from zraft.node.health import STATUS_EVERY_MS

@@ -2,7 +2,7 @@
 
 import threading
 
-from zraft.hooks.preflight import Job, why_cannot_run
+from zraft.hooks.checking.preflight import Job, why_cannot_run
 from zraft.text import one_line
 
 EVERY_S = 3.0

@@ -15,15 +15,15 @@ from msgspec.structs import replace
 from zraft.config import Config
 from zraft.config.effective import Report, settings_of
 from zraft.config.schema import scripts_of
-from zraft.hooks.jobshell import lost_variables_warning
-from zraft.hooks.scheduler import HookScheduler
+from zraft.hooks.checking.jobshell import lost_variables_warning
+from zraft.hooks.deciding.scheduler import HookScheduler
 from zraft.hooks.scriptenv import ScriptEnvironment
 from zraft.node.scripts import HostChecks
 from zraft.replica.scripts.placement import Placement
 from zraft.wire.requests import HooksRestart, Outcome, Reply
 
 if TYPE_CHECKING:
-    from zraft.hooks.preflight import Job
+    from zraft.hooks.checking.preflight import Job
 
 CHECK_MS_MAX = 4_000
 """The command waits a little longer, so it hears of a refusal."""
@@ -44,7 +44,7 @@ class Release(NamedTuple):
 
 def read_release(config: Config) -> Release:
     """Read the files of all scripts, and run the preflight check. This may block."""
-    from zraft.hooks.preflight import Job, why_cannot_run  # noqa: PLC0415 - nodes start faster without it
+    from zraft.hooks.checking.preflight import Job, why_cannot_run  # noqa: PLC0415 - nodes start faster without it
 
     found, event = {}, "leader"
     try:

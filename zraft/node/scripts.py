@@ -11,12 +11,12 @@ from loguru import logger
 
 from zraft.config import Config
 from zraft.errors import StorageError
+from zraft.hooks.checking.jobshell import lost_variables_warning
+from zraft.hooks.deciding.healthcheck import CheckResult
+from zraft.hooks.deciding.previousruns import GUARD_DIED, OVER, PreviousRuns, read_previous_runs, take_orphan_reports
+from zraft.hooks.deciding.scheduler import HookScheduler
 from zraft.hooks.guard.scriptlease import CLEANERS
-from zraft.hooks.healthcheck import CheckResult
-from zraft.hooks.jobshell import lost_variables_warning
-from zraft.hooks.previousruns import GUARD_DIED, OVER, PreviousRuns, read_previous_runs, take_orphan_reports
 from zraft.hooks.programs import hook_settings
-from zraft.hooks.scheduler import HookScheduler
 from zraft.node import bootstrap
 from zraft.node.reporting import logsinks
 from zraft.node.reporting.eventfile import EventFile

@@ -22,6 +22,10 @@ Reading order
 5. `core` again: it checks the term of every message, answers requests for votes, and changes the role of the node.
 6. `invariants` states what must be true of one node, and `describe` turns entries, messages and state into text.
 
+To learn Raft, skip `policy`, `failback`, `diskstall` and `moves`. They are zraft's own: they choose among nodes that
+Raft would all accept as leader, and let a member change its address. Skip what zraft adds to the heartbeat, too;
+`messages` marks those fields.
+
 The scenarios in ``tests/raft/scenarios`` show each rule below at work, line by line.
 
 Nothing in this package opens a socket or a file, reads a clock, or has a random generator of its own. Messages and the
@@ -46,9 +50,10 @@ What a node stores
 On disk, because a crash must not change it (`HardState`, `Entry`): the number of the current *term*, the node that got
 this node's vote in that term, the log, and snapshots of the applied state.
 
-In memory only: how much of the log is *committed*, which means that it can never be lost or replaced, and how much of
-that is applied. After a start, both begin at the end of the newest snapshot, or at zero without one. The rest is
-determined again.
+Raft needs nothing else on disk. It does not have to store how much of the log is *committed*, which means that it can
+never be lost or replaced: a leader repeats that. zraft writes the commit index down all the same, a little later, so
+that a node that restarts alone can still show its state (`zraft.replica.commitrecord`). How much of the log is applied
+is in memory only. After a start, the node applies the committed entries again, from the end of its newest snapshot.
 
 An entry is identified by its index and the term of the leader that created it: ``7@3`` is entry 7, of term 3. Raft
 compares nothing but this pair.

@@ -81,7 +81,14 @@ class PreCandidate(_Campaign):
         for peer in state.peers:
             known = disk_ids.get(peer)
             own = state.settings.disk_id
-            question = PreVote(state.term + 1, state.log.last, own, known, state.gone.notice, state.is_displaced)
+            question = PreVote(
+                term=state.term + 1,
+                last=state.log.last,
+                disk_id=own,
+                registered_as=known,
+                notice=state.gone.notice,
+                is_displaced=state.is_displaced,
+            )
             state.send(peer, question)
         self._count()
 
@@ -120,7 +127,13 @@ class Candidate(_Campaign):
             known = disk_ids.get(peer)
             own = state.settings.disk_id
             question = RequestVote(
-                state.term, state.log.last, transfer, own, known, state.gone.notice, state.is_displaced
+                term=state.term,
+                last=state.log.last,
+                transfer=transfer,
+                disk_id=own,
+                registered_as=known,
+                notice=state.gone.notice,
+                is_displaced=state.is_displaced,
             )
             state.promise(peer, question)
 

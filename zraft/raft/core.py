@@ -171,7 +171,8 @@ class Raft(Voter):
         else:
             # The node stopped after it had received the snapshot and before it restarted its log.
             self.install(snapshot)
-            self.pending_install, self._writes.begins_after = None, snapshot
+            self.pending_install = None
+            self._writes.begins_after = snapshot
 
     # -- events --------------------------------------------------------------------------------------------------------
 
@@ -248,14 +249,17 @@ class Raft(Voter):
             case InstallSnapshot():
                 self.promise(source, InstallSnapshotResponse(self.term, message.snapshot.last, 0, disk_id))
             case AppendEntries():
-                refusal = AppendEntriesResponse(self.term, False, message.prev.index, self.log.last, disk_id)
+                refusal = AppendEntriesResponse(
+                    term=self.term, success=False, match_index=message.prev.index, hint=self.log.last, disk_id=disk_id
+                )
                 self.promise(source, refusal)
 
     def written(self, id: int, now: float) -> None:
         """Record that write `id` is durable; call this once for each write, in order."""
         self.now = now
         hard_state = self._writes.reported(id, self.log)
-        self.write_ms, self.writing_since = now - self.writing_since, self._writes.since
+        self.write_ms = now - self.writing_since
+        self.writing_since = self._writes.since
         role = self.role
         if hard_state is not None:
             self.durable = hard_state
@@ -376,7 +380,9 @@ class Raft(Voter):
 
     def set_policy(self, policy: Policy) -> None:
         """Take the caller's new decisions. A new rank changes the running election timeout."""
-        before, self.policy, self.standing = self.standing, policy, policy.applied_to(self.id, policy.standing)
+        before = self.standing
+        self.policy = policy
+        self.standing = policy.applied_to(self.id, policy.standing)
         if policy.abstains and not isinstance(self.role, Follower):
             self.become_follower(self.term, None, "startup")
         elif self.standing.rank is not before.rank and not isinstance(self.role, Leader):
@@ -408,18 +414,22 @@ class Raft(Voter):
         ):
             return None
         ready = Ready(
-            self.sends,
-            write,
-            self.pieces,
-            self.pending_install,
-            committed,
-            self.reads,
-            self.lost_reads,
-            self.notes,
-            change,
+            sends=self.sends,
+            write=write,
+            pieces=self.pieces,
+            install=self.pending_install,
+            committed=committed,
+            reads=self.reads,
+            lost_reads=self.lost_reads,
+            notes=self.notes,
+            role_change=change,
         )
-        self.sends, self.pieces, self.pending_install = [], [], None
-        self.reads, self.lost_reads, self.notes = [], [], []
+        self.sends = []
+        self.pieces = []
+        self.pending_install = None
+        self.reads = []
+        self.lost_reads = []
+        self.notes = []
         return ready
 
     def _next_write(self) -> Write | None:
@@ -428,7 +438,8 @@ class Raft(Voter):
             self._handed_to_apply = self.log.last_applied
         if not self.responses and self._writes.has_all(self.term, self.voted_for, self.log):
             return None
-        responses, self.responses = self.responses, []
+        responses = self.responses
+        self.responses = []
         write = self._writes.next(HardState(self.term, self.voted_for), self.log, responses, self.now)
         self.writing_since = self._writes.since
         if write is None:
@@ -453,7 +464,8 @@ class Raft(Voter):
             self._reported_role[0] if self._reported_role else None,
         }
         self._reported_role = shown
-        return RoleChange(*shown, "membership" if by_log else self._reason)
+        role, term, leader = shown
+        return RoleChange(role=role, term=term, leader=leader, reason="membership" if by_log else self._reason)
 
     @property
     def deadline(self) -> float:

@@ -79,7 +79,8 @@ def progress(progress: Progress, *, lost: bool = False) -> str:
 
 def state(raft: Raft) -> str:
     """Return a node's state on one line."""
-    log, role = raft.log, raft.role
+    log = raft.log
+    role = raft.role
     known = f"({role.leader})" if role.leader not in (None, raft.id) else ""
     parts = [f"{raft.id}@{raft.term} {role.name}{known}", f"last={entry_id(log.last)}"]
     if raft.lacks_entries:
@@ -165,7 +166,8 @@ def _fields(message: Message) -> str:
         case PreVote():
             said = f" last={entry_id(message.last)}{' notice' if message.notice else ''}"
         case RequestVote():
-            transfer, notice = " transfer" if message.transfer else "", " notice" if message.notice else ""
+            transfer = " transfer" if message.transfer else ""
+            notice = " notice" if message.notice else ""
             said = f" last={entry_id(message.last)}{transfer}{notice}"
         case PreVoteResponse() | RequestVoteResponse():
             said = " granted" if message.granted else f" refused: {message.reason}"

@@ -28,7 +28,9 @@ class DiskStall:
     """Compares the disk of one leader with those of its followers."""
 
     def __init__(self, state: State, members: Reconfiguration, append: Callable[[EntryKind, bytes], EntryId]) -> None:
-        self._state, self._members, self._append = state, members, append
+        self._state = state
+        self._members = members
+        self._append = append
         self._probe: Index = 0
         """The newest probe."""
         self._probed_at: float | None = None
@@ -57,20 +59,23 @@ class DiskStall:
 
     def probe_if_late(self) -> None:
         """Append a probe if a write is late, and the last probe is over. A probe does not cause another."""
-        state, log = self._state, self._state.log
+        state = self._state
+        log = self._state.log
         if state.writing_since == inf and state.now > self._written_at + self._limit_ms:
             self._limit_ms = state.settings.disk_stall_ms
         if state.now < state.writing_since + self._limit_ms / 2 or self._probed_at is not None:
             return
         answering = {peer: int(self._members.answers(peer)) for peer in self._members.progress}
         if log.stable_index >= self._probe and quorum.reached(answering, state.memberships.current):
-            self._probe, self._probed_at = self._append(EntryKind.TICK, b"").index, state.now
+            self._probe = self._append(EntryKind.TICK, b"").index
+            self._probed_at = state.now
 
     def acknowledged(self) -> None:
         """Set the limit by the time of the probe, if a majority without the leader has it now."""
         if self._probed_at is None:
             return
-        state, least_ms = self._state, self._state.settings.disk_stall_ms
+        state = self._state
+        least_ms = self._state.settings.disk_stall_ms
         held = {peer: each.match_index for peer, each in self._members.progress.items() if self._members.counts(peer)}
         if quorum.reached(held, state.memberships.current) >= self._probe:
             self._limit_ms = min(max(least_ms, SLOWER * (state.now - self._probed_at)), LIMITS_MAX * least_ms)

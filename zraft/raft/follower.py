@@ -17,7 +17,7 @@ from zraft.raft.messages import (
 from zraft.raft.reads import ForwardedReads
 from zraft.raft.ready import ReadReady
 from zraft.raft.state import State
-from zraft.raft.types import FEATURE_LEVEL, Cause, EntryId, NodeId, Role, Snapshot
+from zraft.raft.types import FEATURE_LEVEL, Cause, EntryId, Index, NodeId, Role, Snapshot
 
 
 class Follower:
@@ -133,39 +133,71 @@ class Follower:
         self.timeout_ms = self.state.draw_election_timeout()
 
     def _heartbeat(self, source: NodeId, message: Heartbeat) -> None:
-        state, settings = self.state, self.state.settings
+        """Learn what is committed, and answer, so that the leader knows that it still leads (thesis §6.4)."""
+        state = self.state
         if state.log.last_term == state.term:
             # The leader sends min(its commit index, our match index). But our disk may have lost these entries since,
             # and hold leftovers now. An entry of this term certainly came from this leader, and then all entries before
             # it match too (paper figure 3).
             state.commit(min(message.commit_index, state.log.last_index))
+        # Raft needs no more than an answer with the term and the round.
+        self._take_news_of_leader(message)
+        state.send(source, self._answer_with_own_news(message))
+
+    def _take_news_of_leader(self, message: Heartbeat) -> None:
+        """Note what zraft adds to a heartbeat: the cluster time, and how the leader and its script are doing."""
+        state = self.state
         state.heard_time_ms = max(state.heard_time_ms, message.time_ms)
-        state.confirmed_term, state.setbacks = 0 if message.is_interim else state.term, message.setbacks
+        state.confirmed_term = 0 if message.is_interim else state.term
+        state.setbacks = message.setbacks
         state.is_leader_unproven = message.is_unproven
-        lost_from = state.log.last_index + 1 if state.lacks_entries else 0
-        if (promised := message.promised) and message.promised_by == settings.disk_id and not state.log.holds(promised):
-            state.rolled_back(promised)
-            lost_from = min(state.log.last_index + 1, promised.index)  # Leftovers may stand in its place.
-        standing = (state.priority, lost_from, state.policy.is_busy)
-        software = (settings.version, settings.python, FEATURE_LEVEL)
-        sender = (settings.disk_id, *standing, *software)
-        answer = HeartbeatResponse(
-            state.term,
-            message.round,
-            *sender,
+
+    def _answer_with_own_news(self, message: Heartbeat) -> HeartbeatResponse:
+        state = self.state
+        settings = state.settings
+        lost_from = self._find_lost_entries(message)
+        return HeartbeatResponse(
+            # Raft's own fields.
+            term=state.term,
+            round=message.round,
+            # What zraft adds.
+            disk_id=settings.disk_id,
+            priority=state.priority,
+            lost_from=lost_from,
+            busy=state.policy.is_busy,
+            version=settings.version,
+            python=settings.python,
+            feature_level=FEATURE_LEVEL,
             compares=True,
             machines=state.policy.machines,
             report=state.policy.report,
         )
-        state.send(source, answer)
+
+    def _find_lost_entries(self, message: Heartbeat) -> Index:
+        """Return the first entry that this node may have acknowledged, and that its disk has lost; 0 for none.
+
+        Raft assumes that a disk keeps what it has synced. A virtual machine that is reset to a snapshot does not.
+        """
+        state = self.state
+        lost_from = state.log.last_index + 1 if state.lacks_entries else 0
+        promised = message.promised
+        if promised and message.promised_by == state.settings.disk_id and not state.log.holds(promised):
+            state.rolled_back(promised)
+            lost_from = min(state.log.last_index + 1, promised.index)  # Leftovers may stand in its place.
+        return lost_from
 
     def _take_piece(self, source: NodeId, message: InstallSnapshot) -> None:
         """Accept a piece of a snapshot, or ask for the right one (paper figure 13)."""
-        state, snapshot = self.state, message.snapshot
+        state = self.state
+        snapshot = message.snapshot
         if snapshot.last.index <= state.log.commit_index:
             # Everything that it covers is already here and committed, so this counts as installed.
             acknowledged = AppendEntriesResponse(
-                state.term, True, snapshot.last.index, snapshot.last, state.settings.disk_id
+                term=state.term,
+                success=True,
+                match_index=snapshot.last.index,
+                hint=snapshot.last,
+                disk_id=state.settings.disk_id,
             )
             state.promise(source, acknowledged)
         elif state.snapshots.take(message):
@@ -184,21 +216,32 @@ class Follower:
         state.install(snapshot)
         state.note("snapshot_installed", index=snapshot.last.index, source=self.leader)
         disk_id = state.settings.disk_id
-        state.promise(self.leader, AppendEntriesResponse(state.term, True, snapshot.last.index, snapshot.last, disk_id))
+        state.promise(
+            self.leader,
+            AppendEntriesResponse(
+                term=state.term, success=True, match_index=snapshot.last.index, hint=snapshot.last, disk_id=disk_id
+            ),
+        )
 
     def _ask_for_piece(self, leader: NodeId, snapshot: Snapshot, offset: int) -> None:
         state = self.state
         state.send(leader, InstallSnapshotResponse(state.term, snapshot.last, offset, state.settings.disk_id))
 
     def _append(self, source: NodeId, message: AppendEntries) -> None:
-        state, log = self.state, self.state.log
+        state = self.state
+        log = self.state.log
         if message.prev.index < log.base.index:
             message = _after_base(message, log.base)
         if log.term_at(message.prev.index) != message.prev.term:
             # Rule 2 of AppendEntries in figure 2: the entry before the new ones must match.
             hint = log.last_not_after(message.prev)
             disk_id = state.settings.disk_id
-            state.send(source, AppendEntriesResponse(state.term, False, message.prev.index, hint, disk_id))
+            state.send(
+                source,
+                AppendEntriesResponse(
+                    term=state.term, success=False, match_index=message.prev.index, hint=hint, disk_id=disk_id
+                ),
+            )
             return
         new = log.conflict(message.entries)
         if new is not None:
@@ -214,7 +257,12 @@ class Follower:
         verified = message.prev.index + len(message.entries)
         state.commit(min(message.commit_index, verified))
         last = message.entries[-1].id if message.entries else message.prev
-        state.promise(source, AppendEntriesResponse(state.term, True, verified, last, state.settings.disk_id))
+        state.promise(
+            source,
+            AppendEntriesResponse(
+                term=state.term, success=True, match_index=verified, hint=last, disk_id=state.settings.disk_id
+            ),
+        )
 
 
 def _after_base(message: AppendEntries, base: EntryId) -> AppendEntries:

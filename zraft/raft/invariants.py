@@ -38,12 +38,21 @@ def compared_state(raft: Raft) -> ComparedState:
     followers = raft.role.progress if isinstance(raft.role, Leader) else {}
     known = raft.memberships.current.disk_ids
     match = {(peer, known[peer], each): each.match_index for peer, each in followers.items() if peer in known}
-    return ComparedState(raft.term, raft.voted_for, raft.role.name, log.last, log.commit_index, log.last_applied, match)
+    return ComparedState(
+        term=raft.term,
+        voted_for=raft.voted_for,
+        role=raft.role.name,
+        last=log.last,
+        commit_index=log.commit_index,
+        last_applied=log.last_applied,
+        match=match,
+    )
 
 
 def check(raft: Raft) -> None:
     """Raise `Broken` if a cheap check of this state fails."""
-    log, role = raft.log, raft.role
+    log = raft.log
+    role = raft.role
     if not log.last_applied <= log.commit_index <= log.last_index:
         _broken("applied <= committed <= last", raft)
     if log.base.index > log.last_applied:
@@ -96,7 +105,8 @@ def check_deep(raft: Raft) -> None:
 
 def check_step(before: ComparedState, raft: Raft) -> None:
     """Raise `Broken` if the step from `before` to the present state was not allowed."""
-    log, after = raft.log, compared_state(raft)
+    log = raft.log
+    after = compared_state(raft)
     _demand(after.term >= before.term, "the term never decreases", raft)
     _demand(after.commit_index >= before.commit_index, "the commit index never decreases", raft)
     _demand(after.last_applied >= before.last_applied, "the applied index never decreases", raft)

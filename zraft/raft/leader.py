@@ -124,8 +124,10 @@ class Leader:
                     progress = self.reconfiguration.entries_lost(source, message.lost_from)
                 progress.heard(min(message.round, self.rounds.sent))
                 self._judge(progress, message)
-                progress.python, progress.feature_level = message.python, message.feature_level
-                progress.compares, progress.machines = message.compares, message.machines
+                progress.python = message.python
+                progress.feature_level = message.feature_level
+                progress.compares = message.compares
+                progress.machines = message.machines
                 self._confirm_rounds()
                 self._probe_if_behind(source, progress)
             case AppendEntriesResponse(success=True):
@@ -148,7 +150,8 @@ class Leader:
             progress.standing = msgspec.structs.replace(known, equipment=self.state.standing.equipment)
         elif answer.report != progress.report:
             progress.standing = self.state.policy.judge(answer.report)
-        progress.report, progress.is_busy = answer.report, answer.busy
+        progress.report = answer.report
+        progress.is_busy = answer.busy
 
     def unreachable(self, peer: NodeId) -> None:
         """Stop sending ahead to a peer whose socket refused a message, or whose snapshot has been deleted."""
@@ -186,7 +189,8 @@ class Leader:
         if may_be_in_flight and in_log and self.reconfiguration.counts(peer):
             # An empty message after everything that was sent, even if the window is full: refused if anything is
             # missing.
-            self._send(peer, progress, AppendEntries(self.state.term, *self._prev_and_commit(progress.next_index), []))
+            prev = self._entry_before(progress.next_index)
+            self._send(peer, progress, AppendEntries(self.state.term, prev, self.state.log.commit_index, entries=[]))
         else:
             self._send_entries(peer, progress)
 
@@ -195,7 +199,7 @@ class Leader:
     def append(self, kind: EntryKind, data: bytes) -> EntryId:
         """Append an entry to the leader's log (paper §5.3); `flush` and the next write replicate it."""
         state = self.state
-        entry = Entry(state.term, state.log.last_index + 1, kind, self.time_ms, data)
+        entry = Entry(term=state.term, index=state.log.last_index + 1, kind=kind, time_ms=self.time_ms, data=data)
         state.append([entry])
         return entry.id
 
@@ -247,7 +251,8 @@ class Leader:
                 self._send_entries(peer, progress)
 
     def _start_round(self) -> None:
-        state, policy = self.state, self.state.policy
+        state = self.state
+        policy = self.state.policy
         number = self.rounds.start(state.now)
         self.next_heartbeat_at = state.now + state.settings.heartbeat_interval_ms
         state.heard_time_ms = self.time_ms
@@ -256,18 +261,20 @@ class Leader:
             required = (
                 policy.required_machines if policy.required_machines and state.is_unfit(progress.machines) else None
             )
-            promise = (progress.promised, self.reconfiguration.disk_id_of(peer) or "")
             heartbeat = Heartbeat(
-                state.term,
-                known,
-                number,
-                required,
-                state.heard_time_ms,
-                *promise,
-                policy.is_interim,
-                state.setbacks,
-                policy.is_unproven,
-                policy.report,
+                # Raft's own fields.
+                term=state.term,
+                commit_index=known,
+                round=number,
+                # What zraft adds.
+                required=required,
+                time_ms=state.heard_time_ms,
+                promised=progress.promised,
+                promised_by=self.reconfiguration.disk_id_of(peer) or "",
+                is_interim=policy.is_interim,
+                setbacks=state.setbacks,
+                is_unproven=policy.is_unproven,
+                report=policy.report,
             )
             state.send(peer, heartbeat)
         self._confirm_rounds()
@@ -319,8 +326,10 @@ class Leader:
 
     def _append_entries(self, first: Index) -> AppendEntries:
         # Followers at the same position get the same object, so that it is encoded only once.
-        state, log = self.state, self.state.log
-        prev, commit_index = self._prev_and_commit(first)
+        state = self.state
+        log = self.state.log
+        prev = self._entry_before(first)
+        commit_index = log.commit_index
         last_sent = state.sends[-1][1] if state.sends else None
         if (
             isinstance(last_sent, AppendEntries)
@@ -331,9 +340,8 @@ class Leader:
         entries = log.slice(first, log.last_index, state.settings.append_bytes_max)
         return AppendEntries(state.term, prev, commit_index, entries)
 
-    def _prev_and_commit(self, next_index: Index) -> tuple[EntryId, Index]:
-        # The id of the entry before `next_index`, and the commit index: the first fields of AppendEntries.
+    def _entry_before(self, next_index: Index) -> EntryId:
         log = self.state.log
         prev_term = log.term_at(next_index - 1)
         assert prev_term is not None, f"entry {next_index - 1} is asked for, and the log begins at {log.first_index}"
-        return EntryId(prev_term, next_index - 1), log.commit_index
+        return EntryId(prev_term, next_index - 1)

@@ -138,7 +138,8 @@ class Log:
         """Return what is not part of a write yet: where to truncate, if anywhere, and the entries to append."""
         if not self.has_unwritten:
             return None, []
-        truncate_from, self._truncate_from = self._truncate_from, None
+        truncate_from = self._truncate_from
+        self._truncate_from = None
         entries = self._entries[self.handed_index - self.base.index :]
         self.handed_index = self.last_index
         return truncate_from, entries
@@ -186,7 +187,8 @@ class Log:
         gone = self._entries[: last.index - self.base.index]
         assert gone[-1].id == last, f"a snapshot of {last}, where the log has {gone[-1].id}"
         del self._entries[: len(gone)]
-        self.base, self._base_time_ms = last, gone[-1].time_ms
+        self.base = last
+        self._base_time_ms = gone[-1].time_ms
 
     def restart(self, last: EntryId, time_ms: int) -> None:
         """Remove all entries and continue after `last`, the end of a snapshot (paper §7).
@@ -197,7 +199,8 @@ class Log:
         if self.handed_index > self.commit_index:
             self._truncate_from = min(self.commit_index + 1, self._truncate_from or self.commit_index + 1)
         self._entries.clear()
-        self.base, self._base_time_ms = last, time_ms
+        self.base = last
+        self._base_time_ms = time_ms
         self.last_index = self.handed_index = self.stable_index = last.index
         self.commit_index = self.last_applied = last.index
         self.uncommitted_bytes = 0
@@ -253,18 +256,31 @@ class Writes:
         is nothing to write and nothing to wait for; the responses may then be sent at once.
         """
         hard_state = None
-        lost, self.lost = self.lost, None
+        lost = self.lost
+        self.lost = None
         if self._handed != standing or lost is not None:
             hard_state = self._handed = standing
         truncate_from, entries = log.take_unwritten()
-        begins_after, self.begins_after = self.begins_after, None
+        begins_after = self.begins_after
+        self.begins_after = None
         news = entries or hard_state is not None or truncate_from is not None or begins_after is not None
         if not news and not (responses and self._in_flight):
             return None
-        write = Write(self.next_id, standing.term, hard_state, truncate_from, entries, responses, begins_after, lost)
+        write = Write(
+            id=self.next_id,
+            term=standing.term,
+            hard_state=hard_state,
+            truncate_from=truncate_from,
+            entries=entries,
+            responses=responses,
+            begins_after=begins_after,
+            lost=lost,
+        )
         self.next_id += 1
         last = entries[-1].index if entries else 0
-        self._in_flight.append(_InFlight(write.id, hard_state, truncate_from, last, now))
+        self._in_flight.append(
+            _InFlight(id=write.id, hard_state=hard_state, truncate_from=truncate_from, last_index=last, since=now)
+        )
         return write
 
     def reported(self, id: int, log: Log) -> HardState | None:

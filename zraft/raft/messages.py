@@ -126,14 +126,20 @@ class AppendEntriesResponse(msgspec.Struct, frozen=True, array_like=True):
 
 
 class Heartbeat(msgspec.Struct, frozen=True, array_like=True):
-    """Tells followers that the leader is alive; its round confirms reads and the leadership itself (thesis §6.4)."""
+    """Tells followers that the leader is alive; its round confirms reads and the leadership itself (thesis §6.4).
 
+    In the paper, a heartbeat is an `AppendEntries` without entries. To learn Raft, read only the first three fields.
+    """
+
+    # Raft's own fields.
     term: Term
     commit_index: Index
     """The minimum of the receiver's match index and the leader's commit index. So it is within the receiver's log,
     unless the receiver's disk has lost entries."""
     round: Index
     """Number of the heartbeat round; increases within a term."""
+
+    # What zraft adds, because a heartbeat reaches each node anyway.
     required: Schemas | None = None
     """The enabled schemas of users' machines, for a receiver that lacks some. It cannot take part, and says so."""
     time_ms: Index = 0
@@ -156,10 +162,13 @@ class Heartbeat(msgspec.Struct, frozen=True, array_like=True):
 
 
 class HeartbeatResponse(msgspec.Struct, frozen=True, array_like=True):
-    """Answers `Heartbeat` with the same round."""
+    """Answers `Heartbeat` with the same round. To learn Raft, read only the first two fields."""
 
+    # Raft's own fields.
     term: Term
     round: Index
+
+    # What zraft adds: the sender's disk, whether it could lead, and its software.
     disk_id: str
     priority: int = 1
     """The sender's priority for leadership; 0 unless it is fit."""
@@ -261,7 +270,8 @@ def flaw(message: Message) -> str | None:
 
 
 def _entries_flaw(message: AppendEntries) -> str | None:
-    before, time_ms = message.prev, 0
+    before = message.prev
+    time_ms = 0
     for entry in message.entries:
         if entry.index != before.index + 1:
             return f"entry {entry.index} follows {before.index}"
@@ -271,14 +281,16 @@ def _entries_flaw(message: AppendEntries) -> str | None:
             return f"time {entry.time_ms} at {entry.index} follows time {time_ms}"
         if not _can_be_followed(entry):
             return f"entry {entry.index} of kind {entry.kind} is invalid or unknown"
-        before, time_ms = entry.id, entry.time_ms
+        before = entry.id
+        time_ms = entry.time_ms
     return (
         None if before.term <= message.term else f"an entry of term {before.term} in a message of term {message.term}"
     )
 
 
 def _snapshot_flaw(message: InstallSnapshot) -> str | None:
-    snapshot, end = message.snapshot, message.offset + len(message.data)
+    snapshot = message.snapshot
+    end = message.offset + len(message.data)
     if not 0 <= message.offset < end <= snapshot.size:
         return f"bytes {message.offset} to {end} of a snapshot of {snapshot.size}"
     if len(message.data) > CHUNK_BYTES_MAX:

@@ -44,7 +44,8 @@ FORMER_MAX = 8
 
 def begun(current: Membership, node: NodeId, to: Endpoints, old: Iterable[Endpoints]) -> Membership:
     """Return the membership in which `node` counts nowhere. `old` ends with its present address."""
-    before, left = move_of(current, node), list(old)
+    before = move_of(current, node)
+    left = list(old)
     known = dict.fromkeys((*(before.former if before else ()), *left))
     move = Move(tuple(each for each in known if each != to)[-FORMER_MAX:], to)
     endpoints = current.endpoints | ({node: left[-1]} if left else {})

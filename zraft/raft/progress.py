@@ -145,7 +145,8 @@ class Progress:
         """Send `snapshot` instead of entries, from its beginning."""
         self.probe()
         self.state = ProgressState.SNAPSHOT
-        self.snapshot, self.offset = snapshot, 0
+        self.snapshot = snapshot
+        self.offset = 0
         self.next_index = max(self.next_index, snapshot.last.index + 1)
 
     def wants(self, last: EntryId, offset: int) -> bool:

@@ -132,5 +132,7 @@ class ForwardedReads:
     def drop(self) -> list[int]:
         """Remove all reads and return their contexts."""
         dropped = [context for _, context in self._asked] + self._waiting
-        self._asked, self._waiting, self.asked_at = [], [], None
+        self._asked = []
+        self._waiting = []
+        self.asked_at = None
         return dropped

@@ -134,7 +134,8 @@ class Reconfiguration:
         A voter that is leaving is not registered. Suppose that n3 has lost its data and is renewed. In the new
         membership it is a learner, but in the old one it is still a voter, and its blank disk must not count there.
         """
-        state, current = self._state, self.current
+        state = self._state
+        current = self.current
         stays = {*current.voters, *(node for node in current.learners if node not in current.outgoing)}
         members = [node for node in (state.id, *state.peers) if node in stays]
         new = {node: self._met[node] for node in members if node in self._met and node not in current.disk_ids}
@@ -183,7 +184,8 @@ class Reconfiguration:
         Raises `Refused` unless the other voters can store that.
         """
         self._check_free(first_own_index)
-        state, voters = self._state, self.current.voters
+        state = self._state
+        voters = self.current.voters
         others = [each for each in voters if each != node and (each == state.id or self.answers(each))]
         if not is_ordered and (node == state.id or len(others) < quorum.majority(len(voters))):
             raise Refused(f"{quorum.majority(len(voters))} other voters must store the move, and {len(others)} answer")
@@ -203,7 +205,8 @@ class Reconfiguration:
     @property
     def has_removed_leader(self) -> bool:
         """Whether a membership without this leader is committed, so that it must step down."""
-        current, log = self.current, self._state.log
+        current = self.current
+        log = self._state.log
         return (
             self._state.id not in current.voters
             and not current.outgoing
@@ -226,7 +229,8 @@ class Reconfiguration:
         """Update a learner's catch-up round after an acknowledgement."""
         if peer not in self.current.learners:
             return
-        log, now = self._state.log, self._state.now
+        log = self._state.log
+        now = self._state.now
         running = self._catch_up_rounds.setdefault(peer, _CatchUpRound(log.last_index, now))
         if self.progress[peer].match_index < running.goal:
             return
@@ -265,7 +269,8 @@ class Reconfiguration:
 
     def _record_log_end(self, now: float) -> None:
         """Record the current end of the log."""
-        settings, marks = self._state.settings, self._log_ends
+        settings = self._state.settings
+        marks = self._log_ends
         if now - marks[-1][0] >= settings.heartbeat_interval_ms:
             marks.append((now, self._state.log.last_index))
         while len(marks) > 1 and marks[1][0] <= now - settings.election_timeout_lower_ms:
@@ -314,7 +319,8 @@ class Reconfiguration:
 
     def answers(self, node: NodeId, *, heartbeats: float | None = None) -> bool:
         """Return whether a registered follower has answered within an election timeout, or `heartbeats` intervals."""
-        settings, progress = self._state.settings, self.progress.get(node)
+        settings = self._state.settings
+        progress = self.progress.get(node)
         window: float = settings.election_timeout_upper_ms
         if heartbeats is not None:
             window = min(window, heartbeats * settings.heartbeat_interval_ms)
@@ -329,7 +335,8 @@ class Reconfiguration:
 
     def _track_members(self, before: Membership | None = None) -> None:
         """Start tracking new members, and begin to end the tracking of removed ones."""
-        state, current = self._state, self.current
+        state = self._state
+        current = self.current
         for peer in state.peers:
             forgotten = before is not None and peer in before.disk_ids and peer not in current.disk_ids
             has_moved = before is not None and moves.move_of(before, peer) != moves.move_of(current, peer)

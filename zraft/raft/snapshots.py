@@ -55,7 +55,9 @@ class Snapshots:
         new here, or was lost in a crash, begins at 0, even if the sender assumes another offset.
         """
         if piece.snapshot != self.incoming:
-            self.incoming, self.offset, self.is_writing = piece.snapshot, 0, False
+            self.incoming = piece.snapshot
+            self.offset = 0
+            self.is_writing = False
         if self.is_writing or piece.offset != self.offset:
             return False
         self.is_writing = True
@@ -65,7 +67,9 @@ class Snapshots:
         """Record that the disk has `offset` bytes; False if another snapshot is being received now."""
         if snapshot != self.incoming:
             return False
-        self.offset, self.is_writing = offset, False
+        self.offset = offset
+        self.is_writing = False
         if offset == snapshot.size:
-            self.incoming, self.offset = None, 0
+            self.incoming = None
+            self.offset = 0
         return True

@@ -304,7 +304,8 @@ class State(ABC):
 
     def draw_election_timeout(self) -> float:
         """Return a new random timeout; different timeouts make split votes rare and short (paper §5.2)."""
-        lower, upper = self.settings.election_timeout_lower_ms, self.settings.election_timeout_upper_ms
+        lower = self.settings.election_timeout_lower_ms
+        upper = self.settings.election_timeout_upper_ms
         sooner = self.settings.first_sooner if self.term == 0 and self.log.last_index == 0 else 1
         timeout_ms = self.random.uniform(lower, upper) / sooner
         standing = self.standing.on_request  # Failed work does not delay an election: it may fail on all nodes.
@@ -331,7 +332,8 @@ class State(ABC):
         """Start the timer of an election, now that term and vote are durable. Each lost round doubles its time."""
         self.role.timer_from = self.now
         if self.rounds > 1 or self.disk_allowance_ms:
-            lower, upper = self.settings.election_timeout_lower_ms, self.settings.election_timeout_upper_ms
+            lower = self.settings.election_timeout_lower_ms
+            upper = self.settings.election_timeout_upper_ms
             more = (1 << min(max(0, self.rounds - 1), ROUND_DOUBLINGS_MAX)) - 1
             self.role.timeout_ms += more * self.random.uniform(lower, upper) + self.disk_allowance_ms
 
@@ -339,7 +341,8 @@ class State(ABC):
         """Record that `leader` is the first known leader of this term."""
         self.failed_transfers.pop(leader, None)  # It can be elected after all.
         self.rounds = 0
-        self.previous_leader, self._newest_leader = self._newest_leader, leader
+        self.previous_leader = self._newest_leader
+        self._newest_leader = leader
         if self.gone.term < self.term:
             self.gone = EndedLeader(0, b"")  # There is a new leader, so this information is no longer needed.
 

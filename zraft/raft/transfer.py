@@ -116,7 +116,8 @@ class LeadershipTransfer:
 
         `named` is the node that a request for a transfer names.
         """
-        progress, merits = self._reconfiguration.progress, {}
+        progress = self._reconfiguration.progress
+        merits = {}
         for peer in self._answering():
             standing = self.standing_of(peer).on_request if peer == named else self.standing_of(peer)
             if can_take_over(standing) and not progress[peer].is_busy:
@@ -155,8 +156,10 @@ class LeadershipTransfer:
 
     def is_last_resort(self) -> bool:
         """Return whether this leader, if it is unfit, knows of no better node and has waited long enough for one."""
-        state, connected = self._state, self.connected()
-        timeout_ms, own = state.settings.election_timeout_upper_ms, connected[state.id]
+        state = self._state
+        connected = self.connected()
+        timeout_ms = state.settings.election_timeout_upper_ms
+        own = connected[state.id]
         if state.now >= self._elected_at + LAST_RESORT_TIMEOUTS * timeout_ms:
             return True
         if any(goes_before(each, own) or (each.is_undecided and each.priority) for each in connected.values()):
@@ -187,7 +190,8 @@ class LeadershipTransfer:
         self._state.become_follower(self._state.term, None, "removed")
 
     def _abort(self) -> bool:
-        state, transfer = self._state, self.current
+        state = self._state
+        transfer = self.current
         assert transfer is not None, "nothing to abort"
         state.note("transfer", target=transfer.target, done=False, why=transfer.why)
         self.current = None
@@ -203,7 +207,8 @@ class LeadershipTransfer:
         A disk that hangs is left for any node, and without one. Otherwise our heartbeats would continue forever, while
         nothing that needs our disk would finish.
         """
-        state, able = self._state, self.heirs()
+        state = self._state
+        able = self.heirs()
         if state.now < self._disk.hangs_at and not state.standing.declines:
             able = [
                 peer
@@ -223,7 +228,8 @@ class LeadershipTransfer:
 
     def _transfer_to_preferred(self) -> None:
         """Transfer leadership at once to a node that goes before, or to a fit node of higher priority after a while."""
-        state, own = self._state, self._state.standing
+        state = self._state
+        own = self._state.standing
         is_fit = bool(state.priority)
         if is_fit and not state.setbacks and not self._has_unequal_peer(own):
             return
@@ -249,7 +255,8 @@ class LeadershipTransfer:
 
     def _due_for_failback(self) -> list[NodeId]:
         """Return the fit nodes of the highest priority above this leader's, once they have waited long enough."""
-        own, able = self._state.standing, {peer: self.standing_of(peer) for peer in self.successors()}
+        own = self._state.standing
+        able = {peer: self.standing_of(peer) for peer in self.successors()}
         fit = {
             peer: each
             for peer, each in able.items()

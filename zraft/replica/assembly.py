@@ -6,7 +6,7 @@ from math import inf
 
 import msgspec
 
-from zraft.hooks.scheduler import HookScheduler
+from zraft.hooks.deciding.scheduler import HookScheduler
 from zraft.machines.state import Machines
 from zraft.raft.core import Raft
 from zraft.replica.commitpoll import CommitPoll
@@ -31,7 +31,7 @@ from zraft.replica.scripts.scriptlease import LeaseHolder
 from zraft.replica.scripts.scriptstatus import ScriptStatus
 from zraft.replica.stalls import StallDetector
 from zraft.replica.status import StatusReporter
-from zraft.replica.upgrades.handover import Handovers
+from zraft.replica.upgrades.migration import Migrations
 
 
 class Parts(msgspec.Struct):
@@ -46,7 +46,7 @@ class Parts(msgspec.Struct):
     query_watches: QueryWatches
     stalls: StallDetector
     replay_check: ReplayCheck
-    handovers: Handovers
+    migrations: Migrations
     reporter: StatusReporter
     comparison: Comparison
     verifier: Verifier
@@ -60,14 +60,21 @@ def assemble(
     raft: Raft, options: Options, stored: Stored, environment: Environment, *, scheduler: HookScheduler, turn: Turn
 ) -> Parts:
     """Return the parts around a new core."""
-    machines, discovery, addresses = stored.machines, options.discovery, options.addresses
-    clock, network, disk, log = environment.clock, environment.network, environment.disk, environment.log
+    machines = stored.machines
+    discovery = options.discovery
+    addresses = options.addresses
+    clock = environment.clock
+    network = environment.network
+    disk = environment.disk
+    log = environment.log
     differences = Differences(
         raft.id, {each.machine: each for each in stored.differences if machines.has(each.machine)}
     )
-    generations = Generations(raft, stored.mark, addresses, environment, log)
-    moves = Moves(raft, addresses, network, environment.secrets, log)
-    compaction = Compaction(raft, machines, disk, network, clock, bytes_min=options.snapshot_bytes, log=log)
+    generations = Generations(raft=raft, mark=stored.mark, addresses=addresses, environment=environment, log=log)
+    moves = Moves(raft=raft, addresses=addresses, network=network, random=environment.secrets, log=log)
+    compaction = Compaction(
+        raft=raft, machines=machines, disk=disk, network=network, clock=clock, bytes_min=options.snapshot_bytes, log=log
+    )
     lease, placement = _scripts(raft, stored, environment, scheduler, differs=bool(differences.refusal()))
     pending = PendingRequests(
         raft,
@@ -79,36 +86,60 @@ def assemble(
         log_limit=compaction.limit,
         asked_to_lead=placement.asked_to_lead,
     )
-    queries = QueryWatches(raft, machines, network, differences.refusal, pending.usage)
+    queries = QueryWatches(
+        raft=raft, machines=machines, network=network, distrust=differences.refusal, usage=pending.usage
+    )
     stalls = StallDetector(raft, log)
     replay = ReplayCheck(machines, environment.replay_digester, stored.digests, log)
-    handovers = Handovers(raft, machines, environment.export, log)
-    scripts = ScriptStatus(raft, machines, scheduler, lease, placement)
-    sources = generations, moves, scripts, differences, stalls, compaction, replay, handovers, pending.levels
-    reporter = StatusReporter(raft, machines, options, environment, turn, *sources, role_since=turn.now)
-    changed = Consequences(differences, placement, pending.watches, queries, environment.publisher, reporter.publish)
+    migrations = Migrations(raft, machines, environment.export, log)
+    scripts = ScriptStatus(raft=raft, machines=machines, scheduler=scheduler, lease=lease, placement=placement)
+    reporter = StatusReporter(
+        raft=raft,
+        machines=machines,
+        options=options,
+        environment=environment,
+        turn=turn,
+        generations=generations,
+        moves=moves,
+        scripts=scripts,
+        differences=differences,
+        stalls=stalls,
+        compaction=compaction,
+        replay_check=replay,
+        migrations=migrations,
+        levels=pending.levels,
+        role_since=turn.now,
+    )
+    changed = Consequences(
+        differences=differences,
+        placement=placement,
+        watches=pending.watches,
+        query_watches=queries,
+        publisher=environment.publisher,
+        publish_status=reporter.publish,
+    )
     comparison = Comparison(
         raft, machines, environment.digester, pending.usage, known=differences, log=log, on_change=changed
     )
     lookup = discovery.lookup if discovery else None
     return Parts(
-        generations,
-        moves,
-        compaction,
-        lease,
-        placement,
-        pending,
-        queries,
-        stalls,
-        replay,
-        handovers,
-        reporter,
-        comparison,
-        Verifier(raft, comparison, stalls, network, options.compare_every_ms),
-        CommitRecord(raft, disk, stored.recovered.committed.index),
-        LeaderTasks(raft, machines, environment.random),
-        Leaderless(raft, log, moves.is_refused, slowness=environment.host.why_slow, lookup=lookup),
-        None if discovery is None else Pilot(raft, discovery, lease, log),
+        generations=generations,
+        moves=moves,
+        compaction=compaction,
+        lease_holder=lease,
+        placement=placement,
+        pending=pending,
+        query_watches=queries,
+        stalls=stalls,
+        replay_check=replay,
+        migrations=migrations,
+        reporter=reporter,
+        comparison=comparison,
+        verifier=Verifier(raft=raft, own=comparison, stalls=stalls, network=network, every_ms=options.compare_every_ms),
+        commit_record=CommitRecord(raft, disk, stored.recovered.committed.index),
+        leader_tasks=LeaderTasks(raft, machines, environment.random),
+        leaderless=Leaderless(raft, log, moves.is_refused, slowness=environment.host.why_slow, lookup=lookup),
+        pilot=None if discovery is None else Pilot(raft, discovery, lease, log),
     )
 
 
@@ -127,24 +158,45 @@ def _scripts(
         past=stored.runs,
     )
     past = [*stored.hook_events, *stored.runs.alone]
-    return lease, Placement(raft, stored.machines, scheduler, lease, environment, past=past, differs=differs)
+    return lease, Placement(
+        raft=raft,
+        machines=stored.machines,
+        scheduler=scheduler,
+        lease=lease,
+        environment=environment,
+        past=past,
+        differs=differs,
+    )
 
 
 def schedules(
     raft: Raft, machines: Machines, parts: Parts, turn: Turn, wall_ms: Callable[[], int]
 ) -> dict[bool, Schedule]:
     """Return what runs before the core's `Ready` and after the jobs, by whether the node leads."""
-    pending, tasks, handovers, pilot = parts.pending, parts.leader_tasks, parts.handovers, parts.pilot
-    expiry, watches, levels, verifier = pending.expiry, pending.watches, pending.levels, parts.verifier
-    generations, moves, replay, compaction = parts.generations, parts.moves, parts.replay_check, parts.compaction
-    queries, record, poll = parts.query_watches, parts.commit_record, CommitPoll(raft)
-    placement, publish_status, of_leader = parts.placement, parts.reporter.publish, partial(Part, is_for_leader=True)
+    pending = parts.pending
+    tasks = parts.leader_tasks
+    migrations = parts.migrations
+    pilot = parts.pilot
+    expiry = pending.expiry
+    watches = pending.watches
+    levels = pending.levels
+    verifier = parts.verifier
+    generations = parts.generations
+    moves = parts.moves
+    replay = parts.replay_check
+    compaction = parts.compaction
+    queries = parts.query_watches
+    record = parts.commit_record
+    poll = CommitPoll(raft)
+    placement = parts.placement
+    publish_status = parts.reporter.publish
+    of_leader = partial(Part, is_for_leader=True)
     early = [
         Part(pending.handle_early, lambda _: pending.deadline),
         of_leader(tasks.propose, tasks.deadline, polls=lambda: tasks.polls),
         of_leader(levels.propose, None, polls=lambda: not levels.is_done),
         of_leader(lambda now: expiry.propose(now, turn.is_late), lambda _: expiry.deadline),
-        of_leader(handovers.turn, handovers.deadline, polls=lambda: handovers.polls),
+        of_leader(migrations.turn, migrations.deadline, polls=lambda: migrations.polls),
         of_leader(lambda now: tasks.forget_expired(wall_ms(), now) if machines.keys.next_end_ms else None, None),
         *([] if pilot is None else [Part(pilot.turn, None, due_at=lambda: pilot.look_at)]),
         Part(generations.turn, lambda _: generations.deadline),

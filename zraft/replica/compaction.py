@@ -97,7 +97,7 @@ class Compaction:
     def is_due(self) -> bool:
         """Return whether to start a snapshot now. Called between two entries, in every turn that gets there."""
         after_heartbeat, self.after_heartbeat = self.after_heartbeat, False
-        if self._machines.handover is not None:  # Snapshots do not store a handover, so they wait for its end.
+        if self._machines.migration is not None:  # Snapshots do not store a migration, so they wait for its end.
             if self.deadline < math.inf:
                 self.deadline = self._clock.now_ms() + HEARTBEAT_MS
             return False

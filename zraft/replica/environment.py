@@ -12,7 +12,7 @@ from typing import Any, Protocol
 import msgspec
 
 from zraft.errors import StorageError
-from zraft.hooks.healthcheck import CheckResult
+from zraft.hooks.deciding.healthcheck import CheckResult
 from zraft.machines.failures import describe_error
 from zraft.raft.types import Index, NodeId
 from zraft.replica.budget import Budget

@@ -5,7 +5,7 @@ from typing import Any
 
 import msgspec
 
-from zraft.hooks.previousruns import NO_RUNS, PreviousRuns
+from zraft.hooks.deciding.previousruns import NO_RUNS, PreviousRuns
 from zraft.machines.state import Machines
 from zraft.raft.state import Settings
 from zraft.raft.types import Membership, Recovered

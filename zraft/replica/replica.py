@@ -1,6 +1,6 @@
 """One node without I/O: connects the Raft core with disk, state machines, clients and leader scripts.
 
-Only `Replica._carry_out` and its first step carry out a `Ready`. The node process supplies the real clock, network,
+Only `Replica._carry_out` carries out a `Ready`. The node process supplies the real clock, network,
 disk and guard; a simulator supplies virtual ones. The code between them is the same.
 """
 
@@ -12,7 +12,7 @@ from typing import Any
 
 import msgspec
 
-from zraft.hooks.scheduler import HookScheduler
+from zraft.hooks.deciding.scheduler import HookScheduler
 from zraft.machines.keys.commands import Key
 from zraft.machines.kv.commands import CHANGES
 from zraft.machines.state import Result
@@ -21,7 +21,6 @@ from zraft.raft import invariants
 from zraft.raft.core import Raft
 from zraft.raft.messages import (
     AppendEntries,
-    AppendEntriesResponse,
     Heartbeat,
     HeartbeatResponse,
     InstallSnapshot,
@@ -38,6 +37,7 @@ from zraft.replica.environment import Environment
 from zraft.replica.inputs import Options, Stored
 from zraft.replica.leadertasks import ROUND
 from zraft.replica.parts import Turn
+from zraft.replica.quiet import QuietTurns
 from zraft.replica.requests.access import sees_private_status, sees_values
 from zraft.wire.comparison import Digests, Inquiry, Report
 from zraft.wire.generations import ORIGINAL, Generation, Presence
@@ -60,12 +60,8 @@ from zraft.wire.scriptlease import Notice, PeerMessage
 
 ROUNDS_LOST_EVERY_MS = 10_000.0
 """The minimum time between log lines about lost heartbeat rounds. A leader loses several before it steps down."""
-QUIET_MS_MAX = 1_200
-"""The longest time between two turns that run all components. Divergence detection causes one each second anyway."""
 ENTRY_KEPT_BYTES_MAX = 16 << 10
 """The event text of a larger entry is made at once; otherwise the queued event would keep the whole entry in memory."""
-_ROUTINE = frozenset({Report, Heartbeat, HeartbeatResponse, AppendEntriesResponse, Commands, StatusRequest})
-"""The messages and requests that need no other part, unless the core's `Ready` or the verifier says so."""
 
 
 class Replica:
@@ -75,22 +71,39 @@ class Replica:
     """How many lost heartbeat rounds have no line in the log, and when the last line was written."""
     _led = False
     """Whether this node was leader at the last role change."""
-    _quiet_until = _parts_deadline = -inf
-    """Until when a turn may skip all components but the core and the script lease; the others' next deadline."""
+    _parts_deadline = -inf
+    """The next deadline of any part but the core and the script lease."""
     busy = False
     """More work is ready than one turn may do. Call `turn` again at once, after polling the sockets."""
 
     def __init__(self, options: Options, stored: Stored, environment: Environment, scheduler: HookScheduler) -> None:
-        machines, entries = stored.machines, stored.recovered.entries
+        machines = stored.machines
+        entries = stored.recovered.entries
         machines.own.check_log((each for each in entries if each.index > machines.index), machines.feature_level)
-        self._options, self._environment, self._machines = options, environment, machines
-        self._publisher, self._host, self._log = environment.publisher, environment.host, environment.log
+        self._options = options
+        self._environment = environment
+        self._machines = machines
+        self._publisher = environment.publisher
+        self._host = environment.host
+        self._log = environment.log
         self._turn = turn = Turn(environment.clock.now_ms())
-        self.raft = raft = Raft(options.settings, stored.recovered, options.bootstrap, environment.random, turn.now)
+        self.raft = raft = Raft(
+            settings=options.settings,
+            recovered=stored.recovered,
+            bootstrap=options.bootstrap,
+            random=environment.random,
+            now=turn.now,
+        )
         self._parts = parts = assemble(raft, options, stored, environment, scheduler=scheduler, turn=turn)
-        self.pending, self.placement, self.lease_holder = parts.pending, parts.placement, parts.lease_holder
-        self.generations, self.moves, self.comparison = parts.generations, parts.moves, parts.comparison
-        self._schedules = schedules(raft, machines, parts, turn, environment.clock.wall_ms)
+        self.pending = parts.pending
+        self.placement = parts.placement
+        self.lease_holder = parts.lease_holder
+        self.generations = parts.generations
+        self.moves = parts.moves
+        self.comparison = parts.comparison
+        self._schedules = schedules(
+            raft=raft, machines=machines, parts=parts, turn=turn, wall_ms=environment.clock.wall_ms
+        )
         self.heartbeats = options.heartbeats
         self.deadline = raft.deadline
         """When to call `tick` and `turn` next, if nothing happens before."""
@@ -101,6 +114,7 @@ class Replica:
         self._committed = turn.committed
         self._budget = environment.budget or by_clock(environment.clock.now_ms)
         self._worker = self._new_worker()
+        self._quiet = QuietTurns()
 
     def _new_worker(self) -> Worker:
         jobs: list[tuple[Callable[[], object], Job]] = [
@@ -129,15 +143,14 @@ class Replica:
         self, source: NodeId, message: PeerMessage, address: str = "", generation: Generation = ORIGINAL
     ) -> None:
         """Handle a message from a peer or from its guard. `address` is where the peer says that it is."""
-        if type(message) not in _ROUTINE and (type(message) is not AppendEntries or self.pending.watches.is_waiting):
-            self._quiet_until = -inf
+        self._quiet.received(message, is_watched=self.pending.watches.is_waiting)
         if isinstance(message, Notice):
             self.lease_holder.notices.take(source, message)
         elif isinstance(message, Presence):
             self.generations.receive(source, message, self._turn.now)
         elif generation != self.generations.mark.generation:
-            self._quiet_until = -inf
-            self.generations.called(source, generation, message, address, self._turn.now)
+            self._quiet.need_parts()
+            self.generations.called(source, generation, message, address=address, now=self._turn.now)
         elif not self.generations.mark.stays_out_for:
             self._receive_own(source, message, address)
 
@@ -147,7 +160,7 @@ class Replica:
         """Handle a message of this node's generation."""
         if isinstance(message, (Inquiry, Report)):
             self._parts.verifier.receive(source, message, self._turn.now)
-            self._quiet_until = min(self._quiet_until, self._parts.verifier.due_at)
+            self._quiet.need_parts(self._parts.verifier.due_at)
             return
         if isinstance(message, (AddressClaim, AddressAnswer)):
             self.moves.receive(source, message, self._turn.now)
@@ -172,8 +185,7 @@ class Replica:
 
     def request(self, client: bytes, request: Any, batch: bytes | None, key: Key | None = None) -> None:
         """Handle a client's request. A `key` must have passed `Access.check`; None stands for the cluster secret."""
-        if type(request) not in _ROUTINE:
-            self._quiet_until = -inf
+        self._quiet.requested(request)
         match request:
             case Hello():
                 hello = self.hello()
@@ -187,24 +199,27 @@ class Replica:
                 self._environment.network.reply(client, Reply(request.id, Outcome.DONE, recent, self.raft.leader))
             case BackupRequest() if self.generations.mark.stays_out_for and request.source != From.LEADER:
                 self.pending.request(
-                    client, msgspec.structs.replace(request, is_stale=True), batch, self._turn.now, key
+                    client, msgspec.structs.replace(request, is_stale=True), batch, now=self._turn.now, key=key
                 )
             case _ if self.raft.policy.abstains:
                 why = self.generations.refusal()
-                self._environment.network.reply(client, Reply(request.id, Outcome.REFUSED, None, None, why))
+                self._refuse(client, request.id, why, leader=None)
             case Queries() if _reads_own_state(request) and (why := self._parts.commit_record.refusal()):
-                self._environment.network.reply(client, Reply(request.id, Outcome.REFUSED, None, self.raft.leader, why))
+                self._refuse(client, request.id, why, leader=self.raft.leader)
             case VerifyRequest():
                 self._parts.verifier.request(client, request, self._turn.now)
             case Queries() if request.machine == QUERY_WATCHES:
                 self._parts.query_watches.request(client, request, self._turn.now, key)
             case Commands() if self._parts.compaction.is_overrun:
                 why = "busy: its log grows faster than it can write snapshots"
-                self._environment.network.reply(client, Reply(request.id, Outcome.REFUSED, None, self.raft.leader, why))
+                self._refuse(client, request.id, why, leader=self.raft.leader)
             case _ if self.placement.differs and (why := self._distrust(request)):
-                self._environment.network.reply(client, Reply(request.id, Outcome.REFUSED, None, self.raft.leader, why))
+                self._refuse(client, request.id, why, leader=self.raft.leader)
             case _:
-                self.pending.request(client, request, batch, self._turn.now, key)
+                self.pending.request(client, request, batch, now=self._turn.now, key=key)
+
+    def _refuse(self, client: bytes, request_id: int, why: str, *, leader: NodeId | None) -> None:
+        self._environment.network.reply(client, Reply(request_id, Outcome.REFUSED, leader=leader, message=why))
 
     def hello(self) -> dict[str, Any]:
         """Return the answer to a `Hello`."""
@@ -230,7 +245,7 @@ class Replica:
         is_awaited = self.raft.log.commit_index > self.raft.log.stable_index or self.pending.watches.is_waiting
         self._count_writes()
         if self._parts.compaction.handle_disk_events() or is_awaited:
-            self._quiet_until = -inf
+            self._quiet.need_parts()
 
     def _count_writes(self) -> None:
         """Send the responses of completed writes, then report the writes to the core."""
@@ -248,7 +263,8 @@ class Replica:
         event = self.placement.reported(report)
         if event is not None:
             self._publisher.publish("hook", **event)
-            self._log(*logtext.hook_line(event))
+            level, line = logtext.hook_line(event)
+            self._log(level, line)
         return event
 
     def stop_hooks(self) -> None:
@@ -267,59 +283,79 @@ class Replica:
     # -- one turn ------------------------------------------------------------------------------------------------------
 
     def turn(self) -> None:
-        """Carry out everything that is ready, as far as the budget of a turn allows; see `zraft.replica.budget`.
+        """Do all that is due, as far as the budget of a turn allows; see `zraft.replica.budget`.
 
-        Most turns are *quiet*: heartbeats, entries and their answers concern only the core. The other parts run after
-        other input, at their deadlines, and when the core commits or confirms something.
+        A quiet turn is a shortcut with the same effect, for turns that concern only the core; see `quiet`.
         """
-        self.busy = False
-        if self._turn.now >= self._quiet_until:
-            self._quiet_until = self._turn.now + QUIET_MS_MAX
-            self._turn.is_late = self._budget()
-            self._schedules[self._led].run_early(self._turn.now)
-            self._work(self._turn.is_late)
-            return
-        self.moves.led_at = self._turn.now if self._led else max(self.moves.led_at, self.raft.role.timer_from)
-        while (ready := self.raft.ready()) is not None:
-            if not ready.is_routine:
-                self._carry_out(ready, is_late := self._budget())
-                self._work(is_late)
-                return
-            invariants.check(self.raft)
-            self._send_and_write(ready)
-            if ready.write is None:
-                break
-        self._end_quiet_turn()
+        is_quiet = self._begin_turn()
 
-    def _end_quiet_turn(self) -> None:
-        """Finish a turn that concerned only the core: renew the script lease, and set the next deadline."""
+        # 1. Take each `Ready`, in which the core says what it has decided.
+        while not self.busy and (ready := self.raft.ready()) is not None:
+            # 2. Carry it out.
+            is_quiet = is_quiet and self._stays_quiet(ready)
+            self._carry_out(ready)
+            if is_quiet and ready.write is None:
+                break  # Only a completed write would lead to another one.
+
+        # 3. Run the parts: apply entries, answer clients, and order scripts.
+        if is_quiet:
+            self._run_script_lease_alone()
+        else:
+            self._run_parts()
+
+    def _begin_turn(self) -> bool:
+        """Let the parts propose what is due, unless the turn is quiet; return whether it is."""
+        self.busy = False
+        now = self._turn.now
+        if self._quiet.begin_turn(now):
+            self.moves.led_at = now if self._led else max(self.moves.led_at, self.raft.role.timer_from)
+            return True
+        self._turn.is_late = self._budget()
+        self._schedules[self._led].run_early(now)
+        return False
+
+    def _stays_quiet(self, ready: Ready) -> bool:
+        """Return whether a quiet turn can carry out this `Ready`. Otherwise the turn gets a budget for its work."""
+        if ready.is_routine:
+            invariants.check(self.raft)
+            return True
+        self._turn.is_late = self._budget()
+        return False
+
+    def _run_script_lease_alone(self) -> None:
+        """Finish a quiet turn: renew the script lease, and set the next deadline."""
         self._parts.compaction.after_heartbeat = False
         placement = self.placement
         if self._led or placement.is_stale or self._turn.now >= placement.deadline:
             self.busy = placement.turn(self._environment.clock.now_ms(), self._parts.reporter.publish)
         self.deadline = min(self.raft.deadline, placement.deadline, self._parts_deadline)
 
-    def _work(self, is_late: IsLate) -> None:
-        """Carry out what the core has decided, run the jobs, and plan the next turn."""
-        now_ms = self._environment.clock.now_ms
-        while not self.busy and (ready := self.raft.ready()) is not None:
-            self._carry_out(ready, is_late)
-        applied, last = self.raft.log.last_applied, self.raft.log.last_index
-        self.busy = self._worker.run(is_late) or self.busy
-        self.busy = (self._led and self.pending.answer_keep_alives(self._budget, now_ms)) or self.busy
-        self.busy = self.busy or self.raft.log.last_applied != applied  # The core may have a new `Ready` then.
-        self.busy = self.busy or self.raft.log.last_index != last  # A read has proposed a tick.
+    def _run_parts(self) -> None:
+        """Run the jobs and the late parts, and plan the next turn."""
+        self._run_jobs()
         invariants.check(self.raft)
-        now, parts = now_ms(), self._schedules[self._led]
+        now = self._environment.clock.now_ms()
+        parts = self._schedules[self._led]
         self.busy = parts.run_late(now) or self.busy
-        due = self._parts_deadline = parts.deadline(now)
-        self.deadline = min(due, self.raft.deadline, self.placement.deadline)
+        self._parts_deadline = parts.deadline(now)
+        self.deadline = min(self._parts_deadline, self.raft.deadline, self.placement.deadline)
         if self.busy or self.raft.role.leader is None:
-            self._quiet_until = -inf
+            self._quiet.need_parts()
         else:
-            self._quiet_until = min(due, parts.due_at(), self._quiet_until)
+            self._quiet.need_parts(min(self._parts_deadline, parts.due_at()))
 
-    def _carry_out(self, ready: Ready, is_late: IsLate) -> None:
+    def _run_jobs(self) -> None:
+        """Apply entries, and answer reads and watches, until the budget is spent."""
+        applied = self.raft.log.last_applied
+        last = self.raft.log.last_index
+        self.busy = self._worker.run(self._turn.is_late) or self.busy
+        if self._led and self.pending.answer_keep_alives(self._budget, self._environment.clock.now_ms):
+            self.busy = True
+        # The core may have a new `Ready` after entries were applied, or after a read has proposed a tick.
+        if self.raft.log.last_applied != applied or self.raft.log.last_index != last:
+            self.busy = True
+
+    def _carry_out(self, ready: Ready) -> None:
         """Carry out `ready` in the order of its fields. Safety depends on this order."""
         self._send_and_write(ready)
         for piece in ready.pieces:
@@ -334,7 +370,7 @@ class Replica:
         if ready.committed:
             self._turn.behind_since = self._turn.behind_since if self._committed else self._turn.now
             self._committed += ready.committed
-            self._worker.run(is_late)
+            self._worker.run(self._turn.is_late)
             self.busy = ready.committed[-1].index < self.raft.log.commit_index
         if ready.reads:
             self.pending.confirmed(self._parts.leader_tasks.confirmed(ready.reads))
@@ -372,7 +408,9 @@ class Replica:
         while self._committed:
             if self.pending.watches.is_behind():
                 yield from self.pending.watches.find_due()
-            entry, level, schemas = self._committed[0], self._machines.feature_level, self._machines.own.enabled
+            entry = self._committed[0]
+            level = self._machines.feature_level
+            schemas = self._machines.own.enabled
             result = yield from self._machines.applying(entry, batch=self.pending.batch_of(entry))
             if self._machines.own.enabled is not schemas:
                 self._report_enabled(level, schemas)
@@ -399,9 +437,9 @@ class Replica:
         self.comparison.applied(entry, result, self._turn.now)
         self._parts.query_watches.applied(entry)
         if self._led and self._machines.own.classes:
-            self._parts.handovers.applied(entry.id, self._turn.now)
-        if (done := self._machines.last_handover) is not None:
-            self._parts.handovers.completed(done, is_replayed=entry.index < self._first_new_index)
+            self._parts.migrations.applied(entry.id, self._turn.now)
+        if (done := self._machines.last_migration) is not None:
+            self._parts.migrations.completed(done, is_replayed=entry.index < self._first_new_index)
             self._parts.verifier.compare_soon([done.machine])  # That ends a divergence which was found earlier.
         if len(entry.data) > ENTRY_KEPT_BYTES_MAX and self._machines.last_batch is not None:
             entry = logtext.abridged(entry, self._machines.last_batch)
@@ -429,9 +467,12 @@ class Replica:
         if self._led and not (leads and change.term == self._publisher.term):
             self.pending.leadership_lost()
             self._parts.query_watches.refuse_all("leadership moved")
-            self._parts.handovers.close()
-        before, self._led, self._quiet_until = self._publisher.role, leads, -inf
-        self._publisher.term, self._publisher.role = change.term, change.role
+            self._parts.migrations.close()
+        before = self._publisher.role
+        self._led = leads
+        self._quiet.need_parts()
+        self._publisher.term = change.term
+        self._publisher.role = change.role
         data = {"role": change.role, "term": change.term, "leader": change.leader, "reason": change.reason}
         if slowness := self._host.why_slow():
             data["slow"] = slowness
@@ -450,7 +491,8 @@ class Replica:
             return
         level, text = logtext.line(note)
         if note.kind == "round_lost":
-            count, self._rounds_lost = self._rounds_lost[0], (0, self._turn.now)
+            count = self._rounds_lost[0]
+            self._rounds_lost = (0, self._turn.now)
             text += f" ({count} more before)" if count else ""
         if note.kind in ("round_lost", "candidacy_lost") and (slowness := self._host.why_slow()):
             text += f"; this node {slowness}"

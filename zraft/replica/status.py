@@ -23,7 +23,7 @@ from zraft.replica.parts import Turn
 from zraft.replica.scripts.scriptstatus import ScriptStatus
 from zraft.replica.stalls import StallDetector
 from zraft.replica.upgrades.featurelevel import LevelRaiser
-from zraft.replica.upgrades.handover import Handovers
+from zraft.replica.upgrades.migration import Migrations
 from zraft.wire.requests import (
     Status,
 )
@@ -47,7 +47,7 @@ class StatusReporter(msgspec.Struct):
     stalls: StallDetector
     compaction: Compaction
     replay_check: ReplayCheck
-    handovers: Handovers
+    migrations: Migrations
     levels: LevelRaiser
     role_since: float
     """When this node got its current role."""
@@ -130,7 +130,7 @@ class StatusReporter(msgspec.Struct):
         role = self.raft.role
         own = [f"{each.text}; {each.advice}" for each in self.differences.by_machine.values()]
         own += filter(None, [self.machines.quota.warning(), self.compaction.limit.warning()])
-        own += map(confidential, self.replay_check.warnings + self.machines.own.warnings() + self.handovers.warnings)
+        own += map(confidential, self.replay_check.warnings + self.machines.own.warnings() + self.migrations.warnings)
         if self.turn.committed and now > self.turn.behind_since + BEHIND_MS:
             own.append("is still applying its log, which has heavy requests; reads and writes wait for that")
         if not isinstance(role, Leader):

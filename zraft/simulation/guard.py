@@ -13,9 +13,9 @@ from collections.abc import Callable, Container, Iterable, Mapping
 from random import Random
 from typing import Any, cast
 
+from zraft.hooks.deciding.restartpolicy import Mode
 from zraft.hooks.guard.protocol import LeaseClaim, RunOrder
 from zraft.hooks.guard.runqueue import End, Release, RunEnd, RunQueue, Skip, Start
-from zraft.hooks.restartpolicy import Mode
 from zraft.raft.types import NodeId
 from zraft.simulation.context import Context
 from zraft.simulation.plan import KILL_MARGIN_MS

@@ -3,8 +3,8 @@
 from collections.abc import Callable
 from random import Random
 
+from zraft.hooks.deciding.healthcheck import CheckContext, CheckSettings, CheckState
 from zraft.hooks.guard.protocol import EndReport
-from zraft.hooks.healthcheck import CheckContext, CheckSettings, CheckState
 
 
 class SimulatedCheck:

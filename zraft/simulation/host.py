@@ -4,7 +4,7 @@ from typing import Any
 
 import msgspec
 
-from zraft.hooks.healthcheck import CheckResult
+from zraft.hooks.deciding.healthcheck import CheckResult
 from zraft.raft.types import NodeId
 from zraft.replica.membership.addressee import Addressee
 from zraft.simulation.context import Context

@@ -13,9 +13,9 @@ from random import Random
 from typing import Any
 
 from zraft.errors import ProtocolError, StorageError
+from zraft.hooks.deciding.scheduler import HookScheduler
 from zraft.hooks.guard.reports import CHECK
 from zraft.hooks.programs import HookSettings
-from zraft.hooks.scheduler import HookScheduler
 from zraft.machines.machine import Applied
 from zraft.machines.registry import DESCRIBERS
 from zraft.machines.state import OWN_SESSION, Machines, Result

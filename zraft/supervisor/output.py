@@ -16,7 +16,7 @@ from pathlib import Path
 from typing import BinaryIO, NamedTuple
 
 from zraft import namedfiles
-from zraft.hooks import echo
+from zraft.hooks.running import echo
 from zraft.logwriter import LogWriter, RotatingFile
 from zraft.raft.types import NodeId
 from zraft.text import one_line

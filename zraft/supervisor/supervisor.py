@@ -17,7 +17,7 @@ from zraft.client.transport.status import Elected, leading
 from zraft.config import Config
 from zraft.config.secret import keyring_of
 from zraft.errors import ConfigError, ZraftError
-from zraft.hooks.foreignprocesses import describe_process
+from zraft.hooks.running.foreignprocesses import describe_process
 from zraft.raft.types import NodeId
 from zraft.signals import Wakeup
 from zraft.supervisor import status
@@ -241,7 +241,8 @@ class Supervisor:
         self._poll_listeners()
         timeout_ms = self._timeout_ms()
         events = dict(self._poller.poll(math.ceil(timeout_ms)))
-        before_ms, self._now_ms = self._now_ms, boot_ms()
+        before_ms = self._now_ms
+        self._now_ms = boot_ms()
         if self._now_ms - before_ms > timeout_ms + LATE_MS:
             for node in self.nodes.values():
                 node.health.reset_timeout(self._now_ms)
@@ -325,7 +326,8 @@ class Supervisor:
                 node.health.record(answer, self._now_ms)
 
     def _handle_stop_signal(self, number: int) -> None:
-        before_ms, self._signalled_ms = self._signalled_ms, self._now_ms
+        before_ms = self._signalled_ms
+        self._signalled_ms = self._now_ms
         if self._shutdown is None:
             self._exit_code = 130 if number == signal.SIGINT else 0
             self._log(f"{signal.Signals(number).name}: stopping all nodes; a second signal kills them")
@@ -390,7 +392,8 @@ class Supervisor:
             return
         found = self.elected()
         if unfit := [node for node in self.nodes.values() if node.lacks_machine]:
-            self._exit_code, self.failure = ConfigError.exit_code, f"{unfit[0].id}: {unfit[0].reason}"
+            self._exit_code = ConfigError.exit_code
+            self.failure = f"{unfit[0].id}: {unfit[0].reason}"
             self._log(f"{unfit[0].id} cannot load its state machines; stopping")
             self.shut_down()
         elif found is not None:
@@ -458,11 +461,10 @@ class Supervisor:
             self._printer.line(f"{node_id} http", line)
 
         leave_deleted_directory(self.config)
-        return self._run(
-            gateway_command(self.config, node_id, listener), deliver, *([] if listener is None else [listener])
-        )
+        passed = () if listener is None else (listener,)
+        return self._run(gateway_command(self.config, node_id, listener), deliver, passed)
 
-    def _run(self, command: list[str], deliver: Callable[[str], None], *passed: int) -> NodeProcess:
+    def _run(self, command: list[str], deliver: Callable[[str], None], passed: tuple[int, ...] = ()) -> NodeProcess:
         """Start a process that inherits the descriptors `passed`; `deliver` gets each line of its output."""
         process = NodeProcess(command, self.environment, deliver, passed)
         for stream in process.streams:
@@ -581,7 +583,8 @@ class Shutdown:
             self._leader = self._skip_transfer_at_ms = None
         elif self._skip_transfer_at_ms is None and (is_alone or now_ms >= self._leader_at_ms):
             self._nodes[self._leader].stop(now_ms)
-            self._leader_at_ms, self._skip_transfer_at_ms = math.inf, now_ms + _SKIP_TRANSFER_MS
+            self._leader_at_ms = math.inf
+            self._skip_transfer_at_ms = now_ms + _SKIP_TRANSFER_MS
 
     def _end_scripts(self, now_ms: float) -> None:
         """Wait for the processes that the nodes have left, and kill them when `scripts_ms` is over."""
@@ -596,7 +599,8 @@ class Shutdown:
             # Guard and keeper stay, if they have not been killed. They keep the lock of the node until the
             # process has ended.
             left = foreign or family.own_descendants()
-            self.complete, self.survivors = True, [describe_process(pid) for pid in left] or ["a hidden process"]
+            self.complete = True
+            self.survivors = [describe_process(pid) for pid in left] or ["a hidden process"]
             self._log(f"cannot end {', '.join(self.survivors)}")
         elif now_ms >= self._kill_at_ms:
             self._kill_at_ms = now_ms + 100  # A process that was just being forked is killed in the next round.

@@ -10,14 +10,19 @@ Reading order:
 2. `requests`: what clients can ask a node, and what it replies.
 3. `counters`: what a node counts about itself.
 4. `events`: what a node publishes, and the data of each kind of event.
-5. `scriptlease`: the log entries of the script lease, and the notices that prove its end. `comparison`: how nodes
-   compare their states. `fitness`: which node may run the leader script; `readiness`: when a run of it is ready.
+5. Further messages: `scriptlease` has the log entries of the script lease, and the notices that prove its end. With
+   `comparison` nodes compare their states, with `moves` a member changes its address, and `generations` tell a
+   recovered cluster from the old one. With `querywatch` a client waits for another answer to a query.
 6. `sockets`: the only place where sockets are made; their options, binding, and sending without blocking.
 7. `poller` and `waiting`: how a node waits for its sockets, and how a client does.
 8. `names` and `addressing`: the addresses of a host, and whether a connection has reached the node that it
    is meant for.
 9. `link` and `subscription`: how a client asks one node, and how it receives its events.
 10. `authenticator` and `handshakes`: whom an encrypted port lets in, and what the other end does if it is refused.
+
+Four modules hold rules or words, and no messages of their own. They are here because nodes and clients must agree on
+them, and neither may import the other. `fitness` decides which node may run the leader script, and `readiness` when a
+run of it is ready. `splitbrain` and `slowness` have what both tell the operator.
 
 Field names and the order of fields are part of the protocol. Nodes, clients and guards of different versions can talk
 to each other, so new fields are only appended, with defaults.

@@ -70,12 +70,14 @@ class Subscription:
         """Read the sockets; of events a limited number."""
         questions = self.questions
         questions.read_reports()
-        mistake, replies = questions.mistake, list(questions.replies())
+        mistake = questions.mistake
+        replies = list(questions.replies())
         if isinstance(questions.mistake, Misdirected | OtherCluster) and questions.mistake is not mistake:
             names.connect_again(self._socket)  # It has reached that other node too.
         self.watch.read_reports()
         self.is_connected = self.watch.absent_since is None
-        before, self._handshakes = self._handshakes, questions.handshakes + self.watch.handshakes
+        before = self._handshakes
+        self._handshakes = questions.handshakes + self.watch.handshakes
         has_connected = self._handshakes > before
         published = self._published()  # They name no cluster id.
         return Heard(self._node, has_connected, [] if questions.is_foreign else published, replies)

@@ -17,10 +17,10 @@ from zraft.errors import ZraftError
 from zraft.floatingip.commandline import Call
 from zraft.gateway.metrics import Reading, text_of
 from zraft.gateway.ui.scene import script_state
-from zraft.hooks.healthcheck import CheckContext, CheckSettings, CheckState
+from zraft.hooks.deciding.healthcheck import CheckContext, CheckSettings, CheckState
+from zraft.hooks.deciding.restartpolicy import Mode
+from zraft.hooks.deciding.runhistory import RunHistory
 from zraft.hooks.programs import Program
-from zraft.hooks.restartpolicy import Mode
-from zraft.hooks.runhistory import RunHistory
 from zraft.monitor.model import MonitorModel
 from zraft.raft.policy import Policy, can_replace
 from zraft.wire.events import Event

@@ -6,10 +6,10 @@ from tests.replica.virtual_leases import runs
 from tests.replica.virtual_service import FAILS, Service, pair
 from zraft.client.observe.service import failback_warning
 from zraft.client.observe.verdict import Level
-from zraft.hooks.healthcheck import Recovery
-from zraft.hooks.probation import Probation
+from zraft.hooks.deciding.healthcheck import Recovery
+from zraft.hooks.deciding.probation import Probation
+from zraft.hooks.deciding.restartpolicy import Mode
 from zraft.hooks.programs import Program
-from zraft.hooks.restartpolicy import Mode
 from zraft.wire.requests import OpenSession, Outcome, TransferRequest
 
 pytestmark = pytest.mark.medium

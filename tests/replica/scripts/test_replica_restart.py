@@ -13,10 +13,10 @@ from zraft import config
 from zraft.client.admin.scriptrestart import why_not_restarted
 from zraft.client.observe.verdict import Level
 from zraft.errors import ZraftError
-from zraft.hooks.healthcheck import CheckSettings, CheckState
+from zraft.hooks.deciding.healthcheck import CheckSettings, CheckState
+from zraft.hooks.deciding.restartpolicy import Mode
+from zraft.hooks.deciding.scheduler import NodeRole
 from zraft.hooks.programs import Program
-from zraft.hooks.restartpolicy import Mode
-from zraft.hooks.scheduler import NodeRole
 from zraft.node import scriptrestart
 from zraft.node.scriptrestart import answer, read_release
 from zraft.raft.types import Role

@@ -19,9 +19,9 @@ from tests.replica.virtual_leases import (
     secret,
     successor,
 )
-from zraft.hooks.previousruns import PreviousRuns
+from zraft.hooks.deciding.previousruns import PreviousRuns
+from zraft.hooks.deciding.restartpolicy import BACKOFF_FIRST_MS
 from zraft.hooks.programs import Program
-from zraft.hooks.restartpolicy import BACKOFF_FIRST_MS
 from zraft.raft.membership import Change
 from zraft.raft.messages import Message, PreVote, RequestVoteResponse
 from zraft.raft.types import EntryId, NodeId, Role

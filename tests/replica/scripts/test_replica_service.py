@@ -10,8 +10,8 @@ from zraft.client.observe.service import failback_warning
 from zraft.client.observe.verdict import Level
 from zraft.client.observe.votercount import voter_count
 from zraft.gateway.metrics import Reading, text_of
-from zraft.hooks.healthcheck import CheckResult
-from zraft.hooks.restartpolicy import OnFailure
+from zraft.hooks.deciding.healthcheck import CheckResult
+from zraft.hooks.deciding.restartpolicy import OnFailure
 from zraft.monitor.noderow import Cluster, Seen, node_row
 from zraft.wire.requests import HooksPause, MembershipChange, Outcome, TransferRequest
 

@@ -15,8 +15,8 @@ from zraft.config.effective import differences, settings_of
 from zraft.config.loading import load_file_alone
 from zraft.config.schema import PRIORITY_MAX
 from zraft.config.socketplace import mode_warnings
-from zraft.hooks import hostloss, summary
-from zraft.hooks.restartpolicy import Mode
+from zraft.hooks.checking import hostloss, summary
+from zraft.hooks.deciding.restartpolicy import Mode
 from zraft.supervisor.reload import check_scripts
 
 Listen = Annotated[

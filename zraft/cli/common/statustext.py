@@ -17,7 +17,7 @@ from zraft.client.transport.status import (
 )
 from zraft.config import Config
 from zraft.discovery.hostnames import hosts_of, with_hosts
-from zraft.hooks import hostloss, summary
+from zraft.hooks.checking import hostloss, summary
 from zraft.raft.policy import Rank
 from zraft.text import one_line
 from zraft.wire.fitness import Condition, rank_of, rank_word, why_not_fit

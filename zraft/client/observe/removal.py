@@ -1,4 +1,7 @@
-"""When the removal of a member could let two leader scripts run; see step 7 in `zraft.hooks.handover`. No I/O."""
+"""When the removal of a member could let two leader scripts run. No I/O.
+
+See step 7 in `zraft.hooks.deciding.handover`.
+"""
 
 from collections.abc import Collection
 

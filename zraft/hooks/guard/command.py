@@ -1,8 +1,8 @@
 """The guard of a ``-- CMD``: it ends the command when the calling program has gone, or before its lock expires.
 
-`hooks/runner.py` starts it with ``python -S -E -s command.py ORDERS REPORTS GRACE_MS COMMAND ARGUMENTS...``. The first
-two are descriptors of pipes. The command stays in the session and process group in which the guard has started, so it
-keeps the terminal. The guard of a lock leaves them, so that no signal of the terminal stops it.
+`hooks/running/runner.py` starts it with ``python -S -E -s command.py ORDERS REPORTS GRACE_MS COMMAND ARGUMENTS...``.
+The first two are descriptors of pipes. The command stays in the session and process group in which the guard has
+started, so it keeps the terminal. The guard of a lock leaves them, so that no signal of the terminal stops it.
 
 Where descendants cannot be found, or the runner cannot tell which signals come from the terminal, the command leads a
 process group instead, and takes the terminal. It then reports ``group PID`` in a line before it begins.

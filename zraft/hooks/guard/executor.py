@@ -33,7 +33,11 @@ class Executor:
         poll: select.poll,
         publish: Callable[[LeaseClaim], None],
     ) -> None:
-        self._queue, self._lock, self._reporter, self._poll, self._publish = queue, lock, reporter, poll, publish
+        self._queue = queue
+        self._lock = lock
+        self._reporter = reporter
+        self._poll = poll
+        self._publish = publish
         self._nice = os.getpriority(os.PRIO_PROCESS, 0)
         """Nice value of the scripts."""
         self.run: ActiveRun | None = None
@@ -125,7 +129,8 @@ class Executor:
             order["env"]["ZRAFT_REASON"] = "startup"
         self._reporter.begin(order)
         self._reap()  # Finds out whether the prepared keeper has been killed; the run would be lost with it.
-        keeper, self._next_keeper = self._next_keeper, None
+        keeper = self._next_keeper
+        self._next_keeper = None
         try:
             keeper = keeper or KeeperProcess(self._lock.fd)
         except OSError as error:
@@ -133,10 +138,11 @@ class Executor:
             self._unstarted = {"kind": "failed", "seq": order["seq"], "exit_code": None, "reason": reason}
             self._queue.ended(RunEnd(has_failed=True, lacked=reason), boot_ms())
             return
-        self.run = ActiveRun(order, keeper, self._nice, self._reporter, self._poll)
+        self.run = ActiveRun(order=order, keeper=keeper, nice=self._nice, reporter=self._reporter, poll=self._poll)
 
     def _finish(self) -> None:
-        run, self.run = self.run, None
+        run = self.run
+        self.run = None
         if run is None:
             self._reporter.put(self._unstarted)
             return

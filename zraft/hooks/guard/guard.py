@@ -103,7 +103,9 @@ class Guard:
         """A descriptor that becomes readable when a child process or the node has exited."""
         self._poll = children.poll(orders, self._wakeup)
         self._queue = RunQueue()
-        self._executor = Executor(self._queue, lock, self._reporter, self._poll, self._publish)
+        self._executor = Executor(
+            queue=self._queue, lock=lock, reporter=self._reporter, poll=self._poll, publish=self._publish
+        )
         self._notices: Notices | None = None
         """Tells the peers when a script lease has ended; None until the node has named them."""
         self._secret: list[str] = []
@@ -121,7 +123,8 @@ class Guard:
 
     def serve(self) -> None:
         """Work until the node has exited or ordered a stop, and no process of a script is left."""
-        locked, nice = resources.lock_memory(), resources.raise_priority(NICE)
+        locked = resources.lock_memory()
+        nice = resources.raise_priority(NICE)
         self._reporter.put({"kind": "ready", "pid": os.getpid(), "locked": locked, "nice": nice})
         self._executor.prepare_keeper(boot_ms())
         while not self._may_exit():
@@ -326,7 +329,8 @@ class Guard:
             self._notices.announce(term, secret, now_ms)
 
     def _handle_node_exit(self) -> None:
-        self._node, self._node_ended = None, True
+        self._node = None
+        self._node_ended = True
         published = self._queue.leases.published
         if published is not None and published.claim is not None:
             self._announce(published.claim["term"], published.claim["died"], boot_ms())
@@ -336,7 +340,8 @@ class Guard:
         """Switch to working without the node: stop reading orders, end the script, and clean up."""
         if self._orphaned:
             return
-        self._orphaned, self._watchdog = True, None
+        self._orphaned = True
+        self._watchdog = None
         self._poll.unregister(self._orders)
         self._poll.unregister(self._reports)
         self._reporter.continue_alone()
@@ -351,7 +356,7 @@ def main(arguments: list[str]) -> int:
         return 2
     inherited = json.load(sys.stdin) if arguments[1:] else None
     calls = callrecord.inherited_descriptor()
-    orders, reports = children.claim_pipes(*([] if calls is None else [calls]))
+    orders, reports = children.claim_pipes() if calls is None else children.claim_pipes(calls)
     children.ignore_signals()
     family.become_subreaper()
     os.chdir("/")
@@ -360,7 +365,7 @@ def main(arguments: list[str]) -> int:
     except OSError as error:
         print(f"the guard cannot open its lock file {arguments[0]}: {error.strerror}", file=sys.stderr)
         return 2
-    guard = Guard(orders, reports, lock, os.getppid(), calls)
+    guard = Guard(orders=orders, reports=reports, lock=lock, node=os.getppid(), calls=calls)
     try:
         if inherited is not None:
             guard.inherit(inherited, arguments[1])

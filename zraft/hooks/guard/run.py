@@ -4,7 +4,7 @@ The script leads its own session and process group. The keeper is a subreaper: a
 behind, in any group or session, stay descendants of the keeper. So the run has ended when the keeper has no children,
 and the processes to kill are its descendants. If a hook has exited but descendants are left, the run continues, with
 the same time limits. A service is its main process, so its descendants are ended when it exits. The exception is a
-daemon that puts itself into the background; see `zraft.hooks.restartpolicy`.
+daemon that puts itself into the background; see `zraft.hooks.deciding.restartpolicy`.
 
 Where the keeper cannot be a subreaper, the process group stands for the descendants. A process that has left the group
 cannot be ended. The keeper reports that one is left if it still holds the tether, a pipe that the script has inherited.

@@ -101,8 +101,8 @@ class Adapter:
         """Whether a snapshot fails, not just warns, for state that a restart recreates; for tests and the simulator."""
         self.has_read_time = False
         """Whether the last query has read ``self.at.time_ms``, and was not repeated by a watch."""
-        self.awaits_handover = False
-        """Whether the state comes from the legacy codec, so that nodes may differ; see `zraft.machines.handover`."""
+        self.awaits_migration = False
+        """Whether the state comes from the legacy codec, so that nodes may differ; see `zraft.machines.migration`."""
         self.is_exact = True
         """Whether the exact codec is enabled, instead of the legacy codec."""
         self._enable_schema(self.schema)
@@ -321,7 +321,7 @@ class Adapter:
         if writer.doubts and self.refuses_doubts:
             raise Refused(self._kind.__name__, DOUBTED.format(described(writer.doubts)))
         head = snapshots.Head(
-            table.links, described(writer.flattened), self.awaits_handover, described(_doubts(writer))
+            table.links, described(writer.flattened), self.awaits_migration, described(_doubts(writer))
         )
         self._note_warnings(head)
         return snapshots.written(head, table, is_current=self._has_graphs)
@@ -335,17 +335,17 @@ class Adapter:
         """Replace the state with that of a snapshot. Fields that the snapshot lacks get their defaults."""
         data = b"".join(chunks)
         if not snapshots.is_exact(data):
-            self.state, self.awaits_handover = self._legacy.read(data) if data else self._first_state(), False
+            self.state, self.awaits_migration = self._legacy.read(data) if data else self._first_state(), False
             return
         head, table = snapshots.parts_of(data)
         (self.state,) = read(table, [(self._kind.__name__, self._shape)])
-        self.awaits_handover = head.awaits_handover
+        self.awaits_migration = head.awaits_migration
         self._note_warnings(head)
 
     def as_compared(self) -> "Adapter":
-        """Return a shallow copy whose snapshot gives the state digest. Until the handover, it uses the legacy codec."""
+        """Return a shallow copy whose snapshot gives the state digest. Before a migration, it has the legacy codec."""
         compared = copy(self)
-        compared.is_exact = self.is_exact and not self.awaits_handover
+        compared.is_exact = self.is_exact and not self.awaits_migration
         return compared
 
     def difference_from(self, other: Replicated) -> str:
@@ -368,7 +368,7 @@ class Adapter:
         if is_first:
             self.restore(())
         elif self.is_exact and not was_exact:
-            self.awaits_handover = True
+            self.awaits_migration = True
 
     def _enable_schema(self, schema: Schema) -> None:
         self._version, self._names = schema.version, schema.all_names

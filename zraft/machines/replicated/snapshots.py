@@ -15,7 +15,7 @@ class Head(msgspec.Struct, array_like=True):
 
     links: Links
     flattened: str
-    awaits_handover: bool
+    awaits_migration: bool
     doubted: str = ""
 
 

@@ -10,7 +10,7 @@ from zraft.config import Node as NodeConfig
 from zraft.discovery.lookup import Lookup
 from zraft.discovery.resolver import resolver_of
 from zraft.discovery.twins import Process
-from zraft.hooks.guardprocess import GuardProcess
+from zraft.hooks.running.guardprocess import GuardProcess
 from zraft.keys import KeyPair, Keyring
 from zraft.node.network.namewatch import NameWatch
 from zraft.node.network.peers import PeerMembership

@@ -23,7 +23,7 @@ from loguru import logger
 
 from zraft.config import Config
 from zraft.errors import ConfigError
-from zraft.hooks import echo
+from zraft.hooks.running import echo
 from zraft.logwriter import LogWriter, RotatingFile
 from zraft.namedfiles import is_standard_output, is_stream
 from zraft.replica.confidential import shown

@@ -68,7 +68,10 @@ def drain_refusal(
 
 
 def pause_refusal(request: HooksPause, raft: Raft) -> Result | None:
-    """Return why a pause, or its end, must not enter this leader's log now; see step 7 in `zraft.hooks.handover`."""
+    """Return why a pause, or its end, must not enter this leader's log now.
+
+    See step 7 in `zraft.hooks.deciding.handover`.
+    """
     if not isinstance(raft.role, Leader):
         return None
     if raft.log.has_unapplied(EntryKind.SCRIPT_LEASE):

@@ -9,10 +9,10 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from zraft.hooks.restartpolicy import Mode
-from zraft.hooks.runhistory import RunHistory
-from zraft.hooks.scheduler import HookScheduler
-from zraft.hooks.startstop import StartStopWatch
+from zraft.hooks.deciding.restartpolicy import Mode
+from zraft.hooks.deciding.runhistory import RunHistory
+from zraft.hooks.deciding.scheduler import HookScheduler
+from zraft.hooks.deciding.startstop import StartStopWatch
 from zraft.machines.state import Machines
 from zraft.raft.core import Raft
 from zraft.raft.leader import Leader

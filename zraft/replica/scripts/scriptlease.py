@@ -3,20 +3,21 @@
 Every hook starts here, also that of a follower. `placement` passes a role change to `role_changed`, and calls `advance`
 later in the turn, which sends the guard the orders for the hooks that are due.
 
-The script lease of a term permits its holder to run the `leader` script. `zraft.hooks.handover` proves that two
-`leader` scripts never run at once, and the comments here name the steps of that proof. `zraft.wire.scriptlease` defines
-what the log says of a lease. Whether a node *should* run the script is the job of `placement`.
+The script lease of a term permits its holder to run the `leader` script. `zraft.hooks.deciding.handover` proves that
+two `leader` scripts never run at once, and the comments here name the steps of that proof.
+`zraft.wire.scriptlease` defines what the log says of a lease. Whether a node *should* run the script is the job of
+`placement`.
 """
 
 from collections.abc import Callable
 from math import inf
 from typing import Any
 
+from zraft.hooks.deciding.handover import free_from
+from zraft.hooks.deciding.previousruns import NO_RUNS, OVER, PreviousRuns
+from zraft.hooks.deciding.scheduler import HookScheduler, NodeRole
 from zraft.hooks.guard.protocol import RunOrder, ScriptOrder
 from zraft.hooks.guard.scriptlease import CLEANERS
-from zraft.hooks.handover import free_from
-from zraft.hooks.previousruns import NO_RUNS, OVER, PreviousRuns
-from zraft.hooks.scheduler import HookScheduler, NodeRole
 from zraft.raft.types import EntryKind, NodeId, Role, Term
 from zraft.replica.environment import Clock, Guard
 from zraft.replica.scripts.consensus import AppliedLog, Consensus
@@ -46,9 +47,13 @@ class LeaseHolder:
         log: Callable[[str, str], None],
         past: PreviousRuns = NO_RUNS,
     ) -> None:
-        self._raft, self._machines, self._scheduler = raft, machines, scheduler
-        self._clock, self._guard, self._draw_secret = clock, guard, draw_secret
-        self.notices = LeaseNotices(raft, machines, clock, send, log)
+        self._raft = raft
+        self._machines = machines
+        self._scheduler = scheduler
+        self._clock = clock
+        self._guard = guard
+        self._draw_secret = draw_secret
+        self.notices = LeaseNotices(raft=raft, machines=machines, clock=clock, send=send, log=log)
         self._reason = "startup"
         """ZRAFT_REASON for the current role and term."""
         self.elected: tuple[Term, float] = (0, inf)
@@ -80,7 +85,8 @@ class LeaseHolder:
 
     def role_changed(self, reason: str) -> None:
         """Handle a new role or term; scripts get `reason` as ZRAFT_REASON."""
-        raft, self._reason = self._raft, reason
+        raft = self._raft
+        self._reason = reason
         if raft.leader is not None and raft.leader != raft.id:
             self.notices.pass_on(raft.leader)
         if self._leads and self.elected[0] != raft.term:
@@ -127,7 +133,8 @@ class LeaseHolder:
     def settle(self) -> None:
         """Judge the notices that have arrived, and give up a requested lease that this node can no longer use."""
         self.notices.look()
-        self.has_called_core, self.notices.has_news = self.notices.has_news, False
+        self.has_called_core = self.notices.has_news
+        self.notices.has_news = False
         self._release_unused_claim()
 
     def advance(self, now: float, *, may_start: bool, may_restart: bool = True) -> None:
@@ -157,7 +164,9 @@ class LeaseHolder:
             self._renew(self._script_deadline())
 
     def _node_role(self, *, may_start: bool) -> NodeRole:
-        raft, lease_state, term = self._raft, self._machines.lease_state, self._scheduler.lease_term
+        raft = self._raft
+        lease_state = self._machines.lease_state
+        term = self._scheduler.lease_term
         is_ousted = raft.is_removed and term > 0  # A removed node never learns that the pause has ended.
         # The lease ended before the pause.
         is_over = term == self._guard_claim.term > 0 and not lease_state.keeps_script_running(term)
@@ -200,7 +209,8 @@ class LeaseHolder:
 
     def free_from(self) -> float:
         """Return the time from which this leader may acquire the lease (steps 3 and 6 of the proof)."""
-        held, since = self._machines.lease_state.held, self.elected[1]
+        held = self._machines.lease_state.held
+        since = self.elected[1]
         shown = held is not None and held.lease.term == self.notices.shown
         others = self._raft.peers
         if held is not None and held.unbounded and held.lease.node not in (*others, self._raft.id):
@@ -210,7 +220,9 @@ class LeaseHolder:
             since = max(since, self._removed_holder[1])
         else:
             self._removed_holder = 0, inf
-        return free_from(held, since, shown, others, self._scheduler.settings.clock_drift_max)
+        return free_from(
+            held=held, since_ms=since, shown=shown, others=others, drift=self._scheduler.settings.clock_drift_max
+        )
 
     def _request_lease(self, now: float) -> None:
         free_from = self.free_from()
@@ -219,14 +231,16 @@ class LeaseHolder:
         if now < free_from:
             self.deadline = min(self.deadline, free_from)
             return
-        term, node = self._raft.term, self._raft.id
+        term = self._raft.term
+        node = self._raft.id
         claim = Claim(term, self._draw_secret(SECRET_BYTES), self._draw_secret(SECRET_BYTES))
         entry = claim.entry(node, self._scheduler.settings.handover_ms)
         if self._raft.propose(EntryKind.SCRIPT_LEASE, entry, now) is None:
             # The core takes no proposals at the moment.
             self.deadline = min(self.deadline, now + self._raft.settings.heartbeat_interval_ms)
             return
-        self._claim, self.has_called_core = claim, True
+        self._claim = claim
+        self.has_called_core = True
 
     def _release_unused_claim(self) -> None:
         """Publish the secret of a requested lease that this node can no longer use: no script has run under it."""
@@ -253,7 +267,8 @@ class LeaseHolder:
         From now on only the guard has the secrets.
         """
         if self._claim is not None:
-            self._guard_claim, self._claim = self._claim, None
+            self._guard_claim = self._claim
+            self._claim = None
         current = self._guard_claim
         self._leader_run = order["seq"]
         if self._machines.lease_state.keeps_script_running(current.term):
@@ -298,7 +313,8 @@ class LeaseHolder:
 
     def _restore_deadline(self, now: float) -> None:
         """Propose an entry that gives an unbounded lease a deadline again, once scripts are no longer paused."""
-        lease_state, claim = self._machines.lease_state, self._guard_claim
+        lease_state = self._machines.lease_state
+        claim = self._guard_claim
         held = lease_state.held
         if held is None or not held.unbounded or lease_state.paused or self._bounded_at == lease_state.changes:
             return
@@ -308,4 +324,5 @@ class LeaseHolder:
         if self._raft.propose(EntryKind.SCRIPT_LEASE, entry, now) is None:
             self.deadline = min(self.deadline, now + self._raft.settings.heartbeat_interval_ms)
             return
-        self._bounded_at, self.has_called_core = lease_state.changes, True
+        self._bounded_at = lease_state.changes
+        self.has_called_core = True

@@ -5,7 +5,7 @@ from math import inf
 import msgspec
 from msgspec.structs import replace
 
-from zraft.hooks.scheduler import HookScheduler
+from zraft.hooks.deciding.scheduler import HookScheduler
 from zraft.machines.state import Machines
 from zraft.raft.core import Raft
 from zraft.raft.leader import Leader

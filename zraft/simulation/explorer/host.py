@@ -5,11 +5,11 @@ from enum import StrEnum
 from math import inf
 from typing import Any, NamedTuple, cast
 
+from zraft.hooks.deciding.restartpolicy import RESTART_AFTER_MS, Mode
+from zraft.hooks.deciding.scheduler import HookScheduler
 from zraft.hooks.guard.protocol import LeaseClaim, RunOrder
 from zraft.hooks.guard.runqueue import End, Release, RunEnd, RunQueue, Skip, Start
 from zraft.hooks.programs import HookSettings, Program
-from zraft.hooks.restartpolicy import RESTART_AFTER_MS, Mode
-from zraft.hooks.scheduler import HookScheduler
 from zraft.raft.state import EndedLeader, Settings
 from zraft.raft.types import EntryId, EntryKind, NodeId, Role, Term
 from zraft.replica.scripts.scriptlease import LeaseHolder

@@ -11,10 +11,10 @@ from typing import Any, NamedTuple
 
 import msgspec
 
-from zraft.hooks.following import Following
-from zraft.hooks.healthcheck import CheckContext
-from zraft.hooks.lastrun import LastRun
-from zraft.hooks.probation import Probation
+from zraft.hooks.deciding.following import Following
+from zraft.hooks.deciding.healthcheck import CheckContext
+from zraft.hooks.deciding.lastrun import LastRun
+from zraft.hooks.deciding.probation import Probation
 from zraft.hooks.programs import HookSettings, RunContext
 from zraft.raft.state import Settings
 from zraft.raft.types import Term

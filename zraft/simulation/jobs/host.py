@@ -6,10 +6,10 @@ from typing import Any
 from msgspec.structs import replace
 
 from zraft.floatingip.commandline import EXITED, KILLED, LEFT, SUCCEEDED, WITH_PROCESSES, Call
+from zraft.hooks.deciding.healthcheck import CheckResult
+from zraft.hooks.deciding.restartpolicy import OnFailure
 from zraft.hooks.guard.protocol import RunOrder
-from zraft.hooks.healthcheck import CheckResult
 from zraft.hooks.programs import HookSettings
-from zraft.hooks.restartpolicy import OnFailure
 from zraft.simulation.guard import SimulatedGuard
 from zraft.simulation.healthcheck import SimulatedCheck
 from zraft.simulation.host import SimulatedHost

@@ -16,17 +16,17 @@ from typing import Any, NamedTuple
 import msgspec
 
 from zraft.config.schema import RETRIED_EVENTS
-from zraft.hooks.following import Following
+from zraft.hooks.deciding.following import Following
+from zraft.hooks.deciding.healthcheck import CheckContext, CheckResult, Recovery
+from zraft.hooks.deciding.lastrun import NOT_FAILURES, LastRun, ending
+from zraft.hooks.deciding.leftovers import Leftovers
+from zraft.hooks.deciding.lifecycle import HOLDING, Cleared, Ended, Lifecycle, Observed, Restart, State, Stop
+from zraft.hooks.deciding.probation import Probation
+from zraft.hooks.deciding.restartpolicy import Mode, OnFailure, Outcome
+from zraft.hooks.deciding.retries import Retry
 from zraft.hooks.guard.protocol import EndReport, RunOrder, ScriptOrder, as_end_report
 from zraft.hooks.guard.scriptlease import CLEANERS
-from zraft.hooks.healthcheck import CheckContext, CheckResult, Recovery
-from zraft.hooks.lastrun import NOT_FAILURES, LastRun, ending
-from zraft.hooks.leftovers import Leftovers
-from zraft.hooks.lifecycle import HOLDING, Cleared, Ended, Lifecycle, Observed, Restart, State, Stop
-from zraft.hooks.probation import Probation
 from zraft.hooks.programs import HookSettings, Program, RunContext, run_order
-from zraft.hooks.restartpolicy import Mode, OnFailure, Outcome
-from zraft.hooks.retries import Retry
 from zraft.raft.types import Index, NodeId, Role, Term
 from zraft.text import without_colours
 from zraft.wire.fitness import Condition

@@ -13,8 +13,8 @@ import msgspec
 
 from zraft.hooks.guard.protocol import EndReport, RunOrder, as_end_report
 from zraft.hooks.guard.reports import CHECK
-from zraft.hooks.guardprocess import GuardProcess
 from zraft.hooks.programs import base_environment
+from zraft.hooks.running.guardprocess import GuardProcess
 from zraft.hooks.scriptenv import with_all_variables
 from zraft.raft.types import NodeId
 from zraft.text import one_line, without_colours
@@ -121,7 +121,7 @@ class CheckResult(NamedTuple):
     lacks_address: bool = False
     """Whether a floating IP of the leader script is not on this host; found in the same way."""
     job_failure: str = ""
-    """Why the host could not start the leader script, by `zraft.hooks.preflight`."""
+    """Why the host could not start the leader script, by `zraft.hooks.checking.preflight`."""
     is_failure_old: bool = False
     """Whether the check failed before the leader script started, and has not failed `fall` times under it."""
     passed_after_kill: int = 0

@@ -4,7 +4,7 @@ Time alone is no evidence of that. Each try stops a working script on another no
 never end. A node on probation still takes over when it is needed, and when an operator asks.
 """
 
-from zraft.hooks.healthcheck import Recovery
+from zraft.hooks.deciding.healthcheck import Recovery
 
 FAST_WRITES = 3
 """How many fast writes in a row show that a disk has recovered."""

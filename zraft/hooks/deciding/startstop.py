@@ -8,9 +8,9 @@ from collections.abc import Iterable, Mapping
 from math import inf
 from typing import Any
 
+from zraft.hooks.deciding.handover import waits_ms
+from zraft.hooks.deciding.previousruns import OVER
 from zraft.hooks.guard.scriptlease import CLEANERS
-from zraft.hooks.handover import waits_ms
-from zraft.hooks.previousruns import OVER
 from zraft.hooks.programs import HookSettings
 
 _FIX = "set mode: oneshot in hooks.leader (--leader-mode oneshot)"

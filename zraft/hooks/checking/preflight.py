@@ -14,9 +14,9 @@ from typing import NamedTuple
 from zraft.config import Config, HookProgram
 from zraft.config.upoptions import SHELL
 from zraft.floatingip.commandline import Call
+from zraft.hooks.checking.jobshell import programs_named
+from zraft.hooks.checking.startcheck import start_error
 from zraft.hooks.guard.spawn import KEEPER
-from zraft.hooks.jobshell import programs_named
-from zraft.hooks.programs import start_error
 from zraft.hooks.scriptenv import Account, ScriptEnvironment, account_of
 from zraft.hooks.shellwords import chain_of, is_interpreter, script_operand, wrapped_command
 from zraft.system.disk import has_acl

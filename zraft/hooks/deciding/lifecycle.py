@@ -14,7 +14,7 @@
 from enum import Enum, auto
 from typing import NamedTuple
 
-from zraft.hooks.restartpolicy import OTHER_BACKOFF_MAX_MS, Backoff, Outcome
+from zraft.hooks.deciding.restartpolicy import OTHER_BACKOFF_MAX_MS, Backoff, Outcome
 from zraft.raft.types import Term
 
 

@@ -6,7 +6,7 @@ The node writes each line to its standard output, after a character that no line
 from collections.abc import Mapping
 from typing import Any
 
-from zraft.hooks.lastrun import ending
+from zraft.hooks.deciding.lastrun import ending
 from zraft.text import one_line
 
 VARIABLE = "_ZRAFT_ECHO"

@@ -1,4 +1,4 @@
-"""The leader's part in a handover: writes the state of a class into the log; see `zraft.machines.handover`."""
+"""The leader's part in a migration: writes the state of a class into the log; see `zraft.machines.migration`."""
 
 from collections.abc import Callable
 from math import inf
@@ -6,8 +6,8 @@ from math import inf
 import msgspec
 
 from zraft.errors import StorageError
-from zraft.machines import handover
-from zraft.machines.handover import Command, Completed, Step
+from zraft.machines import migration
+from zraft.machines.migration import Command, Completed, Step
 from zraft.machines.state import OWN_SESSION, Machines
 from zraft.machines.user.chunks import chunks_of
 from zraft.raft.core import Raft
@@ -17,14 +17,14 @@ from zraft.replica.environment import Export, Exporter
 from zraft.wire.requests import Batch
 
 UNCOMMITTED_BYTES_MAX = 1 << 20
-"""The uncommitted bytes at which a handover pauses, so that it does not delay the commands of clients."""
+"""The uncommitted bytes at which a migration pauses, so that it does not delay the commands of clients."""
 LOOK_EVERY_MS = 10.0
 WITHIN_MS, RETRY_MS = 600_000.0, 10_000.0
-"""The timeout of a handover attempt, and the minimum delay after a failed attempt."""
+"""The timeout of a migration attempt, and the minimum delay after a failed attempt."""
 _encode = msgspec.msgpack.Encoder().encode
 
 
-class Handovers:
+class Migrations:
     """Copies the leader's state of a class to all nodes through the log, when the class's codec is upgraded."""
 
     def __init__(self, raft: Raft, machines: Machines, export: Exporter, log: Callable[[str, str], None]) -> None:
@@ -38,9 +38,9 @@ class Handovers:
         """A step that the core has not accepted yet."""
         self._until = inf
         self._retry_at: dict[str, float] = {}
-        """When to retry each machine's failed handover; infinite until a command may have removed the cause."""
+        """When to retry each machine's failed migration; infinite until a command may have removed the cause."""
         self._warnings: dict[str, str] = {}
-        """The warning about each machine's last handover, if it failed or showed a divergence."""
+        """The warning about each machine's last migration, if it failed or showed a divergence."""
 
     @property
     def warnings(self) -> list[str]:
@@ -49,10 +49,10 @@ class Handovers:
 
     @property
     def polls(self) -> bool:
-        """Whether a handover is due or in progress, so that `turn` may have work at any time."""
+        """Whether a migration is due or in progress, so that `turn` may have work at any time."""
         classes = self._machines.own.classes
         return bool(classes) and (
-            self._machines.handover is not None or any(c.awaits_handover for c in classes.values())
+            self._machines.migration is not None or any(c.awaits_migration for c in classes.values())
         )
 
     def deadline(self, now: float) -> float:
@@ -60,13 +60,13 @@ class Handovers:
         return inf if self._export is None else now + LOOK_EVERY_MS
 
     def turn(self, now: float) -> None:
-        """Propose the next entries of a handover: its start, pieces of state, or its end. Only for a leader."""
+        """Propose the next entries of a migration: its start, pieces of state, or its end. Only for a leader."""
         if not self._machines.own.classes:
             return
         if self._term != self._raft.term:
             self.close()
             self._term, self._last, self._retry_at = self._raft.term, None, {}
-        attempt = self._machines.handover
+        attempt = self._machines.migration
         if attempt is None:
             self.close()
             self._begin(now)
@@ -78,7 +78,7 @@ class Handovers:
 
     def _begin(self, now: float) -> None:
         for name, machine in self._machines.own.classes.items():
-            if machine.awaits_handover and now >= self._retry_at.get(name, 0.0):
+            if machine.awaits_migration and now >= self._retry_at.get(name, 0.0):
                 if self._raft.is_established and (self._last is None or self._last.index <= self._machines.index):
                     self._propose(Command(Step.BEGIN, name), now)
                 return
@@ -105,7 +105,7 @@ class Handovers:
         return None if piece is None else Command(Step.PIECE, name, piece)
 
     def _propose(self, command: Command, now: float) -> bool:
-        data = _encode(Batch(OWN_SESSION, 0, handover.MACHINE, [handover.encode(command)]))
+        data = _encode(Batch(OWN_SESSION, 0, migration.MACHINE, [migration.encode(command)]))
         id = self._raft.propose(EntryKind.COMMAND, data, now)
         self._last = id or self._last
         return id is not None
@@ -115,14 +115,14 @@ class Handovers:
         machines, name = self._machines, self._machines.last_machine
         if self._retry_at.get(name) == inf:
             self._retry_at[name] = now + RETRY_MS
-        attempt = machines.handover
+        attempt = machines.migration
         if entry == self._last and attempt is not None and not attempt.pieces and self._export is None:
             machine = machines.own.classes[attempt.machine]
             self._export = self._begin_export(lambda: chunks_of(attempt.machine, machine))
             self._until = now + WITHIN_MS
 
     def completed(self, done: Completed, *, is_replayed: bool) -> None:
-        """Report the end of a handover. A replay from a legacy snapshot may differ although this node never did."""
+        """Report the end of a migration. A replay from a legacy snapshot may differ although this node never did."""
         self._warnings.pop(done.machine, None)
         if done.difference and not is_replayed:
             self._warn(

@@ -16,7 +16,7 @@ from zraft.hooks.guard.scriptlease import CLEANERS
 from zraft.system import callrecord, family, resources
 from zraft.system.clock import boot_ms
 
-GUARD = Path(__file__).parent / "guard" / "guard.py"
+GUARD = Path(__file__).parents[1] / "guard" / "guard.py"
 READ_BYTES = 1 << 14
 """How much to read from the guard at once: some hundred lines. The node's event loop has other work between reads."""
 KEPT_REPORTS_MAX = 2_000

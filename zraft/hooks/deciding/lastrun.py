@@ -8,10 +8,10 @@ from typing import Any
 from msgspec.structs import replace
 
 from zraft.floatingip.commandline import EXITED, PREFIX, RUN_AGAIN, STARTED, SUCCEEDED, WITH_PROCESSES, said
+from zraft.hooks.deciding.healthcheck import OUTPUT_MAX, CheckResult
+from zraft.hooks.deciding.restartpolicy import Mode, Outcome, RestartPolicy
 from zraft.hooks.guard.output import LAST_LINES
-from zraft.hooks.healthcheck import OUTPUT_MAX, CheckResult
 from zraft.hooks.programs import Program
-from zraft.hooks.restartpolicy import Mode, Outcome, RestartPolicy
 from zraft.raft.types import Term
 from zraft.wire.readiness import READY_AFTER_MS, Course, Evidence, Readiness, readiness_of
 from zraft.wire.scriptlease import ScriptRun

@@ -13,8 +13,8 @@ from pathlib import Path
 from zraft.config import Config, HookCheck, HookProgram
 from zraft.config.schema import scripts_of
 from zraft.config.upoptions import SHELL, command_line
-from zraft.hooks.permissions import Flaw, describe, flaws_of, has_no_modes
-from zraft.hooks.programs import start_error
+from zraft.hooks.checking.permissions import Flaw, describe, flaws_of, has_no_modes
+from zraft.hooks.checking.startcheck import start_error
 from zraft.hooks.scriptenv import ScriptEnvironment
 from zraft.hooks.shellwords import (
     SimpleCommand,

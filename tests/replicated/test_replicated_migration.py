@@ -12,13 +12,13 @@ from tests.replica.virtual_cluster import VirtualNode
 from tests.replicated.changing import Changing
 from tests.replicated.likeness import picture
 from zraft.errors import InvalidRequest
-from zraft.machines import handover
+from zraft.machines import migration
 from zraft.machines.replicated.adapter import Adapter
 from zraft.machines.replicated.codec.table import encode
 from zraft.machines.replicated.interface import interface_of
 from zraft.raft.types import Schema
 from zraft.replica.environment import InstantExport
-from zraft.replica.upgrades import handover as sending
+from zraft.replica.upgrades import migration as sending
 from zraft.wire.requests import Commands
 
 pytestmark = pytest.mark.medium
@@ -143,7 +143,7 @@ def test_upgrade_changes_nothing_on_which_nodes_agree(count: int) -> None:
     assert picture(cluster.states()[0].total) == picture(0.0), "the state has begun by the legacy rules"
     cluster.upgrade(*cluster.ids)
     assert [picture(each) for each in cluster.states()] == before
-    assert not any(machine(node).awaits_handover for node in cluster.running)
+    assert not any(machine(node).awaits_migration for node in cluster.running)
     assert not any("diverged" in text for each in cluster.all_warnings().values() for text in each)
 
 
@@ -162,9 +162,9 @@ def held(monkeypatch: pytest.MonkeyPatch) -> Upgrading:
     """Give a cluster in the middle of a handover."""
     monkeypatch.setattr(Held, "is_released", False)
     cluster = diverged()
-    cluster["n1"].replica._parts.handovers._begin_export = Held
+    cluster["n1"].replica._parts.migrations._begin_export = Held
     cluster.upgrade("n3")
-    assert all(node.machines.handover.pieces for node in cluster.running)
+    assert all(node.machines.migration.pieces for node in cluster.running)
     return cluster
 
 
@@ -233,6 +233,6 @@ def test_released_client_is_answered_in_its_own_codec() -> None:
 
 def test_client_cannot_send_a_step() -> None:
     cluster = Changing(Diary)
-    step = handover.encode(handover.Command(handover.Step.BEGIN, "own"))
-    batch = cluster.batch(cluster.session, step, machine=handover.MACHINE)
+    step = migration.encode(migration.Command(migration.Step.BEGIN, "own"))
+    batch = cluster.batch(cluster.session, step, machine=migration.MACHINE)
     assert "is mounted" in cluster.call(cluster.led(), Commands(0), batch).message

@@ -18,7 +18,7 @@ from zraft.system.execute import inherited_descriptors, inherited_environment
 from zraft.system.signalqueue import SignalQueue
 from zraft.system.terminal import take_foreground
 
-GUARD = Path(__file__).parent / "guard" / "command.py"
+GUARD = Path(__file__).parents[1] / "guard" / "command.py"
 GRACE_MS = 5_000
 """Time between SIGTERM and SIGKILL for a command that runs when its watch ends."""
 Leftovers = Literal["end", "spare", "wait"]

@@ -1,8 +1,8 @@
-"""The handover: when the exact codec is enabled for a class that has data, all nodes get the leader's state.
+"""The migration: when the exact codec is enabled for a class that has data, all nodes get the leader's state.
 
 A snapshot in the legacy codec loses things, such as the zone of a time. So nodes may differ by which
 snapshot they began with, and legacy digests cannot show it. The leader therefore writes its state into the
-log, once (`zraft.replica.upgrades.handover`):
+log, once (`zraft.replica.upgrades.migration`):
 
 1. `Step.BEGIN` marks the state that the leader writes, in a forked child. Commands go on, and each node notes them.
 2. `Step.PIECE` entries carry that snapshot.
@@ -58,7 +58,7 @@ def describe(command: bytes) -> str:
 
 
 class Attempt(NamedTuple):
-    """A handover that has begun."""
+    """A migration that has begun."""
 
     machine: str
     pieces: list[bytes]
@@ -67,7 +67,7 @@ class Attempt(NamedTuple):
 
 
 class Completed(NamedTuple):
-    """A handover that has ended on this node."""
+    """A migration that has ended on this node."""
 
     machine: str
     difference: str

@@ -4,7 +4,7 @@ from collections import Counter
 
 from zraft.config import Config
 from zraft.config.endpoints import host_of, is_private
-from zraft.hooks.handover import parts, waits_ms
+from zraft.hooks.deciding.handover import parts, waits_ms
 from zraft.hooks.programs import HookSettings, hook_settings
 from zraft.wire.scriptlease import HostLoss
 
