@@ -75,7 +75,7 @@ def test_status_json_has_documented_keys_and_all_nodes(start, cluster_file):
         None,
         None,
         False,
-        *[None] * 8,
+        *[None] * 9,
     ]
     for node, name in ((second, "n2"), (third, "n3")):
         assert (node["node"], node["endpoint"], node["healthy"]) == (

@@ -104,3 +104,9 @@ def old_cluster(place: str, commit: str = V0_1, nodes: int = 3) -> Iterator[tupl
         made.run("cluster", "up", "--nodes", str(nodes), "--detach", "--leader-script", str(script))
         made.remember()
         yield made, code
+
+
+def install_over(code: Path) -> None:
+    """Replace the package as pip does: the old files go, and those of this checkout come."""
+    (code / "zraft").rename(code / "before")  # Not removed, since a keeper that starts may write compiled files there.
+    shutil.copytree(ROOT / "zraft", code / "zraft", ignore=shutil.ignore_patterns("__pycache__"), dirs_exist_ok=True)

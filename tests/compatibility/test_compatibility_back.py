@@ -2,7 +2,9 @@
 
 import pytest
 
-from tests.compatibility.released_versions import LATEST, NEW, V0_12, old_cluster
+from tests.awaiting import eventually
+from tests.cluster.cluster_rig import NODES
+from tests.compatibility.released_versions import LATEST, NEW, V0_12, install_over, old_cluster
 from zraft import __version__
 
 pytestmark = pytest.mark.processes
@@ -33,3 +35,42 @@ def test_backup_from_before_the_upgrade_leads_back_to_an_older_format():
         cluster.run("snapshot", "restore", "before.snap", "--dir", ".zraft", "--nodes", "1")
         cluster.up(nodes=1)
         assert cluster.run("kv", "get", "a").stdout.strip() == "old"
+
+
+def test_job_runs_through_a_rolling_upgrade_and_the_way_back():
+    with old_cluster("zj", LATEST) as (cluster, code):
+        runs = cluster.place / "runs"
+        job = (
+            "--",
+            "flock",
+            "--nonblock",
+            "--conflict-exit-code",
+            "99",
+            "lock",
+            "sh",
+            "-c",
+            "echo $ZRAFT_TERM >> runs; exec sleep 1000",
+        )
+
+        def runs_the_job():
+            eventually("the verdict is OK", lambda: not cluster.run("status", "--strict", code=None).returncode)
+            eventually("the job of this term", lambda: runs.read_text().split()[-1] == str(cluster.whole(3).term))
+
+        cluster.control("down")
+        cluster.up("--wait", *job)
+        install_over(code)
+        for node in NODES:
+            cluster.control("restart", node)
+            runs_the_job()
+            cluster.transfer(cluster.whole(3))
+            runs_the_job()
+        cluster.control("down")
+        cluster.up("--wait", *job)  # As the changelog says, for the saved PATH.
+        assert (cluster.directory / "job.json").exists()
+        cluster.control("down")
+        (code / "zraft").rename(code / "newer")
+        (code / "before").rename(code / "zraft")
+        cluster.up("--wait")
+        runs_the_job()
+        assert __version__ not in {each["version"] for each in cluster.reports().values()}
+        assert "exit code 99" not in cluster.run("hooks", "history").stdout, "two jobs have run at once"

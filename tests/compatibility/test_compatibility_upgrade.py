@@ -2,7 +2,6 @@
 
 import asyncio
 import json
-import shutil
 import subprocess
 import sys
 from pathlib import Path
@@ -21,6 +20,7 @@ from tests.compatibility.released_versions import (
     V0_3,
     V0_8,
     V0_10,
+    install_over,
     mount_tally,
     old_cluster,
 )
@@ -37,12 +37,6 @@ def led(cluster: Cluster) -> list[str]:
     """Return the nodes whose leader script was started, in order."""
     notes = cluster.place / "led"
     return [line.split()[0] for line in notes.read_text().splitlines()] if notes.exists() else []
-
-
-def install_over(code: Path) -> None:
-    """Replace the package as pip does: the old files go, and those of this checkout come."""
-    (code / "zraft").rename(code / "before")  # Not removed, since a keeper that starts may write compiled files there.
-    shutil.copytree(ROOT / "zraft", code / "zraft", ignore=shutil.ignore_patterns("__pycache__"), dirs_exist_ok=True)
 
 
 @pytest.mark.processes

@@ -60,3 +60,29 @@ def scheduler(programs: dict[str, Program] = BOTH, **changed: Any) -> Hooks:
 
 def following(term: int, leader: str | None = None, reason: str = "higher_term") -> NodeRole:
     return NodeRole(Role.FOLLOWER, term, leader, False, 7, reason)
+
+
+def established(term: int, reason: str = "election") -> NodeRole:
+    """Return the standing of a leader with the script lease."""
+    return NodeRole(Role.LEADER, term, "n1", True, 8, reason, holds_lease=True)
+
+
+def told(orders: list[dict[str, Any]]) -> list[str]:
+    """Return the orders as words: ``follower@3 shutdown``."""
+    return [
+        f"{order['event']}@{order['env']['ZRAFT_TERM']} {order['env']['ZRAFT_REASON']}"
+        if order["kind"] == "run"
+        else order["kind"]
+        for order in orders
+    ]
+
+
+def history(hooks: Hooks, *standings: NodeRole) -> list[str]:
+    return [word for standing in standings for word in told(hooks.see(standing))]
+
+
+def cleaned(hooks: Hooks) -> Hooks:
+    """Let the `follower` run of the start end."""
+    history(hooks, following(0))
+    hooks.ended(1)
+    return hooks

@@ -36,7 +36,7 @@ class FakeKeeper:
 class FakeRun:
     """A run that is what the test makes it."""
 
-    def __init__(self, order: dict[str, Any], *rest: object) -> None:
+    def __init__(self, order: dict[str, Any], **rest: object) -> None:
         HAPPENED.append(f"run {order['seq']}")
         self.seq, self.event = order["seq"], order["event"]
         self.started = self.is_over = self.was_interrupted = False

@@ -38,7 +38,7 @@ def test_kind_of_a_recovery(history: str, kind: Recovery) -> None:
             run(check, context, passes=step == "+")
         elif step == "wait":
             check.observe(context, check.deadline)
-            check.deadline += 31_000
+            check._due_at += 31_000
         else:
             changes = {"role_run": 1} if step == "script" else {"leader_run": int(step == "lead")}
             context = context._replace(**changes)

@@ -4,8 +4,7 @@ from itertools import product
 
 import pytest
 
-from tests.hooks.scheduler_rig import BOTH, following, scheduler
-from tests.hooks.test_hooks_scheduler import cleaned, established, history, told
+from tests.hooks.scheduler_rig import BOTH, cleaned, established, following, history, scheduler, told
 from zraft.hooks.deciding.healthcheck import CheckResult
 from zraft.hooks.deciding.restartpolicy import Backoff, Mode, OnFailure, Outcome, RestartPolicy
 from zraft.hooks.programs import Program

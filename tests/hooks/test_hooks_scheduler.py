@@ -4,7 +4,7 @@ from typing import Any
 
 import pytest
 
-from tests.hooks.scheduler_rig import BASE_ENV, BOTH, Hooks, following, scheduler
+from tests.hooks.scheduler_rig import BASE_ENV, BOTH, Hooks, cleaned, established, following, history, scheduler, told
 from zraft import config
 from zraft.hooks.deciding.handover import free_from
 from zraft.hooks.deciding.healthcheck import CheckResult
@@ -26,25 +26,6 @@ def elected(term: int) -> NodeRole:
 def waiting(term: int) -> NodeRole:
     """Return the standing of a leader that has applied its no-op, and not acquired the lease."""
     return NodeRole(Role.LEADER, term, "n1", True, 8, "election")
-
-
-def established(term: int, reason: str = "election") -> NodeRole:
-    """Return the standing of a leader with the script lease."""
-    return NodeRole(Role.LEADER, term, "n1", True, 8, reason, holds_lease=True)
-
-
-def told(orders: list[dict[str, Any]]) -> list[str]:
-    """Return the orders as words: ``follower@3 shutdown``."""
-    return [
-        f"{order['event']}@{order['env']['ZRAFT_TERM']} {order['env']['ZRAFT_REASON']}"
-        if order["kind"] == "run"
-        else order["kind"]
-        for order in orders
-    ]
-
-
-def history(hooks: Hooks, *standings: NodeRole) -> list[str]:
-    return [word for standing in standings for word in told(hooks.see(standing))]
 
 
 def test_follower_runs_once_at_start() -> None:
@@ -327,13 +308,6 @@ def test_interrupted_node_starts_with_reason_recovery() -> None:
 
 
 # -- the script lease ---
-
-
-def cleaned(hooks: Hooks) -> Hooks:
-    """Let the `follower` run of the start end."""
-    history(hooks, following(0))
-    hooks.ended(1)
-    return hooks
 
 
 def test_leader_wants_lease_once_when_able_to_run() -> None:

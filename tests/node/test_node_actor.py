@@ -18,6 +18,8 @@ TIMED = ["replica", "housekeeping", "stop", "scripts"]
 def node():
     """Return the collaborators of an idle node; `mock_calls` has the calls of all, in order."""
     node = Mock()
+    node.clients.restarts.deadline = float("inf")
+    node.guard.has_reports = False
     for name in TIMED:
         getattr(node, name).deadline = inf
     node.housekeeping.deadline, node.replica.busy = NOW + 500, False

@@ -80,13 +80,13 @@ def shown(leader: VirtualNode) -> list[str]:
 
 
 def test_all_fields_are_carried_out_in_order(leader: VirtualNode) -> None:
-    leader.replica._carry_out(Ready(**everything(leader)), lambda: False)
+    leader.replica._carry_out(Ready(**everything(leader)))
     assert shown(leader) == [field.name for field in msgspec.structs.fields(Ready)]
 
 
 @pytest.mark.parametrize("field", [field.name for field in msgspec.structs.fields(Ready)])
 def test_single_field_is_carried_out(leader: VirtualNode, field: str) -> None:
-    leader.replica._carry_out(Ready(**nothing() | {field: everything(leader)[field]}), lambda: False)
+    leader.replica._carry_out(Ready(**nothing() | {field: everything(leader)[field]}))
     assert shown(leader) == [field]
 
 
@@ -95,7 +95,7 @@ def test_core_is_told_after_each_entry_is_applied(leader: VirtualNode) -> None:
     first = raft.log.last_index
     assert raft.propose(EntryKind.TICK, b"", leader.cluster.now) is not None
     both = [raft.log.entry(first), raft.log.entry(first + 1)]
-    leader.replica._carry_out(Ready(**nothing() | {"committed": both}), lambda: False)
+    leader.replica._carry_out(Ready(**nothing() | {"committed": both}))
     told = [effect[:2] for effect in leader.effects if effect[0] in ("apply", "applied")]
     assert told == [("apply", both[0]), ("applied", first), ("apply", both[1]), ("applied", first + 1)]
 
@@ -103,7 +103,7 @@ def test_core_is_told_after_each_entry_is_applied(leader: VirtualNode) -> None:
 def test_role_change_is_reported_last(leader: VirtualNode) -> None:
     """The role event, the hooks and the status come last, and in this order."""
     leader.guard.orders.clear()
-    leader.replica._carry_out(Ready(**everything(leader)), lambda: False)
+    leader.replica._carry_out(Ready(**everything(leader)))
     kinds = [effect[0] for effect in leader.effects]
     assert kinds.index("role") > max(kinds.index(effect) for effect in ("send", "submit", "apply", "confirmed", "line"))
     assert kinds[-1] == "status"

@@ -272,7 +272,8 @@ def _claim_ipc(path: Path, endpoint: str, purpose: str) -> "Lock":
             )
         _check_path(path, endpoint, purpose)
         lock = path.with_name(path.name + ".lock")
-        if not lock.exists() and is_listening(path):  # A daily job deletes old files in /tmp, but leaves sockets.
+        # A daily job deletes old files in /tmp, but leaves sockets.
+        if not lock.exists() and path.exists() and is_listening(path):
             raise BlockingIOError
         return Lock(lock)
     except BlockingIOError:

@@ -257,9 +257,8 @@ def unfit_nodes(nodes: VoterCount, leader: Status) -> str:
 def _fails_only_on_standbys(leader: Condition, voters: Iterable[Condition]) -> bool:
     """Return whether the health check passes beside the job, and fails on a standby. A `required` one is meant to."""
     standbys = [each for each in voters if not each.is_holder and rank_of(each) is not Rank.NEVER]
-    is_meant_so = leader.is_check_required or leader.is_check_only_one
-    passes = leader.is_holder and not (leader.check_failure or leader.is_unproven or is_meant_so)
-    return passes and any(each.check_failure for each in standbys)
+    passes = leader.is_holder and not (leader.check_failure or leader.is_unproven or leader.is_check_required)
+    return passes and any(each.check_failure and not each.is_check_only_one for each in standbys)
 
 
 def failback_warning(statuses: Mapping[NodeId, Status | None], leader: NodeId) -> str:
