@@ -9,6 +9,7 @@ from pathlib import Path
 
 import pytest
 
+from scripts import commandreference
 from tests.distributions import build
 from tests.manual import PAGES, ROOT, TEXT
 from tests.reader import fits, reading
@@ -17,7 +18,10 @@ from zraft.client import Status
 from zraft.hooks.programs import REASONS, VARIABLES
 
 README, DOCS = PAGES[0], ROOT / "zraft" / "docs"
-FOLLOWED = "clusters backup upgrading leader-scripts coordination python watching commands catalog speed architecture"
+FOLLOWED = (
+    "clusters backup upgrading leader-scripts deploy health-checks role-hooks from-systemd job-is-down coordination python"
+    " watching commands catalog speed architecture"
+)
 """These pages begin with a cluster of three, and the key `greeting`."""
 ELSEWHERE = {"README", "tutorial", "containers", "hosts", "gateway"}
 """The last three need engines or hosts: see `tests/engines` and `tests/promises`."""
@@ -125,6 +129,10 @@ def test_each_variable_of_scripts_and_commands_is_in_a_table() -> None:
     assert variables >= {*VARIABLES, "ZRAFT_KEY"}
     in_tables = re.findall(r"`(\w+)`", "\n".join(line for line in TEXT.splitlines() if line.startswith("|")))
     assert {*variables, *REASONS} - {*in_tables} == set()
+
+
+def test_command_reference_is_not_stale() -> None:
+    assert commandreference.PAGE.read_text() == commandreference.page(), "run scripts/commandreference.py"
 
 
 def test_help_lists_and_prints_every_page(capfd: pytest.CaptureFixture[str]) -> None:

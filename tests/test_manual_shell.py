@@ -51,6 +51,8 @@ PROVEN = (
     "zraft member drain",
     "$(date +%F).snap",
     "zraft status --strict",
+    "sudo systemctl",
+    "sudo journalctl",
 )
 """What tells the blocks `sh` apart. Each is run here, or by another test that reads its page."""
 WAIT_S = 30

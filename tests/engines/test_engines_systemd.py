@@ -8,6 +8,7 @@ import pytest
 
 from tests.awaiting import eventually
 from tests.engines.box import ONLY_IN_SOAK, WAIT_S, box_with
+from tests.promises.promises_pages import blocks
 
 pytestmark = ONLY_IN_SOAK
 ADDRESSES = {"a": "10.0.0.1", "b": "10.0.0.2", "c": "10.0.0.3"}
@@ -200,6 +201,27 @@ def test_systemd_restarts_a_frozen_node(hosts):
     hosts.run(leader, f"timeout 90 tail --pid {pid} -f /dev/null")
     hosts.journal(leader, "its guard has killed it", "--priority err")
     assert hosts.cleanups(leader)[0] == "follower quorum_lost"
+
+
+JOB = """
+import os, time
+while True:
+    with open("/shared/out/terms", "a") as file:
+        print(os.environ["ZRAFT_TERM"], file=file)
+    time.sleep(0.05)
+"""
+
+
+def test_systemd_page_works_as_written(hosts):
+    """Each block is for host a, and the page says to repeat it on the others."""
+    for name in ADDRESSES:
+        hosts.leader()
+        hosts.run(
+            name, f"echo {shlex.quote(JOB)} > job.py; sudo systemctl disable --now zraft; zraft cluster up --detach"
+        )
+        for line in "".join(blocks("systemd", "sh")).splitlines():
+            hosts.run(name, line.removeprefix("a$ "))
+    hosts.until("a", "zraft status --strict", "leader script: python3 job.py")
 
 
 GUNICORN = """

@@ -39,9 +39,9 @@ def test_two_hosts_and_a_tie_breaker_work_as_written(bridge: Bridge) -> None:
             printed = run(name, command.replace("TOKEN", token))
             token = next(iter(re.findall(r"zraft1\w+", printed)), token)
 
-    assert hosts["a"].run("cat", ".zraft/service.log").count("a serves") == 1, "the service stays on b"
+    assert hosts["a"].run("cat", "service.log").count("a serves") == 1, "the service stays on b"
     run("b", "zraft cluster down")
-    shows("a", "sed 1d .zraft/service.log", "a serves")
+    shows("a", "sed 1d service.log", "a serves")
     shows("c", "zraft status --check", "DEGRADED")
     _, alert, _ = lines[-1]
     shows("c", f"! {alert}", "")

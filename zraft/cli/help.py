@@ -17,9 +17,11 @@ _CONFIGURATION = "configuration"
 """The topic whose page is the documented configuration file."""
 PARTS = {
     "Start": "tutorial concepts",
-    "Guides": "clusters hosts production containers security backup upgrading leader-scripts failover"
-    " floating-ip keepalived redis patroni python coordination recipes state-machines etcd watching troubleshooting",
-    "Reference": f"commands {_CONFIGURATION} python-api events gateway catalog limits speed systems changelog",
+    "Guides": "clusters hosts systemd production containers security backup upgrading"
+    " leader-scripts deploy health-checks role-hooks failover floating-ip from-systemd keepalived redis patroni"
+    " python coordination recipes state-machines etcd job-is-down watching troubleshooting",
+    "Reference": f"commands command-reference script-reference {_CONFIGURATION} python-api events gateway catalog"
+    " limits speed systems changelog",
     "Internals": "architecture contributing",
 }
 """The pages, in the order of reading."""

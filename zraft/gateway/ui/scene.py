@@ -33,7 +33,7 @@ HAPPENED_MAX = 150
 """How many lines it shows of what happened."""
 OUTPUT_MAX = 6
 """How many lines of the leader script it shows."""
-NO_SCRIPT = "None. To run a job on the leader, start with --leader-script PROGRAM: zraft help leader-scripts."
+NO_SCRIPT = "None. To run a job on the leader, start with -- CMD: zraft help leader-scripts."
 MOVES_MAX = 200
 """How many messages between nodes are kept until they are sent."""
 NEWS_MS = 5_000

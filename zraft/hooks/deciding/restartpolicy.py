@@ -1,6 +1,6 @@
 """What follows when the `leader` script exits by itself. No I/O.
 
-The first row that applies counts. The manual has the same table, in ``failover.md``.
+The first row that applies counts. The manual has the same table, in ``script-reference.md``.
 
 =====================================================================  =============================================
 the script                                                             then
