@@ -57,20 +57,20 @@ def test_job_runs_through_a_rolling_upgrade_and_the_way_back():
             eventually("the job of this term", lambda: runs.read_text().split()[-1] == str(cluster.whole(3).term))
 
         cluster.control("down")
-        cluster.up("--wait", *job)
+        cluster.up("--wait", *job, nodes=3)
         install_over(code)
-        for node in NODES:
+        for node in NODES[:3]:
             cluster.control("restart", node)
             runs_the_job()
             cluster.transfer(cluster.whole(3))
             runs_the_job()
         cluster.control("down")
-        cluster.up("--wait", *job)  # As the changelog says, for the saved PATH.
+        cluster.up("--wait", *job, nodes=3)  # As the changelog says, for the saved PATH.
         assert (cluster.directory / "job.json").exists()
         cluster.control("down")
         (code / "zraft").rename(code / "newer")
         (code / "before").rename(code / "zraft")
-        cluster.up("--wait")
+        cluster.up("--wait", nodes=3)
         runs_the_job()
         assert __version__ not in {each["version"] for each in cluster.reports().values()}
         assert "exit code 99" not in cluster.run("hooks", "history").stdout, "two jobs have run at once"

@@ -8,11 +8,13 @@ from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, contextmanager, suppress
 from functools import partial
 
+from tests.awaiting import eventually
 from tests.cluster.cluster_rig import Cluster
 from zraft import config, linux
 from zraft.client.transport.status import ask_nodes
 from zraft.errors import OutcomeUnknown
 from zraft.raft.types import NodeId
+from zraft.system import procfs
 from zraft.wire.requests import HooksRestart, Outcome
 
 GRACE_MS = 500
@@ -135,7 +137,13 @@ def output_without_end(victim: Victim) -> Iterator[None]:
 
     On a busy machine the guard may become so late that the node has ended by then, which is right.
     """
-    script = linux.descendants(victim.guard_pid)[-1]
+
+    def find_script() -> int | None:
+        """Go by its name, since the newest descendant may be a spare keeper."""
+        found = linux.descendants(victim.guard_pid)
+        return next((pid for pid in found if procfs.status_fields(pid).get("Name") == "sleep"), None)
+
+    script = eventually("the script runs", find_script)
     words = "a line of output, as long as most lines are"
     with subprocess.Popen(["sh", "-c", f"exec yes '{words}' >/proc/{script}/fd/1"]) as printing:
         # How long it prints is what is tested, so there is no event to wait for.
