@@ -105,3 +105,11 @@ def test_damaged_record_is_an_error_until_the_job_is_given_again(up):
     with pytest.raises(ConfigError, match="job.json: cannot be read: it is damaged"):
         up()
     assert up("true")[0] == PLAIN
+
+
+def test_release_without_its_virtual_environment_is_named(up, place):
+    own, system = place / "shop/venv/bin", place / "releases/2/venv/bin"
+    up("mailer", path=f"{own}:{system}:{PLAIN}")
+    assert "was given with" not in up()[1]
+    shutil.rmtree(own)
+    assert f"the mailer of {own}, which has none now, so it runs {system}/mailer" in up()[1]

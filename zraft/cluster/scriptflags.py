@@ -38,7 +38,7 @@ from zraft.config.upoptions import (
 )
 from zraft.errors import ConfigError
 from zraft.floatingip.commandline import Call, own_command
-from zraft.hooks.checking.jobshell import names_to_save
+from zraft.hooks.checking.jobshell import record_of
 from zraft.hooks.checking.shellcheck import with_exec
 from zraft.hooks.shellwords import exec_line, is_plain_word
 
@@ -150,7 +150,7 @@ class Scripts(NamedTuple):
     def record_shell(self, file: Path, hooks: Hooks, environment: Mapping[str, str]) -> None:
         """Save the `JobRecord` of a job that the flags have saved in `file`, or remove that of a job that is gone."""
         if isinstance(self.leader, Command) and self.leader.is_job:
-            jobrecord.save(file, environment.get("PATH"), names_to_save(environment), self.leader.cwd)
+            jobrecord.save(file, record_of(environment, self.leader), self.leader.cwd)
         elif self.leader is not None and not any(each.inherit_env for each in scripts_of(hooks).values()):
             jobrecord.forget(file)
 

@@ -9,7 +9,6 @@ The record is ``job.json`` beside the configuration. It counts for each script w
 
 import json
 import os
-from collections.abc import Iterable
 from pathlib import Path
 from typing import NamedTuple
 
@@ -29,6 +28,8 @@ class PathEntry(msgspec.Struct, frozen=True, omit_defaults=True):
     directory: str
     in_project: bool = False
     """Whether it is saved relative to the configuration. Other entries stay as they were written."""
+    has_program: bool = False
+    """Whether the job's program was found here when the job was given."""
 
 
 class _Content(msgspec.Struct):
@@ -41,6 +42,8 @@ class JobRecord(NamedTuple):
 
     path: str | None = None
     variables: tuple[str, ...] = ()
+    program_directory: str | None = None
+    """The directory of `path` in which the job's program was found; None if it was not searched there."""
 
     @classmethod
     def of(cls, config: Config) -> "JobRecord":
@@ -59,16 +62,22 @@ class JobRecord(NamedTuple):
         if content.path is None:
             return cls(None, tuple(content.variables))
         entries = [base.project_path(each.directory) if each.in_project else each.directory for each in content.path]
-        return cls(os.pathsep.join(entries), tuple(content.variables))
+        found = next((entry for entry, each in zip(entries, content.path, strict=True) if each.has_program), None)
+        return cls(os.pathsep.join(entries), tuple(content.variables), found)
 
 
-def save(file: Path, path: str | None, variables: Iterable[str], typed_in: str) -> None:
+def save(file: Path, record: JobRecord, typed_in: str) -> None:
     """Write the record beside the configuration `file`, for a job that was typed in the directory `typed_in`."""
     from zraft.files import replace_text, why_unwritable  # noqa: PLC0415 - clients start faster without it
 
     base = FileBase(file)
-    entries = None if path is None else [_entry(each, typed_in, base) for each in path.split(os.pathsep)]
-    text = json.dumps(msgspec.to_builtins(_Content(entries, sorted(variables))), indent=1) + "\n"
+    entries = None
+    if record.path is not None:
+        entries = [
+            msgspec.structs.replace(_entry(each, typed_in, base), has_program=each == record.program_directory)
+            for each in record.path.split(os.pathsep)
+        ]
+    text = json.dumps(msgspec.to_builtins(_Content(entries, sorted(record.variables))), indent=1) + "\n"
     try:
         replace_text(base.directory / JOB_RECORD, text, 0o600)
     except OSError as error:

@@ -15,7 +15,7 @@ from msgspec.structs import replace
 from zraft.config import Config
 from zraft.config.effective import Report, settings_of
 from zraft.config.schema import scripts_of
-from zraft.hooks.checking.jobshell import lost_variables_warning
+from zraft.hooks.checking.jobshell import node_warnings
 from zraft.hooks.deciding.scheduler import HookScheduler
 from zraft.hooks.scriptenv import ScriptEnvironment
 from zraft.node.scripts import HostChecks
@@ -39,7 +39,7 @@ class Release(NamedTuple):
     environments: dict[str, ScriptEnvironment] = {}  # noqa: RUF012 - a named tuple's default, never changed
     job: "Job | None" = None
     job_failure: str = ""
-    lost_variables: str = ""
+    warnings: tuple[str, ...] = ()
 
 
 def read_release(config: Config) -> Release:
@@ -52,10 +52,10 @@ def read_release(config: Config) -> Release:
             found[event] = ScriptEnvironment.of(script, config)
         event, leader = "leader", config.hooks.program("leader")
         job = None if leader is None else Job.of(config, leader)
-        lost = lost_variables_warning(config, os.environ)
+        warnings = tuple(node_warnings(config, os.environ))
     except ValueError as error:
         return Release(f"hooks.{event}: {error}")
-    return Release("", found, job, "" if job is None else why_cannot_run(job), lost)
+    return Release("", found, job, "" if job is None else why_cannot_run(job), warnings)
 
 
 def answer(
@@ -78,7 +78,7 @@ def answer(
         checks.checkup.set_variables(found["check"].env | found["check"].path_env)
     if checks.preflight is not None and release.job is not None:
         checks.preflight.follow(release.job)
-    checks.lost_variables = release.lost_variables
+    checks.job_warnings = [*release.warnings]
     placement.asked_to_lead()
     return Reply(request.id, Outcome.DONE, placement.restart_script() if request.term else None)
 

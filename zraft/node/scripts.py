@@ -11,7 +11,7 @@ from loguru import logger
 
 from zraft.config import Config
 from zraft.errors import StorageError
-from zraft.hooks.checking.jobshell import lost_variables_warning
+from zraft.hooks.checking.jobshell import node_warnings
 from zraft.hooks.deciding.healthcheck import CheckResult
 from zraft.hooks.deciding.previousruns import GUARD_DIED, OVER, PreviousRuns, read_previous_runs, take_orphan_reports
 from zraft.hooks.deciding.scheduler import HookScheduler
@@ -59,8 +59,8 @@ class HostChecks:
         self.checkup = bootstrap.health_check(config, node_id)
         self.links = bootstrap.link_watch(config)
         self.preflight = bootstrap.preflight_watch(config)
-        self.lost_variables = lost_variables_warning(config, os.environ)
-        """Which variables the job lacks on this node; empty if it has all."""
+        self.job_warnings = node_warnings(config, os.environ)
+        """What the job lacks on this node, as found at the start or at the last ``hooks restart``."""
 
     def take_preflight(self) -> bool:
         """Record the result of `preflight`; return whether it is new."""
@@ -76,7 +76,7 @@ class HostChecks:
     def warnings(self) -> list[str]:
         """Return what the job lacks here. The verdict tells that only of a standby."""
         cannot_start = self._job_failure and f"it cannot start the job: {self._job_failure}"
-        return [*filter(None, (cannot_start, self.lost_variables))]
+        return [*filter(None, (cannot_start, *self.job_warnings))]
 
     def take_link_state(self, state: tuple[str, bool]) -> bool:
         """Record a state of `links`; return whether it is new."""

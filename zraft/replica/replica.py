@@ -463,6 +463,7 @@ class Replica:
         }
 
     def _change_role(self, change: RoleChange) -> None:
+        """Tell clients, subscribers and hooks that the role, the term or the leader has changed."""
         leads = change.leader == self.raft.id
         if self._led and not (leads and change.term == self._publisher.term):
             self.pending.leadership_lost()
@@ -482,7 +483,7 @@ class Replica:
         if change.leader is not None:
             self._parts.leaderless.end()
             self.generations.found_leader(self._turn.now)
-        self.placement.role_changed(change.reason)
+        self.placement.role_changed(change.reason)  # Later in this turn, `LeaseHolder.advance` orders the hooks.
         self.publish_status()
 
     def _report(self, note: Note) -> None:

@@ -243,7 +243,7 @@ class Supervisor:
         events = dict(self._poller.poll(math.ceil(timeout_ms)))
         before_ms = self._now_ms
         self._now_ms = boot_ms()
-        if self._now_ms - before_ms > timeout_ms + LATE_MS:
+        if self._now_ms - before_ms > timeout_ms + LATE_MS:  # The supervisor did not run, so no node was silent.
             for node in self.nodes.values():
                 node.health.reset_timeout(self._now_ms)
         self._read_output(events)

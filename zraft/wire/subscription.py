@@ -67,7 +67,7 @@ class Subscription:
                 each.failures.renew()
 
     def take(self) -> Heard:
-        """Read the sockets; of events a limited number."""
+        """Return the events that have arrived, up to a limit, and the node's replies to `questions`."""
         questions = self.questions
         questions.read_reports()
         mistake = questions.mistake
@@ -79,7 +79,8 @@ class Subscription:
         before = self._handshakes
         self._handshakes = questions.handshakes + self.watch.handshakes
         has_connected = self._handshakes > before
-        published = self._published()  # They name no cluster id.
+        published = self._published()
+        # Events have no cluster id. Only `questions` can find out that another cluster runs at this address.
         return Heard(self._node, has_connected, [] if questions.is_foreign else published, replies)
 
     def close(self) -> None:

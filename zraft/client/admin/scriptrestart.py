@@ -64,9 +64,18 @@ def restart_script(
         note(line)
     if now is None or lack:
         raise ZraftError(f"after the --timeout of {timeout_s:g} s, {lack}; see zraft status")
-    if newest_summary([now]).crashes.is_loop:
-        note("the verdict stays FAILING until this run has outlasted the crash loop before it: zraft status")
+    for line in _notes_after(leader, now):
+        note(line)
     return now
+
+
+def _notes_after(before: Status, now: Status) -> Iterator[str]:
+    """Yield what is still wrong on a node whose new run is ready."""
+    for warning in now.warnings:
+        if warning not in before.warnings:  # The new release has caused it.
+            yield f"{now.node}: {one_line(warning)}"
+    if newest_summary([now]).crashes.is_loop:
+        yield "the verdict stays FAILING until this run has outlasted the crash loop before it: zraft status"
 
 
 def _default_watch_s(leader: Status, note: Callable[[str], None]) -> float:

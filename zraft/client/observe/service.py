@@ -258,7 +258,8 @@ def _fails_only_on_standbys(leader: Condition, voters: Iterable[Condition]) -> b
     """Return whether the health check passes beside the job, and fails on a standby. A `required` one is meant to."""
     standbys = [each for each in voters if not each.is_holder and rank_of(each) is not Rank.NEVER]
     passes = leader.is_holder and not (leader.check_failure or leader.is_unproven or leader.is_check_required)
-    return passes and any(each.check_failure and not each.is_check_only_one for each in standbys)
+    # A node that has just lost the job by its check has failed that beside the job.
+    return passes and any(each.check_failure and not (each.is_check_only_one or each.probation) for each in standbys)
 
 
 def failback_warning(statuses: Mapping[NodeId, Status | None], leader: NodeId) -> str:

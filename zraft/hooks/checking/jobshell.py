@@ -6,7 +6,7 @@ from collections.abc import Mapping
 
 from zraft.config import Config
 from zraft.config.jobrecord import JobRecord
-from zraft.config.upoptions import command_line
+from zraft.config.upoptions import Command, command_line
 from zraft.hooks.scriptenv import ScriptEnvironment, inherited
 
 _OF_A_SESSION = re.compile(
@@ -24,9 +24,21 @@ _OF_A_SESSION = re.compile(
 """The variables of a login, a shell, a terminal or a desktop. A virtual environment needs only its part of the PATH."""
 
 
-def names_to_save(environment: Mapping[str, str]) -> list[str]:
-    """Return the names of the variables that a job inherits from an environment, and may depend on."""
-    return [name for name in inherited(environment) if not _OF_A_SESSION.fullmatch(name)]
+def record_of(environment: Mapping[str, str], job: Command) -> JobRecord:
+    """Return what to remember of the environment in which a job is given."""
+    names = tuple(name for name in inherited(environment) if not _OF_A_SESSION.fullmatch(name))
+    path = environment.get("PATH")
+    name = _searched_program(job.line)
+    directories = path.split(os.pathsep) if path and name else []
+    return JobRecord(path, names, next((each for each in directories if programs_named(name, each, job.cwd)), None))
+
+
+def _searched_program(line: str) -> str:
+    """Return the first program of a command line if the shell searches it on the PATH; else an empty text."""
+    from zraft.hooks.shellwords import simple_commands  # noqa: PLC0415 - nodes start faster without it
+
+    name = next(iter(next(simple_commands(line)).words), None)
+    return "" if not name or "/" in name else name
 
 
 def lost_variables(config: Config, environment: Mapping[str, str]) -> list[str]:
@@ -63,10 +75,7 @@ def other_program_warning(config: Config, environment: Mapping[str, str]) -> str
         return ""
     if (path := environment.get("PATH", os.defpath)) == saved or "PATH" in ScriptEnvironment.of(job, config).env:
         return ""
-    from zraft.hooks.shellwords import simple_commands  # noqa: PLC0415 - nodes start faster without it
-
-    name = next(iter(next(simple_commands(command_line(job) or "")).words), None)
-    if not name or "/" in name:
+    if not (name := _searched_program(command_line(job) or "")):
         return ""
     runs, other = (programs_named(name, each, job.cwd or os.path.dirname(config.path))[:1] for each in (saved, path))
     # The directories count, since the python of each virtual environment is a link to the same program.
@@ -79,9 +88,32 @@ def other_program_warning(config: Config, environment: Mapping[str, str]) -> str
     )
 
 
+def substitute_warning(config: Config) -> str:
+    """Return which program runs in place of the job's own, as when a release lacks its virtual environment."""
+    job = config.hooks.program("leader")
+    if job is None or not job.inherit_env or (record := JobRecord.of(config)).program_directory is None:
+        return ""
+    name = _searched_program(command_line(job) or "")
+    cwd = job.cwd or os.path.dirname(config.path)
+    if not name or programs_named(name, record.program_directory, cwd):
+        return ""
+    others = [] if "PATH" in ScriptEnvironment.of(job, config).env else programs_named(name, record.path or "", cwd)
+    if not others:  # The preflight check reports a program that is nowhere.
+        return ""
+    return (
+        f"the job was given with the {name} of {record.program_directory}, which has none now, so it runs {others[0]}."
+        " Bring that directory back, or give the job again"
+    )
+
+
+def node_warnings(config: Config, environment: Mapping[str, str]) -> list[str]:
+    """Return what a job lacks on a node with this environment, although it may start."""
+    return [*filter(None, (substitute_warning(config), lost_variables_warning(config, environment)))]
+
+
 def start_warnings(config: Config, environment: Mapping[str, str]) -> list[str]:
     """Return how a start in `environment` differs from the shell in which the job was given."""
-    return [*filter(None, (other_program_warning(config, environment), lost_variables_warning(config, environment)))]
+    return [*filter(None, [other_program_warning(config, environment)]), *node_warnings(config, environment)]
 
 
 def programs_named(name: str, path: str, cwd: str) -> list[str]:

@@ -141,6 +141,7 @@ class LeaseHolder:
         """Acquire, renew or lose the lease, and order the scripts that are due.
 
         An unfit node has no `may_start`. Without `may_restart`, a service that exits with 0 is not started again.
+        `deadline` is then when to call this again, which is at the latest when the guard would end the script.
         """
         self.deadline = inf
         if self._leads and self._guard_has_lease:
@@ -148,6 +149,7 @@ class LeaseHolder:
         role = self._node_role(may_start=may_start)._replace(may_restart=may_restart)
         for order in self._scheduler.observe(role, now):
             self._send_order(order)
+        # The orders may have ended a lease, so the role is taken anew.
         if self._scheduler.wants_lease(self._node_role(may_start=may_start), now):
             self._request_lease(now)
         self._follow_pause()
