@@ -238,6 +238,7 @@ class Supervisor:
     # -- one turn of the loop ------------------------------------------------------------------------------------------
 
     def _turn(self, wakeup: Wakeup) -> None:
+        """Wait for events, and handle them. `_reap` notices that a node has exited, and `_tick` starts it again."""
         self._poll_listeners()
         timeout_ms = self._timeout_ms()
         events = dict(self._poller.poll(math.ceil(timeout_ms)))
@@ -439,6 +440,7 @@ class Supervisor:
         )
 
     def _spawn(self, node_id: NodeId) -> NodeProcess:
+        """Start ``zraft node run`` for a node, and follow its output and its status."""
         leave_deleted_directory(self.config)
         if self.nodes[node_id].exit_code is not None:
             self._follow_file(self.nodes[node_id])

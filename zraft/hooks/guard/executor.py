@@ -123,6 +123,7 @@ class Executor:
         return False
 
     def _start(self, order: RunOrder) -> None:
+        """Have a keeper run the script: the spare one, or else a new one. `ActiveRun` sends it the order."""
         self._next_keeper_at = boot_ms() + KEEPER_DELAY_MS
         if order["env"].get("ZRAFT_REASON") == "recovery" and self._reporter.was_cleaned_up():
             # The previous guard has cleaned up since the node read the journal, so nothing is left to recover.
