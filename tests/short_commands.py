@@ -156,12 +156,17 @@ def _warnings_on_stderr() -> Iterator[None]:
     others = {thread.ident for thread in threading.enumerate()} - {threading.get_ident()}
     handler = logging.StreamHandler()
     handler.setLevel(logging.WARNING)
-    handler.addFilter(lambda record: record.thread not in others)
+    handler.addFilter(lambda record: record.thread not in others and not _has_own_handler(record.name))
     logging.getLogger("zraft").addHandler(handler)
     try:
         yield
     finally:
         logging.getLogger("zraft").removeHandler(handler)
+
+
+def _has_own_handler(name: str) -> bool:
+    """Return whether a logger below ``zraft`` takes the records of this name, as the `NullHandler` of the client does."""
+    return "." in name and (bool(logging.getLogger(name).handlers) or _has_own_handler(name.rpartition(".")[0]))
 
 
 class Resident:

@@ -67,6 +67,7 @@ def other_values(place: Path) -> dict:
         "membership.promote": "manual",
         "election.failback_after_ms": 3000,
         "hooks.yield_after_ms": 3000,
+        "hooks.backoff_max_ms": 3000,
         "log.level": "WARNING",
         "supervisor.control": f"ipc://{place}/other.sock",
         "security.key": pair.secret,

@@ -342,9 +342,9 @@ def loaded(program: str, lock: Path) -> set[str]:
 
 
 def test_guard_and_keeper_load_only_standard_library(tmp_path: Path) -> None:
-    shared = {"children", "protocol", "spawn"}
+    shared = {"children", "output", "protocol", "spawn"}
     guard = shared | {"executor", "keeperprocess", "lock", "reports", "runqueue", "scriptlease", "watchdog"}
-    for program, own in ((str(GUARD), guard), (spawn.KEEPER, shared | {"output", "run"})):
+    for program, own in ((str(GUARD), guard), (spawn.KEEPER, shared | {"run"})):
         modules = loaded(program, tmp_path / "hooks.lock")
         ours = {name for name in modules if name.startswith("zraft")}
         assert {name for name in ours if not name.startswith("zraft.system")} == {

@@ -47,7 +47,7 @@ def kinds(reports: list[dict[str, Any]]) -> list[tuple[str, int]]:
 
 
 def test_expired_lease_ends_script_and_kills_after_grace(guard: Any) -> None:
-    began = lead(guard, "trap 'echo asked' TERM; echo up; while :; do sleep 0.02; done", 300)
+    began = lead(guard, "exec 2>/dev/null; trap 'echo asked' TERM; echo up; while :; do sleep 0.02; done", 300)
     ended = guard.until("ended", seq=1)
     assert (ended["reason"], ended["signal"]) == ("deadline", signal.SIGKILL)
     assert guard.lines(1)[:2] == ["up", "asked"]

@@ -58,6 +58,8 @@ class Host:
 
     def under(self, *words: str | Path) -> "Host":
         """Return this host with more words before each command, such as ``prlimit --nofile=64``."""
+        if not words:
+            return self
         first, *rest = map(str, words)
         made = Host(self.place, self._ending, [*self._before, first, *rest])
         if self._variables is not None and first == "env" and all(re.match(r"\w+=", each) for each in rest):
