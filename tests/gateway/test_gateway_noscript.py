@@ -20,8 +20,8 @@ LEADER = Status("n1", "", "leader", 1, "n1", None, 1, 1, 1, 0, 9, True, 1.0, 1)
 @pytest.mark.parametrize(
     ("run", "has_script", "text"),
     [
-        (None, False, "--leader-script"),
-        (ScriptRun("done", 1, 0, is_bundled=True), False, "--leader-script"),
+        (None, False, "-- CMD"),
+        (ScriptRun("done", 1, 0, is_bundled=True), False, "-- CMD"),
         (ScriptRun("failed", 1, 0, is_bundled=True), False, "Failed on n1"),
         (None, True, "None has run"),
         (ScriptRun("done", 1, 0), True, "Succeeded on n1"),
