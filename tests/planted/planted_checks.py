@@ -138,7 +138,7 @@ CHECKS = {
         _failed_test,
     ),
     "snapshots": Check(_pytest("tests/storage/test_storage_snapshots.py"), _failed_test),
-    "quiet": Check(_pytest("tests/replica/test_replica_quiet.py", "-k", "change_nothing"), _failed_test),
+    "quiet": Check(_pytest("tests/replica/test_replica_quiet.py", "-k", "not forgotten"), _failed_test),
     "service-end": Check(_pytest("tests/hooks/test_hooks_serviceend.py"), _failed_test),
     "script-end": Check(_pytest("tests/hooks/test_hooks_guard.py", "-k", "sigterm or sigkill"), _failed_test),
     "rest": Check(

@@ -7,6 +7,8 @@ import pytest
 from tests.replica.virtual_cluster import VirtualCluster
 from tests.replica.virtual_watches import ALL, watch
 from zraft.machines.kv.commands import Get, Grant, Transaction, Watch, Write
+from zraft.raft.messages import AppendEntries, Heartbeat, TimeoutNow
+from zraft.raft.types import EntryId
 from zraft.replica import quiet
 from zraft.replica.quiet import QuietTurns
 from zraft.wire.requests import Commands, HooksPause, TransferRequest, VerifyRequest
@@ -83,3 +85,19 @@ def test_quiet_turns_change_nothing(seed, monkeypatch):
 def test_forgotten_reset_is_found(forgotten, monkeypatch):
     monkeypatch.setattr(QuietTurns, forgotten, lambda *given, **more: None)
     assert any(history(seed) != plain_history(seed, monkeypatch) for seed in range(12))
+
+
+@pytest.mark.parametrize(
+    ("message", "is_watched", "stays_quiet"),
+    [
+        (Heartbeat(1, 0, 1), True, True),
+        (AppendEntries(1, EntryId(0, 0), 0, []), False, True),
+        (AppendEntries(1, EntryId(0, 0), 0, []), True, False),
+        (TimeoutNow(1), False, False),
+    ],
+)
+def test_only_routine_messages_keep_turns_quiet(message, is_watched, stays_quiet):
+    turns = QuietTurns()
+    assert not turns.begin_turn(0)
+    turns.received(message, is_watched=is_watched)
+    assert turns.begin_turn(1) is stays_quiet
