@@ -87,7 +87,7 @@ def under_zraft(behaviour: str) -> Iterator[Job]:
     """Run the job on three nodes."""
     with tempfile.TemporaryDirectory(prefix="zb-") as place:
         job, flags = Job(place), ("--on-success", "restart") if behaviour == "recycles" else ()
-        run(place, "cluster", "up", "--nodes", "3", "--detach", "--quiet", *flags, "--", "sh", "job.sh", behaviour)
+        run(place, "cluster", "up", "--nodes", "3", "--detach", *flags, "--", "sh", "job.sh", behaviour)
         try:
             yield job
         finally:

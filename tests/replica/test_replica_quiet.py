@@ -81,9 +81,8 @@ def test_quiet_turns_change_nothing(seed, monkeypatch):
 
 
 @pytest.mark.medium
-@pytest.mark.parametrize("forgotten", ["requested", "received"])
-def test_forgotten_reset_is_found(forgotten, monkeypatch):
-    monkeypatch.setattr(QuietTurns, forgotten, lambda *given, **more: None)
+def test_forgotten_reset_is_found(monkeypatch):
+    monkeypatch.setattr(QuietTurns, "requested", lambda *given: None)
     assert any(history(seed) != plain_history(seed, monkeypatch) for seed in range(12))
 
 

@@ -53,10 +53,10 @@ def found(*numbers: str, **changes: Any) -> None:
 def test_response_sent_before_it_is_durable(monkeypatch: Patch) -> None:
     carry_out = Replica._carry_out
 
-    def hasty(self: Replica, ready: Ready, is_late: Any) -> None:
+    def hasty(self: Replica, ready: Ready) -> None:
         if ready.write is not None:
             self._send(ready.write.responses)
-        carry_out(self, ready, is_late)
+        carry_out(self, ready)
 
     monkeypatch.setattr(Replica, "_carry_out", hasty)
     found("I7")
