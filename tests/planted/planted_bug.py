@@ -52,7 +52,8 @@ class Bug(NamedTuple):
                 "correct the patch"
             )
         changed = text.replace(self.before, self.after)
-        ast.parse(changed)
+        if self.file.endswith(".py"):
+            ast.parse(changed)
         return changed
 
 

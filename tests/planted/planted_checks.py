@@ -115,6 +115,7 @@ CHECKS = {
         _failed_test,
     ),
     "moves": Check(_pytest("tests/cluster/test_cluster_moved_projects.py", "-m", "not processes"), _failed_test),
+    "setup": Check(_pytest("tests/test_setup.py"), _failed_test),
     "sockets": Check(_pytest("tests/system/test_system_socketpaths.py"), _failed_test),
     "search": Check(_pytest("tests/hooks/test_hooks_processsearch.py"), _failed_test),
     "laptops": Check(_pytest("tests/system/test_system_laptops.py", "-m", "quick"), _failed_test),
