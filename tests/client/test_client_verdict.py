@@ -9,6 +9,7 @@ from zraft.client.observe.verdict import Level, ProcessState, judge
 from zraft.client.transport.status import elected
 from zraft.raft.types import Endpoints
 from zraft.wire.comparison import Difference
+from zraft.wire.fitness import Condition
 from zraft.wire.generations import Generation, Side
 from zraft.wire.requests import LAST_RESORT, Status
 from zraft.wire.scriptlease import LeaseView, ScriptRun
@@ -448,3 +449,10 @@ def test_script_without_a_deadline_is_not_said_to_run_nowhere() -> None:
     lease = LeaseView("n1", 3, 0, False, "proof", unbounded=True)
     level, _, advice = verdict(n2=status("n2", has_script=True, office=lease))
     assert (level, advice) == (Level.DEGRADED, "the leader script may still run on n1: the leader waits for proof")
+
+
+@pytest.mark.parametrize(("code", "cause"), [(1, "raise --start-period"), (127, "cannot start one of its programs")])
+def test_check_that_has_never_passed_gets_its_likely_cause(code: int, cause: str) -> None:
+    failed = Condition(has_script=True, check_failure=f"exit code {code}", check_failed_term=3)
+    holder = Condition(has_script=True, is_holder=True, is_unproven=True)
+    assert cause in verdict(n1=status("n1", condition=failed), n2=status("n2", condition=holder))[2]

@@ -8,10 +8,11 @@ import pytest
 
 from tests.executables import write_script
 from zraft import config
-from zraft.cli import service
+from zraft.cli import commands, service
 from zraft.cluster.launch import UpOptions, prepare
 from zraft.cluster.scriptflags import Scripts
 from zraft.errors import ConfigError
+from zraft.hooks.checking.preflight import Job, why_cannot_run
 from zraft.hooks.programs import hook_settings
 from zraft.hooks.scriptenv import SHIM_DIRECTORY
 
@@ -113,3 +114,36 @@ def test_release_without_its_virtual_environment_is_named(up, place):
     assert "was given with" not in up()[1]
     shutil.rmtree(own)
     assert f"the mailer of {own}, which has none now, so it runs {system}/mailer" in up()[1]
+
+
+def test_dry_run_shows_the_saved_path(up, place, capsys):
+    up("mailer", path=f"{place}/shop/venv/bin:{PLAIN}")
+    up()
+    commands.run(["hooks", "run", "leader", "--dry-run"])
+    assert f"\nPATH={place}/shop/venv/bin:{PLAIN}:" in capsys.readouterr().out
+
+
+def preflight_of(run_directory):
+    settings = config.load(run_directory / "cluster.yaml", env={})
+    return why_cannot_run(Job.of(settings, settings.hooks.program("leader")))
+
+
+def test_program_is_searched_on_the_path_of_the_env_file(up, place):
+    """As in Supervisor/supervisor#787: the search must use the job's PATH, and not that of its supervisor."""
+    (place / "shop/vars").write_text(f"PATH={place}/shop/venv/bin\n")
+    up("mailer", env_file="vars")
+    assert not preflight_of(place / "shop/.zraft")
+    (place / "shop/venv/bin/mailer").unlink()
+    assert "no program mailer" in preflight_of(place / "shop/.zraft")
+
+
+def test_job_can_start_after_its_first_release_is_deleted(up, place):
+    """As in Unitech/pm2#5939: the job was given below ``current``, which has pointed to another release since."""
+    (place / "current").symlink_to("releases/1")
+    up("mailer", at="current", run=place / "data", path=f"{place}/releases/1/venv/bin:{PLAIN}")
+    os.chdir(place)
+    shutil.rmtree(place / "releases/1")
+    assert "there is no directory" in preflight_of(place / "data")
+    (place / "current").unlink()
+    (place / "current").symlink_to("releases/2")
+    assert not preflight_of(place / "data")

@@ -63,6 +63,7 @@ def test_guard_kills_only_the_frozen_node_and_runs_the_follower_script(tmp_path)
 
 @pytest.mark.processes
 def test_watch_ends_when_the_node_begins_to_stop(tmp_path):
+    """As in patroni/patroni#609, a slow but clean stop must not end in a kill."""
     node = NodeUnderTest(tmp_path)
     node.tell({"kind": "watch", "limit_ms": 1_500})
     node.tell({"kind": "watch", "limit_ms": 0})

@@ -26,6 +26,7 @@ from zraft.client.observe.roles import resolve_role
 from zraft.client.transport.status import refreshed
 from zraft.cluster.localrecords import LocalRecords
 from zraft.config import Config
+from zraft.config.jobrecord import JobRecord
 from zraft.config.schema import HOOK_EVENTS
 from zraft.errors import ConfigError, Unavailable
 from zraft.hooks.checking.shellcheck import check_commands
@@ -248,7 +249,8 @@ def run(
         )
     if (program := settings.programs[event]).inherits_env:
         print_note("the script also inherits the environment of its node, which is not shown")
-        own = {name: text for name, text in program.path_env.items() if name != "PATH" or name in program.env}
+        has_own_path = "PATH" in program.env or JobRecord.of(found).path is not None
+        own = {name: text for name, text in program.path_env.items() if name != "PATH" or has_own_path}
         programs = {event: msgspec.structs.replace(program, path_env=own)}
         settings = msgspec.structs.replace(settings, base_env={}, programs=programs)
     order = run_order(settings, event, 1, _example(event, runs_on, leader))

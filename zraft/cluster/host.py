@@ -97,16 +97,16 @@ class Machine(NamedTuple):
         if priority is not None and priority_of(os.environ) not in (None, priority):
             raise ConfigError(f"{PRIORITY}: would take the place of --priority {priority}; unset it")
         return cls(
-            RunDirectory(directory.absolute()),
-            _names(node),
-            endpoints_at(listen),
-            bind,
-            scripts,
-            {**os.environ},
-            choice,
-            priority,
-            floatingip.checked(floating_ips) if floating_ips else (),
-            NONE in floating_ips,
+            directory=RunDirectory(directory.absolute()),
+            names=_names(node),
+            endpoints=endpoints_at(listen),
+            bind=bind,
+            scripts=scripts,
+            environment={**os.environ},
+            choice=choice,
+            priority=priority,
+            floating_ips=floatingip.checked(floating_ips) if floating_ips else (),
+            drops_floating_ips=NONE in floating_ips,
         )
 
     def text(self, node: NodeId, cluster: str, cluster_id: int, shared: Mapping[str, Mapping[str, Any]]) -> str:

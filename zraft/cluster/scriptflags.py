@@ -90,16 +90,16 @@ class Scripts(NamedTuple):
         here = typed_directory(run_directory) if any((job, leader, follower, check, leader_check, env_file)) else ""
         script = None if leader is None else _script(leader, "--leader-script", here)
         return cls(
-            script if job is None else _job(job, here),
-            None if follower is None else _script(follower, "--follower-script", here),
-            mode,
-            None if check is None else _check(check, "--check", here),
-            None if leader_check is None else _check(leader_check, "--leader-check", here),
-            None if env_file is None else NONE if _is_none(env_file) else typed_path(env_file, here),
-            None if start_period_s is None else _seconds(start_period_s, "--start-period", 0),
-            None if grace_s is None else _seconds(grace_s, "--grace", 0.001),
-            None if on_success is None else _keyword(on_success, OnSuccess, "--on-success"),
-            None if stop_signal is None else _keyword(signal_name(stop_signal), StopSignal, "--stop-signal"),
+            leader=script if job is None else _job(job, here),
+            follower=None if follower is None else _script(follower, "--follower-script", here),
+            mode=mode,
+            check=None if check is None else _check(check, "--check", here),
+            leader_check=None if leader_check is None else _check(leader_check, "--leader-check", here),
+            env_file=None if env_file is None else NONE if _is_none(env_file) else typed_path(env_file, here),
+            start_period=None if start_period_s is None else _seconds(start_period_s, "--start-period", 0),
+            grace=None if grace_s is None else _seconds(grace_s, "--grace", 0.001),
+            on_success=None if on_success is None else _keyword(on_success, OnSuccess, "--on-success"),
+            stop_signal=None if stop_signal is None else _stop_signal(stop_signal),
         )
 
     @property
@@ -221,6 +221,10 @@ def _keyword(text: str, kind: object, flag: str) -> str:
         return str(convert(text, kind, strict=False))
     except ValueError as error:
         raise ConfigError(f"{flag}: {error}") from None
+
+
+def _stop_signal(text: str) -> str:
+    return _keyword(signal_name(text), StopSignal, "--stop-signal")
 
 
 def _is_none(text: str) -> bool:

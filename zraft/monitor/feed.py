@@ -191,44 +191,14 @@ class LiveFeed:
         """Return an event for each node whose connection has broken."""
         before = self._connected
         self._connected = self._sources.connected
-        name = self._config.cluster.name
-        return [
-            Event(
-                v=1,
-                cluster=name,
-                node=node,
-                boot_id="",
-                seq=0,
-                wall_ms=wall_ms,
-                term=0,
-                role=None,
-                kind="gone",
-                data={},
-            )
-            for node in sorted(before - self._connected)
-        ]
+        return [self._own_event("gone", {}, wall_ms, node=node) for node in sorted(before - self._connected)]
 
     def _misdirected(self, wall_ms: int) -> list[Event]:
         """Return an event for each node at whose address another one has begun to answer."""
         before = self._reached
         self._reached = self._sources.misdirected
-        name = self._config.cluster.name
         news = sorted(self._reached.items() - before.items())
-        return [
-            Event(
-                v=1,
-                cluster=name,
-                node=node,
-                boot_id="",
-                seq=0,
-                wall_ms=wall_ms,
-                term=0,
-                role=None,
-                kind="gone",
-                data={"reached": other},
-            )
-            for node, other in news
-        ]
+        return [self._own_event("gone", {"reached": other}, wall_ms, node=node) for node, other in news]
 
     def _supervisor(self, now_ms: float, wall_ms: int) -> list[Event]:
         """Return an event if the supervisor has begun or ended: without it, no node is started again."""
@@ -239,21 +209,22 @@ class LiveFeed:
         self._has_supervisor = listens(self._config.supervisor.control)
         if before is self._has_supervisor:
             return []
-        data = {"runs": self._has_supervisor}
-        return [
-            Event(
-                v=1,
-                cluster=self._config.cluster.name,
-                node="",
-                boot_id="",
-                seq=wall_ms,
-                wall_ms=wall_ms,
-                term=0,
-                role=None,
-                kind="supervisor",
-                data=data,
-            )
-        ]
+        return [self._own_event("supervisor", {"runs": self._has_supervisor}, wall_ms, seq=wall_ms)]
+
+    def _own_event(self, kind: str, data: dict[str, Any], wall_ms: int, *, node: NodeId = "", seq: int = 0) -> Event:
+        """Return an event for something that the monitor has seen itself, since no node can publish it."""
+        return Event(
+            v=1,
+            cluster=self._config.cluster.name,
+            node=node,
+            boot_id="",
+            seq=seq,
+            wall_ms=wall_ms,
+            term=0,
+            role=None,
+            kind=kind,
+            data=data,
+        )
 
     def _take_past(self) -> list[Event]:
         found: list[Event] = []

@@ -91,7 +91,7 @@ class ClientRequests:
         scripts = self._scripts
         reply = scriptrestart.answer(request, release, self._replica.placement, scripts.scheduler, scripts.checks)
         if reply.outcome == Outcome.DONE and self._report is not None:
-            self._report = scriptrestart.with_current_files(self._report, self._config)
+            self._report = scriptrestart.with_current_files(self._report, release)
         return reply
 
     def _status_with_settings(self, request: StatusRequest) -> Reply:

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, NamedTuple
 from msgspec.structs import replace
 
 from zraft.config import Config
-from zraft.config.effective import Report, settings_of
+from zraft.config.effective import Report, Setting, settings_of
 from zraft.config.schema import scripts_of
 from zraft.hooks.checking.jobshell import node_warnings
 from zraft.hooks.deciding.scheduler import HookScheduler
@@ -40,6 +40,8 @@ class Release(NamedTuple):
     job: "Job | None" = None
     job_failure: str = ""
     warnings: tuple[str, ...] = ()
+    settings: dict[str, Setting] = {}  # noqa: RUF012 - as above
+    """They have a checksum of each `env_file`."""
 
 
 def read_release(config: Config) -> Release:
@@ -55,7 +57,13 @@ def read_release(config: Config) -> Release:
         warnings = tuple(node_warnings(config, os.environ))
     except ValueError as error:
         return Release(f"hooks.{event}: {error}")
-    return Release("", found, job, "" if job is None else why_cannot_run(job), warnings)
+    return Release(
+        environments=found,
+        job=job,
+        job_failure="" if job is None else why_cannot_run(job),
+        warnings=warnings,
+        settings=settings_of(replace(config, path="")),
+    )
 
 
 def answer(
@@ -121,9 +129,9 @@ class ReleaseChecks:
         self.deadline = now_ms + POLL_MS if self._waiting else inf
 
 
-def with_current_files(report: Report, config: Config) -> Report:
+def with_current_files(report: Report, release: Release) -> Report:
     """Return the settings of a node that has just read each `env_file`."""
-    current = settings_of(replace(config, path=""))
+    current = release.settings
     files = [key for key in report.settings if key.endswith(".env_file") and key in current]
     changed = {key: replace(report.settings[key], checksum=current[key].checksum) for key in files}
     return replace(report, settings=report.settings | changed)

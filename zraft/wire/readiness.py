@@ -116,3 +116,9 @@ class Outage(msgspec.Struct, frozen=True, gc=False):
 
     lasted_ms: int
     allowed_ms: int
+    """`START_WITHIN_MS`, plus one round of the health check if the node has one."""
+
+    @property
+    def has_check(self) -> bool:
+        """Whether the node has a health check. This way also nodes of earlier versions tell it."""
+        return self.allowed_ms > START_WITHIN_MS

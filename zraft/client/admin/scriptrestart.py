@@ -14,7 +14,7 @@ from zraft.config import Config
 from zraft.errors import AccessDenied, InvalidRequest, OutcomeUnknown, Unavailable, ZraftError
 from zraft.system.clock import monotonic
 from zraft.text import one_line
-from zraft.wire.readiness import START_WITHIN_MS, Readiness
+from zraft.wire.readiness import Readiness
 from zraft.wire.requests import HooksRestart, Outcome, Status
 
 _ANSWER_S = 5.0
@@ -59,7 +59,7 @@ def restart_script(
         is_watching = watch_s is not None and monotonic() < started_at + watch_s < inf
         if not is_watching and (not lack or monotonic() >= until):
             break
-        time.sleep(POLL_S)
+        time.sleep(POLL_S)  # Readiness is part of the status, and no event tells of it.
     for line in _tell_standbys(config, {node: each for node, each in statuses.items() if node != name}):
         note(line)
     if now is None or lack:
@@ -80,7 +80,7 @@ def _notes_after(before: Status, now: Status) -> Iterator[str]:
 
 def _default_watch_s(leader: Status, note: Callable[[str], None]) -> float:
     """Return how long to watch a new run on this node, and say so."""
-    if leader.outage is not None and leader.outage.allowed_ms > START_WITHIN_MS:  # A check adds its interval.
+    if leader.outage is not None and leader.outage.has_check:
         return 0.0
     note(f"the job has no health check, so this command watches the new run for {WATCH_S:g} s; --watch changes that")
     return WATCH_S

@@ -12,6 +12,7 @@ import msgspec
 from zraft.client.observe import addresses
 from zraft.client.observe.runs import is_broken, is_service_down, newest_summary, overdue_start
 from zraft.client.observe.votercount import VoterCount
+from zraft.floatingip.commandline import CANNOT_RUN
 from zraft.raft.policy import Rank
 from zraft.raft.types import NodeId
 from zraft.text import spoken
@@ -159,14 +160,22 @@ def _failed_holder(
             text = f"the health check fails on the leader {name}: {each.check_failure}."
             others = _reasons(nodes, voters, but=name)
             advice = "scripts are paused: zraft hooks resume" if is_paused else f"repair the service on {name}"
-            return ServiceFailure(text, "; ".join(filter(None, (advice, _START_PERIOD * each.is_unproven, others))))
+            why_unproven = _why_never_passed(each.check_failure) if each.is_unproven else ""
+            return ServiceFailure(text, "; ".join(filter(None, (advice, why_unproven, others))))
         failed = [other for other, its in voters.items() if its.check_failed_term == leader.term - 1 > 0]
         run = nodes.known[name].script
         has_taken_over = run is not None and run.term == leader.term and run.has_been_ready
         if each.is_holder and each.is_unproven and failed and not has_taken_over:
             text = f"the health check has failed on {failed[0]}, and has not passed on the new leader {name} yet."
-            return ServiceFailure(text, f"see zraft cluster logs; {_START_PERIOD}")
+            return ServiceFailure(text, f"see zraft cluster logs; {_why_never_passed(voters[failed[0]].check_failure)}")
     return None
+
+
+def _why_never_passed(check_failure: str) -> str:
+    """Return the likely cause for a health check that fails in this way, and has not passed beside the job."""
+    if check_failure in (f"exit code {code}" for code in CANNOT_RUN):
+        return "that exit code means that the check cannot start one of its programs"
+    return _START_PERIOD
 
 
 def _stuck_cleanup(nodes: VoterCount) -> ServiceFailure | None:

@@ -275,10 +275,8 @@ class CheckState:
             self._start_period_until = now_ms + self._start_period_ms(context) if context.leader_run else -inf
             self._failures_left = self._settings.fall if context.leader_run and not self.fit else 0
             self._probe_at = now_ms + PROBE_AFTER_MS if context.leader_run else inf
-            self._probe_wait_ms, self._probing_until = (
-                PROBE_AFTER_MS,
-                max(now_ms + PROBING_MS, self._start_period_until),
-            )
+            self._probe_wait_ms = PROBE_AFTER_MS
+            self._probing_until = max(now_ms + PROBING_MS, self._start_period_until)
         if (context.leader_run, context.role_run) != (self._context.leader_run, self._context.role_run):
             self._results = set()
         if context.role_run != self._context.role_run:
