@@ -316,7 +316,7 @@ def site(bridge: Bridge, here: Host, place: Sandbox) -> Iterator[Site]:
 
 
 def test_recipe_works_as_written_and_keeps_confirmed_writes(site: Site):
-    servers, nodes, failure, repair, _ = blocks("redis", "sh")
+    servers, nodes, failure, repair = blocks("redis", "sh")
     site.follow(servers + nodes)
     with site.client.repeating(writes) as site.written:
         site.settle()
@@ -338,6 +338,7 @@ def test_recipe_works_as_written_and_keeps_confirmed_writes(site: Site):
 
 
 def test_recipe_of_0_13_is_upgraded_as_written(site: Site, place: Sandbox):
+    (upgrade,) = [block for block in blocks("changelog", "sh") if "scripts/examples/redis" in block]
     old = unpack(V0_13, place.path / "old")
     servers, nodes = re.findall(
         r"^```sh\n(.*?)^```$", (old / "zraft/docs/redis.md").read_text(), re.DOTALL | re.MULTILINE
@@ -345,7 +346,7 @@ def test_recipe_of_0_13_is_upgraded_as_written(site: Site, place: Sandbox):
     site.follow(servers.replace("cp -r scripts", f"cp -r {old}/scripts") + nodes)
     with site.client.repeating(writes) as site.written:
         site.settle()
-        site.follow(blocks("redis", "sh")[-1])
+        site.follow(upgrade)
         site.settle()
         site.a.zraft("member", "drain", "a")
         site.settle()
