@@ -95,9 +95,9 @@ class Actor(msgspec.Struct, frozen=True):
         # 3. Step: send to peers, write to the disk, apply entries, answer clients, publish events and order hooks.
         replica.turn()
 
-        # 4. Send and publish: reach new members, flush the orders for hooks, admit subscribers, publish the status.
+        # 4. Tidy up: reach new members, admit subscribers, and publish the status.
         self.peers.connect_new(replica.raft)
-        self.guard.flush()
+        self.guard.flush()  # Step 3 has sent the orders for hooks. This writes what did not fit into the pipe.
         if transport.events in ready:
             transport.drain_subscriptions()
         if self.stop.signals in ready:

@@ -336,7 +336,7 @@ class Replica:
         invariants.check(self.raft)
         now = self._environment.clock.now_ms()
         parts = self._schedules[self._led]
-        self.busy = parts.run_late(now) or self.busy
+        self.busy = parts.run_late(now) or self.busy  # One of them is `placement`, which orders hooks.
         self._parts_deadline = parts.deadline(now)
         self.deadline = min(self._parts_deadline, self.raft.deadline, self.placement.deadline)
         if self.busy or self.raft.role.leader is None:
@@ -483,7 +483,9 @@ class Replica:
         if change.leader is not None:
             self._parts.leaderless.end()
             self.generations.found_leader(self._turn.now)
-        self.placement.role_changed(change.reason)  # Later in this turn, `LeaseHolder.advance` orders the hooks.
+        # `placement` is the part that decides on scripts. When `_run_parts` runs it later in this turn, it calls
+        # `LeaseHolder.advance`, which orders the hooks that are due.
+        self.placement.role_changed(change.reason)
         self.publish_status()
 
     def _report(self, note: Note) -> None:
