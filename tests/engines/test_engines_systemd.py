@@ -81,7 +81,9 @@ class Hosts:
         self.until("a", "zraft status", "3 of 3 nodes up")
         for name in ADDRESSES:
             self.until(name, "! pgrep --full 'bin/clea[n]'")
-        status = json.loads(self.until("a", "zraft status --json", "leader script on"))
+        # The verdict has the second wording while other nodes remember a failure.
+        runs = "zraft status --json > status; grep -qE 'leader script on|, and runs on' status; cat status"
+        status = json.loads(self.until("a", runs))
         self.box.until("tail -n 1 /shared/out/terms", f"{status['office']['term']}\n")
         self.box.run("rm -f /shared/out/?")
         return status["office"]["node"]
