@@ -22,13 +22,19 @@ def test_line_has_its_day_unless_that_is_today(today, shown):
     assert short_time(SimpleNamespace(time="2027-01-02T23:59:01.123Z"), today) == shown
 
 
-@pytest.mark.parametrize(("holder", "said"), [("a", ""), ("b", "b on the host db2 runs the job"), (None, "")])
-def test_standby_names_the_node_that_runs_the_job(monkeypatch, holder, said):
+@pytest.mark.parametrize(
+    ("holder", "state", "said"),
+    [
+        ("a", "runs", ""),
+        ("b", "runs", "b on the host db2 runs the job"),
+        ("b", "failed", "b on the host db2 was the last to run the job"),
+        (None, "runs", ""),
+    ],
+)
+def test_standby_names_the_node_that_runs_the_job(monkeypatch, holder, state, said):
     """As in hashicorp/nomad#277."""
-    statuses = {
-        name: SimpleNamespace(has_script=True, condition=SimpleNamespace(is_holder=name == holder), host="db2")
-        for name in "ab"
-    }
+    same = {"has_script": True, "script": ScriptRun(state, 1, 0), "host": "db2"}
+    statuses = {name: SimpleNamespace(**same, condition=SimpleNamespace(is_holder=name == holder)) for name in "ab"}
     monkeypatch.setattr(scriptnotes, "ask_all", lambda settings: (settings, statuses | {"c": None}))
     assert scriptnotes.job_elsewhere(HERE).partition(";")[0] == said
 

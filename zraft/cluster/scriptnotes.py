@@ -43,7 +43,9 @@ def job_elsewhere(settings: Config) -> str:
     for name, status in statuses.items():
         if name not in own and status and status.has_script and status.condition and status.condition.is_holder:
             host = f" on the host {status.host}" if status.host else ""
-            return f"{name}{host} runs the job; for its output, give this command there"
+            has_failed = status.script is not None and status.script.state == "failed"
+            verb = "was the last to run" if has_failed else "runs"
+            return f"{name}{host} {verb} the job; for its output, give this command there"
     return ""
 
 
