@@ -4,8 +4,9 @@ Each turn of its loop has four steps:
 
 1. **Wait** for a message, or for the next deadline, such as the election timeout.
 2. **Take** what the disk, the peers, the clients and the guard have sent, and give that to the replica.
-3. **Step** the replica, which runs Raft and has no I/O of its own.
-4. **Send and publish.** The replica does most of that in step 3, through interfaces that never block.
+3. **Step** the replica, which runs Raft and has no I/O of its own. It sends and publishes through interfaces that
+   never block.
+4. **Tidy up**: connect to new members, admit subscribers, and publish the status.
 
 Where to read on:
 

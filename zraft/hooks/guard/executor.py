@@ -1,4 +1,8 @@
-"""Carries out the actions of the guard's queue with processes: the active run, and the keeper started in advance."""
+"""Carries out the actions of the guard's queue with processes: the active run, and the keeper started in advance.
+
+A keeper is a process between the guard and one script. All processes that the script leaves behind become the keeper's
+children, so it can end them, also if the guard is killed. One is started in advance, since Python takes time to load.
+"""
 
 import os
 import select

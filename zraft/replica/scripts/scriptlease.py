@@ -7,6 +7,10 @@ The script lease of a term permits its holder to run the `leader` script. `zraft
 two `leader` scripts never run at once, and the comments here name the steps of that proof.
 `zraft.wire.scriptlease` defines what the log says of a lease. Whether a node *should* run the script is the job of
 `placement`.
+
+The next leader normally waits until the old lease has run out. To spare it that wait, the holder draws two secrets, and
+the log gets their hashes. Its guard later reveals one in a *notice*: `released` proves that the script has ended, and
+`died` that the node's process has too.
 """
 
 from collections.abc import Callable
@@ -282,7 +286,7 @@ class LeaseHolder:
             assert current.term == self._raft.term, f"secrets of term {current.term} in term {self._raft.term}"
             self._guard_deadline = self._script_deadline()
             order["deadline_ms"] = int(self._guard_deadline)
-        order["office"] = {
+        order["office"] = {  # The protocol's name for the script lease.
             "term": current.term,
             "released": current.released.hex(),
             "died": current.died.hex(),
