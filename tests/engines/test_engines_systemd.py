@@ -81,12 +81,14 @@ class Hosts:
         self.until("a", "zraft status", "3 of 3 nodes up")
         for name in ADDRESSES:
             self.until(name, "! pgrep --full 'bin/clea[n]'")
-        # The verdict has the second wording while other nodes remember a failure.
-        runs = "zraft status --json > status; grep -qE 'leader script on|, and runs on' status; cat status"
-        status = json.loads(self.until("a", runs))
-        self.box.until("tail -n 1 /shared/out/terms", f"{status['office']['term']}\n")
+        node = eventually("the job writes the term of the script lease", self._working_holder, WAIT_S)
         self.box.run("rm -f /shared/out/?")
-        return status["office"]["node"]
+        return node
+
+    def _working_holder(self):
+        lease = json.loads(self.until("a", "zraft status --json"))["office"]
+        is_working = lease and self.box.attempt("tail -n 1 /shared/out/terms").stdout == f"{lease['term']}\n"
+        return lease["node"] if is_working else None
 
     def cleanups(self, name):
         file = self.box.shared / "out" / name
@@ -263,9 +265,12 @@ def test_systemd_runs_a_job_of_a_virtual_environment_through_deployments_and_reb
             hosts.run(host, f"ln -sfn releases/{name} current")
 
     def serves(name):
+        def answers():  # After a rollback, a run of the broken release may still be loading, and then fail over.
+            get = f"import urllib.request as u; print(u.urlopen('http://{ADDRESSES[hosts.leader()]}:8000').read())"
+            return f"version {name}" in hosts.attempt("a", f'timeout 10 python3 -c "{get}"').stdout
+
+        eventually(f"version {name} answers", answers, WAIT_S)
         hosts.until("a", "zraft status --strict", "3 of 3 nodes up")
-        get = f"import urllib.request as u; print(u.urlopen('http://{ADDRESSES[hosts.leader()]}:8000').read())"
-        hosts.until("a", f'python3 -c "{get}"', f"version {name}")
 
     release("1", GUNICORN)
     for host in ADDRESSES:
