@@ -265,7 +265,7 @@ def _reasons(row: dict[str, Any]) -> str:
     """Return why a node is not running, and why its gateway is down."""
     reasons = [row["reason"]]
     if of_gateway := row.get("gateway_reason"):
-        reasons.append(f"gateway: {of_gateway}")
+        reasons.append(f"gateway: {of_gateway} (it is tried again within a minute)")
     return "; ".join(filter(None, reasons))
 
 
