@@ -340,3 +340,12 @@ def test_one_off_job_with_a_used_id_and_date_runs_if_its_arguments_differ(new, j
         scheduler.add_job(work, "date", [name], id="j", run_date=PAST)
         settle(scheduler)
     assert RUNS == ["a", "b"]
+
+
+@processes
+def test_one_off_job_with_a_used_id_and_arguments_runs_if_its_date_differs(new, join):
+    join(scheduler := new(executors={"default": DebugExecutor()}))
+    for due in (PAST, PAST - timedelta(days=1)):
+        scheduler.add_job(work, "date", ["a"], id="j", run_date=due)
+        settle(scheduler)
+    assert RUNS == ["a", "a"]
