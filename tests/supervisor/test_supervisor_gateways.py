@@ -37,7 +37,10 @@ def gateways(clusters: Cluster) -> dict[str, int]:
     """Return the process id of each gateway by the port on which it listens."""
     found = {}
     for pid in linux.descendants(clusters.supervisor()):
-        words = Path(f"/proc/{pid}/cmdline").read_text().split("\0")
+        try:
+            words = Path(f"/proc/{pid}/cmdline").read_text().split("\0")
+        except (FileNotFoundError, ProcessLookupError):  # It has ended since it was listed.
+            continue
         if "gateway" in words:
             found[words[words.index("--listen") + 1]] = pid
     return found
