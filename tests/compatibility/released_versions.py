@@ -36,7 +36,9 @@ V0_13 = "39034eb8"
 """Its data format is number 9."""
 V0_14 = "c8a2dc96"
 """It has the same data format."""
-V0_15 = LATEST = "fb83b18f"
+V0_15 = "fb83b18f"
+"""It has the same data format."""
+V0_16 = LATEST = "5eadbed3"
 """It has the same data format."""
 NEW = {"PYTHONPATH": str(ROOT)}
 """For commands of this checkout."""
@@ -58,7 +60,7 @@ def unpack(commit: str, place: Path, *more: str, runs_commands: bool = True) -> 
     subprocess.run(
         ["tar", "-x", "--no-same-owner", "--no-same-permissions"], input=archive.stdout, cwd=place, check=True
     )
-    if runs_commands and commit not in (V0_13, V0_14, V0_15):
+    if runs_commands and commit not in (V0_13, V0_14, V0_15, V0_16):
         _add_old_typer(place)
     return place
 
