@@ -24,7 +24,7 @@ CALLED = """
     scripts/check scripts/setup scripts/test scripts/injections scripts/planted .ci/versions .ci/i386 .ci/conda
     .venv-ci/bin/python .venv-ci/bin/zraft .venv-ci/compose/bin/docker-compose bin/micromamba bin/apt-get
     bin/nginx bin/ip bin/nft bin/dnsmasq bin/unshare bin/strace bin/tcpdump bin/chromium bin/promtool bin/openssl bin/zsh
-    bin/fish bin/etcd bin/etcdctl bin/systemd-analyze bin/redis-server bin/dhcpcd bin/curl bin/bindfs bin/gcc
+    bin/fish bin/etcd bin/etcdctl bin/systemd-analyze bin/redis-server bin/dhcpcd bin/curl bin/bindfs bin/gcc bin/rq
 """
 LIST_TESTS = """
 import json, sys, pytest

@@ -2,9 +2,11 @@
 
 import json
 import re
+import shutil
 import subprocess
 from pathlib import Path
 
+import pytest
 from msgspec.structs import replace
 
 from tests.gateway.gateway_rig import Gateway
@@ -17,6 +19,8 @@ from zraft.wire.scriptlease import LeaseView
 PAGE = Path(__file__).parents[2] / "zraft" / "docs" / "gateway.md"
 
 
+@pytest.mark.processes
+@pytest.mark.skipif(shutil.which("curl") is None, reason="needs curl")
 def test_requests_of_the_page_are_answered(gateway: Gateway) -> None:
     (commands,) = [block for block in re.findall(r"```sh\n(.*?)```", PAGE.read_text(), re.DOTALL) if "/nodes" in block]
     answers = []
