@@ -66,9 +66,9 @@ def wants_colour(fd: int, environment: Mapping[str, str]) -> bool:
 
 LATEST_MS = 253_402_300_799_999
 """The end of the year 9999, the last time that `datetime` supports."""
-_UNITS_S = {"": 1, "s": 1, "m": 60, "h": 3_600, "d": 86_400}
+_UNITS_MS = {"ms": 1, "s": 1_000, "m": 60_000, "h": 3_600_000, "d": 86_400_000}
 _TIME_OF_DAY = re.compile(r"\d\d:\d\d(:\d\d)?")
-_SPAN = re.compile(r"(\d+(?:\.\d+)?)([smhd])")
+_SPAN = re.compile(r"(\d+(?:\.\d+)?|\.\d+)(ms|[smhd])")
 
 
 def spoken(seconds: float) -> str:
@@ -95,6 +95,18 @@ def iso(wall_ms: int) -> str:
     return moment.strftime("%Y-%m-%dT%H:%M:%S.") + f"{min(max(wall_ms, 0), LATEST_MS) % 1_000:03}Z"
 
 
+def duration_s(text: str) -> float:
+    """Return the seconds of ``90``, ``500ms``, ``10s``, ``5m``, ``1d`` or ``1h30m``; else raise `ValueError`."""
+    if not _has_units(text):
+        return float(text)
+    total_ms = sum(float(number) * _UNITS_MS[unit] for number, unit in _SPAN.findall(text))
+    return round(total_ms / 1_000, 9)  # Else 1.1h would not be a whole number of seconds.
+
+
+def _has_units(text: str) -> bool:
+    return re.fullmatch(f"(?:{_SPAN.pattern})+", text) is not None
+
+
 def since(text: str, now_ms: int) -> int:
     """Return the time that `text` names, in milliseconds since 1970.
 
@@ -106,11 +118,8 @@ def since(text: str, now_ms: int) -> int:
     ValueError
         The text is neither.
     """
-    if re.fullmatch(r"\d+(\.\d+)?", text):
-        return max(0, now_ms - round(float(text) * 1_000))
-    spans = _SPAN.findall(text)
-    if spans and "".join(number + unit for number, unit in spans) == text:
-        return max(0, now_ms - round(sum(float(number) * _UNITS_S[unit] for number, unit in spans) * 1_000))
+    if re.fullmatch(r"\d+(\.\d+)?", text) or _has_units(text):
+        return max(0, now_ms - round(duration_s(text) * 1_000))
     if _TIME_OF_DAY.fullmatch(text):
         now = datetime.fromtimestamp(now_ms / 1_000, UTC)
         today = datetime.combine(now.date(), time.fromisoformat(text), UTC)

@@ -153,12 +153,12 @@ def test_misplaced_option_is_shown_in_its_place(says: Says, typed: str, right: s
 
 
 def test_text_in_place_of_a_number_is_named(says: Says) -> None:
-    assert says("kv get a --timeout abc").startswith("Invalid value for '--timeout': 'abc' is not a number; see")
+    assert says("kv get a --timeout abc").startswith("Invalid value for '--timeout': 'abc' is not a number of")
     assert says("status n1 --log x").startswith("Invalid value for '--log': 'x' is not a whole number; see")
 
 
 def test_number_out_of_range_is_named_with_the_range(says: Says) -> None:
-    assert "'--timeout': 0 is not in the range x>=0.001; see" in says("kv get a --timeout 0")
+    assert "'--timeout': 0 is not in the range x>=0.001 (seconds); see" in says("kv get a --timeout 0")
     assert ": 256 is not in the range 0<=x<=255; see" in says("lock -E 256 a true")
 
 

@@ -55,7 +55,7 @@ def test_help_lists_commands_and_exit_codes(tmp_path):
         (["node", "run"], "Missing option '--id'"),
         (["node", "run", "--id", "n1", "--colour"], "No such option: --colour"),
         (["node", "run", "--id", "n1", "--status-every", "0"], "must be at least 0.1, not 0"),
-        (["node", "run", "--id", "n1", "--status-every", "nan"], "must be at least 0.1, not nan"),
+        (["node", "run", "--id", "n1", "--status-every", "nan"], "must be a number, not nan"),
         (["node", "run", "--id", "n1", "--supervised", "x"], "'x' is not a whole number"),
         (["monitor", "--tail", "x"], "'--tail'"),
         (["status", "a", "b"], "b"),

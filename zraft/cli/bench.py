@@ -5,6 +5,7 @@ from typing import Annotated
 
 import typer
 
+from zraft.cli.common import durations
 from zraft.cli.common.options import AsJson, ConfigFile
 from zraft.cli.common.target import client_config
 from zraft.client.admin import load
@@ -22,7 +23,13 @@ def bench(
     ] = None,
     rounds: Annotated[int, typer.Option("--rounds", min=1, metavar="N", help="Print the median of N rounds.")] = 3,
     seconds: Annotated[
-        float, typer.Option("--seconds", min=0.1, metavar="S", help="How long each load lasts in a round.")
+        float,
+        typer.Option(
+            "--seconds",
+            metavar="SECONDS",
+            parser=durations.seconds(least=0.1),
+            help="How long each load lasts in a round.",
+        ),
     ] = 1.0,
     value_bytes: Annotated[int, typer.Option("--value-bytes", min=0, metavar="N", help="Size of the values.")] = 256,
     config_file: ConfigFile = None,

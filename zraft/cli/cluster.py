@@ -15,6 +15,7 @@ from typing import Annotated, Any
 import typer
 
 from zraft import config
+from zraft.cli.common import durations
 from zraft.cli.common.hostoptions import (
     Check,
     FollowerScript,
@@ -72,7 +73,10 @@ OwnNodes = Annotated[
     list[str] | None,
     typer.Argument(metavar="[NODE...]", help="Node names, leader, or follower; default: the only node here."),
 ]
-StepTimeout = Annotated[float, typer.Option("--timeout", metavar="SECONDS", min=0.1, help="Time limit of each step.")]
+StepTimeout = Annotated[
+    float,
+    typer.Option("--timeout", metavar="SECONDS", parser=durations.seconds(least=0.1), help="Time limit of each step."),
+]
 
 
 @app.command(cls=JobCommand)
@@ -89,7 +93,10 @@ def up(
         bool, typer.Option("--wait", help="With --detach: also wait until the leader script is ready, or exit with 1.")
     ] = False,
     timeout: Annotated[
-        float, typer.Option(metavar="SECONDS", min=0.1, help="With --detach: time limit of the start.")
+        float,
+        typer.Option(
+            metavar="SECONDS", parser=durations.seconds(least=0.1), help="With --detach: time limit of the start."
+        ),
     ] = 30,
     fresh: Annotated[bool, typer.Option("--fresh", help="Delete the cluster's data first.")] = False,
     yes: Annotated[bool, typer.Option("--yes", "-y", help="With --fresh: do not ask.")] = False,

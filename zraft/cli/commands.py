@@ -54,7 +54,7 @@ SECTIONS = {
     "Learning": {
         "help": "Print a page of the manual, or a command's help.",
         "simulate": "Test zraft in simulated clusters with faults.",
-        "escort": "Move the formation of the nodes, and show it.",
+        "escort": "A demo of replicated state: move points on a map.",
     },
     "Tools": {
         "bench": "Measure throughput and latency.",

@@ -23,7 +23,7 @@ from zraft.errors import ClusterReplaced, Unavailable, ZraftError
 from zraft.machines.escort.commands import EVERY_MS, EVERY_MS_MAX, PLACE_UNITS_MAX
 from zraft.text import fit, wants_colour
 
-app = typer.Typer(help="Move the formation of the nodes, and show it.", add_completion=False, no_args_is_help=True)
+app = typer.Typer(help="A demo of replicated state: move points on a map.", add_completion=False, no_args_is_help=True)
 
 _MARCH_CONTINUES = "the march continues; see zraft escort positions --watch"
 _POLL_MIN_S, _POLL_MAX_S = 0.05, 1.0

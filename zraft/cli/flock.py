@@ -6,6 +6,7 @@ from typing import Annotated, Any
 
 import typer
 
+from zraft.cli.common import durations
 from zraft.cli.common.usage import Command
 from zraft.errors import ConfigError
 from zraft.system.execute import SHELL
@@ -35,7 +36,14 @@ Nonblock = Annotated[
     bool, typer.Option("--nonblock", "--nonblocking", "--nb", "-n", help="As flock: exit with 1 if the lock is taken.")
 ]
 Timeout = Annotated[
-    float | None, typer.Option("--timeout", "-w", min=0, metavar="SECONDS", help="The same, after waiting this long.")
+    float | None,
+    typer.Option(
+        "--timeout",
+        "-w",
+        metavar="SECONDS",
+        parser=durations.seconds(least=0),
+        help="The same, after waiting this long.",
+    ),
 ]
 ConflictCode = Annotated[
     int | None,

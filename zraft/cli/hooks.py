@@ -12,6 +12,7 @@ from typing import Annotated, Any
 import msgspec
 import typer
 
+from zraft.cli.common import durations
 from zraft.cli.common.nearby import note_which
 from zraft.cli.common.options import AsJson, ConfigFile, JobTimeout, Timeout
 from zraft.cli.common.streams import print_note
@@ -348,7 +349,9 @@ def restart(
     watch: Annotated[
         float | None,
         typer.Option(
-            metavar="SECONDS", min=0, max=86_400, help="How long the new run must last; default: 5, or 0 with a check."
+            metavar="SECONDS",
+            parser=durations.seconds(least=0, most=86_400),
+            help="How long the new run must last; default: 5, or 0 with a check.",
         ),
     ] = None,
 ) -> None:

@@ -6,6 +6,7 @@ from typing import Annotated
 
 import typer
 
+from zraft.cli.common import durations
 from zraft.cli.common.awaited import awaited
 from zraft.cli.common.nearby import note_which
 from zraft.cli.common.options import AsJson, ConfigFile
@@ -31,7 +32,10 @@ def leader(
         str | None, typer.Option("--transfer", metavar="NODE", help="Transfer leadership to NODE first.")
     ] = None,
     timeout: Annotated[
-        float, typer.Option("--timeout", min=0.001, metavar="SECONDS", help="Time limit of --transfer.")
+        float,
+        typer.Option(
+            "--timeout", metavar="SECONDS", parser=durations.seconds(least=0.001), help="Time limit of --transfer."
+        ),
     ] = 5.0,
     config_file: ConfigFile = None,
     as_json: AsJson = False,

@@ -7,6 +7,7 @@ from typing import Annotated, Any
 
 import typer
 
+from zraft.cli.common import durations
 from zraft.cli.common.options import AsJson, ConfigFile, Timeout, lease_number
 from zraft.cli.common.target import client_config
 from zraft.client.client import Client
@@ -21,7 +22,12 @@ Number = Annotated[str, typer.Argument(metavar="ID", help="What zraft lease gran
 
 @app.command()
 def grant(
-    ttl: Annotated[int, typer.Argument(metavar="SECONDS", help="How long it lasts unless it is kept alive.")],
+    ttl: Annotated[
+        int,
+        typer.Argument(
+            metavar="SECONDS", parser=durations.whole_seconds(), help="How long it lasts unless it is kept alive."
+        ),
+    ],
     *,
     config_file: ConfigFile = None,
     timeout: Timeout = 5.0,

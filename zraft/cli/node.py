@@ -6,6 +6,7 @@ from typing import Annotated
 import typer
 
 from zraft.cli import nodeprocess
+from zraft.cli.common import durations
 from zraft.cli.common.options import ConfigFile
 from zraft.cli.nodeline import STATUS_EVERY_MIN_S
 from zraft.config.validation import LEVELS
@@ -45,7 +46,10 @@ def run(
     log_json: Annotated[bool | None, typer.Option(help="Log one JSON object per line, or text.")] = None,
     log_level: Annotated[str | None, typer.Option(metavar="LEVEL", help=f"One of {', '.join(LEVELS)}.")] = None,
     status_every: Annotated[
-        float | None, typer.Option(metavar="SECONDS", callback=_interval, help="Log the status at this interval.")
+        float | None,
+        typer.Option(
+            metavar="SECONDS", parser=durations.seconds(), callback=_interval, help="Log the status at this interval."
+        ),
     ] = None,
     supervised: Annotated[int | None, typer.Option(hidden=True)] = None,
 ) -> None:

@@ -5,6 +5,7 @@ from typing import Annotated
 
 import typer
 
+from zraft.cli.common import durations
 from zraft.cli.common.lockedrun import LOST, Grace, Ttl, Wait, guarded, released, say_not_free
 from zraft.cli.common.options import ConfigFile
 from zraft.cli.common.streams import say
@@ -30,7 +31,12 @@ def once(
     *,
     keep: Annotated[
         float | None,
-        typer.Option("--keep", metavar="SECONDS", help="Forget a success after this time; default: never."),
+        typer.Option(
+            "--keep",
+            metavar="SECONDS",
+            parser=durations.seconds(),
+            help="Forget a success after this time; default: never.",
+        ),
     ] = None,
     ttl: Ttl = 10.0,
     grace: Grace = 3.0,

@@ -15,6 +15,7 @@ from typing import Annotated, Any
 import msgspec
 import typer
 
+from zraft.cli.common import durations
 from zraft.cli.common.options import AsJson
 from zraft.cli.common.recording import Recorder
 from zraft.errors import ConfigError
@@ -52,7 +53,10 @@ def simulate(
         str | None, typer.Option(metavar="A..B", help="Seeds from A to B - 1.", show_default=SEEDS)
     ] = None,
     budget_s: Annotated[
-        float | None, typer.Option(min=0.001, metavar="SECONDS", help="Start no new run after this many seconds.")
+        float | None,
+        typer.Option(
+            metavar="SECONDS", parser=durations.seconds(least=0.001), help="Start no new run after this many seconds."
+        ),
     ] = None,
     faults: Annotated[
         str | None, typer.Option(metavar="LIST", help="Only these kinds of faults, as a,b; or none.")

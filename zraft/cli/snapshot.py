@@ -15,6 +15,7 @@ import msgspec
 import typer
 
 from zraft import namedfiles
+from zraft.cli.common import durations
 from zraft.cli.common.options import AsJson, ConfigFile, Machines
 from zraft.cli.common.streams import print_note
 from zraft.cli.common.target import config_here, find_config, load_config, suggesting_stale, unanswered
@@ -63,7 +64,10 @@ def save(
     stale: Annotated[bool, typer.Option("--stale", help="Save a node's own state; needs no quorum.")] = False,
     config_file: ConfigFile = None,
     timeout: Annotated[
-        float, typer.Option("--timeout", min=0.001, metavar="SECONDS", help="Time limit of each request.")
+        float,
+        typer.Option(
+            "--timeout", metavar="SECONDS", parser=durations.seconds(least=0.001), help="Time limit of each request."
+        ),
     ] = 5.0,
     as_json: AsJson = False,
 ) -> None:

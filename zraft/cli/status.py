@@ -9,6 +9,7 @@ from typing import Annotated, Any
 import msgspec
 import typer
 
+from zraft.cli.common import durations
 from zraft.cli.common.options import NUMBER_MAX, AsJson, ConfigFile
 from zraft.cli.common.statustext import Answers, block, job_of, newest_lease, table, warnings_of
 from zraft.cli.common.target import chosen, find_config, unanswered
@@ -82,7 +83,13 @@ def status(
         typer.Option("--log", min=0, max=NUMBER_MAX, metavar="N", help="With NODE: how many entries; 10 by default."),
     ] = None,
     timeout: Annotated[
-        float, typer.Option("--timeout", min=0.001, metavar="SECONDS", help="How long to wait for a silent node.")
+        float,
+        typer.Option(
+            "--timeout",
+            metavar="SECONDS",
+            parser=durations.seconds(least=0.001),
+            help="How long to wait for a silent node.",
+        ),
     ] = 2.0,
 ) -> None:
     """Show the health of the cluster and of each node.

@@ -7,6 +7,7 @@ from typing import Annotated
 
 import typer
 
+from zraft.cli.common import durations
 from zraft.cli.common.options import AsJson, ConfigFile, Timeout
 from zraft.cli.common.target import find_config
 from zraft.cli.common.terminal import Line, grid
@@ -35,7 +36,12 @@ def _token() -> None:
 @app.command()
 def create(
     *,
-    ttl: Annotated[int, typer.Option(metavar="SECONDS", min=1, max=_LASTS_S_MAX, help="How long it lasts.")] = LASTS_S,
+    ttl: Annotated[
+        int,
+        typer.Option(
+            metavar="SECONDS", parser=durations.whole_seconds(least=1, most=_LASTS_S_MAX), help="How long it lasts."
+        ),
+    ] = LASTS_S,
     config_file: ConfigFile = None,
     timeout: Timeout = 5.0,
     as_json: AsJson = False,

@@ -5,6 +5,7 @@ from typing import Annotated
 import msgspec
 import typer
 
+from zraft.cli.common import durations
 from zraft.cli.common.options import AsJson, ConfigFile
 from zraft.cli.common.target import find_config
 from zraft.cli.common.terminal import Line, grid
@@ -25,7 +26,12 @@ def verify(
     config_file: ConfigFile = None,
     timeout: Annotated[
         float,
-        typer.Option("--timeout", min=0.001, max=TIMEOUT_S_MAX, metavar="SECONDS", help="Give up after this long."),
+        typer.Option(
+            "--timeout",
+            metavar="SECONDS",
+            parser=durations.seconds(least=0.001, most=TIMEOUT_S_MAX),
+            help="Give up after this long.",
+        ),
     ] = 120.0,
     as_json: AsJson = False,
 ) -> None:

@@ -7,6 +7,7 @@ from typing import Annotated
 
 import typer
 
+from zraft.cli.common import durations
 from zraft.cli.common.streams import print_note
 from zraft.cluster.scriptflags import Scripts
 from zraft.cluster.scriptnotes import unread_variables
@@ -82,11 +83,16 @@ LeaderCheck = Annotated[
 StartPeriod = Annotated[
     float | None,
     typer.Option(
-        metavar="SECONDS", help="Time for the leader script to come up, in which a failed check does not count."
+        metavar="SECONDS",
+        parser=durations.seconds(),
+        help="Time for the leader script to come up, in which a failed check does not count.",
     ),
 ]
 Grace = Annotated[
-    float | None, typer.Option(metavar="SECONDS", help="Time of a script from SIGTERM to SIGKILL; default: 5.")
+    float | None,
+    typer.Option(
+        metavar="SECONDS", parser=durations.seconds(), help="Time of a script from SIGTERM to SIGKILL; default: 5."
+    ),
 ]
 OnSuccess = Annotated[
     str | None,
@@ -105,7 +111,10 @@ FloatingIp = Annotated[
         help="Keep this address on the leader, around its script; @INTERFACE may follow. Repeatable; none removes all.",
     ),
 ]
-StepTimeout = Annotated[float, typer.Option("--timeout", metavar="SECONDS", min=0.1, help="Time limit of each step.")]
+StepTimeout = Annotated[
+    float,
+    typer.Option("--timeout", metavar="SECONDS", parser=durations.seconds(least=0.1), help="Time limit of each step."),
+]
 
 
 def where(settings: Config, directory: Path | None) -> str:

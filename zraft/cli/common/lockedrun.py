@@ -16,6 +16,7 @@ from typing import Annotated, NamedTuple
 
 import typer
 
+from zraft.cli.common import durations
 from zraft.cli.common.streams import say
 from zraft.client.client import Client
 from zraft.client.lockholders import ONCE
@@ -38,12 +39,26 @@ QUIET_S = 2.0
 """How long a command on a terminal waits for a lock before it names the holder."""
 _HOST_SHOWN_MAX = 64
 Ttl = Annotated[
-    float, typer.Option("--ttl", min=1, metavar="SECONDS", help="When others get the lock if this host vanishes.")
+    float,
+    typer.Option(
+        "--ttl",
+        metavar="SECONDS",
+        parser=durations.seconds(least=1),
+        help="When others get the lock if this host vanishes.",
+    ),
 ]
 Wait = Annotated[
-    float | None, typer.Option("--wait", min=0, metavar="SECONDS", help="Give up after waiting this long.")
+    float | None,
+    typer.Option(
+        "--wait", metavar="SECONDS", parser=durations.seconds(least=0), help="Give up after waiting this long."
+    ),
 ]
-Grace = Annotated[float, typer.Option("--grace", min=0, metavar="SECONDS", help="Time between SIGTERM and SIGKILL.")]
+Grace = Annotated[
+    float,
+    typer.Option(
+        "--grace", metavar="SECONDS", parser=durations.seconds(least=0), help="Time between SIGTERM and SIGKILL."
+    ),
+]
 
 
 def say_not_free(lock: Lock) -> None:

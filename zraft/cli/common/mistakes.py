@@ -126,13 +126,14 @@ def _message(error: Any) -> str:
         case "int_parsing" | "float_parsing" | "string_unicode":
             why = f"{found['input']!r} is not a {'whole number' if is_whole else 'number'}"
         case "greater_than_equal" | "less_than_equal":
-            why = f"{found['input']} is not in the range {_range(error.param.min, error.param.max)}"
+            why = f"{found['input']} is not in the range {range_text(error.param.min, error.param.max)}"
         case _:
             why = error.message.removeprefix("Value error, ")
     return text.replace(error.message, why)
 
 
-def _range(lowest: float | None, highest: float | None) -> str:
+def range_text(lowest: float | None, highest: float | None) -> str:
+    """Return limits as typer writes them."""
     if lowest is None:
         return f"x<={highest}"
     return f"x>={lowest}" if highest is None else f"{lowest}<=x<={highest}"

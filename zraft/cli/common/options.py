@@ -9,6 +9,7 @@ from typing import Annotated
 import typer
 
 from zraft import text as times
+from zraft.cli.common import durations
 from zraft.config.places import FILE
 from zraft.errors import ConfigError
 
@@ -64,11 +65,19 @@ ConfigFile = Annotated[
         callback=_file_or_directory,
     ),
 ]
-Timeout = Annotated[float, typer.Option("--timeout", min=0.001, metavar="SECONDS", help="Give up after this long.")]
+Timeout = Annotated[
+    float,
+    typer.Option(
+        "--timeout", metavar="SECONDS", parser=durations.seconds(least=0.001), help="Give up after this long."
+    ),
+]
 JobTimeout = Annotated[
     float | None,
     typer.Option(
-        "--timeout", min=0.001, metavar="SECONDS", help="How long to wait; default: 60, plus the grace period."
+        "--timeout",
+        metavar="SECONDS",
+        parser=durations.seconds(least=0.001),
+        help="How long to wait; default: 60, plus the grace period.",
     ),
 ]
 LocalNode = Annotated[str | None, typer.Option("--id", metavar="NODE", help="Default: the only one of this host.")]

@@ -1,12 +1,15 @@
 """Commands and groups whose help and usage errors are the same with every version of typer."""
 
+import re
 from math import isnan
 from typing import Any
 
 import typer
 from typer.core import TyperCommand, TyperGroup
 
+from zraft.cli.common import durations
 from zraft.cli.common.mistakes import NOT_NAN
+from zraft.cli.common.options import NUMBER_MAX
 
 
 class Command(TyperCommand):
@@ -32,6 +35,9 @@ class Command(TyperCommand):
             if rows := [row(each, ctx) for each in parameters if not each.hidden]:
                 with formatter.section(title):
                     formatter.write_dl(rows)
+        if any(each.metavar == durations.METAVAR for each in self.params):
+            formatter.write_paragraph()
+            formatter.write_text(durations.HELP)
 
 
 class JobCommand(Command):
@@ -94,4 +100,5 @@ def _argument_row(argument: Any, _context: Any) -> tuple[str, str]:
 
 def _option_row(option: Any, context: Any) -> tuple[str, str]:
     names, text = option.get_help_record(context)
+    text = re.sub(rf"(\d+)<=x<={NUMBER_MAX}", r"x>=\1", text)  # Nobody comes near that limit.
     return names, text.replace("\\[", "[")  # Typer 0.15 escapes it for rich, also in plain help.

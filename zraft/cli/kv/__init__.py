@@ -9,6 +9,7 @@ from typing import Annotated, Any
 
 import typer
 
+from zraft.cli.common import durations
 from zraft.cli.common.nearby import note_which
 from zraft.cli.common.options import NUMBER_MAX, AsJson, ConfigFile, Timeout, lease_number
 from zraft.cli.common.target import client_config, suggesting_stale
@@ -57,7 +58,10 @@ def put(
     if_value: IfValue = None,
     if_revision: IfRevision = None,
     lease: Annotated[str | None, typer.Option("--lease", metavar="ID", help="Delete it with this lease.")] = None,
-    ttl: Annotated[float | None, typer.Option("--ttl", metavar="SECONDS", help="Delete it after this time.")] = None,
+    ttl: Annotated[
+        float | None,
+        typer.Option("--ttl", metavar="SECONDS", parser=durations.seconds(), help="Delete it after this time."),
+    ] = None,
     node: Node = None,
     config_file: ConfigFile = None,
     timeout: Timeout = 5.0,
@@ -102,7 +106,10 @@ def increment(
     *,
     by: Annotated[int | None, typer.Option("--by", metavar="N", help="What to add; default: 1.")] = None,
     ttl: Annotated[
-        float | None, typer.Option("--ttl", metavar="SECONDS", help="Delete it this long after its creation.")
+        float | None,
+        typer.Option(
+            "--ttl", metavar="SECONDS", parser=durations.seconds(), help="Delete it this long after its creation."
+        ),
     ] = None,
     config_file: ConfigFile = None,
     timeout: Timeout = 5.0,
