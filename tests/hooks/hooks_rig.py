@@ -240,6 +240,6 @@ class NodeUnderTest:
             pipe.close()
 
     def journal(self) -> list[dict[str, Any]]:
-        """Return the reports that the guard has written to its journal."""
+        """Return the reports that the guard has written to its journal, without the output of scripts."""
         lines = self._journal.read_text().splitlines() if self._journal.exists() else []
-        return [report for line in lines if "seq" in (report := json.loads(line))]
+        return [report for line in lines if "at_ms" in (report := json.loads(line))]

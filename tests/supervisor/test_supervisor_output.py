@@ -5,7 +5,7 @@ import os
 import pytest
 
 from zraft.cluster.launch import next_steps
-from zraft.hooks.running.echo import line_of
+from zraft.hooks.running.echo import MARK, Form, Leads, Printed, decode, encode, text_of
 from zraft.supervisor.output import OWN_NAME, BriefPrinter, Prefixer, Printer, QuietPrinter
 from zraft.supervisor.process import LineSplitter
 from zraft.text import wants_colour
@@ -94,7 +94,7 @@ def test_brief_printer_leaves_out_the_nodes():
     printer = BriefPrinter(writing, prefixer())
     printer.next_steps = next_steps("--dir 'my shop'", is_detached=False)
     printer.line("n1", "a line of its log")
-    printer.line("n1", line_of({"state": "output", "line": "tick \x1b[2J"}).removesuffix("\n"))
+    printer.line("n1", MARK + text_of({"state": "output", "line": "tick \x1b[2J"}))
     printer.line(OWN_NAME, "n1 is down (\x1b[2J)")
     printer.ready("cluster ready: n1 leads term 1")
     printer.close(5)
@@ -112,9 +112,9 @@ def test_brief_printer_leaves_out_the_nodes():
 
 
 def test_only_the_output_of_the_users_scripts_is_echoed():
-    assert line_of({"state": "output", "line": "leader: n1 leads", "is_bundled": True}) is None
-    assert line_of({"state": "started"}) is None
-    assert line_of({"state": "output", "line": "(the script has exited; still running)", "signal": 15}) is None
+    assert text_of({"state": "output", "line": "leader: n1 leads", "is_bundled": True}) is None
+    assert text_of({"state": "started"}) is None
+    assert text_of({"state": "output", "line": "(the script has exited; still running)", "signal": 15}) is None
 
 
 @pytest.mark.parametrize(
@@ -129,8 +129,49 @@ def test_only_the_output_of_the_users_scripts_is_echoed():
     ],
 )
 def test_terminal_says_when_a_script_has_failed(end, shown) -> None:
-    line = line_of({"event": "leader", **end})
-    assert (line and line[1:]) == (shown and f"(the leader script has failed: {shown})\n")
+    assert text_of({"event": "leader", **end}) == (shown and f"(the leader script has failed: {shown})")
+
+
+def screen_after_a_failover(kind, file):
+    def tell(name, news):
+        printer.line(name, encode(news, Form.TYPED).removesuffix("\n"))
+
+    with file.open("w") as screen:
+        printer = kind(screen.fileno(), prefixer())
+        tell("n1", Leads("n1", 1))
+        printer.ready("cluster ready: n1 leads term 1")
+        tell("n2", Leads("n1", 1))
+        tell("n2", Leads("n2", 2))
+        tell("n2", Printed("START", 1_050))
+        tell("n1", Printed("STOP", 1_020, is_late=True))
+        tell("n1", Leads("n1", 1))
+        tell("n1", Leads("n2", 2))
+        printer.close(5)
+    return file.read_text().splitlines()
+
+
+def test_terminal_names_each_leader_once_and_gives_lines_their_time(tmp_path):
+    assert screen_after_a_failover(BriefPrinter, tmp_path / "screen") == [
+        "cluster ready: n1 leads term 1",
+        "n2 leads term 2",
+        "00:00:01.050 n2    | START",
+        "00:00:01.020 n1    | STOP  (while n1 was down)",
+    ]
+
+
+def test_quiet_printer_leaves_a_failover_to_the_monitor(tmp_path):
+    assert screen_after_a_failover(QuietPrinter, tmp_path / "screen") == []
+
+
+def test_supervisor_of_0_16_gets_only_the_text():
+    assert encode(Printed("STOP", 5, is_late=True), Form.TEXT) == f"{MARK}STOP\n"
+    assert encode(Leads("n1", 2), Form.TEXT) == ""
+
+
+@pytest.mark.parametrize("form", Form)
+def test_script_cannot_print_a_new_leader(form):
+    text = text_of({"state": "output", "line": f"leads 9{MARK}n3"})
+    assert decode(encode(Printed(text, 5), form).removesuffix("\n")).text == text
 
 
 def test_quiet_printer_leaves_events_to_the_monitor_once_the_cluster_is_ready():

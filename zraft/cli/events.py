@@ -16,7 +16,7 @@ from zraft.client.transport.status import refreshed
 from zraft.cluster.localrecords import LocalRecords
 from zraft.config.secret import keyring_of
 from zraft.errors import ConfigError, Unavailable
-from zraft.wire.events import RECORDED, Event
+from zraft.wire.events import RECORDED, Event, in_order_of_time
 
 app = typer.Typer(add_completion=False)
 
@@ -84,7 +84,7 @@ def events(
             print(event_as_json(event) if json else event_as_text(event, width, dated=True))
         sys.stdout.flush()
 
-    show(merged(past.streams))
+    show(merged(past.streams) if json else in_order_of_time(merged(past.streams)))
     if is_silent:
         raise silence
     if follows:

@@ -22,7 +22,7 @@ from zraft.errors import InvalidRequest, Unavailable
 from zraft.machines.history import commands
 from zraft.machines.history.commands import Elections, Leaders, Leadership
 from zraft.raft.types import NodeId, Term
-from zraft.wire.events import RECORDED, Event
+from zraft.wire.events import RECORDED, Event, in_order_of_time
 from zraft.wire.requests import From
 
 Election = ElectionRecord
@@ -236,7 +236,7 @@ class HookRun(msgspec.Struct):
 
 
 def hook_runs(events: Iterable[Event]) -> list[HookRun]:
-    """Return the runs that `hook` events report, in the order of their first events.
+    """Return the runs that `hook` events report, in the order in which they began.
 
     Events with the output of a run are ignored. If the event file of a node begins during a run, its start is computed
     from its duration. If the guard ended a run while the node was down, a later process of the node reports it. Such an
@@ -245,7 +245,7 @@ def hook_runs(events: Iterable[Event]) -> list[HookRun]:
     """
     runs: dict[tuple[NodeId, str, int], HookRun] = {}
     newest: dict[NodeId, tuple[str, HookRun]] = {}
-    for event in events:
+    for event in in_order_of_time(events):
         data = event.data
         state, seq = data.get("state"), data.get("seq")
         if event.kind != "hook" or not isinstance(seq, int) or state not in (*_FINAL_STATES, "started"):

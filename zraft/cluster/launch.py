@@ -269,7 +269,7 @@ def supervise(
             supervisor = Supervisor(
                 launch.settings,
                 printer,
-                environment=launch.environment | ({echo.VARIABLE: "1"} if echoes else {}),
+                environment=launch.environment | ({echo.VARIABLE: echo.Form.TYPED} if echoes else {}),
                 process_start_ms=process_start_ms,
                 record=processes.add,
                 report=VerdictLines(printer.plain).look if steps and not launch.settings.spans_hosts else None,

@@ -36,7 +36,7 @@ from zraft.node.reporting.slowcalls import SlowCalls
 from zraft.node.reporting.slowhost import SlowHost
 from zraft.node.reporting.turntimes import TurnTimes
 from zraft.node.requests import ClientRequests
-from zraft.node.scripts import HostChecks, Scripts, new_scheduler, previous_runs
+from zraft.node.scripts import HostChecks, Scripts, new_scheduler, previous_runs, publish_late
 from zraft.raft.state import Settings
 from zraft.raft.types import Membership
 from zraft.replica.environment import Clock, Environment
@@ -135,8 +135,9 @@ def build(
     checks = HostChecks(config, node)
 
     # The replica.
-    past = previous_runs(config, node, event_file, publisher)
+    past = previous_runs(config, node, event_file)
     scheduler = new_scheduler(config, node, peers.clients, past)
+    publish_late(past.late, scheduler.settings, publisher)
     host_loss = hostloss.host_loss(scheduler.settings, election.timeout_upper_ms)
     health = Health(
         config=config,

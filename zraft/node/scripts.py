@@ -2,7 +2,7 @@
 
 import math
 import os
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from pathlib import Path
 from typing import Any
 
@@ -13,16 +13,24 @@ from zraft.config import Config
 from zraft.errors import StorageError
 from zraft.hooks.checking.jobshell import node_warnings
 from zraft.hooks.deciding.healthcheck import CheckResult
-from zraft.hooks.deciding.previousruns import GUARD_DIED, OVER, PreviousRuns, read_previous_runs, take_orphan_reports
+from zraft.hooks.deciding.previousruns import (
+    GUARD_DIED,
+    OVER,
+    LateReport,
+    PreviousRuns,
+    read_previous_runs,
+    take_orphan_reports,
+)
 from zraft.hooks.deciding.scheduler import HookScheduler
 from zraft.hooks.guard.scriptlease import CLEANERS
-from zraft.hooks.programs import hook_settings
+from zraft.hooks.programs import HookSettings, hook_settings
 from zraft.node import bootstrap
 from zraft.node.reporting import logsinks
 from zraft.node.reporting.eventfile import EventFile
 from zraft.raft.types import NodeId
+from zraft.replica import logtext
 from zraft.replica.replica import Replica
-from zraft.wire.events import Publisher
+from zraft.wire.events import Publisher, late_ms
 from zraft.wire.requests import (
     FloatingIpView,
 )
@@ -38,13 +46,22 @@ def new_scheduler(
     )
 
 
-def previous_runs(config: Config, node_id: NodeId, event_file: EventFile, publisher: Publisher) -> PreviousRuns:
-    """Return what earlier processes have left; publish what the previous guard did after its node had exited."""
+def previous_runs(config: Config, node_id: NodeId, event_file: EventFile) -> PreviousRuns:
+    """Return what earlier processes have left."""
     cleans = any(config.hooks.program(event) for event in CLEANERS)
-    past = read_previous_runs(event_file.hooks, config.data_directory(node_id), has_cleanup=cleans)
-    for seen in past.alone:
-        publisher.publish("hook", **seen)
-    return past
+    return read_previous_runs(event_file.hooks, config.data_directory(node_id), has_cleanup=cleans)
+
+
+def publish_late(reports: Iterable[LateReport], settings: HookSettings, publisher: Publisher) -> None:
+    """Publish, log and echo what the previous guard did after its node had exited, each with its own time."""
+    bundled = {program.argv[0] for program in settings.programs.values() if program.is_bundled}
+    for report in reports:
+        data = report.data | {"is_bundled": True} if report.data["hook"] in bundled else report.data
+        publisher.publish("hook", **data)
+        known = {name: value for name, value in data.items() if value is not None}
+        level, line = logtext.hook_line(known)
+        logsinks.log_late(level, line, at_ms=late_ms(data), term=data["term"], only_file=report.is_said)
+        logsinks.echo_output(known)
 
 
 class HostChecks:
@@ -156,7 +173,6 @@ class Scripts(msgspec.Struct):
     def _publish_late_reports(self) -> None:
         """Publish what the previous guard did after this process had started, such as the end of a slow script."""
         try:
-            for seen in take_orphan_reports(self.directory):
-                self.publisher.publish("hook", **seen)
+            publish_late(take_orphan_reports(self.directory), self.scheduler.settings, self.publisher)
         except StorageError as error:
             logger.warning("the history of hooks may lack runs: {}", error)

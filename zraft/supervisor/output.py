@@ -19,7 +19,7 @@ from zraft import namedfiles
 from zraft.hooks.running import echo
 from zraft.logwriter import LogWriter, RotatingFile
 from zraft.raft.types import NodeId
-from zraft.text import one_line
+from zraft.text import iso, one_line
 
 OWN_NAME = "zraft"
 """The name before the supervisor's own lines."""
@@ -55,6 +55,14 @@ class Prefixer:
         clock = time.strftime("%H:%M:%S", time.gmtime(self._clock()))
         return f"{clock} {self._head(name)} {one_line(text)}\n"
 
+    def script_line(self, name: str, printed: echo.Printed) -> str:
+        """Return a line of a script. A handover takes less than a second, so the time has milliseconds."""
+        line = self.head(name) + one_line(printed.text)
+        if printed.at_ms is None:
+            return line
+        clock = iso(printed.at_ms).partition("T")[2].removesuffix("Z")
+        return f"{clock} {line}  (while {name} was down)" if printed.is_late else f"{clock} {line}"
+
 
 class Printer:
     """Writes the lines of `prefixer` to a descriptor or a file."""
@@ -62,16 +70,34 @@ class Printer:
     def __init__(self, output: int | RotatingFile, prefixer: Prefixer) -> None:
         self._prefixer = prefixer
         self._writer = LogWriter(output)
+        self._is_ready = False
+        self._term = 0
+        """The newest term whose leader is known."""
 
     def line(self, name: str, text: str) -> None:
         """Print a line of `name`."""
-        self._writer.write(self._prefixer.line(name, text.removeprefix(echo.MARK)).encode("utf-8", "replace"))
+        match echo.decode(text):
+            case echo.Printed() as printed:
+                self._script_line(name, printed)
+            case echo.Leads() as leads:
+                self._leader_line(leads)
+            case None:
+                self._log_line(name, text)
 
-    def _brief_line(self, name: str, text: str) -> None:
-        if name == OWN_NAME:
-            self.plain(one_line(text))
-        elif text.startswith(echo.MARK):
-            self.plain(self._prefixer.head(name) + one_line(text.removeprefix(echo.MARK)))
+    def _log_line(self, name: str, text: str) -> None:
+        self._writer.write(self._prefixer.line(name, text).encode("utf-8", "replace"))
+
+    def _script_line(self, name: str, printed: echo.Printed) -> None:
+        if printed.is_late:
+            self.plain(self._prefixer.script_line(name, printed))
+        else:
+            self._log_line(name, printed.text)
+
+    def _leader_line(self, leads: echo.Leads) -> None:
+        """Name each leader once, although all nodes tell of it. The line of `ready` names the first one."""
+        if leads.term > self._term and self._is_ready:
+            self.event(f"{leads.node} leads term {leads.term}")
+        self._term = max(self._term, leads.term)
 
     def event(self, text: str) -> None:
         """Print a command of the user, or what has happened to the process of a node."""
@@ -86,6 +112,7 @@ class Printer:
 
     def ready(self, text: str) -> None:
         """Print the line that says that the cluster is ready."""
+        self._is_ready = True
         self.plain(text)
 
     def signalled(self) -> None:
@@ -105,9 +132,12 @@ class BriefPrinter(Printer):
     next_steps: tuple[str, ...] = ()
     """Printed once the cluster is ready."""
 
-    def line(self, name: str, text: str) -> None:
-        """Print a line of the supervisor or of a script; leave out all others."""
-        self._brief_line(name, text)
+    def _log_line(self, name: str, text: str) -> None:
+        if name == OWN_NAME:
+            self.plain(one_line(text))
+
+    def _script_line(self, name: str, printed: echo.Printed) -> None:
+        self.plain(self._prefixer.script_line(name, printed))
 
     def progress(self, text: str) -> None:
         """Print how far the start has come."""
@@ -115,19 +145,23 @@ class BriefPrinter(Printer):
 
     def ready(self, text: str) -> None:
         """Print that the cluster is ready, and what one can do now."""
-        for line in (text, *self.next_steps):
+        super().ready(text)
+        for line in self.next_steps:
             self.plain(line)
 
 
 class QuietPrinter(Printer):
     """Prints only what ``zraft monitor --brief`` does not, for a screen that shows both."""
 
-    _is_ready = _is_alone = False
+    _is_alone = False
 
-    def line(self, name: str, text: str) -> None:
-        """Print a line of the supervisor; leave out those of the nodes, but for the last words of scripts."""
-        if name == OWN_NAME or self._is_alone:
-            self._brief_line(name, text)
+    def _log_line(self, name: str, text: str) -> None:
+        if name == OWN_NAME:
+            self.plain(one_line(text))
+
+    def _script_line(self, name: str, printed: echo.Printed) -> None:
+        if self._is_alone:
+            self.plain(self._prefixer.script_line(name, printed))
 
     def signalled(self) -> None:
         """Print the output of scripts from now on: the monitor has got the same signal, and exits at once."""

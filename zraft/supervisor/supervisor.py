@@ -324,6 +324,8 @@ class Supervisor:
         for node_id, answer in self._status_poller.read():
             node = self.nodes[node_id]
             if node.process is not None and node.process.pid == answer.pid:
+                if node.exit_code is not None and not node.answered:
+                    self._printer.event(f"{node_id} is back")
                 node.health.record(answer, self._now_ms)
 
     def _handle_stop_signal(self, number: int) -> None:

@@ -5,7 +5,7 @@ from collections.abc import Callable
 from zraft.client.observe.verdict import Level, Verdict
 
 LASTING_MS = 3_000
-"""Elections and restarts take less time, and are no news."""
+"""Elections and restarts take less time, and have lines of their own."""
 
 
 class VerdictLines:

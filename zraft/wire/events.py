@@ -9,7 +9,7 @@ an answer.
 """
 
 from collections import deque
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import suppress
 from typing import Any
 
@@ -59,6 +59,33 @@ class Event(msgspec.Struct, frozen=True):
 def is_recorded(event: Event) -> bool:
     """Return whether the event belongs in the event file. The output of scripts does not, because the log has it."""
     return event.kind in RECORDED and event.data.get("state") != "output"
+
+
+def late_ms(data: Mapping[str, Any]) -> int | None:
+    """Return when a `hook` event with this data has happened, if its node was down at that time; else None."""
+    if "printed_ms" in data:
+        return int(data["printed_ms"])
+    return data.get("at_ms") if data.get("by_guard") else None
+
+
+def happened_ms(event: Event) -> int:
+    """Return when the event has happened. What a script does while its node is down is published only later."""
+    return late_ms(event.data) or event.wall_ms
+
+
+def in_order_of_time(events: Iterable[Event]) -> list[Event]:
+    """Return the events, with each late one moved to the time at which it has happened.
+
+    The others keep their order, also if a clock was set back between them.
+    """
+    ordered: list[Event] = []
+    for event in events:
+        place = len(ordered)
+        if (at_ms := late_ms(event.data)) is not None:
+            while place and happened_ms(ordered[place - 1]) > at_ms:
+                place -= 1
+        ordered.insert(place, event)
+    return ordered
 
 
 _encode = msgspec.msgpack.Encoder().encode

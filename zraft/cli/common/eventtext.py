@@ -4,7 +4,7 @@ from collections.abc import Callable
 from typing import Any
 
 from zraft.text import ascii_json, iso, one_line
-from zraft.wire.events import Event, as_json
+from zraft.wire.events import Event, as_json, happened_ms
 
 _NOT_SHOWN = frozenset(("status", "heartbeat"))
 """Kinds too frequent to print as text: a status each second, and up to hundreds of heartbeats."""
@@ -25,7 +25,7 @@ def event_as_text(event: Event, width: int = 0, *, brief: bool = False, dated: b
 
     `width` is the length of the longest node name. `brief` omits the role, which the monitor's table shows.
     """
-    moment = iso(event.wall_ms)
+    moment = iso(happened_ms(event))
     clock = moment if dated else moment[moment.index("T") + 1 : -1]
     role = "" if brief else f"{event.role or '-':<13} "
     head = f"{clock} {event.node:<{width}} t{event.term:<3} {role}{event.kind:<8} "

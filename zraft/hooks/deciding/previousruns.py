@@ -12,9 +12,12 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 from zraft.errors import StorageError
+from zraft.hooks.deciding.healthcheck import OUTPUT_MAX
 from zraft.hooks.guard.lock import HookLock
-from zraft.hooks.guard.reports import RELEASED, UNBOUNDED
+from zraft.hooks.guard.output import dropped_text
+from zraft.hooks.guard.reports import PRINTED, RELEASED, UNBOUNDED
 from zraft.hooks.guard.scriptlease import CLEANERS
+from zraft.text import without_colours
 from zraft.wire.events import Event
 from zraft.wire.scriptlease import Notice
 
@@ -27,8 +30,17 @@ OVER = ("ended", "killed", "failed")
 GUARD_DIED = "guard_died"
 """The reason for the end of a run that its guard could not report. Such a cleanup is still owed."""
 _NEVER_RAN = ("skipped", "failed")
-_EVENT_FIELDS = ("hook", "seq", "event", "term", "life", "at_ms")
+_EVENT_FIELDS = ("hook", "seq", "event", "term", "life")
 _RESULT_FIELDS = ("exit_code", "signal", "reason", "duration_ms")
+
+
+class LateReport(NamedTuple):
+    """What a guard has recorded after its node had died."""
+
+    data: dict[str, Any]
+    """The data of the `hook` event."""
+    is_said: bool
+    """Whether the guard has written it to systemd's journal itself."""
 
 
 class PreviousRuns(NamedTuple):
@@ -37,13 +49,15 @@ class PreviousRuns(NamedTuple):
     interrupted: bool
     """A `leader` script has run, and no cleanup script has ended after it."""
     alone: list[dict[str, Any]]
-    """Data of the `hook` events that the guard recorded after its node had died."""
+    """Data of the `hook` events that the guard recorded after its node had died, without the output."""
     released: Notice | None
     """Proof that this node's last script lease has ended; None if its cleanup was cut short."""
     unbounded: Notice | None
     """Proof of release for the last lease without a deadline; valid once a cleanup has ended in this process."""
     owes_cleanup: bool = False
     """A `leader` script has run, and no cleanup script has succeeded after it."""
+    late: tuple[LateReport, ...] = ()
+    """All that the guard recorded after its node had died, for people."""
 
 
 NO_RUNS = PreviousRuns(False, [], None, None)
@@ -60,7 +74,8 @@ def read_previous_runs(recorded: Iterable[Event], directory: Path, *, has_cleanu
     StorageError
         A file of the guard cannot be read or removed.
     """
-    alone = take_orphan_reports(directory)
+    late = take_orphan_reports(directory)
+    alone = [report.data for report in late if report.data["state"] != "output"]
     runs = [(str(event.data.get("life", event.boot_id)), event.data) for event in recorded if event.kind == "hook"]
     # A process without recorded events is older than all processes with some, even if its guard has written recently.
     known = {boot for boot, _ in runs}
@@ -72,11 +87,11 @@ def read_previous_runs(recorded: Iterable[Event], directory: Path, *, has_cleanu
     elif unbounded is not None and not has_cleanup and _is_idle(directory):
         released, unbounded = unbounded, None
     effective = [(boot, run) for boot, run in runs if run.get("event") == "leader" or run.get("exit_code") == 0]
-    return PreviousRuns(_is_interrupted(runs), alone, released, unbounded, _is_interrupted(effective))
+    return PreviousRuns(_is_interrupted(runs), alone, released, unbounded, _is_interrupted(effective), tuple(late))
 
 
-def take_orphan_reports(directory: Path) -> list[dict[str, Any]]:
-    """Return the reports of an orphaned guard as data of `hook` events, and delete their file.
+def take_orphan_reports(directory: Path) -> list[LateReport]:
+    """Return the reports of an orphaned guard, with each line of output inside its run, and delete their file.
 
     Raises
     ------
@@ -84,7 +99,21 @@ def take_orphan_reports(directory: Path) -> list[dict[str, Any]]:
         The file cannot be read or removed.
     """
     lines = _read(directory / ORPHAN, deletes=True).splitlines()
-    return [_event(report) for line in lines if (report := _report(line)) is not None]
+    late: list[LateReport] = []
+    for report in filter(None, map(_report, lines)):
+        data = _event(report)
+        place = _end_of_run(data, late) if data["state"] == "output" else len(late)
+        late.insert(place, LateReport(data, bool(report.get("is_said"))))
+    return late
+
+
+def _end_of_run(output: dict[str, Any], late: list[LateReport]) -> int:
+    """Return the place of the end of the run that has printed a line. The retries of a run have the same number."""
+    for place, (data, _) in enumerate(late):
+        is_same_run = data["life"] == output["life"] and data["seq"] == output["seq"]
+        if is_same_run and data["state"] in OVER and data["at_ms"] >= output["printed_ms"]:
+            return place
+    return len(late)
 
 
 def _is_idle(directory: Path) -> bool:
@@ -126,13 +155,23 @@ def _report(line: bytes) -> dict[str, Any] | None:
         report = json.loads(line)
     except ValueError:
         return None
-    return report if isinstance(report, dict) and report.keys() >= {"kind", *_EVENT_FIELDS} else None
+    if not isinstance(report, dict):
+        return None
+    time_field = "printed_ms" if report.get("kind") in PRINTED else "at_ms"
+    return report if report.keys() >= {"kind", time_field, *_EVENT_FIELDS} else None
 
 
 def _event(report: dict[str, Any]) -> dict[str, Any]:
-    state = "killed" if report["kind"] == "ended" and report.get("reason") != "exit" else report["kind"]
-    known = {name: report[name] for name in (*_EVENT_FIELDS, *_RESULT_FIELDS) if name in report}
-    return known | {"state": state, "by_guard": True}
+    kind = report["kind"]
+    data = {name: report[name] for name in (*_EVENT_FIELDS, "at_ms", "printed_ms", *_RESULT_FIELDS) if name in report}
+    data["by_guard"] = True
+    if kind == "dropped":
+        return data | {"state": "output", "stream": "guard", "line": dropped_text(report["lines"])}
+    if kind == "output":
+        return data | {"state": "output", "stream": report["stream"], "line": without_colours(report["line"])}
+    if report.get("last_line") and report.get("exit_code") != 0:
+        data["output"] = without_colours(report["last_line"])[:OUTPUT_MAX]
+    return data | {"state": "killed" if kind == "ended" and report.get("reason") != "exit" else kind}
 
 
 def _notice(data: bytes) -> Notice | None:

@@ -24,6 +24,7 @@ from zraft.hooks.deciding.lifecycle import HOLDING, Cleared, Ended, Lifecycle, O
 from zraft.hooks.deciding.probation import Probation
 from zraft.hooks.deciding.restartpolicy import Mode, OnFailure, Outcome
 from zraft.hooks.deciding.retries import Retry
+from zraft.hooks.guard.output import dropped_text
 from zraft.hooks.guard.protocol import EndReport, RunOrder, ScriptOrder, as_end_report
 from zraft.hooks.guard.scriptlease import CLEANERS
 from zraft.hooks.programs import HookSettings, Program, RunContext, run_order
@@ -565,7 +566,7 @@ def _state(report: Mapping[str, Any]) -> str:
 def _report_text(report: Mapping[str, Any], stop_signal: int) -> str:
     """Return the text of a report that is neither output of the script nor its end."""
     if report["kind"] == "dropped":
-        return f"({report['lines']} lines of output dropped)"
+        return dropped_text(report["lines"])
     pids = ", ".join(map(str, report["left"] if report["kind"] == "exited" else report["pids"]))
     if report["kind"] == "exited" and report.get("signal") == stop_signal:  # A shell ends before its command does.
         return f"(waiting for process {pids} to end)"

@@ -14,5 +14,6 @@ Read in this order:
 6. `keeper` and `run`: the program of a keeper, and the script that it runs. `output` limits what that prints.
 7. `spawn` and `children`: how processes are started, and how all of them are ended.
 8. `reports`, `lock` and `notices`: reports to the node, the lock between two guards, and notices to the peers.
+   `heldlines` keeps the output of scripts whose node has died.
 9. `command`: the program that guards a ``-- CMD`` of the command line.
 """

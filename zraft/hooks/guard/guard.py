@@ -16,7 +16,8 @@ advance.
 - When nothing is left of the script of a lease, the guard sends the secret of the lease to the node and to its peers
   (`notices`).
 - When the node exits or its pipe closes, the guard ends a ``leader`` script and then runs the cleanup that is due. A
-  cleanup script that runs already may finish. No other waiting run is started. Then the guard exits.
+  cleanup script that runs already may finish. No other waiting run is started. Then the guard writes down what the
+  scripts have printed meanwhile (`heldlines`), and exits.
 - Under systemd, a node that has been silent for too long is killed (`watchdog`).
 - When the guard dies first, its node starts another one for that cleanup alone: ``guard.py LOCKFILE BOOT_ID``. Its
   standard input then has only that order.
@@ -228,6 +229,7 @@ class Guard:
             return False
         now_ms = boot_ms()
         self._idle_since = self._idle_since or now_ms
+        self._reporter.write_output()  # The notice is sent. The next node reads the file once its guard has the lock.
         self._lock.release()
         stays = [None if self._notices is None else self._notices.wait_until(now_ms)]
         if self._orphaned and self._node is not None and self._queue.leases.published is not None:

@@ -69,6 +69,11 @@ class Lines:
         self._cut = 0
 
 
+def dropped_text(count: int) -> str:
+    """Return the line that stands in the output in place of dropped lines."""
+    return f"({count} lines of output dropped)"
+
+
 def _cost(text: str) -> int:
     """Return a line's cost against the output rate limit. Unprintable characters count as the log escapes them."""
     length = len(text) if text.isprintable() else len(text.encode("unicode_escape"))

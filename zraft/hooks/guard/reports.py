@@ -7,6 +7,7 @@ import time
 from contextlib import suppress
 from typing import Any
 
+from zraft.hooks.guard.heldlines import HeldLines, as_line
 from zraft.hooks.guard.protocol import TIMED, RunOrder, Writer
 from zraft.system.disk import sync
 from zraft.system.journal import is_journal, with_level
@@ -19,6 +20,8 @@ RELEASED = "hooks.released"
 UNBOUNDED = "hooks.unbounded"
 """File with the secret of the last lease that had no deadline."""
 _FACTS = ("reason", "exit_code", "signal", "duration_ms", "lines")
+PRINTED = ("output", "dropped")
+"""The reports about what a script prints."""
 _CLEANED = "cleaned"
 """Kind of the lines in the journal that are meant for the next guard, not for the node."""
 
@@ -36,6 +39,9 @@ class Reporter:
         """Facts about the active run that its reports do not contain."""
         self._lines: list[bytes] = []
         """Lines not written to the journal yet."""
+        self._held = HeldLines()
+        self._last_line = ""
+        """The last line with any text that the active run has printed without the node."""
         self._secrets: dict[str, bytes] = {}
         """Contents of the files for secrets that are not written yet, by file name."""
         self._was_cleaned_up = False
@@ -45,14 +51,16 @@ class Reporter:
         """Remember the run that the next reports are about."""
         run = {"event": order["event"], "term": int(order["env"].get("ZRAFT_TERM", 0)), "hook": order["argv"][0]}
         self._run = {"life": self.life, "seq": order["seq"], **run}
+        self._last_line = ""
 
     def put(self, report: dict[str, Any]) -> None:
         """Send a report, even if the backlog is large."""
         if report["kind"] in TIMED:
             report = {**report, "at_ms": time.time_ns() // 1_000_000}
             if report["seq"] == self._run.get("seq") and self._run["event"] != CHECK:
-                self._note(self._run | report)
-                self._say(report)
+                self._note(self._run | report | {"last_line": self._last_line, "is_said": self._say(report)})
+        elif report["kind"] in PRINTED and self._alone:
+            self._hold(report)
         self._writer.put(report)
 
     def answer(self, report: dict[str, Any]) -> None:
@@ -75,8 +83,18 @@ class Reporter:
         self._secrets[UNBOUNDED] = json.dumps({"term": term, "secret": secret}).encode()
 
     def offer(self, report: dict[str, Any]) -> bool:
-        """Send a report unless the backlog is too large; return whether it was accepted."""
-        return self._say(report) or self._writer.offer(report)
+        """Send one of the `PRINTED` reports unless the backlog is too large; return whether it was accepted."""
+        if not self._alone:
+            return self._writer.offer(report)
+        self._hold(report)
+        return True
+
+    def _hold(self, report: dict[str, Any]) -> None:
+        """Keep output for the node's next process. It has no `at_ms`, so that a node of 0.16 passes over it."""
+        if self._run["event"] == CHECK:
+            return
+        self._last_line = report.get("line", "").strip() or self._last_line
+        self._held.add(self._run | report | {"printed_ms": time.time_ns() // 1_000_000, "is_said": self._say(report)})
 
     def _say(self, report: dict[str, Any]) -> bool:
         """Log a report to systemd's journal if the node is dead and logged there; return whether it was logged."""
@@ -106,7 +124,12 @@ class Reporter:
 
     def _note(self, line: dict[str, Any]) -> None:
         if self._alone:
-            self._lines.append(json.dumps(line).encode() + b"\n")
+            self._lines.append(as_line(line))
+
+    def write_output(self) -> None:
+        """Write what the scripts have printed without the node. This may block, so no script may be left to end."""
+        self._lines += self._held.take()
+        self.write_journal()
 
     def write_journal(self) -> None:
         """Write new lines and secrets to disk. This may block, so urgent work must come before."""

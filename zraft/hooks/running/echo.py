@@ -1,27 +1,78 @@
-"""How a node passes the output of the user's scripts to a supervisor that shows it, whatever the settings of its log.
+"""How a node tells a supervisor with a terminal what its scripts print and who leads, whatever the settings of its log.
 
 The node writes each line to its standard output, after a character that no line of its log begins with.
 """
 
+import re
 from collections.abc import Mapping
-from typing import Any
+from enum import StrEnum
+from typing import Any, NamedTuple
 
 from zraft.hooks.deciding.lastrun import ending
+from zraft.raft.types import NodeId, Term
 from zraft.text import one_line
 
 VARIABLE = "_ZRAFT_ECHO"
-"""Set by a supervisor that wants these lines."""
+"""Set to a `Form` by a supervisor that wants these lines."""
 MARK = "\x1e"
+_TYPED = re.compile(f"{MARK}(printed|late|leads) ([0-9]+){MARK}(.*)")
 
 
-def line_of(event: Mapping[str, Any]) -> str | None:
-    """Return the line to write for the data of a `hook` event: output of a user's script, or its failure; else None."""
+class Form(StrEnum):
+    """Which lines the supervisor understands. It may be older than the nodes that it starts."""
+
+    TEXT = "1"
+    """Only the text of `Printed`, as up to version 0.16."""
+    TYPED = "typed"
+
+
+class Printed(NamedTuple):
+    """A line of a user's script, or a line about its failure."""
+
+    text: str
+    at_ms: int | None = None
+    """When it was printed, in milliseconds since 1970; None from a node of 0.16."""
+    is_late: bool = False
+    """Whether the node was down at that time."""
+
+
+class Leads(NamedTuple):
+    """The leader of a term, as one node has just learned it."""
+
+    node: NodeId
+    term: Term
+
+
+def text_of(event: Mapping[str, Any]) -> str | None:
+    """Return the text to show for the data of a `hook` event: output of a user's script, or its failure; else None."""
     if event.get("is_bundled"):
         return None
     state = event["state"]
     # With a signal, the line only says that the shell around a command has ended before the command.
     if state == "output" and "signal" not in event:
-        return f"{MARK}{one_line(event['line'])}\n"
+        return one_line(event["line"])
     if state == "failed" or (state == "ended" and event.get("exit_code") != 0) or event.get("reason") == "timeout":
-        return f"{MARK}(the {event['event']} script has failed: {one_line(ending({**event, 'kind': state}))})\n"
+        return f"(the {event['event']} script has failed: {one_line(ending({**event, 'kind': state}))})"
     return None
+
+
+def encode(news: Printed | Leads, form: Form) -> str:
+    """Return the line to write; empty if the supervisor would not understand it."""
+    if form is Form.TEXT:
+        return f"{MARK}{news.text}\n" if isinstance(news, Printed) else ""
+    if isinstance(news, Leads):
+        return f"{MARK}leads {news.term}{MARK}{news.node}\n"
+    return f"{MARK}{'late' if news.is_late else 'printed'} {news.at_ms}{MARK}{news.text}\n"
+
+
+def decode(line: str) -> Printed | Leads | None:
+    """Return what a line of a node's output tells; None for a line of its log."""
+    if not line.startswith(MARK):
+        return None
+    typed = _TYPED.fullmatch(line)
+    if typed is None:
+        return Printed(line.removeprefix(MARK))
+    kind, number, text = typed.groups()
+    if kind == "leads":
+        return Leads(text, int(number))
+    return Printed(text, int(number), is_late=kind == "late")

@@ -15,6 +15,7 @@ from zraft.keys import KeyPair, Keyring
 from zraft.node.network.namewatch import NameWatch
 from zraft.node.network.peers import PeerMembership
 from zraft.node.network.transport import FaultyLinks, Rejections, Transport
+from zraft.node.reporting import logsinks
 from zraft.node.reporting.counters import NodeCounters
 from zraft.node.reporting.eventfile import EventFile
 from zraft.raft.core import Raft
@@ -71,6 +72,7 @@ class Connections:
         def record(event: Event) -> None:
             counters.record(event)
             event_file.record(event)
+            logsinks.echo_leader(event)
 
         self.publisher = self.rejected.publisher = Publisher(
             config.cluster.name,

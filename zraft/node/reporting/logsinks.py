@@ -10,6 +10,7 @@ import errno
 import os
 import sys
 import threading
+import time
 from collections import deque
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager, suppress
@@ -29,7 +30,8 @@ from zraft.namedfiles import is_standard_output, is_stream
 from zraft.replica.confidential import shown
 from zraft.storage.failures import lacks_memory, out_of_memory
 from zraft.system import journal
-from zraft.text import one_line, several_lines
+from zraft.text import iso, one_line, several_lines
+from zraft.wire.events import Event, late_ms
 
 if TYPE_CHECKING:
     from loguru import Message, Record
@@ -87,7 +89,9 @@ def configure(
     writers = [(for_output if is_output else render, to_file)]
     if sys.stdout is not None and not quiet and not is_output:
         writers.insert(0, (for_output, LogWriter(sys.stdout.fileno())))
-        _live.echo = writers[0][1] if os.environ.pop(echo.VARIABLE, "") else None
+        if form := os.environ.pop(echo.VARIABLE, ""):
+            _live.echo = writers[0][1]
+            _live.echo_form = echo.Form.TYPED if form == echo.Form.TYPED else echo.Form.TEXT
     _live.writers += [writer for _, writer in writers]
     logger.remove()
     logger.configure(patcher=_live.patch)
@@ -111,9 +115,26 @@ def log(level: str, line: str, trace: str = "") -> None:
     logger.bind(public=shown(line, with_values=False), trace=trace).log(level, "{}", line)
 
 
+def log_late(level: str, line: str, *, at_ms: int | None, term: int, only_file: bool) -> None:
+    """Log what has happened while the node was down, with the time and the term of that moment."""
+    logger.bind(late_ms=at_ms, role=None, term=term, only_file=only_file).log(level, "{}", line)
+
+
 def echo_output(event: Mapping[str, Any]) -> None:
     """Pass the line in the data of a `hook` event to the supervisor, if that shows the output of scripts."""
-    if _live is not None and _live.echo is not None and (line := echo.line_of(event)):
+    if _live is not None and _live.echo is not None and (text := echo.text_of(event)) is not None:
+        at_ms = late_ms(event)
+        _echo(echo.Printed(text, at_ms or time.time_ns() // 1_000_000, is_late=at_ms is not None))
+
+
+def echo_leader(event: Event) -> None:
+    """Pass the leader that a `role` event names to the supervisor, if that has a terminal."""
+    if event.kind == "role" and event.data["leader"] is not None:
+        _echo(echo.Leads(event.data["leader"], event.data["term"]))
+
+
+def _echo(news: echo.Printed | echo.Leads) -> None:
+    if _live is not None and _live.echo is not None and (line := echo.encode(news, _live.echo_form)):
         _live.echo.write(line.encode("utf-8", "backslashreplace"))
 
 
@@ -188,6 +209,7 @@ class _Live:
         self.writers: list[LogWriter] = []
         self.echo: LogWriter | None = None
         """Standard output, if the supervisor wants the output of scripts there."""
+        self.echo_form = echo.Form.TEXT
 
     @cached_property
     def _standard_error(self) -> LogWriter:
@@ -201,9 +223,11 @@ class _Live:
 
     def patch(self, record: "Record") -> None:
         role, term = self.context()
-        record["extra"].update(node=self.node_id, role=role, term=term)
+        record["extra"] = {"node": self.node_id, "role": role, "term": term, **record["extra"]}
 
-    def may_publish(self, _: "Record") -> bool:
+    def may_publish(self, record: "Record") -> bool:
+        if "late_ms" in record["extra"]:  # A `log` event would have the wrong time, and the `hook` event has the line.
+            return False
         return self.publisher is not None and not (self._publishing and threading.get_ident() == self.thread)
 
     def publish(self, message: "Message") -> None:
@@ -249,7 +273,7 @@ def _sink(writers: list[tuple[Render, LogWriter]]) -> Callable[["Message"], None
 
     def take(message: "Message") -> None:
         lines: dict[Render, bytes] = {}
-        for render, writer in writers[-1:] if "only_file" in message.record["extra"] else writers:
+        for render, writer in writers[-1:] if message.record["extra"].get("only_file") else writers:
             if render not in lines:
                 lines[render] = render(message.record).encode("utf-8", "backslashreplace")
             writer.write(lines[render])
@@ -258,6 +282,8 @@ def _sink(writers: list[tuple[Render, LogWriter]]) -> Callable[["Message"], None
 
 
 def _utc(record: "Record") -> str:
+    if at_ms := record["extra"].get("late_ms"):
+        return iso(at_ms)
     return record["time"].astimezone(UTC).strftime("%Y-%m-%dT%H:%M:%S.%f")[:-3] + "Z"
 
 
