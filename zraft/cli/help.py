@@ -1,5 +1,8 @@
 """``zraft help``: the manual in `zraft/docs/`."""
 
+import os
+import shutil
+import sys
 from importlib.resources import files
 from typing import Annotated
 
@@ -8,6 +11,7 @@ import typer
 from zraft.cli import commands
 from zraft.errors import ConfigError
 from zraft.hooks import bundled
+from zraft.text import wants_colour
 
 app = typer.Typer(add_completion=False)
 
@@ -46,11 +50,23 @@ def show(
         return
     topic = _RENAMED.get(words[0], words[0])
     if len(words) == 1 and topic in TOPICS:
-        print(_text(topic), end="")
+        _show_page(topic)
         return
     if words[0] in commands.NAMES:
         raise typer.Exit(commands.run([*words, "--help"]))
     raise ConfigError(f"TOPIC: no page {' '.join(words)!r}; the pages are {', '.join(TOPICS)}; see also zraft --help")
+
+
+def _show_page(topic: str) -> None:
+    text = _text(topic)
+    if not sys.stdout.isatty():
+        print(text, end="")
+        return
+    from zraft.cli.common import manualpage, pager  # noqa: PLC0415 - rich is slow to load
+
+    markdown = f"````yaml\n{text}````" if topic == _CONFIGURATION else text
+    colour = wants_colour(sys.stdout.fileno(), os.environ)
+    pager.page(manualpage.render(markdown, shutil.get_terminal_size().columns, colour=colour))
 
 
 def _text(topic: str) -> str:
