@@ -4,6 +4,7 @@ from typing import Any
 
 import typer
 
+from zraft.cli.common.historytable import Columns
 from zraft.cli.common.options import AsJson, ConfigFile, Timeout, since_ms
 from zraft.cli.common.streams import print_note
 from zraft.cli.common.target import find_config
@@ -16,7 +17,11 @@ from zraft.text import iso
 
 app = typer.Typer(add_completion=False)
 
-_HEADERS = ("TERM", "CANDIDATE", "OUTCOME", "FOR", "AGAINST", "EXPECTED", "CAUSE", "TOOK", "TIME")
+_COLUMNS = Columns(
+    ("TERM", "CANDIDATE", "OUTCOME", "FOR", "AGAINST", "EXPECTED", "CAUSE", "TOOK", "TIME"),
+    times=("TIME",),
+    steady=("EXPECTED",),
+)
 
 
 @app.command()
@@ -43,7 +48,7 @@ def elections(
         client.history.records = LocalRecords(config)
         found = client.history.elections(term, note=print_note, unconfirmed=True)
     recent = [each for each in found if max(one.wall_ms for one in each.candidacies) >= begin_ms]
-    print_terms(newest(recent, last), term, _as_keys if as_json else None, _HEADERS, _lines)
+    print_terms(newest(recent, last), term, _as_keys if as_json else None, _COLUMNS, _lines)
     if client.history.silence is not None:
         raise client.history.silence
 

@@ -5,7 +5,6 @@ import os
 import pwd
 import shlex
 import stat
-import sys
 from collections.abc import Iterator
 from typing import Annotated, Any
 
@@ -13,11 +12,12 @@ import msgspec
 import typer
 
 from zraft.cli.common import durations
+from zraft.cli.common.historytable import Columns, print_history
 from zraft.cli.common.nearby import note_which
 from zraft.cli.common.options import AsJson, ConfigFile, JobTimeout, Timeout
 from zraft.cli.common.streams import print_note
 from zraft.cli.common.target import client_config, find_config, load_config
-from zraft.cli.common.terminal import Line, grid, text_or_dash
+from zraft.cli.common.terminal import Line, text_or_dash
 from zraft.client.admin.scriptrestart import restart_script
 from zraft.client.client import Client
 from zraft.client.history import HookRun, hook_runs
@@ -37,7 +37,7 @@ from zraft.hooks.deciding.restartpolicy import Mode, OnFailure
 from zraft.hooks.deciding.startstop import describe_bound
 from zraft.hooks.programs import HookSettings, Program, RunContext, hook_settings, run_order
 from zraft.system import family
-from zraft.text import iso, one_line, wants_colour
+from zraft.text import iso, one_line
 from zraft.wire.names import present
 
 app = typer.Typer(help="Check, list, restart and pause leader scripts.", add_completion=False, no_args_is_help=True)
@@ -52,7 +52,7 @@ _ONLY_GROUPS = (
     " beside the script of the next leader;"
     " without proof that a script has ended, the next leader waits out the lease"
 )
-_HEADERS = ("NODE", "SEQ", "EVENT", "TERM", "STARTED", "ENDED", "EXIT", "REASON")
+_COLUMNS = Columns(("NODE", "SEQ", "EVENT", "TERM", "STARTED", "ENDED", "EXIT", "REASON"), times=("STARTED", "ENDED"))
 _PREVIOUS_ROLES = {"leader": "follower", "follower": None, "stop": "leader"}
 _REASONS = {"follower": "startup", "stop": "shutdown"}
 _MODES = {
@@ -320,7 +320,7 @@ def history(
         print(json.dumps([_run_keys(each) for each in runs]))
     else:
         lines = [Line(_cells(each), "") for each in runs]
-        print("\n".join(grid(_HEADERS, lines, colour=wants_colour(sys.stdout.fileno(), os.environ))))
+        print_history(_COLUMNS, lines)
     if client.history.silence is not None:
         raise client.history.silence
 

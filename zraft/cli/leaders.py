@@ -6,6 +6,7 @@ from typing import Any, NamedTuple
 
 import typer
 
+from zraft.cli.common.historytable import Columns
 from zraft.cli.common.options import AsJson, ConfigFile, Timeout, since_ms
 from zraft.cli.common.streams import print_note
 from zraft.cli.common.target import find_config
@@ -21,7 +22,7 @@ app = typer.Typer(add_completion=False)
 
 GAP_MS = 1_000
 """A shorter time without a leader belongs to every election, and has no row."""
-_HEADERS = ("TERM", "NODE", "FROM", "TO", "WHY", "ENDED")
+_COLUMNS = Columns(("TERM", "NODE", "FROM", "TO", "WHY", "ENDED"), times=("FROM", "TO"))
 
 
 @app.command()
@@ -50,7 +51,7 @@ def leaders(
         periods = client.history.leader_periods(note=print_note)
     shown = [_Row(one, None if after is None else after.from_ms) for one, after in zip_longest(periods, periods[1:])]
     recent = [row for row in shown if term in (None, row.period.term) and (row.to_ms or begin_ms) >= begin_ms]
-    print_terms(newest(recent, last), term, _as_keys if as_json else None, _HEADERS, _lines)
+    print_terms(newest(recent, last), term, _as_keys if as_json else None, _COLUMNS, _lines)
     if client.history.silence is not None:
         raise client.history.silence
     ask_all(config)  # Notes a split brain whose sides do not reach each other.

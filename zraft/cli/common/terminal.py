@@ -7,7 +7,7 @@ from zraft.text import fit, one_line
 
 _NUMBERS = frozenset(("TERM", "COMMIT", "APPLIED", "LAST", "AGE", "UPTIME", "PID"))
 """Headers of columns that are aligned to the right."""
-_CELL_MAX, _CELL_NARROW_MAX = 64, 24
+CELL_MAX, _CELL_NARROW_MAX = 64, 24
 """Longest text of a cell, in columns; the second one applies when the width of the table is limited."""
 _PLAIN = "\x1b[0m"
 _OF_TERMS = (36, 34, 33, 32, 35)
@@ -35,7 +35,7 @@ class Line(NamedTuple):
 
 def grid(headers: Sequence[str], rows: Sequence[Line], *, colour: bool = False, width: int | None = None) -> list[str]:
     """Return the lines of a table, at most `width` columns wide if `width` is given."""
-    longest = _CELL_MAX if width is None else _CELL_NARROW_MAX
+    longest = CELL_MAX if width is None else _CELL_NARROW_MAX
     cells = [tuple(headers), *(tuple(fit(one_line(cell), longest) for cell in row.cells) for row in rows)]
     widths = [max(len(row[column]) for row in cells) for column in range(len(headers))]
     gap = "  " if width is None or sum(widths) + 2 * (len(widths) - 1) <= width else " "

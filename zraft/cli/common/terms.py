@@ -1,17 +1,15 @@
 """The options and the output of ``zraft elections`` and ``zraft leaders``, which both list terms."""
 
 import json
-import os
-import sys
 from collections.abc import Callable, Sequence
 from typing import Annotated, Any, TypeVar
 
 import typer
 
+from zraft.cli.common.historytable import Columns, print_history
 from zraft.cli.common.options import NUMBER_MAX, SINCE_HELP
-from zraft.cli.common.terminal import Line, grid
+from zraft.cli.common.terminal import Line
 from zraft.errors import NotFound
-from zraft.text import wants_colour
 
 OneTerm = Annotated[
     int | None,
@@ -31,13 +29,13 @@ def print_terms(
     found: Sequence[Found],
     term: int | None,
     as_keys: Callable[[Found], dict[str, Any]] | None,
-    headers: Sequence[str],
+    columns: Columns,
     lines: Callable[[Found], Sequence[Line]],
 ) -> None:
     """Print elections or leaders, of one term or of all.
 
     `found` is oldest first. `as_keys` returns the JSON object of an item; if it is None, a table is printed, with
-    `headers` and the `lines` of each item.
+    `columns` and the `lines` of each item.
 
     Raises
     ------
@@ -50,4 +48,4 @@ def print_terms(
         print(json.dumps([as_keys(each) for each in found]))
         return
     rows = [line for each in found for line in lines(each)]
-    print("\n".join(grid(headers, rows, colour=wants_colour(sys.stdout.fileno(), os.environ))))
+    print_history(columns, rows)
