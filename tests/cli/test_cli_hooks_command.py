@@ -72,9 +72,9 @@ def test_check_describes_programs_and_handover_time(shell: Shell) -> None:
         f"check: {shell.script} -q; every 2,000 ms, timeout 1,000 ms; unfit after 3 failures in a row, fit after 4"
     )
     assert handover == (
-        "handover: yield after 1,000 ms + grace 5,000 ms + kill margin 500 ms + follower 3,000 ms + grace 5,000 ms"
-        " + kill margin 500 ms = handover 15,000 ms; if clock rates deviate by 10 % the next leader waits 18,334 ms"
-        " (15,000 x 1.1 / 0.9), unless a notice proves earlier that nothing is left"
+        "handover: if the old leader cannot report that its scripts have ended, the next leader waits 18,334 ms;"
+        " that allows for yield after 1,000 ms, grace 5,000 ms, kill margin 500 ms, follower 3,000 ms, grace 5,000 ms,"
+        " kill margin 500 ms, clock drift 3,334 ms"
     )
 
 

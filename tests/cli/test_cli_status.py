@@ -274,7 +274,7 @@ class TestFindConfig:
         start("n1")
         assert find.find_config(None).path == str(here / "config/cluster.yaml")
         assert capsys.readouterr().err == (
-            "zraft: note: the cluster of .zraft/cluster.yaml does not run; using config/cluster.yaml, which does\n"
+            "zraft: note: the cluster of .zraft/cluster.yaml is not running; using the cluster of config/cluster.yaml instead\n"
         )
 
     def test_running_cluster_in_run_directory_is_used(self, here, write, start, capsys):

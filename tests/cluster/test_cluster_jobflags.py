@@ -220,7 +220,9 @@ def test_redirection_of_bash_is_warned_of():
 
 def test_hook_in_place_of_a_job_says_what_it_keeps():
     up("./job")
-    assert "keeps mode, inherit_env and sigterm" in " ".join(up(leader="job").notes)
+    assert "keeps mode: service, inherit_env: true, sigterm: group from" in " ".join(up(leader="job").notes)
+    assert "keeps inherit_env: true, sigterm: group from" in " ".join(up(leader="job", mode="oneshot").notes)
+    assert "script keeps" not in " ".join(up("./job").notes)
 
 
 def test_advice_names_the_directory_of_the_job_and_a_way_to_more_nodes(here):

@@ -29,9 +29,9 @@ def test_pause_is_told_and_a_long_one_names_its_setting(tmp_path, hooks, seconds
     assert f" {seconds} s " in line and (f"{setting} counts most" in line if setting else "counts" not in line)
 
 
-def test_one_host_is_told_only_of_a_long_pause(tmp_path):
+def test_one_host_is_not_told_of_its_own_loss(tmp_path):
     assert not start_lines(load(tmp_path, "leader: /a", ""))
-    assert start_lines(load(tmp_path, "leader: /a, grace_ms: 11000", ""))
+    assert not start_lines(load(tmp_path, f"{ONESHOT}, follower: /b", ""))
 
 
 def test_nothing_is_told_without_a_leader_script(tmp_path):

@@ -67,11 +67,11 @@ def test_yield_after_defaults_to_longest_election_timeout(load: Load) -> None:
 
 def test_handover_text_explains_sum(load: Load) -> None:
     assert sentence(hook_settings(load("hooks: {leader: good.sh}"), "n1", {})) == (
-        "yield after 1,000 ms + grace 5,000 ms + kill margin 500 ms = handover 6,500 ms; if clock rates deviate by 10 % the"
-        " next leader waits 7,945 ms (6,500 x 1.1 / 0.9), unless a notice proves earlier that nothing is left"
+        "if the old leader cannot report that its scripts have ended, the next leader waits 7,945 ms;"
+        " that allows for yield after 1,000 ms, grace 5,000 ms, kill margin 500 ms, clock drift 1,445 ms"
     )
     assert sentence(hook_settings(load("hooks: {clock_drift_max: 0}"), "n1", {})).endswith(
-        " = handover 6,500 ms; the next leader waits that long, unless a notice proves earlier that nothing is left"
+        " waits 6,500 ms; that allows for yield after 1,000 ms, grace 5,000 ms, kill margin 500 ms"
     )
 
 

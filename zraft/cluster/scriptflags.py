@@ -140,12 +140,17 @@ class Scripts(NamedTuple):
         except UnusualLayout:
             return text, ()  # `unkept` then says that the flags count for this start only.
         notes = (*(f"{each} in {file}" for each in _losses(before, after)), *_without_variables(before, after))
-        kept = after.program("leader")
-        if self.leader and "hooks.leader.sigterm" not in self.by_key and kept and kept.inherit_env:
-            notes += (
-                f"the leader script keeps mode, inherit_env and sigterm of {file}; --leader-script none drops them",
-            )
+        if kept := self._kept_of_job(after.program("leader")):
+            notes += (f"the leader script keeps {kept} from {file}; to start afresh, first give --leader-script none",)
         return text, tuple(f"note: {each}" for each in notes)
+
+    def _kept_of_job(self, script: HookProgram | None) -> str:
+        """Return the settings of a saved job that a new leader script keeps, since no flag sets them."""
+        if not (self.leader and script and script.inherit_env):
+            return ""
+        values = {"mode": script.mode, "inherit_env": "true", "sigterm": "group" if script.sigterm == "group" else None}
+        kept = [name for name in values if values[name] and f"hooks.leader.{name}" not in self.by_key]
+        return ", ".join(f"{name}: {values[name]}" for name in kept)
 
     def record_shell(self, file: Path, hooks: Hooks, environment: Mapping[str, str]) -> None:
         """Save the `JobRecord` of a job that the flags have saved in `file`, or remove that of a job that is gone."""
@@ -271,10 +276,11 @@ def _losses(before: Hooks, after: Hooks) -> Iterator[str]:
         call = Call.of(old.run)
         if (old.run[1:] if call is None else call.command) and new.run != old.run:
             yield f"{event} script: {_shown(new)} replaces {_shown(old)}"
-        for name in ("cwd", "env_file"):
+        for name, verb in (("cwd", "runs in"), ("env_file", "reads")):
             was, now = getattr(old, name), getattr(new, name)
             if was not in (None, now) and not was.startswith(LOST):
-                yield f"{event} script: {name}: {now or NONE} replaces {was}"
+                change = f"now {verb} {now} instead of {was}" if now else f"no longer {verb} {was}"
+                yield f"the {event} script {change}; that is saved"
 
 
 def _without_variables(before: Hooks, after: Hooks) -> Iterator[str]:

@@ -6,6 +6,7 @@ from pathlib import Path
 from shlex import quote
 
 from zraft import config
+from zraft.cli.common.streams import print_note
 from zraft.config import Config
 from zraft.config.endpoints import is_private
 from zraft.config.places import CHECKOUT, FILE, run_directory
@@ -36,6 +37,11 @@ def note_which(settings: Config, *options: str | Path | None) -> None:
             file=sys.stderr,
             flush=True,
         )
+
+
+def note_checkout(stopped: str | Path) -> None:
+    """Say that a command acts on the cluster of the clone, because that of the file `stopped` is not running."""
+    print_note(f"the cluster of {stopped} is not running; using the cluster of {CHECKOUT} instead")
 
 
 def _runs_here(settings: Config) -> bool:

@@ -66,10 +66,10 @@ def table(config: Config, answers: Answers, *, colour: bool, wide: bool = True) 
     for each in filter(None, answers.values()):
         if each.script and each.script.restarts and each.condition and each.condition.is_holder:
             scripts.append(f"leader script on {each.node}: {_restarts_text(each.script)}")
-    scripts += [] if lease is None else lease_lines(lease)
+    scripts += [] if lease is None else lease_lines(lease, answers)
     with_script = [each for each in answers.values() if each is not None and each.host_loss is not None]
     likely_holder = max(with_script, key=lambda each: each.role == "leader", default=None)
-    if likely_holder and (loss := likely_holder.host_loss) and hostloss.is_worth_a_line(loss, config):
+    if likely_holder and (loss := likely_holder.host_loss) and hostloss.is_worth_a_line(config):
         scripts.append(hostloss.describe(loss))
     left_out = (*(() if wide else _WIDE), *(("HOST",) if not hosts else () if wide else ("APPLIED",)))
     places = [place for place, header in enumerate(_HEADERS) if header not in left_out]
@@ -140,10 +140,10 @@ def newest_lease(answers: Answers) -> LeaseView | None:
     return known[-1].office if known else None
 
 
-def lease_lines(lease: LeaseView) -> list[str]:
+def lease_lines(lease: LeaseView, answers: Answers) -> list[str]:
     """Return the holder of the script lease, and what a leader without it waits for."""
     lines = []
-    if lease.node is not None:
+    if lease.node is not None and (lease.paused or _may_have_script(answers)):
         state = "held" if lease.held else "last held"
         since = duration(lease.since_ms / 1_000)
         lines.append(f"script lease: {state} by {lease.node}, acquired in term {lease.term}, {since} ago")
@@ -152,6 +152,11 @@ def lease_lines(lease: LeaseView) -> list[str]:
     elif lease.waits_for:
         lines.append(f"script lease: the leader waits for {lease.waits_for}")
     return [one_line(line) for line in lines]
+
+
+def _may_have_script(answers: Answers) -> bool:
+    """Return whether a node has a leader script of the user, or is too old to tell."""
+    return any(each.has_script is not False for each in answers.values() if each is not None)
 
 
 def block(status: Status) -> list[str]:

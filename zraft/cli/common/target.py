@@ -11,7 +11,7 @@ from contextlib import contextmanager
 from pathlib import Path
 
 from zraft import config
-from zraft.cli.common.nearby import cluster_above, is_named, note_which
+from zraft.cli.common.nearby import cluster_above, is_named, note_checkout, note_which
 from zraft.client.observe.roles import resolve_role
 from zraft.client.transport.ownnodes import use_own_nodes
 from zraft.client.transport.route import NO_MAJORITY_ADVICE
@@ -158,7 +158,7 @@ def client_config(option: str | Path | None, *, strict: bool = False) -> Config:
         return found
     if not is_answering(other):
         return found
-    print(f"zraft: note: the cluster of {path} does not run; using {CHECKOUT}, which does", file=sys.stderr)
+    note_checkout(path)
     return other
 
 

@@ -35,14 +35,14 @@ def describe(loss: HostLoss) -> str:
     return f"failover: the leader script pauses about {loss.pause_ms / 1_000:.1f} s after the loss of its host{advice}"
 
 
-def is_worth_a_line(loss: HostLoss, config: Config) -> bool:
-    """Return whether the pause is long, or the cluster may have several hosts."""
+def is_worth_a_line(config: Config) -> bool:
+    """Return whether the cluster may have several hosts. After the loss of the only one, no node takes over."""
     is_shared = config.spans_hosts or config.discovery.dns is not None
     hosts = {host_of(each.peer) for each in config.nodes if not is_private(each.peer)}
-    return loss.pause_ms > LONG_MS or is_shared or len(hosts) > 1
+    return is_shared or len(hosts) > 1
 
 
 def start_lines(config: Config) -> list[str]:
     """Return that line for a configuration whose scripts are checked; nothing without a user's leader script."""
     loss = host_loss(hook_settings(config, "", {}), config.election.timeout_upper_ms)
-    return [describe(loss)] if loss is not None and is_worth_a_line(loss, config) else []
+    return [describe(loss)] if loss is not None and is_worth_a_line(config) else []

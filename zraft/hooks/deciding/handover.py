@@ -88,12 +88,10 @@ def waits_ms(settings: HookSettings) -> int:
 
 def sentence(settings: HookSettings) -> str:
     """Return a sentence that explains how long the next leader waits before it runs its script."""
-    total = " + ".join(f"{part.what} {part.ms:,} ms" for part in parts(settings))
-    handover, drift = settings.handover_ms, settings.clock_drift_max
-    unless = "unless a notice proves earlier that nothing is left"
-    if drift == 0:
-        return f"{total} = handover {handover:,} ms; the next leader waits that long, {unless}"
+    shares = [f"{part.what} {part.ms:,} ms" for part in parts(settings)]
+    if drift_ms := waits_ms(settings) - settings.handover_ms:
+        shares.append(f"clock drift {drift_ms:,} ms")
     return (
-        f"{total} = handover {handover:,} ms; if clock rates deviate by {100 * drift:g} % the next leader waits"
-        f" {waits_ms(settings):,} ms ({handover:,} x {1 + drift:g} / {1 - drift:g}), {unless}"
+        f"if the old leader cannot report that its scripts have ended, the next leader waits {waits_ms(settings):,} ms;"
+        f" that allows for {', '.join(shares)}"
     )
