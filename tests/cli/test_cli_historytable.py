@@ -1,5 +1,7 @@
 """The tables of leaders, elections and runs on a terminal."""
 
+import sys
+
 import pytest
 from rich.cells import cell_len
 
@@ -42,3 +44,10 @@ def test_empty_table_has_its_headers():
 def test_pipe_gets_every_column_and_full_times(capsys):
     print_history(COLUMNS, [Line(cells := ("n1", LATE, LATE, "a", "x" * 60))])
     assert capsys.readouterr().out.split() == [*COLUMNS.headers, *cells]
+
+
+def test_terminal_gets_the_table_for_its_width(capfd, monkeypatch):
+    monkeypatch.setattr(sys.stdout, "isatty", lambda: True)
+    monkeypatch.setenv("COLUMNS", "80")
+    print_history(COLUMNS, [Line(("n1", LATE, LATE, "a", "x" * 60))])
+    assert capfd.readouterr().out.endswith(f"23:59:59.000  ...\n      WHY: {'x' * 60}\n")

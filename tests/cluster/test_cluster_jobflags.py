@@ -221,7 +221,8 @@ def test_redirection_of_bash_is_warned_of():
 def test_hook_in_place_of_a_job_says_what_it_keeps():
     up("./job")
     assert "keeps mode: service, inherit_env: true, sigterm: group from" in " ".join(up(leader="job").notes)
-    assert "keeps inherit_env: true, sigterm: group from" in " ".join(up(leader="job", mode="oneshot").notes)
+    _, notes = Scripts.of("true", None, "oneshot", None).written_in(FILE, FILE.read_text())
+    assert "keeps inherit_env: true, sigterm: group from" in " ".join(notes)
     assert "script keeps" not in " ".join(up("./job").notes)
 
 

@@ -283,6 +283,7 @@ CHECKS = {
     ),
     "first-job": Check(
         _pytest(
+            "tests/cli/test_cli_historytable.py",
             "tests/cluster/test_cluster_scriptflags.py",
             "tests/supervisor/test_supervisor_gateway_restarts.py",
             "tests/hooks/test_hooks_shellcheck.py",
