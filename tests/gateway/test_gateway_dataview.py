@@ -275,11 +275,12 @@ def test_whole_value_of_msgpack_is_decoded_and_marked(value: bytes, text: str | 
 
 
 def test_single_character_is_shown_as_a_number_of_msgpack_too() -> None:
-    assert (beginning(b"2")["text"], beginning(b"2")["as_msgpack"], "as_msgpack" in beginning(b"22")) == (
-        "2",
-        "50",
-        False,
-    )
+    assert (beginning(b"A")["text"], beginning(b"A")["as_msgpack"]) == ("A", "65")
+    assert "as_msgpack" not in beginning(b"AA")
+
+
+def test_digit_is_shown_as_text_alone() -> None:
+    assert "as_msgpack" not in beginning(b"1")
 
 
 @pytest.mark.processes

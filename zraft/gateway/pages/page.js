@@ -166,7 +166,6 @@ function drawNodes() {
   byId('nodes').replaceChildren(...scene.nodes.map((node) => {
     const about = [node.about];
     if (node.heard_ms !== null) about.push(`last heard at ${time(node.heard_ms).textContent}`);
-    if (node.behind) about.push(`${node.behind} log ${node.behind === 1 ? 'entry' : 'entries'} behind`);
     const said = about.filter(Boolean).join('; ');
     return make('tr', {class: kindOf(node)},
       make('td', {}, make('span', {class: 'mark', 'aria-hidden': 'true'}, signOf(node)), node.host || node.name,

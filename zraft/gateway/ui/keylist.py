@@ -129,7 +129,8 @@ def beginning(value: bytes) -> dict[str, Any]:
     except UnicodeDecodeError:
         text = None
     if text is not None and not _CONTROL.search(head):
-        also = {"as_msgpack": str(value[0])} if len(value) == 1 else {}  # One ASCII character is a number in msgpack.
+        # One ASCII character is a number in msgpack. But the client never encodes a number as a digit.
+        also = {"as_msgpack": str(value[0])} if len(value) == 1 and not value.isdigit() else {}
         return {"text": printable(text.encode()), "is_binary": False, "is_cut": head != value, "size": size, **also}
     if (decoded := _from_msgpack(value)) is not None:
         is_cut = len(decoded) > TEXT_BYTES
