@@ -65,6 +65,33 @@ def test_record_of_the_supervisor_does_not_end_the_wait_for_the_nodes():
     assert lines + reader.after(1_000) == ["-- 3 nodes started"]
 
 
+@pytest.mark.parametrize("first_ms", [3_000, 6_000])
+def test_slow_start_is_one_line(first_ms):
+    reader = Reader()
+    reader.add("n1", "process", what="started")
+    lines = reader.after(first_ms)
+    for node in NODES:
+        reader.add(node, "started")
+        lines += reader.after(1_500)
+    assert lines == ["-- 3 nodes started"]
+
+
+def test_start_that_is_heard_late_does_not_count_the_others_again():
+    reader = Reader()
+    reader.add("n1", "started")
+    reader.add("n2", "started")
+    assert reader.after(6_000) == ["-- 2 nodes started"]
+    reader.chronicle.add(Event(1, "c", "n3", "b", 1, 4_000, 1, None, "started", {}), reader.now_ms)
+    assert reader.after(500) == ["n3 started"]
+
+
+def test_late_line_has_the_time_at_which_it_was_printed(reader):
+    reader.script("output", line="START")
+    reader.script("output", line="STOP", printed_ms=7)
+    stop, start = reader.chronicle.take(reader.now_ms + 500)
+    assert (stop.at_ms, stop.text, start.text) == (7, "STOP  (while n1 was down)", "START")
+
+
 def test_nodes_that_start_again_are_each_told_once(reader):
     reader.after(10_000)
     for node in ("n2", "n3"):

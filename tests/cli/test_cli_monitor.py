@@ -157,13 +157,21 @@ def test_monitor_restores_the_terminal_after_any_signal(monitor, number):
     eventually("the modes of before", lambda: process.modes == before)
 
 
+@pytest.mark.parametrize("flags", [(), ("--plain",)])
+def test_monitor_under_honcho_names_the_quiet_flags_unless_a_format_is_chosen(start, monitor, flags):
+    node = start("n1")
+    process = monitor(*flags, HONCHO_PROCESS_NAME="monitor.1")
+    node.wait_for_subscriber()
+    assert ("monitor --brief in the Procfile" in process.end(signal.SIGTERM)[1]) == (not flags)
+
+
 def test_monitor_obeys_keys(start, monitor):
     node = start("n1")
     process = monitor(terminal=(80, 24), keyboard=True)
     node.wait_for_subscriber()
     node.publish("log", level="INFO", message="a line of the log")
     process.press("l")
-    process.until(lambda text: "LOG OF THE NODES" in text and "INFO a line of the log" in text, "the log")
+    process.until(lambda text: "LOG OF THE NODES (/" in text and "INFO a line of the log" in text, "the log")
     process.press("?")
     process.until(lambda text: "KEYS" in text, "the keys")
     process.press("q")

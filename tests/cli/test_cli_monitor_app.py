@@ -57,7 +57,7 @@ def test_keys_choose_what_to_see() -> None:
     shown = app([leads(1_000, 3), other(4_000, "log", level="INFO", message="hello"), *entries])
     assert "WHAT HAPPENED (newest first)" in lines(shown)
     log = lines(shown, "l")
-    assert "LOG OF THE NODES" in log and any("INFO hello" in line for line in log)
+    assert "LOG OF THE NODES (/: filter)" in log and any("INFO hello" in line for line in log)
     raw = lines(shown, "r")
     assert sum("kv put a=1" in line for line in raw) == 1, "all nodes report the entry, and one line shows it"
     assert not any("INFO hello" in line for line in raw)
@@ -106,7 +106,7 @@ def test_ten_thousand_events_cost_no_more_memory() -> None:
                 other(number, "hook", event="leader", state="started", seq=number),
             ]
         )
-    assert len(shown._log) == 500 and len(shown._model._events.all()) <= 3_000
+    assert len(shown._scene().lines.log) == 500 and len(shown._model._events.all()) <= 3_000
 
 
 # -- keys --------------------------------------------------------------------------------------------------------------

@@ -3,7 +3,7 @@
 The screen rewrites its lines as it learns more. A printed line cannot be taken back, so each one waits a moment first.
 """
 
-from collections.abc import Hashable, Iterator, Sequence
+from collections.abc import Hashable, Iterable, Iterator, Sequence
 from math import inf
 
 import msgspec
@@ -15,13 +15,14 @@ from zraft.monitor.timeline import (
     LEADERLESS_MS,
     TOGETHER_MS,
     Happening,
+    fold_starts,
     happenings,
     is_relevant,
 )
 from zraft.raft.types import NodeId
 from zraft.supervisor.status import ready_line
 from zraft.wire import splitbrain
-from zraft.wire.events import Event
+from zraft.wire.events import Event, happened_ms
 from zraft.wire.requests import Status
 
 SETTLE_MS = 200.0
@@ -50,6 +51,8 @@ class Chronicle:
         self._alarms: dict[NodeId, str] = {}
         """What each node has last said about other generations."""
         self._unheard = {*nodes}
+        self._started: set[NodeId] = set()
+        """The nodes of which a start has been returned."""
         self._patient_until_ms = inf
         """How long to wait for nodes that are still starting."""
         self._held_until_ms = inf
@@ -57,12 +60,7 @@ class Chronicle:
 
     def add(self, event: Event, now_ms: float) -> None:
         """Take in an event."""
-        if event.kind != "process":  # The supervisor records a start before the node has one to report.
-            self._unheard.discard(event.node)
-        self._patient_until_ms = min(self._patient_until_ms, now_ms + TOGETHER_MS)
-        self._held_until_ms = min(
-            self._held_until_ms, self._patient_until_ms if self._unheard else now_ms + 2 * SETTLE_MS
-        )
+        self._wait_for_nodes(event, now_ms)
         if event.kind == "hook" and not event.data.get("by_guard"):
             # The output of a script has the time at which its node read it. Its end must not come before that.
             event = msgspec.structs.replace(event, data=event.data | {"at_ms": event.wall_ms})
@@ -70,7 +68,7 @@ class Chronicle:
             self._events.append(event)
             self._is_stale = True
         elif event.kind == "hook":
-            self._others.append((now_ms + SETTLE_MS, Happening(event.wall_ms, event.node, str(event.data.get("line")))))
+            self._others.append((now_ms + SETTLE_MS, _output(event)))
         elif event.kind == "status" and (status := read_status(event.data)) is not None:
             self._statuses[event.node] = status
             if not self._look_at_sides(status, event.wall_ms, now_ms) and not self._is_ready:
@@ -84,9 +82,34 @@ class Chronicle:
             return []
         due = {key: line for key, (due_ms, line) in self._known.items() if due_ms <= now_ms}
         self._known |= {key: (inf, line) for key, line in due.items()}
-        lines = [line for due_ms, line in self._others if due_ms <= now_ms] + [*due.values()]
+        lines = [line for due_ms, line in self._others if due_ms <= now_ms] + self._folded(due.values())
         self._others = [each for each in self._others if each[0] > now_ms]
         return sorted(lines, key=lambda line: line.at_ms)
+
+    def _wait_for_nodes(self, event: Event, now_ms: float) -> None:
+        """Hold the first lines back for as long as one node after another comes up."""
+        # The supervisor records a start before the node has one to report.
+        if event.kind != "process" and event.node in self._unheard:
+            if now_ms < self._held_until_ms or self._unheard == {*self._nodes}:
+                self._patient_until_ms = inf
+                self._held_until_ms = inf
+            self._unheard.remove(event.node)
+        self._patient_until_ms = min(self._patient_until_ms, now_ms + TOGETHER_MS)
+        self._held_until_ms = min(
+            self._held_until_ms, self._patient_until_ms if self._unheard else now_ms + 2 * SETTLE_MS
+        )
+
+    def _folded(self, due: Iterable[Happening]) -> list[Happening]:
+        """Merge the first starts among lines that are due together, so that no later line counts them again."""
+        starts: list[Happening] = []
+        others: list[Happening] = []
+        for line in due:
+            if line.kind == "started" and line.node not in self._started:
+                self._started.add(line.node)
+                starts.append(line)
+            else:
+                others.append(line)
+        return [*fold_starts(starts), *others]
 
     def _look_at_sides(self, status: Status, wall_ms: int, now_ms: float) -> bool:
         """Add a line if a node newly reports a split brain, or that it stays out; return whether it reports either."""
@@ -121,3 +144,11 @@ class Chronicle:
         """Yield the lines, each with what stays the same when later events change its time or its words."""
         for line in happenings(self._events, folds=False):
             yield (line.kind, line.term) if line.term else line, line
+
+
+def _output(event: Event) -> Happening:
+    """Return a line of a script. A late one says why it stands below newer lines."""
+    text = str(event.data.get("line"))
+    if "printed_ms" in event.data:
+        text += f"  (while {event.node} was down)"
+    return Happening(happened_ms(event), event.node, text)

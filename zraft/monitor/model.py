@@ -18,6 +18,7 @@ from zraft.client.transport.status import newest, read_status
 from zraft.monitor.clusterview import ClusterView, Row
 from zraft.monitor.logs import LOGS, LogGrid, LogTable
 from zraft.monitor.noderow import Cluster, NodeRow, Seen, node_row
+from zraft.monitor.tails import Lines, Tails
 from zraft.monitor.timeline import Happening, happenings, is_relevant
 from zraft.raft.types import NodeId, Role
 from zraft.supervisor.processlog import LOST
@@ -58,6 +59,8 @@ class Scene(NamedTuple):
     """The logs of `rows`; without entries until a view has asked for them."""
     is_supervised: bool = False
     """Whether the supervisor on this host is known to run."""
+    lines: Lines | None = None
+    """The newest lines of `rows`; None for the events that nodes have recorded, which lack such lines."""
 
 
 class _Kept:
@@ -124,6 +127,7 @@ class MonitorModel:
         self._begun_ms: float | None = None
         """When a scene was first asked for."""
         self._logs = LogTable()
+        self._tails = Tails()
         self._has_supervisor = False
         self._is_supervised = True
         """Whether the supervisor runs, so that it starts nodes again."""
@@ -168,6 +172,12 @@ class MonitorModel:
             self._update_status(event, now_ms)
             if not self._counts_silence and (run := _script_run(event)) is not None:
                 self._scripts[event.node] = now_ms, run
+        self._keep(event, is_past=is_past)
+
+    def _keep(self, event: Event, *, is_past: bool) -> None:
+        """Keep an event for the lists that show it."""
+        if not is_past and (not self._only or event.node in self._only):
+            self._tails.add(event)
         if event.kind in ("vote", "candidacy"):
             self._votes.add(event)
         if is_relevant(event) and self._events.add(event):
@@ -212,6 +222,7 @@ class MonitorModel:
             len(cluster.voter_count.voters.names),
             self._logs.grid(chosen, now_ms),
             self._has_supervisor,
+            self._tails.lines() if self._counts_silence else None,
         )
 
     @property

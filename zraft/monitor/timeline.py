@@ -63,13 +63,14 @@ def happenings(events: Iterable[Event], *, folds: bool = True) -> list[Happening
     ordered = sorted(events, key=lambda event: event.wall_ms)
     supervised = {event.node for event in ordered if event.kind == "process"}
     restarts, others = _split_restarts(ordered, looks_ahead=folds)
+    starts = [Happening(each.wall_ms, each.node, "started", "started") for each in others if each.kind == "started"]
     found = [
         *_of_leaders(leader_periods([], ordered), ordered),
         *_of_scripts(ordered),
         *_of_links(ordered),
         *_of_members(ordered),
         *(_fold_restarts(restarts) if folds else restarts),
-        *_of_starts(others, folds=folds),
+        *(fold_starts(starts) if folds else starts),
         *(_of_difference(event) for event in ordered if event.kind == "difference"),
         *(line for event in others if (line := _of_node(event, event.node in supervised)) is not None),
     ]
@@ -289,26 +290,17 @@ def _of_difference(event: Event) -> Happening:
     return Happening(event.wall_ms, event.node, f"DIVERGED: {event.data.get('text')}", is_bad=True)
 
 
-def _of_starts(events: Iterable[Event], *, folds: bool) -> Iterator[Happening]:
-    """Yield the starts of nodes; those that start together are one line. Without `folds`, only first starts are."""
-    groups: list[list[Event]] = []
-    known: set[NodeId] = set()
-    for event in events:
-        if event.kind != "started":
-            continue
-        if event.node in known and not folds:
-            yield Happening(event.wall_ms, event.node, "started", "started")
-        elif groups and event.wall_ms - groups[-1][0].wall_ms < TOGETHER_MS:
-            groups[-1].append(event)
+def fold_starts(starts: Iterable[Happening]) -> Iterator[Happening]:
+    """Yield one line for the nodes that start together. `starts` are in the order of time."""
+    groups: list[list[Happening]] = []
+    for line in starts:
+        if groups and line.at_ms - groups[-1][0].at_ms < TOGETHER_MS:
+            groups[-1].append(line)
         else:
-            groups.append([event])
-        known.add(event.node)
+            groups.append([line])
     for group in groups:
-        nodes = {event.node for event in group}
-        if len(nodes) == 1:
-            yield Happening(group[-1].wall_ms, group[0].node, "started", "started")
-        else:
-            yield Happening(group[0].wall_ms, CLUSTER, f"{len(nodes)} nodes started")
+        nodes = {line.node for line in group}
+        yield group[-1] if len(nodes) == 1 else Happening(group[0].at_ms, CLUSTER, f"{len(nodes)} nodes started")
 
 
 def _of_process(event: Event, what: str, reason: str) -> Happening | None:

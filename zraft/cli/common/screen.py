@@ -31,6 +31,8 @@ _KEY_NAMES = {
     "\n": "enter",
     "\x1b": "escape",
     " ": "space",
+    "\x7f": "backspace",
+    "\b": "backspace",
 }
 """What terminals send for keys without a character."""
 _KEY = re.compile(r"\x1b(?:\[[0-9;]*[A-Za-z~]|O[A-Z])?|.", re.DOTALL)

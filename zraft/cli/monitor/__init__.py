@@ -114,7 +114,14 @@ def monitor(
             "--record: records the screen, and there is none; zraft monitor --json > FILE keeps the events"
         )
     else:
+        _advise_on_procfile(has_chosen_format=plain or json)
         _watch_lines(config_file, only, lambda _, names: prints(max(map(len, names))), tail)
+
+
+def _advise_on_procfile(*, has_chosen_format: bool) -> None:
+    if "HONCHO_PROCESS_NAME" in os.environ and not has_chosen_format:
+        advice = "to see each fact once, write zraft cluster up --quiet and zraft monitor --brief in the Procfile"
+        print(f"zraft: note: this prints every event of every node; {advice}", file=sys.stderr, flush=True)
 
 
 def _is_screen() -> bool:

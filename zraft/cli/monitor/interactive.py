@@ -20,12 +20,12 @@ from zraft.monitor.model import MonitorModel, Scene
 from zraft.monitor.noderow import NodeRow
 from zraft.raft.types import NodeId
 from zraft.signals import MonitorSignals
-from zraft.wire.events import Event
+from zraft.wire.events import Event, happened_ms
 
 REDRAW_MIN_MS = 50.0
 """Shortest time between two frames; a change of role is drawn as soon as this allows."""
 TEXTS_MAX = 500
-"""How many log lines, and how many other events, are kept for reading back."""
+"""How many events are kept for the view of all events."""
 ARRIVALS_MAX = 5_000
 """How many events one can step back while the screen is frozen."""
 _PAGE = 10
@@ -67,7 +67,8 @@ class MonitorApp:
         self._arrivals: deque[Arrival] = deque(maxlen=ARRIVALS_MAX)
         self._frozen_at: int | None = None
         """How many of `_arrivals` the frozen screen shows; None if it is not frozen."""
-        self._log: deque[Event] = deque(maxlen=TEXTS_MAX)
+        self._still: Scene | None = None
+        """What the frozen screen shows."""
         self._raw: deque[Event] = deque(maxlen=TEXTS_MAX)
         self._entries: deque[int] = deque(maxlen=TEXTS_MAX)
         """Indexes of the log entries in `_raw`. All nodes report each entry, and one line is enough."""
@@ -99,6 +100,8 @@ class MonitorApp:
         if self._recorder is not None:
             self._recorder.add(arrivals)
         for arrival in arrivals:
+            if self._frozen_at and len(self._arrivals) == ARRIVALS_MAX:
+                self._frozen_at -= 1  # The oldest one makes room.
             self._arrivals.append(arrival)
             self._add_to(self._model, arrival)
             if not arrival.is_past:
@@ -108,6 +111,18 @@ class MonitorApp:
 
     def press(self, key: str) -> None:
         """Handle a key."""
+        look = self._look
+        if look.is_typing:
+            self._look = _typed(look, key)
+        elif look.view == "log" and key == "/":
+            self._look = look._replace(is_typing=True)
+        elif look.view == "log" and key == "escape" and look.wanted:
+            self._look = look._replace(wanted="", back=0)
+        else:
+            self._obey(key)
+        self._draw_at = -math.inf
+
+    def _obey(self, key: str) -> None:
         look = self._look
         if key == "q":
             self._quits = True
@@ -132,11 +147,10 @@ class MonitorApp:
         elif self._controls is not None and self._frozen_at is None:
             scene = self._scene()
             self._controls.press(key, scene, self._chosen(scene))
-        self._draw_at = -math.inf
 
     def lines(self, columns: int, height: int) -> list[str]:
         """Return the present frame."""
-        scene, texts = self._scene(), self._texts(self._log if self._look.view == "log" else self._raw)
+        scene = self._scene()
         note = self._look.note or self._feed.label or ("RECORDING" if self._recorder is not None else "")
         look = self._look._replace(note=note)
         if self._controls is not None and self._frozen_at is None:
@@ -144,20 +158,21 @@ class MonitorApp:
             look = look._replace(controls=(answer, self._controls.line(scene, self._chosen(scene))))
         if look.view == "entries":
             self._feed.want_logs(scene.logs.foci)
-        return frame(scene, look, columns, height, texts=texts, colour=self._colour)
+        return frame(scene, look, columns, height, texts=self._texts(scene), colour=self._colour)
 
     def _chosen(self, scene: Scene) -> NodeRow | None:
         return scene.rows[self._look.chosen] if 0 <= self._look.chosen < len(scene.rows) else None
 
     def _scene(self) -> Scene:
-        model, (now_ms, wall_ms) = self._model, self._feed.now()
-        if self._frozen_at is not None:
-            shown = list(self._arrivals)[: self._frozen_at]
-            model = self._new_model()
-            for arrival in shown:
-                self._add_to(model, arrival)
-            now_ms, wall_ms = (shown[-1].now_ms, shown[-1].wall_ms) if shown else (now_ms, wall_ms)
-        return model.scene(now_ms, wall_ms)
+        return self._still or self._model.scene(*self._feed.now())
+
+    def _scene_after(self, count: int) -> Scene:
+        """Return the scene after the first `count` of the arrivals that are kept."""
+        shown = list(self._arrivals)[:count]
+        model = self._new_model()
+        for arrival in shown:
+            self._add_to(model, arrival)
+        return model.scene(shown[-1].now_ms, shown[-1].wall_ms)
 
     def draw_if_due(self) -> None:
         """Draw a frame if it is time for one."""
@@ -199,6 +214,7 @@ class MonitorApp:
 
     def _freeze(self, *, frozen: bool) -> None:
         self._feed.freeze(frozen=frozen)
+        self._still = self._scene() if frozen else None
         self._frozen_at = len(self._arrivals) if frozen else None
         self._look = self._look._replace(note="FROZEN" if frozen else "")
 
@@ -214,9 +230,11 @@ class MonitorApp:
                 self.take(self._feed.step())
             at = min(max(self._frozen_at + count, 1), len(self._arrivals))
             if at == self._frozen_at:
-                return
+                break
             self._frozen_at = at
             is_step = self._arrivals[at - 1].event.kind not in _NO_STEPS
+        if self._frozen_at:
+            self._still = self._scene_after(self._frozen_at)
 
     # -- events --------------------------------------------------------------------------------------------------------
 
@@ -228,20 +246,37 @@ class MonitorApp:
         model.add(arrival.event, arrival.now_ms, is_past=arrival.is_past)
 
     def _add_text(self, event: Event) -> None:
-        """Keep an event for the views that show text, each once."""
-        if event.kind == "log":
-            self._log.append(event)
-        elif event.kind == "entry" and event.data.get("index") not in self._entries:
+        """Keep an event for the view of all events, each once."""
+        if event.kind == "entry" and event.data.get("index") not in self._entries:
             self._entries.append(event.data["index"])
             self._raw.append(event)
-        elif event.kind not in ("entry", "gone", "supervisor", LOGS) and is_shown(event):
+        elif event.kind not in ("log", "entry", "gone", "supervisor", LOGS) and is_shown(event):
             self._raw.append(event)
 
-    def _texts(self, events: Sequence[Event]) -> list[str]:
-        if self._look.view not in ("log", "raw"):
-            return []
+    def _texts(self, scene: Scene) -> list[str]:
+        events: Sequence[Event] = ()
+        if self._look.view == "raw":
+            events = sorted(self._raw, key=happened_ms)
+        elif self._look.view == "log" and scene.lines is not None:
+            events = scene.lines.log
         width = max(map(len, self._nodes), default=0)
-        return [event_as_text(event, width, brief=True) for event in sorted(events, key=lambda event: event.wall_ms)]
+        return [event_as_text(event, width, brief=True) for event in events]
+
+
+def _typed(look: Look, key: str) -> Look:
+    """Return the look after a key that is pressed while the user types a filter."""
+    match key:
+        case "enter":
+            return look._replace(is_typing=False)
+        case "escape":
+            return look._replace(is_typing=False, wanted="", back=0)
+        case "backspace":
+            wanted = look.wanted[:-1]
+        case "space":
+            wanted = f"{look.wanted} "
+        case _:
+            wanted = look.wanted + key if len(key) == 1 else look.wanted
+    return look._replace(wanted=wanted, back=0)
 
 
 def _real_ms() -> float:

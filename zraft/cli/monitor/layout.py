@@ -1,8 +1,8 @@
 """The screen of ``zraft monitor``: draws a `Scene` as lines of text.
 
 The first line says whether the cluster is well, in words. Below are one line for each node, and one for each thing
-that happened. A large terminal also shows the last election, who reaches whom, or the last output of a leader
-script that fails.
+that happened. A pane at the bottom follows the output of scripts. A large terminal also shows the last election, who
+reaches whom, or the last output of a leader script that fails.
 """
 
 import time
@@ -18,13 +18,16 @@ from zraft.client.observe.verdict import Level
 from zraft.client.transport.status import StoreUse, machine_texts
 from zraft.monitor.model import Scene
 from zraft.monitor.noderow import NodeRow
+from zraft.monitor.tails import Lines
 from zraft.monitor.timeline import Happening
 from zraft.raft.types import Role
 from zraft.text import fit, one_line
+from zraft.wire.events import Event, happened_ms
 
 WIDE, TALL = 100, 32
 """From so many columns and lines on, the screen shows more."""
 KEYS = " q quit  Enter one node  e entries  l log  v votes  r raw  Space freeze  ? help"
+FILTER_KEYS = " type a text  Enter keep the filter  Esc drop it"
 HELP = (
     "q, Ctrl-C    quit",
     "up, down     choose a node; in a text, go back and forth",
@@ -35,7 +38,7 @@ HELP = (
     "Enter        show the chosen node alone; Esc goes back",
     "Space        freeze the screen; again: continue",
     "left, right  while frozen: one event back, one event on",
-    "l            log lines of the nodes",
+    "l            log lines of the nodes; there, / filters them by a text",
     "v            votes, terms and election timers",
     "r            all events, as zraft monitor --plain prints them",
     "",
@@ -53,6 +56,17 @@ _STYLES = {
 _NOTE_WIDTH_MIN = 14
 _TIMER_WIDTH = 30
 _ELECTIONS_MAX = 2
+_OUTCOMES = {
+    "refused": "was refused",
+    "timeout": "got no majority",
+    "another_leads": "lost to another node",
+    "higher_term": "met a newer term",
+}
+_PANE_MIN = 5
+"""The height of the pane with its title, unless the list above it would get less than `_HAPPENED_MIN`."""
+_HAPPENED_MIN = 2
+_PANE_SHARE = 0.4
+"""The pane's part of the room under the table. It also gets what the list above it does not need."""
 
 
 class Look(NamedTuple):
@@ -70,6 +84,10 @@ class Look(NamedTuple):
     """The index of the chosen log entry; 0 for none."""
     controls: tuple[str, ...] = ()
     """The lines above the keys: what the last fault has done, and the keys for faults."""
+    wanted: str = ""
+    """The view of the log shows only the lines that contain this text."""
+    is_typing: bool = False
+    """Whether keys edit `wanted`."""
 
 
 class _Style:
@@ -95,7 +113,8 @@ def frame(
         top += [*log_lines(scene.logs, look.chosen, look.entry, columns, style), ""]
     else:
         top += [*_table(scene, look, columns, style), *_store(scene, columns, style), *_machines(scene, columns), ""]
-    keys = [fit(one_line(line), columns) for line in (*look.controls, KEYS) if line]
+    hints = (FILTER_KEYS,) if look.is_typing else (*look.controls, KEYS)
+    keys = [fit(one_line(line), columns) for line in hints if line]
     room = max(0, height - len(top) - len(keys))
     below = _below(scene, look, columns, room, texts=texts, style=style)
     return [*top, *below, *[""] * (room - len(below)), *keys][: max(1, height)]
@@ -104,6 +123,11 @@ def frame(
 def clock(wall_ms: int) -> str:
     """Return the time of day, in UTC as everywhere."""
     return time.strftime("%H:%M:%S", time.gmtime(wall_ms / 1_000))
+
+
+def exact_clock(wall_ms: int) -> str:
+    """Return the time of day with milliseconds: a whole failover fits into one second."""
+    return f"{clock(wall_ms)}.{wall_ms % 1_000:03}"
 
 
 def _verdict(scene: Scene, look: Look, columns: int, style: _Style) -> list[str]:
@@ -190,12 +214,13 @@ def _below(scene: Scene, look: Look, columns: int, room: int, *, texts: Sequence
             lines = _one_node(scene, scene.rows[min(look.chosen, len(scene.rows) - 1)])
         case "votes":
             lines = [*_votes(scene), "", *_timers(scene.rows)]
-        case "log" | "raw":
-            title = "LOG OF THE NODES" if look.view == "log" else "ALL EVENTS"
+        case "log":
+            return _log(texts, look, columns, room, style)
+        case "raw":
             more = " (up, down: scroll)" if len(texts) >= room else ""
-            return [style(fit(title + more, columns), "header"), *_window(texts, room - 1, look.back, columns)]
+            return [style(fit(f"ALL EVENTS{more}", columns), "header"), *_window(texts, room - 1, look.back, columns)]
         case _:
-            return _happened(scene, look, columns, room, style)
+            return _overview(scene, look, columns, room, style)
     shown = [fit(line, columns) for line in lines[look.back :]][:room]
     return [style(line, "header") if place == 0 else line for place, line in enumerate(shown)]
 
@@ -206,9 +231,48 @@ def _window(texts: Sequence[str], room: int, back: int, columns: int) -> list[st
     return [fit(text, columns) for text in texts[max(0, end - room) : end]] if room > 0 else []
 
 
-def _happened(scene: Scene, look: Look, columns: int, room: int, style: _Style) -> list[str]:
-    """Return what happened, the newest first; on a tall screen also what explains the present state."""
+def _log(texts: Sequence[str], look: Look, columns: int, room: int, style: _Style) -> list[str]:
+    """Return the view of the log: the lines that contain the wanted text, in upper or lower case."""
+    found = [text for text in texts if look.wanted.casefold() in text.casefold()]
+    count = f"{len(found)} of {len(texts)} lines"
+    if look.is_typing:
+        about = f"({count})  /{look.wanted}_"
+    elif look.wanted:
+        about = f"({count}; Esc: all)  /{look.wanted}"
+    else:
+        about = "(/: filter; up, down: scroll)" if len(texts) >= room else "(/: filter)"
+    return [style(fit(f"LOG OF THE NODES {about}", columns), "header"), *_window(found, room - 1, look.back, columns)]
+
+
+def _overview(scene: Scene, look: Look, columns: int, room: int, style: _Style) -> list[str]:
+    """Return what happened; on a tall screen what explains the present state; and on the first screen the pane."""
     extra = ["", *_explanation(scene)] if room >= TALL - 12 else []
+    height = min(max(_PANE_MIN, int(room * _PANE_SHARE)), room - _HAPPENED_MIN)
+    if scene.lines is None or look.view == "entries" or height <= 1:
+        return _happened(scene, look, columns, room, extra=extra, style=style)
+    above = _happened(scene, look, columns, room - height, extra=extra, style=style)
+    if room - len(above) > _PANE_MIN:
+        above.append("")
+    title, *lines = _pane(scene.lines, room - len(above) - 1)
+    return [*above, style(fit(title, columns), "header"), *(fit(line, columns) for line in lines)]
+
+
+def _pane(lines: Lines, count: int) -> list[str]:
+    """Return a title and the newest `count` lines of the user's scripts, or of the log if there are no such scripts."""
+    title = "OUTPUT OF YOUR SCRIPTS" if lines.has_scripts else "LOG OF THE NODES"
+    events = lines.output if lines.has_scripts else lines.log
+    texts = [_pane_line(event) for event in events[-count:]] or ["  no recent lines"]
+    return [f"{title} (newest last; l: more)", *texts]
+
+
+def _pane_line(event: Event) -> str:
+    data = event.data
+    text = f"{data.get('level')} {data.get('message')}" if event.kind == "log" else data.get("line")
+    return one_line(f"  {exact_clock(happened_ms(event))}  {event.node:<3} {text}")
+
+
+def _happened(scene: Scene, look: Look, columns: int, room: int, *, extra: Sequence[str], style: _Style) -> list[str]:
+    """Return what happened, the newest first, and then the `extra` lines."""
     lines = [text for each in reversed(scene.happened) for text in _lines_of(each, columns)]
     room_left = max(0, room - len(extra) - 1)
     back = min(look.back, max(0, len(lines) - room_left))
@@ -283,7 +347,7 @@ def _election(term: int, candidacy: Candidacy, scene: Scene) -> str:
         "notice": "the leader's process ended",
         "transfer": "leadership transfer",
     }.get(str(candidacy.cause), "unknown")
-    outcome = candidacy.outcome
+    outcome = _OUTCOMES.get(candidacy.outcome, candidacy.outcome)
     if outcome == UNKNOWN:  # A candidate that exits does not report the end of its candidacy.
         present = {
             (node.name, node.status.role, node.status.term) for node in scene.nodes if node.is_up and node.status

@@ -7,7 +7,7 @@ from collections.abc import Callable, Sequence
 import zmq
 
 from zraft.cli.common.eventtext import event_as_json, event_as_text, is_shown
-from zraft.cli.monitor.layout import clock
+from zraft.cli.monitor.layout import exact_clock
 from zraft.client.observe.subscriptions import Feed, Sources
 from zraft.config import Config
 from zraft.monitor.chronicle import Chronicle
@@ -79,7 +79,7 @@ class ChroniclePrinter(EventPrinter):
         for event in self._processes.new():
             self.show_event(event)
         for line in self._chronicle.take(boot_ms()):
-            print(f"{clock(line.at_ms)}  {line.node:<{self._width}}  {one_line(line.text)}")
+            print(f"{exact_clock(line.at_ms)}  {line.node:<{self._width}}  {one_line(line.text)}")
         sys.stdout.flush()
 
 

@@ -283,6 +283,8 @@ class Feed:
         """Record a new connection of the subscription: earlier events must be asked for."""
         self._is_in_place = False
         self._ask(now_ms)
+        if not self._is_first:  # A node that is back answers slowly, and only its answer has its first events.
+            self.deadline = now_ms + PARTIAL_PATIENCE_MS
 
     def live(self, event: Event, now_ms: float) -> list[Delivery]:
         """Add an event from the subscription; return what is to be delivered now."""
