@@ -20,8 +20,8 @@ pytestmark = pytest.mark.processes
 def monitor(cluster_file) -> Iterator[Callable[..., Process]]:
     running: list[Process] = []
 
-    def monitor(*arguments: str, terminal: tuple[int, int] | None = None, keyboard: bool = False) -> Process:
-        running.append(Process("--config", str(cluster_file), *arguments, terminal=terminal, keyboard=keyboard))
+    def monitor(*arguments: str, **options) -> Process:
+        running.append(Process("--config", str(cluster_file), *arguments, **options))
         return running[-1]
 
     yield monitor
