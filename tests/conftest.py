@@ -100,6 +100,16 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
             item.add_marker(pytest.mark.soak)
 
 
+def pytest_terminal_summary(terminalreporter: "pytest.TerminalReporter") -> None:
+    """Write the names of the skipped tests to the file ``ZRAFT_SKIPPED``, so that ``.ci/run`` can run them as root.
+
+    Their parameters are left out, since those may differ in another checkout.
+    """
+    if path := os.environ.get("ZRAFT_SKIPPED"):
+        names = {report.nodeid.partition("[")[0] for report in terminalreporter.stats.get("skipped", [])}
+        Path(path).write_text("".join(f"{name}\n" for name in sorted(names)))
+
+
 def pytest_addoption(parser: pytest.Parser) -> None:
     parser.addoption(
         "--rewrite",

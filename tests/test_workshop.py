@@ -21,7 +21,7 @@ from tests.shares import CORE_FILES, SHARES, share_of
 from zraft import __version__
 
 CALLED = """
-    scripts/check scripts/setup scripts/test scripts/injections scripts/planted .ci/versions .ci/i386 .ci/conda
+    scripts/check scripts/setup .ci/newcomer scripts/injections scripts/planted .ci/versions .ci/i386 .ci/conda
     .venv-ci/bin/python .venv-ci/bin/zraft .venv-ci/compose/bin/docker-compose bin/micromamba bin/apt-get
     bin/nginx bin/ip bin/nft bin/dnsmasq bin/unshare bin/strace bin/tcpdump bin/chromium bin/promtool bin/openssl bin/zsh
     bin/fish bin/etcd bin/etcdctl bin/systemd-analyze bin/redis-server bin/dhcpcd bin/curl bin/bindfs bin/gcc bin/rq
@@ -70,7 +70,7 @@ def selected(tests, calls):
     """Return the tests that these calls run, each as often as it is run."""
     found = []
     for call in calls:
-        if call == ("scripts/test",):
+        if call == (".ci/newcomer",):
             found += [name for name, markers in tests.items() if "quick" in markers]
         elif call[1:3] == ("-m", "pytest"):
             options = dict(pairwise(call[3:]))
@@ -92,7 +92,7 @@ def test_core_and_shares_together_run_exactly_the_tests_of_all(ci, tmp_path):
     # The model above takes two things on trust: what the option --share collects, and the files that -m quick skips.
     in_core = [(".venv-ci/bin/python", "-m", "pytest", "-m", "True", "--share", "core")]
     assert sorted(collect(tmp_path, "--share", "core")) == selected(tests, in_core)
-    with_quick_tests = {name.partition("::")[0] for name in selected(tests, [("scripts/test",)])}
+    with_quick_tests = {name.partition("::")[0] for name in selected(tests, [(".ci/newcomer",)])}
     assert [name for name in with_quick_tests if has_no_quick_test((ROOT / name).read_text())] == []
 
 
@@ -108,12 +108,47 @@ def test_commit_chooses_the_share_that_follows_the_core(ci):
     chosen = []
     for number in range(len(SHARES)):
         code, calls = ci(commit=f"{number:08x}{'f' * 32}")
-        assert (code, calls[:2]) == (0, [("scripts/check",), ("scripts/test",)])
+        assert (code, calls[:3]) == (0, [("scripts/check",), ("scripts/setup", "--tests"), (".ci/newcomer",)])
         assert "pytest" in calls[-1], "the run ends with pytest's summary"
         core, share = dict.fromkeys(dict(pairwise(call))["--share"] for call in calls if "pytest" in call)
-        assert core == "core" and {*ci("share", share)[1]} - {("scripts/setup", "--tests")} <= {*calls}
+        assert core == "core" and {*ci("share", share)[1]} <= {*calls}
         chosen.append(share)
     assert sorted(chosen) == [*SHARES]
+
+
+def test_ci_fails_with_the_tests_of_a_newcomer_and_with_those_that_were_skipped(ci, tmp_path):
+    assert ci("quick", failing=".ci/newcomer")[0] == 7
+    (skipped := tmp_path / ".venv-ci/skipped.txt").write_text("tests/test_a.py::test_as_root\n")
+    code, calls = ci("quick", failing=".venv-ci/bin/python")
+    assert (code, calls[-1][-1]) == (7, f"@{skipped}")
+
+
+@pytest.mark.processes
+def test_skipped_tests_are_listed_also_by_parallel_workers(tmp_path):
+    """Without bash on the path, the fixture `ci` skips its tests."""
+    skipped = "tests/test_workshop.py::test_ci_fails_with_a_step_in_the_background"
+    passed = "tests/test_workshop.py::test_each_file_of_the_core_exists"
+    variables = {"PATH": str(tmp_path), "ZRAFT_SKIPPED": str(tmp_path / "skipped")}
+    subprocess.run([sys.executable, "-m", "pytest", "-n", "1", skipped, passed], cwd=ROOT, env=variables, check=True)
+    assert (tmp_path / "skipped").read_text() == f"{skipped}\n"
+
+
+@pytest.mark.processes
+@pytest.mark.skipif(shutil.which("dpkg-query") is None, reason="needs Debian")
+def test_newcomer_has_neither_root_nor_the_programs_and_variables_of_the_host(tmp_path):
+    tmp_path.chmod(0o700)
+    for name in (".ci", ".git", ".venv", "scripts"):
+        (tmp_path / name).mkdir()
+    shutil.copy(ROOT / ".gitignore", tmp_path)
+    script = shutil.copy(ROOT / ".ci/newcomer", tmp_path / ".ci")
+    write_script(tmp_path / "scripts/setup", "true")
+    programs = "for name in apt-get curl git python3 sed; do command -v $name > /dev/null && echo $name; done"
+    write_script(tmp_path / "scripts/test", f"id -u; {programs}; echo $ZRAFT_NEEDS_HISTORY; ls -A; exit 7")
+    variables = {"PATH": os.environ["PATH"], "PYTHON": sys.executable, "ZRAFT_NEEDS_HISTORY": "1"}
+    done = subprocess.run([script], env=variables, stdout=subprocess.PIPE, text=True, check=False)
+    user, *found = done.stdout.split()
+    assert user != "0"
+    assert (done.returncode, found) == (7, ["python3", "sed", ".ci", ".gitignore", "scripts"])
 
 
 def test_each_file_of_the_core_exists():
