@@ -75,6 +75,7 @@ def project(tmp_path: Path) -> Project:
     (path / "zraft/__init__.py").write_text('__version__ = "1.0"\n')
     (path / "zraft/unused.py").touch()
     (path / "venv.py").write_text(VENV)
+    (path / "ensurepip.py").write_text(ENSUREPIP)
     return Project(path)
 
 
@@ -117,6 +118,55 @@ def test_moved_or_copied_project_gets_its_own_environment(project: Project, carr
     other.set_up()
     assert "moved or copied" in other.said
     assert other.imported_file() == other.path / "zraft/__init__.py"
+
+
+@pytest.mark.processes
+@pytest.mark.parametrize(
+    "form",
+    [
+        'case "$0" in "${BASH_SOURCE-}") exit 33 ;; esac\nUSUAL',
+        "USUAL\n[ -f local.env ] && . ./local.env",
+        "USUAL\necho welcome; cd /",
+        'VIRTUAL_ENV="$(dirname "$(dirname "$SCRIPT_PATH")")"',
+    ],
+    ids=["uv", "line that fails", "line that prints", "relocatable"],
+)
+def test_environment_with_another_activate_and_no_pip_keeps_its_files(project: Project, form: str) -> None:
+    subprocess.run([sys.executable, "-m", "venv", "--without-pip", project.path / ".venv"], check=True)
+    (own := project.path / ".venv/bin/own-program").touch()
+    activate = project.path / ".venv/bin/activate"
+    text = form.replace("USUAL", activate.read_text())
+    activate.write_text(text)
+    (project.path / "sh").symlink_to(shutil.which("bash"))
+    project.set_up(PATH=f"{project.path}:{os.environ['PATH']}")
+    assert own.exists() and activate.read_text() == text
+
+
+@pytest.mark.processes
+def test_environment_that_was_made_through_a_link_has_not_moved(project: Project, tmp_path: Path) -> None:
+    """One environment can have two paths, as in pypa/virtualenv#1248."""
+    (tmp_path / "link").symlink_to(project.path)
+    project.set_up(ZRAFT_VENV=str(tmp_path / "link/.venv"))
+    assert not project.installs_zraft()
+
+
+@pytest.mark.processes
+@pytest.mark.parametrize(("script", "code", "is_kept"), [("exit 127", 2, True), ("echo True", 0, False)])
+def test_python_that_fails_is_not_taken_for_an_old_one(project: Project, script, code, is_kept) -> None:
+    """An update of the host can break it, as in spotify/dh-virtualenv#48, and the user may be able to mend that."""
+    project.set_up()
+    (own := project.path / ".venv/bin/own-program").touch()
+    (project.path / ".venv/bin/python").unlink()
+    write_script(project.path / ".venv/bin/python", script)
+    project.set_up(code=code)
+    assert own.exists() == is_kept
+
+
+@pytest.mark.processes
+def test_each_slow_step_prints_a_line(project: Project) -> None:
+    project.set_up()
+    steps = [line.split()[1] for line in project.said.splitlines()]
+    assert steps == ["preparing", "installing", "installing", "compiling"]
 
 
 @pytest.mark.processes
