@@ -71,6 +71,19 @@ def test_own_commands_and_page_start_no_waiting_gateway(clusters: Cluster) -> No
     clusters.end_whole(3)
 
 
+def test_waiting_gateway_ignores_edits_that_no_restart_has_applied(clusters: Cluster) -> None:
+    port = three_ports()
+    clusters.up("--http", str(port), nodes=3)
+    applied = clusters.file.read_text()
+    edits = {port + 1: f"{applied}hooks: [\n", port + 2: applied.replace("n3", "renamed")}
+    for waiting, text in edits.items():
+        clusters.file.write_text(text)
+        with urllib.request.urlopen(f"http://127.0.0.1:{waiting}/health", timeout=SOON_S) as answer:
+            assert answer.status == 200
+    clusters.file.write_text(applied)
+    clusters.end_whole(3)
+
+
 def test_gateways_run_beside_the_nodes(clusters: Cluster) -> None:
     """They print their addresses, come back when they end, run again at the next start, and end with the cluster."""
     port = three_ports()

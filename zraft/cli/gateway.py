@@ -27,9 +27,12 @@ from zraft.cli.common.requirements import check_file_limit
 from zraft.cli.common.streams import print_note
 from zraft.cli.common.target import client_config
 from zraft.client.observe.roles import resolve_role
+from zraft.client.transport.ownnodes import use_own_nodes
 from zraft.config import Config
+from zraft.config.members import with_members
 from zraft.errors import ClusterReplaced, ConfigError, KeyRefused
 from zraft.namedfiles import standard_input
+from zraft.supervisor import passedconfig
 from zraft.supervisor.gateways import SERVING, how_to_install
 from zraft.system.parent import die_with_parent
 
@@ -97,7 +100,7 @@ def gateway(
     )
     access.check_protection(settings)  # Before any waiting.
     listener = server.listen(settings) if wait else None
-    config = awaited(client_config(config_file)) if listener is None else _awaited_at(listener, settings, config_file)
+    config = awaited(_own_config(config_file)) if listener is None else _awaited_at(listener, settings, config_file)
     if config is None:
         return
     if settings.node is not None:
@@ -107,6 +110,16 @@ def gateway(
     if listen_fd is not None:  # The supervisor listens already.
         listener = socket.socket(fileno=listen_fd)
     raise typer.Exit(server.run(config, settings, lambda url: print(f"{SERVING}{url}", flush=True), listener))
+
+
+def _own_config(config_file: Path | None) -> Config:
+    """Return the settings of the supervisor that has started this gateway, or else those of the file."""
+    passed = passedconfig.take()
+    if passed is None:
+        return client_config(config_file)
+    config = with_members(passed)
+    use_own_nodes(config)
+    return config
 
 
 def _awaited_at(listener: socket.socket, settings: "Settings", config_file: Path | None) -> Config | None:

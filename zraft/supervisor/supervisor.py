@@ -20,7 +20,7 @@ from zraft.errors import ConfigError, ZraftError
 from zraft.hooks.running.foreignprocesses import describe_process
 from zraft.raft.types import NodeId
 from zraft.signals import Wakeup
-from zraft.supervisor import status
+from zraft.supervisor import passedconfig, status
 from zraft.supervisor.commands import Task, steps
 from zraft.supervisor.control import QUESTIONS, ControlServer, ReceivedRequest
 from zraft.supervisor.gateways import Announcement, Gateways, gateway_command
@@ -466,11 +466,19 @@ class Supervisor:
 
         leave_deleted_directory(self.config)
         passed = () if listener is None else (listener,)
-        return self._run(gateway_command(self.config, node_id, listener), deliver, passed)
+        with passedconfig.offered(self.config) as settings:
+            variables = {passedconfig.VARIABLE: str(settings)}
+            return self._run(gateway_command(self.config, node_id, listener), deliver, (*passed, settings), variables)
 
-    def _run(self, command: list[str], deliver: Callable[[str], None], passed: tuple[int, ...] = ()) -> NodeProcess:
-        """Start a process that inherits the descriptors `passed`; `deliver` gets each line of its output."""
-        process = NodeProcess(command, self.environment, deliver, passed)
+    def _run(
+        self,
+        command: list[str],
+        deliver: Callable[[str], None],
+        passed: tuple[int, ...] = (),
+        variables: Mapping[str, str] = {},
+    ) -> NodeProcess:
+        """Start a process with the descriptors `passed` and more `variables`; `deliver` gets its lines."""
+        process = NodeProcess(command, {**self.environment, **variables}, deliver, passed)
         for stream in process.streams:
             self._streams[stream.fd] = stream
             self._poller.register(stream.fd, zmq.POLLIN)

@@ -8,6 +8,8 @@ from contextlib import suppress
 from struct import Struct
 from typing import TYPE_CHECKING, NamedTuple
 
+from zraft.system.descriptors import nameless_file
+
 if TYPE_CHECKING:
     import mmap
 
@@ -30,13 +32,7 @@ class CallState(NamedTuple):
 
 def create() -> int:
     """Return the descriptor of a new, empty record; raises OSError."""
-    try:
-        fd: int = getattr(os, "memfd_create")("zraft-calls")  # noqa: B009 - not every system has it
-    except (AttributeError, OSError):
-        import tempfile  # noqa: PLC0415 - slow to import
-
-        with tempfile.TemporaryFile() as file:
-            fd = os.dup(file.fileno())
+    fd = nameless_file("zraft-calls")
     try:
         os.write(fd, bytes(_RECORD.size))
     except OSError:

@@ -86,3 +86,14 @@ def open_descriptors() -> list[int]:
             end = descriptor + 1 + _GAP_MAX
         descriptor += 1
     return found
+
+
+def nameless_file(label: str) -> int:
+    """Return the descriptor of a new file without a name, in memory if the system can do that; raises OSError."""
+    try:
+        return int(getattr(os, "memfd_create")(label))  # noqa: B009 - not every system has it
+    except (AttributeError, OSError):
+        import tempfile  # noqa: PLC0415 - slow to import
+
+        with tempfile.TemporaryFile() as file:
+            return os.dup(file.fileno())
