@@ -3,14 +3,40 @@
 import json
 import re
 import signal
+import sys
 
 import pytest
 
 from tests.awaiting import eventually
 from tests.cluster.cluster_rig import NODES, Cluster
 from tests.cluster.procfile import ENDS, start_honcho
+from tests.executables import write_script
+from tests.sandbox import ROOT
 
 pytestmark = pytest.mark.processes
+
+
+def test_client_in_the_procfile_of_the_manual_survives_the_first_start(clusters: Cluster):
+    """Honcho starts all lines at once, and ends all with the first that exits: nickstenning/honcho#175."""
+    page = (ROOT / "zraft/docs/clusters.md").read_text()
+    place = clusters.place
+    (place / "Procfile").write_text(re.search(r"```text\n(cluster: [^`]*app\.py\n)```", page)[1])
+    (place / "app.py").write_text(
+        "import signal, zraft\n"
+        "with zraft.Client('.zraft', timeout_s=30) as client:\n"
+        "    client.kv.put('greeting', 'hello')\n"
+        "print('the app has written', flush=True)\n"
+        "signal.pause()\n"
+    )
+    (place / "bin").mkdir()
+    write_script(place / "bin/zraft", f'exec {sys.executable} -m zraft "$@"')
+    write_script(place / "bin/python3", f'exec {sys.executable} "$@"')
+    clusters.in_foreground(
+        [sys.executable, "-m", "honcho", "start"], PATH=f"{place}/bin:{clusters.environment['PATH']}"
+    )
+    clusters.printed("the app has written")
+    assert clusters.run("kv", "ls").stdout == "greeting\n"
+    clusters.end(signal.SIGINT)
 
 
 def test_honcho_shows_each_failover_once_and_ends(clusters: Cluster):

@@ -131,6 +131,22 @@ def test_fresh_deletes_only_files_of_zraft(place: Path):
     assert left == {".gitignore", "cluster.yaml", "supervisor.lock", "data", "data/mine", "log", "run", "mine.txt"}
 
 
+def test_fresh_names_what_it_drops_before_and_after(place: Path):
+    job = Scripts.of(None, None, None, None, job=["sleep", "9"], grace_s=2)
+    prepared(UpOptions(nodes=5, directory=place / "d", scripts=job), env={"PATH": os.defpath})
+    asked = []
+    launch = prepared(UpOptions(directory=place / "d", fresh=True), lambda text: not asked.append(text))
+    for lost in ("the job", "grace_ms", "2 of the 5 nodes"):
+        assert lost in asked[0]
+        assert lost in str(launch.notes)
+
+
+def test_fresh_does_not_name_a_job_that_is_given_again(place: Path):
+    wish = UpOptions(directory=place / "d", scripts=Scripts.of(None, None, None, None, job=["sleep", "9"]), fresh=True)
+    prepared(wish, env={"PATH": os.defpath})
+    assert "dropped" not in str(prepared(wish, lambda text: True, env={"PATH": os.defpath}).notes)
+
+
 def test_fresh_without_confirmation_deletes_nothing(place: Path):
     first = prepared(UpOptions(directory=place / "d"))
     fill(place / "d")

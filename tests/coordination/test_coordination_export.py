@@ -77,6 +77,13 @@ def before_call(patch: pytest.MonkeyPatch, client: Client, name: str, number: in
     patch.setattr(client.kv, name, counted)
 
 
+def test_export_of_a_file_name_shows_how_to_write_a_file(app: Cluster) -> None:
+    done = app.run("kv", "export", "backup.json")
+    assert done.stdout == "[]\n"
+    assert "no key has the prefix backup.json" in done.stderr
+    assert "zraft kv export > backup.json" in done.stderr
+
+
 def test_export_has_what_list_has(app: Cluster, client: Client) -> None:
     fill(client, MANY | {b"k": b"", b"k0": b"", b"k/\xff": b"\xff\n"})
     revision = client.kv.revision()

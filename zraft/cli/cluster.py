@@ -84,7 +84,7 @@ def up(
     context: typer.Context,
     *,
     nodes: Annotated[
-        int | None, typer.Option(metavar="N", help="Number of nodes, 1 to 9; a new cluster has 3.")
+        int | None, typer.Option("--nodes", "-n", metavar="N", help="Number of nodes, 1 to 9; a new cluster has 3.")
     ] = None,
     directory: Directory = None,
     config_file: ConfigFile = None,
@@ -98,7 +98,9 @@ def up(
             metavar="SECONDS", parser=durations.seconds(least=0.1), help="With --detach: time limit of the start."
         ),
     ] = 30,
-    fresh: Annotated[bool, typer.Option("--fresh", help="Delete the cluster's data first.")] = False,
+    fresh: Annotated[
+        bool, typer.Option("--fresh", help="First delete the cluster's data and logs, and drop its job and settings.")
+    ] = False,
     yes: Annotated[bool, typer.Option("--yes", "-y", help="With --fresh: do not ask.")] = False,
     leader_script: LeaderScript = None,
     follower_script: FollowerScript = None,
@@ -219,7 +221,9 @@ def _configuration(option: Path | None, *, wants_directory: bool) -> Path | None
 
 def _confirm(question: str) -> bool:
     if not standard_input().isatty():
-        raise ConfigError("--fresh deletes data, and there is no terminal on which to confirm that; add --yes")
+        raise ConfigError(
+            "--fresh deletes data, the job and settings, and there is no terminal on which to confirm that; add --yes"
+        )
     return typer.confirm(question)
 
 

@@ -6,7 +6,7 @@ from typing import Annotated, Any
 import typer
 
 from zraft import __version__
-from zraft.cli.common import mistakes, usage
+from zraft.cli.common import aliases, mistakes, usage
 from zraft.cli.common.options import directory_option
 from zraft.cli.common.requirements import check_libzmq
 
@@ -121,7 +121,8 @@ def _print_version(wanted: bool) -> None:
 @app.callback()
 def _frame(
     version: Annotated[
-        bool, typer.Option("--version", is_eager=True, callback=_print_version, help="Print the version and exit.")
+        bool,
+        typer.Option("--version", "-V", is_eager=True, callback=_print_version, help="Print the version and exit."),
     ] = False,
 ) -> None:
     """Raft as ZeroMQ actors: failover, locks and replicated data.
@@ -144,8 +145,9 @@ def run(arguments: list[str]) -> int:
     BrokenPipeError
         The reader of the output has closed it.
     """
+    arguments = _with_port(aliases.expanded(arguments))
     try:
-        result = app(_with_port(arguments), prog_name="zraft", standalone_mode=False)
+        result = app(arguments, prog_name="zraft", standalone_mode=False)
     except _CommandLineError as error:
         raise mistakes.usage_error(error, arguments) from error
     except typer.Abort:

@@ -10,6 +10,7 @@ from typing import Annotated, Any, NamedTuple
 import typer
 
 from zraft.cli import commands
+from zraft.cli.common.aliases import ALIASES
 from zraft.errors import ConfigError
 
 app = typer.Typer(add_completion=False)
@@ -99,6 +100,12 @@ def completion(shell: Annotated[str, typer.Argument(metavar="SHELL", help="bash,
         raise ConfigError(f"SHELL: must be one of {', '.join(_SCRIPTS)}, not {shell!r}")
     values: dict[str, str] = {}
     places = list(_places(typer.main.get_command(commands.app), "zraft", values))
+    places += [
+        place._replace(path=f"zraft {alias}")
+        for alias, command in ALIASES.items()
+        for place in places
+        if place.path == f"zraft {command}"
+    ]
     print(_SCRIPTS[shell](places, values), end="")
 
 

@@ -47,7 +47,9 @@ def simulate(
     machine: Annotated[str, typer.Option(metavar="MODULE:CLASS", help="Also test this class, such as jobs:Jobs.")] = "",
     nodes: Annotated[
         int | None,
-        typer.Option(min=1, max=NODES_MAX, metavar="N", help="Number of nodes; default: chosen by the seed."),
+        typer.Option(
+            "--nodes", "-n", min=1, max=NODES_MAX, metavar="N", help="Number of nodes; default: chosen by the seed."
+        ),
     ] = None,
     seeds: Annotated[
         str | None, typer.Option(metavar="A..B", help="Seeds from A to B - 1.", show_default=SEEDS)

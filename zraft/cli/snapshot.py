@@ -158,7 +158,8 @@ def restore(
         Path | None, typer.Option("--config", metavar="FILE", help="Configuration of the new cluster.")
     ] = None,
     nodes: Annotated[
-        int | None, typer.Option(metavar="N", help="Number of nodes, 1 to 9, default 3; not with --config.")
+        int | None,
+        typer.Option("--nodes", "-n", metavar="N", help="Number of nodes, 1 to 9, default 3; not with --config."),
     ] = None,
     machines: Machines = None,
     as_json: AsJson = False,

@@ -27,7 +27,7 @@ from zraft.client.transport.status import ask, read_status
 from zraft.client.transport.topology import Topology
 from zraft.client.watching.watcher import Watcher
 from zraft.config import Config, Limits
-from zraft.config.places import FILE, run_directory
+from zraft.config.places import FILE, file_of, run_directory
 from zraft.config.secret import keyring_of_variable
 from zraft.errors import ConfigError, InvalidRequest
 from zraft.raft.types import NodeId
@@ -69,7 +69,7 @@ class Client:
     Parameters
     ----------
     config
-        A configuration, or the path of a configuration file. None: the file in ZRAFT_CONFIG, or with
+        A configuration, or the path of its file or of a run directory. None: the file in ZRAFT_CONFIG, or with
         ZRAFT_DISCOVERY_DNS only the variables, or else ``.zraft/cluster.yaml``.
     endpoints
         Instead of `config`: client endpoints of one or more nodes. The client learns the other nodes from them. For an
@@ -102,7 +102,7 @@ class Client:
         if (config is None) == (endpoints is None):
             raise ConfigError(
                 "a client needs either config= or endpoints=; "
-                f"without both, set ZRAFT_CONFIG, or have {run_directory() / FILE}"
+                f"without both, set ZRAFT_CONFIG, or have {run_directory() / FILE}, which zraft cluster up creates"
             )
         if node is not None and config is None:
             raise ConfigError("node= names a node of config=, which is not given")
@@ -110,7 +110,7 @@ class Client:
             raise ConfigError(f"timeout_s is {timeout_s:g}; it must be above 0")
         topology, patience_s, seeds = None, _PATIENCE_UNKNOWN_S, []
         if config is not None:
-            config = config if isinstance(config, Config) else configuration.load(config)
+            config = config if isinstance(config, Config) else configuration.load(file_of(config))
             topology = Topology.of(config) if node is None else Topology.of_one(config, node)
             patience_s = max(PATIENCE_LOWER_S, config.election.timeout_upper_ms / 1_000)
         else:
@@ -409,7 +409,7 @@ class Client:
 def _of_variables() -> Config | None:
     """Load the default configuration as the CLI does: from the environment, or else from the run directory."""
     if path := os.environ.get("ZRAFT_CONFIG"):
-        return configuration.load(path)
+        return configuration.load(file_of(path))
     if os.environ.get("ZRAFT_DISCOVERY_DNS"):
         return configuration.load(None)
     try:

@@ -14,7 +14,7 @@ from typing import NamedTuple, NoReturn
 
 from zraft import config
 from zraft.client.transport.status import Elected, ask_all
-from zraft.cluster import fileflags
+from zraft.cluster import fileflags, freshlosses
 from zraft.cluster.ownmachines import check_machines, describe_forgotten, pass_on
 from zraft.cluster.rundirectory import (
     NODES_DEFAULT,
@@ -168,7 +168,7 @@ def _prepare_directory(
             fileflags.save(directory.file, text, draft.text)
             notes += (_reuse_note(directory, draft.settings),)
         else:
-            notes += _clear(directory, options, confirm) if directory.file.exists() else ()
+            notes += _clear(directory, draft.text, options, confirm) if directory.file.exists() else ()
             directory.write(draft.text)
         if "hooks.leader" not in Additions.of(environment).flags:  # Otherwise the job is for this start only.
             options.scripts.record_shell(directory.file, draft.settings.hooks, environment)
@@ -451,14 +451,22 @@ def _pass_on_flags(file: Path, text: str, options: UpOptions, environment: dict[
     return (*filter(None, unkept.values()), *pass_on(file, text, options.machines, environment))
 
 
-def _clear(directory: RunDirectory, options: UpOptions, confirm: Callable[[str], bool]) -> tuple[str, ...]:
+def _clear(
+    directory: RunDirectory, new_text: str, options: UpOptions, confirm: Callable[[str], bool]
+) -> tuple[str, ...]:
     """Delete the cluster, for ``--fresh``; return notes on the settings that the new one lacks."""
-    if not confirm(f"Delete the cluster in {directory.path} with all its data?"):
+    lost = freshlosses.losses(directory.file, new_text)
+    besides = f", and drop {', '.join(lost)}" if lost else ""
+    if not confirm(f"Delete the cluster in {directory.path} with all its data{besides}?"):
         raise ConfigError(f"{directory.path}: nothing was deleted; without --fresh the existing data is used")
     notes = describe_forgotten(directory.file, options.machines)
+    others = ", ".join(each for each in lost if not each.startswith("machines."))  # Those have their own notes.
+    note = f"note: besides the data, --fresh has dropped {others}" if others else "note: the new cluster has a new file"
     copy = None if directory.is_generated(options.scripts) else keep_copy(directory.file)
     directory.clear()
-    return notes if copy is None else (*notes, f"note: the new cluster has a new file; your settings are in {copy}")
+    if copy is not None:
+        return (*notes, f"{note}; your settings are in {copy}")
+    return (*notes, note) if others else notes
 
 
 def _notes(settings: Config, options: UpOptions, environment: dict[str, str], warnings: list[str]) -> tuple[str, ...]:

@@ -1,7 +1,10 @@
 """Where commands and clients find the cluster that nobody has named."""
 
 import os
+import shlex
 from pathlib import Path
+
+from zraft.errors import ConfigError
 
 FILE = "cluster.yaml"
 """Name of the configuration in a run directory."""
@@ -16,3 +19,31 @@ CHECKOUT = Path("config") / FILE
 def run_directory() -> Path:
     """Return where ``zraft cluster up`` keeps a cluster of its own: ZRAFT_DIR, or ``.zraft`` here."""
     return Path(os.environ.get("ZRAFT_DIR") or RUN_DIRECTORY)
+
+
+def file_of(named: str | Path) -> Path:
+    """Return the configuration that the path of a file or of a run directory means.
+
+    Raises `ConfigError` for a run directory that has no cluster yet.
+    """
+    path = Path(named)
+    is_directory = os.path.isdir(path) or (not path.suffix and is_missing(path))
+    file = path / FILE if is_directory else path
+    if file.name == FILE and is_missing(file):
+        where = "" if file.parent == run_directory() else f" --dir {shlex.quote(str(file.parent))}"
+        raise ConfigError(
+            f"{file}: the configuration does not exist; check the path, or first start a cluster there:"
+            f" zraft cluster up{where}"
+        )
+    return file
+
+
+def is_missing(path: Path) -> bool:
+    """Whether the file does not exist. A file that cannot be accessed exists: reading it gives the right error."""
+    try:
+        path.stat()
+    except (FileNotFoundError, NotADirectoryError):
+        return True
+    except OSError:
+        return False
+    return False

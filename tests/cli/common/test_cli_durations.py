@@ -6,8 +6,6 @@ import typer
 from zraft.cli import commands
 from zraft.cli.common import durations
 
-pytestmark = pytest.mark.quick
-
 WHOLE = {"zraft lease grant ttl", "zraft token create ttl"}
 
 

@@ -4,8 +4,10 @@ import difflib
 import re
 import shlex
 from collections.abc import Iterable, Mapping, Sequence
+from shutil import which
 from typing import Any
 
+from zraft.cli.common.aliases import ALIASES
 from zraft.errors import ConfigError
 from zraft.text import common_prefix
 
@@ -35,6 +37,8 @@ _OFTEN_LEFT_OUT = ("cluster", "kv")
 """Groups whose commands people also type without the name of the group, such as ``zraft start``."""
 _ALIKE_ABOVE = 0.8
 """The share of matching letters above which a word with several mistakes is still a typo."""
+JOB_USAGE = "[-- CMD ARG...]"
+"""Ends the usage line of a command that takes a job only after ``--``."""
 NOT_NAN = "must be a number, not nan"
 _WORDINGS = (
     (r"(?i)[-+]?nan is not in the range .*", NOT_NAN),
@@ -113,6 +117,8 @@ def usage_error(error: Any, arguments: Sequence[str]) -> ConfigError:
         text += f"; {hint}" if hint else ""
     for said, meant in _WORDINGS:
         text = re.sub(said, meant, text)
+    if context is not None and (hint := _forgotten_dashes(context, arguments)):
+        text += f"; {hint}"
     return ConfigError(f"{text}; see {where} --help")
 
 
@@ -146,6 +152,7 @@ def _moved_option(context: Any, arguments: Sequence[str]) -> str:
     path = context.command_path.split()[1:]
     before, rest = arguments[: len(path)], arguments[len(path) :]
     commands = context.command.list_commands(context)
+    commands = [*commands, *(alias.split()[-1] for alias in ALIASES if alias.split()[:-1] == path)]
     at = next((number for number, word in enumerate(rest) if word in commands), None)
     if at is None:
         return ""
@@ -158,18 +165,49 @@ def _as_value(context: Any, option: str, arguments: Sequence[str]) -> str:
     depth = len(context.command_path.split()) - 1
     before, words = arguments[:depth], list(arguments[depth:])
     at = next((number for number, word in enumerate(words) if word.startswith(option) and option[1:2] != "-"), None)
-    if at is None or "--" in words:
+    usage = context.command.collect_usage_pieces(context)
+    if at is None or "--" in words or JOB_USAGE in usage or hasattr(context.command, "list_commands"):
         return ""
+    if any("CMD" in piece for piece in usage):  # After --, the option itself could be run.
+        return "if it belongs to your command, put -- before that command"
     for tried in ([*words[:at], "--", *words[at:]], [*words[:at], *words[at + 1 :], "--", words[at]]):
         if _is_complete(context, tried):
             return f"-- goes before a value with a dash: {_typed([*before, *tried])}"
     return ""
 
 
+def _forgotten_dashes(context: Any, arguments: Sequence[str]) -> str:
+    """Return advice for a job without ``--``; empty if no word is left over that could begin one."""
+    command = context.command
+    if "--" in arguments or JOB_USAGE not in command.collect_usage_pieces(context):
+        return ""
+    job = _left_over(context, list(arguments[len(context.command_path.split()) - 1 :]))
+    if not job:
+        return ""
+    options = {name for each in command.params for name in each.opts if name.startswith("-")}
+    is_ambiguous = any(word.partition("=")[0] in options for word in job)
+    may_have_token = any(each.param_type_name == "argument" for each in command.params)
+    if is_ambiguous or may_have_token or not which(job[0]):
+        return "a job goes last, after --, as in: -- python3 job.py"
+    return f"a job goes after --: {_typed([*arguments[: -len(job)], '--', *job])}"
+
+
+def _left_over(context: Any, words: list[str]) -> list[str]:
+    """Return the words from the first one that is neither an option, nor its value, nor an argument."""
+    for at, word in enumerate(words):
+        if (
+            not word.startswith("-")
+            and _is_complete(context, words[:at])
+            and not _is_complete(context, words[: at + 1])
+        ):
+            return words[at:]
+    return []
+
+
 def _is_complete(context: Any, words: list[str]) -> bool:
     """Return whether a command accepts these words; it is not run."""
     try:
-        context.command.make_context(context.info_name, [*words], parent=context.parent)
+        context.command.make_context(context.info_name, [*words], parent=context.parent, help_option_names=[])
     except Exception as error:
         if not hasattr(error, "format_message"):
             raise

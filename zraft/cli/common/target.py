@@ -19,7 +19,7 @@ from zraft.client.transport.status import ask_nodes, refreshed
 from zraft.config import Config
 from zraft.config.environment import read_text
 from zraft.config.members import with_members
-from zraft.config.places import CHECKOUT, FILE, run_directory
+from zraft.config.places import CHECKOUT, FILE, is_missing, run_directory
 from zraft.errors import ConfigError, Unavailable
 from zraft.namedfiles import STANDARD
 from zraft.system.socketpaths import describe_unseen
@@ -42,7 +42,7 @@ def find_path(option: str | Path | None) -> Path:
     named = option or os.environ.get("ZRAFT_CONFIG")
     if named:
         path = Path(named)
-        if option and path.name == FILE and _is_missing(path):
+        if option and path.name == FILE and is_missing(path):
             raise ConfigError(f"{path.parent}: no cluster here; start one with: zraft cluster up --dir {path.parent}")
         return path
     candidates = places(option)
@@ -97,7 +97,7 @@ def config_here() -> Config | None:
 def _has_no_file(option: str | Path | None) -> bool:
     if option or os.environ.get("ZRAFT_CONFIG") or not os.environ.get("ZRAFT_DISCOVERY_DNS"):
         return False
-    return not os.environ.get("ZRAFT_DIR") or _is_missing(run_directory() / FILE)
+    return not os.environ.get("ZRAFT_DIR") or is_missing(run_directory() / FILE)
 
 
 def find_coming(option: str | Path | None) -> Config | None:
@@ -109,24 +109,13 @@ def find_coming(option: str | Path | None) -> Config | None:
     if _has_no_file(option):
         return client_config(option)
     candidates = places(option)
-    there = next((path for path in candidates if path == STANDARD or not _is_missing(path)), None)
+    there = next((path for path in candidates if path == STANDARD or not is_missing(path)), None)
     if there is None:
         return None
     if there == candidates[0]:
         return client_config(option)
     found = load_file(there, strict=False)
     return found if is_answering(found) else None
-
-
-def _is_missing(path: Path) -> bool:
-    """Whether the file does not exist. A file that cannot be accessed exists: reading it gives the right error."""
-    try:
-        path.stat()
-    except (FileNotFoundError, NotADirectoryError):
-        return True
-    except OSError:
-        return False
-    return False
 
 
 def find_config(option: str | Path | None, *, strict: bool = False) -> Config:

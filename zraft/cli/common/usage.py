@@ -8,8 +8,9 @@ import typer
 from typer.core import TyperCommand, TyperGroup
 
 from zraft.cli.common import durations
-from zraft.cli.common.mistakes import NOT_NAN
+from zraft.cli.common.mistakes import JOB_USAGE, NOT_NAN
 from zraft.cli.common.options import NUMBER_MAX
+from zraft.errors import ConfigError
 
 
 class Command(TyperCommand):
@@ -51,12 +52,16 @@ class JobCommand(Command):
 
     def collect_usage_pieces(self, ctx: Any) -> list[str]:
         """Return the words of the usage line that follow the command."""
-        return [*super().collect_usage_pieces(ctx), "[-- CMD ARG...]"]
+        return [*super().collect_usage_pieces(ctx), JOB_USAGE]
 
 
 def job_of(context: typer.Context) -> list[str] | None:
     """Return the words after the ``--`` of a `JobCommand`; None if it has none."""
     words: list[str] | None = context.meta[__name__]
+    if words and words[0].startswith("-"):
+        raise ConfigError(
+            f"-- CMD: the job must begin with a program, not with {words[0]}; options of zraft go before --"
+        )
     return words
 
 

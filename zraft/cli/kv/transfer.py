@@ -1,5 +1,7 @@
 """``zraft kv export`` and ``import``: moves many keys out of the store and into it. `formats` has the files."""
 
+import os
+import shlex
 import sys
 import time
 from collections.abc import Iterator
@@ -84,6 +86,10 @@ def export(client: Client, prefix: bytes, revision: int | None) -> None:
         raise Unavailable(f"the export is incomplete: {error}") from error
     sys.stdout.flush()
     streams.say(f"note: exported {keys_text(progress.done)} at revision {query.revision}")
+    if prefix and not progress.done:
+        word = shlex.quote(os.fsdecode(prefix))
+        file = "FILE" if prefix.endswith(b"/") else word
+        streams.say(f"note: no key has the prefix {word}; to write all keys to a file: zraft kv export > {file}")
 
 
 def import_file(client: Client, path: str, named: Format | None, *, with_leased: bool) -> Imported:

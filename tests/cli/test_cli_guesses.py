@@ -1,0 +1,92 @@
+"""What people type without reading the manual works, or gets advice that does no harm."""
+
+import pytest
+
+from tests.cli.common.test_cli_durations import all_commands
+from zraft import Client, __version__
+from zraft.cli import commands
+from zraft.cli.common.aliases import expanded
+from zraft.cluster.rundirectory import RunDirectory, Scripts
+from zraft.errors import ConfigError
+
+
+@pytest.fixture(autouse=True)
+def _nowhere(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    for name in ("ZRAFT_CONFIG", "ZRAFT_DIR"):
+        monkeypatch.delenv(name, raising=False)
+
+
+def refusal(line):
+    with pytest.raises(ConfigError) as raised:
+        commands.run(line.split())
+    return str(raised.value)
+
+
+@pytest.mark.parametrize(
+    ("line", "beginning"),
+    [
+        ("up --http -h", "Usage: zraft cluster up "),
+        ("down -h", "Usage: zraft cluster down "),
+        ("ps -h", "Usage: zraft cluster status "),
+        ("logs -h", "Usage: zraft cluster logs "),
+        ("kv ls -h", "Usage: zraft kv list "),
+        ("kv del -h", "Usage: zraft kv delete "),
+        ("version", f"zraft {__version__}\n"),
+        ("-V", f"zraft {__version__}\n"),
+    ],
+)
+def test_alias_runs_its_command(line, beginning, capsys):
+    assert commands.run(line.split()) == 0
+    assert capsys.readouterr().out.startswith(beginning)
+
+
+def test_only_the_command_is_replaced():
+    assert expanded(["kv", "del", "up"]) == ["kv", "delete", "up"]
+    assert expanded(["kv", "put", "kv", "ls"]) == ["kv", "put", "kv", "ls"]
+
+
+def test_every_nodes_option_has_its_letter():
+    found = {path: each.opts for path, command in all_commands() for each in command.params if "--nodes" in each.opts}
+    assert found == {path: ["--nodes", "-n"] for path in {*found, "zraft cluster up"}}
+
+
+@pytest.mark.parametrize("line", ["up -x 5", "init -x", "-x", "kv -x", "once a -x", "lock -Z a true", "up -h sh -x"])
+def test_no_advice_makes_a_flag_the_job(line):
+    assert "-- -" not in refusal(line)
+
+
+def test_job_that_begins_with_a_dash_is_refused(tmp_path):
+    assert "options of zraft go before --" in refusal("up -n 99 -- -n 5")
+    assert not (tmp_path / ".zraft").exists()
+
+
+@pytest.mark.parametrize(
+    ("line", "advice"),
+    [
+        ("cluster up sh job.sh", "zraft cluster up -- sh job.sh;"),
+        ("up -dn 5 --http sh -e job.sh", "zraft cluster up -dn 5 --http 2379 -- sh -e job.sh;"),
+        ("up sh job.sh --detach", "a job goes last, after --"),
+        ("up 5", "a job goes last, after --"),
+        ("--dir d up", "zraft up --dir d;"),
+    ],
+)
+def test_misplaced_words_get_advice(line, advice):
+    assert advice in refusal(line)
+
+
+def test_wrong_value_is_not_taken_for_a_job():
+    assert "job" not in refusal("up -n sh")
+
+
+def test_client_takes_a_run_directory(tmp_path):
+    (tmp_path / ".zraft").mkdir(mode=0o700)
+    RunDirectory(tmp_path / ".zraft").create(1, Scripts())
+    with Client(".zraft", node="n1") as client:
+        assert client.limits is not None
+
+
+@pytest.mark.parametrize("path", [None, ".zraft", ".zraft/cluster.yaml", "other", "."])
+def test_client_without_a_cluster_says_how_to_start_one(path):
+    with pytest.raises(ConfigError, match="zraft cluster up"):
+        Client(path)
