@@ -1,11 +1,13 @@
 """What people type without reading the manual works, or gets advice that does no harm."""
 
 import pytest
+import typer
 
-from tests.cli.common.test_cli_durations import all_commands
+from tests.cli.transcript import all_commands
 from zraft import Client, __version__
 from zraft.cli import commands
 from zraft.cli.common.aliases import expanded
+from zraft.cluster.freshlosses import losses
 from zraft.cluster.rundirectory import RunDirectory, Scripts
 from zraft.errors import ConfigError
 
@@ -47,7 +49,12 @@ def test_only_the_command_is_replaced():
 
 
 def test_every_nodes_option_has_its_letter():
-    found = {path: each.opts for path, command in all_commands() for each in command.params if "--nodes" in each.opts}
+    found = {
+        path: each.opts
+        for path, command in all_commands(typer.main.get_command(commands.app), "zraft")
+        for each in command.params
+        if "--nodes" in each.opts
+    }
     assert found == {path: ["--nodes", "-n"] for path in {*found, "zraft cluster up"}}
 
 
@@ -90,3 +97,17 @@ def test_client_takes_a_run_directory(tmp_path):
 def test_client_without_a_cluster_says_how_to_start_one(path):
     with pytest.raises(ConfigError, match="zraft cluster up"):
         Client(path)
+
+
+def test_tab_completes_the_options_of_an_alias(capsys):
+    commands.run(["completion", "bash"])
+    assert "['zraft up']='--nodes " in capsys.readouterr().out
+
+
+def test_fresh_names_the_gateways_only_if_they_go(tmp_path):
+    plain = "nodes:\n- id: n1\n  peer: ipc://p\n  client: ipc://c\n  events: ipc://e\n"
+    with_gateway = plain + "  http: http://127.0.0.1:2379\n"
+    file = tmp_path / "cluster.yaml"
+    file.write_text(with_gateway)
+    assert losses(file, plain) == ["the gateways (--http)"]
+    assert losses(file, with_gateway) == []

@@ -3,17 +3,11 @@
 import pytest
 import typer
 
+from tests.cli.transcript import all_commands
 from zraft.cli import commands
 from zraft.cli.common import durations
 
 WHOLE = {"zraft lease grant ttl", "zraft token create ttl"}
-
-
-def all_commands(command=None, path="zraft"):
-    command = command or typer.main.get_command(commands.app)
-    yield path, command
-    for name in command.list_commands(None) if hasattr(command, "list_commands") else ():
-        yield from all_commands(command.get_command(None, name), f"{path} {name}")
 
 
 def parsed(command, parameter, text):
@@ -24,7 +18,7 @@ def parsed(command, parameter, text):
 def test_all_seconds_take_units_and_plain_numbers():
     """Users expect both forms of each option: can1357/oh-my-pi#5041, lance0/xfr#61."""
     seen = set()
-    for path, command in all_commands():
+    for path, command in all_commands(typer.main.get_command(commands.app), "zraft"):
         for each in command.params:
             if each.metavar == "SECONDS":
                 name = f"{path} {each.name}"
@@ -38,7 +32,7 @@ def test_all_seconds_take_units_and_plain_numbers():
 def test_no_option_takes_seconds_under_another_name():
     fractions = {
         each.opts[0]
-        for _, command in all_commands()
+        for _, command in all_commands(typer.main.get_command(commands.app), "zraft")
         for each in command.params
         if each.param_type_name == "option" and each.metavar != "SECONDS" and not each.is_flag
         if parsed(command, each, "1.5") == 1.5
@@ -70,7 +64,7 @@ def test_whole_seconds_are_not_rounded(text):
 
 
 def test_help_names_the_units_and_no_huge_limit(capsys):
-    for path, _ in all_commands():
+    for path, _ in all_commands(typer.main.get_command(commands.app), "zraft"):
         commands.run([*path.split()[1:], "--help"])
         text = capsys.readouterr().out
         assert "92233720" not in text, path
