@@ -143,9 +143,15 @@ def test_newcomer_has_neither_root_nor_the_programs_and_variables_of_the_host(tm
     script = shutil.copy(ROOT / ".ci/newcomer", tmp_path / ".ci")
     write_script(tmp_path / "scripts/setup", "true")
     programs = "for name in apt-get curl git python3 sed; do command -v $name > /dev/null && echo $name; done"
-    write_script(tmp_path / "scripts/test", f"id -u; {programs}; echo $ZRAFT_NEEDS_HISTORY; ls -A; exit 7")
+    open_files = "ls -l /proc/self/fd/ | grep log-of-ci"
+    write_script(
+        tmp_path / "scripts/test", f"id -u; {programs}; {open_files}; echo $ZRAFT_NEEDS_HISTORY; ls -A; exit 7"
+    )
     variables = {"PATH": os.environ["PATH"], "PYTHON": sys.executable, "ZRAFT_NEEDS_HISTORY": "1"}
-    done = subprocess.run([script], env=variables, stdout=subprocess.PIPE, text=True, check=False)
+    with (tmp_path / ".git/log-of-ci").open("w") as log:
+        done = subprocess.run(
+            [script], env=variables, stdout=subprocess.PIPE, stderr=log, pass_fds=[log.fileno()], text=True, check=False
+        )
     user, *found = done.stdout.split()
     assert user != "0"
     assert (done.returncode, found) == (7, ["python3", "sed", ".ci", ".gitignore", "scripts"])
