@@ -89,6 +89,10 @@ def test_printer_keeps_order():
     assert lines == [f"12:07:05 n1    | {number}" for number in range(100)] + ["the end"]
 
 
+def test_process_manager_with_a_clock_gets_no_second_one():
+    assert Prefixer(["n1"], colour=False, clock=None).line("n1", "elected") == "n1    | elected\n"
+
+
 def test_brief_printer_leaves_out_the_nodes():
     reading, writing = os.pipe()
     printer = BriefPrinter(writing, prefixer())

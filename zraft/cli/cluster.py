@@ -28,7 +28,7 @@ from zraft.cli.common.hostoptions import (
     StartPeriod,
     StopSignal,
 )
-from zraft.cli.common.nearby import cluster_above, is_named, note_which, other_cluster
+from zraft.cli.common.nearby import cluster_above, is_named, note_checkout, note_which, other_cluster
 from zraft.cli.common.options import TWO_CLUSTERS, AsJson, Machines, Yes
 from zraft.cli.common.requirements import check_file_limit, check_system
 from zraft.cli.common.streams import print_note
@@ -613,6 +613,6 @@ def _supervised(settings: Config, named: bool, *, strict: bool = False) -> Confi
         return started
     for other in [] if named else other_cluster(settings):
         if listens(other.supervisor.control):
-            print(f"zraft: note: {settings.path} is not running; using {CHECKOUT}, which is", file=sys.stderr)
+            note_checkout(settings.path)
             return load_file(CHECKOUT, strict=True) if strict else other
     return None

@@ -9,6 +9,7 @@ from typing import Annotated
 import typer
 
 from zraft.cli import commands
+from zraft.cli.common import aliases
 from zraft.errors import ConfigError
 from zraft.hooks import bundled
 from zraft.text import wants_colour
@@ -52,6 +53,7 @@ def show(
     if len(words) == 1 and topic in TOPICS:
         _show_page(topic)
         return
+    words = aliases.expanded(words)
     if words[0] in commands.NAMES:
         raise typer.Exit(commands.run([*words, "--help"]))
     raise ConfigError(f"TOPIC: no page {' '.join(words)!r}; the pages are {', '.join(TOPICS)}; see also zraft --help")

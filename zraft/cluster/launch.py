@@ -250,7 +250,9 @@ def supervise(
     record_control(launch.lock, launch.settings)
     fd = sys.stdout.fileno()
     names = [node.id for node in launch.settings.nodes]
-    prefixer = Prefixer(names, colour=wants_colour(fd, launch.environment))
+    is_under_honcho = "HONCHO_PROCESS_NAME" in launch.environment and log is None
+    clock = None if is_under_honcho else time.time
+    prefixer = Prefixer(names, colour=wants_colour(fd, launch.environment), clock=clock)
     output = RotatingFile(log, LOG_BYTES_MAX, (fd, 2)) if log else fd
     printer = (QuietPrinter if quiet else BriefPrinter if steps else Printer)(output, prefixer)
     for note in (*launch.notes, *summary.start_lines(launch.settings, is_for_log=log is not None)):

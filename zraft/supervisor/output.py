@@ -31,10 +31,11 @@ _COLOURS = (36, 33, 32, 35, 34, 96, 93, 92, 95)
 class Prefixer:
     """Puts the time and a name before each line.
 
-    Each name gets its own colour and the same width. `clock` returns the seconds since 1970.
+    Each name gets its own colour and the same width. `clock` returns the seconds since 1970; None leaves the time to
+    a process manager that puts its own before each line.
     """
 
-    def __init__(self, names: list[str], *, colour: bool, clock: Callable[[], float] = time.time) -> None:
+    def __init__(self, names: list[str], *, colour: bool, clock: Callable[[], float] | None = time.time) -> None:
         self._clock = clock
         width = self._width = max(map(len, [OWN_NAME, *names]))
         self._heads = {name: f"{name:<{width}} |" for name in [*names, OWN_NAME]}
@@ -52,6 +53,8 @@ class Prefixer:
 
     def line(self, name: str, text: str) -> str:
         """Return the whole line; its time is UTC, as in log files."""
+        if self._clock is None:
+            return f"{self._head(name)} {one_line(text)}\n"
         clock = time.strftime("%H:%M:%S", time.gmtime(self._clock()))
         return f"{clock} {self._head(name)} {one_line(text)}\n"
 

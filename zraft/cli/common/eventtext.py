@@ -28,7 +28,8 @@ def event_as_text(event: Event, width: int = 0, *, brief: bool = False, dated: b
     moment = iso(happened_ms(event))
     clock = moment if dated else moment[moment.index("T") + 1 : -1]
     role = "" if brief else f"{event.role or '-':<13} "
-    head = f"{clock} {event.node:<{width}} t{event.term:<3} {role}{event.kind:<8} "
+    term = event.data.get("term", event.term) if event.data.get("by_guard") else event.term
+    head = f"{clock} {event.node:<{width}} t{term:<3} {role}{event.kind:<8} "
     return one_line(head + _description(event.kind, event.data))
 
 
