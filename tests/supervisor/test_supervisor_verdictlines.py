@@ -1,5 +1,6 @@
 """The terminal of a cluster shows how it is when that has changed for more than a moment."""
 
+from zraft.client.observe.jobstate import Cause
 from zraft.client.observe.verdict import Level, Verdict
 from zraft.supervisor.verdictlines import LASTING_MS, VerdictLines
 
@@ -18,3 +19,14 @@ def test_lasting_change_is_shown_once() -> None:
     for now_ms in (100_000, 100_000 + LASTING_MS):
         reporter.look(OK, now_ms)
     assert lines[2:] == ["OK  n1 leads."]
+
+
+def test_outage_of_the_job_is_shown_once_although_the_level_stays():
+    lines = []
+    reporter = VerdictLines(lines.append)
+    cut = Verdict(Level.DEGRADED, "Network cut")
+    outage = Verdict(Level.DEGRADED, "runs nowhere")
+    for step, (verdict, cause) in enumerate([(cut, None), (outage, Cause.SLOW_HANDOVER)] * 2):
+        for now_ms in (0, LASTING_MS):
+            reporter.look(verdict, 10_000 * step + now_ms, cause)
+    assert lines == ["DEGRADED  Network cut", "DEGRADED  runs nowhere"]

@@ -15,10 +15,11 @@ from zraft.cli.common.statustext import Answers, block, job_of, newest_lease, ta
 from zraft.cli.common.target import chosen, find_config, unanswered
 from zraft.cli.supervised import processes as ask_supervisor
 from zraft.client.observe import drift
+from zraft.client.observe.findings import Level, Verdict
 from zraft.client.observe.roles import resolve_role
-from zraft.client.observe.runs import run_state
-from zraft.client.observe.service import conditions_of
-from zraft.client.observe.verdict import Level, ProcessState, Verdict, judge
+from zraft.client.observe.runs import run_of
+from zraft.client.observe.standbys import conditions_of
+from zraft.client.observe.verdict import ProcessState, judge
 from zraft.client.transport.status import (
     TIMEOUT_S,
     ask_all,
@@ -198,7 +199,8 @@ def as_json(config: Config, answers: Answers, *, with_log: bool = False, verdict
         shown["fitness"] = condition and rank_word(rank_of(condition))
         shown["fitness_reason"] = condition and why_not_fit(condition)
         shown["host_loss_ms"] = answer and answer.host_loss and answer.host_loss.pause_ms
-        shown["readiness"] = (run_state(answer)[0] or None) if answer and answer.has_script else None
+        run = run_of(answer) if answer and answer.has_script else None
+        shown["readiness"] = run and run.readiness
         shown["script_command"], shown["script_pid"] = job_of(answer)
         shown["script_restarts"] = answer and answer.script and answer.script.restarts
         if with_log:

@@ -19,10 +19,12 @@ from prometheus_client import CollectorRegistry, generate_latest
 from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, HistogramMetricFamily, Metric
 from prometheus_client.registry import Collector
 
-from zraft.client.observe.service import conditions_of, service_doubt, service_failure, troubles_of
+from zraft.client.observe.jobstate import Cause, Severity, job_among
+from zraft.client.observe.jobwords import explain
+from zraft.client.observe.standbys import conditions_of, troubles_of
 from zraft.client.observe.votercount import VoterCount, voter_count
 from zraft.client.transport.sides import split_brain
-from zraft.client.transport.status import TIMEOUT_S, StoreUse, ask_nodes, leading
+from zraft.client.transport.status import TIMEOUT_S, StoreUse, ask_nodes
 from zraft.client.transport.status import differences as known_differences
 from zraft.errors import AccessDenied, Unavailable
 from zraft.gateway.backend import FRESH_S, Backend, Statuses
@@ -33,6 +35,7 @@ from zraft.wire.comparison import Difference
 from zraft.wire.counters import WATCH, Counters, Histogram
 from zraft.wire.decoding import convert
 from zraft.wire.requests import CountersRequest, Reply, Status
+from zraft.wire.scriptlease import RunState
 
 CONTENT_TYPE = "text/plain; version=0.0.4; charset=utf-8"
 """The version of the format that every Prometheus reads. The library names the newest one that it knows."""
@@ -77,7 +80,7 @@ _STATUS_GAUGES: list[Value[Status]] = [
     (
         "zraft_leader_script_failed",
         "Whether the newest run of the leader script at this node has failed.",
-        lambda seen: seen.script is not None and seen.script.state == "failed",
+        lambda seen: seen.script is not None and seen.script.state == RunState.FAILED,
     ),
 ]
 _STATUS_COUNTERS: list[Value[Status]] = [
@@ -181,13 +184,14 @@ def _from_voters(count: VoterCount) -> Iterator[Metric]:
 
 
 def _from_service(count: VoterCount) -> Iterator[Metric]:
-    leader = leading(count.known)
-    failure = leader and service_failure(count, leader)
+    job = job_among(count)
+    failure = explain(job) if job.severity is Severity.FAILING else None
     text = "FAILING: whether the leader script, its check, its address or a cleanup fails, or no node may run it."
     failing = GaugeMetricFamily("zraft_service_failing", text, labels=["reason"])
     failing.add_metric([failure.text if failure else ""], bool(failure))
-    doubt = None if failure or leader is None else service_doubt(count, leader)
-    text = "DEGRADED: whether the leader script is not ready in time, lacks an address, or has lost its processes."
+    # The lack of a leader has a metric and an alert of its own.
+    doubt = None if failure or job.cause is Cause.NO_LEADER else explain(job)
+    text = "DEGRADED: whether the leader script is not ready in time, or lacks an address, processes or a standby."
     degraded = GaugeMetricFamily("zraft_service_degraded", text, labels=["reason"])
     degraded.add_metric([doubt.text if doubt else ""], bool(doubt))
     text = "Whether a fault keeps each voter from serving. Neither priority 0 nor a drained voter is unfit."

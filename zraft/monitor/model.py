@@ -11,8 +11,9 @@ import msgspec
 
 from zraft.client.history import hook_runs
 from zraft.client.observe.elections import ElectionRecord, merged_elections
+from zraft.client.observe.findings import Level, Verdict
 from zraft.client.observe.leaderperiods import leader_periods
-from zraft.client.observe.verdict import Level, ProcessState, Verdict, groups_of, judge
+from zraft.client.observe.verdict import ProcessState, groups_of, judge
 from zraft.client.observe.votercount import voter_count
 from zraft.client.transport.status import newest, read_status
 from zraft.monitor.clusterview import ClusterView, Row

@@ -3,9 +3,10 @@
 from collections.abc import Collection, Mapping, Sequence
 from typing import NamedTuple
 
+from zraft.client.observe.jobstate import Cause, JobState, Phase, job_among
 from zraft.client.observe.roles import role_word
-from zraft.client.observe.runs import run_doubt
-from zraft.client.observe.service import conditions_of, priorities_differ, troubles_of
+from zraft.client.observe.runs import Run, run_of
+from zraft.client.observe.standbys import conditions_of, priorities_differ, troubles_of
 from zraft.client.observe.verdict import ProcessState, brief
 from zraft.client.observe.votercount import OTHER_GENERATION, STAYS_OUT, VoterCount
 from zraft.client.transport.sides import main_side, split_brain
@@ -13,10 +14,35 @@ from zraft.discovery.hostnames import hosts_of, with_hosts
 from zraft.raft.types import NodeId, Role
 from zraft.text import spoken
 from zraft.wire.requests import Status
+from zraft.wire.scriptlease import RunState
 from zraft.wire.splitbrain import SPLIT_BRAIN
 
 _FAILED_FOR_MS = 300_000
 """How long a failure of the leader script is shown beside a node that no longer leads."""
+CAUSE_WORDS = {
+    Cause.RUN_FAILED: "leader script has failed on {node}",
+    Cause.ADDRESS_CONTESTED: "another host has the floating IP too",
+    Cause.LINK_DOWN: "cannot hold the floating IP",
+    Cause.ADDRESS_MISSING: "the floating IP is not there",
+    Cause.CHECK_FAILS: "health check fails",
+    Cause.CHECK_NOT_RECOVERED: "health check has not passed yet",
+    Cause.SILENT_IN_PAUSE: "scripts are paused; {node} does not answer",
+    Cause.FAILED_IN_PAUSE: "scripts are paused; failed on {node}",
+    Cause.ENDED_IN_PAUSE: "scripts are paused; ended on {node}",
+    Cause.NO_FIT_NODE: "no node may run the leader script",
+    Cause.CRASH_LOOP: "leader script is in a crash loop",
+    Cause.CLEANUP_STUCK: "follower script keeps failing on {node}",
+    Cause.NO_LEADER: "leader script runs nowhere",
+    Cause.LEADER_LACKS_JOB: "has no leader script",
+    Cause.LEADER_LACKS_ADDRESS: "lacks a floating IP",
+    Cause.SLOW_START: "leader script is not ready: {why}",
+    Cause.UNBOUNDED_LEASE: "waits for {waits_for}",
+    Cause.SLOW_HANDOVER: "waits for {waits_for}",
+    Cause.LOST_PROCESSES: "leader script has lost its processes",
+    Cause.UNWATCHED_DAEMON: "leader script is in the background",
+    Cause.NO_STANDBY: "leader script has no standby",
+}
+"""What the leader's row says of each fault of the job."""
 
 
 class NodeRow(NamedTuple):
@@ -140,7 +166,8 @@ def _up(status: Status, cluster: Cluster) -> tuple[str, str, str]:
         state = "LEADER" if status.role == Role.LEADER else str(status.role)
         return "!", state, f"DIVERGED in {', '.join(each.machine for each in status.differences)}"
     if status.role == Role.LEADER:
-        return _leader(status)
+        is_bad, about = _leader(status, job_among(cluster.voter_count))
+        return "!" if is_bad else "*", "LEADER", about
     if status.role in (Role.PRE_CANDIDATE, Role.CANDIDATE):
         up = [node for node in group or cluster.voter_count.answering if node in cluster.voter_count.answering]
         can = "" if voters.has_majority(up) else f", can get {len(up)}"
@@ -149,28 +176,39 @@ def _up(status: Status, cluster: Cluster) -> tuple[str, str, str]:
     return " " if status.healthy and not why else "!", str(status.role or "-"), why or _about(status)
 
 
-def _leader(status: Status) -> tuple[str, str, str]:
-    """Return mark, state and explanation of the leader: what its script does."""
-    run, lease = status.script, status.office
-    if run is not None and run.state == "failed" and (run.term == status.term or run.retry_ms is not None):
-        again = "" if run.retry_ms is None else f", try in {spoken(run.retry_ms / 1_000)}"
-        return "!", "LEADER", f"script failed{again}"
-    if lease is not None and lease.paused:
-        return "!", "LEADER", "scripts are paused"
-    if lease is not None and lease.waits_for:
-        return "*", "LEADER", f"waits for {lease.waits_for}"
-    if run is None or run.term != status.term or run.is_bundled:
-        return "*", "LEADER", _about(status)
-    said = {"runs": "leader script runs", "done": "leader script done"}
-    doubt, is_bad = run_doubt(status)
-    about = f"leader script {doubt}" if doubt else said.get(run.state, f"leader script: {run.ending}")
-    return "!" if is_bad else "*", "LEADER", about
+def _leader(status: Status, job: JobState) -> tuple[bool, str]:
+    """Return whether to mark the leader's row as bad, and what the job does."""
+    if job.facts.leader is not status:  # It is deposed, and does not know that yet.
+        return False, _about(status)
+    if job.fault is not None or job.is_paused:
+        return True, _fault_text(job, job.facts.runs.get(status.node))
+    if job.facts.lease.waits_for:
+        return False, f"waits for {job.facts.lease.waits_for}"
+    if job.run is None:
+        return False, _about(status)
+    if job.phase is Phase.STARTING:
+        return False, "leader script is starting"
+    said = {RunState.RUNS: "leader script runs", RunState.DONE: "leader script done"}
+    return False, said.get(job.run.state, f"leader script: {job.run.told.ending}")
+
+
+def _fault_text(job: JobState, own: Run | None) -> str:
+    if job.fault is None:
+        return "scripts are paused"
+    if job.cause is Cause.RUN_FAILED and own is not None and own.node in job.fault.others:
+        retry_ms = own.told.retry_ms
+        return "script failed" if retry_ms is None else f"script failed, try in {spoken(retry_ms / 1_000)}"
+    return CAUSE_WORDS[job.fault.cause].format(
+        node=job.fault.node,
+        why="" if job.run is None else job.run.why_not_ready,
+        waits_for=job.facts.lease.waits_for or "the start of its script",
+    )
 
 
 def _about(status: Status) -> str:
-    run = status.script
-    if run is not None and run.state == "failed" and run.ago_ms < _FAILED_FOR_MS:
-        return f"script failed: {run.ending}"
+    run = run_of(status)
+    if run is not None and run.state is RunState.FAILED and run.told.ago_ms < _FAILED_FOR_MS:
+        return f"script failed: {run.told.ending}"
     if status.role == Role.LEARNER:
         return "gets the log, has no vote"
     return next(iter(status.warnings), "")

@@ -12,7 +12,9 @@ from random import Random
 
 import zmq
 
-from zraft.client.observe.verdict import ProcessState, Verdict, judge
+from zraft.client.observe.findings import Verdict
+from zraft.client.observe.jobstate import Cause, job_state
+from zraft.client.observe.verdict import ProcessState, judge
 from zraft.client.transport.status import Elected, leading
 from zraft.config import Config
 from zraft.config.secret import keyring_of
@@ -62,8 +64,8 @@ class Supervisor:
     """Keeps the nodes of one configuration running until it is told to stop them.
 
     `command` returns the command line of a node. ``cluster ready`` shows the time since `process_start_ms`. `record` is
-    told what happened to a node's process, and why. Once the cluster has been ready, `report` gets its verdict and the
-    time; None saves that work.
+    told what happened to a node's process, and why. Once the cluster has been ready, `report` gets its verdict, the
+    time and the job's fault; None saves that work.
     """
 
     def __init__(
@@ -76,7 +78,7 @@ class Supervisor:
         process_start_ms: float | None = None,
         random: Random | None = None,
         record: Callable[..., None] = lambda node, what, why, is_planned=False: None,
-        report: Callable[[Verdict, float], None] | None = None,
+        report: Callable[[Verdict, float, Cause | None], None] | None = None,
     ) -> None:
         self.config = self._first_config = config
         self._printer = printer
@@ -390,7 +392,7 @@ class Supervisor:
         Shuts down when all nodes have failed, or a state machine cannot be loaded.
         """
         if self._ready and self._report is not None and self._shutdown is None:
-            self._report(self._verdict(), self._now_ms)
+            self._report(self._verdict(), self._now_ms, job_state(self._statuses()).cause)
         if self._ready or self._shutdown is not None:
             return
         found = self.elected()

@@ -2,7 +2,8 @@
 
 from collections.abc import Callable
 
-from zraft.client.observe.verdict import Level, Verdict
+from zraft.client.observe.findings import Level, Verdict
+from zraft.client.observe.jobstate import Cause
 
 LASTING_MS = 3_000
 """Elections and restarts take less time, and have lines of their own."""
@@ -15,16 +16,20 @@ class VerdictLines:
         self._show = show
         self._shown = Level.OK
         self._new: Level | None = None
-        """Another level than the one shown; None if there is none."""
+        """The level of a verdict that is news; None if there is none."""
         self._since_ms = 0.0
+        self._causes: set[Cause | None] = {None}
+        """The faults of the job that were shown at this level. Each is shown once, so a crash loop is no flood."""
 
-    def look(self, verdict: Verdict, now_ms: float) -> None:
-        """Take in the present verdict."""
-        if verdict.level is self._shown:
+    def look(self, verdict: Verdict, now_ms: float, cause: Cause | None = None) -> None:
+        """Take in the present verdict, and what is wrong with the job."""
+        if verdict.level is self._shown and cause in self._causes:
             self._new = None
         elif verdict.level is not self._new:
             self._new, self._since_ms = verdict.level, now_ms
         elif now_ms - self._since_ms >= LASTING_MS:
-            self._shown, self._new = verdict.level, None
+            self._causes = {None, cause, *(self._causes if verdict.level is self._shown else ())}
+            self._shown = verdict.level
+            self._new = None
             for line in verdict.lines():
                 self._show(line)

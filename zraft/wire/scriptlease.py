@@ -9,6 +9,7 @@ reveals the first secret when no process of the script is left, and the second w
 too. So every node can check a notice against the log, no other node can forge one, and a repeated notice does no harm.
 """
 
+from enum import StrEnum
 from typing import Annotated, NamedTuple
 
 import msgspec
@@ -107,14 +108,22 @@ class HostLoss(msgspec.Struct, frozen=True):
     """The configuration key with the largest share of that time."""
 
 
+class RunState(StrEnum):
+    """What the process of a leader script does."""
+
+    RUNS = "runs"
+    DONE = "done"
+    """It has exited with 0."""
+    FAILED = "failed"
+    ENDED = "ended"
+    """Its node no longer leads, or its exit counts as no failure."""
+
+
 class ScriptRun(msgspec.Struct, frozen=True):
     """The newest run of the leader script at one node."""
 
     state: str
-    """The state of the script: ``runs``, ``done`` (exit code 0), ``failed`` or ``ended``.
-
-    It has ``ended`` if the node no longer leads, or if its exit counts as no failure.
-    """
+    """A `RunState`; later versions may send others."""
     term: Term
     ago_ms: int
     """How long it has been in that state."""

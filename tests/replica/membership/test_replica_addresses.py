@@ -81,7 +81,7 @@ def test_leader_with_the_address_but_without_its_service_is_degraded():
         for id, each in pair().statuses().items()
     }
     for has_service, level, text in (
-        ("n1", Level.OK, "n1: 10.0.0.9 with a script; n2: 10.0.0.9)"),
+        ("n1", Level.DEGRADED, "n1: 10.0.0.9 with a script; n2: 10.0.0.9)"),
         ("n2", Level.DEGRADED, "script of n2 runs nowhere"),
     ):
         verdict = judge(statuses | {has_service: replace(statuses[has_service], has_service=True)})

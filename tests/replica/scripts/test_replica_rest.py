@@ -4,7 +4,7 @@ import pytest
 
 from tests.replica.virtual_leases import runs
 from tests.replica.virtual_service import FAILS, Service, pair
-from zraft.client.observe.service import failback_warning
+from zraft.client.observe.standbys import failback_warning
 from zraft.client.observe.verdict import Level
 from zraft.hooks.deciding.healthcheck import Recovery
 from zraft.hooks.deciding.probation import Probation

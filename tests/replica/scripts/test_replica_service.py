@@ -6,7 +6,7 @@ import pytest
 
 from tests.replica.virtual_leases import runs
 from tests.replica.virtual_service import FAILS, REQUIRED, Service, pair
-from zraft.client.observe.service import failback_warning
+from zraft.client.observe.standbys import failback_warning
 from zraft.client.observe.verdict import Level
 from zraft.client.observe.votercount import voter_count
 from zraft.gateway.metrics import Reading, text_of

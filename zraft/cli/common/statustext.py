@@ -7,7 +7,7 @@ import msgspec
 from zraft.cli.common.terminal import Line, duration, grid, text_or_dash
 from zraft.client.observe import addresses, drift
 from zraft.client.observe.roles import role_word
-from zraft.client.observe.service import conditions_of, priorities_differ
+from zraft.client.observe.standbys import conditions_of, priorities_differ
 from zraft.client.observe.votercount import STAYS_OUT
 from zraft.client.transport.sides import main_side, split_brain
 from zraft.client.transport.status import (

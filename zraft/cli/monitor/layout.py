@@ -14,7 +14,7 @@ from zraft.cli.common.statustext import block
 from zraft.cli.common.terminal import duration, paint, text_or_dash
 from zraft.cli.monitor.logview import log_lines
 from zraft.client.observe.elections import UNKNOWN, Candidacy, ElectionRecord
-from zraft.client.observe.verdict import Level
+from zraft.client.observe.findings import Level
 from zraft.client.transport.status import StoreUse, machine_texts
 from zraft.monitor.model import Scene
 from zraft.monitor.noderow import NodeRow

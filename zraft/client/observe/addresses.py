@@ -36,19 +36,6 @@ def describe(statuses: Iterable[Status | None]) -> list[str]:
     return [f"floating IP: {', '.join(addresses)} on {place}" for place, addresses in by_place.items()]
 
 
-def failure(status: Status) -> str:
-    """Return why clients cannot rely on the floating IPs of a node that should have them; empty if they can."""
-    run, own, addresses = status.script, status.condition, status.floating_ips or ()
-    if contested := [each.address for each in addresses if each.is_contested]:
-        return f"{status.node} has {contested[0]}, and another host answers for it too."
-    if own is None or not own.is_holder or run is None or run.state != "runs":
-        return ""
-    if own.link_failure:
-        return f"the leader {status.node} cannot hold its floating IP: {own.link_failure}."
-    missing = [each.address for each in addresses if not each.is_here] if run.ago_ms >= ARRIVES_WITHIN_MS else []
-    return f"the leader script runs on {status.node}, but {missing[0]} is not there." if missing else ""
-
-
 def configured(statuses: Iterable[Status | None]) -> dict[NodeId, Setup]:
     """Return the floating IPs of each node that tells them. A tie-breaker needs none."""
     return {

@@ -4,17 +4,18 @@ import time
 from collections.abc import Callable, Iterator, Mapping
 from typing import NamedTuple
 
-from zraft.client.observe.runs import newest_summary, run_state
+from zraft.client.observe.jobstate import Phase, job_state
+from zraft.client.observe.runs import Run, is_holder, newest_summary
 from zraft.client.transport.status import leading
 from zraft.config import Config
 from zraft.errors import ZraftError
-from zraft.floatingip.commandline import RUN_AGAIN
 from zraft.raft.types import NodeId
 from zraft.system.clock import monotonic
 from zraft.text import one_line
 from zraft.wire.fitness import fault_of
 from zraft.wire.readiness import Readiness
 from zraft.wire.requests import Status
+from zraft.wire.scriptlease import RunState
 
 POLL_S = 0.1
 TIMEOUT_S = 60
@@ -24,8 +25,8 @@ Statuses = Mapping[NodeId, Status | None]
 class Awaited(NamedTuple):
     """The run that a command waits for."""
 
-    readiness: str
-    """Empty while there is no such run."""
+    readiness: Readiness | None
+    """None while there is no such run."""
     text: str
     node: NodeId = ""
 
@@ -38,29 +39,32 @@ def default_timeout_s(config: Config, statuses: Statuses) -> float:
 
 def awaited_run(statuses: Statuses, waited_ms: float, but: NodeId = "") -> Awaited:
     """Return the first run that has failed during the wait, or else the run of a holder other than `but`."""
-    known = [each for each in statuses.values() if each is not None]
-    needs_script = any(each.has_script for each in known)
-    waits = [f": it waits for {each.office.waits_for}" for each in known if each.office and each.office.waits_for]
-    found = Awaited("", f"the leader script has not started{''.join(waits[:1])}")
-    for each in sorted(known, key=lambda each: each.script.term if each.script else 0):
-        if each.node == but or (needs_script and each.has_script is False):
-            continue
-        is_holder = each.condition.is_holder if each.condition else each.leader == each.node
-        run, (state, why) = each.script, run_state(each)
-        if not needs_script and is_holder:
-            return Awaited(Readiness.READY, "", each.node)
-        if not needs_script or run is None or not state:
-            continue
-        is_current = is_holder and (state != Readiness.FAILED or run.term == each.term)
-        if state == Readiness.FAILED and why != f"exit code {RUN_AGAIN}" and (is_current or run.ago_ms <= waited_ms):
-            last_line = f"; the job's last line: {one_line(run.output)}" if run.output else ""
-            slow = "" if run.state == "failed" else " (a slow service needs a --start-period)"
-            return Awaited(state, f"the leader script has failed on {each.node}: {why}{slow}{last_line}", each.node)
-        if is_current and state == Readiness.READY:
-            found = Awaited(state, f"the leader script is ready on {each.node}", each.node)
-        elif is_current:
-            found = Awaited(Readiness.STARTING, f"the leader script is still starting on {each.node}: {why}", each.node)
-    return found
+    job = job_state(statuses)
+    if job.phase is Phase.NONE:
+        holders = [name for name, each in job.facts.nodes.known.items() if name != but and is_holder(each)]
+        if holders:
+            return Awaited(Readiness.READY, "", holders[0])
+    for run in sorted(job.facts.runs.values(), key=lambda run: run.told.term):
+        if run.node != but and _has_failed_within(run, waited_ms):
+            return Awaited(Readiness.FAILED, _failure_text(run), run.node)
+    if job.run is None or job.node == but or not job.run.is_current:
+        waits = f": it waits for {job.facts.lease.waits_for}" if job.facts.lease.waits_for else ""
+        return Awaited(None, f"the leader script has not started{waits}")
+    if job.run.readiness is Readiness.READY:
+        return Awaited(Readiness.READY, f"the leader script is ready on {job.node}", job.run.node)
+    text = f"the leader script is still starting on {job.node}: {job.run.why_not_ready}"
+    return Awaited(Readiness.STARTING, text, job.run.node)
+
+
+def _has_failed_within(run: Run, waited_ms: float) -> bool:
+    is_news = run.is_current or run.told.ago_ms <= waited_ms
+    return run.readiness is Readiness.FAILED and is_news and not run.asks_again and not run.told.is_bundled
+
+
+def _failure_text(run: Run) -> str:
+    last_line = f"; the job's last line: {one_line(run.told.output)}" if run.told.output else ""
+    slow = "" if run.state is RunState.FAILED else " (a slow service needs a --start-period)"
+    return f"the leader script has failed on {run.node}: {run.why_not_ready}{slow}{last_line}"
 
 
 def await_run(ask: Callable[[], Statuses], began: float, until: float, but: NodeId = "") -> tuple[Awaited, Statuses]:

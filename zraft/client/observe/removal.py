@@ -10,7 +10,7 @@ from zraft.client.observe.runs import newest_summary
 from zraft.client.transport.sides import main_side
 from zraft.raft.types import NodeId
 from zraft.wire.requests import Status
-from zraft.wire.scriptlease import LeaseView
+from zraft.wire.scriptlease import LeaseView, RunState
 
 
 def unbounded_lease(statuses: Statuses, removed: Collection[NodeId]) -> LeaseView | None:
@@ -45,4 +45,6 @@ def overlap_warning(lease: LeaseView | None, *, answers: bool, is_later: bool = 
 
 def has_ended_script(status: Status | None) -> bool:
     """Return whether a removed node shows that nothing is left of its leader script."""
-    return status is not None and not is_involved(status) and not (status.script and status.script.state == "runs")
+    return (
+        status is not None and not is_involved(status) and not (status.script and status.script.state == RunState.RUNS)
+    )

@@ -1,41 +1,89 @@
-"""Reads from the statuses of the nodes whether the leader script is ready, by `zraft.wire.readiness`."""
+"""Turns what one node reports of its leader script into typed facts, for `jobstate`.
+
+Older nodes leave fields out, and some facts travel as text. Both are dealt with here, so that no other code has to.
+"""
 
 from collections.abc import Iterable
+from typing import NamedTuple
 
+from zraft.floatingip.commandline import CANNOT_RUN, RUN_AGAIN
+from zraft.raft.types import NodeId
+from zraft.wire.fitness import Condition
 from zraft.wire.readiness import START_WITHIN_MS, Evidence, Readiness, RunSummary, readiness_of
 from zraft.wire.requests import Status
-from zraft.wire.scriptlease import ScriptRun
+from zraft.wire.scriptlease import RunState, ScriptRun
 
-_CANNOT_RUN = ("cannot be run", "exit code 126", "exit code 127")
-"""The values of `ScriptRun.ending` that mean "cannot be run" on nodes up to 0.10, which lack `ScriptRun.is_broken`."""
+_NOT_STARTED = tuple(f"exit code {code}" for code in CANNOT_RUN)
+_ASKS_AGAIN = f"exit code {RUN_AGAIN}"
+_STATES = {state.value: state for state in RunState}
+_READINESS = {readiness.value: readiness for readiness in Readiness}
 
 
-def run_state(status: Status) -> tuple[str, str]:
-    """Return the `Readiness` of a node's newest run, and why that run is not ready. Both are empty if it is over."""
-    run, own = status.script, status.condition
-    if run is not None and run.readiness is not None:
-        return run.readiness, run.why_not_ready
-    if run is not None and run.state == "failed":
-        return Readiness.FAILED, run.ending
-    if run is None or run.state == "ended" or not (own.is_holder if own else run.term >= status.term):
-        return "", ""
-    return readiness_of(
-        Evidence(
-            run.ago_ms,
-            has_succeeded=run.state == "done",
-            failure=f"its health check fails: {own.check_failure}" if own and is_service_down(status) else "",
-            awaits_check=bool(own and own.is_unproven),
-            lacks_address=not all(each.is_here for each in status.floating_ips or ()),
-        )
+class Run(NamedTuple):
+    """The newest run of the leader script on one node."""
+
+    node: NodeId
+    state: RunState
+    readiness: Readiness | None
+    """None once a run that had not failed is over."""
+    why_not_ready: str
+    is_current: bool
+    """Whether the node has not given the run up."""
+    is_broken: bool
+    """Whether an older node cannot run the script, and so does not try again until its restart."""
+    asks_again: bool
+    """Whether the script has asked for another run by its exit code, which is no crash."""
+    told: ScriptRun
+    """The rest of the node's report, such as times, counts and the last line of output."""
+
+
+def run_of(status: Status) -> Run | None:
+    """Return the newest run on a node; None if it has had none since its start."""
+    told = status.script
+    if told is None:
+        return None
+    state = _STATES.get(told.state, RunState.ENDED)
+    readiness, why = _readiness(status, told, state)
+    is_broken = told.is_broken
+    if is_broken is None:  # Up to 0.10.
+        is_broken = told.ending.startswith(("cannot be run", *_NOT_STARTED))
+    return Run(
+        node=status.node,
+        state=state,
+        readiness=readiness,
+        why_not_ready=why,
+        is_current=is_holder(status) and (readiness is not Readiness.FAILED or told.term == status.term),
+        is_broken=is_broken and state is RunState.FAILED,
+        asks_again=why == _ASKS_AGAIN,
+        told=told,
     )
+
+
+def has_job(status: Status) -> bool:
+    """Return whether a node has a leader script of the user. Up to 0.10, only a run shows that."""
+    if status.has_script is None:
+        return status.script is not None and not status.script.is_bundled
+    return status.has_script
+
+
+def is_holder(status: Status) -> bool:
+    """Return whether a node has started its leader script, and not given it up."""
+    return status.condition.is_holder if status.condition else status.leader == status.node
 
 
 def is_service_down(status: Status) -> bool:
     """Return whether a node has the leader script, and its health check fails after the start."""
-    own, run = status.condition, status.script
+    own = status.condition
     if own is None or not own.is_holder or not own.check_failure:
         return False
-    return not own.is_starting if run is None or run.readiness is None else run.readiness == Readiness.FAILED
+    if status.script is None or status.script.readiness is None:
+        return not own.is_starting
+    return status.script.readiness == Readiness.FAILED
+
+
+def check_cannot_start(node: Condition) -> bool:
+    """Return whether the health check fails because it cannot start one of its programs."""
+    return node.check_failure in _NOT_STARTED
 
 
 def is_overdue(leader: Status, others: Iterable[Status] = ()) -> bool:
@@ -46,40 +94,27 @@ def is_overdue(leader: Status, others: Iterable[Status] = ()) -> bool:
     return any(each.outage and each.outage.lasted_ms >= leader.outage.allowed_ms for each in (leader, *others))
 
 
-def overdue_start(leader: Status, others: Iterable[Status]) -> tuple[str, str] | None:
-    """Return what the user's script does, and why, if it lacks a ready run for longer than an ordinary start."""
-    has_started = leader.script is not None and leader.script.term >= leader.term
-    state, why = run_state(leader) if has_started else ("", "")
-    if not leader.has_script or state == Readiness.READY or not is_overdue(leader, others):
-        return None
-    if state:
-        return f"the leader script is not ready on {leader.node}", why
-    if leader.office is not None and leader.office.unbounded and leader.office.node != leader.node:
-        return (
-            f"the leader script may still run on {leader.office.node}",
-            f"the leader waits for {leader.office.waits_for}",
-        )
-    return "the leader script runs nowhere", f"it waits for {leader.office and leader.office.waits_for or 'its start'}"
-
-
-def run_doubt(status: Status) -> tuple[str, bool]:
-    """Return why monitor and page cannot say that a node's run works, and whether that is bad; empty if they can."""
-    run = status.script
-    if run is None or run.readiness not in (Readiness.STARTING, Readiness.READY):
-        return "", False
-    if newest_summary([status]).crashes.is_loop:
-        return "is in a crash loop", True
-    if run.readiness == Readiness.STARTING:
-        return (f"is not ready: {run.why_not_ready}", True) if is_overdue(status) else ("is starting", False)
-    return "has lost its processes" * run.has_lost_processes, run.has_lost_processes
-
-
 def newest_summary(statuses: Iterable[Status | None]) -> RunSummary:
     """Return the newest run in the cluster that any of these nodes knows of."""
     known = [each.condition.runs for each in statuses if each and each.condition and each.condition.runs]
     return max(known, key=lambda each: each.version, default=RunSummary())
 
 
-def is_broken(run: ScriptRun) -> bool:
-    """Return whether an older node cannot run the leader script, and so does not try again until its restart."""
-    return run.state == "failed" and (run.ending.startswith(_CANNOT_RUN) if run.is_broken is None else run.is_broken)
+def _readiness(status: Status, told: ScriptRun, state: RunState) -> tuple[Readiness | None, str]:
+    """Return how far a run has come, and why it is not ready. Nodes up to 0.14 do not judge that themselves."""
+    if told.readiness is not None:
+        return _READINESS.get(told.readiness), told.why_not_ready
+    if state is RunState.FAILED:
+        return Readiness.FAILED, told.ending
+    own = status.condition
+    if state is RunState.ENDED or not (own.is_holder if own else told.term >= status.term):
+        return None, ""
+    return readiness_of(
+        Evidence(
+            told.ago_ms,
+            has_succeeded=state is RunState.DONE,
+            failure=f"its health check fails: {own.check_failure}" if own and is_service_down(status) else "",
+            awaits_check=bool(own and own.is_unproven),
+            lacks_address=not all(each.is_here for each in status.floating_ips or ()),
+        )
+    )

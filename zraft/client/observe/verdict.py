@@ -1,17 +1,19 @@
 """Summarizes a cluster's health in one or two sentences: who leads, how many nodes may still fail, and what to do.
 
 Every display of the cluster's health calls `judge`. That is a pure function of the nodes' statuses, and of the
-supervisor's view of their processes.
+supervisor's view of their processes. The rules here yield findings, and the table in `findings` says which comes first.
 """
 
 import re
-from collections.abc import Iterable, Mapping
-from enum import StrEnum
+from collections.abc import Iterable, Iterator, Mapping
 from typing import NamedTuple
 
 from zraft.client.observe import addresses
 from zraft.client.observe.causes import about_links, about_slow_nodes, connected_spare, witnesses
-from zraft.client.observe.service import held_back, service_doubt, service_failure, unfit_nodes
+from zraft.client.observe.findings import Finding, Kind, Level, Verdict, verdict_of
+from zraft.client.observe.jobstate import JobState, Phase, Severity, job_among
+from zraft.client.observe.jobwords import explain, joined
+from zraft.client.observe.standbys import held_back, unfit_nodes
 from zraft.client.observe.votercount import ARRIVING, CUT_OFF, VoterCount, voter_count
 from zraft.client.transport.sides import split_brain
 from zraft.client.transport.status import differences, elected, is_removed
@@ -20,30 +22,10 @@ from zraft.discovery.hostnames import hosts_of, telling, with_hosts
 from zraft.raft.types import NodeId
 from zraft.text import spoken
 from zraft.wire import splitbrain
-from zraft.wire.readiness import Readiness
 from zraft.wire.requests import LAST_RESORT, LAST_RESORT_OF_REPLICAS, StallReason, Status
-from zraft.wire.scriptlease import ScriptRun
+from zraft.wire.scriptlease import RunState
 
 _DIRECTORIES = re.compile(r"(?<![\w/])/(?:[^\s/:;]+/)+")
-
-
-class Level(StrEnum):
-    """The overall health level of a cluster."""
-
-    OK = "OK"
-    """All voters are up, and the leader script has a ready run, or is within an ordinary start."""
-    DEGRADED = "DEGRADED"
-    """The cluster serves, but needs attention.
-
-    A voter is not up, not healthy or unfit, nodes differ, addresses conflict, scripts are paused, a node stays out, two
-    clusters share an id, a link is broken, or the leader script is not ready.
-    """
-    FAILING = "FAILING"
-    """The cluster serves, but the user's service does not: see `service_failure`."""
-    NO_LEADER = "NO LEADER"
-    """The cluster has no leader with a quorum, so nothing can be written."""
-    SPLIT_BRAIN = splitbrain.SPLIT_BRAIN
-    """Two generations of the cluster serve, so two leader scripts run, and the data diverges."""
 
 
 class ProcessState(NamedTuple):
@@ -56,25 +38,6 @@ class ProcessState(NamedTuple):
 
 
 Processes = Mapping[NodeId, ProcessState]
-
-
-class Verdict(NamedTuple):
-    """The summary of a cluster's health: a level, a description and advice."""
-
-    level: Level
-    text: str
-    """Who leads, and how many nodes are up."""
-    advice: str = ""
-    """What to do, or what happens by itself; empty if there is nothing to say."""
-
-    @property
-    def serves(self) -> bool:
-        """Whether there is one leader, with a majority of voters that are up."""
-        return self.level not in (Level.NO_LEADER, Level.SPLIT_BRAIN)
-
-    def lines(self) -> list[str]:
-        """Format the verdict for display: a line with level and text, and a second line if there is advice."""
-        return [f"{self.level}  {self.text}", *([f"    {self.advice}"] if self.advice else [])]
 
 
 def judge(
@@ -96,54 +59,80 @@ def judge(
     nodes = voter_count(statuses, members)
     is_supervised = any(name in (processes or ()) for name in nodes.down)  # Else they run elsewhere.
     processes = processes if processes and is_supervised else {}
+    job = job_among(nodes)
     leader = elected(nodes.known, len(nodes.voters.names))
     if leader is None or nodes.spare < 0:
-        verdict = _with_unseen_nodes(nodes, processes) or _without_leader(nodes, processes, leaderless_s)
-        verdict = _with_conflicts(_with_addresses(verdict, nodes), nodes)
+        findings = [_unseen_nodes(nodes, processes) or _without_leader(nodes, processes, leaderless_s)]
+        findings += _job_fault(job)
     else:
-        verdict = _with_leader(nodes, processes, nodes.known[leader.leader], before)
-    verdict = _with_strangers(_with_nodes_out(verdict, nodes), statuses.values())
-    verdict = verdict._replace(advice=_joined(verdict.advice, about_slow_nodes(nodes)))
+        findings = [*_with_leader(job, processes, nodes.known[leader.leader], before), *_differences(nodes)]
+    findings += _wrong_addresses(nodes, has_problem=any(each.level is not Level.OK for each in findings))
+    findings += _nodes_out(nodes)
+    findings += _strangers(nodes)
+    findings.append(Finding(Kind.SLOW, Level.OK, advice=about_slow_nodes(nodes)))
+    verdict = verdict_of(findings)
     hosts = hosts_of(statuses.values())
     return Verdict(verdict.level, with_hosts(verdict.text, hosts), with_hosts(verdict.advice, hosts))
 
 
-def _with_leader(nodes: VoterCount, processes: Processes, told: Status, before: NodeId | None) -> Verdict:
-    who = f"{told.node} leads{_for(told.role_s)}{f' ({before} before)' if before else ''}."
-    if failure := service_failure(nodes, told):
-        is_named = all(f"{name} does not answer" in failure.advice for name in nodes.down)
-        down = "" if is_named else f"  {_about_down(nodes, processes)}."
-        verdict = Verdict(Level.FAILING, failure.text + failure.details + down, failure.advice)
+def _with_leader(job: JobState, processes: Processes, leader: Status, before: NodeId | None) -> Iterator[Finding]:
+    nodes = job.facts.nodes
+    who = f"{leader.node} leads{_for(leader.role_s)}{f' ({before} before)' if before else ''}."
+    if job.severity is Severity.FAILING and (words := explain(job)):
+        yield Finding(Kind.JOB_FAILS, Level.FAILING, words.text + words.details, words.advice)
+        if nodes.down and not words.names_silent_nodes:
+            yield Finding(Kind.DOWN, Level.DEGRADED, f"{_about_down(nodes, processes)}.")
+    elif job.is_paused:
+        text = f"{who}  Scripts are paused: there is no failover."
+        yield Finding(Kind.PAUSED, Level.DEGRADED, text, "to let them follow the leader: zraft hooks resume")
     else:
-        verdict = _paused(told, who) or _with_addresses(_serving(nodes, processes, told, who), nodes)
-    return _with_differences(_with_conflicts(verdict, nodes), nodes)
+        yield from _serving(nodes, processes, leader, who)
+        yield from _degraded_by(Kind.UNFIT, unfit_nodes(nodes, leader))
+        yield from _job_fault(job)
+        yield Finding(Kind.NOTE, Level.OK, advice=_notes(job, leader))
 
 
-def _serving(nodes: VoterCount, processes: Processes, leader: Status, who: str) -> Verdict:
-    """Return the verdict on a cluster that serves, and whose leader script does not fail."""
+def _job_fault(job: JobState) -> Iterator[Finding]:
+    if words := explain(job):
+        level = Level.FAILING if job.severity is Severity.FAILING else Level.DEGRADED
+        yield Finding(Kind.JOB_FAULT, level, advice=words.line)
+
+
+def _serving(nodes: VoterCount, processes: Processes, leader: Status, who: str) -> Iterator[Finding]:
+    """Yield the findings on the nodes of a cluster that serves."""
+    may_fail = _may_fail(connected_spare(nodes))
     if cut := [name for name in nodes.answering if nodes.stalled.get(name) == CUT_OFF]:
         rest = [name for name in nodes.answering if name not in cut]
-        undo = "; zraft cluster heal" if any(nodes.known[name].cut_off_from for name in nodes.answering) else ""
-        about = f"{_are(cut)} cut off from {leader.node}: {_may_fail(connected_spare(nodes))}{undo}"
-        return Verdict(
-            Level.DEGRADED,
-            f"{who}  Network cut: {' '.join(cut)} | {' '.join(rest)}",
-            _joined(about, about_links(nodes)),
-        )
-    text = f"{who}  {_how_many(nodes)}: {_may_fail(connected_spare(nodes))}."
-    down = _about_down(nodes, processes) if nodes.down else ""
-    doubt = service_doubt(nodes, leader)
-    service = _joined(unfit_nodes(nodes, leader), f"{doubt.text}: {doubt.advice}" if doubt else "")
-    if missing := _joined(down, _about_stalled(nodes, nodes.answering), about_links(nodes), service):
-        return Verdict(Level.DEGRADED, text, missing)
+        undo = "zraft cluster heal" if any(nodes.known[name].cut_off_from for name in nodes.answering) else ""
+        text = f"{who}  Network cut: {' '.join(cut)} | {' '.join(rest)}"
+        advice = joined(f"{_are(cut)} cut off from {leader.node}: {may_fail}", undo, about_links(nodes))
+        yield Finding(Kind.NETWORK_CUT, Level.DEGRADED, text, advice)
+        return
+    yield Finding(Kind.SERVES, Level.OK, f"{who}  {_how_many(nodes)}: {may_fail}.")
+    if nodes.down:
+        yield Finding(Kind.DOWN, Level.DEGRADED, advice=_about_down(nodes, processes))
+    yield from _degraded_by(Kind.STALLED, _about_stalled(nodes, nodes.answering))
+    yield from _degraded_by(Kind.BROKEN_LINKS, about_links(nodes))
     if ill := [name for name in nodes.up if not nodes.known[name].healthy]:
-        return Verdict(Level.DEGRADED, text, f"{_are(ill)} not healthy: zraft status {ill[0]}")
-    waits = leader.office.waits_for if leader.office is not None else ""
-    about = f"the leader script waits for {waits}" if waits else _about_learners(nodes) or _script(leader)
-    drained = f"{_are([*leader.drained])} drained: zraft member undrain {leader.drained[0]}" if leader.drained else ""
-    differ = addresses.difference(addresses.configured(nodes.known[name] for name in nodes.answering))
-    advice = _joined(differ, _failed_before(nodes, leader) or about, drained, held_back(nodes, leader))
-    return Verdict(Level.OK, text, _joined(advice, _without_standby(nodes, leader)))
+        yield Finding(Kind.UNHEALTHY, Level.DEGRADED, advice=f"{_are(ill)} not healthy: zraft status {ill[0]}")
+
+
+def _degraded_by(kind: Kind, advice: str) -> list[Finding]:
+    return [Finding(kind, Level.DEGRADED, advice=advice)] if advice else []
+
+
+def _notes(job: JobState, leader: Status) -> str:
+    """Return what is worth knowing of a cluster that is well."""
+    nodes = job.facts.nodes
+    waits = job.facts.lease.waits_for
+    about = f"the leader script waits for {waits}" if waits else _about_learners(nodes) or _script(job)
+    return joined(
+        addresses.difference(addresses.configured(job.facts.voters)),
+        _failed_before(job, leader) or about,
+        f"{_are([*leader.drained])} drained: zraft member undrain {leader.drained[0]}" if leader.drained else "",
+        held_back(nodes, leader),
+        _without_standby(nodes, leader),
+    )
 
 
 def _without_standby(nodes: VoterCount, leader: Status) -> str:
@@ -152,8 +141,8 @@ def _without_standby(nodes: VoterCount, leader: Status) -> str:
     return "no other node has the leader script" if leader.has_script and others == {False} else ""
 
 
-def _with_unseen_nodes(nodes: VoterCount, processes: Processes) -> Verdict | None:
-    """Return the verdict if a leader serves, although it or its majority does not answer here."""
+def _unseen_nodes(nodes: VoterCount, processes: Processes) -> Finding | None:
+    """Find that a leader serves, although it or its majority does not answer here."""
     found = witnesses(nodes)
     if not found or (leader := found[0].leader) is None:
         return None
@@ -162,13 +151,14 @@ def _with_unseen_nodes(nodes: VoterCount, processes: Processes) -> Verdict | Non
         return None
     if leader not in nodes.down:
         text = f"{leader} leads, and reaches a majority.  No answer here from {' '.join(nodes.down)}."
-        return Verdict(Level.DEGRADED, text, "check their client endpoints and firewalls, or raise --timeout of status")
+        advice = "check their client endpoints and firewalls, or raise --timeout of status"
+        return Finding(Kind.UNSEEN_NODES, Level.DEGRADED, text, advice)
     text = f"{leader} leads, according to {' '.join(each.node for each in found)}, but does not answer here."
     lost = [name for name in nodes.answering if leader in nodes.known[name].unconnected]
     link = f"the link is broken between {leader} and {' '.join(lost)}" if lost else ""
     at = found[0].members.get(leader)
     advice = f"check the load of {leader}, and the way to {at.client if at and at.client else 'its client endpoint'}"
-    return Verdict(Level.DEGRADED, text, _joined(link, advice, about_links(nodes)))
+    return Finding(Kind.UNSEEN_NODES, Level.DEGRADED, text, joined(link, advice, about_links(nodes)))
 
 
 def _about_stalled(nodes: VoterCount, names: Iterable[NodeId]) -> str:
@@ -193,91 +183,57 @@ def _about_learners(nodes: VoterCount) -> str:
     return about and f"the learner {about}"
 
 
-def _with_conflicts(verdict: Verdict, nodes: VoterCount) -> Verdict:
-    """Return the verdict with the first address conflict, if any, as its advice: a conflict is the root cause."""
+def _wrong_addresses(nodes: VoterCount, *, has_problem: bool) -> Iterator[Finding]:
+    """Yield the first address conflict. Nodes that get each other's messages count only if that does harm."""
     known = nodes.known.values()
-    first = next((each.conflicts[0] for each in known if each.conflicts and not is_removed(each, known)), None)
-    if first is None:
-        return verdict
-    level = Level.DEGRADED if verdict.level is Level.OK else verdict.level
-    return Verdict(level, verdict.text, _joined(first, _about_addresses(nodes)))
-
-
-def _with_nodes_out(verdict: Verdict, nodes: VoterCount) -> Verdict:
-    """Add the nodes that refuse to take part (`Status.stays_out`) to the verdict.
-
-    The first such node's advice replaces the verdict's, unless there is another problem and none of them is a voter.
-    """
-    out = [each for each in nodes.known.values() if each.stays_out]
-    if not out:
-        return verdict
-    text = f"{verdict.text}  {' '.join(each.node for each in out)} {'stays' if len(out) == 1 else 'stay'} out."
-    is_cause = verdict.level is Level.OK or any(each.node in nodes.voters.names for each in out)
-    level = Level.DEGRADED if verdict.level is Level.OK else verdict.level
-    return Verdict(level, text, out[0].stays_out if is_cause else verdict.advice)
-
-
-def _with_strangers(verdict: Verdict, statuses: Iterable[Status | None]) -> Verdict:
-    """Add a warning to the verdict if unrelated clusters with one id have leaders, as after a second bootstrap."""
-    leaders = {each.generation: each.node for each in statuses if each is not None and each.leader == each.node}
-    if len(leaders) <= 1:
-        return verdict
-    advice = (
-        f"{' and '.join(leaders.values())} lead different clusters with one id, and each runs the leader script; "
-        "stop the nodes of the wrong one, and join them again: see zraft help backup"
-    )
-    return Verdict(Level.DEGRADED if verdict.level is Level.OK else verdict.level, verdict.text, advice)
-
-
-def _with_differences(verdict: Verdict, nodes: VoterCount) -> Verdict:
-    """Return the verdict with the oldest difference between the nodes, if there is one."""
-    found = differences(nodes.known.values())
-    if not found:
-        return verdict
-    more = f" ({len(found) - 1} more: zraft status)" if len(found) > 1 else ""
-    text = f"{verdict.text}  {found[0].text}{more}."
-    if verdict.level is Level.OK:
-        return Verdict(Level.DEGRADED, text, found[0].advice)
-    return Verdict(verdict.level, text, _joined(verdict.advice, found[0].advice))
-
-
-def _with_addresses(verdict: Verdict, nodes: VoterCount) -> Verdict:
-    """Replace the advice of a bad verdict if nodes get each other's messages: wrong addresses are the root cause."""
-    advice = _about_addresses(nodes)
-    return verdict._replace(advice=advice) if advice and verdict.level is not Level.OK else verdict
-
-
-def _about_addresses(nodes: VoterCount) -> str:
+    conflict = next((each.conflicts[0] for each in known if each.conflicts and not is_removed(each, known)), None)
     mistakes = [f"{other} leads to {name}" for name, status in nodes.known.items() for other in status.mistaken_for]
-    return f"the address of {', that of '.join(sorted(mistakes))}: correct the addresses" if mistakes else ""
+    advice = f"the address of {', that of '.join(sorted(mistakes))}: correct the addresses" if mistakes else ""
+    if conflict is not None:
+        yield Finding(Kind.CONFLICT, Level.DEGRADED, advice=joined(conflict, advice))
+    if mistakes and has_problem:
+        yield Finding(Kind.WRONG_ADDRESSES, Level.DEGRADED, advice=advice)
 
 
-def _failed_before(nodes: VoterCount, leader: Status) -> str:
+def _nodes_out(nodes: VoterCount) -> Iterator[Finding]:
+    """Yield the nodes that refuse to take part (`Status.stays_out`), with the advice of the first one."""
+    if out := [each for each in nodes.known.values() if each.stays_out]:
+        kind = Kind.VOTER_OUT if any(each.node in nodes.voters.names for each in out) else Kind.OTHER_NODE_OUT
+        text = f"{' '.join(each.node for each in out)} {'stays' if len(out) == 1 else 'stay'} out."
+        yield Finding(kind, Level.DEGRADED, text, out[0].stays_out)
+
+
+def _strangers(nodes: VoterCount) -> Iterator[Finding]:
+    leaders = {each.generation: each.node for each in nodes.known.values() if each.leader == each.node}
+    if len(leaders) > 1:
+        advice = (
+            f"{' and '.join(leaders.values())} lead different clusters with one id, and each runs the leader script; "
+            "stop the nodes of the wrong one, and join them again: see zraft help backup"
+        )
+        yield Finding(Kind.STRANGERS, Level.DEGRADED, advice=advice)
+
+
+def _differences(nodes: VoterCount) -> Iterator[Finding]:
+    """Yield the oldest difference between the nodes."""
+    if found := differences(nodes.known.values()):
+        more = f" ({len(found) - 1} more: zraft status)" if len(found) > 1 else ""
+        yield Finding(Kind.DIFFERENCE, Level.DEGRADED, f"{found[0].text}{more}.", found[0].advice)
+
+
+def _failed_before(job: JobState, leader: Status) -> str:
     """Return on which other nodes the leader script has failed when they led last; empty if on none."""
-    runs = {name: nodes.known[name].script for name in nodes.answering if name != leader.node}
-    failed = [name for name, run in runs.items() if run is not None and run.state == "failed"]
+    failed = [run.node for run in job.facts.runs_of_voters if run.state is RunState.FAILED and run.node != leader.node]
     if not failed:
         return ""
-    own = leader.script.state if leader.script is not None and leader.script.term >= leader.term else ""
-    now = {"runs": f", and runs on {leader.node}", "done": f", and succeeded on {leader.node}"}.get(own, "")
+    said = {RunState.RUNS: f", and runs on {job.node}", RunState.DONE: f", and succeeded on {job.node}"}
+    now = "" if job.run is None else said.get(job.run.state, "")
     return f"the leader script has failed on {' '.join(failed)}{now}: zraft hooks history"
-
-
-def _paused(leader: Status, who: str) -> Verdict | None:
-    """Return the verdict if scripts are paused, so that none follows the leader."""
-    if leader.office is None or not leader.office.paused:
-        return None
-    return Verdict(
-        Level.DEGRADED,
-        f"{who}  Scripts are paused: there is no failover.",
-        "to let them follow the leader: zraft hooks resume",
-    )
 
 
 # -- no leader ---------------------------------------------------------------------------------------------------------
 
 
-def _without_leader(nodes: VoterCount, processes: Processes, leaderless_s: float | None) -> Verdict:
+def _without_leader(nodes: VoterCount, processes: Processes, leaderless_s: float | None) -> Finding:
     since = f"for {spoken(leaderless_s)}.  " if leaderless_s and leaderless_s >= 1 else ""
     voters, answering = nodes.voters, nodes.answering
     groups = groups_of({name: frozenset({*answering} & {*nodes.known[name].cut_off_from}) for name in answering})
@@ -291,8 +247,8 @@ def _without_leader(nodes: VoterCount, processes: Processes, leaderless_s: float
         takes = "longer on slow hosts" if about_slow_nodes(nodes) else "about a second"
         advice = about_links(nodes) or f"an election takes {takes}; if this lasts: zraft events"
         if nodes.spare < 0 and not _is_deposed_soon(nodes):
-            advice = _joined(_about_stalled(nodes, answering), _to_start(nodes, processes))
-    return Verdict(Level.NO_LEADER, f"{since}Nothing can be written.  {text}", advice)
+            advice = joined(_about_stalled(nodes, answering), _to_start(nodes, processes))
+    return Finding(Kind.NO_LEADER, Level.NO_LEADER, f"{since}Nothing can be written.  {text}", advice)
 
 
 def _is_deposed_soon(nodes: VoterCount) -> bool:
@@ -388,16 +344,15 @@ def brief(reason: str) -> str:
     return _DIRECTORIES.sub("", reason.partition("; ")[0])
 
 
-def _script(leader: Status) -> str:
-    """Describe the leader script's run in the current term; empty if there is none, or the script is bundled."""
-    run: ScriptRun | None = leader.script
-    if run is None or run.term != leader.term or run.is_bundled:
+def _script(job: JobState) -> str:
+    """Describe the job's current run; empty if there is none."""
+    if job.run is None:
         return ""
-    if run.readiness == Readiness.STARTING:
-        return f"leader script on {leader.node}: starting"
-    ago = spoken(run.ago_ms / 1_000)
-    said = {"runs": f"has run for {ago}", "done": f"succeeded {ago} ago"}
-    return f"leader script on {leader.node}: {said.get(run.state, f'{run.ending}, {ago} ago')}"
+    if job.phase is Phase.STARTING:
+        return f"leader script on {job.node}: starting"
+    ago = spoken(job.run.told.ago_ms / 1_000)
+    said = {RunState.RUNS: f"has run for {ago}", RunState.DONE: f"succeeded {ago} ago"}
+    return f"leader script on {job.node}: {said.get(job.run.state, f'{job.run.told.ending}, {ago} ago')}"
 
 
 def _may_fail(spare: int) -> str:
@@ -413,10 +368,6 @@ def _are_needed(voters: Voters) -> str:
 def _how_many(nodes: VoterCount) -> str:
     count = len(nodes.voters.names)
     return f"{len(nodes.up)} of {count} node{'' if count == 1 else 's'} up"
-
-
-def _joined(*parts: str) -> str:
-    return "; ".join(filter(None, parts))
 
 
 def _for(seconds: float) -> str:

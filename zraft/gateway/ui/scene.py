@@ -5,15 +5,18 @@ such as an age, unless the page shows it.
 """
 
 from collections import deque
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from itertools import pairwise
 from typing import Any
 
 import msgspec
 
+from zraft.client.observe import jobstate
 from zraft.client.observe.elections import WON, Candidacy, ElectionRecord
+from zraft.client.observe.jobstate import JobState, Phase, job_state
+from zraft.client.observe.jobwords import explain
 from zraft.client.observe.leaderperiods import LeaderPeriod, leader_periods
-from zraft.client.observe.runs import is_overdue, is_service_down, run_doubt
+from zraft.client.observe.runs import Run
 from zraft.client.transport.status import StoreUse, machine_texts
 from zraft.cluster import faults
 from zraft.config import Config
@@ -25,7 +28,7 @@ from zraft.monitor.noderow import NodeRow
 from zraft.raft.types import Cause, NodeId, Role, Term
 from zraft.text import one_line, spoken
 from zraft.wire.events import Event
-from zraft.wire.scriptlease import ScriptRun
+from zraft.wire.scriptlease import RunState
 
 ELECTIONS_MAX = 60
 """How many elections the page shows."""
@@ -273,46 +276,63 @@ def _box_part(box: Box | None) -> dict[str, Any] | None:
     return {"term": box.short_term, "colour": term, "line": box.line, **marks}
 
 
-def script_state(nodes: Iterable[NodeRow]) -> tuple[NodeId, str, bool, str]:
-    """Return the leader script's node, its state, whether that is bad, and its last output if it failed."""
-    known = {node.name: node.status for node in nodes if node.status is not None}
-    silent = {node.name for node in nodes if node.state in _SILENT}
-    up = [status for name, status in known.items() if name not in silent]
-    leader = next((status for status in up if status.role == Role.LEADER), None)
-    runs = {name: status.script for name, status in known.items() if status.script is not None}
-    newest = max(runs, key=lambda name: (runs[name].term, -runs[name].ago_ms), default=None)
-    if leader is not None and leader.office is not None and leader.office.paused:
-        return leader.node, "Scripts are paused: there is no failover.", False, ""
-    if newest in silent and runs[newest].state == "runs" and not runs[newest].is_bundled:
-        waits = " It ends there before another one begins." if leader is not None else ""
-        return newest, f"Ran on {newest}, which does not answer.{waits}", False, ""
-    if newest is not None and runs[newest].state == "failed":
-        return newest, run_text(newest, runs[newest]), True, runs[newest].output
-    if leader is not None and leader.condition is not None and is_service_down(leader):
-        return leader.node, f"The health check fails on {leader.node}: {leader.condition.check_failure}.", True, ""
-    if leader is not None and leader.office is not None and leader.office.waits_for:
-        return leader.node, f"{leader.node} waits for {leader.office.waits_for}", is_overdue(leader), ""
-    doubt, is_bad = ("", False) if newest is None or runs[newest].is_bundled else run_doubt(known[newest])
-    if newest is None or runs[newest].is_bundled:
-        has_none = newest is not None or {each.has_script for each in up} == {False}
-        node, text = "", NO_SCRIPT if has_none else "None has run since the nodes started."
-    else:
-        node, text = newest, run_text(newest, runs[newest]) + (doubt and f" The script {doubt}.")
-    return node, text, is_bad, ""
+def script_state(nodes: Sequence[NodeRow]) -> tuple[NodeId, str, bool, str]:
+    """Return the job's node, its state in words, whether that is bad, and its last output if it failed."""
+    job = job_state({node.name: None if node.state in _SILENT else node.status for node in nodes})
+    if job.phase in (Phase.NONE, Phase.UNKNOWN) and job.fault is None:
+        last_known = job_state({node.name: node.status for node in nodes})
+        if last_known.phase is Phase.NONE and not job.is_paused:
+            return "", NO_SCRIPT, False, ""
+    if job.fault is not None and job.cause is jobstate.Cause.RUN_FAILED:
+        failed = job.facts.runs[job.fault.node]
+        return failed.node, run_text(failed), True, failed.told.output
+    node = job.node or job.facts.last_node or job.facts.lease.node or ""
+    sentences = [_phase_text(job)]
+    if (words := explain(job)) is not None:
+        text = words.line if job.phase is Phase.STARTING else words.text.removesuffix(".")
+        sentences.append(f"{_capitalized(text)}.")
+    elif job.is_paused:
+        sentences.append("Scripts are paused: there is no failover.")
+    return node, " ".join(filter(None, sentences)), words is not None, ""
 
 
-def run_text(node: NodeId, run: ScriptRun) -> str:
+def _phase_text(job: JobState) -> str:
+    facts = job.facts
+    if job.run is not None:
+        is_starting = job.phase is Phase.STARTING and job.fault is None
+        return f"{run_text(job.run)} The script is starting." if is_starting else run_text(job.run)
+    if facts.last_node in facts.nodes.down:
+        ends = " It ends there before another one begins." if facts.leader is not None and not job.is_paused else ""
+        return f"Ran on {facts.last_node}, which does not answer.{ends}"
+    if facts.leader is not None and facts.lease.waits_for and not job.is_paused:
+        return f"{facts.leader.node} waits for {facts.lease.waits_for}."
+    if job.phase is Phase.UNKNOWN:
+        return "Unknown, since nodes do not answer."
+    if job.phase is Phase.NONE:
+        return ""
+    newest = max(facts.runs.values(), key=lambda run: run.told.term, default=None)
+    return "None has run since the nodes started." if newest is None else run_text(newest)
+
+
+def _capitalized(text: str) -> str:
+    """Return a text as the start of a sentence. Names, such as those of nodes, stay as they are."""
+    first, _, rest = text.partition(" ")
+    return f"{first.capitalize()} {rest}" if first in ("the", "no", "scripts") else text
+
+
+def run_text(run: Run) -> str:
     """Return what a run of the leader script does, or how it ended."""
-    since = spoken(run.ago_ms / 1_000)
-    when = f"{since} ago" if run.ago_ms >= JUST_MS else "just now"
-    if run.state == "runs":
-        return f"Runs on {node}, for {since}."
-    if run.state == "done":
-        return f"Succeeded on {node}, {when}."
-    if run.state == "failed":
-        again = "" if run.retry_ms is None else f" Next try in {spoken(run.retry_ms / 1_000)}."
-        return f"Failed on {node}, {when}: {run.ending}.{again}"
-    return f"Was ended on {node}, {when}: {run.ending or 'the node no longer leads'}."
+    told = run.told
+    since = spoken(told.ago_ms / 1_000)
+    when = f"{since} ago" if told.ago_ms >= JUST_MS else "just now"
+    if run.state is RunState.RUNS:
+        return f"Runs on {run.node}, for {since}."
+    if run.state is RunState.DONE:
+        return f"Succeeded on {run.node}, {when}."
+    if run.state is RunState.FAILED:
+        again = "" if told.retry_ms is None else f" Next try in {spoken(told.retry_ms / 1_000)}."
+        return f"Failed on {run.node}, {when}: {told.ending}.{again}"
+    return f"Was ended on {run.node}, {when}: {told.ending or 'the node no longer leads'}."
 
 
 def reasons(periods: Iterable[LeaderPeriod]) -> dict[Term, str]:

@@ -3,7 +3,8 @@
 from collections.abc import Callable, Mapping
 from math import inf
 
-from zraft.client.observe.verdict import Level, Verdict, judge
+from zraft.client.observe.findings import Level, Verdict
+from zraft.client.observe.verdict import judge
 from zraft.raft.types import NodeId
 from zraft.simulation.jobs.cluster import JobCluster
 from zraft.simulation.jobs.host import JobProcess
@@ -176,13 +177,20 @@ class JobTrial(JobCluster):
         ]
 
     def expect_ok(self) -> None:
-        """Check that a healthy job comes up, and that the verdict then becomes and stays OK (V2)."""
+        """Check that a healthy job comes up, and that the verdict then becomes and stays OK (V2).
+
+        If other nodes could run a job, but all lack it, the verdict must become and stay DEGRADED instead.
+        """
+        setup = self.service.setup
+        able = [id for id in self.context.ids if self.context.priority_of(id)]
+        with_job = [id for id in able if id not in setup.without_script]
+        level = Level.DEGRADED if len(with_job) == 1 < len(able) else Level.OK
         self.context.checker.checked["V2"] += 1
         until, well_since = self.context.now + RECOVERY_MS_MAX, inf
         while self.context.now < well_since + STEADY_MS:
             verdict, now = self.watch(LOOK_EVERY_MS)[-1], self.context.now
             is_up = self.service.has_served(now, now)
-            well_since = min(well_since, now) if is_up and verdict.level is Level.OK else inf
+            well_since = min(well_since, now) if is_up and verdict.level is level else inf
             if now > until:
                 raise Violation("V2", self._describe("up" if is_up else "still down", verdict))
 

@@ -1,0 +1,140 @@
+"""The findings of the verdict's rules, and the one table that makes a verdict of them."""
+
+from collections.abc import Iterable
+from enum import Enum, StrEnum, auto
+from typing import NamedTuple
+
+from zraft.wire import splitbrain
+
+
+class Level(StrEnum):
+    """The overall health level of a cluster, from the best to the worst."""
+
+    OK = "OK"
+    """All voters are up, and the leader script has a ready run, or is within an ordinary start."""
+    DEGRADED = "DEGRADED"
+    """The cluster serves, but needs attention.
+
+    A voter is not up, not healthy or unfit, nodes differ, addresses conflict, scripts are paused, a node stays out, two
+    clusters share an id, a link is broken, or the leader script is not ready or has no standby.
+    """
+    FAILING = "FAILING"
+    """The cluster serves, but the user's service does not: see `jobstate`."""
+    NO_LEADER = "NO LEADER"
+    """The cluster has no leader with a quorum, so nothing can be written."""
+    SPLIT_BRAIN = splitbrain.SPLIT_BRAIN
+    """Two generations of the cluster serve, so two leader scripts run, and the data diverges."""
+
+
+class Verdict(NamedTuple):
+    """The summary of a cluster's health: a level, a description and advice."""
+
+    level: Level
+    text: str
+    """Who leads, and how many nodes are up."""
+    advice: str = ""
+    """What to do, or what happens by itself; empty if there is nothing to say."""
+
+    @property
+    def serves(self) -> bool:
+        """Whether there is one leader, with a majority of voters that are up."""
+        return self.level not in (Level.NO_LEADER, Level.SPLIT_BRAIN)
+
+    def lines(self) -> list[str]:
+        """Format the verdict for display: a line with level and text, and a second line if there is advice."""
+        return [f"{self.level}  {self.text}", *([f"    {self.advice}"] if self.advice else [])]
+
+
+class Kind(Enum):
+    """What a rule has found."""
+
+    NO_LEADER = auto()
+    UNSEEN_NODES = auto()
+    """A leader serves, although it or its majority does not answer here."""
+    SERVES = auto()
+    JOB_FAILS = auto()
+    PAUSED = auto()
+    DOWN = auto()
+    STALLED = auto()
+    BROKEN_LINKS = auto()
+    UNFIT = auto()
+    JOB_FAULT = auto()
+    """A fault of the job that is not the verdict's headline."""
+    NETWORK_CUT = auto()
+    UNHEALTHY = auto()
+    DIFFERENCE = auto()
+    STRANGERS = auto()
+    """Unrelated clusters with one id have leaders, as after a second bootstrap."""
+    VOTER_OUT = auto()
+    CONFLICT = auto()
+    WRONG_ADDRESSES = auto()
+    OTHER_NODE_OUT = auto()
+    NOTE = auto()
+    SLOW = auto()
+
+
+class Shown(Enum):
+    """When the advice of a finding is part of the verdict."""
+
+    ALWAYS = auto()
+    AS_ROOT_CAUSE = auto()
+    """Before all other advice, if it is the first root cause in the table."""
+    AS_SYMPTOM = auto()
+    """Unless there is a root cause, which would make this advice misleading."""
+    AS_ONLY_NEWS = auto()
+    """Unless there is a root cause, or a problem higher up in the table."""
+
+
+PRECEDENCE = {
+    Kind.NO_LEADER: Shown.AS_SYMPTOM,
+    Kind.UNSEEN_NODES: Shown.AS_SYMPTOM,
+    Kind.SERVES: Shown.ALWAYS,
+    Kind.JOB_FAILS: Shown.ALWAYS,
+    Kind.PAUSED: Shown.ALWAYS,
+    Kind.DOWN: Shown.AS_SYMPTOM,
+    Kind.STALLED: Shown.AS_SYMPTOM,
+    Kind.BROKEN_LINKS: Shown.AS_SYMPTOM,
+    Kind.UNFIT: Shown.ALWAYS,
+    Kind.JOB_FAULT: Shown.ALWAYS,
+    Kind.NETWORK_CUT: Shown.AS_SYMPTOM,
+    Kind.UNHEALTHY: Shown.AS_ONLY_NEWS,
+    Kind.DIFFERENCE: Shown.ALWAYS,
+    Kind.STRANGERS: Shown.AS_ROOT_CAUSE,
+    Kind.VOTER_OUT: Shown.AS_ROOT_CAUSE,
+    Kind.CONFLICT: Shown.AS_ROOT_CAUSE,
+    Kind.WRONG_ADDRESSES: Shown.AS_ROOT_CAUSE,
+    Kind.OTHER_NODE_OUT: Shown.AS_ONLY_NEWS,
+    Kind.NOTE: Shown.AS_ONLY_NEWS,
+    Kind.SLOW: Shown.ALWAYS,
+}
+"""The order of the findings in a verdict. Those on the job are always shown, so that none on the cluster hides them."""
+
+
+class Finding(NamedTuple):
+    """One result of a rule."""
+
+    kind: Kind
+    level: Level
+    text: str = ""
+    """What it adds to the verdict's first line."""
+    advice: str = ""
+
+
+def verdict_of(findings: Iterable[Finding]) -> Verdict:
+    """Return the worst level of the findings, all their texts, and the advice that `PRECEDENCE` shows."""
+    ordered = sorted(findings, key=lambda finding: list(PRECEDENCE).index(finding.kind))
+    root_causes = [finding for finding in ordered if PRECEDENCE[finding.kind] is Shown.AS_ROOT_CAUSE]
+    advised = root_causes[:1]
+    level = Level.OK
+    for finding in ordered:
+        is_shown = {
+            Shown.ALWAYS: True,
+            Shown.AS_ROOT_CAUSE: False,
+            Shown.AS_SYMPTOM: not root_causes,
+            Shown.AS_ONLY_NEWS: not root_causes and level is Level.OK,
+        }
+        if is_shown[PRECEDENCE[finding.kind]]:
+            advised.append(finding)
+        level = max(level, finding.level, key=list(Level).index)
+    text = "  ".join(finding.text for finding in ordered if finding.text)
+    return Verdict(level, text, "; ".join(finding.advice for finding in advised if finding.advice))

@@ -1,0 +1,117 @@
+"""Which nodes could take the job over, and why the others could not, by `zraft.wire.fitness`."""
+
+from collections.abc import Iterable, Mapping
+
+import msgspec
+
+from zraft.client.observe.runs import run_of
+from zraft.client.observe.votercount import VoterCount
+from zraft.raft.policy import Rank
+from zraft.raft.types import NodeId
+from zraft.wire.fitness import Condition, rank_of, trouble_of, why_no_failback, why_not_fit
+from zraft.wire.readiness import START_WITHIN_MS
+from zraft.wire.requests import Status
+
+
+def conditions_of(statuses: Iterable[Status | None]) -> dict[NodeId, Condition]:
+    """Return the condition of each node that reports one, with the drains as the most advanced node knows them."""
+    known = [each for each in statuses if each is not None and each.condition is not None]
+    drained = max(known, key=lambda each: each.last_applied).drained if known else ()
+    return {
+        each.node: msgspec.structs.replace(each.condition, is_drained=each.node in drained)
+        for each in known
+        if each.condition is not None
+    }
+
+
+def priorities_differ(conditions: Mapping[NodeId, Condition]) -> bool:
+    """Return whether the priorities of the nodes are worth showing."""
+    return len({each.priority for each in conditions.values()}) > 1
+
+
+def held_back(nodes: VoterCount, leader: Status) -> str:
+    """Return which preferred node gets no failback, since it is on probation; empty if there is none."""
+    voters = conditions_of(nodes.known[name] for name in nodes.answering)
+    own = voters.get(leader.node)
+    for name, each in voters.items() if leader.fails_back else ():
+        if own is not None and each.priority > own.priority and not each.is_drained and (why := why_no_failback(each)):
+            return f"{name} gets no failback: {why}; after a repair: zraft leader --transfer {name}"
+    return ""
+
+
+def lacks_job_of(node: Status, other: Status) -> bool:
+    """Return whether `other` has a job, and `node` has none, or only floating IPs."""
+    lacks_service = other.has_service and bool(node.floating_ips) and not node.has_service
+    return lacks_service or (node.has_script is False and bool(other.has_script))
+
+
+def troubles_of(statuses: Iterable[Status | None]) -> dict[NodeId, str]:
+    """Return the fault that keeps each node from serving; empty for a node without one."""
+    known = {each.node: each for each in statuses if each is not None}
+    conditions, found = conditions_of(known.values()), {}
+    for name, status in known.items():
+        own = conditions.get(name, Condition())
+        run = run_of(status)
+        found[name] = trouble_of(own)
+        if found[name] or run is None or own.is_holder or rank_of(own) is Rank.NEVER:
+            continue
+        if run.is_broken:
+            found[name] = "its leader script cannot be run; repair it, then restart the node"
+        elif (run.told.retry_ms or 0) > START_WITHIN_MS:
+            found[name] = f"its leader script has failed ({run.told.ending}), and its backoff lasts"
+    return found
+
+
+def unfit_nodes(nodes: VoterCount, leader: Status) -> str:
+    """Return which voters make the verdict DEGRADED, and why; empty if none does. A tie-breaker is no standby."""
+    voters = conditions_of(nodes.known[name] for name in nodes.answering)
+    names_by_fault: dict[str, list[NodeId]] = {}
+    for name, fault in troubles_of(nodes.known[name] for name in nodes.answering).items():
+        if fault:
+            names_by_fault.setdefault(fault, []).append(name)
+    found = [
+        f"{names[0]} is unfit: {fault}" + (f" (also {' '.join(names[1:])})" if names[1:] else "")
+        for fault, names in names_by_fault.items()
+    ]
+    own = voters.get(leader.node)
+    if own is not None and _fails_only_on_standbys(own, voters.values()):
+        found.append("if the check can pass only beside the job, give it with --leader-check")
+    if own is not None and rank_of(own) is Rank.NEVER and any(each.has_script for each in voters.values()):
+        found.append(f"{leader.node} leads only until another node can: {why_not_fit(own)}")
+    return "; ".join(found)
+
+
+def _fails_only_on_standbys(leader: Condition, voters: Iterable[Condition]) -> bool:
+    """Return whether the health check passes beside the job, and fails on a standby. A `required` one is meant to."""
+    standbys = [each for each in voters if not each.is_holder and rank_of(each) is not Rank.NEVER]
+    passes = leader.is_holder and not (leader.check_failure or leader.is_unproven or leader.is_check_required)
+    # A node that has just lost the job by its check has failed that beside the job.
+    return passes and any(each.check_failure and not (each.is_check_only_one or each.probation) for each in standbys)
+
+
+def failback_warning(statuses: Mapping[NodeId, Status | None], leader: NodeId) -> str:
+    """Return a warning if a script or a priority will take leadership away from `leader` again; else an empty text."""
+    status, conditions = statuses.get(leader), conditions_of(statuses.values())
+    if status is None or leader not in conditions:
+        return ""
+    own = conditions[leader]
+    if any(each.has_script > own.has_script and rank_of(each) > Rank.BARRED for each in conditions.values()):
+        return f"{leader} has no leader script, so leadership returns to a node that has one"
+    if own.has_addresses is False and any(
+        each.has_addresses and rank_of(each) > Rank.BARRED for each in conditions.values()
+    ):
+        return f"{leader} has no floating IP, so leadership returns to a node that has one"
+    if not status.fails_back:
+        return ""
+    able = [
+        name
+        for name, each in conditions.items()
+        if name in status.voters and each.has_script >= own.has_script and not (each.is_drained or each.probation)
+    ]
+    best = max(able, key=lambda name: conditions[name].priority, default=leader)
+    if conditions[best].priority <= own.priority:
+        return ""
+    return (
+        f"{best} has a higher priority, and takes leadership back when it is fit;"
+        f" to keep the leader script off {best}: zraft member drain {best}"
+    )
