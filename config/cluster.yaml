@@ -177,7 +177,7 @@ storage:
 #     cwd: ../work                          # working directory; default: that of this file, or / if closed to `user`
 #     env: {TARGET: "/srv/backup"}          # extra variables; names must not start with ZRAFT_
 #     env_file: /etc/app.env                # up to 64 KiB more, as KEY=VALUE lines; env wins. Read at the node's start,
-#                                           # and by zraft hooks restart
+#                                           # and by zraft job restart
 #     inherit_env: true                     # first the node's whole environment, without ZRAFT_*; default: false
 #     sigterm: group                        # signal its process group first, and its other descendants once that is
 #                                           # empty; default: all, at once

@@ -157,7 +157,7 @@ def test_later_success_elsewhere_ends_the_failure() -> None:
     assert level is Level.DEGRADED and "its backoff lasts" in advice
     soon = msgspec.structs.replace(FAILED, retry_ms=1_000)
     level, _, advice = verdict(n4=status("n4", script=soon), n2=status("n2", script=done))
-    assert (level, advice) == (Level.OK, "the leader script has failed on n4, and runs on n2: zraft hooks history")
+    assert (level, advice) == (Level.OK, "the leader script has failed on n4, and runs on n2: zraft job history")
 
 
 def test_minority_is_told_what_to_start() -> None:

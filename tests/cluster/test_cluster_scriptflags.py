@@ -179,9 +179,7 @@ def test_variables_that_a_script_lacks_are_named_without_values() -> None:
 
 def test_detached_start_says_where_the_output_is() -> None:
     assert scriptnotes.output_lines(up().settings, "") == []
-    assert scriptnotes.output_lines(up("true").settings, "--dir d")[0].endswith(
-        "zraft cluster logs --follow --scripts --dir d"
-    )
+    assert scriptnotes.output_lines(up("true").settings, "--dir d")[0].endswith("zraft job logs --follow --dir d")
     silent = config.load(FILE, env={"ZRAFT_LOG_LEVEL": "warning"})
     assert "drops the output" in scriptnotes.output_lines(silent, "")[0]
 

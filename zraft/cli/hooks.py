@@ -11,14 +11,13 @@ from typing import Annotated, Any
 import msgspec
 import typer
 
-from zraft.cli.common import durations
 from zraft.cli.common.historytable import Columns, print_history
 from zraft.cli.common.nearby import note_which
-from zraft.cli.common.options import AsJson, ConfigFile, JobTimeout, Timeout
+from zraft.cli.common.options import AsJson, ConfigFile, Timeout
 from zraft.cli.common.streams import print_note
 from zraft.cli.common.target import client_config, find_config, load_config
 from zraft.cli.common.terminal import Line, text_or_dash
-from zraft.client.admin.scriptrestart import restart_script
+from zraft.cli.job.restart import restart
 from zraft.client.client import Client
 from zraft.client.history import HookRun, hook_runs
 from zraft.client.observe import drift
@@ -341,33 +340,7 @@ def _cells(run: HookRun) -> tuple[str, ...]:
 # -- restart -----------------------------------------------------------------------------------------------------------
 
 
-@app.command()
-def restart(
-    config_file: ConfigFile = None,
-    timeout: JobTimeout = None,
-    as_json: AsJson = False,
-    watch: Annotated[
-        float | None,
-        typer.Option(
-            metavar="SECONDS",
-            parser=durations.seconds(least=0, most=86_400),
-            help="How long the new run must last; default: 5, or 0 with a check.",
-        ),
-    ] = None,
-) -> None:
-    """Restart the leader script on its node.
-
-    The new run has today's code. Of the configuration, only each env_file is read again. If that file or the job's
-    program is broken, the old run goes on. There is no election, and no follower script runs. The command waits until
-    the new run is ready, and has lasted for --watch.
-
-    Exit code 1: the run has failed, or is not ready in time. Exit code 2: nothing was restarted.
-    """
-    config = client_config(config_file)
-    note_which(config, config_file)
-    status = restart_script(config, timeout, print_note, watch)
-    text = f"the leader script is restarted, and ready on {status.node} in term {status.term}"
-    print(json.dumps({"node": status.node, "term": status.term}) if as_json else text)
+app.command()(restart)
 
 
 # -- pause -------------------------------------------------------------------------------------------------------------

@@ -30,7 +30,7 @@ def output_lines(settings: Config, where: str) -> list[str]:
         return []
     if not logs_output(settings):
         return [f"note: log.level {settings.log.level} drops the output of your scripts; INFO keeps it"]
-    return [f"the output of your scripts: zraft cluster logs --follow --scripts {where}".rstrip()]
+    return [f"the output of your scripts: zraft job logs --follow {where}".rstrip()]
 
 
 def job_elsewhere(settings: Config) -> str:

@@ -170,7 +170,7 @@ class HookProgram(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     env: dict[str, str] = {}
     """Additional environment variables."""
     env_file: str | None = None
-    """A file with more of them, as ``KEY=VALUE`` lines; `env` beats it. Read at the start, and by ``hooks restart``."""
+    """A file with more of them, as ``KEY=VALUE`` lines; `env` beats it. Read at the start, and by ``job restart``."""
     inherit_env: bool = False
     """Whether it gets the whole environment of the node, except zraft's own variables."""
     sigterm: Literal["all", "group"] = "all"

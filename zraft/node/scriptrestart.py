@@ -1,4 +1,4 @@
-"""The node's side of ``zraft hooks restart``: checks the new release, and has the leader script restarted.
+"""The node's side of ``zraft job restart``: checks the new release, and has the leader script restarted.
 
 The check reads each `env_file` again, and runs the preflight check. Files may be slow, so it runs in a thread.
 """

@@ -77,7 +77,7 @@ class HostChecks:
         self.links = bootstrap.link_watch(config)
         self.preflight = bootstrap.preflight_watch(config)
         self.job_warnings = node_warnings(config, os.environ)
-        """What the job lacks on this node, as found at the start or at the last ``hooks restart``."""
+        """What the job lacks on this node, as found at the start or at the last ``job restart``."""
 
     def take_preflight(self) -> bool:
         """Record the result of `preflight`; return whether it is new."""

@@ -1,4 +1,4 @@
-"""``zraft hooks restart`` at a node. In virtual time."""
+"""``zraft job restart`` at a node. In virtual time."""
 
 import threading
 from types import SimpleNamespace

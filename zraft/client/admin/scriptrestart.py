@@ -1,4 +1,4 @@
-"""The work of ``zraft hooks restart``: asks the leader, waits for a ready run, and then tells the standbys."""
+"""The work of ``zraft job restart``: asks the leader, waits for a ready run, and then tells the standbys."""
 
 import time
 from collections.abc import Callable, Iterator
@@ -44,7 +44,7 @@ def restart_script(
         raise InvalidRequest(f"this needs zraft 0.15 or later on the leader; upgrade {name}, or restart its node")
     reply = ask_nodes(config, partial(HooksRestart, term=leader.term), nodes=[name], timeout_s=patience_s)[name]
     if reply is None:
-        raise OutcomeUnknown(f"{name} has not answered, and may have restarted the script; see zraft hooks history")
+        raise OutcomeUnknown(f"{name} has not answered, and may have restarted the script; see zraft job history")
     if reply.outcome == Outcome.DENIED:
         raise AccessDenied(reply.message)
     if reply.outcome != Outcome.DONE:

@@ -76,7 +76,7 @@ def _describe(key: str, runs: Setting, wanted: Setting, report: Report) -> str:
     what = "other variables than the file has" if runs.value == wanted.value else f"{runs}, but the file has {wanted}"
     if not runs.beats_file:
         fix = "zraft cluster restart" if report.is_supervised else "restart the node"
-        fix += ", or zraft hooks restart" * (key.endswith(".env_file") and runs.value == wanted.value)
+        fix += ", or zraft job restart" * (key.endswith(".env_file") and runs.value == wanted.value)
         return f"{key}: runs with {what}; to apply the file: {fix}"
     again = "zraft cluster down, then zraft cluster up" if report.is_supervised else "start the node"
     return f"{key}: runs with {what}; {runs.origin} beats the file; to apply the file: {again} without it"

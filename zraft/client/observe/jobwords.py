@@ -151,7 +151,7 @@ def _crash_loop(node: NodeId, facts: Facts) -> Words:
         why = joined(": ".join(filter(None, (last.why_not_ready, last.told.output))), last.told.advice)
     ends = f"the loop ends when a run succeeds, or lasts {math.ceil(facts.crashes.outlasted_ms / 1_000)} s"
     count = f"  {facts.crashes.count} runs in a row have failed."
-    return Words("the leader script is in a crash loop.", joined(why, f"{ends}: zraft hooks history"), count)
+    return Words("the leader script is in a crash loop.", joined(why, f"{ends}: zraft job history"), count)
 
 
 def _slow_start(node: NodeId, facts: Facts) -> Words:

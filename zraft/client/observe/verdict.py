@@ -227,7 +227,7 @@ def _failed_before(job: JobState, leader: Status) -> str:
         return ""
     said = {RunState.RUNS: f", and runs on {job.node}", RunState.DONE: f", and succeeded on {job.node}"}
     now = "" if job.run is None else said.get(job.run.state, "")
-    return f"the leader script has failed on {' '.join(failed)}{now}: zraft hooks history"
+    return f"the leader script has failed on {' '.join(failed)}{now}: zraft job history"
 
 
 # -- no leader ---------------------------------------------------------------------------------------------------------

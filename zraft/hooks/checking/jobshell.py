@@ -56,7 +56,7 @@ def lost_variables_warning(config: Config, environment: Mapping[str, str], start
         return ""
     job = config.hooks.program("leader")
     if job is not None and job.env_file:
-        fix = f"add lines such as {names[0]}=... to {job.env_file}, and run zraft hooks restart"
+        fix = f"add lines such as {names[0]}=... to {job.env_file}, and run zraft job restart"
     else:
         fix = (
             f"put lines such as {names[0]}=... into a file, and name it with --script-env-file FILE, or as env_file of"

@@ -71,7 +71,7 @@ class CommandTrial(JobCluster):
             self._heals.pop()()
 
     def restart_script(self) -> None:
-        """Do what ``zraft hooks restart`` does, at each node that takes itself for the leader."""
+        """Do what ``zraft job restart`` does, at each node that takes itself for the leader."""
         for leader in self.simulation.leaders():
             leader.call_soon(partial(_restart_script, leader))
 

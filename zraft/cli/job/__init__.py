@@ -1,0 +1,16 @@
+"""``zraft job``: the user's leader script, as seen from any host. Each command has a module of its own."""
+
+import typer
+
+from zraft.cli.job import restart
+
+app = typer.Typer(add_completion=False, no_args_is_help=True)
+app.command()(restart.restart)
+
+
+@app.callback()
+def _group() -> None:
+    """Show the job, its output and its past; restart it.
+
+    The job is your leader script, in any mode. These commands work on the host of any node.
+    """
