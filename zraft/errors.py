@@ -167,6 +167,8 @@ class Unavailable(ZraftError):
     """No node could serve the request within its timeout, and nothing was changed."""
 
     exit_code = 3
+    _may_lack_majority = False
+    """See `zraft.client.transport.setbacks`."""
 
 
 class ClusterReplaced(Unavailable):

@@ -15,7 +15,8 @@ from tests.client.fake_cluster import MUTE, SERVE, SWALLOW, FakeCluster
 from zraft.client.client import Client
 from zraft.client.kv import KeyValueClient
 from zraft.client.transport.failures import unavailable_error
-from zraft.client.transport.route import NO_MAJORITY_ADVICE, Route
+from zraft.client.transport.route import Route
+from zraft.client.transport.setbacks import NO_MAJORITY_ADVICE, Setback, may_lack_majority
 from zraft.errors import OutcomeUnknown, SessionExpired, Unavailable
 from zraft.wire import requests
 from zraft.wire.requests import Outcome, Reply
@@ -77,6 +78,28 @@ def test_missing_majority_names_each_reason_once() -> None:
     )
     route.refused("n4", "n4", refusal, 0.0)
     assert route.reasons().endswith("n2: does not lead; n4: does not lead, or is transferring leadership")
+
+
+@pytest.mark.parametrize("refusal", ["not connected", "silent", "the name x cannot be looked up"])
+def test_words_of_a_refusal_decide_nothing(refusal):
+    route = Route(["n1"], 1.0)
+    route.refused("n1", None, refusal, 0.0)
+    assert may_lack_majority(unavailable_error(route, 0.0))
+
+
+@pytest.mark.parametrize(
+    ("setback", "advice"),
+    [
+        (Setback.NOT_CONNECTED, "cluster up"),
+        (Setback.NAME_UNRESOLVED, "looked up"),
+        (Setback.KEY_UNCHECKED, "on a node"),
+    ],
+)
+def test_setback_chooses_the_advice(setback, advice):
+    route = Route(["n1"], 1.0)
+    route.unreachable("n1", 0.0, "any words", setback)
+    error = unavailable_error(route, 0.0)
+    assert str(error).endswith(advice) and not may_lack_majority(error)
 
 
 def test_calls_that_all_nodes_refuse_are_unavailable(cluster: FakeCluster, connect: Connect) -> None:

@@ -45,9 +45,9 @@ from zraft.logwriter import RotatingFile
 from zraft.namedfiles import is_special
 from zraft.supervisor.control import ControlClient, Reply, error_of, listens
 from zraft.supervisor.gateways import (
+    GatewayState,
     check_gateways,
     describe_unsupervised,
-    is_complete,
     supervised,
 )
 from zraft.supervisor.nodestate import NOT_RESTARTED
@@ -323,10 +323,13 @@ def detach(
             progress(f"starting the gateway of {first[0].id} ...")
         with ControlClient.of(settings) as client:
             gateways = client.ask("gateways", timeout_s=_left_s(deadline)).result
+            states = {row.get("gateway") for row in client.ask("status", timeout_s=timeout_s).result["nodes"]}
+        if GatewayState.DOWN in states or GatewayState.RUNNING not in states:
+            gateways.append(f"if that lasts, see {log}")
         found = _leader_now(settings) or found  # The leader may have changed meanwhile.
     seconds = (boot_ms() - process_start_ms) / 1_000
     lines = [reply.message if found is None else ready_text(settings, found, seconds), *gateways]
-    return "\n".join(lines if is_complete(gateways) else [*lines, f"if that lasts, see {log}"])
+    return "\n".join(lines)
 
 
 def await_script(settings: Config, began: float, timeout_s: float, where: str) -> str:

@@ -8,7 +8,6 @@ import msgspec
 from zraft.machines.state import Machines
 from zraft.raft.core import Raft
 from zraft.raft.leader import Leader
-from zraft.raft.ready import Note
 from zraft.raft.types import Index, NodeId
 from zraft.replica import logtext
 from zraft.replica.compaction import Compaction
@@ -26,6 +25,7 @@ from zraft.replica.upgrades.featurelevel import LevelRaiser
 from zraft.replica.upgrades.migration import Migrations
 from zraft.wire.requests import (
     Status,
+    lost_data_warning,
 )
 
 BEHIND_MS = 3_000
@@ -135,7 +135,7 @@ class StatusReporter(msgspec.Struct):
             own.append("is still applying its log, which has heavy requests; reads and writes wait for that")
         if not isinstance(role, Leader):
             return own
-        lost = [logtext.line(Note("data_lost", {"node": node}))[1] for node in sorted(role.reconfiguration.lost)]
+        lost = [lost_data_warning(node) for node in sorted(role.reconfiguration.lost)]
         pythons = {node: each.python for node, each in role.progress.items() if each.python}
         waiting = [*self.stalls.warnings(), *map(confidential, self.levels.warnings(now))]
         return own + lost + waiting + logtext.different_pythons(self.raft.id, self.raft.settings.python, pythons)

@@ -13,7 +13,7 @@ import signal
 import socket
 import sys
 import time
-from collections.abc import Callable, Collection, Iterable, Sequence
+from collections.abc import Callable, Collection, Iterable
 from enum import StrEnum
 from importlib.util import find_spec
 from random import Random
@@ -49,7 +49,6 @@ OPEN_EVERY_S = 0.1
 """How often to try whether a gateway accepts connections."""
 OPEN_MS = 30_000
 """How long to wait for a gateway before a line says that it is still starting."""
-_ADDRESSES = "http: "
 _UNUSED_SECTIONS = ("hooks", "storage", "supervisor")
 """A change of these is no reason to restart a gateway."""
 STEADY_MS = 10_000
@@ -159,6 +158,11 @@ class Gateways:
         gateways = [each for each in self._gateways.values() if each.state is not GatewayState.WAITING]
         return any(each.serves for each in gateways) or all(each.failure for each in gateways)
 
+    @property
+    def are_open(self) -> bool:
+        """Whether no gateway is down or still starting."""
+        return self.is_settled and all(each.is_open for each in self._gateways.values())
+
     def describe(self, node: NodeId) -> dict[str, str]:
         """Return the state of a node's gateway and why it is down, for its row in the status; empty if it has none."""
         each = self._gateways.get(node)
@@ -261,21 +265,18 @@ class Announcement:
         self.deadline_ms = now_ms + OPEN_MS
         """When to call `lines` even if no gateway has changed."""
         self._shown: list[str] | None = None
+        self._is_complete = False
 
     def lines(self, gateways: Gateways, now_ms: float) -> list[str]:
         """Return the new lines to print."""
         if self._shown is None and not gateways.is_settled and now_ms < self.deadline_ms:
             return []
-        if self._shown is not None and is_complete(self._shown):
+        if self._is_complete:
             return []
+        self._is_complete = gateways.are_open
         self.deadline_ms = float("inf")
         before, self._shown = self._shown or [], gateways.lines()
         return [line for line in self._shown if line not in before]
-
-
-def is_complete(lines: Sequence[str]) -> bool:
-    """Return whether the result of `Gateways.lines` names no gateway that is down or still starting."""
-    return all(line.startswith(_ADDRESSES) for line in lines)
 
 
 def supervised(nodes: Iterable[Node]) -> list[Node]:
@@ -335,7 +336,7 @@ def addresses(config: Config, waiting: Collection[NodeId]) -> list[str]:
 
 def _address_lines(opened: Iterable[Node], starting: Iterable[Node]) -> list[str]:
     found, later = ("  ".join(f"{node.http} ({node.id})" for node in nodes) for nodes in (opened, starting))
-    lines = found and f"{_ADDRESSES}{found}", later and f"gateways are still starting, and will listen at {later}"
+    lines = found and f"http: {found}", later and f"gateways are still starting, and will listen at {later}"
     return [*filter(None, lines)]
 
 

@@ -83,6 +83,11 @@ class Handshakes:
         why = self.trouble
         return why if why not in ("", NO_MAJORITY) and self._confirmed_at >= self._since[why] + REFUSED_S else ""
 
+    @property
+    def lacks_majority(self) -> bool:
+        """Whether the handshakes fail only because the node cannot check the key now."""
+        return self.trouble == NO_MAJORITY
+
     def succeeded(self) -> None:
         """Note that there is a connection."""
         self._forget()

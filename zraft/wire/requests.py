@@ -450,6 +450,11 @@ LAST_RESORT_OF_REPLICAS = 'if a majority is lost for good, see "Lost data" in zr
 """The same for identical replicas, which have no ``recover``."""
 
 
+def lost_data_warning(node: NodeId) -> str:
+    """Return a leader's warning on a member in `Status.lost_data`. Releases send this text, so it must stay."""
+    return f"{node} has lost its data: zraft member replace {node}"
+
+
 class StallReason(StrEnum):
     """Why a member does not help its leader to commit; the words follow its name."""
 
@@ -590,6 +595,12 @@ class Status(msgspec.Struct, frozen=True):
     """Whether the key of the request may read data. If not, `log` has no values."""
     outage: Outage | None = None
     """For how long it has known of no ready leader script; None from a version up to 0.14."""
+
+    @property
+    def other_warnings(self) -> list[str]:
+        """The warnings other than those that repeat `lost_data`."""
+        repeated = {*map(lost_data_warning, self.lost_data)}
+        return [each for each in self.warnings if each not in repeated]
 
     @property
     def slowness(self) -> str:

@@ -22,7 +22,7 @@ from zraft.raft.policy import Rank
 from zraft.text import one_line
 from zraft.wire.fitness import Condition, rank_of, rank_word, why_not_fit
 from zraft.wire.names import present
-from zraft.wire.requests import StallReason, Status
+from zraft.wire.requests import Status
 from zraft.wire.scriptlease import LeaseView, ScriptRun
 
 _HEADERS = (
@@ -104,8 +104,7 @@ def warnings_of(status: Status, answers: Answers) -> list[str]:
 
     In a split brain they omit the advice ``member replace``, which would mix the sides.
     """
-    is_split = bool(status.lost_data and split_brain(answers))
-    return [each for each in status.warnings if not (is_split and StallReason.LOST_DATA in each)]
+    return status.other_warnings if status.lost_data and split_brain(answers) else status.warnings
 
 
 def _secret_lines(answers: Answers) -> list[str]:

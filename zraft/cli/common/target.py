@@ -14,7 +14,7 @@ from zraft import config
 from zraft.cli.common.nearby import cluster_above, is_named, note_checkout, note_which
 from zraft.client.observe.roles import resolve_role
 from zraft.client.transport.ownnodes import use_own_nodes
-from zraft.client.transport.route import NO_MAJORITY_ADVICE
+from zraft.client.transport.setbacks import may_lack_majority
 from zraft.client.transport.status import ask_nodes, refreshed
 from zraft.config import Config
 from zraft.config.environment import read_text
@@ -174,7 +174,7 @@ def suggesting_stale(verb: str, *, is_stale: bool) -> Iterator[None]:
     try:
         yield
     except Unavailable as error:
-        if is_stale or not str(error).endswith(NO_MAJORITY_ADVICE):
+        if is_stale or not may_lack_majority(error):
             raise
         raise type(error)(f"{error}; without one, --stale {verb} what a node has") from error
 

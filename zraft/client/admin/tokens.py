@@ -15,7 +15,8 @@ from typing import Annotated
 
 import msgspec
 
-from zraft.client.transport.leaderrequest import NOT_CONNECTED, LeaderClient, read_result
+from zraft.client.transport.leaderrequest import LeaderClient, read_result
+from zraft.client.transport.setbacks import Reason, Setback
 from zraft.client.transport.topology import Topology
 from zraft.config import Config, Limits
 from zraft.config.endpoints import is_canonical, is_private
@@ -154,10 +155,10 @@ def _why_refused(token: Token) -> str:
     )
 
 
-def _why_unanswered(token: Token, reasons: Mapping[NodeId, str], timeout_s: float) -> str:
+def _why_unanswered(token: Token, reasons: Mapping[NodeId, Reason], timeout_s: float) -> str:
     places = {node: f"{node} at {at}" for node, at in token.nodes.items()}
     said = ", ".join(f"{places.get(node, node)}: {reason}" for node, reason in reasons.items())
     fix = f"check zraft status there and the firewall, then repeat this command; if these nodes are gone, {_NEW_ONE}"
-    if all(map(is_private, token.nodes.values())) and {*reasons.values()} == {NOT_CONNECTED}:
+    if all(map(is_private, token.nodes.values())) and {*reasons.values()} == {Reason(Setback.NOT_CONNECTED)}:
         fix = f"these are loopback addresses, so only nodes on the host of the cluster can join; {fix}"
     return f"no leader of {token.cluster} has let this node in within {timeout_s:g} s ({said}); {fix}"

@@ -9,6 +9,7 @@ import zmq
 
 from zraft.client.transport.retries import PendingRequest
 from zraft.client.transport.session import ClientSession
+from zraft.client.transport.setbacks import Setback
 from zraft.client.transport.topology import Topology, read_endpoints, read_moved, read_term, read_topology
 from zraft.errors import ClusterReplaced, KeyRefused, ProtocolError
 from zraft.keys import Keyring
@@ -246,7 +247,13 @@ class EventLoop:
         self._has_missed = True
         if self._lookups is not None:
             self._lookups.resolver.look()
-        self._session.route.unreachable(name, now, self._links[name].obstacle)
+        link = self._links[name]
+        setback = Setback.NOT_CONNECTED
+        if link.missing_address:
+            setback = Setback.NAME_UNRESOLVED
+        elif link.failures.lacks_majority:
+            setback = Setback.KEY_UNCHECKED
+        self._session.route.unreachable(name, now, link.obstacle, setback)
 
     # Receiving
 

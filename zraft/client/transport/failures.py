@@ -4,7 +4,8 @@ from collections.abc import Callable
 from typing import Any
 
 from zraft.client.calls.call import Call
-from zraft.client.transport.route import NO_MAJORITY_ADVICE, Route
+from zraft.client.transport.route import Route
+from zraft.client.transport.setbacks import Setback, unserved_error
 from zraft.errors import (
     OutcomeUnknown,
     SessionExpired,
@@ -14,8 +15,6 @@ from zraft.errors import (
 from zraft.raft.types import NodeId
 from zraft.system.socketpaths import describe_unseen
 from zraft.wire import requests
-from zraft.wire.handshakes import NO_MAJORITY
-from zraft.wire.names import UNRESOLVED
 
 
 def fail_all(calls: list[Call[Any]], make_error: Callable[[], ZraftError]) -> None:
@@ -30,17 +29,18 @@ def unavailable_error(route: Route, now: float) -> Unavailable:
         return Unavailable(f"the request was not served in time; nothing happened; {_busy_advice(leader)}")
     if route.absence:
         return Unavailable(f"{route.absence}; nothing happened")
-    advice = NO_MAJORITY_ADVICE
+    return unserved_error(f"no node{route.of_cluster}", route.reasons(), _advice(route))
+
+
+def _advice(route: Route) -> str:
+    """Return what to do about a cause that the client can see; empty if it sees none."""
+    if Setback.NAME_UNRESOLVED in route.setbacks:
+        return "give the address of that node in the configuration, or try again once its name can be looked up"
+    if Setback.KEY_UNCHECKED in route.setbacks:
+        return "is a majority of the nodes up? zraft status on a node"
     if route.is_disconnected:
-        advice = describe_unseen(route.endpoints.values()) or "is the cluster running? zraft cluster up"
-    advice = route.unreached_leader() or advice
-    if NO_MAJORITY in route.reasons():
-        advice = "is a majority of the nodes up? zraft status on a node"
-    if UNRESOLVED in route.reasons():
-        advice = "give the address of that node in the configuration, or try again once its name can be looked up"
-    return Unavailable(
-        f"no node{route.of_cluster} served the request in time ({route.reasons()}); nothing happened; {advice}"
-    )
+        return describe_unseen(route.endpoints.values()) or "is the cluster running? zraft cluster up"
+    return route.unreached_leader()
 
 
 def unknown_outcome_error(route: Route, now: float) -> OutcomeUnknown:

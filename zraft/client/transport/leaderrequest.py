@@ -11,7 +11,7 @@ from typing import TypeVar
 
 import msgspec
 
-from zraft.client.transport.route import NO_MAJORITY_ADVICE, SILENT, about_unreached_leader, grouped_reasons
+from zraft.client.transport.setbacks import Reason, Setback, about_unreached_leader, grouped_reasons, unserved_error
 from zraft.client.transport.topology import Topology, read_endpoints, read_moved
 from zraft.errors import OutcomeUnknown, Unavailable
 from zraft.raft.types import NodeId
@@ -29,7 +29,6 @@ IN_PROGRESS_PAUSE_S = 0.01
 """The pause before polling a node again that is still working on the answer."""
 LAST_ANSWER_S = 1.0
 """How long after its last refusal a node may answer the retry of a change, even beyond the deadline."""
-NOT_CONNECTED = "not connected"
 _log = logging.getLogger("zraft.client")
 
 
@@ -42,7 +41,7 @@ class _Link(Channel):
         """Ids of requests that were handed to ZeroMQ and whose outcome is unknown."""
         self.due_at = 0.0
         """When to send the request next."""
-        self.reason = NOT_CONNECTED
+        self.reason = Reason(Setback.NOT_CONNECTED)
         """Why the node has not served the request."""
         self.named: NodeId | None = None
         """The leader in the node's last refusal."""
@@ -75,7 +74,7 @@ class LeaderClient:
         self._connector.close()
 
     @property
-    def reasons(self) -> dict[NodeId, str]:
+    def reasons(self) -> dict[NodeId, Reason]:
         """Why each node has not served the last request."""
         return {node: link.reason for node, link in sorted(self._links.items())}
 
@@ -167,19 +166,21 @@ class LeaderClient:
             return
         if (id := link.send(make_request(0))) is None:
             link.due_at = now + PAUSE_S
-            link.reason, link.named = link.failures.trouble or link.reason, None
+            link.named = None
+            if link.failures.trouble:
+                link.reason = Reason(Setback.REFUSED, link.failures.trouble)
             return
-        if link.unresolved and link.reason == SILENT and not link.was_silent:
+        if link.unresolved and link.reason.setback is Setback.SILENT and not link.was_silent:
             link.was_silent = True
             _log.warning("%s is silent; the request is sent again", link.endpoint)
         link.unresolved.add(id)
-        link.reason = SILENT
+        link.reason = Reason(Setback.SILENT)
         link.due_at = now + self._patience_s
 
     def _receive(self, link: _Link) -> Reply | None:
         """Process one message; return it if it is the leader's answer, or says that this is in progress."""
         if (reply := link.receive()) is None:
-            link.reason = f"sent an invalid answer ({link.mistake})"
+            link.reason = Reason(Setback.INVALID_ANSWER, str(link.mistake))
             return None
         if reply.id in self._hello_ids:
             self._hello_ids.remove(reply.id)
@@ -193,13 +194,18 @@ class LeaderClient:
         if reply.outcome == Outcome.REFUSED:
             link.unresolved.remove(reply.id)
             link.refused_at = monotonic()
-        link.reason, link.named = reply.message or "refused", reply.leader
+        link.reason = Reason(Setback.REFUSED, reply.message)
+        link.named = reply.leader
         if reply.outcome == Outcome.REFUSED and reply.result == requests.IN_PROGRESS:
             link.due_at = monotonic() + IN_PROGRESS_PAUSE_S
             return reply
         link.due_at = monotonic() + PAUSE_S
         leads = self._links.get(reply.leader or "")
-        if reply.leader is not None and leads is not link and (leads is None or leads.reason != SILENT):
+        if (
+            reply.leader is not None
+            and leads is not link
+            and (leads is None or leads.reason.setback is not Setback.SILENT)
+        ):
             self._hello_ids.add(link.send(requests.Hello(0)))
         return None
 
@@ -212,8 +218,7 @@ class LeaderClient:
                 f"check with {check_with}, or repeat it, which does no harm"
             )
         endpoints = {node: link.endpoint for node, link in self._links.items()}
-        advice = about_unreached_leader(named, self.reasons, endpoints) or NO_MAJORITY_ADVICE
-        return Unavailable(f"no node served the request in time ({reasons}); nothing happened; {advice}")
+        return unserved_error("no node", reasons, about_unreached_leader(named, self.reasons, endpoints))
 
 
 def read_result(reply: Reply, kind: type[Result]) -> Result:

@@ -3,43 +3,11 @@
 import logging
 from collections.abc import Iterable, Mapping
 
+from zraft.client.transport.setbacks import UNCONNECTED, Reason, Setback, about_unreached_leader, grouped_reasons
 from zraft.raft.types import NodeId
 from zraft.text import one_line
-from zraft.wire.names import present
 
-SILENT, _LOST = "silent", "connection lost"
-_NOT_CONNECTED = "not connected"
-_OR_TRANSFERS = ", or is transferring leadership"
-NO_MAJORITY_ADVICE = "is a majority of the nodes up? zraft status"
 _log = logging.getLogger("zraft.client")
-
-
-def grouped_reasons(named: Mapping[NodeId, NodeId | None], reasons: Mapping[NodeId, str]) -> str:
-    """Return each reason once, after its nodes: ``n1 n2: not connected; n3: does not lead``.
-
-    `named` has the leader in each node's last refusal, and `reasons` why each node did not serve.
-    """
-    nodes_by_reason: dict[str, list[NodeId]] = {}
-    for node, reason in sorted(reasons.items()):
-        short = reason if named.get(node) == node else reason.removesuffix(_OR_TRANSFERS)
-        nodes_by_reason.setdefault(short.removeprefix("this node "), []).append(node)
-    return "; ".join(f"{' '.join(nodes)}: {reason}" for reason, nodes in nodes_by_reason.items())
-
-
-def about_unreached_leader(
-    named: Mapping[NodeId, NodeId | None], reasons: Mapping[NodeId, str], endpoints: Mapping[NodeId, str]
-) -> str:
-    """Return the advice for a client that only followers answer; empty for any other.
-
-    `named` has the leader in each node's last refusal, and `reasons` why each node did not serve.
-    """
-    unreached = {node for node, why in reasons.items() if why.startswith((_NOT_CONNECTED, SILENT, _LOST))}
-    leaders = {named.get(node) for node in reasons.keys() - unreached} - {None}
-    leader = leaders.pop() if len(leaders) == 1 else None
-    if leader is None or leader not in unreached or leader not in endpoints:
-        return ""
-    advice = "it is slow or cut off: zraft status" if reasons[leader] == SILENT else "check that address and firewalls"
-    return f"this client reaches only followers, not their leader {leader} at {present(endpoints[leader])}; {advice}"
 
 
 class Route:
@@ -62,7 +30,7 @@ class Route:
         self._suspected_until: dict[NodeId, float] = {}
         self._unreachable_since: dict[NodeId, float] = {}
         """For each node that was not connected when last tried: since when."""
-        self._reasons: dict[NodeId, str] = {}
+        self._reasons: dict[NodeId, Reason] = {}
         """Why each node did not serve its last request; absent if it did."""
         self._logged: dict[NodeId, str] = {}
         """The last trouble of each node that was logged. It is not logged again under the same leader."""
@@ -147,7 +115,7 @@ class Route:
 
     def refused(self, node: NodeId, leader: NodeId | None, reason: str, now: float) -> bool:
         """Record that `node` refused and named `leader`; return whether this hint is new, to be followed at once."""
-        self._reasons[node] = reason or "refused"
+        self._reasons[node] = Reason(Setback.REFUSED, reason)
         self._tell(logging.INFO, node, "has refused a request", reason)
         self._suspected_until.pop(node, None)
         self._named[node] = leader
@@ -164,39 +132,39 @@ class Route:
 
     def refused_any(self, node: NodeId, reason: str) -> None:
         """Record that `node` refused a read that any node may answer. The leader stays as it is."""
-        self._reasons[node] = reason or "refused"
+        self._reasons[node] = Reason(Setback.REFUSED, reason)
         self._tell(logging.INFO, node, "has refused a request", reason)
         self._suspected_until.pop(node, None)
 
     def silent(self, node: NodeId, now: float) -> None:
         """Record that `node` did not answer in time."""
-        self._reasons[node] = SILENT
+        self._reasons[node] = Reason(Setback.SILENT)
         self._tell(logging.WARNING, node, "is silent")
         self._suspected_until[node] = now + self._suspicion_s
         self._forget_leader(node)
 
     def greeted(self, endpoint: str) -> None:
         """Record that a hello was sent. The endpoint counts as silent; its answer replaces this route."""
-        self._reasons[endpoint] = SILENT
+        self._reasons[endpoint] = Reason(Setback.SILENT)
         self.connected(endpoint)
 
     def transferring(self, node: NodeId) -> None:
         """Note for the error message of a timeout that `node` is behind a slow network."""
-        self._reasons[node] = "is behind a slow network and needs a longer timeout"
+        self._reasons[node] = Reason(Setback.SLOW_NETWORK)
 
     def disconnected(self, node: NodeId, now: float) -> None:
         """Record that the connection to `node` broke."""
-        self._reasons[node] = _LOST
-        self._tell(logging.WARNING, node, f"is {_NOT_CONNECTED}", "the connection was lost")
+        self._reasons[node] = Reason(Setback.CONNECTION_LOST)
+        self._tell(logging.WARNING, node, "is not connected", "the connection was lost")
         self._unreachable_since.setdefault(node, now)
         self._forget_leader(node)
 
-    def unreachable(self, node: NodeId, now: float, why: str = "") -> None:
+    def unreachable(self, node: NodeId, now: float, why: str = "", setback: Setback = Setback.NOT_CONNECTED) -> None:
         """Record that the local socket refused a message because `node` is not connected."""
-        self._reasons[node] = f"{_NOT_CONNECTED} ({why})" if why else _NOT_CONNECTED
+        self._reasons[node] = Reason(setback, why)
         self._unreachable_since.setdefault(node, now)
         if node == self._served_by or self.is_unreachable(node, now):  # A new client needs a moment to connect.
-            self._tell(logging.WARNING, node, f"is {_NOT_CONNECTED}", why)
+            self._tell(logging.WARNING, node, "is not connected", why)
 
     def connected(self, node: NodeId) -> None:
         """Record that the local socket accepted a message for `node`."""
@@ -208,7 +176,7 @@ class Route:
 
     def answered_invalid(self, node: NodeId, reason: str) -> None:
         """Record that `node` sent a message that is not a valid answer."""
-        self._reasons[node] = f"sent an invalid answer ({reason})"
+        self._reasons[node] = Reason(Setback.INVALID_ANSWER, reason)
         self._tell(logging.WARNING, node, "has sent an invalid answer", reason)
 
     def _tell(self, level: int, node: NodeId, trouble: str, why: str = "") -> None:
@@ -224,7 +192,12 @@ class Route:
     @property
     def is_disconnected(self) -> bool:
         """Whether none of the nodes that were tried was connected."""
-        return bool(self._reasons) and all(reason.startswith(_NOT_CONNECTED) for reason in self._reasons.values())
+        return bool(self._reasons) and self.setbacks.issubset(UNCONNECTED)
+
+    @property
+    def setbacks(self) -> set[Setback]:
+        """What has become of the last attempts with the nodes that have not served."""
+        return {reason.setback for reason in self._reasons.values()}
 
     def unreached_leader(self) -> str:
         """Return the advice if only followers answer; otherwise empty."""
