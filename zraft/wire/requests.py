@@ -597,12 +597,6 @@ class Status(msgspec.Struct, frozen=True):
     """For how long it has known of no ready leader script; None from a version up to 0.14."""
 
     @property
-    def other_warnings(self) -> list[str]:
-        """The warnings other than those that repeat `lost_data`."""
-        repeated = {*map(lost_data_warning, self.lost_data)}
-        return [each for each in self.warnings if each not in repeated]
-
-    @property
     def slowness(self) -> str:
         """What slows it, in words that follow its name; empty if nothing does."""
         return describe_slowness(self.sync_ms, self.starved_ms)

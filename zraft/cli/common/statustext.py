@@ -22,7 +22,7 @@ from zraft.raft.policy import Rank
 from zraft.text import one_line
 from zraft.wire.fitness import Condition, rank_of, rank_word, why_not_fit
 from zraft.wire.names import present
-from zraft.wire.requests import Status
+from zraft.wire.requests import Status, lost_data_warning
 from zraft.wire.scriptlease import LeaseView, ScriptRun
 
 _HEADERS = (
@@ -104,7 +104,10 @@ def warnings_of(status: Status, answers: Answers) -> list[str]:
 
     In a split brain they omit the advice ``member replace``, which would mix the sides.
     """
-    return status.other_warnings if status.lost_data and split_brain(answers) else status.warnings
+    if not (status.lost_data and split_brain(answers)):
+        return status.warnings
+    harmful = {*map(lost_data_warning, status.lost_data)}
+    return [each for each in status.warnings if each not in harmful]
 
 
 def _secret_lines(answers: Answers) -> list[str]:
