@@ -7,4 +7,5 @@
 * Live events: `subscriptions` receives them, and `leader` follows the leadership. `roles` finds the
   node that has a role.
 * Past events: `eventlog` reads them; `elections` and `leaderperiods` reconstruct the history.
+  `jobhistory` finds the runs of the job, and `endings` has the reasons why they end.
 """

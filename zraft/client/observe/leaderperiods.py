@@ -11,6 +11,7 @@ from itertools import zip_longest
 from math import inf
 from typing import Any, NamedTuple
 
+from zraft.client.observe.endings import Ending, ending_of_transfer
 from zraft.machines.history.commands import Leadership
 from zraft.raft.types import STOPPING, Cause, NodeId, Role, Term
 from zraft.wire.events import Event
@@ -36,6 +37,15 @@ _BY_CAUSE: dict[str, str] = {
     Cause.NOTICE: "process ended",
     Cause.TRANSFER: "transferred",
 }
+_ENDINGS: dict[str, Ending] = {
+    "quorum_lost": Ending.CUT_OFF,
+    "disk_stalled": Ending.UNFIT,
+    "removed": Ending.REMOVED,
+    Cause.TIMEOUT: Ending.HOST_LOST,
+    Cause.NOTICE: Ending.NODE_DIED,
+    Cause.TRANSFER: Ending.TRANSFER,
+}
+"""By the reason for stepping down, or the cause of the next election."""
 
 
 class LeaderPeriod(NamedTuple):
@@ -51,6 +61,13 @@ class LeaderPeriod(NamedTuple):
     """Why the leadership ended, as text; empty while the node leads."""
     confirmed: Leadership | None = None
     """The replicated log's record of this leadership; None if the log could not be read."""
+
+
+class JudgedPeriod(NamedTuple):
+    """A period, and the kind of its end; None while it lasts."""
+
+    period: LeaderPeriod
+    ending: Ending | None
 
 
 class _Won(NamedTuple):
@@ -69,6 +86,7 @@ class _Clue(NamedTuple):
     kind: str
     at_ms: int
     text: str
+    ending: Ending = Ending.UNKNOWN
 
 
 def leader_periods(leaders: Sequence[Leadership], events: Iterable[Event]) -> list[LeaderPeriod]:
@@ -77,14 +95,16 @@ def leader_periods(leaders: Sequence[Leadership], events: Iterable[Event]) -> li
     `leaders` come from the log, oldest first, and are empty if it cannot be read. `events` are those of nodes and
     supervisor, in any order.
     """
+    return [each.period for each in judged_periods(leaders, events)]
+
+
+def judged_periods(leaders: Sequence[Leadership], events: Iterable[Event]) -> list[JudgedPeriod]:
+    """Return the `leader_periods`, each with the kind of its end."""
     ordered = sorted(events, key=lambda event: event.wall_ms)
     won = _winners(leaders, ordered)
     clues = _clues(won, ordered)
     slow = [event for event in ordered if event.kind == "role" and event.data.get("slow")]
-    return [
-        _with_slow_nodes(_period(one, following, clues[one.term]), following, slow)
-        for one, following in zip_longest(won, won[1:])
-    ]
+    return [_period(one, following, clues[one.term], slow) for one, following in zip_longest(won, won[1:])]
 
 
 def _winners(leaders: Sequence[Leadership], events: Iterable[Event]) -> list[_Won]:
@@ -113,7 +133,7 @@ def _clues(won: Sequence[_Won], events: Iterable[Event]) -> dict[Term, list[_Clu
     for event in events:
         data = event.data
         if event.kind == "transfer" and data.get("leader") == leaders.get(event.term, ""):
-            found[event.term].append(_Clue("gave up", event.wall_ms, str(data.get("why", ""))))
+            found[event.term].append(_transfer_clue(event))
         elif event.kind == "role" and data.get("role") == Role.PRE_CANDIDATE and event.node != leaders.get(event.term):
             found[event.term].append(_Clue("unheard", event.wall_ms, event.node))
         elif (
@@ -128,29 +148,36 @@ def _clues(won: Sequence[_Won], events: Iterable[Event]) -> dict[Term, list[_Clu
     return found
 
 
+def _transfer_clue(event: Event) -> _Clue:
+    why = str(event.data.get("why", ""))
+    return _Clue("gave up", event.wall_ms, why, ending_of_transfer(why))
+
+
 def _own_clue(event: Event) -> _Clue | None:
     """Return what an event says about the end of the leadership of its own node."""
     data = event.data
-    kind, text = "", ""
+    at_ms = event.wall_ms
+    reason = str(data.get("reason", ""))
+    clue = None
     match event.kind:
         case "transfer" if data.get("done") and "target" in data:
-            kind, text = "gave up", str(data.get("why", ""))
+            clue = _transfer_clue(event)
         case "role" if data.get("prev_role") == Role.LEADER and data.get("reason") in _STEPPED_DOWN:
-            kind, text = "stepped down", _STEPPED_DOWN[data["reason"]]
+            clue = _Clue("stepped down", at_ms, _STEPPED_DOWN[reason], _ENDINGS[reason])
         case "hook" if data.get("event") == "leader" and data.get("state") in ("ended", "failed"):
             code = data.get("exit_code")
-            kind, text = "script", "" if code == 0 else f"leader script failed ({_ending(data)})"
+            clue = _Clue("script", at_ms, "" if code == 0 else f"leader script failed ({_ending(data)})")
         case "stopping":
-            kind, text = "stops", f"stopped: {data.get('reason', '')}"
+            clue = _Clue("stops", at_ms, f"stopped: {reason}", Ending.SHUTDOWN)
         case "started":
-            kind, text = "started", "process ended"
+            clue = _Clue("started", at_ms, "process ended", Ending.NODE_DIED)
         case "fault":
-            kind, text = "cut", " ".join(map(str, data.get("lost_to", ())))
+            clue = _Clue("cut", at_ms, " ".join(map(str, data.get("lost_to", ()))))
         case "process" if data.get("what") in ("ended", "stopped", "failed"):
-            kind, text = "ended", str(data.get("reason", ""))
+            clue = _Clue("ended", at_ms, reason, Ending.NODE_DIED)
         case "process" if data.get("what") in ("paused", "resumed"):
-            kind, text = str(data["what"]), str(data.get("reason", ""))
-    return _Clue(kind, event.wall_ms, text) if kind else None
+            clue = _Clue(str(data["what"]), at_ms, reason, Ending.HOST_LOST)
+    return clue
 
 
 def _ending(data: Mapping[str, Any]) -> str:
@@ -160,13 +187,15 @@ def _ending(data: Mapping[str, Any]) -> str:
     return f"signal {data['signal']}" if data.get("signal") else f"exit code {data.get('exit_code')}"
 
 
-def _period(won: _Won, following: _Won | None, clues: Sequence[_Clue]) -> LeaderPeriod:
+def _period(won: _Won, following: _Won | None, clues: Sequence[_Clue], slow: Iterable[Event]) -> JudgedPeriod:
     until = inf if following is None else following.at_ms
     end = _end(clues, until, following)
     if end is None:
-        return LeaderPeriod(won.term, won.node, won.at_ms, None, "", won.log)
+        return JudgedPeriod(LeaderPeriod(won.term, won.node, won.at_ms, None, "", won.log), None)
     to_ms = int(max(won.at_ms, min(end.at_ms, until)))
-    return LeaderPeriod(won.term, won.node, won.at_ms, to_ms, end.text, won.log)
+    period = LeaderPeriod(won.term, won.node, won.at_ms, to_ms, end.text, won.log)
+    has_stopped = end.kind == "ended" and any(clue.kind == "stops" and clue.at_ms <= end.at_ms for clue in clues)
+    return JudgedPeriod(_with_slow_nodes(period, following, slow), Ending.SHUTDOWN if has_stopped else end.ending)
 
 
 def _with_slow_nodes(period: LeaderPeriod, following: _Won | None, slow: Iterable[Event]) -> LeaderPeriod:
@@ -206,7 +235,8 @@ def _end(clues: Sequence[_Clue], until: float, following: _Won | None) -> _Clue 
         or first.get("started")
     )
     if found is None and following is not None:
-        return _Clue("", following.at_ms, _BY_CAUSE.get(following.cause or "", "cause unknown"))
+        cause = following.cause or ""
+        return _Clue("", following.at_ms, _BY_CAUSE.get(cause, "cause unknown"), _ENDINGS.get(cause, Ending.UNKNOWN))
     return found or _unheard(clues)
 
 
@@ -241,9 +271,9 @@ def _cut_off(clues: Iterable[_Clue], first: Mapping[str, _Clue], until: float) -
     """Return since when a leader could not lead because a test had cut its connections."""
     end_ms = min(first["stepped down"].at_ms if "stepped down" in first else inf, until)
     cuts = [clue for clue in clues if clue.kind == "cut" and clue.at_ms <= end_ms]
-    return (
-        _Clue("cut", int(end_ms), f"cut off from {cuts[-1].text}") if cuts and cuts[-1].text and end_ms < inf else None
-    )
+    if not cuts or not cuts[-1].text or end_ms == inf:
+        return None
+    return _Clue("cut", int(end_ms), f"cut off from {cuts[-1].text}", Ending.CUT_OFF)
 
 
 def _unheard(clues: Sequence[_Clue]) -> _Clue | None:
@@ -251,4 +281,4 @@ def _unheard(clues: Sequence[_Clue]) -> _Clue | None:
     last = {clue.text: clue for clue in clues if clue.kind in ("unheard", "followed")}
     if not last or any(clue.kind == "followed" for clue in last.values()):
         return None
-    return _Clue("unheard", min(clue.at_ms for clue in last.values()), _BY_CAUSE[Cause.TIMEOUT])
+    return _Clue("unheard", min(clue.at_ms for clue in last.values()), _BY_CAUSE[Cause.TIMEOUT], Ending.HOST_LOST)

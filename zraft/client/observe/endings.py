@@ -1,0 +1,51 @@
+"""Why a leadership, or a run of the job, has ended."""
+
+from enum import StrEnum
+
+from zraft.raft.types import STOPPING
+from zraft.wire.fitness import BY_COMMAND, RELUCTANT
+
+
+class Ending(StrEnum):
+    """The values are those of ``zraft job history --json``."""
+
+    CRASH = "crash"
+    """The script has failed by itself, or has exceeded its time limit."""
+    CANNOT_START = "cannot_start"
+    CHECK_FAILED = "check_failed"
+    HOST_LOST = "host_lost"
+    """The node has stopped answering. The others cannot tell a dead host from one that is frozen or cut off."""
+    NODE_DIED = "node_died"
+    GUARD_DIED = "guard_died"
+    CUT_OFF = "cut_off"
+    """By its own record, the node has lost its majority."""
+    UNFIT = "unfit"
+    """The node had another fault, as of its disk or its link."""
+    TRANSFER = "transfer"
+    DRAIN = "drain"
+    FAILBACK = "failback"
+    REMOVED = "removed"
+    RESTART = "restart"
+    RECYCLED = "recycled"
+    """The service has exited with 0, to be started again."""
+    SHUTDOWN = "shutdown"
+    UNKNOWN = "unknown"
+
+
+_TRANSFERS = {
+    "": Ending.TRANSFER,
+    BY_COMMAND: Ending.TRANSFER,
+    STOPPING: Ending.SHUTDOWN,
+    RELUCTANT: Ending.CRASH,
+    "drained": Ending.DRAIN,
+    "health check fails": Ending.CHECK_FAILED,
+}
+
+
+def ending_of_transfer(why: str) -> Ending:
+    """Classify the text that a leader of any version sends with a transfer."""
+    if why.startswith("leader script failed"):
+        return Ending.CRASH
+    if why.endswith("has a higher priority"):
+        return Ending.FAILBACK
+    return _TRANSFERS.get(why, Ending.UNFIT)

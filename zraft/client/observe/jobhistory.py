@@ -1,0 +1,251 @@
+"""The runs of the job, and why each has ended, from the recorded events.
+
+A node records when its script starts and ends. Why it gave the script up follows from the end of its leadership. If
+the events of a node are missing, the others still know when it led, and that period stands for its run.
+"""
+
+from collections import defaultdict
+from collections.abc import Iterable, Sequence
+from itertools import zip_longest
+from math import inf
+from typing import NamedTuple
+
+from zraft.client.history import HookRun, hook_runs
+from zraft.client.observe.endings import Ending
+from zraft.client.observe.eventlog import Records, completed, merged, read_past
+from zraft.client.observe.leaderperiods import PERIOD_KINDS, SLACK_MS, JudgedPeriod, judged_periods
+from zraft.client.transport.status import refreshed
+from zraft.client.transport.topology import Topology
+from zraft.config import Config
+from zraft.raft.types import NodeId, Term
+from zraft.text import one_line
+from zraft.wire.events import Event, happened_ms
+
+__all__ = ["Ending", "JobHistory", "JobRun", "job_runs", "last_move", "read_job_runs", "why_ended"]
+
+INTERIM_MS = 2_000
+"""A leader that is not meant to run the job passes leadership on within this time."""
+_ABRUPT = (Ending.HOST_LOST, Ending.NODE_DIED)
+"""After these, a node may never record the end of its script."""
+_BY_REASON = {
+    "node_died": Ending.NODE_DIED,
+    "guard_died": Ending.GUARD_DIED,
+    "keeper_died": Ending.GUARD_DIED,
+    "stop": Ending.SHUTDOWN,
+}
+_WORDS = {
+    Ending.CRASH: "crashed",
+    Ending.CANNOT_START: "could not start",
+    Ending.CHECK_FAILED: "health check failed",
+    Ending.HOST_LOST: "host lost: {node} stopped answering",
+    Ending.NODE_DIED: "node {node} died or was killed",
+    Ending.GUARD_DIED: "its guard process died",
+    Ending.CUT_OFF: "{node} was cut off from the majority",
+    Ending.UNFIT: "{node} became unfit",
+    Ending.TRANSFER: "transferred",
+    Ending.DRAIN: "{node} was drained",
+    Ending.FAILBACK: "failback",
+    Ending.REMOVED: "{node} was removed",
+    Ending.RESTART: "restarted by command",
+    Ending.RECYCLED: "exited with 0, to start again",
+    Ending.SHUTDOWN: "node {node} was stopped",
+    Ending.UNKNOWN: "ended by {node}, cause not recorded",
+}
+
+
+class JobRun(NamedTuple):
+    """One run of the user's leader script. Times are in milliseconds since 1970, by the clocks of the nodes."""
+
+    node: NodeId
+    term: Term
+    started_ms: int
+    ended_ms: int | None = None
+    """None while the run lasts. That of a start script lasts while it is in effect."""
+    ending: Ending | None = None
+    detail: str = ""
+    """More on the ending, such as ``exit code 3``. It has no output of a script or check."""
+    output: str = ""
+    """The last line of the script that has crashed, or of the check that has failed."""
+    gap_ms: int | None = None
+    """The time until the next run started; None if none has."""
+    is_recorded: bool = True
+    """If not, the node's events are missing, and the times are those of its leadership."""
+    is_end_estimated: bool = False
+    """Whether `ended_ms` is only when the end was noticed."""
+
+    def duration_ms(self, now_ms: int) -> int:
+        """Return how long the run has lasted."""
+        return max(0, (now_ms if self.ended_ms is None else self.ended_ms) - self.started_ms)
+
+
+class JobHistory(NamedTuple):
+    """What `read_job_runs` has found."""
+
+    runs: list[JobRun]
+    notes: list[str]
+    """A line about each node whose events are missing."""
+    has_answer: bool
+    """Whether any node has answered."""
+
+
+def read_job_runs(
+    config: Config, *, timeout_s: float = 2.0, records: Records | None = None, has_job: bool = False
+) -> JobHistory:
+    """Ask all nodes of `config` for their events, which needs no leader; raise `AccessDenied` if the key may not.
+
+    A node that is down costs `eventlog.CONNECT_S`, and `records` may stand in for it. `has_job` is for `job_runs`.
+    """
+    topology = Topology.of(refreshed(config))
+    nodes = topology.endpoints
+    past = read_past(topology.cluster_id, nodes, kinds=PERIOD_KINDS, timeout_s=timeout_s, keyring=topology.keyring)
+    if records is not None:
+        past = completed(past, records, nodes, PERIOD_KINDS, 0)
+    return JobHistory(job_runs(merged(past.streams), has_job=has_job), past.notes(), len(past.unanswered) < len(nodes))
+
+
+def job_runs(events: Iterable[Event], *, has_job: bool = False) -> list[JobRun]:
+    """Return the runs of the job, oldest first. The events of each node must be in their order.
+
+    `has_job` says that there is a job even if no event shows a run, as when its first host has just been lost.
+    """
+    events = list(events)
+    periods = {each.period.term: each for each in judged_periods([], events)}
+    scripts = sorted(hook_runs(filter(_is_of_job, events)), key=lambda script: (script.term, script.seq))
+    aftermath = _aftermath(events)
+    runs = [
+        _run(script, following, periods.get(script.term), aftermath[script.term, script.seq])
+        for script, following in zip_longest(scripts, scripts[1:])
+    ]
+    if runs or has_job:
+        heard = {event.node for event in events if event.kind != "process"}
+        unheard = [each for each in periods.values() if each.period.node not in heard]
+        runs += [_unrecorded(each) for each in unheard if not _is_interim(each)]
+    runs.sort(key=lambda run: run.term)  # Terms are in order even if the clocks of the hosts differ.
+    return [_with_gap(run, following) for run, following in zip_longest(runs, runs[1:])]
+
+
+def last_move(runs: Sequence[JobRun]) -> JobRun | None:
+    """Return the last run before the job came to the node of its newest run; None if it has never moved."""
+    return next((run for run in reversed(runs) if run.node != runs[-1].node), None)
+
+
+def why_ended(run: JobRun, *, with_output: bool) -> str:
+    """Return why a run has ended, such as ``crashed (exit code 3): no database``; empty while it lasts."""
+    if run.ending is None:
+        return ""
+    text = _WORDS[run.ending].format(node=run.node)
+    if run.detail:
+        text += f" ({run.detail})"
+    if with_output and run.output:
+        text += f": {run.output}"
+    return one_line(text)
+
+
+def _is_of_job(event: Event) -> bool:
+    data = event.data
+    is_leader_script = event.kind == "hook" and data.get("event") == "leader"
+    return is_leader_script and not data.get("is_bundled") and data.get("state") != "skipped"
+
+
+def _fails_to_start(event: Event, script: HookRun) -> bool:
+    return event.data.get("state") == "failed" and event.data.get("seq") == script.seq
+
+
+def _is_cleanup(event: Event) -> bool:
+    data = event.data
+    return event.kind == "hook" and data.get("event") in ("follower", "stop") and data.get("state") == "started"
+
+
+def _aftermath(events: Iterable[Event]) -> dict[tuple[Term, int], list[Event]]:
+    """Return, by term and number of each run, its node's events up to the cleanup, the next run or a new process."""
+    found: dict[tuple[Term, int], list[Event]] = defaultdict(list)
+    current: dict[tuple[NodeId, str], list[Event]] = {}
+    for event in events:
+        process = (event.node, event.boot_id)
+        if _is_of_job(event) and event.data.get("state") == "started":
+            current[process] = found[event.data.get("term", 0), event.data.get("seq", 0)]
+        elif _is_cleanup(event):
+            current.pop(process, []).append(event)
+        elif process in current:
+            current[process].append(event)
+    return found
+
+
+def _run(script: HookRun, following: HookRun | None, led: JudgedPeriod | None, aftermath: Sequence[Event]) -> JobRun:
+    run = JobRun(script.node, script.term, script.started or script.ended or 0, script.ended)
+    is_repeated = following is not None and following.term == script.term
+    if script.started is None or any(_is_of_job(each) and _fails_to_start(each, script) for each in aftermath):
+        return run._replace(ending=Ending.CANNOT_START, detail=script.reason or "")
+    if script.ended is None:
+        return _without_end(run, led)
+    if script.reason in _BY_REASON:
+        return run._replace(ending=_BY_REASON[script.reason])
+    if script.reason == "timeout" or (script.reason == "exit" and script.exit_code != 0):
+        return run._replace(ending=Ending.CRASH, detail=_exit_text(script), output=script.output)
+    if script.reason == "exit":
+        return _after_success(run, led, aftermath, is_repeated=is_repeated)
+    default = Ending.CUT_OFF if script.reason == "deadline" else Ending.UNKNOWN
+    return run._replace(ending=Ending.RESTART) if is_repeated else _given_up(run, led, aftermath, default)
+
+
+def _exit_text(script: HookRun) -> str:
+    if script.reason == "timeout":
+        return "timeout"
+    return f"signal {script.signal}" if script.signal else f"exit code {script.exit_code}"
+
+
+def _without_end(run: JobRun, led: JudgedPeriod | None) -> JobRun:
+    """Judge a run whose end nobody has recorded. It may outlast a leadership, as in a pause."""
+    if led is None or led.ending not in _ABRUPT:
+        return run
+    return run._replace(ended_ms=led.period.to_ms, ending=led.ending, is_end_estimated=True)
+
+
+def _after_success(run: JobRun, led: JudgedPeriod | None, aftermath: Sequence[Event], *, is_repeated: bool) -> JobRun:
+    """Judge a script that has exited with 0. Nodes up to 0.16 do not record whether it was a service."""
+    restarts = next((each.data["starts_again"] for each in aftermath if "starts_again" in each.data), None)
+    if restarts or (restarts is None and is_repeated):
+        return run._replace(ending=Ending.RECYCLED)
+    if restarts is False or (led is not None and led.ending is Ending.CRASH):
+        return run._replace(ending=Ending.CRASH, detail="exit code 0")
+    run = run._replace(ended_ms=None)
+    if aftermath and _is_cleanup(aftermath[-1]):
+        run = run._replace(ended_ms=happened_ms(aftermath[-1]))
+    elif led is not None:
+        run = run._replace(ended_ms=led.period.to_ms, is_end_estimated=led.ending in _ABRUPT)
+    return run if run.ended_ms is None else _given_up(run, led, aftermath, Ending.UNKNOWN)
+
+
+def _given_up(run: JobRun, led: JudgedPeriod | None, aftermath: Sequence[Event], default: Ending) -> JobRun:
+    """Say why the node has ended a run that had not failed by itself."""
+    check = next((each.data for each in aftermath if "check_failure" in each.data), None)
+    has_led_on = led is None or (led.period.to_ms or inf) > (run.ended_ms or 0) + SLACK_MS
+    if check is not None and (has_led_on or (led is not None and led.ending is Ending.CHECK_FAILED)):
+        output = str(check.get("check_output", ""))
+        return run._replace(ending=Ending.CHECK_FAILED, detail=str(check["check_failure"]), output=output)
+    if led is None or led.ending is None:
+        return run._replace(ending=default)
+    return run._replace(ending=led.ending, detail=_detail(led))
+
+
+def _detail(led: JudgedPeriod) -> str:
+    return led.period.why if led.ending in (Ending.UNFIT, Ending.FAILBACK, Ending.CRASH) else ""
+
+
+def _is_interim(led: JudgedPeriod) -> bool:
+    is_short = (led.period.to_ms or inf) - led.period.from_ms < INTERIM_MS
+    return is_short and led.ending in (Ending.FAILBACK, Ending.UNFIT, Ending.DRAIN)
+
+
+def _unrecorded(led: JudgedPeriod) -> JobRun:
+    period = led.period
+    run = JobRun(period.node, period.term, period.from_ms, period.to_ms, led.ending, _detail(led))
+    return run._replace(is_recorded=False, is_end_estimated=period.to_ms is not None)
+
+
+def _with_gap(run: JobRun, following: JobRun | None) -> JobRun:
+    if following is None:
+        return run
+    if run.ended_ms is not None:
+        return run._replace(gap_ms=max(0, following.started_ms - run.ended_ms))
+    return run._replace(ended_ms=following.started_ms, ending=Ending.UNKNOWN, is_end_estimated=True)
