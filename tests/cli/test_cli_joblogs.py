@@ -6,8 +6,9 @@ from types import SimpleNamespace
 import pytest
 from msgspec.structs import replace
 
+from tests.replica import job_situations as situations
 from zraft.client.observe.readywait import default_timeout_s
-from zraft.cluster import scriptnotes
+from zraft.cluster import jobplace
 from zraft.config import Config, Node
 from zraft.supervisor.output import short_time
 from zraft.wire.scriptlease import ScriptRun
@@ -23,20 +24,24 @@ def test_line_has_its_day_unless_that_is_today(today, shown):
 
 
 @pytest.mark.parametrize(
-    ("holder", "state", "said"),
+    ("own", "situation", "said"),
     [
-        ("a", "runs", ""),
-        ("b", "runs", "b on the host db2 runs the job"),
-        ("b", "failed", "b on the host db2 was the last to run the job"),
-        (None, "runs", ""),
+        ("n1", situations.running, []),
+        ("n2", situations.running, ["n1 on the host db2 runs the job"]),
+        ("n2", situations.crashed, ["n1 on the host db2 was the last to run the job"]),
+        ("n2", situations.no_job, []),
     ],
 )
-def test_standby_names_the_node_that_runs_the_job(monkeypatch, holder, state, said):
+def test_standby_names_the_node_that_runs_the_job_once(monkeypatch, own, situation, said):
     """As in hashicorp/nomad#277."""
-    same = {"has_script": True, "script": ScriptRun(state, 1, 0), "host": "db2"}
-    statuses = {name: SimpleNamespace(**same, condition=SimpleNamespace(is_holder=name == holder)) for name in "ab"}
-    monkeypatch.setattr(scriptnotes, "ask_all", lambda settings: (settings, statuses | {"c": None}))
-    assert scriptnotes.job_elsewhere(HERE).partition(";")[0] == said
+    statuses = {name: each and replace(each, host="db2") for name, each in situation().items()}
+    monkeypatch.setattr(jobplace, "ask_all", lambda settings: (settings, statuses))
+    monkeypatch.setattr(jobplace, "ASK_EVERY_S", 0)
+    notes = []
+    place = jobplace.JobPlace(Config(nodes=(replace(HERE.nodes[0], id=own),)), notes.append)
+    place.look()
+    place.look()
+    assert [note.partition(";")[0] for note in notes] == said
 
 
 def test_wait_for_a_job_adds_the_longest_grace_period():

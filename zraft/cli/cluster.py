@@ -36,6 +36,7 @@ from zraft.cli.common.target import find_path, is_answering, load_file
 from zraft.cli.common.usage import JobCommand, job_of
 from zraft.client.observe.roles import resolve_role, resolve_roles, role_word
 from zraft.cluster import faults, launch, scriptnotes
+from zraft.cluster.jobplace import JobPlace
 from zraft.cluster.rundirectory import FILE, with_recorded_control
 from zraft.cluster.scriptflags import Scripts
 from zraft.config import Config
@@ -297,13 +298,13 @@ def logs(
 ) -> None:
     """Print the log files of the nodes, merged by time.
 
-    The cluster need not run.
+    The cluster need not run. Only the files of this host are read; zraft job logs asks the nodes of all hosts.
     """
     settings = _load(directory, config_file)
     settings = _supervised(settings, is_named(directory, config_file)) or settings
     names, node = [member.id for member in settings.nodes], node and resolve_role(settings, node)
-    if scripts and settings.spans_hosts and (note := scriptnotes.job_elsewhere(settings)):
-        print_note(note)
+    look_for_job = JobPlace(settings, print_note).look if scripts and settings.spans_hosts else lambda: None
+    look_for_job()
     if node is not None and node not in (*names, "supervisor"):
         if settings.spans_hosts:
             raise InvalidRequest(f"{node}: this host has only the logs of {', '.join(names)} and supervisor")
@@ -322,7 +323,7 @@ def logs(
 
     for line in output.recorded(files, _FOLLOW_TAIL if follow and tail is None else tail):
         print(text_of(line), flush=follow)
-    for line in output.followed(files) if follow else ():
+    for line in output.followed(files, look_for_job) if follow else ():
         print(text_of(line), flush=True)
 
 

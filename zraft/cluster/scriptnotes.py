@@ -4,12 +4,10 @@ from collections.abc import Iterator, Mapping
 from pathlib import Path
 from shlex import quote
 
-from zraft.client.transport.status import ask_all
 from zraft.config import Config, HookCheck, HookProgram
 from zraft.config.environment import PREFIX
 from zraft.config.schema import scripts_of
 from zraft.config.upoptions import command_line
-from zraft.errors import ZraftError
 from zraft.hooks import bundled
 from zraft.hooks.programs import VARIABLES, base_environment
 from zraft.hooks.scriptenv import ScriptEnvironment
@@ -31,22 +29,6 @@ def output_lines(settings: Config, where: str) -> list[str]:
     if not logs_output(settings):
         return [f"note: log.level {settings.log.level} drops the output of your scripts; INFO keeps it"]
     return [f"the output of your scripts: zraft job logs --follow {where}".rstrip()]
-
-
-def job_elsewhere(settings: Config) -> str:
-    """Return which node of another host runs the leader script, since its output is not here; empty if none does."""
-    try:
-        _, statuses = ask_all(settings)
-    except ZraftError as error:
-        return f"cannot ask which node runs the job: {error}"
-    own = {node.id for node in settings.nodes}
-    for name, status in statuses.items():
-        if name not in own and status and status.has_script and status.condition and status.condition.is_holder:
-            host = f" on the host {status.host}" if status.host else ""
-            has_failed = status.script is not None and status.script.state == "failed"
-            verb = "was the last to run" if has_failed else "runs"
-            return f"{name}{host} {verb} the job; for its output, give this command there"
-    return ""
 
 
 def missing_variables(settings: Config, variables: Mapping[str, str], file: Path) -> Iterator[str]:

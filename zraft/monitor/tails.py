@@ -4,7 +4,7 @@ from bisect import insort
 from typing import NamedTuple
 
 from zraft.raft.types import NodeId
-from zraft.wire.events import Event, happened_ms
+from zraft.wire.events import Event, happened_ms, is_user_output
 
 LINES_MAX = 500
 """How many lines of scripts are kept, and how many of the log."""
@@ -49,8 +49,7 @@ class Tails:
             self._is_of_user[event.node, str(data.get("event"))] = is_of_user
         if "printed_ms" in data:  # The node logs a late line too, but publishes no `log` event for it.
             _keep(self._log, event)
-        # With a signal, the line only says that the shell around a command has ended before the command.
-        if is_of_user and data.get("state") == "output" and "signal" not in data:
+        if is_user_output(event):
             _keep(self._output, event)
 
 

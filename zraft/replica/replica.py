@@ -195,7 +195,8 @@ class Replica:
                 status = msgspec.to_builtins(self.status(request.log, request.until, **seen))
                 self._environment.network.reply(client, Reply(request.id, Outcome.DONE, status, self.raft.leader))
             case RecentEvents():
-                recent = [msgspec.to_builtins(event) for event in self._publisher.recent(request.count)]
+                kept = self._publisher.recent(request.count, only_hooks=request.only_hooks)
+                recent = [msgspec.to_builtins(event) for event in kept]
                 self._environment.network.reply(client, Reply(request.id, Outcome.DONE, recent, self.raft.leader))
             case BackupRequest() if self.generations.mark.stays_out_for and request.source != From.LEADER:
                 self.pending.request(

@@ -303,11 +303,12 @@ def recorded(files: Iterable[LogFile], tail: int | None) -> list[LogLine]:
     return _by_time(found)
 
 
-def followed(files: Iterable[LogFile]) -> Iterator[LogLine]:
+def followed(files: Iterable[LogFile], between_reads: Callable[[], None] = lambda: None) -> Iterator[LogLine]:
     """Yield new lines without end; those that are read together are sorted by time."""
     files = list(files)
     while True:
         yield from _by_time(line for file in files for line in file.read())
+        between_reads()
         time.sleep(FOLLOW_S)
 
 

@@ -61,6 +61,13 @@ def is_recorded(event: Event) -> bool:
     return event.kind in RECORDED and event.data.get("state") != "output"
 
 
+def is_user_output(event: Event) -> bool:
+    """Return whether the event is a line that a script of the user has printed."""
+    data = event.data
+    # With a signal, the line only says that the shell around a command has ended before the command.
+    return event.kind == "hook" and data.get("state") == "output" and not (data.get("is_bundled") or "signal" in data)
+
+
 def late_ms(data: Mapping[str, Any]) -> int | None:
     """Return when a `hook` event with this data has happened, if its node was down at that time; else None."""
     if "printed_ms" in data:
@@ -156,6 +163,8 @@ class Publisher:
         self.role: str | None = None
         self._recent: deque[Callable[[], Event]] = deque(maxlen=RECENT_MAX)
         """The newest events of all other kinds, oldest first."""
+        self._hooks: deque[Callable[[], Event]] = deque(maxlen=RECENT_MAX)
+        """The newest `hook` events once more, so that the entries of a busy store do not displace the job's output."""
         self._newest: dict[str, Callable[[], Event]] = {}
         """The newest event of each periodic kind."""
 
@@ -174,16 +183,19 @@ class Publisher:
             return
         event = Event(*known, make())
         self._keep(kind, lambda: event)
+        if kind == "hook":
+            self._hooks.append(lambda: event)
         if is_recorded(event):
             self._record(event)
         if has_audience:
             self._emit(event)
 
-    def recent(self, count: int) -> Iterable[Event]:
+    def recent(self, count: int, *, only_hooks: bool = False) -> Iterable[Event]:
         """Return the newest `count` events in memory, oldest first."""
         if count <= 0:
             return []
-        kept = [event() for event in (*list(self._recent)[-count:], *self._newest.values())]
+        source = self._hooks if only_hooks else self._recent
+        kept = [event() for event in (*list(source)[-count:], *self._newest.values())]
         return sorted(kept, key=lambda event: event.seq)[-count:]
 
     def _keep(self, kind: str, event: Callable[[], Event]) -> None:

@@ -248,6 +248,8 @@ class RecentEvents(msgspec.Struct, frozen=True, array_like=True):
 
     id: int
     count: int
+    only_hooks: bool = False
+    """Asks for `hook` events, which others do not displace, and the periodic ones. Nodes up to 0.16 ignore it."""
 
 
 class PastEvents(msgspec.Struct, frozen=True, array_like=True):

@@ -56,7 +56,7 @@ def _explain(fault: Fault, facts: Facts) -> Words:  # noqa: PLR0911, PLR0912 - a
             return _failed_check(node, facts)
         case Cause.CHECK_NOT_RECOVERED:
             text = f"the health check has failed on {fault.others[0]}, and has not passed on the new leader {node} yet."
-            return Words(text, f"see zraft cluster logs; {_why_never_passed(facts.conditions[fault.others[0]])}")
+            return Words(text, f"see zraft job history; {_why_never_passed(facts.conditions[fault.others[0]])}")
         case Cause.SILENT_IN_PAUSE:
             return _in_pause(f"{node}, which had the leader script, does not answer")
         case Cause.FAILED_IN_PAUSE:

@@ -1,6 +1,8 @@
 """Which nodes could take the job over, and why the others could not, by `zraft.wire.fitness`."""
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Iterator, Mapping
+from enum import StrEnum, auto
+from typing import NamedTuple
 
 import msgspec
 
@@ -115,3 +117,72 @@ def failback_warning(statuses: Mapping[NodeId, Status | None], leader: NodeId) -
         f"{best} has a higher priority, and takes leadership back when it is fit;"
         f" to keep the leader script off {best}: zraft member drain {best}"
     )
+
+
+class Takeover(StrEnum):
+    """Whether a node could take the job over, or why not. The values are those of ``zraft job status --json``."""
+
+    HOLDER = auto()
+    ABLE = auto()
+    NEEDS_HOLDER = auto()
+    """It could if the job fails, but the loss of the job's node would leave no majority."""
+    SILENT = auto()
+    LEARNER = auto()
+    TIE_BREAKER = auto()
+    DRAINED = auto()
+    LACKS_JOB = auto()
+    STALLED = auto()
+    UNFIT = auto()
+    NO_MAJORITY = auto()
+    PAUSED = auto()
+
+
+class Standby(NamedTuple):
+    """A member, as a place for the job."""
+
+    node: NodeId
+    takeover: Takeover
+    detail: str = ""
+    """Why the node is stalled or unfit."""
+
+    @property
+    def can_take_over(self) -> bool:
+        """Whether the job could move to this node now."""
+        return self.takeover in (Takeover.ABLE, Takeover.NEEDS_HOLDER)
+
+
+def standbys_of(nodes: VoterCount, holder: NodeId | None, *, is_paused: bool) -> list[Standby]:
+    """Return for each member whether it could take the job over from `holder`."""
+    if nodes.spare < 0:
+        if_fit = Takeover.NO_MAJORITY
+    elif is_paused:
+        if_fit = Takeover.PAUSED
+    elif nodes.voters.spare([name for name in nodes.up if name != holder]) < 0:
+        if_fit = Takeover.NEEDS_HOLDER
+    else:
+        if_fit = Takeover.ABLE
+    return [
+        Standby(name, Takeover.HOLDER) if name == holder else next(_obstacles(name, nodes), Standby(name, if_fit))
+        for name in (*nodes.voters.names, *nodes.voters.learners)
+    ]
+
+
+def _obstacles(name: NodeId, nodes: VoterCount) -> Iterator[Standby]:
+    """Yield what keeps the job from a node, the most lasting reason first."""
+    status = nodes.known.get(name)
+    if status is None:
+        yield Standby(name, Takeover.SILENT)
+        return
+    own = conditions_of(nodes.known.values()).get(name, Condition())
+    if not own.priority:
+        yield Standby(name, Takeover.TIE_BREAKER)
+    if name not in nodes.voters.names:
+        yield Standby(name, Takeover.LEARNER)
+    if own.is_drained:
+        yield Standby(name, Takeover.DRAINED)
+    if status.has_script is False or any(lacks_job_of(status, other) for other in nodes.known.values()):
+        yield Standby(name, Takeover.LACKS_JOB)
+    if name in nodes.stalled:
+        yield Standby(name, Takeover.STALLED, nodes.stalled[name])
+    if why := troubles_of(nodes.known.values())[name] or why_not_fit(own):
+        yield Standby(name, Takeover.UNFIT, why)

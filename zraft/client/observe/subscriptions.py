@@ -39,6 +39,7 @@ PARTIAL_PATIENCE_MS = 2_000
 """The same for a subscription to some kinds only. It sees no gaps, so it would lose the past events in silence."""
 ASK_EVERY_MS = 1_000
 """The minimum interval between requests for missed events, so that a slow subscriber does not load the node."""
+_ALL_RECENT = RecentEvents(0, RECENT_MAX)
 
 
 class Subscriptions:
@@ -184,11 +185,18 @@ class Sources(Subscriptions):
     """Subscriptions whose events are put in order; `feed` makes the `Feed` of one node."""
 
     def __init__(
-        self, config: Config, nodes: Collection[NodeId], feed: "Callable[[], Feed]", kinds: Collection[str] = ()
+        self,
+        config: Config,
+        nodes: Collection[NodeId],
+        feed: "Callable[[], Feed]",
+        kinds: Collection[str] = (),
+        *,
+        question: RecentEvents = _ALL_RECENT,
     ) -> None:
         names.wait_for_most([config.node(name).events for name in nodes])
         super().__init__(config, nodes, kinds)
         self._feeds: dict[NodeId, Feed] = defaultdict(feed)
+        self._question = question
 
     @property
     def connected(self) -> set[NodeId]:
@@ -211,11 +219,7 @@ class Sources(Subscriptions):
         news = [News(heard.node, each) for heard in self.read(ready) for each in self._deliveries(heard, now_ms)]
         for node, feed in self._feeds.items():
             news.extend(News(node, delivery) for delivery in feed.expire(now_ms))
-            if (
-                feed.wants_recent
-                and node in self.nodes
-                and self.nodes[node].questions.send(RecentEvents(0, RECENT_MAX))
-            ):
+            if feed.wants_recent and node in self.nodes and self.nodes[node].questions.send(self._question):
                 feed.wants_recent = False
         return news
 

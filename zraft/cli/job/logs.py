@@ -1,0 +1,106 @@
+"""``zraft job logs``: the output of the user's scripts, from all nodes."""
+
+import json
+import sys
+from collections.abc import Iterator
+from datetime import UTC, datetime
+from typing import Annotated, Any
+
+import typer
+
+from zraft.cli.common.options import AsJson, ConfigFile, Timeout
+from zraft.cli.common.streams import print_note
+from zraft.cli.common.target import client_config, unanswered
+from zraft.client.observe.joboutput import Change, Notice, Output, follow_output, read_output
+from zraft.client.observe.jobstate import Phase, job_state
+from zraft.client.transport.status import ask_all
+from zraft.config import Config
+from zraft.supervisor.output import LogLine, short_time
+from zraft.text import iso, one_line
+from zraft.wire.events import Event, happened_ms
+
+IN_FILES = "zraft cluster logs --scripts"
+_FOLLOW_TAIL = 20
+_NOTICES = {
+    Change.MISSING: f"does not answer, so its lines are missing; on its host: {IN_FILES}",
+    Change.BACK: "answers again",
+    Change.OVERRUN: f"may have printed lines that are missing here; on its host: {IN_FILES}",
+}
+
+
+def logs(
+    *,
+    count: Annotated[
+        int | None,
+        typer.Option("--lines", "-n", metavar="LINES", min=0, help="Only the last lines; default: all, with -f 20."),
+    ] = None,
+    follow: Annotated[bool, typer.Option("--follow", "-f", help="Also print new lines, until Ctrl-C.")] = False,
+    config_file: ConfigFile = None,
+    timeout: Timeout = 1.0,
+    as_json: AsJson = False,
+) -> None:
+    """Print the output of your scripts from all nodes.
+
+    The lines are merged by time, in UTC. With --follow, the command follows the job from node to node.
+
+    Each node remembers about 1,000 lines, until it restarts. For older lines, run zraft cluster logs --scripts on the
+    node's host.
+
+    --json prints one array; with -f, one object per line. Exit code 3: no node answers; -f waits for them.
+    """
+    config, statuses = ask_all(client_config(config_file), timeout_s=timeout)
+    past = read_output(config, statuses)
+    if not past.events and not follow:
+        print_note(f"the log files of this host can be read without a node: {IN_FILES}")
+        raise unanswered(config)
+    if follow and count is None:
+        count = _FOLLOW_TAIL
+    lines = past.lines
+    if not lines and job_state(statuses).phase is Phase.NONE:
+        print_note("no node has a job; see zraft help leader-scripts")
+    for note in notes(past, wants_more=count is None or count > len(lines)):
+        print_note(note)
+    if count is not None:
+        lines = lines[max(0, len(lines) - count) :]
+    if as_json and not follow:
+        print(json.dumps([line_keys(line) for line in lines]))
+        return
+    for line in lines:
+        _show(line, config, as_json=as_json)
+    if follow:
+        sys.stdout.flush()
+        for each in follow_output(config, past):
+            _show(each, config, as_json=as_json)
+            sys.stdout.flush()
+
+
+def notes(past: Output, *, wants_more: bool) -> Iterator[str]:
+    """Yield which lines are missing, and where they are."""
+    for node in past.missing:
+        yield f"{node} {_NOTICES[Change.MISSING]}"
+    where = f"older lines are in the log file on each node's host: {IN_FILES}"
+    if past.truncated:
+        yield f"only the newest events of {' '.join(past.truncated)} are in memory; {where}"
+    elif wants_more:
+        yield f"a node remembers only the lines since its start; {where}"
+
+
+def _show(item: Event | Notice, config: Config, *, as_json: bool) -> None:
+    if isinstance(item, Notice):
+        print_note(f"{item.node} {_NOTICES[item.change]}")
+    elif as_json:
+        print(json.dumps(line_keys(item)))
+    else:
+        print(line_text(item, max(len(node.id) for node in config.nodes)))
+
+
+def line_text(event: Event, width: int) -> str:
+    """Return a line of output with its time, and its node in a column of this width."""
+    line = LogLine(iso(happened_ms(event)), event.node, event.data["line"])
+    return one_line(f"{short_time(line, datetime.now(UTC).date())} {line.node:<{width}} | {line.text}")
+
+
+def line_keys(event: Event) -> dict[str, Any]:
+    """Return a line of output for JSON."""
+    told = {name: event.data.get(name) for name in ("event", "stream", "line")}
+    return {"time": iso(happened_ms(event)), "node": event.node, **told}

@@ -1,0 +1,122 @@
+"""What the user's scripts print, on all nodes: the lines so far (`read_output`), and later ones (`follow_output`).
+
+The lines are the `hook` events that the monitor shows. A node keeps the newest in memory, and all others in its log.
+"""
+
+from collections.abc import Iterable, Iterator, Mapping
+from contextlib import closing
+from enum import Enum, auto
+from functools import partial
+from typing import NamedTuple
+
+from zraft.client.observe.eventlog import merged
+from zraft.client.observe.subscriptions import Feed, News, Sources
+from zraft.client.transport.status import ask_nodes
+from zraft.config import Config
+from zraft.raft.types import NodeId
+from zraft.system.clock import monotonic
+from zraft.wire.decoding import convert
+from zraft.wire.events import RECENT_MAX, Event, in_order_of_time, is_user_output
+from zraft.wire.requests import Outcome, RecentEvents, Status
+
+SILENT_MS = 3_500
+"""A node publishes its status every second. After this long without an event, it counts as missing."""
+BLOCKED_MS = 60_000
+"""The queue of a subscription holds what a script may print in this time."""
+_TURN_MS = 500
+_ANSWER_S = 5.0
+_QUESTION = RecentEvents(0, RECENT_MAX, only_hooks=True)
+
+
+class Output(NamedTuple):
+    """What the nodes remember."""
+
+    events: Mapping[NodeId, list[Event]]
+    """Of each node that has answered. Nodes up to 0.16 send events of all kinds."""
+    missing: list[NodeId]
+
+    @property
+    def lines(self) -> list[Event]:
+        """The lines of all nodes, in the order in which they were printed."""
+        return _lines_in(self.events.values())
+
+    @property
+    def truncated(self) -> list[NodeId]:
+        """The nodes whose memory is full, so that it may have dropped lines."""
+        return [node for node, events in self.events.items() if len(events) >= RECENT_MAX]
+
+
+def read_output(config: Config, statuses: Mapping[NodeId, Status | None]) -> Output:
+    """Ask the nodes that have given a status for their lines. Raises `AccessDenied` for a key with a prefix."""
+    answering = [node for node, status in statuses.items() if status is not None]
+    replies = ask_nodes(config, lambda _: _QUESTION, nodes=answering, timeout_s=_ANSWER_S)
+    events = {
+        node: convert(reply.result, list[Event])
+        for node, reply in replies.items()
+        if reply is not None and reply.outcome == Outcome.DONE
+    }
+    return Output(events, [node for node in statuses if node not in events])
+
+
+def _lines_in(streams: Iterable[list[Event]]) -> list[Event]:
+    return in_order_of_time(merged(filter(is_user_output, stream) for stream in streams))
+
+
+class Change(Enum):
+    """What happens to the lines of one node."""
+
+    MISSING = auto()
+    BACK = auto()
+    OVERRUN = auto()
+    """The node may have dropped lines before they were read."""
+
+
+class Notice(NamedTuple):
+    """A change, and its node."""
+
+    change: Change
+    node: NodeId
+
+
+class Position:
+    """How far each node's lines are read, and which nodes are missing. No I/O."""
+
+    def __init__(self, past: Output, now_ms: float) -> None:
+        self._newest = {(each.node, each.boot_id): each.seq for events in past.events.values() for each in events}
+        self._heard_ms = dict.fromkeys(past.events, now_ms)
+        self._missing = set(past.missing)
+        self._turn_ms = now_ms
+
+    def advance(self, news: Iterable[News], now_ms: float) -> Iterator[Event | Notice]:
+        """Yield what has changed about the nodes, and then the lines that are new."""
+        if now_ms - self._turn_ms >= BLOCKED_MS:
+            yield from (Notice(Change.OVERRUN, node) for node in self._heard_ms)
+        self._turn_ms = now_ms
+        streams: dict[NodeId, list[Event]] = {}
+        for node, delivery in news:
+            unread = [each for each in delivery.events if each.seq > self._newest.get((node, each.boot_id), 0)]
+            streams.setdefault(node, []).extend(unread)
+            self._heard_ms[node] = now_ms
+            if node in self._missing:
+                self._missing.remove(node)
+                yield Notice(Change.BACK, node)
+            if len(unread) >= RECENT_MAX:
+                yield Notice(Change.OVERRUN, node)
+        for node, heard_ms in self._heard_ms.items():
+            if now_ms - heard_ms >= SILENT_MS and node not in self._missing:
+                self._missing.add(node)
+                yield Notice(Change.MISSING, node)
+        yield from _lines_in(streams.values())
+
+
+def follow_output(config: Config, past: Output) -> Iterator[Event | Notice]:
+    """Yield each line after those of `past` once, also of nodes that restart or join. Ends only by an exception."""
+    nodes = [node.id for node in config.nodes]
+    feed = partial(Feed, RECENT_MAX, is_whole=False)
+    with closing(Sources(config, nodes, feed, ("hook", "status"), question=_QUESTION)) as sources:
+        position = Position(past, monotonic() * 1_000)
+        while True:
+            ready = sources.wait(_TURN_MS)
+            now_ms = monotonic() * 1_000
+            yield from position.advance(sources.take(ready, now_ms), now_ms)
+            sources.check_cluster()
