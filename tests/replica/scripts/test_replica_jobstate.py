@@ -5,9 +5,11 @@ from msgspec import to_builtins
 from msgspec.structs import replace
 
 from tests.replica import job_situations as situations
+from zraft.cli.job.status import TAKEOVER_WORDS, Report, as_keys, as_lines
 from zraft.client.observe.findings import PRECEDENCE, Finding, Kind, verdict_of
 from zraft.client.observe.jobstate import Cause, Phase, job_state
 from zraft.client.observe.readywait import awaited_run
+from zraft.client.observe.standbys import Takeover, standbys_of
 from zraft.client.observe.verdict import Level, judge
 from zraft.client.observe.votercount import voter_count
 from zraft.gateway.metrics import Reading, text_of
@@ -38,6 +40,11 @@ def test_every_display_tells_the_same_phase(case):
     job = job_state(statuses)
     assert (job.phase, job.node) == (phase, node)
 
+    keys = as_keys(Report(job))
+    assert (keys["phase"], keys["node"]) == (phase, node)
+    headline, *rest = as_lines(Report(job))
+    assert headline.startswith(f"{phase} on {node}" if node else phase) and (in_verdict in rest[0] or not is_bad)
+
     verdict = judge(statuses)
     assert verdict.level == level and in_verdict in " ".join(verdict.lines())
 
@@ -61,6 +68,7 @@ def test_every_display_tells_the_same_phase(case):
 def test_tables_are_complete():
     assert {case[1] for case in DISPLAYS} == {*Phase}
     assert CAUSE_WORDS.keys() == {*Cause}
+    assert TAKEOVER_WORDS.keys() == {*Takeover}
     assert PRECEDENCE.keys() == {*Kind}
 
 
@@ -103,3 +111,31 @@ def test_ok_means_that_a_standby_has_the_job(lacking, drained, level):
     statuses = situations.without_job(situations.running(), *lacking.split())
     statuses = {name: replace(each, drained=drained) for name, each in statuses.items()}
     assert (judge(statuses).level, job_state(statuses).phase) == (level, Phase.RUNNING)
+
+
+@pytest.mark.parametrize(
+    ("condition", "changes", "takeover"),
+    [
+        ({}, {}, Takeover.ABLE),
+        ({"priority": 0}, {}, Takeover.TIE_BREAKER),
+        ({"check_failure": "exit code 1"}, {}, Takeover.UNFIT),
+        ({"declines": True}, {}, Takeover.UNFIT),
+        ({}, {"has_script": False}, Takeover.LACKS_JOB),
+        ({}, {"drained": ("n2",), "last_applied": 999}, Takeover.DRAINED),
+        ({}, {"stays_out": "out"}, Takeover.STALLED),
+    ],
+)
+def test_standby_says_why_it_could_not_take_over(condition, changes, takeover):
+    statuses = situations.running()
+    statuses["n2"] = replace(statuses["n2"], condition=replace(statuses["n2"].condition, **condition), **changes)
+    standby = Report(job_state(statuses)).standbys[1]
+    assert (standby.takeover, standby.can_take_over) == (takeover, takeover is Takeover.ABLE)
+
+
+@pytest.mark.parametrize(
+    ("down", "is_paused", "takeover"),
+    [(["n3"], False, Takeover.NEEDS_HOLDER), (["n1", "n3"], False, Takeover.NO_MAJORITY), ([], True, Takeover.PAUSED)],
+)
+def test_fit_standby_needs_a_majority_and_no_pause(down, is_paused, takeover):
+    nodes = voter_count(situations.running() | dict.fromkeys(down))
+    assert standbys_of(nodes, "n1", is_paused=is_paused)[1].takeover is takeover

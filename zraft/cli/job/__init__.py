@@ -2,9 +2,11 @@
 
 import typer
 
-from zraft.cli.job import restart
+from zraft.cli.job import logs, restart, status
 
 app = typer.Typer(add_completion=False, no_args_is_help=True)
+app.command()(status.status)
+app.command()(logs.logs)
 app.command()(restart.restart)
 
 

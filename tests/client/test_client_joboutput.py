@@ -1,0 +1,55 @@
+"""Which lines ``zraft job logs`` shows, and what it says about the others. Without processes."""
+
+from zraft.cli.job.logs import notes
+from zraft.client.observe.joboutput import BLOCKED_MS, SILENT_MS, Change, Notice, Output, Position
+from zraft.client.observe.subscriptions import Delivery, News
+from zraft.wire.events import RECENT_MAX, Event, Publisher
+
+
+def line(node, seq, at_ms=0, boot="first", **data):
+    return Event(1, "zraft", node, boot, seq, at_ms, 1, "leader", "hook", {"state": "output", "line": "x", **data})
+
+
+def advance(position, events, now_ms=0):
+    return list(position.advance([News(events[0].node, Delivery(events, 0, 0))], now_ms))
+
+
+def test_lines_are_merged_by_the_time_at_which_they_were_printed():
+    late = line("a", 1, 900, printed_ms=150)
+    others = [line("b", 1, 100), line("b", 2, 200), line("b", 3, 300, is_bundled=True)]
+    assert Output({"a": [late], "b": others}, []).lines == [others[0], late, others[1]]
+
+
+def test_following_does_not_repeat_the_tail():
+    """As in ksterx/srunx#19."""
+    position = Position(Output({"a": [line("a", 1)]}, []), 0)
+    assert advance(position, [line("a", 1), line("a", 2)]) == [line("a", 2)]
+
+
+def test_restarted_node_counts_from_one_again():
+    position = Position(Output({"a": [line("a", 7)]}, []), 0)
+    assert advance(position, [line("a", 1, boot="second")]) == [line("a", 1, boot="second")]
+
+
+def test_silence_and_return_of_a_node_are_told_once():
+    position = Position(Output({"a": []}, []), 0)
+    assert list(position.advance([], SILENT_MS)) == [Notice(Change.MISSING, "a")]
+    assert list(position.advance([], SILENT_MS + 1)) == []
+    assert advance(position, [line("a", 1)], SILENT_MS + 2) == [Notice(Change.BACK, "a"), line("a", 1)]
+
+
+def test_possible_loss_is_told():
+    full = [line("a", seq) for seq in range(5, 5 + RECENT_MAX)]
+    assert advance(Position(Output({"a": full}, []), 0), full) == []
+    assert advance(Position(Output({"a": []}, []), 0), full)[0] == Notice(Change.OVERRUN, "a")
+    assert advance(Position(Output({"a": []}, []), 0), full[:1], BLOCKED_MS)[0] == Notice(Change.OVERRUN, "a")
+
+
+def test_busy_store_displaces_no_line_and_an_older_node_gets_a_note():
+    node = Publisher("zraft", "a", 1, lambda: 0, lambda event: None)
+    node.publish("hook", state="output", line="hello")
+    for index in range(RECENT_MAX):
+        node.publish("entry", index=index)
+    assert len(Output({"a": list(node.recent(RECENT_MAX, only_hooks=True))}, []).lines) == 1
+    (note,) = notes(Output({"a": list(node.recent(RECENT_MAX))}, []), wants_more=False)
+    assert "newest events of a" in note and "zraft cluster logs --scripts" in note

@@ -1,0 +1,204 @@
+"""``zraft job status``: puts the state of the job into words, with its last move, its standbys and its last lines."""
+
+import json
+import time
+from collections.abc import Iterator, Mapping, Sequence
+from typing import Any, NamedTuple
+
+from zraft.cli.common.options import AsJson, ConfigFile, Timeout
+from zraft.cli.common.statustext import job_of
+from zraft.cli.common.streams import print_note
+from zraft.cli.common.target import client_config, unanswered
+from zraft.cli.job.logs import IN_FILES, line_keys, line_text
+from zraft.client.observe.jobhistory import JobRun, last_move, read_job_runs, why_ended
+from zraft.client.observe.joboutput import read_output
+from zraft.client.observe.jobstate import JobState, Phase, job_state
+from zraft.client.observe.jobwords import explain
+from zraft.client.observe.standbys import Standby, Takeover, standbys_of
+from zraft.client.transport.status import ask_all
+from zraft.cluster.localrecords import LocalRecords
+from zraft.config import Config
+from zraft.errors import AccessDenied, ZraftError
+from zraft.raft.types import NodeId
+from zraft.text import iso, one_line, spoken
+from zraft.wire.events import Event
+from zraft.wire.requests import Status
+from zraft.wire.scriptlease import RunState
+
+LAST_LINES = 5
+TAKEOVER_WORDS = {
+    Takeover.HOLDER: "has the job",
+    Takeover.ABLE: "could take over",
+    Takeover.NEEDS_HOLDER: "could take over, but has no majority if the job's host is lost",
+    Takeover.SILENT: "cannot take over: it does not answer",
+    Takeover.LEARNER: "cannot take over: it is a learner",
+    Takeover.TIE_BREAKER: "cannot take over: it is a tie-breaker (priority 0)",
+    Takeover.DRAINED: "cannot take over: it is drained",
+    Takeover.LACKS_JOB: "cannot take over: it has no job",
+    Takeover.STALLED: "cannot take over: it {detail}",
+    Takeover.UNFIT: "is unfit to take over: {detail}",
+    Takeover.NO_MAJORITY: "cannot take over: too few voters are up for a majority",
+    Takeover.PAUSED: "cannot take over: scripts are paused until zraft hooks resume",
+}
+_WITHOUT_FAULT = {
+    Phase.NONE: "no node has a job; see zraft help leader-scripts",
+    Phase.UNKNOWN: "the job runs on no node that answers; see zraft status",
+}
+
+
+class Report(NamedTuple):
+    """All that the command shows."""
+
+    job: JobState
+    runs: Sequence[JobRun] = ()
+    output: Sequence[Event] = ()
+
+    @property
+    def status(self) -> Status | None:
+        """That of the job's node."""
+        return None if self.job.node is None else self.job.facts.nodes.known[self.job.node]
+
+    @property
+    def restarts(self) -> int | None:
+        """How often the job was started again since it came to its node. The node counts only automatic restarts."""
+        if self.job.run is None:
+            return None
+        told = self.job.run.told
+        recorded = [run for run in self.runs if run.term == told.term]
+        return max(told.restarts, len(recorded) - 1)
+
+    @property
+    def standbys(self) -> list[Standby]:
+        """Each member, as a place for the job."""
+        run = self.job.run
+        holder = run.node if run is not None and run.is_current else None
+        return standbys_of(self.job.facts.nodes, holder, is_paused=self.job.is_paused)
+
+
+def status(config_file: ConfigFile = None, timeout: Timeout = 1.0, as_json: AsJson = False) -> None:
+    """Show where the job runs, and which nodes could take over.
+
+    The output also says why the job last moved, and what it printed last. The phase is running if the job is ready;
+    otherwise it is starting, waiting, degraded, failing, unknown, or none if there is no job.
+
+    Exit code 1: the job is not ready. Exit code 3: no node answers.
+    """
+    config, statuses = ask_all(client_config(config_file), settings=True, timeout_s=timeout)
+    report = Report(job_state(statuses))
+    if not any(statuses.values()):
+        if as_json:
+            print(json.dumps(as_keys(report)))
+        raise unanswered(config)
+    if report.job.phase is not Phase.NONE:
+        report = _with_past(report.job, config, statuses)
+    print(json.dumps(as_keys(report)) if as_json else "\n".join(map(one_line, as_lines(report))), flush=True)
+    if report.job.phase is not Phase.RUNNING:
+        raise ZraftError("there is no job" if report.job.phase is Phase.NONE else "the job is not ready")
+
+
+def _with_past(job: JobState, config: Config, statuses: Mapping[NodeId, Status | None]) -> Report:
+    try:
+        output = read_output(config, statuses)
+        history = read_job_runs(config, records=LocalRecords(config), has_job=job.facts.has_job)
+    except AccessDenied as error:
+        print_note(f"the last move and the output are left out: {error}")
+        return Report(job)
+    for note in history.notes:
+        print_note(note)
+    lines = [line for line in output.lines if line.data.get("event") == "leader"][-LAST_LINES:]
+    forgetful = [node for node in output.truncated if node == job.node and all(each.node != node for each in lines)]
+    for node in (*output.missing, *forgetful):
+        print_note(f"the output of {node} is missing; on its host: {IN_FILES}")
+    return Report(job, history.runs, lines)
+
+
+def as_lines(report: Report) -> Iterator[str]:
+    """Yield the report as text."""
+    yield _headline(report)
+    if message := _message(report.job):
+        yield f"  {message}"
+    if report.job.phase is Phase.NONE:
+        return
+    if command := job_of(report.status)[0]:
+        yield f"command: {command}"
+    if move := last_move(report.runs):
+        yield f"last move: {_move_text(move, report.runs[-1].node)}"
+    elif report.runs:
+        yield "last move: none is recorded"
+    standbys = report.standbys
+    width = max((len(each.node) for each in standbys), default=0)
+    yield "nodes:"
+    for each in standbys:
+        yield f"  {each.node:<{width}}  {_takeover_text(each)}"
+    if report.output:
+        yield "last output (more: zraft job logs):"
+    for line in report.output:
+        yield f"  {line_text(line, width)}"
+
+
+def _headline(report: Report) -> str:
+    job = report.job
+    age = spoken((job.since_ms or 0) / 1_000)
+    if job.run is None or report.status is None:
+        return f"{job.phase} for {age}" if job.since_ms else str(job.phase)
+    parts = [f"{job.phase} on {job.node}"]
+    if report.status.host:
+        parts.append(f"host {report.status.host}")
+    if pid := job_of(report.status)[1]:
+        parts.append(f"pid {pid}")
+    parts.append(f"started {age} ago" if job.run.state is RunState.RUNS else f"script ended {age} ago")
+    parts.append("1 restart" if report.restarts == 1 else f"{report.restarts} restarts")
+    return ", ".join(parts)
+
+
+def _message(job: JobState) -> str:
+    """Return what is wrong with the job, or what it waits for."""
+    if words := explain(job):
+        return f"{words.line}.{words.details}" if words.details else words.line
+    if job.run is not None:
+        return job.run.why_not_ready
+    return _WITHOUT_FAULT.get(job.phase, f"it waits for {job.facts.lease.waits_for or 'its start'}")
+
+
+def _move_text(move: JobRun, to: NodeId) -> str:
+    when = "" if move.ended_ms is None else f", {spoken(max(0, time.time() - move.ended_ms / 1_000))} ago"
+    return f"from {move.node} to {to}{when}: {why_ended(move, with_output=True)}"
+
+
+def _takeover_text(standby: Standby) -> str:
+    return TAKEOVER_WORDS[standby.takeover].format(detail=standby.detail)
+
+
+def as_keys(report: Report) -> dict[str, Any]:
+    """Return the report for JSON."""
+    job = report.job
+    command, pid = job_of(report.status)
+    move = last_move(report.runs)
+    return {
+        "phase": job.phase,
+        "node": job.node,
+        "cause": job.cause,
+        "message": _message(job),
+        "command": command,
+        "pid": pid,
+        "age_ms": job.since_ms,
+        "restarts": report.restarts,
+        "last_move": None if move is None else _move_keys(move, report.runs[-1].node),
+        "nodes": [_standby_keys(each) for each in report.standbys],
+        "output": [line_keys(line) for line in report.output],
+    }
+
+
+def _move_keys(move: JobRun, to: NodeId) -> dict[str, Any]:
+    ended = None if move.ended_ms is None else iso(move.ended_ms)
+    reason = why_ended(move, with_output=True)
+    return {"from": move.node, "to": to, "time": ended, "ending": move.ending, "reason": reason}
+
+
+def _standby_keys(standby: Standby) -> dict[str, Any]:
+    return {
+        "node": standby.node,
+        "can_take_over": standby.can_take_over,
+        "takeover": standby.takeover,
+        "message": _takeover_text(standby),
+    }
