@@ -22,7 +22,7 @@ from zraft.errors import InvalidRequest, Unavailable
 from zraft.machines.history import commands
 from zraft.machines.history.commands import Elections, Leaders, Leadership
 from zraft.raft.types import NodeId, Term
-from zraft.wire.events import RECORDED, Event, in_order_of_time
+from zraft.wire.events import CHECK_OUTPUT, RECORDED, Event, in_order_of_time
 from zraft.wire.requests import From
 
 Election = ElectionRecord
@@ -232,7 +232,7 @@ class HookRun(msgspec.Struct):
     reason: str | None = None
     """``exit`` if the hook ended by itself; otherwise why it was stopped, skipped or could not be started."""
     output: str = ""
-    """The last line that the hook printed, if it failed."""
+    """The last line that the hook printed, if it failed; or that of the health check, if that failed under it."""
 
 
 def hook_runs(events: Iterable[Event]) -> list[HookRun]:
@@ -269,5 +269,7 @@ def _update(run: HookRun, state: str, data: Mapping[str, Any], at_ms: int) -> No
     run.ended = at_ms
     run.exit_code, run.signal, run.reason = data.get("exit_code"), data.get("signal"), data.get("reason")
     run.output = str(data.get("output", ""))
+    if data.get(CHECK_OUTPUT):
+        run.output = f"health check: {data[CHECK_OUTPUT]}"
     if run.started is None and state in ("ended", "killed") and "duration_ms" in data:
         run.started = at_ms - int(data["duration_ms"])

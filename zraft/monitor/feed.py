@@ -24,7 +24,7 @@ from zraft.monitor.timeline import KINDS, is_relevant
 from zraft.raft.types import Index, NodeId
 from zraft.supervisor.control import listens
 from zraft.supervisor.processlog import ProcessLogReader
-from zraft.wire.events import Event
+from zraft.wire.events import Event, redacted
 
 LIVE_KINDS = (
     "role",
@@ -261,4 +261,4 @@ class LiveFeed:
             past=past, records=LocalRecords(self._config), nodes=endpoints, kinds=PAST_KINDS, since_ms=since_ms
         ).events():
             if is_relevant(event) or event.kind == "vote":
-                yield event
+                yield redacted(event)  # A gateway may show its page to anybody.

@@ -114,7 +114,7 @@ def health_check(config: Config, node_id: NodeId) -> HealthCheck | None:
         inherits_env=check.inherit_env,
         is_only_leader=check.only_leader,
     )
-    return HealthCheck(settings, config.data_directory(node_id) / "check.lock", logger.log)
+    return HealthCheck(settings, config.data_directory(node_id) / "check.lock", logsinks.log)
 
 
 def link_watch(config: Config) -> "LinkWatch | None":

@@ -22,8 +22,8 @@ from zraft.node.reporting import logsinks
 from zraft.node.reporting.turntimes import TurnTimes
 from zraft.node.scripts import HostChecks
 from zraft.raft.types import FEATURE_LEVEL
-from zraft.replica.confidential import Confidential
 from zraft.wire import names
+from zraft.wire.confidential import Confidential
 from zraft.wire.scriptlease import HostLoss
 from zraft.wire.slowness import describe_slowness
 

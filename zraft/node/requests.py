@@ -18,6 +18,7 @@ from zraft.node.reporting.eventfile import EventFile
 from zraft.node.scripts import Scripts
 from zraft.replica.budget import by_clock
 from zraft.replica.environment import Clock
+from zraft.replica.requests.access import sees_values
 from zraft.storage.wal import Storage
 from zraft.wire.counters import Counters
 from zraft.wire.poller import Source
@@ -70,7 +71,7 @@ class ClientRequests:
         for client, request, batch, key in self._admission.requests(count_max, self._budget()):
             match request:
                 case PastEvents():
-                    self._event_file.ask(client, request)
+                    self._event_file.ask(client, request, with_values=sees_values(key))
                 case JoinRequest():
                     self._transport.reply(client, self._joins.answer(request, self._clock.now_ms()))
                 case LinkFaults():

@@ -12,6 +12,6 @@ Read in this order:
 3. The packages `requests`, `scripts`, `membership`, `upgrades` and `divergence`, each with its own guide.
 4. `compaction` and `loglimit`: when to take a snapshot. `commitrecord` and `commitpoll`: the commit index on disk and
    at followers. `leadertasks`: what a leader proposes without a request. `usage`: which machines to compare.
-5. `status`, `logtext` and `confidential`: what the node reports, and to whom. `stalls`, `leaderless` and `reminders`
+5. `status` and `logtext`: what the node reports, and to whom. `stalls`, `leaderless` and `reminders`
    say why the cluster gets no further.
 """

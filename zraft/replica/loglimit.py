@@ -10,9 +10,9 @@ from zraft.errors import StoreFull
 from zraft.machines.keys.commands import MACHINE as KEYS
 from zraft.machines.state import Machines
 from zraft.raft.types import ENTRY_BYTES
-from zraft.replica.confidential import Confidential
 from zraft.storage.writequeue import Unsaved
 from zraft.text import size_text
+from zraft.wire.confidential import Confidential
 from zraft.wire.requests import Batch
 
 BYTES_MIN, PERIODS = 64 << 20, 4

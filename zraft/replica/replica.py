@@ -504,7 +504,8 @@ class Replica:
             self._log(level, text)
         event = logtext.event(note)
         if event is not None:
-            self._publisher.publish(event[0], **event[1])
+            check = self.placement.failed_check() if note.kind == "transfer" else {}
+            self._publisher.publish(event[0], **event[1], **check)
 
     def endpoints(self) -> dict[NodeId, Endpoints]:
         """Return the endpoints of all current members."""

@@ -11,7 +11,6 @@ from zraft.raft.leader import Leader
 from zraft.raft.types import Index, NodeId
 from zraft.replica import logtext
 from zraft.replica.compaction import Compaction
-from zraft.replica.confidential import Confidential, confidential, shown
 from zraft.replica.divergence.node import Differences
 from zraft.replica.divergence.replaycheck import ReplayCheck
 from zraft.replica.environment import Environment
@@ -23,6 +22,7 @@ from zraft.replica.scripts.scriptstatus import ScriptStatus
 from zraft.replica.stalls import StallDetector
 from zraft.replica.upgrades.featurelevel import LevelRaiser
 from zraft.replica.upgrades.migration import Migrations
+from zraft.wire.confidential import Confidential, confidential, shown
 from zraft.wire.requests import (
     Status,
     lost_data_warning,

@@ -9,7 +9,7 @@ Reading order:
    `decoding`: how threads decode to a type.
 2. `requests`: what clients can ask a node, and what it replies.
 3. `counters`: what a node counts about itself.
-4. `events`: what a node publishes, and the data of each kind of event.
+4. `events`: what a node publishes, and the data of each kind of event. `confidential`: what not every key may see.
 5. Further messages: `scriptlease` has the log entries of the script lease, and the notices that prove its end. With
    `comparison` nodes compare their states, with `moves` a member changes its address, and `generations` tell a
    recovered cluster from the old one. With `querywatch` a client waits for another answer to a query.

@@ -26,6 +26,8 @@ RECORDED = frozenset(KINDS) - {"status", "entry", "log", "rejected"}
 """Kinds in the event file. The others are frequent, or part of the log, or caused by unknown senders."""
 PERIODIC = frozenset(("status", "heartbeat"))
 """Frequent kinds: only the newest event of each is kept in memory."""
+CHECK_OUTPUT = "check_output"
+"""The key of `data` with the last line of a failed health check. It is confidential, so only the event file has it."""
 RECENT_MAX = 1_000
 """Events that a node keeps in memory for late subscribers, not counting the periodic kinds."""
 
@@ -66,6 +68,13 @@ def is_user_output(event: Event) -> bool:
     data = event.data
     # With a signal, the line only says that the shell around a command has ended before the command.
     return event.kind == "hook" and data.get("state") == "output" and not (data.get("is_bundled") or "signal" in data)
+
+
+def redacted(event: Event) -> Event:
+    """Return the event as a key below the role ``read`` may see it."""
+    if CHECK_OUTPUT not in event.data:
+        return event
+    return msgspec.structs.replace(event, data={key: each for key, each in event.data.items() if key != CHECK_OUTPUT})
 
 
 def late_ms(data: Mapping[str, Any]) -> int | None:
@@ -135,8 +144,8 @@ def read_lines(lines: Iterable[bytes]) -> Iterator[Event]:
 class Publisher:
     """Numbers events and passes them to `emit`; keeps the newest for late subscribers.
 
-    `emit` gets every event, and `record` those for the event file. Both are called in order, and must not block.
-    `has_audience` returns whether any receiver wants a kind of event.
+    `emit` gets every event, `redacted`, and `record` those for the event file. Both are called in order, and must not
+    block. `has_audience` returns whether any receiver wants a kind of event.
     """
 
     def __init__(
@@ -182,13 +191,14 @@ class Publisher:
             self._keep(kind, lambda: Event(*known, make()))
             return
         event = Event(*known, make())
-        self._keep(kind, lambda: event)
+        public = redacted(event)
+        self._keep(kind, lambda: public)
         if kind == "hook":
-            self._hooks.append(lambda: event)
+            self._hooks.append(lambda: public)
         if is_recorded(event):
             self._record(event)
         if has_audience:
-            self._emit(event)
+            self._emit(public)
 
     def recent(self, count: int, *, only_hooks: bool = False) -> Iterable[Event]:
         """Return the newest `count` events in memory, oldest first."""

@@ -14,7 +14,7 @@ from zraft.machines.keys.commands import JOIN, Create, Revoke
 from zraft.machines.keys.store import Keys
 from zraft.machines.kv.commands import LEASE_TIMES, Get, Grant, KeepAlive, Put, Watch, encode
 from zraft.raft.types import FEATURE_LEVEL
-from zraft.replica.confidential import Confidential
+from zraft.wire.confidential import Confidential
 from zraft.wire.requests import (
     Answer,
     BackupRequest,

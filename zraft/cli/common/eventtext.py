@@ -60,7 +60,14 @@ def _hook(data: dict[str, Any]) -> str:
         f"{key} {data[key]}" for key in ("reason", "exit_code", "signal", "duration_ms") if data.get(key) is not None
     ]
     output = f": {data['output']}" if data.get("output") else ""
-    return (f"{text}: {', '.join(about)}" if about else text) + output
+    return (f"{text}: {', '.join(about)}" if about else text) + output + _failed_check(data)
+
+
+def _failed_check(data: dict[str, Any]) -> str:
+    if "check_failure" not in data:
+        return ""
+    output = f": {data['check_output']}" if data.get("check_output") else ""
+    return f"; health check failed ({data['check_failure']}){output}"
 
 
 def _vote(data: dict[str, Any]) -> str:
@@ -86,6 +93,7 @@ def _membership(data: dict[str, Any]) -> str:
 
 def _transfer(data: dict[str, Any]) -> str:
     why = f" ({data['why']})" if data.get("why") else ""
+    why += _failed_check(data)
     if "target" not in data:
         return f"told by {data.get('leader')} to start an election{why}"
     return f"to {data['target']}: {'target told to start an election' if data.get('done') else 'aborted'}{why}"

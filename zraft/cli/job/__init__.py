@@ -2,11 +2,12 @@
 
 import typer
 
-from zraft.cli.job import logs, restart, status
+from zraft.cli.job import history, logs, restart, status
 
 app = typer.Typer(add_completion=False, no_args_is_help=True)
 app.command()(status.status)
 app.command()(logs.logs)
+app.command()(history.history)
 app.command()(restart.restart)
 
 

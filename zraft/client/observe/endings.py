@@ -1,5 +1,6 @@
 """Why a leadership, or a run of the job, has ended."""
 
+import re
 from enum import StrEnum
 
 from zraft.raft.types import STOPPING
@@ -42,9 +43,15 @@ _TRANSFERS = {
 }
 
 
+def failure_in(why: str) -> str:
+    """Return how the script has failed by the text of a transfer, such as ``exit code 3``; empty if it does not say."""
+    found = re.fullmatch(r"leader script failed \((.+)\)", why)
+    return found[1] if found else ""
+
+
 def ending_of_transfer(why: str) -> Ending:
     """Classify the text that a leader of any version sends with a transfer."""
-    if why.startswith("leader script failed"):
+    if failure_in(why):
         return Ending.CRASH
     if why.endswith("has a higher priority"):
         return Ending.FAILBACK

@@ -11,7 +11,7 @@ from math import inf
 from typing import NamedTuple
 
 from zraft.client.history import HookRun, hook_runs
-from zraft.client.observe.endings import Ending
+from zraft.client.observe.endings import Ending, failure_in
 from zraft.client.observe.eventlog import Records, completed, merged, read_past
 from zraft.client.observe.leaderperiods import PERIOD_KINDS, SLACK_MS, JudgedPeriod, judged_periods
 from zraft.client.transport.status import refreshed
@@ -49,7 +49,7 @@ _WORDS = {
     Ending.RESTART: "restarted by command",
     Ending.RECYCLED: "exited with 0, to start again",
     Ending.SHUTDOWN: "node {node} was stopped",
-    Ending.UNKNOWN: "ended by {node}, cause not recorded",
+    Ending.UNKNOWN: "cause unknown",
 }
 
 
@@ -72,6 +72,11 @@ class JobRun(NamedTuple):
     """If not, the node's events are missing, and the times are those of its leadership."""
     is_end_estimated: bool = False
     """Whether `ended_ms` is only when the end was noticed."""
+
+    @property
+    def is_estimated(self) -> bool:
+        """Whether the start or the end is not known exactly."""
+        return self.is_end_estimated or not self.is_recorded
 
     def duration_ms(self, now_ms: int) -> int:
         """Return how long the run has lasted."""
@@ -229,7 +234,9 @@ def _given_up(run: JobRun, led: JudgedPeriod | None, aftermath: Sequence[Event],
 
 
 def _detail(led: JudgedPeriod) -> str:
-    return led.period.why if led.ending in (Ending.UNFIT, Ending.FAILBACK, Ending.CRASH) else ""
+    if led.ending is Ending.CRASH:
+        return failure_in(led.period.why)
+    return led.period.why if led.ending in (Ending.UNFIT, Ending.FAILBACK) else ""
 
 
 def _is_interim(led: JudgedPeriod) -> bool:

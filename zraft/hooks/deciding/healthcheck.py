@@ -18,6 +18,7 @@ from zraft.hooks.running.guardprocess import GuardProcess
 from zraft.hooks.scriptenv import with_all_variables
 from zraft.raft.types import NodeId
 from zraft.text import one_line, without_colours
+from zraft.wire.confidential import Confidential
 
 OUTPUT_MAX = 200
 """How many characters of the last line of output are kept."""
@@ -369,7 +370,8 @@ class CheckState:
         if good:
             return "health check passed: this node is fit to lead"
         output = self._output and f": {self._output}"
-        return f"health check failed: this node is not fit to lead: {self._last_failure}{output}"
+        public = f"health check failed: this node is not fit to lead: {self._last_failure}"
+        return Confidential(public + output, public)
 
     def _classify(self, *, good: bool) -> None:
         """Record the result of a run, and the kind of the recovery if it is one."""

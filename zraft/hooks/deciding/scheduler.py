@@ -30,6 +30,7 @@ from zraft.hooks.guard.scriptlease import CLEANERS
 from zraft.hooks.programs import HookSettings, Program, RunContext, run_order
 from zraft.raft.types import Index, NodeId, Role, Term
 from zraft.text import without_colours
+from zraft.wire.events import CHECK_OUTPUT
 from zraft.wire.fitness import Condition
 from zraft.wire.readiness import Course, Readiness
 from zraft.wire.scriptlease import ScriptRun
@@ -84,6 +85,8 @@ class HookScheduler:
     """The last known result of the health check."""
     _check_failed_term: Term = 0
     """See `Condition.check_failed_term`."""
+    _check_as_holder = CheckResult()
+    """The last result of the health check under the `leader` script."""
     _failed_term: Term = 0
     """See `Condition.failed_term`."""
     _role_retry_at = math.inf
@@ -174,6 +177,7 @@ class HookScheduler:
         has_followed = "leader_changed" in self._first_tries and self.settings.retries("leader_changed")
         if self._is_holder:
             self._check_failed_term = self._life.term if check.failure else 0
+            self._check_as_holder = check
         elif passes_again and check.is_required and has_followed and self.following.check_recovered(check.recovery):
             self._retries["leader_changed"].due_at = -math.inf
         if (before.link_failure and not check.link_failure) or (before.job_failure and not check.job_failure):
@@ -185,6 +189,13 @@ class HookScheduler:
             self.probation.check_recovered(check.recovery)
             if check.recovery is not Recovery.OTHER_QUESTION:
                 self.end_backoff()
+
+    def failed_check(self, term: Term) -> dict[str, str]:
+        """Return the data for an event on how the check has failed under the script of `term`; empty if it has not."""
+        check = self._check_as_holder
+        if term != self._check_failed_term or not check.failure:
+            return {}
+        return {"check_failure": check.failure, CHECK_OUTPUT: check.output}
 
     def end_backoff(self) -> None:
         """Let a failed `leader` script run again at once, and its next backoff begin anew."""
@@ -404,7 +415,17 @@ class HookScheduler:
             self._handle_leader_end(end, now_ms)
         elif end is not None and run.event in RETRIED_EVENTS:
             self._handle_role_script_end(run, end, now_ms)
-        return _event_data(run, program, report, output)
+        return _event_data(run, program, report, output) | self._why_job_ends(run, report, is_held=is_held)
+
+    def _why_job_ends(self, run: _OrderedRun, report: Mapping[str, Any], *, is_held: bool) -> dict[str, Any]:
+        """Return the data that the `hook` event needs to explain the end of the job, beyond the guard's report."""
+        step = (run.event, _state(report))
+        if step in (("leader", "killed"), ("follower", "started")):
+            return self.failed_check(run.term)
+        is_success = step == ("leader", "ended") and report["exit_code"] == 0
+        if is_success and is_held and self.settings.programs["leader"].is_service:
+            return {"starts_again": self.awaits_restart}
+        return {}
 
     # Failures
 

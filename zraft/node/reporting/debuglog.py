@@ -19,10 +19,10 @@ from zraft.raft import describe
 from zraft.raft.messages import InstallSnapshot, PreVote, PreVoteResponse, RequestVote, RequestVoteResponse, TimeoutNow
 from zraft.raft.ready import Write
 from zraft.raft.types import Entry, EntryId, EntryKind, NodeId, Snapshot
-from zraft.replica.confidential import Confidential
 from zraft.replica.environment import Environment, Guard, Network
 from zraft.storage.wal import Storage
 from zraft.storage.writequeue import DiskNews, Draft, State, WriteQueue
+from zraft.wire.confidential import Confidential
 from zraft.wire.generations import Generation
 from zraft.wire.requests import Batch, Outcome, Reply
 from zraft.wire.scriptlease import PeerMessage

@@ -47,6 +47,8 @@ _CLOSE_S = 2.0
 class _Query(NamedTuple):
     client: bytes
     request: PastEvents
+    with_values: bool
+    """Whether the client may see what is confidential."""
 
 
 class _Filtered(msgspec.Struct):
@@ -122,10 +124,10 @@ class EventFile:
         """How many events were not recorded since the node started."""
         return self._refused + self._unwritten
 
-    def ask(self, client: bytes, request: PastEvents) -> None:
+    def ask(self, client: bytes, request: PastEvents, *, with_values: bool = False) -> None:
         """Queue a client's query, after all events recorded before; `answers` returns the reply later."""
         if self._queue.qsize() < QUEUE_MAX:
-            self._queue.put(_Query(client, request))
+            self._queue.put(_Query(client, request, with_values))
         else:
             self._answer(client, Reply(request.id, Outcome.REFUSED, message="the event file is busy; ask again"))
 
@@ -162,7 +164,7 @@ class EventFile:
             self._write([item for item in batch if isinstance(item, Event)])
             for item in batch:
                 if isinstance(item, _Query):
-                    self._answer(item.client, self._read_page(item.request))
+                    self._answer(item.client, self._read_page(item.request, with_values=item.with_values))
             going = None not in batch
             if self._sync_at is not None and (time.monotonic() >= self._sync_at or not going):
                 self._sync()
@@ -209,7 +211,7 @@ class EventFile:
         except OSError as error:
             self._failed(error)
 
-    def _read_page(self, request: PastEvents) -> Reply:
+    def _read_page(self, request: PastEvents, *, with_values: bool) -> Reply:
         try:
             found = self._rings["heartbeats" if request.heartbeats else "events"].read(
                 Cursor(request.serial, request.offset), SCAN_BYTES_MAX
@@ -217,6 +219,8 @@ class EventFile:
         except (OSError, MemoryError) as error:
             return Reply(request.id, Outcome.INVALID, message=f"the event file can't be read: {_reason(error)}")
         wanted = [line for line in found.lines if _matches(line, request)]
+        if not with_values:
+            wanted = [events.as_json(events.redacted(event)) for event in events.read_lines(wanted)]
         return Reply(request.id, Outcome.DONE, EventsPage(wanted, found.cursor.serial, found.cursor.offset, found.more))
 
     def _answer(self, client: bytes, reply: Reply) -> None:

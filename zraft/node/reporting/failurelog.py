@@ -8,7 +8,7 @@ from zraft.machines.classes import is_adapter
 from zraft.machines.machine import StateMachine
 from zraft.machines.user.tracebacks import locate_error, place_of, traceback_text, with_place
 from zraft.node.reporting import logsinks
-from zraft.replica.confidential import Confidential
+from zraft.wire.confidential import Confidential
 
 AGAIN_MS = 10_000
 """For so long after its traceback, an exception of the same type at the same place is only counted."""

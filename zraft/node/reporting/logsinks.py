@@ -2,7 +2,7 @@
 
 Every line has level, node, role and term, and UTC time unless it goes to the journal of systemd. No sink may stop
 or delay the node: see `zraft.logwriter`. In an encrypted cluster, the event stream gets only the public form of a
-line (`zraft.replica.confidential`).
+line (`zraft.wire.confidential`).
 """
 
 import atexit
@@ -27,10 +27,10 @@ from zraft.errors import ConfigError
 from zraft.hooks.running import echo
 from zraft.logwriter import LogWriter, RotatingFile
 from zraft.namedfiles import is_standard_output, is_stream
-from zraft.replica.confidential import shown
 from zraft.storage.failures import lacks_memory, out_of_memory
 from zraft.system import journal
 from zraft.text import iso, one_line, several_lines
+from zraft.wire.confidential import shown
 from zraft.wire.events import Event, late_ms
 
 if TYPE_CHECKING:

@@ -27,11 +27,11 @@ from zraft.machines.user.calltimer import COMMAND, QUERY
 from zraft.machines.user.tracebacks import place_in, with_place
 from zraft.node.reporting import logsinks
 from zraft.node.reporting.slowqueries import SlowQueries
-from zraft.replica.confidential import Confidential
 from zraft.system import callrecord
 from zraft.system.clock import boot_ms
 from zraft.system.threads import current_frames
 from zraft.text import one_line
+from zraft.wire.confidential import Confidential
 
 SHOWN_MS = 300_000
 """How long the status names a long call."""

@@ -28,11 +28,11 @@ from zraft.machines.registry import DESCRIBERS
 from zraft.machines.state import Machines, Result
 from zraft.raft.core import Raft
 from zraft.raft.types import Entry, EntryKind, Index, NodeId
-from zraft.replica.confidential import Confidential
 from zraft.replica.divergence.checksums import Checksums
 from zraft.replica.environment import Digester
 from zraft.replica.usage import Usage
 from zraft.wire.comparison import STATE, Difference, Digests, Finding, Inquiry, Report, read_order
+from zraft.wire.confidential import Confidential
 
 _MACHINE_OF = {CHANGES: MACHINE, LEASE_TIMES: MACHINE}
 """Maps the query targets for watches and lease TTLs to the key-value store, which they read."""

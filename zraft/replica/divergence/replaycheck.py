@@ -13,9 +13,9 @@ from functools import partial
 from math import inf
 
 from zraft.machines.state import Machines
-from zraft.replica.confidential import Confidential
 from zraft.replica.environment import Digester
 from zraft.wire.comparison import Digests
+from zraft.wire.confidential import Confidential
 
 WITHIN_MS = 600_000
 """The timeout for computing the digests after a restart."""

@@ -110,6 +110,10 @@ class Placement:
             has_failed = (own.check_failure or own.link_failure) and not own.is_drained
             self._handover = next_term, "check_failed" if has_failed else "transfer"
 
+    def failed_check(self) -> dict[str, str]:
+        """Return `HookScheduler.failed_check` for the term that this node has led last."""
+        return self._scheduler.failed_check(self._lease.elected[0])
+
     def heard(self, report: Report | None, term: Term) -> None:
         """Learn of runs from a heartbeat or its answer. An older leader has no report: its run counts as ready."""
         if report is None:

@@ -9,9 +9,9 @@ from zraft.hooks.deciding.scheduler import HookScheduler
 from zraft.machines.state import Machines
 from zraft.raft.core import Raft
 from zraft.raft.leader import Leader
-from zraft.replica.confidential import Confidential
 from zraft.replica.scripts.placement import Placement
 from zraft.replica.scripts.scriptlease import LeaseHolder
+from zraft.wire.confidential import Confidential
 from zraft.wire.fitness import why_not_fit
 from zraft.wire.scriptlease import LeaseView
 

@@ -12,8 +12,8 @@ from zraft.machines.state import OWN_SESSION, Machines
 from zraft.machines.user.chunks import chunks_of
 from zraft.raft.core import Raft
 from zraft.raft.types import EntryId, EntryKind, Term
-from zraft.replica.confidential import Confidential
 from zraft.replica.environment import Export, Exporter
+from zraft.wire.confidential import Confidential
 from zraft.wire.requests import Batch
 
 UNCOMMITTED_BYTES_MAX = 1 << 20

@@ -1,0 +1,77 @@
+"""``zraft job history``: the runs of the job, and why each has ended."""
+
+import json
+import time
+from typing import Any
+
+from zraft.cli.common.historytable import Columns, print_history
+from zraft.cli.common.options import AsJson, ConfigFile, Timeout
+from zraft.cli.common.streams import print_note
+from zraft.cli.common.target import find_config
+from zraft.cli.common.terminal import Line
+from zraft.client.observe.jobhistory import JobRun, read_job_runs, why_ended
+from zraft.client.transport.status import ask_all
+from zraft.cluster.localrecords import LocalRecords
+from zraft.errors import Unavailable
+from zraft.text import iso, spoken
+from zraft.wire.requests import Status
+
+_COLUMNS = Columns(("NODE", "STARTED", "DURATION", "GAP", "REASON"), times=("STARTED",))
+
+
+def history(config_file: ConfigFile = None, timeout: Timeout = 2.0, as_json: AsJson = False) -> None:
+    """List the job's runs, and why each ended.
+
+    The oldest run comes first. GAP is the time until the next run started. After a crash or a failed health check, the
+    reason has the last line that the script or the check printed. A start script's run lasts while it is in effect.
+
+    A time with ~ is an estimate. If a node does not answer, the others still know when it led, and each such period is
+    listed as one run. zraft hooks history lists the runs of all scripts.
+
+    Exit code 3: no node answers, and the list has only what this host has recorded.
+    """
+    config, statuses = ask_all(find_config(config_file))
+    has_job = any(map(_knows_of_job, statuses.values()))
+    found = read_job_runs(config, timeout_s=timeout, records=LocalRecords(config), has_job=has_job)
+    for note in found.notes:
+        print_note(note)
+    now_ms = time.time_ns() // 1_000_000
+    if as_json:
+        print(json.dumps([_keys(run, now_ms) for run in found.runs]))
+    elif found.runs:
+        print_history(_COLUMNS, [_line(run, now_ms, has_answer=found.has_answer) for run in found.runs])
+    elif found.has_answer:
+        print("no run of a job is recorded")
+    if not found.has_answer:
+        raise Unavailable(f"none of {', '.join(statuses)} answers; is the cluster running? zraft cluster up")
+
+
+def _knows_of_job(status: Status | None) -> bool:
+    """Return whether a node has a job, or has heard of a run, as a tie-breaker has."""
+    if status is None or status.condition is None:
+        return False
+    newest = status.condition.runs
+    return status.condition.has_script or (newest is not None and bool(newest.node))
+
+
+def _keys(run: JobRun, now_ms: int) -> dict[str, Any]:
+    return {
+        "node": run.node,
+        "term": run.term,
+        "started": iso(run.started_ms),
+        "ended": None if run.ended_ms is None else iso(run.ended_ms),
+        "duration_ms": run.duration_ms(now_ms),
+        "gap_ms": run.gap_ms,
+        "cause": run.ending,
+        "reason": why_ended(run, with_output=True) or None,
+        "output": run.output,
+        "estimated": run.is_estimated,
+    }
+
+
+def _line(run: JobRun, now_ms: int, *, has_answer: bool) -> Line:
+    mark = "~" if run.is_estimated else ""
+    duration = mark + spoken(run.duration_ms(now_ms) / 1_000)
+    gap = "-" if run.gap_ms is None else mark + spoken(run.gap_ms / 1_000)
+    lasts = "(still running)" if has_answer and run.is_recorded else "(no end recorded)"
+    return Line((run.node, iso(run.started_ms), duration, gap, why_ended(run, with_output=True) or lasts), "")
