@@ -35,6 +35,7 @@ class PathEntry(msgspec.Struct, frozen=True, omit_defaults=True):
 class _Content(msgspec.Struct):
     path: list[PathEntry] | None
     variables: list[str]
+    program: str | None = None
 
 
 class JobRecord(NamedTuple):
@@ -44,26 +45,38 @@ class JobRecord(NamedTuple):
     variables: tuple[str, ...] = ()
     program_directory: str | None = None
     """The directory of `path` in which the job's program was found; None if it was not searched there."""
+    program: str | None = None
+    """The name of that program; None also in a record of 0.16."""
 
     @classmethod
     def of(cls, config: Config) -> "JobRecord":
         """Return the record for the job of a configuration; raise `ValueError` if its file is damaged."""
-        if not config.path or config.origins.get("hooks.leader") == JOB:  # The job is given in this very shell.
-            return cls()
-        base = FileBase(config.path)
-        file = base.directory / JOB_RECORD
-        try:
-            content = msgspec.convert(json.loads(file.read_text()), _Content)
-        except FileNotFoundError:
-            return cls()
-        except (OSError, ValueError) as error:
-            why = error.strerror if isinstance(error, OSError) else "it is damaged"
-            raise ValueError(f"{file}: cannot be read: {why}; repair or remove it, or give the job again") from error
+        content = _read(config)
         if content.path is None:
             return cls(None, tuple(content.variables))
+        base = FileBase(config.path)
         entries = [base.project_path(each.directory) if each.in_project else each.directory for each in content.path]
         found = next((entry for entry, each in zip(entries, content.path, strict=True) if each.has_program), None)
-        return cls(os.pathsep.join(entries), tuple(content.variables), found)
+        return cls(os.pathsep.join(entries), tuple(content.variables), found, content.program)
+
+
+def project_entries(config: Config) -> list[str]:
+    """Return the directories of the saved PATH that are saved as parts of the project; raise as `JobRecord.of` does."""
+    base = FileBase(config.path)
+    return [base.project_path(each.directory) for each in _read(config).path or () if each.in_project]
+
+
+def _read(config: Config) -> _Content:
+    if not config.path or config.origins.get("hooks.leader") == JOB:  # The job is given in this very shell.
+        return _Content(None, [])
+    file = FileBase(config.path).directory / JOB_RECORD
+    try:
+        return msgspec.convert(json.loads(file.read_text()), _Content)
+    except FileNotFoundError:
+        return _Content(None, [])
+    except (OSError, ValueError) as error:
+        why = error.strerror if isinstance(error, OSError) else "it is damaged"
+        raise ValueError(f"{file}: cannot be read: {why}; repair or remove it, or give the job again") from error
 
 
 def save(file: Path, record: JobRecord, typed_in: str) -> None:
@@ -77,7 +90,7 @@ def save(file: Path, record: JobRecord, typed_in: str) -> None:
             msgspec.structs.replace(_entry(each, typed_in, base), has_program=each == record.program_directory)
             for each in record.path.split(os.pathsep)
         ]
-    text = json.dumps(msgspec.to_builtins(_Content(entries, sorted(record.variables))), indent=1) + "\n"
+    text = json.dumps(msgspec.to_builtins(_Content(entries, sorted(record.variables), record.program)), indent=1) + "\n"
     try:
         replace_text(base.directory / JOB_RECORD, text, 0o600)
     except OSError as error:

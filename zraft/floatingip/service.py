@@ -27,6 +27,7 @@ from zraft.floatingip.commandline import (
 )
 from zraft.system import family
 from zraft.system.execute import NOT_RUNNABLE, become, become_user, inherited_environment
+from zraft.system.links import pinned
 from zraft.system.parent import die_with_parent
 from zraft.system.procfs import status_fields
 
@@ -89,20 +90,24 @@ class Service:
             if user := self._setting.get("user"):
                 become_user(**user)
             die_with_parent(parent, execs=True)  # After the change of user, which resets this setting.
-            os.chdir(self._setting.get("cwd", "."))
+            command = self._command
+            env = self._setting.get("env")
+            if "cwd" in self._setting:
+                cwd, command, env = pinned(self._setting["cwd"], command, env)
+                os.chdir(cwd)
             signal.pthread_sigmask(signal.SIG_SETMASK, ())
-            code, why = become(self._command, self._environment())
+            code, why = become(command, self._environment(env))
         except OSError as error:
             why = str(error)
         finally:
             print(f"floating-ip: cannot run {self._command[0]}: {why}", file=sys.stderr, flush=True)
             os._exit(code)
 
-    def _environment(self) -> dict[bytes, bytes]:
+    def _environment(self, of_hook: dict[str, str] | None) -> dict[bytes, bytes]:
         found = inherited_environment()
-        if "env" in self._setting:
+        if of_hook is not None:
             of_node = {name: text for name, text in found.items() if name.startswith(b"ZRAFT_")}
-            found = {os.fsencode(name): os.fsencode(text) for name, text in self._setting["env"].items()} | of_node
+            found = {os.fsencode(name): os.fsencode(text) for name, text in of_hook.items()} | of_node
         return found | {b"ZRAFT_FLOATING_IPS": " ".join(self._addresses).encode()}
 
     def is_from_keeper(self, sender: int) -> bool:

@@ -8,13 +8,14 @@ from collections.abc import Mapping
 from typing import Any, NamedTuple
 
 from zraft.config.environment import PREFIX, read_env_file
-from zraft.config.jobrecord import JobRecord
+from zraft.config.jobrecord import JobRecord, project_entries
 from zraft.config.schema import Config, HookCheck, HookProgram
 from zraft.config.upoptions import SHELL
 from zraft.errors import ConfigError
 from zraft.floatingip.commandline import ON_PATH, own_command
 from zraft.hooks.checking.permissions import steps_to
 from zraft.system.disk import has_acl
+from zraft.system.links import PROJECT_PATH, is_below
 
 ENV_FILE_BYTES_MAX = 1 << 16
 """The size limit for the variables in an `env_file`. Each order to the guard carries them."""
@@ -104,7 +105,10 @@ class ScriptEnvironment(NamedTuple):
         ):
             cwd = "/"  # As under systemd. A run directory is closed to other users.
         env = ({} if account is None else account.environment) | _read(program.env_file) | env
-        return cls(account, cwd, env, _path_env(env.get("PATH", saved_path or os.environ.get("PATH"))))
+        path_env = _path_env(env.get("PATH", saved_path or os.environ.get("PATH")))
+        if saved_path and (further := [each for each in project_entries(config) if not is_below(each, [cwd or ""])]):
+            path_env[PROJECT_PATH] = os.pathsep.join(further)
+        return cls(account, cwd, env, path_env)
 
     @property
     def user(self) -> dict[str, Any] | None:

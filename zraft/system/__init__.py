@@ -11,6 +11,7 @@ module         what                                  without the calls of Linux
 `timer`        a timer on that clock                 short timeouts of `poll`
 `descriptors`  wake a loop, wait for a descriptor    the same: pipes and `poll`
 `execute`      start a user's command                it gets the LC_CTYPE that Python may have set
+`links`        keep a run in its release             the same
 `exits`        learn that a child has ended          the same: a thread that waits
 `parent`       end with the parent                   a thread that looks
 `host`         forks and handlers of a program       the same

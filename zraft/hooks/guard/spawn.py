@@ -15,6 +15,7 @@ from typing import Any, NamedTuple, NoReturn
 
 from zraft.system import family
 from zraft.system.execute import NOT_FOUND, NOT_RUNNABLE, become_user
+from zraft.system.links import pinned
 from zraft.system.parent import die_with_parent
 
 NOT_NOW = 75
@@ -130,10 +131,11 @@ def _become_script(order: dict[str, Any], keeper: int, pipes: list[int]) -> NoRe
         if tether:
             fcntl.fcntl(tether[0], fcntl.F_DUPFD, _TETHER_FD)  # The copy stays open on exec.
         what = order["cwd"]
-        os.chdir(what)
+        start = pinned(what, order["argv"], order["env"])
+        os.chdir(start.cwd)
         what = order["argv"][0]
         signal.pthread_sigmask(signal.SIG_SETMASK, ())
-        os.execve(what, order["argv"], order["env"])  # noqa: S606 - executed, never passed to a shell
+        os.execve(start.argv[0], start.argv, start.env)  # noqa: S606 - executed, never passed to a shell
     except OSError as error:
         missing = error.errno in (errno.ENOENT, errno.ENOTDIR)
         code = NOT_FOUND if missing and what == order["argv"][0] else NOT_RUNNABLE
