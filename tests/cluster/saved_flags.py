@@ -16,5 +16,5 @@ def save_flags(
     """Return the notes on what the flags have replaced."""
     before = read_text(file, "the configuration")
     after, notes = fileflags.with_flags(file, before, scripts, machines, {}, http=http)
-    fileflags.save(file, before, after)
+    fileflags.save_job(file, after, scripts, None)
     return notes

@@ -16,18 +16,7 @@ import typer
 
 from zraft import config
 from zraft.cli.common import durations
-from zraft.cli.common.hostoptions import (
-    Check,
-    FollowerScript,
-    Grace,
-    LeaderCheck,
-    LeaderMode,
-    LeaderScript,
-    OnSuccess,
-    ScriptEnvFile,
-    StartPeriod,
-    StopSignal,
-)
+from zraft.cli.common.joboptions import JobFlags, with_job_flags
 from zraft.cli.common.nearby import cluster_above, is_named, note_checkout, note_which, other_cluster
 from zraft.cli.common.options import TWO_CLUSTERS, AsJson, Machines, Yes
 from zraft.cli.common.requirements import check_file_limit, check_system
@@ -38,7 +27,6 @@ from zraft.client.observe.roles import resolve_role, resolve_roles, role_word
 from zraft.cluster import faults, launch, scriptnotes
 from zraft.cluster.jobplace import JobPlace
 from zraft.cluster.rundirectory import FILE, with_recorded_control
-from zraft.cluster.scriptflags import Scripts
 from zraft.config import Config
 from zraft.config.loading import refuse_discovery
 from zraft.config.machinelist import Choice
@@ -81,6 +69,7 @@ StepTimeout = Annotated[
 
 
 @app.command(cls=JobCommand)
+@with_job_flags
 def up(
     context: typer.Context,
     *,
@@ -103,16 +92,7 @@ def up(
         bool, typer.Option("--fresh", help="First delete the cluster's data and logs, and drop its job and settings.")
     ] = False,
     yes: Annotated[bool, typer.Option("--yes", "-y", help="With --fresh: do not ask.")] = False,
-    leader_script: LeaderScript = None,
-    follower_script: FollowerScript = None,
-    leader_mode: LeaderMode = None,
-    check: Check = None,
-    leader_check: LeaderCheck = None,
-    start_period: StartPeriod = None,
-    grace: Grace = None,
-    on_success: OnSuccess = None,
-    stop_signal: StopSignal = None,
-    script_env_file: ScriptEnvFile = None,
+    flags: JobFlags,
     machine: Machines = None,
     env_file: Annotated[
         Path | None,
@@ -156,20 +136,7 @@ def up(
     if file is not None and directory is not None:
         raise ConfigError(TWO_CLUSTERS)
     place = None if file else directory or run_directory()
-    scripts = Scripts.of(
-        leader_script,
-        follower_script,
-        leader_mode,
-        script_env_file,
-        check,
-        leader_check=leader_check,
-        start_period_s=start_period,
-        grace_s=grace,
-        on_success=on_success,
-        stop_signal=stop_signal,
-        job=job_of(context),
-        run_directory=place,
-    )
+    scripts = flags.scripts(job_of(context), place)
     options = launch.UpOptions(
         nodes=nodes,
         directory=place,

@@ -6,6 +6,7 @@ from typing import Annotated
 import typer
 
 from zraft.cli.common import hostoptions as options
+from zraft.cli.common.joboptions import JobFlags, with_job_flags
 from zraft.cli.common.options import AsJson, Machines
 from zraft.cli.common.requirements import check_file_limit, check_system
 from zraft.cli.common.streams import print_note
@@ -13,7 +14,6 @@ from zraft.cli.common.tokentext import invitation, token_keys
 from zraft.cli.common.usage import JobCommand, job_of
 from zraft.cluster import firstnode, scriptnotes
 from zraft.cluster.host import Machine
-from zraft.cluster.scriptflags import Scripts
 from zraft.config.endpoints import is_private
 from zraft.config.machinelist import Choice
 from zraft.config.places import run_directory
@@ -24,6 +24,7 @@ app = typer.Typer(add_completion=False)
 
 
 @app.command(cls=JobCommand)
+@with_job_flags
 def init(
     context: typer.Context,
     *,
@@ -33,16 +34,7 @@ def init(
     directory: options.Directory = None,
     bind: options.Bind = None,
     priority: options.Priority = None,
-    leader_script: options.LeaderScript = None,
-    follower_script: options.FollowerScript = None,
-    leader_mode: options.LeaderMode = None,
-    check: options.Check = None,
-    leader_check: options.LeaderCheck = None,
-    start_period: options.StartPeriod = None,
-    grace: options.Grace = None,
-    on_success: options.OnSuccess = None,
-    stop_signal: options.StopSignal = None,
-    script_env_file: options.ScriptEnvFile = None,
+    flags: JobFlags,
     floating_ip: options.FloatingIp = None,
     machines: Machines = None,
     no_start: options.NoStart = False,
@@ -61,20 +53,7 @@ def init(
     """
     check_system()
     check_file_limit()
-    scripts = Scripts.of(
-        leader_script,
-        follower_script,
-        leader_mode,
-        script_env_file,
-        check,
-        leader_check=leader_check,
-        start_period_s=start_period,
-        grace_s=grace,
-        on_success=on_success,
-        stop_signal=stop_signal,
-        job=job_of(context),
-        run_directory=directory or run_directory(),
-    )
+    scripts = flags.scripts(job_of(context), directory or run_directory())
     machine = Machine.of(
         directory or run_directory(),
         node,

@@ -10,6 +10,7 @@ from typing import Annotated
 import typer
 
 from zraft.cli.common import hostoptions as options
+from zraft.cli.common.joboptions import JobFlags, with_job_flags
 from zraft.cli.common.options import AsJson, Machines
 from zraft.cli.common.requirements import check_file_limit, check_system
 from zraft.cli.common.streams import print_note
@@ -17,7 +18,6 @@ from zraft.cli.common.usage import JobCommand, job_of
 from zraft.client.admin.tokens import Token, looks_like_token, read_token
 from zraft.cluster import joining, resize, scriptnotes
 from zraft.cluster.host import Machine
-from zraft.cluster.scriptflags import Scripts
 from zraft.config import Config
 from zraft.config.machinelist import Choice
 from zraft.config.places import run_directory
@@ -35,6 +35,7 @@ _QUIET_S = 2.0
 
 
 @app.command(cls=JobCommand)
+@with_job_flags
 def join(
     context: typer.Context,
     words: Annotated[
@@ -47,16 +48,7 @@ def join(
     directory: options.Directory = None,
     bind: options.Bind = None,
     priority: options.Priority = None,
-    leader_script: options.LeaderScript = None,
-    follower_script: options.FollowerScript = None,
-    leader_mode: options.LeaderMode = None,
-    check: options.Check = None,
-    leader_check: options.LeaderCheck = None,
-    start_period: options.StartPeriod = None,
-    grace: options.Grace = None,
-    on_success: options.OnSuccess = None,
-    stop_signal: options.StopSignal = None,
-    script_env_file: options.ScriptEnvFile = None,
+    flags: JobFlags,
     floating_ip: options.FloatingIp = None,
     machines: Machines = None,
     no_start: options.NoStart = False,
@@ -77,20 +69,7 @@ def join(
     job = job_of(context)
     if job and not words and _names_token(job):  # Before there were jobs, the token could follow the dashes.
         words, job = job, None
-    scripts = Scripts.of(
-        leader_script,
-        follower_script,
-        leader_mode,
-        script_env_file,
-        check,
-        leader_check=leader_check,
-        start_period_s=start_period,
-        grace_s=grace,
-        on_success=on_success,
-        stop_signal=stop_signal,
-        job=job,
-        run_directory=directory or run_directory(),
-    )
+    scripts = flags.scripts(job, directory or run_directory())
     machine = Machine.of(
         directory or run_directory(),
         node,

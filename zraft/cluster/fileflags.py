@@ -7,11 +7,19 @@ leaves the file as it was, and a node never reads half of a change.
 from collections.abc import Mapping
 from pathlib import Path
 
+from zraft.cluster.rundirectory import RunDirectory
 from zraft.cluster.scriptflags import Scripts
+from zraft.config import jobrecord
 from zraft.config.edit import rewrite
+from zraft.config.environment import read_text
+from zraft.config.jobrecord import JobRecord
+from zraft.config.loading import load_file_alone
 from zraft.config.machinelist import Choice
 from zraft.config.nodelist import with_gateways
 from zraft.config.projectpaths import FileBase
+from zraft.config.schema import scripts_of
+from zraft.config.upoptions import Command
+from zraft.errors import ConfigError
 from zraft.supervisor.reload import load_supervised
 
 
@@ -41,8 +49,38 @@ def with_flags(
     return text, notes
 
 
-def save(file: Path, before: str, after: str) -> None:
-    """Replace the text `before` of a file by the checked text `after`; raise `ConfigError` if that fails."""
+def save_job(file: Path, text: str, scripts: Scripts, record: JobRecord | None) -> None:
+    """Write the checked `text` that has the `scripts`, and the `record` of a new job's shell. The file may be new.
+
+    Raises
+    ------
+    ConfigError
+        One of them cannot be written. An existing file then has its old text.
+    """
+    if not file.exists():
+        RunDirectory(file.parent).write(text)
+        _save_record(file, scripts, record)
+        return
+    before = read_text(file, "the configuration")
+    _replace(file, before, text)
+    try:
+        _save_record(file, scripts, record)
+    except ConfigError:
+        _replace(file, text, before)
+        raise
+
+
+def _replace(file: Path, before: str, after: str) -> None:
     FileBase(file).remember(after)
     if after != before:
         rewrite(file, after)
+
+
+def _save_record(file: Path, scripts: Scripts, record: JobRecord | None) -> None:
+    """Save the record of a new job, or remove that of a job that is gone."""
+    if record is not None and isinstance(scripts.leader, Command):
+        jobrecord.save(file, record, scripts.leader.cwd)
+    elif scripts.leader is not None:
+        saved = scripts_of(load_file_alone(str(file)).hooks)
+        if not any(each.inherit_env for each in saved.values()):
+            jobrecord.forget(file)

@@ -16,7 +16,7 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 from zraft import config
-from zraft.cluster import floatingip, launch
+from zraft.cluster import fileflags, floatingip, launch
 from zraft.cluster.ownmachines import check_machines
 from zraft.cluster.rundirectory import MEMBERS, SECRET, RunDirectory, places_and_scripts
 from zraft.cluster.scriptflags import Scripts
@@ -194,8 +194,7 @@ class Machine(NamedTuple):
             write_members(settings, members)
         except OSError as error:
             raise ConfigError(f"{error.filename}: cannot be written: {why_unwritable(error)}") from error
-        self.directory.write(text)
-        self.scripts.record_shell(self.directory.file, settings.hooks, self.environment)
+        fileflags.save_job(self.directory.file, text, self.scripts, self.scripts.shell_record(self.environment))
 
     def start(self, timeout_s: float, process_start_ms: float) -> str:
         """Start the node as `zraft cluster up --detach` does; return the line that says how it is."""

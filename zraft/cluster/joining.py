@@ -94,7 +94,7 @@ def _keep_flags(machine: Machine, settings: Config, note: Callable[[str], None])
         )
     priority = own.priority if machine.priority is None else machine.priority
     has_addresses = machine.floating_ips or machine.drops_floating_ips
-    if not (any(machine.scripts) or has_addresses or choice.machines or priority != own.priority):
+    if not (machine.scripts.is_given or has_addresses or choice.machines or priority != own.priority):
         return settings
     before = read_text(file, "the configuration")
     others = addresses.configured(ask_all(settings)[1].values()) if has_addresses else {}
@@ -107,8 +107,7 @@ def _keep_flags(machine: Machine, settings: Config, note: Callable[[str], None])
     ownmachines.check_machines(checked, choice, machine.environment)
     if machine.scripts.unkept(file, text, {}) or ownmachines.pass_on(file, text, choice, {}):
         raise ConfigError(f"{file}: cannot be changed automatically in this format; add scripts and machines by hand")
-    fileflags.save(file, before, text)
-    machine.scripts.record_shell(file, checked.hooks, machine.environment)
+    fileflags.save_job(file, text, machine.scripts, machine.scripts.shell_record(machine.environment))
     for line in replaced:
         note(line.removeprefix("note: "))
     if text != before and ask_statuses(settings, [own.id])[own.id] is not None:

@@ -58,6 +58,7 @@ from zraft.supervisor.reload import check_scripts, load_supervised
 from zraft.supervisor.status import electing_line, ready_text
 from zraft.supervisor.supervisor import Supervisor
 from zraft.supervisor.verdictlines import VerdictLines
+from zraft.system import filelock
 from zraft.system.clock import boot_ms
 from zraft.system.descriptors import is_readable
 from zraft.system.exits import ExitWatch
@@ -165,13 +166,14 @@ def _prepare_directory(
         check_gateways(draft.settings)
         notes = draft.notes + _pass_on_flags(directory.file, draft.text, options, environment)
         if is_reused:
-            fileflags.save(directory.file, text, draft.text)
+            if options.scripts.is_given or draft.text != text:
+                _refuse_running_nodes(draft.settings)
             notes += (_reuse_note(directory, draft.settings),)
-        else:
-            notes += _clear(directory, draft.text, options, confirm) if directory.file.exists() else ()
-            directory.write(draft.text)
-        if "hooks.leader" not in Additions.of(environment).flags:  # Otherwise the job is for this start only.
-            options.scripts.record_shell(directory.file, draft.settings.hooks, environment)
+        elif directory.file.exists():
+            notes += _clear(directory, draft.text, options, confirm)
+        is_for_this_start = "hooks.leader" in Additions.of(environment).flags
+        saved = Scripts() if is_for_this_start else options.scripts
+        fileflags.save_job(directory.file, draft.text, saved, saved.shell_record(environment))
     return Launch(
         settings=draft.settings,
         environment=environment,
@@ -426,6 +428,19 @@ def _refuse_one_of_several(directory: RunDirectory, flag: str) -> None:
         )
 
 
+def _refuse_running_nodes(settings: Config) -> None:
+    """Raise `ConfigError` if a node runs without a supervisor, as under systemd: the start would fail."""
+    from zraft.storage.segments import LOCK_NAME  # noqa: PLC0415 - a start without flags is faster without it
+
+    for node in settings.nodes:
+        lock = settings.data_directory(node.id) / LOCK_NAME
+        if os.access(lock, os.R_OK) and filelock.is_held(lock):
+            raise ConfigError(
+                f"{node.id} is already running without a supervisor, so nothing was saved; stop it first, or change its"
+                " job with zraft job set"
+            )
+
+
 def _check_machines(settings: Config, options: UpOptions, environment: dict[str, str]) -> list[str]:
     return check_machines(settings, options.machines, environment) if options.tries_machines else []
 
@@ -450,7 +465,7 @@ def _environment(options: UpOptions, own: dict[str, str]) -> dict[str, str]:
 def _pass_on_flags(file: Path, text: str, options: UpOptions, environment: dict[str, str]) -> tuple[str, ...]:
     """Leave only those flags in the environment that the file does not keep; return a note for each."""
     unkept = options.scripts.unkept(file, text, environment)
-    if any(options.scripts):
+    if options.scripts.is_given:
         flags = {key: options.scripts.by_key[key] for key in unkept}
         environment |= Additions.of(environment)._replace(flags=flags).added_to({})
     return (*filter(None, unkept.values()), *pass_on(file, text, options.machines, environment))

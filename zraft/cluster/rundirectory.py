@@ -31,7 +31,6 @@ from zraft.config.places import LOCK
 from zraft.config.projectpaths import FileBase
 from zraft.config.projectrecord import RECORD
 from zraft.config.schema import scripts_of
-from zraft.config.upoptions import with_flags
 from zraft.errors import ConfigError
 from zraft.files import Lock, make_directory, replace_text
 from zraft.hooks import bundled
@@ -301,7 +300,7 @@ def _configuration(names: tuple[NodeId, ...], cluster_id: str, scripts: Scripts,
 
 def places_and_scripts(scripts: Scripts, file: Path) -> list[str]:
     """Return the last lines of the configuration in a run directory."""
-    hooks = with_flags(Hooks(), scripts.by_key)
+    hooks = scripts.apply(Hooks())
     given = scripts_of(hooks)
     return [
         "storage:",
@@ -311,8 +310,8 @@ def places_and_scripts(scripts: Scripts, file: Path) -> list[str]:
         "supervisor:",
         f"  control: {_CONTROL}",
         "# Without entries here, `zraft cluster up` runs the scripts that come with zraft; /usr/bin/true does nothing.",
-        "hooks:" if given or scripts.grace else "# hooks:",
-        *([f"  grace_ms: {hooks.grace_ms}"] if scripts.grace else []),
+        "hooks:" if given or scripts.grace_s else "# hooks:",
+        *([f"  grace_ms: {hooks.grace_ms}"] if scripts.grace_s else []),
         *(
             f"  {event}: {in_one_line(as_written(given[event], file))}"
             if event in given

@@ -12,16 +12,17 @@ from shutil import which
 from typing import NamedTuple
 
 from zraft import config
-from zraft.config import HookCheck, HookProgram, Hooks, jobrecord
+from zraft.config import HookCheck, HookProgram, Hooks
 from zraft.config.edit import UnusualLayout
 from zraft.config.hooklist import with_scripts
+from zraft.config.jobrecord import JobRecord
 from zraft.config.loading import load_file_alone
 from zraft.config.projectpaths import LOST, typed_directory, typed_path
 from zraft.config.schema import OnSuccess, StopSignal, scripts_of
 from zraft.config.settings import convert, signal_name
 from zraft.config.upoptions import (
+    CWD,
     ENV_FILE,
-    FLAGS,
     GRACE,
     JOB,
     LEADER_CHECK,
@@ -50,7 +51,7 @@ Script = Path | Command | str
 
 
 class Scripts(NamedTuple):
-    """The leader and the follower script, the mode of the first, the check, and their variables; None if not given."""
+    """What a command says about the job. A field is None if its flag is not given."""
 
     leader: Script | None = None
     follower: Script | None = None
@@ -59,11 +60,12 @@ class Scripts(NamedTuple):
     leader_check: Script | None = None
     env_file: Path | str | None = None
     """A file, or `NONE`."""
-    start_period: str | None = None
-    grace: str | None = None
-    """Both in seconds."""
+    start_period_s: float | None = None
+    grace_s: float | None = None
     on_success: str | None = None
     stop_signal: str | None = None
+    cwd: Path | None = None
+    """The directory of all scripts, with its links."""
 
     @classmethod
     def of(
@@ -79,6 +81,7 @@ class Scripts(NamedTuple):
         grace_s: float | None = None,
         on_success: str | None = None,
         stop_signal: str | None = None,
+        cwd: str | None = None,
         job: Sequence[str] | None = None,
         run_directory: Path | None = None,
     ) -> "Scripts":
@@ -87,7 +90,11 @@ class Scripts(NamedTuple):
             raise ConfigError(f"{JOB} and --leader-script exclude each other: a cluster has one leader script")
         if check is not None and leader_check is not None:
             raise ConfigError("--check and --leader-check exclude each other: a node has one health check")
-        here = typed_directory(run_directory) if any((job, leader, follower, check, leader_check, env_file)) else ""
+        has_paths = any((job, leader, follower, check, leader_check, env_file, cwd))
+        shell = typed_directory(run_directory) if has_paths else ""
+        here = shell if cwd is None else _directory(cwd, shell)
+        if cwd is not None and os.path.realpath(here) == os.path.realpath(shell):
+            shell = here  # Under sudo and Ansible, only the flag knows the link.
         script = None if leader is None else _script(leader, "--leader-script", here)
         return cls(
             leader=script if job is None else _job(job, here),
@@ -95,16 +102,39 @@ class Scripts(NamedTuple):
             mode=mode,
             check=None if check is None else _check(check, "--check", here),
             leader_check=None if leader_check is None else _check(leader_check, "--leader-check", here),
-            env_file=None if env_file is None else NONE if _is_none(env_file) else typed_path(env_file, here),
-            start_period=None if start_period_s is None else _seconds(start_period_s, "--start-period", 0),
-            grace=None if grace_s is None else _seconds(grace_s, "--grace", 0.001),
+            env_file=None if env_file is None else NONE if _is_none(env_file) else typed_path(env_file, shell),
+            start_period_s=None if start_period_s is None else _seconds(start_period_s, "--start-period", 0),
+            grace_s=None if grace_s is None else _seconds(grace_s, "--grace", 0.001),
             on_success=None if on_success is None else _keyword(on_success, OnSuccess, "--on-success"),
             stop_signal=None if stop_signal is None else _stop_signal(stop_signal),
+            cwd=None if cwd is None else Path(here),
         )
 
     @property
+    def is_given(self) -> bool:
+        """Whether any flag is given."""
+        return any(each is not None for each in self)
+
+    @property
     def _given(self) -> dict[str, str | Command]:
-        return {key: _plain(value) for key, value in zip(FLAGS, self, strict=True) if value is not None}
+        values = {
+            "hooks.leader": self.leader,
+            "hooks.follower": self.follower,
+            LEADER_MODE: self.mode,
+            "hooks.check": self.check,
+            LEADER_CHECK: self.leader_check,
+            ENV_FILE: self.env_file,
+            START_PERIOD: self.start_period_s,
+            GRACE: self.grace_s,
+            ON_SUCCESS: self.on_success,
+            STOP_SIGNAL: self.stop_signal,
+            CWD: self.cwd,
+        }
+        return {key: _plain(value) for key, value in values.items() if value is not None}
+
+    def apply(self, hooks: Hooks) -> Hooks:
+        """Return the hooks as the flags leave them."""
+        return with_flags(hooks, self.by_key)
 
     @property
     def by_key(self) -> dict[str, str | Command]:
@@ -131,10 +161,10 @@ class Scripts(NamedTuple):
 
     def written_in(self, file: Path, text: str) -> tuple[str, tuple[str, ...]]:
         """Return the text of `file` with the scripts, if its format allows that, and notes on what they replace."""
-        if not any(self):
+        if not self.is_given:
             return text, ()
         before = load_file_alone(str(file), text).hooks
-        after = with_flags(before, self.by_key)
+        after = self.apply(before)
         try:
             text = with_scripts(text, before, after, file)
         except UnusualLayout:
@@ -152,16 +182,15 @@ class Scripts(NamedTuple):
         kept = [name for name in values if values[name] and f"hooks.leader.{name}" not in self.by_key]
         return ", ".join(f"{name}: {values[name]}" for name in kept)
 
-    def record_shell(self, file: Path, hooks: Hooks, environment: Mapping[str, str]) -> None:
-        """Save the `JobRecord` of a job that the flags have saved in `file`, or remove that of a job that is gone."""
+    def shell_record(self, environment: Mapping[str, str]) -> JobRecord | None:
+        """Return what to remember of the shell in which ``-- CMD`` is given; None without that."""
         if isinstance(self.leader, Command) and self.leader.is_job:
-            jobrecord.save(file, record_of(environment, self.leader), self.leader.cwd)
-        elif self.leader is not None and not any(each.inherit_env for each in scripts_of(hooks).values()):
-            jobrecord.forget(file)
+            return record_of(environment, self.leader)
+        return None
 
     def unkept(self, file: Path, text: str, environment: Mapping[str, str]) -> dict[str, str]:
         """Return a note, by key, for each flag that a start without flags would not follow; empty for implied keys."""
-        if not any(self):
+        if not self.is_given:
             return {}
         plain, notes = config.load(file, text=text, env=Additions().added_to(environment)), {}
         hooks = plain.hooks
@@ -186,10 +215,20 @@ def _script(text: str, flag: str, here: str) -> Script:
     if not text.strip():
         raise ConfigError(f"{flag}: is empty; give a file, a command, or {NONE} to remove the script")
     is_word = is_plain_word(text)
-    hides_program = is_word and os.path.isdir(text) and which(text)
-    if (os.path.lexists(text) and not hides_program) or (is_word and "/" in text):
+    path = os.path.join(here, text)
+    hides_program = is_word and os.path.isdir(path) and which(text)
+    if (os.path.lexists(path) and not hides_program) or (is_word and "/" in text):
         return typed_path(text, here)
     return _checked(Command(text, here), flag)
+
+
+def _directory(text: str, shell: str) -> str:
+    if not text:
+        raise ConfigError("--cwd: is empty; give the directory of the scripts")
+    directory = str(typed_path(text, shell))
+    if not os.path.isdir(directory):
+        raise ConfigError(f"--cwd: {directory} is not a directory; create it first, or give another")
+    return directory
 
 
 def _check(text: str, flag: str, here: str) -> Script:
@@ -215,10 +254,10 @@ def _checked(command: Command, flag: str) -> Command:
     return command
 
 
-def _seconds(seconds: float, flag: str, least: float) -> str:
+def _seconds(seconds: float, flag: str, least: float) -> float:
     if not least <= seconds <= _DAY_S:
         raise ConfigError(f"{flag}: must be from {least} to {_DAY_S} seconds")
-    return f"{seconds:.8g}"
+    return seconds
 
 
 def _keyword(text: str, kind: object, flag: str) -> str:
@@ -236,7 +275,9 @@ def _is_none(text: str) -> bool:
     return text == NONE and not os.path.isfile(text)
 
 
-def _plain(value: Script) -> str | Command:
+def _plain(value: Script | float) -> str | Command:
+    if isinstance(value, int | float):
+        return f"{value:.8g}"
     return value if isinstance(value, Command) else os.path.abspath(value) if isinstance(value, Path) else str(value)
 
 
@@ -253,14 +294,14 @@ def _setting(key: str, hooks: Hooks, event: str) -> tuple[str, str | None]:
     script = scripts_of(hooks).get(event)
     if key == GRACE:
         return "grace period in seconds", f"{hooks.grace_ms / 1_000:.8g}"
-    if key == ENV_FILE:
-        return "env_file of the scripts", None if script is None else script.env_file
+    field = key.rpartition(".")[2]
+    if key in (ENV_FILE, CWD):
+        return f"{field} of the scripts", getattr(script, field, None)
     if key == START_PERIOD:
         return "start period in seconds", None if hooks.check is None else f"{hooks.check.start_period_ms / 1_000:.8g}"
     if key == LEADER_MODE:
         return "leader mode", script.mode if isinstance(script, HookProgram) else None
     if key in (ON_SUCCESS, STOP_SIGNAL):
-        field = key.rpartition(".")[2]
         return f"{field} of the leader script", getattr(script, field, None)
     return f"{key.split('.')[1]} script", None if script is None else _shown(script)
 

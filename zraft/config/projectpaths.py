@@ -143,4 +143,5 @@ def typed_directory(run_directory: Path | None) -> str:
 
 def typed_path(text: str, directory: str) -> Path:
     """Return the absolute form of a path that was typed in `directory`. After a link, ``..`` leads elsewhere."""
-    return Path(os.path.abspath(text if ".." in Path(text).parts else os.path.join(directory, text)))
+    start = os.path.realpath(directory) if ".." in Path(text).parts else directory
+    return Path(os.path.abspath(os.path.join(start, text)))

@@ -23,6 +23,7 @@ START_PERIOD, GRACE = "hooks.check.start_period_ms", "hooks.grace_ms"
 ON_SUCCESS, STOP_SIGNAL = "hooks.leader.on_success", "hooks.leader.stop_signal"
 LEADER_CHECK = "hooks.check.only_leader"
 """Its flag sets the check itself too."""
+CWD = "hooks.*.cwd"
 JOB = "-- CMD"
 FLAGS = {
     "hooks.leader": "--leader-script",
@@ -35,6 +36,7 @@ FLAGS = {
     GRACE: "--grace",
     ON_SUCCESS: "--on-success",
     STOP_SIGNAL: "--stop-signal",
+    CWD: "--cwd",
 }
 """The flags for scripts by the key that each sets, in the order in which they are applied. `JOB` sets further keys."""
 NONE = "none"
@@ -115,9 +117,9 @@ def with_flags(hooks: Hooks, flags: Flags) -> Hooks:
 def set_by(key: str, value: str | Command, hooks: Hooks) -> dict[str, Hook | int]:
     """Return the hooks that one flag sets, by event. It changes only the fields that it names."""
     scripts = scripts_of(hooks)
-    if key == ENV_FILE:
-        return {event: replace(each, env_file=None if value == NONE else value) for event, each in scripts.items()}
     event, _, field = key.removeprefix("hooks.").partition(".")
+    if key in (ENV_FILE, CWD):
+        return {name: replace(each, **{field: None if value == NONE else value}) for name, each in scripts.items()}
     if key == GRACE:
         return {event: _milliseconds(value)}
     if key in ("hooks.check", LEADER_CHECK):

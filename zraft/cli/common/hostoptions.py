@@ -17,7 +17,6 @@ from zraft.config.loading import load_file_alone
 from zraft.config.schema import PRIORITY_MAX
 from zraft.config.socketplace import mode_warnings
 from zraft.hooks.checking import hostloss, summary
-from zraft.hooks.deciding.restartpolicy import Mode
 from zraft.supervisor.reload import check_scripts
 
 Listen = Annotated[
@@ -46,64 +45,6 @@ Priority = Annotated[
     ),
 ]
 NoStart = Annotated[bool, typer.Option("--no-start", help="Only write the files.")]
-LeaderScript = Annotated[
-    str | None,
-    typer.Option(
-        metavar="SCRIPT",
-        help='A file, or a command such as "python3 job.py", to run on the leader; kept for later starts until'
-        " --leader-script none.",
-    ),
-]
-FollowerScript = Annotated[
-    str | None,
-    typer.Option(
-        metavar="SCRIPT", help="A file or a command that must exit; runs when a node starts, or stops leading."
-    ),
-]
-ScriptEnvFile = Annotated[
-    str | None,
-    typer.Option(metavar="FILE", help="Variables of the scripts, as KEY=VALUE lines; kept like the scripts."),
-]
-LeaderMode = Annotated[
-    Mode | None,
-    typer.Option(
-        metavar="MODE",
-        case_sensitive=False,
-        help="oneshot: the next leader waits for the follower script; service: an exit is a failure; or any.",
-    ),
-]
-Check = Annotated[
-    str | None,
-    typer.Option(metavar="SCRIPT", help="A health check, given like the scripts: a node that fails it gives way."),
-]
-LeaderCheck = Annotated[
-    str | None,
-    typer.Option(metavar="SCRIPT", help="A health check that runs only beside the job, as most jobs need it."),
-]
-StartPeriod = Annotated[
-    float | None,
-    typer.Option(
-        metavar="SECONDS",
-        parser=durations.seconds(),
-        help="Time for the leader script to come up, in which a failed check does not count.",
-    ),
-]
-Grace = Annotated[
-    float | None,
-    typer.Option(
-        metavar="SECONDS", parser=durations.seconds(), help="Time of a script from SIGTERM to SIGKILL; default: 5."
-    ),
-]
-OnSuccess = Annotated[
-    str | None,
-    typer.Option(
-        metavar="restart|fail",
-        help="restart: a job that exits with 0 after 1 s or more starts again at once, on its node; default: fail.",
-    ),
-]
-StopSignal = Annotated[
-    str | None, typer.Option(metavar="NAME", help="The signal that asks the leader script to end; default: TERM.")
-]
 FloatingIp = Annotated[
     list[str] | None,
     typer.Option(
