@@ -45,11 +45,16 @@ def test_possible_loss_is_told():
     assert advance(Position(Output({"a": []}, []), 0), full[:1], BLOCKED_MS)[0] == Notice(Change.OVERRUN, "a")
 
 
+def test_full_memory_needs_no_note_if_it_has_the_wanted_lines():
+    full = [line("a", seq, seq) for seq in range(5, 5 + RECENT_MAX)]
+    assert list(notes(Output({"a": full}, []), full[-3:], wants_more=False)) == []
+
+
 def test_busy_store_displaces_no_line_and_an_older_node_gets_a_note():
-    node = Publisher("zraft", "a", 1, lambda: 0, lambda event: None)
+    node = Publisher("zraft", "a", 1, lambda: 1, lambda event: None)
     node.publish("hook", state="output", line="hello")
     for index in range(RECENT_MAX):
         node.publish("entry", index=index)
     assert len(Output({"a": list(node.recent(RECENT_MAX, only_hooks=True))}, []).lines) == 1
-    (note,) = notes(Output({"a": list(node.recent(RECENT_MAX))}, []), wants_more=False)
+    (note,) = notes(Output({"a": list(node.recent(RECENT_MAX))}, []), [], wants_more=False)
     assert "newest events of a" in note and "zraft cluster logs --scripts" in note

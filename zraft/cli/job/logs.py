@@ -19,12 +19,12 @@ from zraft.supervisor.output import LogLine, short_time
 from zraft.text import iso, one_line
 from zraft.wire.events import Event, happened_ms
 
-IN_FILES = "zraft cluster logs --scripts"
+_IN_FILES = "zraft cluster logs --scripts"
 _FOLLOW_TAIL = 20
 _NOTICES = {
-    Change.MISSING: f"does not answer, so its lines are missing; on its host: {IN_FILES}",
+    Change.MISSING: f"does not answer, so its lines are missing; on its host: {_IN_FILES}",
     Change.BACK: "answers again",
-    Change.OVERRUN: f"may have printed lines that are missing here; on its host: {IN_FILES}",
+    Change.OVERRUN: f"may have printed lines that are missing here; on its host: {_IN_FILES}",
 }
 
 
@@ -51,17 +51,17 @@ def logs(
     config, statuses = ask_all(client_config(config_file), timeout_s=timeout)
     past = read_output(config, statuses)
     if not past.events and not follow:
-        print_note(f"the log files of this host can be read without a node: {IN_FILES}")
+        print_note(f"the log files of this host can be read without a node: {_IN_FILES}")
         raise unanswered(config)
     if follow and count is None:
         count = _FOLLOW_TAIL
     lines = past.lines
     if not lines and job_state(statuses).phase is Phase.NONE:
         print_note("no node has a job; see zraft help leader-scripts")
-    for note in notes(past, wants_more=count is None or count > len(lines)):
-        print_note(note)
     if count is not None:
         lines = lines[max(0, len(lines) - count) :]
+    for note in notes(past, lines, wants_more=count is None or count > len(lines)):
+        print_note(note)
     if as_json and not follow:
         print(json.dumps([line_keys(line) for line in lines]))
         return
@@ -74,13 +74,14 @@ def logs(
             sys.stdout.flush()
 
 
-def notes(past: Output, *, wants_more: bool) -> Iterator[str]:
+def notes(past: Output, shown: list[Event], *, wants_more: bool) -> Iterator[str]:
     """Yield which lines are missing, and where they are."""
     for node in past.missing:
         yield f"{node} {_NOTICES[Change.MISSING]}"
-    where = f"older lines are in the log file on each node's host: {IN_FILES}"
-    if past.truncated:
-        yield f"only the newest events of {' '.join(past.truncated)} are in memory; {where}"
+    where = f"older lines are in the log file on each node's host: {_IN_FILES}"
+    since_ms = happened_ms(shown[0]) if shown and not wants_more else 0
+    if forgetful := past.forgetful(since_ms):
+        yield f"only the newest events of {' '.join(forgetful)} are in memory; {where}"
     elif wants_more:
         yield f"a node remembers only the lines since its start; {where}"
 

@@ -9,7 +9,7 @@ from zraft.cli.common.options import AsJson, ConfigFile, Timeout
 from zraft.cli.common.statustext import job_of
 from zraft.cli.common.streams import print_note
 from zraft.cli.common.target import client_config, unanswered
-from zraft.cli.job.logs import IN_FILES, line_keys, line_text
+from zraft.cli.job.logs import line_keys, line_text, notes
 from zraft.client.observe.jobhistory import JobRun, last_move, read_job_runs, why_ended
 from zraft.client.observe.joboutput import read_output
 from zraft.client.observe.jobstate import JobState, Phase, job_state
@@ -76,7 +76,7 @@ class Report(NamedTuple):
 
 
 def status(config_file: ConfigFile = None, timeout: Timeout = 1.0, as_json: AsJson = False) -> None:
-    """Show where the job runs, and which nodes could take over.
+    """Show where the job runs, and who could take over.
 
     The output also says why the job last moved, and what it printed last. The phase is running if the job is ready;
     otherwise it is starting, waiting, degraded, failing, unknown, or none if there is no job.
@@ -106,9 +106,8 @@ def _with_past(job: JobState, config: Config, statuses: Mapping[NodeId, Status |
     for note in history.notes:
         print_note(note)
     lines = [line for line in output.lines if line.data.get("event") == "leader"][-LAST_LINES:]
-    forgetful = [node for node in output.truncated if node == job.node and all(each.node != node for each in lines)]
-    for node in (*output.missing, *forgetful):
-        print_note(f"the output of {node} is missing; on its host: {IN_FILES}")
+    for note in notes(output, lines, wants_more=False):
+        print_note(note)
     return Report(job, history.runs, lines)
 
 

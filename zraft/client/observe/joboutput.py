@@ -40,10 +40,10 @@ class Output(NamedTuple):
         """The lines of all nodes, in the order in which they were printed."""
         return _lines_in(self.events.values())
 
-    @property
-    def truncated(self) -> list[NodeId]:
-        """The nodes whose memory is full, so that it may have dropped lines."""
-        return [node for node, events in self.events.items() if len(events) >= RECENT_MAX]
+    def forgetful(self, since_ms: int) -> list[NodeId]:
+        """Return the nodes whose memory is full and begins after this time, so that they may have dropped lines."""
+        full = {node: events for node, events in self.events.items() if len(events) >= RECENT_MAX}
+        return [node for node, events in full.items() if events[0].wall_ms > since_ms]
 
 
 def read_output(config: Config, statuses: Mapping[NodeId, Status | None]) -> Output:
