@@ -3,7 +3,7 @@
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, invariant, precondition, rule
 
-from zraft.cli.leaderwatch import RETRY_LOWER_MS, RETRY_UPPER_MS, RunSchedule
+from zraft.cli.common.watchcommand import RETRY_LOWER_MS, RETRY_UPPER_MS, RunSchedule
 from zraft.client.observe.leader import Leader
 
 ONE, TWO, THREE = (Leader(f"n{number}", number, "") for number in (1, 2, 3))
@@ -12,22 +12,22 @@ ONE, TWO, THREE = (Leader(f"n{number}", number, "") for number in (1, 2, 3))
 def test_schedule_runs_once_per_leader():
     schedule = RunSchedule()
     assert (schedule.next(0), schedule.due_ms) == (None, None)
-    schedule.leader_changed(ONE, 5)
+    schedule.changed(ONE, 5)
     assert schedule.due_ms == 5
     assert (schedule.next(5), schedule.next(6), schedule.running) == (ONE, None, ONE)
     assert schedule.ended(7, succeeded=True) is None
     assert (schedule.next(8), schedule.due_ms) == (None, None)
-    schedule.leader_changed(TWO, 9)
+    schedule.changed(TWO, 9)
     assert schedule.next(9) == TWO
 
 
 def test_schedule_skips_to_newest_leader_after_a_run():
     for succeeded in (True, False):
         schedule = RunSchedule()
-        schedule.leader_changed(ONE, 0)
+        schedule.changed(ONE, 0)
         schedule.next(0)
-        schedule.leader_changed(TWO, 1)
-        schedule.leader_changed(THREE, 2)
+        schedule.changed(TWO, 1)
+        schedule.changed(THREE, 2)
         assert schedule.next(3) is None, "one at a time"
         assert schedule.ended(4, succeeded=succeeded) is None
         assert schedule.next(4) == THREE
@@ -37,7 +37,7 @@ def test_schedule_skips_to_newest_leader_after_a_run():
 
 def test_schedule_retries_with_growing_pauses():
     schedule = RunSchedule()
-    schedule.leader_changed(ONE, 0)
+    schedule.changed(ONE, 0)
     now, pauses = 0.0, []
     for _ in range(8):
         assert schedule.next(now) == ONE
@@ -48,7 +48,7 @@ def test_schedule_retries_with_growing_pauses():
         now += pause
     assert pauses == [1_000, 2_000, 4_000, 8_000, 16_000, 30_000, 30_000, 30_000]
     assert (pauses[0], pauses[-1]) == (RETRY_LOWER_MS, RETRY_UPPER_MS)
-    schedule.leader_changed(TWO, now - 1)
+    schedule.changed(TWO, now - 1)
     assert schedule.next(now - 1) == TWO, "a newer leader waits for nothing"
     assert schedule.ended(now, succeeded=False) == RETRY_LOWER_MS, "and starts again"
 
@@ -67,7 +67,7 @@ class Turns(RuleBasedStateMachine):
     @rule()
     def leader(self) -> None:
         self.term += 1
-        self.schedule.leader_changed(Leader("n", self.term, ""), self.now)
+        self.schedule.changed(Leader("n", self.term, ""), self.now)
 
     @precondition(lambda self: self.schedule.running is None)
     @rule()

@@ -2,7 +2,6 @@
 
 import os
 import sys
-from collections.abc import Mapping
 from textwrap import wrap
 from typing import Annotated, Any
 
@@ -13,29 +12,28 @@ from zraft.cli.common import durations
 from zraft.cli.common.options import NUMBER_MAX, AsJson, ConfigFile
 from zraft.cli.common.statustext import Answers, block, job_of, newest_lease, table, warnings_of
 from zraft.cli.common.target import chosen, find_config, unanswered
+from zraft.cli.common.usage import JobCommand
+from zraft.cli.common.usage import job_of as command_of
 from zraft.cli.supervised import processes as ask_supervisor
+from zraft.cli.survey import ask_patiently, processes_behind
 from zraft.client.observe import drift
 from zraft.client.observe.findings import Level, Verdict
 from zraft.client.observe.roles import resolve_role
 from zraft.client.observe.runs import run_of
 from zraft.client.observe.standbys import conditions_of
-from zraft.client.observe.verdict import ProcessState, judge
+from zraft.client.observe.verdict import judge
 from zraft.client.transport.status import (
-    TIMEOUT_S,
-    ask_all,
     ask_statuses,
     differences,
-    grown,
 )
 from zraft.config import Config
 from zraft.discovery.hostnames import hosts_of
-from zraft.errors import ConfigError, KeyRefused, Unavailable, ZraftError
+from zraft.errors import ConfigError, Unavailable, ZraftError
 from zraft.text import ascii_json, one_line, wants_colour
 from zraft.wire import splitbrain
 from zraft.wire.fitness import rank_of, rank_word, why_not_fit
 from zraft.wire.generations import ORIGINAL
 from zraft.wire.names import present
-from zraft.wire.requests import Status
 
 app = typer.Typer(add_completion=False)
 
@@ -68,8 +66,16 @@ _KEYS = (
 )
 
 
-@app.command()
+class _StatusCommand(JobCommand):
+    """Keeps the words after ``--`` apart from NODE, so that the name of a node is never run."""
+
+    def collect_usage_pieces(self, ctx: Any) -> list[str]:
+        return ["[OPTIONS]", "[NODE]", "[-- CMD]"]
+
+
+@app.command(cls=_StatusCommand)
 def status(
+    context: typer.Context,
     *,
     node: Annotated[
         str | None, typer.Argument(metavar="[NODE]", help="Show this node and its newest log entries.")
@@ -79,6 +85,7 @@ def status(
     wide: Annotated[bool, typer.Option("--wide", help="Add endpoints, votes and process ids.")] = False,
     check: Annotated[bool, typer.Option("--check", help="Exit with 3 unless exactly one leader serves.")] = False,
     strict: Annotated[bool, typer.Option("--strict", help="Exit with 1 unless the verdict is OK.")] = False,
+    watches: Annotated[bool, typer.Option("--watch", help="Report each change until Ctrl-C.")] = False,
     log: Annotated[
         int | None,
         typer.Option("--log", min=0, max=NUMBER_MAX, metavar="N", help="With NODE: how many entries; 10 by default."),
@@ -98,7 +105,21 @@ def status(
     The first lines say who leads, how many nodes may still fail, and what to do.
 
     Exit code 3: no node answers. With --strict and without --check, that is 1 too.
+
+    --watch prints a line at its start, and whenever the verdict's level or the job's node changes. It goes on when no
+    node answers. CMD runs for each line, with ZRAFT_VERDICT, ZRAFT_MESSAGE and ZRAFT_JOB_NODE in its environment. If
+    CMD fails or takes more than 20 s, it is tried again with the newest message.
     """
+    command = command_of(context) or []
+    if watches:
+        if node is not None:
+            raise ConfigError("--watch is about the whole cluster, and takes no NODE; a command goes after --")
+        if wide or check or strict or log is not None:
+            raise ConfigError("--watch does not go with --wide, --check, --strict or --log; leave those out")
+        from zraft.cli.statuswatch import watch  # noqa: PLC0415 - it would slow down each plain status
+
+        raise typer.Exit(watch(config_file, command, timeout, as_json=json))
+    node = _named_node(node, command)
     if log is not None and node is None:
         raise ConfigError("--log: name the node whose log to show: zraft status NODE --log N")
     config = find_config(config_file)
@@ -106,8 +127,8 @@ def status(
     count = 0 if node is None else _LOG_DEFAULT if log is None and not json else log or 0
     verdict = None
     if node is None or check or strict or node not in (each.id for each in config.nodes):
-        config, answers = _ask_patiently(config, count, timeout)
-        verdict = _judged(config, answers) if node is None or check or strict else None
+        config, answers = ask_patiently(config, count, timeout)
+        verdict = judge(answers, processes_behind(config, answers)) if node is None or check or strict else None
         answers = {name: answers[name] for name in chosen(config, [] if node is None else [node])}
     else:
         answers = ask_statuses(config, [node], count, settings=True, timeout_s=timeout)
@@ -129,25 +150,12 @@ def status(
         raise ZraftError(f"the verdict is {verdict.level}")
 
 
-def _ask_patiently(config: Config, log: int, timeout_s: float) -> tuple[Config, dict[str, Status | None]]:
-    """Ask all nodes, and the silent ones again, unless the supervisor knows that they do not run."""
-    config, answers = ask_all(config, log, settings=True, timeout_s=min(timeout_s, TIMEOUT_S))
-    if all(answers.values()) or timeout_s <= TIMEOUT_S:
-        return config, answers
-    halted = [name for name, process in ask_supervisor(config).items() if process.state != "running"]
-    silent = [name for name, answer in answers.items() if answer is None and name not in halted]
-    if not silent:
-        return config, answers
-    try:
-        answers |= ask_statuses(config, silent, log, settings=True, timeout_s=timeout_s - TIMEOUT_S)
-    except KeyRefused:
-        if not any(answers.values()):  # Otherwise the key is right, and the other nodes warn of the refusing one.
-            raise
-    config = grown(config, answers.values())
-    # The first answers are old by now: they may name a leader that had just failed.
-    others = [each.id for each in config.nodes if each.id not in (*silent, *halted)]
-    fresh = ask_statuses(config, others, log, settings=True) if others else {}
-    return config, {each.id: fresh.get(each.id) or answers.get(each.id) for each in config.nodes}
+def _named_node(node: str | None, after_dashes: list[str]) -> str | None:
+    """Return NODE, which may also follow ``--``."""
+    words = after_dashes if node is None else [node, *after_dashes]
+    if len(words) > 1:
+        raise ConfigError("a command needs --watch: zraft status --watch -- CMD...")
+    return words[0] if words else None
 
 
 def _verdict_lines(verdict: Verdict) -> list[str]:
@@ -170,14 +178,6 @@ def _silent(config: Config, node: str | None) -> Unavailable:
                 f" zraft cluster {do} {node}"
             )
     return unanswered(config, node)
-
-
-def _judged(config: Config, answers: Answers) -> Verdict:
-    """Return how the cluster is. The supervisor is asked only if a node does not answer."""
-    processes: Mapping[str, ProcessState] = {}
-    if not all(answers.values()):
-        processes = ask_supervisor(config)
-    return judge(answers, processes)
 
 
 def as_json(config: Config, answers: Answers, *, with_log: bool = False, verdict: Verdict | None = None) -> str:

@@ -1,161 +1,173 @@
-"""Notices of ended script leases: who accepts them, and which node then starts an election."""
+"""When ``zraft status --watch`` has a message, and what that says. In virtual time."""
 
 import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+from msgspec.structs import replace
 
-from tests.replica.virtual_cluster import VirtualCluster, VirtualNode
-from tests.replica.virtual_leases import (
-    AT_ONCE_MS,
-    STRETCHED_MS,
-    held,
-    office_after,
-    others,
-    secret,
-    successor,
-)
-from zraft.raft.policy import Standing
-from zraft.replica.scripts.leasenotices import CAMPAIGN_EVERY_MS
-from zraft.wire.scriptlease import Notice
+from tests.replica import job_situations as situations
+from tests.replica.virtual_service import FAILS, Service
+from zraft.client.observe.findings import Level, Verdict
+from zraft.client.observe.jobhistory import Ending, JobRun
+from zraft.client.observe.notices import BURST, HANDOVER_MS, Notices, Sight, Stage, sight_of
+from zraft.client.observe.noticewords import Messages
+from zraft.client.observe.verdict import ProcessState, judge
+from zraft.wire.scriptlease import RunState
 
 
-@pytest.fixture
-def cluster() -> VirtualCluster:
-    """Start three nodes whose leaders acquire the lease."""
-    return VirtualCluster(office=True).start()
+class Watched(Service):
+    """A job on n1, with the standby n2 and a tie-breaker."""
+
+    def __init__(self, grace_ms=1_000):
+        super().__init__(10, 1, 0)
+        self["n1"].scheduler.settings = replace(self["n1"].scheduler.settings, grace_ms=grace_ms)
+        self.served_by("n1")
+        self.run(2_000)
+        self.notices = Notices()
+        assert self.watch(1) == [("OK", "n1")]
+
+    def watch(self, seconds):
+        """Return level and node of each message in that time."""
+        told = []
+        for _ in range(2 * seconds):
+            sight = sight_of(self.statuses(), {})
+            if self.notices.take(sight, self.now):
+                told.append((sight.verdict.level, sight.node))
+            self.run(500)
+        return told
+
+    def crash(self, node):
+        self[node].guard.leader_ends(1)
+        self[node].turn()
 
 
-# -- giving it back ----------------------------------------------------------------------------------------------------
+def seen(level, node=None, stage=Stage.WORKS, term=1):
+    return Sight(Verdict(Level(level), "Text."), stage, node, node and (term, 1))
 
 
-def test_node_forwards_notice_of_its_guard(cluster: VirtualCluster, holder: VirtualNode) -> None:
-    notice = Notice(holder.term, secret(holder, "released"))
-    holder.replica.guard_reported({"kind": "released", "term": notice.term, "secret": notice.secret.hex()})
-    told = [effect[1] for effect in holder.effects if effect[0] == "send" and effect[2] == notice]
-    assert told == [node.id for node in others(cluster, holder)]
-    cluster.run(AT_ONCE_MS)
-    assert [node.replica.lease_holder.notices.shown for node in cluster.running] == [holder.term] * 3
+def told_of(*course):
+    """Return the sights that are told, if each lasts for its seconds."""
+    notices = Notices()
+    sights = [sight for sight, seconds in course for _ in range(seconds)]
+    return [sight for second, sight in enumerate(sights) if notices.take(sight, second * 1_000)]
 
 
-def test_released_notice_ends_wait(cluster: VirtualCluster, holder: VirtualNode) -> None:
-    other = successor(cluster, holder)
-    other.hear(holder.id, Notice(holder.term, secret(holder, "released")))
-    assert office_after(cluster, other) <= AT_ONCE_MS
+WELL = seen("OK", "n1")
+MOVED = seen("OK", "n2", term=2)
+SHORT = seen("DEGRADED", "n2", term=2)
+ELECTION = seen("NO LEADER", stage=Stage.HANDOVER)
+WAITING = seen("DEGRADED", stage=Stage.HANDOVER)
+GONE = seen("NO LEADER", stage=Stage.GONE)
 
 
-def test_planned_transfer_waits_only_for_script(cluster: VirtualCluster, holder: VirtualNode) -> None:
-    assert holder.replica.transfer_leadership()
-    holder.replica.turn()
-    other = cluster.led(other_than=holder.id)
-    assert office_after(cluster, other) <= AT_ONCE_MS
+def test_killed_leader_gives_one_message_if_it_is_back_at_once_or_stays_away():
+    assert told_of((WELL, 5), (ELECTION, 1), (SHORT, 1), (MOVED, 300)) == [WELL, MOVED]
+    assert told_of((WELL, 5), (ELECTION, 1), (WAITING, 1), (SHORT, 300)) == [WELL, SHORT]
 
 
-@pytest.mark.parametrize("told_before", [True, False])
-def test_forged_or_foreign_notice_changes_nothing(
-    cluster: VirtualCluster, holder: VirtualNode, told_before: bool
-) -> None:
-    other = successor(cluster, holder)
-    office = held(other)
-    own = secret(holder, "released")
-    made_up = [Notice(office.term, bytes(32)), Notice(office.term, office.released_hash), Notice(office.term + 1, own)]
-    for notice in [Notice(office.term - 1, own)] if told_before else made_up:
-        other.hear(holder.id, notice)
-        cluster.run(AT_ONCE_MS)
-    assert other.replica.lease_holder.notices.shown == 0
-    assert office_after(cluster, other) >= STRETCHED_MS - 4 * AT_ONCE_MS
+def test_slow_election_and_slow_start_are_one_failover():
+    starting = SHORT._replace(stage=Stage.HANDOVER)
+    assert told_of((WELL, 5), (ELECTION, 9), (WAITING, 60), (starting, 30), (SHORT, 1), (MOVED, 9))[1:] == [
+        ELECTION,
+        MOVED,
+    ]
+    assert told_of((WELL, 5), (starting, 30), (SHORT, 9)) == [WELL, starting, SHORT]
 
 
-def test_repeated_notice_does_not_affect_next_lease(cluster: VirtualCluster, holder: VirtualNode) -> None:
-    notice = Notice(holder.term, secret(holder, "released"))
-    second = successor(cluster, holder)
-    second.hear(holder.id, notice)
-    office_after(cluster, second)
-    cluster.heal()
-    cluster.settled()
-    third = successor(cluster, second)
-    third.guard.orders.clear()
-    third.hear(holder.id, notice)
-    assert office_after(cluster, third) >= STRETCHED_MS - AT_ONCE_MS
+def test_job_that_comes_back_on_its_node_is_told_but_not_a_blip_or_a_restart():
+    again = seen("OK", "n1", term=2)
+    assert told_of((WELL, 5), (ELECTION, 1), (again, 9)) == [WELL, again]
+    assert told_of((WELL, 5), (GONE, 1), (WELL, 9), (again, 9)) == [WELL]
 
 
-def test_unused_lease_is_released_by_its_node(cluster: VirtualCluster) -> None:
-    """Its entry may be committed by the next leader all the same."""
-
-    def proposed() -> VirtualNode | None:
-        return next((node for node in cluster.running if node.replica.raft.is_established), None)
-
-    leader = cluster.until(proposed, "a node requests the lease")
-    term = leader.term
-    cluster.run(1.0)  # The entry has reached the others.
-    sent = [effect for effect in leader.effects if effect[0] == "send" and isinstance(effect[2], Notice)]
-    assert not sent
-    leader.replica.raft.step_down("quorum_lost", cluster.now)
-    leader.replica.turn()
-    sent = [effect[2] for effect in leader.effects if effect[0] == "send" and isinstance(effect[2], Notice)]
-    assert [notice.term for notice in sent] == [term] * 2
-    other = cluster.led()
-    assert office_after(cluster, other) <= AT_ONCE_MS
+def test_restarted_leader():
+    service = Watched()
+    service["n1"].kill()
+    told = service.watch(1)
+    service.boot("n1")
+    told += service.watch(20)
+    assert len(told) <= 2 and told[-1] == ("OK", *service.holders())
 
 
-def test_dead_leader_is_succeeded_in_its_order(cluster: VirtualCluster, holder: VirtualNode) -> None:
-    election_order = tuple(node.id for node in others(cluster, holder))
-    for order in (election_order, election_order[::-1]):
-        again = VirtualCluster(office=True).start()
-        again.until(lambda again=again: [n for n in again.running if "leader" in n.guard.told], "office")
-        leader = again.settled()
-        assert leader.id == holder.id, "the same seed"
-        notice = Notice(leader.term, secret(leader, "died"), order)
-        leader.kill()
-        killed_at = again.now
-        for id in election_order:
-            again[id].hear(id, notice)
-        other = again.led(other_than=leader.id)
-        assert other.id == order[0]
-        assert office_after(again, other) <= AT_ONCE_MS
-        assert again.now - killed_at <= 2 * AT_ONCE_MS
+def test_lost_host_with_a_long_handover():
+    service = Watched(grace_ms=60_000)
+    service["n1"].kill()
+    assert service.watch(10) == [("DEGRADED", None)]
+    assert service.watch(90) == [("DEGRADED", "n2")]
 
 
-def test_second_successor_campaigns_later() -> None:
-    five = VirtualCluster(5, office=True).start()
-    five.until(lambda: [node for node in five.running if "leader" in node.guard.told], "a node acquires the lease")
-    leader = five.settled()
-    election_order = others(five, leader)
-    notice = Notice(leader.term, secret(leader, "died"), tuple(node.id for node in election_order))
-    five.run(100)
-    leader.kill()
-    five.isolate(election_order[0].id)
-    killed_at = five.now
-    for node in election_order:
-        node.hear(leader.id, notice)
-    assert five.led(other_than=leader.id) is election_order[1]
-    assert CAMPAIGN_EVERY_MS <= five.now - killed_at <= CAMPAIGN_EVERY_MS + AT_ONCE_MS
+def test_crash():
+    service = Watched()
+    service.crash("n1")
+    assert service.watch(20) == [("OK", "n2")]
 
 
-def test_guard_gets_successors_by_log_then_priority(cluster: VirtualCluster, holder: VirtualNode) -> None:
-    first, second = (node.id for node in others(cluster, holder))
-    progress = holder.replica.raft.role.progress
-    progress[second].standing = Standing(priority=2, equipment=1)
-    assert holder.replica.raft.election_order() == [second, first]
-    progress[second].match_index -= 1
-    assert holder.replica.raft.election_order() == [first, second]
-    progress[second].match_index += 1
-    cluster.run(200)
-    assert sorted(holder.guard.election_order) == [first, second]
+def test_failed_check():
+    service = Watched()
+    service["n1"].set_check(**FAILS)
+    assert service.watch(20) == [("DEGRADED", "n2")]
 
 
-def test_voter_gets_missed_notice_with_vote_request(cluster: VirtualCluster, holder: VirtualNode) -> None:
-    first, second = others(cluster, holder)
-    notice = Notice(holder.term, secret(holder, "died"), (first.id, second.id))
-    cluster.run(100)
-    holder.kill()
-    killed_at = cluster.now
-    first.hear(first.id, notice)
-    assert cluster.led(other_than=holder.id) is first
-    assert cluster.now - killed_at <= 2 * AT_ONCE_MS, "though the other heard the leader just now"
-    assert second.replica.lease_holder.notices.shown == holder.term
+@pytest.mark.long
+@pytest.mark.parametrize("run_s", [1, pytest.param(10, marks=pytest.mark.thorough)])
+def test_crash_loop_of_ten_minutes_and_its_end(run_s):
+    service = Watched()
+    told = []
+    while service.now < 600_000:
+        told += service.watch(run_s)
+        for node, status in service.statuses().items():
+            if status.script and status.script.state == RunState.RUNS:
+                service.crash(node)
+    assert len(told) <= 4 and told[-1] == ("FAILING", None), told
+    backoff_ms = max(each.script.retry_ms or 0 for each in service.statuses().values() if each.script)
+    assert service.watch(backoff_ms // 1_000 + 40)[-1] == ("OK", *service.holders())
 
 
-def test_released_notice_starts_no_election(cluster: VirtualCluster, holder: VirtualNode) -> None:
-    election_order = tuple(node.id for node in others(cluster, holder))
-    for node in others(cluster, holder):
-        node.hear(holder.id, Notice(holder.term, secret(holder, "released"), election_order))
-    cluster.run(2_000)
-    assert cluster.led() is holder
+def test_loss_of_the_majority_then_of_all_and_the_recovery():
+    service = Watched()
+    service["n1"].kill()
+    service["n2"].kill()
+    assert service.watch(10)[-1] == ("NO LEADER", None)
+    service["n3"].kill()
+    assert service.watch(10) == [("NO LEADER", None)]
+    for node in service.ids:
+        service.boot(node)
+    told = service.watch(20)
+    assert len(told) <= 2 and told[-1] == ("OK", *service.holders())
+
+
+def test_cluster_that_never_settles_is_told_without_a_flood():
+    """States that each end too soon for an alert must not hide the trouble: Icinga/icinga2#9750."""
+    assert 1 < len(told_of((WELL, 5), *[(ELECTION, 1), (SHORT, 1)] * 300)) <= BURST + 10
+    assert len(told_of(*[(WELL, 5), (SHORT, 5)] * 60)) <= BURST + 10
+
+
+SIGHTS = st.builds(seen, st.sampled_from(Level), st.sampled_from([None, "n1", "n2"]), st.sampled_from(Stage))
+
+
+@given(st.lists(st.tuples(SIGHTS, st.integers(1, 9)), max_size=40), SIGHTS)
+def test_last_message_ends_up_true(course, last):
+    """A recovery while messages are held back must still be sent: NagiosEnterprises/nagioscore#91."""
+    assert told_of(*course, (last, HANDOVER_MS // 1_000 + 1))[-1].state == last.state
+
+
+def test_sight_has_no_output():
+    (status,) = situations.crashed().values()
+    statuses = {"n1": replace(status, script=replace(status.script, output="hunter2"))}
+    for facts in ((statuses, {}), ({"n1": None}, {"n1": ProcessState("failed", "hunter2")})):
+        assert "hunter2" in str(judge(*facts))
+        assert "hunter2" not in str(sight_of(*facts))
+
+
+def test_message_names_the_cause_without_output_until_it_is_sent():
+    messages = Messages(lambda: [JobRun("n1", 1, 0, 9, Ending.CRASH, "exit code 3", "hunter2"), JobRun("n2", 2, 10)])
+    cause = "The job's run on n1 has ended: crashed (exit code 3)."
+    assert messages.next(WELL) == "OK  The job runs on n1.  Text."
+    assert messages.next(WAITING) == f"DEGRADED  {cause}  Text."
+    assert messages.next(SHORT) == f"DEGRADED  The job runs on n2.  {cause}  Text."
+    assert cause in messages.next(MOVED, is_last_unsent=True)
+    assert cause not in messages.next(SHORT)
+
+
+def test_handover_that_is_on_time_is_not_told():
+    assert told_of((WELL, 5), (seen("OK", stage=Stage.HANDOVER), 5), (MOVED, 5)) == [WELL, MOVED]

@@ -1,0 +1,35 @@
+"""Gathers what a verdict needs, for ``zraft status`` and its watch."""
+
+from zraft.cli.common.statustext import Answers
+from zraft.cli.supervised import processes as ask_supervisor
+from zraft.client.observe.verdict import Processes
+from zraft.client.transport.status import TIMEOUT_S, ask_all, ask_statuses, grown
+from zraft.config import Config
+from zraft.errors import KeyRefused
+from zraft.wire.requests import Status
+
+
+def ask_patiently(config: Config, log: int, timeout_s: float) -> tuple[Config, dict[str, Status | None]]:
+    """Ask all nodes, and the silent ones again, unless the supervisor knows that they do not run."""
+    config, answers = ask_all(config, log, settings=True, timeout_s=min(timeout_s, TIMEOUT_S))
+    if all(answers.values()) or timeout_s <= TIMEOUT_S:
+        return config, answers
+    halted = [name for name, process in ask_supervisor(config).items() if process.state != "running"]
+    silent = [name for name, answer in answers.items() if answer is None and name not in halted]
+    if not silent:
+        return config, answers
+    try:
+        answers |= ask_statuses(config, silent, log, settings=True, timeout_s=timeout_s - TIMEOUT_S)
+    except KeyRefused:
+        if not any(answers.values()):  # Otherwise the key is right, and the other nodes warn of the refusing one.
+            raise
+    config = grown(config, answers.values())
+    # The first answers are old by now: they may name a leader that had just failed.
+    others = [each.id for each in config.nodes if each.id not in (*silent, *halted)]
+    fresh = ask_statuses(config, others, log, settings=True) if others else {}
+    return config, {each.id: fresh.get(each.id) or answers.get(each.id) for each in config.nodes}
+
+
+def processes_behind(config: Config, answers: Answers) -> Processes:
+    """Return what the supervisor says of the nodes. It is asked only if one of them does not answer."""
+    return {} if all(answers.values()) else ask_supervisor(config)

@@ -1,0 +1,155 @@
+"""Decides when ``zraft status --watch`` tells a person of a change. No I/O.
+
+Each `Sight` is compared with the last one that was told. So a change can be held back, but a lasting one is never lost.
+"""
+
+from collections.abc import Mapping
+from enum import Enum, auto
+from math import inf
+from typing import NamedTuple
+
+from msgspec.structs import replace
+
+from zraft.client.observe.findings import Level, Verdict
+from zraft.client.observe.jobstate import Cause, JobState, Phase, job_state
+from zraft.client.observe.verdict import Processes, ProcessState, judge
+from zraft.raft.types import NodeId, Term
+from zraft.wire.requests import Status
+
+SETTLE_MS = 2_000
+"""How long a new state must last."""
+RESTLESS_MS = 15_000
+"""How long the last message may be wrong while no state lasts."""
+HANDOVER_MS = 120_000
+"""How long the steps of a handover are left out."""
+BURST = 12
+SPACING_MS = 60_000
+"""After `BURST` messages in quick succession, the time between two."""
+_HANDOVER_CAUSES = (None, Cause.SLOW_HANDOVER, Cause.SLOW_START, Cause.CHECK_NOT_RECOVERED)
+
+
+class Stage(Enum):
+    """Where the cluster is in the course of a failover."""
+
+    WORKS = auto()
+    HANDOVER = auto()
+    """An election, the wait for the old run, or the start of the new one."""
+    DOWN = auto()
+    CRASH_LOOP = auto()
+    GONE = auto()
+    """No node answers."""
+
+
+class Sight(NamedTuple):
+    """What one look at the cluster has shown. Nothing in it has output of a script or check."""
+
+    verdict: Verdict
+    stage: Stage
+    node: NodeId | None = None
+    """The job's node; None in a crash loop, in which it changes all the time."""
+    run: tuple[Term, int] | None = None
+    """The term and the number of the job's run."""
+
+    @property
+    def state(self) -> tuple[Level, NodeId | None, bool]:
+        """The part whose change is worth a message."""
+        return self.verdict.level, self.node, self.stage is Stage.GONE
+
+
+def sight_of(statuses: Mapping[NodeId, Status | None], processes: Processes) -> Sight:
+    """Judge the cluster. The fields that can have output are emptied first, so that no sentence can quote them."""
+    statuses = {name: each and _without_output(each) for name, each in statuses.items()}
+    verdict = judge(statuses, {name: _without_reason(each) for name, each in processes.items()})
+    job = job_state(statuses)
+    stage = _stage(verdict, job)
+    if job.run is None or stage is Stage.CRASH_LOOP:
+        return Sight(verdict, stage)
+    return Sight(verdict, stage, job.node, (job.run.told.term, job.run.told.seq))
+
+
+def _without_output(status: Status) -> Status:
+    return replace(status, script=status.script and replace(status.script, output=""), warnings=[])
+
+
+def _without_reason(process: ProcessState) -> ProcessState:
+    """Leave out why a node has ended, which can be a line of its log."""
+    return ProcessState(process.state, "its log says why" if process.state == "failed" else "")
+
+
+def _stage(verdict: Verdict, job: JobState) -> Stage:
+    nodes = job.facts.nodes
+    if not nodes.known:
+        return Stage.GONE
+    if verdict.level is Level.SPLIT_BRAIN or not (verdict.serves or nodes.voters.has_majority(nodes.answering)):
+        return Stage.DOWN
+    if job.facts.leader is None or not verdict.serves:
+        return Stage.HANDOVER
+    if job.phase in (Phase.NONE, Phase.RUNNING, Phase.DEGRADED):
+        return Stage.WORKS
+    if job.facts.crashes.is_loop:
+        return Stage.CRASH_LOOP
+    return Stage.HANDOVER if job.cause in _HANDOVER_CAUSES and not job.is_paused else Stage.DOWN
+
+
+class Notices:
+    """Takes each sight of the cluster, and picks those that a person should hear of."""
+
+    def __init__(self) -> None:
+        self._told: Sight | None = None
+        self._seen: Sight | None = None
+        self._seen_since_ms = 0.0
+        self._outdated_since_ms = inf
+        """Since when the last message has been wrong without a break."""
+        self._restless_since_ms = inf
+        """The same, without a handover that was left out."""
+        self._was_interrupted = False
+        """Whether the job has been seen down since a message which said that it works."""
+        self._spent_until_ms = -inf
+        """Each message moves this time on by `SPACING_MS`."""
+
+    def take(self, sight: Sight, now_ms: float) -> bool:
+        """Return whether a message on this sight is due; it then counts as told."""
+        if self._seen is None or (sight.state, sight.stage) != (self._seen.state, self._seen.stage):
+            self._seen_since_ms = now_ms
+        self._seen = sight
+        if self._told is not None:
+            self._note(self._told, sight, now_ms)
+            if now_ms < self._due_ms(self._told, sight):
+                return False
+        self._told = sight
+        self._outdated_since_ms = inf
+        self._restless_since_ms = inf
+        self._was_interrupted = False
+        self._spent_until_ms = max(self._spent_until_ms, now_ms) + SPACING_MS
+        return True
+
+    def _note(self, told: Sight, sight: Sight, now_ms: float) -> None:
+        if told.stage is Stage.WORKS and sight.stage is not Stage.WORKS and sight.verdict.level != told.verdict.level:
+            self._was_interrupted = True
+        elif sight.stage is Stage.WORKS and sight.run == told.run:
+            self._was_interrupted = False
+        is_news = sight.state != told.state or self._has_recovered(told, sight)
+        is_restless = is_news and not _is_mere_step(told, sight)
+        self._outdated_since_ms = min(self._outdated_since_ms, now_ms) if is_news else inf
+        self._restless_since_ms = min(self._restless_since_ms, now_ms) if is_restless else inf
+
+    def _has_recovered(self, told: Sight, sight: Sight) -> bool:
+        """Return whether the job works again, which need not change the level or the node."""
+        if sight.stage is not Stage.WORKS:
+            return False
+        if told.stage is Stage.WORKS:
+            return self._was_interrupted and sight.run != told.run
+        return told.verdict.level is not Level.OK
+
+    def _due_ms(self, told: Sight, sight: Sight) -> float:
+        due_ms = self._outdated_since_ms + HANDOVER_MS
+        if not _is_mere_step(told, sight):
+            settled_ms = max(self._seen_since_ms + SETTLE_MS, self._outdated_since_ms)
+            due_ms = min(due_ms, settled_ms, self._restless_since_ms + RESTLESS_MS)
+        return max(due_ms, self._spent_until_ms - (BURST - 1) * SPACING_MS)
+
+
+def _is_mere_step(told: Sight, sight: Sight) -> bool:
+    """Return whether a sight shows a handover that is on time, or one after an outage that was told."""
+    knows_of_outage = told.stage not in (Stage.WORKS, Stage.GONE) and told.verdict.level is not Level.OK
+    return sight.stage is Stage.HANDOVER and (knows_of_outage or sight.verdict.level is Level.OK)

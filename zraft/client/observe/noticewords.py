@@ -1,0 +1,44 @@
+"""The messages of ``zraft status --watch``: the level, where the job is and why it has moved, then the verdict."""
+
+from collections.abc import Callable, Sequence
+
+from zraft.client.observe.jobhistory import Ending, JobRun, why_ended
+from zraft.client.observe.notices import Sight, Stage
+from zraft.text import one_line
+
+
+class Messages:
+    """Puts the sights that are told into words. `read_runs` is called only if the job's run has changed."""
+
+    def __init__(self, read_runs: Callable[[], Sequence[JobRun]]) -> None:
+        self._read_runs = read_runs
+        self._before: Sight | None = None
+        """The sight with the run whose end is to be explained."""
+        self._cause = ""
+
+    def next(self, sight: Sight, *, is_last_unsent: bool = False) -> str:
+        """Return the message. If it replaces one that has not been sent, it keeps the cause of that one."""
+        self._cause = self._why_moved(sight) or (self._cause if is_last_unsent else "")
+        if sight.run is not None and (sight.stage is Stage.WORKS or self._before is None):
+            self._before = sight
+        verdict = sight.verdict
+        return one_line(
+            "  ".join(filter(None, (verdict.level, _where(sight), self._cause, verdict.text, verdict.advice)))
+        )
+
+    def _why_moved(self, sight: Sight) -> str:
+        before = self._before
+        if before is None or before.run is None or before.run == sight.run or sight.stage is Stage.GONE:
+            return ""
+        term, _ = before.run
+        runs = [run for run in self._read_runs() if run.node == before.node and run.term >= term and run.ending]
+        has_moved = sight.node != before.node
+        if runs and (has_moved or runs[-1].ending is not Ending.RECYCLED):
+            return f"The job's run on {before.node} has ended: {why_ended(runs[-1], with_output=False)}."
+        return f"The job was on {before.node}." if has_moved else ""
+
+
+def _where(sight: Sight) -> str:
+    if sight.node is None:
+        return ""
+    return f"The job {'runs' if sight.stage is Stage.WORKS else 'is'} on {sight.node}."
