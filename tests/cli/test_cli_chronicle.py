@@ -35,7 +35,9 @@ class Reader:
         self.add(node, "role", term, term=term, role="follower", prev_role="leader", reason="quorum_lost")
 
     def script(self, state, seq=1, **data):
-        self.add("n1", "hook", event="leader", seq=seq, state=state, at_ms=0, **data)
+        if state != "output":
+            data["at_ms"] = 0
+        self.add("n1", "hook", event="leader", seq=seq, state=state, **data)
 
 
 @pytest.fixture
@@ -90,6 +92,12 @@ def test_late_line_has_the_time_at_which_it_was_printed(reader):
     reader.script("output", line="STOP", printed_ms=7)
     stop, start = reader.chronicle.take(reader.now_ms + 500)
     assert (stop.at_ms, stop.text, start.text) == (7, "STOP  (while n1 was down)", "START")
+
+
+def test_line_of_a_frozen_node_has_the_time_at_which_it_was_printed(reader):
+    reader.script("output", line="STOP", at_ms=7)
+    (stop,) = reader.chronicle.take(reader.now_ms + 500)
+    assert (stop.at_ms, stop.text) == (7, "STOP")
 
 
 def test_nodes_that_start_again_are_each_told_once(reader):

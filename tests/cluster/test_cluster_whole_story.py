@@ -1,4 +1,4 @@
-"""After the leader is killed, every display shows that its stop came before the next start."""
+"""After the leader is killed or frozen, every display shows that its stop came before the next start."""
 
 import json
 import os
@@ -13,11 +13,11 @@ from tests.cluster.cluster_rig import temporary_cluster
 pytestmark = pytest.mark.processes
 
 START = "echo START $ZRAFT_TERM"
-STOP = 'if [ "$ZRAFT_REASON" = node_died ]; then until [ -e may-stop ]; do sleep 0.05; done; echo STOP; fi'
+STOP = "if [ -e $ZRAFT_NODE.led ]; then rm $ZRAFT_NODE.led; until [ -e may-stop ]; do sleep 0.05; done; echo STOP; fi"
 
 
-@pytest.mark.parametrize("is_slow", [False, True], ids=["before the node is back", "after the node is back"])
-def test_killed_leader_stops_before_the_next_one_starts(is_slow):
+@pytest.mark.parametrize(("fault", "is_slow"), [("kill", False), ("kill", True), ("pause", False)])
+def test_lost_leader_stops_before_the_next_one_starts(fault, is_slow):
     ours, theirs = os.openpty()
     screen = bytearray()
 
@@ -40,10 +40,16 @@ def test_killed_leader_stops_before_the_next_one_starts(is_slow):
         screen.clear()
         if not is_slow:
             (cluster.place / "may-stop").touch()
-        cluster.control("kill", old)
-        shown(f"{old} is back")
+        (cluster.place / f"{old}.led").touch()
+        cluster.control(fault, old)
+        if fault == "kill":
+            shown(f"{old} is back")
+        else:
+            shown(r"\| START")
+            cluster.control("resume", old)
         (cluster.place / "may-stop").touch()
-        stop = shown(rf"(\S+) {old} +\| STOP  \(while {old} was down\)")
+        stop = shown(rf"(\S+) {old} +\| STOP(.*)\r\n")
+        assert stop[2] == (f"  (while {old} was down)" if fault == "kill" else "")
         start = shown(r"(\S+) (n\d) +\| START (\d+)\s")
         shown(f"{start[2]} leads term {start[3]}")
         assert stop[1] <= start[1]

@@ -9,7 +9,7 @@ import pytest
 from zraft.client.history import hook_runs
 from zraft.hooks.deciding.previousruns import ORPHAN, read_previous_runs, take_orphan_reports
 from zraft.hooks.guard.heldlines import BYTES_MAX, LINES_MAX
-from zraft.hooks.guard.protocol import Writer
+from zraft.hooks.guard.protocol import REPORTS, Writer, flaw
 from zraft.hooks.guard.reports import Reporter
 from zraft.wire.events import Event, in_order_of_time
 
@@ -111,8 +111,22 @@ def started(node, wall_ms, seq, **data):
     return Event(1, "c", node, "boot", seq, wall_ms, 1, None, "hook", {"seq": seq, "state": "started", **data})
 
 
-def test_history_lists_a_late_run_at_its_time():
-    events = [started("n1", 10, 1), started("n2", 60, 5), started("n1", 900, 2, by_guard=True, at_ms=50)]
+@pytest.mark.parametrize(("event", "has_time"), [("follower", True), ("check", False)])
+def test_living_node_gets_the_time_of_a_line_except_from_a_check(tmp_path, event, has_time):
+    """A node of 0.16 refuses unknown fields, and can start the guard of its checks from a newer package."""
+    reading, writing = os.pipe()
+    with open(reading, "rb", buffering=0) as pipe, open(writing, "wb"):
+        writer = Writer(writing, 1 << 10)
+        run(Reporter(writer, str(tmp_path / ORPHAN)), 1, event, ["hello"])
+        writer.flush()
+        line = json.loads(pipe.read(1 << 10).splitlines()[1])
+    assert ("at_ms" in line) == has_time
+    assert flaw(line, REPORTS) is None
+
+
+@pytest.mark.parametrize("by_guard", [True, False], ids=["dead node", "frozen node"])
+def test_history_lists_a_late_run_at_its_time(by_guard):
+    events = [started("n1", 10, 1), started("n2", 60, 5), started("n1", 900, 2, by_guard=by_guard, at_ms=50)]
     assert [(run.node, run.started) for run in hook_runs(events)] == [("n1", 10), ("n1", 50), ("n2", 60)]
 
 

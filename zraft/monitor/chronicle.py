@@ -61,8 +61,8 @@ class Chronicle:
     def add(self, event: Event, now_ms: float) -> None:
         """Take in an event."""
         self._wait_for_nodes(event, now_ms)
-        if event.kind == "hook" and not event.data.get("by_guard"):
-            # The output of a script has the time at which its node read it. Its end must not come before that.
+        if event.kind == "hook" and not event.data.get("by_guard") and event.data.get("state") != "output":
+            # Output from a node of 0.16 has the time at which the node read it. The end must not come before that.
             event = msgspec.structs.replace(event, data=event.data | {"at_ms": event.wall_ms})
         if is_relevant(event):
             self._events.append(event)

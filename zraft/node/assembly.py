@@ -254,6 +254,7 @@ def _environment(
         publisher=connections.publisher,
         host=health,
         log=logsinks.log if connections.resolver is None else health.log,
+        log_at=logsinks.log_at,
         digester=digester,
         export=ForkedExport,
         replay_digester=replay_digester,

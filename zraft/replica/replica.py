@@ -265,7 +265,10 @@ class Replica:
         if event is not None:
             self._publisher.publish("hook", **event)
             level, line = logtext.hook_line(event)
-            self._log(level, line)
+            if self._environment.log_at is not None and "at_ms" in event:
+                self._environment.log_at(level, line, event["at_ms"])
+            else:
+                self._log(level, line)
         return event
 
     def stop_hooks(self) -> None:

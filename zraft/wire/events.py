@@ -85,8 +85,8 @@ def late_ms(data: Mapping[str, Any]) -> int | None:
 
 
 def happened_ms(event: Event) -> int:
-    """Return when the event has happened. What a script does while its node is down is published only later."""
-    return late_ms(event.data) or event.wall_ms
+    """Return when the event has happened. What a script does while its node is down or frozen is published later."""
+    return late_ms(event.data) or event.data.get("at_ms") or event.wall_ms
 
 
 def in_order_of_time(events: Iterable[Event]) -> list[Event]:
@@ -97,9 +97,9 @@ def in_order_of_time(events: Iterable[Event]) -> list[Event]:
     ordered: list[Event] = []
     for event in events:
         place = len(ordered)
-        if (at_ms := late_ms(event.data)) is not None:
-            while place and happened_ms(ordered[place - 1]) > at_ms:
-                place -= 1
+        at_ms = happened_ms(event)
+        while place and at_ms < happened_ms(ordered[place - 1]) <= event.wall_ms:
+            place -= 1
         ordered.insert(place, event)
     return ordered
 

@@ -39,10 +39,10 @@ pong      n: of the ping
 renewed   n, late_ms: of the order; the longest delay of the guard's timer since the last such report
 waiting   what: the reason why no script can start yet
 started   seq, pid, at_ms: of the script; the pid is also its process group and session
-output    seq, stream, line, cut: a line of ``stdout`` or ``stderr``, and how many bytes were cut off its end
-dropped   seq, lines: so many lines of output were dropped at this point
-exited    seq, exit_code, signal, duration_ms, left: the script has exited, but these of its processes are left
-stuck     seq, pids: processes of the script that SIGKILL has not ended yet; `ended` waits for them
+output    seq, stream, line, cut, at_ms: a line of ``stdout`` or ``stderr``, and how many bytes were cut off its end
+dropped   seq, lines, at_ms: so many lines of output were dropped at this point
+exited    seq, exit_code, signal, duration_ms, left, at_ms: the script has exited, but these of its processes are left
+stuck     seq, pids, at_ms: processes of the script that SIGKILL has not ended yet; `ended` waits for them
 ended     seq, exit_code, signal, duration_ms, reason, late_ms, at_ms: no process of the script is left. Exit code or
           signal is null, or both if unknown. `reason` is exit, or why the script was killed: end, replaced, timeout,
           deadline, stop, node_died, keeper_died. `late_ms`: how long after its deadline it was ended
@@ -244,7 +244,9 @@ _OF_A_RUN: Kinds = {
     "skipped": {"seq": _is_integer, "reason": _is_text},
 }
 TIMED = ("started", "ended", "skipped", "failed")
-"""The reports that contain the time of the event."""
+"""The reports that always contain the time of the event."""
+DURING_A_RUN = ("output", "dropped", "exited", "stuck")
+"""The reports that contain it unless they are about a health check."""
 
 ORDERS: Kinds = {
     "run": {
@@ -287,8 +289,7 @@ REPORTS: Kinds = {
     "pong": {"n": _is_integer},
     "renewed": {"n": _is_integer, "late_ms": _is_integer},
     "waiting": {"what": _is_line},
-    **_OF_A_RUN,
-    **{kind: {**_OF_A_RUN[kind], "at_ms": _is_integer} for kind in TIMED},
+    **{kind: {**_OF_A_RUN[kind], "at_ms": _is_integer} for kind in _OF_A_RUN},
     "released": {"term": _is_integer, "secret": _is_secret},
     "rejected": {"reason": _is_line},
 }
@@ -334,7 +335,8 @@ def flaw(message: object, kinds: Kinds) -> str | None:
         return f"unknown kind {str(kind)[:40]!r}"
     fields = kinds[kind]
     if message.keys() != {"kind", *fields}:
-        if missing := fields.keys() - message.keys() - _OPTIONAL:
+        optional = {"at_ms"} if kind in DURING_A_RUN else _OPTIONAL
+        if missing := fields.keys() - message.keys() - optional:
             return f"{kind} without {', '.join(sorted(missing))}"
         if unknown := message.keys() - fields.keys() - {"kind"}:
             return f"{kind} with {', '.join(sorted(unknown))[:80]}"

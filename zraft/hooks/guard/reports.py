@@ -8,7 +8,7 @@ from contextlib import suppress
 from typing import Any
 
 from zraft.hooks.guard.heldlines import HeldLines, as_line
-from zraft.hooks.guard.protocol import TIMED, RunOrder, Writer
+from zraft.hooks.guard.protocol import DURING_A_RUN, TIMED, RunOrder, Writer
 from zraft.system.disk import sync
 from zraft.system.journal import is_journal, with_level
 
@@ -61,6 +61,8 @@ class Reporter:
                 self._note(self._run | report | {"last_line": self._last_line, "is_said": self._say(report)})
         elif report["kind"] in PRINTED and self._alone:
             self._hold(report)
+        elif report["kind"] in DURING_A_RUN:
+            report = self._with_time(report)
         self._writer.put(report)
 
     def answer(self, report: dict[str, Any]) -> None:
@@ -85,9 +87,15 @@ class Reporter:
     def offer(self, report: dict[str, Any]) -> bool:
         """Send one of the `PRINTED` reports unless the backlog is too large; return whether it was accepted."""
         if not self._alone:
-            return self._writer.offer(report)
+            return self._writer.offer(self._with_time(report))
         self._hold(report)
         return True
+
+    def _with_time(self, report: dict[str, Any]) -> dict[str, Any]:
+        """Add the time, except for a check: a node of 0.16 may start that guard after an upgrade, and would kill it."""
+        if self._run["event"] == CHECK:
+            return report
+        return report | {"at_ms": time.time_ns() // 1_000_000}
 
     def _hold(self, report: dict[str, Any]) -> None:
         """Keep output for the node's next process. It has no `at_ms`, so that a node of 0.16 passes over it."""

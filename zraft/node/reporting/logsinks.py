@@ -115,16 +115,21 @@ def log(level: str, line: str, trace: str = "") -> None:
     logger.bind(public=shown(line, with_values=False), trace=trace).log(level, "{}", line)
 
 
+def log_at(level: str, line: str, at_ms: int) -> None:
+    """Log a line with the time at which the guard has seen it happen. A frozen node learns of it much later."""
+    logger.bind(at_ms=at_ms).log(level, "{}", line)
+
+
 def log_late(level: str, line: str, *, at_ms: int | None, term: int, only_file: bool) -> None:
     """Log what has happened while the node was down, with the time and the term of that moment."""
-    logger.bind(late_ms=at_ms, role=None, term=term, only_file=only_file).log(level, "{}", line)
+    logger.bind(at_ms=at_ms, is_late=True, role=None, term=term, only_file=only_file).log(level, "{}", line)
 
 
 def echo_output(event: Mapping[str, Any]) -> None:
     """Pass the line in the data of a `hook` event to the supervisor, if that shows the output of scripts."""
     if _live is not None and _live.echo is not None and (text := echo.text_of(event)) is not None:
-        at_ms = late_ms(event)
-        _echo(echo.Printed(text, at_ms or time.time_ns() // 1_000_000, is_late=at_ms is not None))
+        at_ms = late_ms(event) or event.get("at_ms") or time.time_ns() // 1_000_000
+        _echo(echo.Printed(text, at_ms, is_late=late_ms(event) is not None))
 
 
 def echo_leader(event: Event) -> None:
@@ -226,7 +231,7 @@ class _Live:
         record["extra"] = {"node": self.node_id, "role": role, "term": term, **record["extra"]}
 
     def may_publish(self, record: "Record") -> bool:
-        if "late_ms" in record["extra"]:  # A `log` event would have the wrong time, and the `hook` event has the line.
+        if "is_late" in record["extra"]:  # A `log` event would have the wrong time, and the `hook` event has the line.
             return False
         return self.publisher is not None and not (self._publishing and threading.get_ident() == self.thread)
 
@@ -282,7 +287,7 @@ def _sink(writers: list[tuple[Render, LogWriter]]) -> Callable[["Message"], None
 
 
 def _utc(record: "Record") -> str:
-    if at_ms := record["extra"].get("late_ms"):
+    if at_ms := record["extra"].get("at_ms"):
         return iso(at_ms)
     return record["time"].astimezone(UTC).strftime("%Y-%m-%dT%H:%M:%S.%f")[:-3] + "Z"
 
