@@ -344,6 +344,7 @@ def loaded(program: str, lock: Path) -> set[str]:
 def test_guard_and_keeper_load_only_standard_library(tmp_path: Path) -> None:
     shared = {"children", "output", "protocol", "spawn"}
     guard = shared | {"executor", "keeperprocess", "lock", "reports", "runqueue", "scriptlease", "watchdog"}
+    guard |= {"heldlines"}
     for program, own in ((str(GUARD), guard), (spawn.KEEPER, shared | {"run"})):
         modules = loaded(program, tmp_path / "hooks.lock")
         ours = {name for name in modules if name.startswith("zraft")}

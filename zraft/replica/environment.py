@@ -190,8 +190,6 @@ class Environment(msgspec.Struct, frozen=True):
     log: Callable[[str, str], None]
     """Called with level and line, for the node's log."""
     digester: Digester = msgspec.field(default_factory=InstantDigester)
-    log_at: Callable[[str, str, int], None] | None = None
-    """Like `log`, for a line that has its own time, in milliseconds since 1970; None to use `log`."""
     budget: Budget | None = None
     """A custom time budget for work on the state; None to use the clock."""
     export: Exporter = InstantExport
@@ -201,3 +199,5 @@ class Environment(msgspec.Struct, frozen=True):
     """Called with the reason for which a client key was refused, for the log."""
     drop_subscribers: Callable[[], None] = lambda: None
     """Called when a key that may have subscribed to events is revoked."""
+    log_at: Callable[[str, str, int], None] | None = None
+    """Like `log`, for a line that has its own time, in milliseconds since 1970; None to use `log`."""

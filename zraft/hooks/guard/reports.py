@@ -86,10 +86,10 @@ class Reporter:
 
     def offer(self, report: dict[str, Any]) -> bool:
         """Send one of the `PRINTED` reports unless the backlog is too large; return whether it was accepted."""
-        if not self._alone:
-            return self._writer.offer(self._with_time(report))
-        self._hold(report)
-        return True
+        if self._alone:
+            self._hold(report)
+        # A node whose stop takes too long closes its orders, but still reads.
+        return self._writer.offer(self._with_time(report)) or self._alone
 
     def _with_time(self, report: dict[str, Any]) -> dict[str, Any]:
         """Add the time, except for a check: a node of 0.16 may start that guard after an upgrade, and would kill it."""
