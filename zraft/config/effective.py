@@ -42,6 +42,11 @@ class Setting(msgspec.Struct, frozen=True, array_like=True):
         """Whether a variable or flag has set this value."""
         return not self.is_from_file and self.origin not in (DEFAULT, DEFAULT_OF_UP)
 
+    @property
+    def is_unread_file(self) -> bool:
+        """For an `env_file`: whether it is missing or invalid."""
+        return self.value is not None and not self.checksum
+
     def equals(self, other: "Setting") -> bool:
         """Return whether the values are equal. A default of ``zraft cluster up`` also equals no value."""
         own, others = ((None if each.origin == DEFAULT_OF_UP else each.value, each.checksum) for each in (self, other))
@@ -63,6 +68,8 @@ class Report(msgspec.Struct, frozen=True):
     script_pid: int | None = None
     script_lines: tuple[str, ...] = ()
     """The process of the leader script, and the last output of its newest run."""
+    release: str | None = None
+    """The name of the directory to which the job's link points; None without a link, and from a version up to 0.16."""
 
 
 def settings_of(config: Config, node: NodeId | None = None) -> dict[str, Setting]:

@@ -115,6 +115,7 @@ class Actor(msgspec.Struct, frozen=True):
             self.stop.deadline,
             self.scripts.deadline,
             self.clients.restarts.deadline,
+            self.clients.release_link.deadline,
         )
         wait_ms = 0.0 if replica.busy or guard.has_reports else deadline - self.clock.now_ms()
         if replica.busy:

@@ -13,6 +13,7 @@ from zraft.node import scriptrestart
 from zraft.node.network.admission import Admission
 from zraft.node.network.connections import Connections
 from zraft.node.network.joins import Joins
+from zraft.node.releaselink import ReleaseLink
 from zraft.node.reporting.counters import drops, to_peers
 from zraft.node.reporting.eventfile import EventFile
 from zraft.node.scripts import Scripts
@@ -55,6 +56,7 @@ class ClientRequests:
         self._admission = Admission(self._replica.pending.access, self._transport, clock.now_ms)
         self.restarts = scriptrestart.ReleaseChecks(config)
         self._joins = Joins(config, self._replica.raft, connections.peers.addresses)
+        self.release_link = ReleaseLink(config)
 
     def serve(self, ready: Collection[Source], count_max: int) -> None:
         """Take the requests that have arrived, and send the answers that other threads have found."""
@@ -63,6 +65,9 @@ class ClientRequests:
         if self.restarts.deadline < inf:
             for client, request, release in self.restarts.finished(self._clock.now_ms()):
                 self._transport.reply(client, self._restart_script(request, release))
+        if self.release_link.deadline < inf:
+            for client, asked in self.release_link.finished(self._clock.now_ms()):
+                self._transport.reply(client, self._status_with_settings(asked))
         if self._event_file in ready:
             for client, reply in self._event_file.answers():
                 self._transport.reply(client, reply)
@@ -81,7 +86,9 @@ class ClientRequests:
                 case CountersRequest():
                     self._transport.reply(client, Reply(request.id, Outcome.DONE, self._counted()))
                 case StatusRequest(settings=True) if key is None or not rights.SETTINGS.refusal(key):
-                    self._transport.reply(client, self._status_with_settings(request))
+                    has_job = self._scripts.scheduler.has_script
+                    if not (has_job and self.release_link.hold(client, request, self._clock.now_ms())):
+                        self._transport.reply(client, self._status_with_settings(request))
                 case Hello(unlisted=(node, boot_id)) if key is None and self._connections.name_watch is not None:
                     self._connections.name_watch.heard(Process(node, boot_id), self._clock.now_ms())
                     self._replica.request(client, request, batch, key)
@@ -101,7 +108,9 @@ class ClientRequests:
             "", settings_of(msgspec.structs.replace(self._config, path=""), self._connections.me.id)
         )
         advice, run = replica.placement.start_stop.advice, self._scripts.scheduler.last
-        report = msgspec.structs.replace(self._report, advice=advice, script_pid=run.pid, script_lines=run.last_lines)
+        report = msgspec.structs.replace(
+            self._report, advice=advice, script_pid=run.pid, script_lines=run.last_lines, release=self.release_link.name
+        )
         status = msgspec.to_builtins(replica.status(request.log, request.until, with_values=True, with_private=True))
         return Reply(request.id, Outcome.DONE, status | {"settings": msgspec.to_builtins(report)}, replica.raft.leader)
 

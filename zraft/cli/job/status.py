@@ -10,6 +10,7 @@ from zraft.cli.common.statustext import job_of
 from zraft.cli.common.streams import print_note
 from zraft.cli.common.target import client_config, unanswered
 from zraft.cli.job.logs import line_keys, line_text, notes
+from zraft.client.observe import drift, jobdrift
 from zraft.client.observe.jobhistory import JobRun, last_move, read_job_runs, why_ended
 from zraft.client.observe.joboutput import read_output
 from zraft.client.observe.jobstate import JobState, Phase, job_state
@@ -129,6 +130,8 @@ def as_lines(report: Report) -> Iterator[str]:
     yield "nodes:"
     for each in standbys:
         yield f"  {each.node:<{width}}  {_takeover_text(each)}"
+    if difference := drift.job_warning(report.job.facts.nodes.known):
+        yield f"warning: {difference}"
     if report.output:
         yield "last output (more: zraft job logs):"
     for line in report.output:
@@ -173,6 +176,7 @@ def as_keys(report: Report) -> dict[str, Any]:
     job = report.job
     command, pid = job_of(report.status)
     move = last_move(report.runs)
+    differences = jobdrift.differences(drift.job_reports(job.facts.nodes.known))
     return {
         "phase": job.phase,
         "node": job.node,
@@ -184,6 +188,7 @@ def as_keys(report: Report) -> dict[str, Any]:
         "restarts": report.restarts,
         "last_move": None if move is None else _move_keys(move, report.runs[-1].node),
         "nodes": [_standby_keys(each) for each in report.standbys],
+        "differences": [each._asdict() for each in differences],
         "output": [line_keys(line) for line in report.output],
     }
 

@@ -35,7 +35,8 @@ def restart_script(
     if (found := find_leader(config, patience_s)) is None:
         raise Unavailable("no node leads, so nothing was restarted; see zraft status")
     name = found.node
-    config, statuses = ask_all(config)
+    config, statuses = ask_all(config, settings=True)
+    _note_edits(config, statuses, note)
     timeout_s = timeout_s or default_timeout_s(config, statuses)
     until = began + timeout_s
     if (leader := statuses.get(name) or ask_statuses(config, [name], timeout_s=patience_s)[name]) is None:
@@ -62,11 +63,25 @@ def restart_script(
         time.sleep(POLL_S)  # Readiness is part of the status, and no event tells of it.
     for line in _tell_standbys(config, {node: each for node, each in statuses.items() if node != name}):
         note(line)
+    _note_other_jobs(config, statuses, note)
     if now is None or lack:
         raise ZraftError(f"after the --timeout of {timeout_s:g} s, {lack}; see zraft status")
     for line in _notes_after(leader, now):
         note(line)
     return now
+
+
+def _note_edits(config: Config, statuses: Statuses, note: Callable[[str], None]) -> None:
+    """Say which edits on this host need a restart of its nodes."""
+    for text, names in drift.by_text(drift.file_warnings(config, statuses, is_job_restart=True)).items():
+        note(f"{names}: {one_line(text)}")
+
+
+def _note_other_jobs(config: Config, statuses: Statuses, note: Callable[[str], None]) -> None:
+    """Say if the jobs of the nodes differ, now that all have read their files."""
+    answering = [node for node, each in statuses.items() if each is not None]
+    if answering and (difference := drift.job_warning(ask_statuses(config, answering, settings=True))):
+        note(one_line(difference))
 
 
 def _notes_after(before: Status, now: Status) -> Iterator[str]:

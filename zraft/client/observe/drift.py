@@ -6,7 +6,7 @@ from collections.abc import Iterator, Mapping
 
 import msgspec
 
-from zraft.client.observe import addresses
+from zraft.client.observe import addresses, jobdrift
 from zraft.client.transport.status import ask_all, is_removed
 from zraft.config import Config
 from zraft.config.effective import MUST_AGREE, Report, Setting, differences, settings_of
@@ -14,6 +14,7 @@ from zraft.config.loading import load_file_alone
 from zraft.config.members import with_members
 from zraft.config.upoptions import DEFAULT_OF_UP
 from zraft.errors import ConfigError, ZraftError
+from zraft.hooks import bundled
 from zraft.raft.types import NodeId
 from zraft.wire.decoding import convert
 from zraft.wire.requests import Status
@@ -46,10 +47,13 @@ def local_reports(config: Config, answers: Answers) -> dict[NodeId, Report]:
     return found
 
 
-def file_warnings(config: Config, answers: Answers, *, shown: str | None = None) -> dict[NodeId, list[str]]:
+def file_warnings(
+    config: Config, answers: Answers, *, shown: str | None = None, is_job_restart: bool = False
+) -> dict[NodeId, list[str]]:
     """Return, for each node on this host, warnings about running settings that differ from its configuration file.
 
     A variable that only replaces a default is no difference, unless the command shows another value in section `shown`.
+    With `is_job_restart`, only those settings of scripts count that a restart of the job does not apply.
     """
     found, own = {}, settings_of(config) if shown else {}
     for name, report in local_reports(config, answers).items():
@@ -63,7 +67,9 @@ def file_warnings(config: Config, answers: Answers, *, shown: str | None = None)
             _describe(key, runs, wanted, report)
             for key, runs, wanted in differences(report.settings, written)
             if wanted.is_from_file or not runs.beats_file or key in misleading
+            if not is_job_restart or (key.startswith("hooks.") and not _is_edited_env_file(key, runs, wanted))
         ]
+        found[name] += _edited_sample(answers[name], report)
         found[name] += [
             f"{key}: runs with {runs}; {wanted} comes from {wanted.origin} in this shell"
             for key, runs, wanted in differences(report.settings, own)
@@ -72,11 +78,32 @@ def file_warnings(config: Config, answers: Answers, *, shown: str | None = None)
     return found
 
 
+def _is_edited_env_file(key: str, runs: Setting, wanted: Setting) -> bool:
+    return key.endswith(".env_file") and runs.value == wanted.value
+
+
+def _restart_advice(report: Report) -> str:
+    return "zraft cluster restart" if report.is_supervised else "restart the node"
+
+
+def _edited_sample(status: Status | None, report: Report) -> Iterator[str]:
+    """Yield a warning if the leader script was the unchanged sample at the start of a local node, and is no longer."""
+    run = report.settings.get("hooks.leader.run", Setting()).value
+    if status is None or status.has_script is not False or not run:
+        return
+    file = run[1] if run[0] == bundled.SHELL and run[1:] else run[0]
+    if os.access(file, os.R_OK) and not bundled.is_default(run):
+        yield f"the sample script {file} was edited after the start; to make it the job: {_restart_advice(report)}"
+
+
 def _describe(key: str, runs: Setting, wanted: Setting, report: Report) -> str:
+    if key.endswith(".env_file") and wanted.is_unread_file:
+        return f"{key}: {wanted}; repair that file before any restart, since the node does not start without it"
     what = "other variables than the file has" if runs.value == wanted.value else f"{runs}, but the file has {wanted}"
     if not runs.beats_file:
-        fix = "zraft cluster restart" if report.is_supervised else "restart the node"
-        fix += ", or zraft job restart" * (key.endswith(".env_file") and runs.value == wanted.value)
+        fix = _restart_advice(report)
+        if _is_edited_env_file(key, runs, wanted):
+            fix += ", or zraft job restart"
         return f"{key}: runs with {what}; to apply the file: {fix}"
     again = "zraft cluster down, then zraft cluster up" if report.is_supervised else "start the node"
     return f"{key}: runs with {what}; {runs.origin} beats the file; to apply the file: {again} without it"
@@ -99,6 +126,22 @@ def disagreements(answers: Answers) -> Iterator[str]:
         )
 
 
+def job_reports(answers: Answers) -> dict[NodeId, Report]:
+    """Return the settings of the nodes that may run the job, now or after a drain. A tie-breaker never does."""
+    candidates = {
+        name: each
+        for name, each in answers.items()
+        if each and each.has_script and not is_removed(each, answers.values())
+        if each.condition is None or each.condition.priority > 0
+    }
+    return reports(candidates)
+
+
+def job_warning(answers: Answers) -> str:
+    """Return in one line how the job differs between the nodes that may run it; empty if it does not."""
+    return jobdrift.warning(job_reports(answers))
+
+
 def _has_script(report: Report, event: str) -> bool:
     setting = report.settings.get(f"hooks.{event}.run", Setting())
     return setting.value is not None and setting.origin != DEFAULT_OF_UP
@@ -107,7 +150,7 @@ def _has_script(report: Report, event: str) -> bool:
 def with_warnings(config: Config, answers: Answers) -> dict[NodeId, Status | None]:
     """Return the nodes' statuses, with warnings about configuration drift added."""
     own, common = file_warnings(config, answers), list(disagreements(answers))
-    common += filter(None, [addresses.difference(addresses.configured(answers.values()))])
+    common += filter(None, [addresses.difference(addresses.configured(answers.values())), job_warning(answers)])
     return {
         name: each and msgspec.structs.replace(each, warnings=[*each.warnings, *own.get(name, ()), *common])
         for name, each in answers.items()

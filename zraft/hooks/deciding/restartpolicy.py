@@ -112,7 +112,7 @@ class RestartPolicy(NamedTuple):
             on_purpose = "if the job exits on purpose, add --on-success restart"
         if has_left_processes:
             return f"it has left processes, which zraft has ended: run the program in the foreground; or, {on_purpose}"
-        return on_purpose
+        return f"{on_purpose}; if it is a hook that should run once, give it --leader-mode oneshot"
 
 
 class Backoff:

@@ -1,0 +1,93 @@
+"""Finds the release to which the job's link points, such as ``r2`` for ``current -> releases/r2``.
+
+A status with settings has that name, so that commands can compare the hosts. The link is read for each such request, in
+a thread: the answer is never older than a deployment, and a slow file system does not block the loop.
+"""
+
+import os
+import threading
+from math import inf
+from pathlib import Path
+
+from zraft.config import Config, HookProgram
+from zraft.config.upoptions import command_line
+from zraft.floatingip.commandline import own_command
+from zraft.wire.requests import StatusRequest
+
+WAIT_MS_MAX = 100
+"""Far less than the time after which a command takes a node for silent."""
+_POLL_MS = 1
+_WAITING_MAX = 16
+
+
+def release_name(script: HookProgram, config_path: str) -> str | None:
+    """Return the name behind the innermost link in the job's directory, or else in that of its code. This may block.
+
+    A link that keeps its name, as ``/bin`` does, or whose target holds the configuration, leads to no release.
+    """
+    config_file = Path(os.path.realpath(config_path))
+    cwd = Path(script.cwd or config_file.parent)
+    for directory in (cwd, *((cwd / file).parent for file in _code_files(script))):
+        for link in filter(os.path.islink, (directory, *directory.parents)):
+            target = Path(os.path.realpath(link))
+            if target.name != link.name and not config_file.is_relative_to(target):
+                return target.name.encode(errors="backslashreplace").decode()
+    return None
+
+
+def _code_files(script: HookProgram) -> list[str]:
+    """Return the program of a script, preceded by the file that it runs if it is an interpreter."""
+    from zraft.hooks import shellwords  # noqa: PLC0415 - nodes start faster without it
+
+    line = command_line(script)
+    words = own_command(script.run) if line is None else next(shellwords.simple_commands(line)).words
+    if not words or not (program := words[0]):
+        return []
+    operand = shellwords.script_operand(words[1:]) if shellwords.is_interpreter(program) else ""
+    return [operand, program] if operand else [program]
+
+
+class ReleaseLink:
+    """Holds requests for a status back while the link is being read."""
+
+    def __init__(self, config: Config) -> None:
+        self._config = config
+        self._reader: threading.Thread | None = None
+        self._until_ms = 0.0
+        self._waiting: list[tuple[bytes, StatusRequest]] = []
+        self.name: str | None = None
+        """The newest result. It stays as it is while the file system does not answer."""
+        self.deadline = inf
+        """When to call `finished` next."""
+
+    def hold(self, client: bytes, request: StatusRequest, now_ms: float) -> bool:
+        """Read the link for a request; return False if the request must be answered at once instead."""
+        script = self._config.hooks.program("leader")
+        if script is None or len(self._waiting) >= _WAITING_MAX:
+            return False
+        if not self._waiting and not self._is_reading():
+            self._reader = threading.Thread(target=self._read, args=(script,), name="release", daemon=True)
+            try:
+                self._reader.start()
+            except RuntimeError:  # At the limit of threads, a node must still tell its status.
+                return False
+            self._until_ms = now_ms + WAIT_MS_MAX
+        self._waiting.append((client, request))
+        self.deadline = now_ms
+        return True
+
+    def finished(self, now_ms: float) -> list[tuple[bytes, StatusRequest]]:
+        """Return the requests that can be answered, with their clients."""
+        if self._is_reading() and now_ms < self._until_ms:
+            self.deadline = now_ms + _POLL_MS
+            return []
+        ready = self._waiting
+        self._waiting = []
+        self.deadline = inf
+        return ready
+
+    def _is_reading(self) -> bool:
+        return self._reader is not None and self._reader.is_alive()
+
+    def _read(self, script: HookProgram) -> None:
+        self.name = release_name(script, self._config.path)
