@@ -29,7 +29,7 @@ def unavailable_error(route: Route, now: float) -> Unavailable:
         return Unavailable(f"the request was not served in time; nothing happened; {_busy_advice(leader)}")
     if route.absence:
         return Unavailable(f"{route.absence}; nothing happened")
-    return unserved_error(f"no node{route.of_cluster}", route.reasons(), _advice(route))
+    return unserved_error(route.of_cluster, route.reasons(), _advice(route))
 
 
 def _advice(route: Route) -> str:

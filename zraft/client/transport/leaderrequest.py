@@ -218,7 +218,7 @@ class LeaderClient:
                 f"check with {check_with}, or repeat it, which does no harm"
             )
         endpoints = {node: link.endpoint for node, link in self._links.items()}
-        return unserved_error("no node", reasons, about_unreached_leader(named, self.reasons, endpoints))
+        return unserved_error("", reasons, about_unreached_leader(named, self.reasons, endpoints))
 
 
 def read_result(reply: Reply, kind: type[Result]) -> Result:

@@ -76,11 +76,10 @@ def about_unreached_leader(
     return f"this client reaches only followers, not their leader {leader} at {present(endpoints[leader])}; {advice}"
 
 
-def unserved_error(who: str, reasons: str, advice: str) -> Unavailable:
+def unserved_error(of_cluster: str, reasons: str, advice: str) -> Unavailable:
     """Return the error for a request that has had no effect. Without other `advice`, a majority may be missing."""
-    error = Unavailable(
-        f"{who} served the request in time ({reasons}); nothing happened; {advice or NO_MAJORITY_ADVICE}"
-    )
+    what = f"no node{of_cluster} served the request in time ({reasons})"
+    error = Unavailable(f"{what}; nothing happened; {advice or NO_MAJORITY_ADVICE}")
     error._may_lack_majority = not advice
     return error
 
