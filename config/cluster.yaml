@@ -223,7 +223,7 @@ hooks:
   leader_changed: null
   # Health check: exit code 0 means that this node is fit to lead. A path, or a map:
   #   {run: [PATH, ARG], interval_ms: 2000, timeout_ms: 1000, rise: 2, fall: 3, required: false, start_period_ms: 0,
-  #    only_one: false, only_leader: false, user: NAME, cwd: PATH, env_file: PATH, inherit_env: false}
+  #    only_one: false, only_leader: false, user: NAME, cwd: PATH, env: {}, env_file: PATH, inherit_env: false}
   # It runs at the node's start and then every `interval_ms`, and fails if it takes longer than `timeout_ms`, which must
   # be shorter. The node is unfit until the check has passed, and after `fall` failures in a row. After `rise` successes
   # in a row it is fit again. An unfit node runs the leader program only if no node is fit; with `required`, never.

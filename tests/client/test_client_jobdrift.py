@@ -140,3 +140,9 @@ def test_edited_sample_needs_a_restart_of_the_nodes(tmp_path):
 
 def test_advice_for_a_looping_hook_names_the_mode():
     assert "--leader-mode" in RestartPolicy(Mode.SERVICE).advice(has_left_processes=False)
+
+
+def test_same_check_with_other_rules_differs(tmp_path):
+    everywhere = saved(tmp_path / "a", check={"run": ["/bin/true"]})
+    beside_job = saved(tmp_path / "b", check={"run": ["/bin/true"], "only_leader": True})
+    assert "check (n1 vs n2)" in drift.job_warning({"n1": answer("n1", everywhere), "n2": answer("n2", beside_job)})

@@ -59,7 +59,8 @@ def saved():
 def test_job_is_short_for_ordinary_keys(is_new):
     if not is_new:
         up()
-    assert not [each for each in up("./job", "a b", follower="job", check="./job x", grace=1.5).notes if "note" in each]
+    (note,) = [each for each in up("./job", "a b", follower="job", check="./job x", grace=1.5).notes if "note" in each]
+    assert "different directories" in note
     assert saved() == {
         "grace_ms": 1_500,
         "leader": {
@@ -221,8 +222,9 @@ def test_redirection_of_bash_is_warned_of():
 def test_hook_in_place_of_a_job_says_what_it_keeps():
     up("./job")
     assert "keeps mode: service, inherit_env: true, sigterm: group from" in " ".join(up(leader="job").notes)
-    _, notes = Scripts.of("true", None, "oneshot", None).written_in(FILE, FILE.read_text())
-    assert "keeps inherit_env: true, sigterm: group from" in " ".join(notes)
+    launch = prepare(UpOptions(scripts=Scripts.of("true", None, "oneshot", None), directory=RUN), {}, lambda _: True)
+    launch.lock.release()
+    assert "keeps inherit_env: true, sigterm: group from" in " ".join(launch.notes)
     assert "script keeps" not in " ".join(up("./job").notes)
 
 

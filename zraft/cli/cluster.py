@@ -26,11 +26,13 @@ from zraft.cli.common.usage import JobCommand, job_of
 from zraft.client.observe.roles import resolve_role, resolve_roles, role_word
 from zraft.cluster import faults, launch, scriptnotes
 from zraft.cluster.jobplace import JobPlace
-from zraft.cluster.rundirectory import FILE, with_recorded_control
+from zraft.cluster.rundirectory import FILE, RunDirectory, with_recorded_control
 from zraft.config import Config
 from zraft.config.loading import refuse_discovery
 from zraft.config.machinelist import Choice
 from zraft.config.places import CHECKOUT, run_directory
+from zraft.config.projectpaths import typed_directory
+from zraft.config.upoptions import NONE
 from zraft.errors import ConfigError, InvalidRequest, KeyRefused, Unavailable
 from zraft.hooks.checking import summary
 from zraft.namedfiles import standard_input
@@ -137,6 +139,9 @@ def up(
         raise ConfigError(TWO_CLUSTERS)
     place = None if file else directory or run_directory()
     scripts = flags.scripts(job_of(context), place)
+    is_new_here = place is not None and directory is None and not place.is_absolute() and not (place / FILE).exists()
+    if is_new_here and scripts.leader not in (None, NONE):
+        _refuse_below_member()
     options = launch.UpOptions(
         nodes=nodes,
         directory=place,
@@ -170,6 +175,18 @@ def up(
     print(ready, *scriptnotes.output_lines(prepared.settings, where), *steps, sep="\n", flush=True)
     if wait and (line := launch.await_script(prepared.settings, began, timeout, where)):
         print(line)
+
+
+def _refuse_below_member() -> None:
+    """Raise `ConfigError` below the directory of a member of several hosts, also if a link has led elsewhere."""
+    for parent in (*Path(typed_directory(None)).parents, *Path.cwd().parents):
+        member = parent / run_directory()
+        if os.path.exists(member / FILE) and RunDirectory(member).is_one_of_several():
+            raise ConfigError(
+                f"{member} holds a member of a cluster on several hosts, and a new cluster here would run a second copy"
+                f" of the job; to change that member's job: zraft job set --dir {shlex.quote(str(member))} -- CMD;"
+                f" to create a separate cluster, add --dir {shlex.quote(str(run_directory()))}"
+            )
 
 
 def _note_env_file(env_file: Path, settings: Config) -> None:

@@ -12,7 +12,7 @@ from zraft.client.admin.tokens import Token, ask_to_join
 from zraft.client.client import Client
 from zraft.client.observe import addresses
 from zraft.client.transport.status import ask_all, ask_statuses
-from zraft.cluster import fileflags, launch, ownmachines, resize
+from zraft.cluster import fileflags, launch, ownmachines, resize, startnotes
 from zraft.cluster.host import Machine
 from zraft.cluster.rundirectory import RUNNING, SECRET
 from zraft.config import Config, nodelist
@@ -107,8 +107,9 @@ def _keep_flags(machine: Machine, settings: Config, note: Callable[[str], None])
     ownmachines.check_machines(checked, choice, machine.environment)
     if machine.scripts.unkept(file, text, {}) or ownmachines.pass_on(file, text, choice, {}):
         raise ConfigError(f"{file}: cannot be changed automatically in this format; add scripts and machines by hand")
+    surprises = startnotes.replacements(file, before, checked, machine.scripts, machine.environment)
     fileflags.save_job(file, text, machine.scripts, machine.scripts.shell_record(machine.environment))
-    for line in replaced:
+    for line in (*replaced, *surprises):
         note(line.removeprefix("note: "))
     if text != before and ask_statuses(settings, [own.id])[own.id] is not None:
         note(f"the new flags are saved in {file}; {own.id} runs without them until its restart: zraft cluster restart")

@@ -14,7 +14,7 @@ from typing import NamedTuple, NoReturn
 
 from zraft import config
 from zraft.client.transport.status import Elected, ask_all
-from zraft.cluster import fileflags, freshlosses
+from zraft.cluster import fileflags, freshlosses, startnotes
 from zraft.cluster.ownmachines import check_machines, describe_forgotten, pass_on
 from zraft.cluster.rundirectory import (
     NODES_DEFAULT,
@@ -168,7 +168,9 @@ def _prepare_directory(
         if is_reused:
             if options.scripts.is_given or draft.text != text:
                 _refuse_running_nodes(draft.settings)
-            notes += (_reuse_note(directory, draft.settings),)
+            surprises = startnotes.replacements(directory.file, text, draft.settings, options.scripts, environment)
+            surprises += startnotes.old_project(directory.file, draft.settings)
+            notes += (*(f"note: {each}" for each in surprises), _reuse_note(directory, draft.settings))
         elif directory.file.exists():
             notes += _clear(directory, draft.text, options, confirm)
         is_for_this_start = "hooks.leader" in Additions.of(environment).flags
@@ -492,6 +494,7 @@ def _clear(
 def _notes(settings: Config, options: UpOptions, environment: dict[str, str], warnings: list[str]) -> tuple[str, ...]:
     found = [*settings.warnings, *warnings, *unread_variables(settings, options.scripts.commands, os.environ)]
     found += jobshell.start_warnings(settings, environment)
+    found += startnotes.different_directories(settings)
     found += search_warnings(settings, options.own_line)
     if options.http is not None:
         found += [

@@ -170,17 +170,7 @@ class Scripts(NamedTuple):
         except UnusualLayout:
             return text, ()  # `unkept` then says that the flags count for this start only.
         notes = (*(f"{each} in {file}" for each in _losses(before, after)), *_without_variables(before, after))
-        if kept := self._kept_of_job(after.program("leader")):
-            notes += (f"the leader script keeps {kept} from {file}; to start afresh, first give --leader-script none",)
         return text, tuple(f"note: {each}" for each in notes)
-
-    def _kept_of_job(self, script: HookProgram | None) -> str:
-        """Return the settings of a saved job that a new leader script keeps, since no flag sets them."""
-        if not (self.leader and script and script.inherit_env):
-            return ""
-        values = {"mode": script.mode, "inherit_env": "true", "sigterm": "group" if script.sigterm == "group" else None}
-        kept = [name for name in values if values[name] and f"hooks.leader.{name}" not in self.by_key]
-        return ", ".join(f"{name}: {values[name]}" for name in kept)
 
     def shell_record(self, environment: Mapping[str, str]) -> JobRecord | None:
         """Return what to remember of the shell in which ``-- CMD`` is given; None without that."""

@@ -209,6 +209,8 @@ class HookCheck(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """Both as in `HookProgram`."""
     only_leader: bool = False
     """Whether the check runs only beside the leader program. On a standby it counts as passed."""
+    env: dict[str, str] = {}
+    """As in `HookProgram`."""
 
 
 class Hooks(msgspec.Struct, frozen=True, forbid_unknown_fields=True):

@@ -123,7 +123,7 @@ def set_by(key: str, value: str | Command, hooks: Hooks) -> dict[str, Hook | int
     if key == GRACE:
         return {event: _milliseconds(value)}
     if key in ("hooks.check", LEADER_CHECK):
-        check = replace(hooks.check or HookCheck(()), only_leader=key == LEADER_CHECK)
+        check = replace(hooks.check or _check_beside(hooks.program("leader")), only_leader=key == LEADER_CHECK)
         return {event: _with_script(check, value)}
     if field:
         given = _milliseconds(value) if key == START_PERIOD else True if field == "inherit_env" else value
@@ -132,6 +132,13 @@ def set_by(key: str, value: str | Command, hooks: Hooks) -> dict[str, Hook | int
     if before is not None and (call := Call.of(before.run)) is not None:
         return {event: _behind_addresses(before, call, value)}
     return {event: _with_script(getattr(hooks, event), value)}
+
+
+def _check_beside(job: HookProgram | None) -> HookCheck:
+    """Return a new check, still without a command, that has the user, the PATH and the variables of the job."""
+    if job is None:
+        return HookCheck(())
+    return HookCheck((), user=job.user, env=job.env, env_file=job.env_file, inherit_env=job.inherit_env)
 
 
 def _milliseconds(seconds: str | Command) -> int:

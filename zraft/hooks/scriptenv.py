@@ -97,14 +97,14 @@ class ScriptEnvironment(NamedTuple):
         saved_path = JobRecord.of(config).path if program.inherit_env else None
         if program.inherit_env and len(json.dumps(inherited(os.environ))) > INHERITED_BYTES_MAX:
             raise ValueError(f"inherit_env: the environment has over {INHERITED_BYTES_MAX >> 10} KiB; unset a part")
-        cwd, env = program.cwd, program.env if isinstance(program, HookProgram) else {}
+        cwd = program.cwd
         if (
             cwd is None
             and account is not None
             and not all(map(has_acl, account.obstacles(os.path.dirname(config.path))))
         ):
             cwd = "/"  # As under systemd. A run directory is closed to other users.
-        env = ({} if account is None else account.environment) | _read(program.env_file) | env
+        env = ({} if account is None else account.environment) | _read(program.env_file) | program.env
         path_env = _path_env(env.get("PATH", saved_path or os.environ.get("PATH")))
         if saved_path and (further := [each for each in project_entries(config) if not is_below(each, [cwd or ""])]):
             path_env[PROJECT_PATH] = os.pathsep.join(further)

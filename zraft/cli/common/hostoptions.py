@@ -9,6 +9,7 @@ import typer
 
 from zraft.cli.common import durations
 from zraft.cli.common.streams import print_note
+from zraft.cluster import startnotes
 from zraft.cluster.scriptflags import Scripts
 from zraft.cluster.scriptnotes import unread_variables
 from zraft.config import Config
@@ -74,6 +75,8 @@ def note_scripts(settings: Config, scripts: Scripts) -> None:
     """Print the warnings about the file system and the scripts, as ``zraft cluster up`` does."""
     unread = unread_variables(settings, scripts.commands, os.environ)
     for line in (*mode_warnings(settings), *check_scripts(settings), *unread):
+        print_note(line)
+    for line in (*startnotes.different_directories(settings), *startnotes.old_project(Path(settings.path), settings)):
         print_note(line)
 
 

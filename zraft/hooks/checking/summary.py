@@ -34,5 +34,7 @@ def start_lines(config: Config, *, is_for_log: bool = False) -> list[str]:
         sources = ", then ".join(filter(None, (first, script.env_file, "env" * bool(script.env))))
         implied = "service" if call or script.on_success == "restart" else "not given"
         mode = f"; mode: {script.mode or implied}" if event == "leader" else ""
+        if script.stop_signal != "TERM":
+            mode += f"; stop signal: {script.stop_signal}"
         return [one_line(f"{event} script: {what}; in {directory}; variables: {sources}{mode}")]
     return []
