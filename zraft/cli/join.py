@@ -10,7 +10,7 @@ from typing import Annotated
 import typer
 
 from zraft.cli.common import hostoptions as options
-from zraft.cli.common.joboptions import JobFlags, with_job_flags
+from zraft.cli.common.joboptions import FloatingIp, JobFlags, with_job_flags
 from zraft.cli.common.options import AsJson, Machines
 from zraft.cli.common.requirements import check_file_limit, check_system
 from zraft.cli.common.streams import print_note
@@ -49,7 +49,7 @@ def join(
     bind: options.Bind = None,
     priority: options.Priority = None,
     flags: JobFlags,
-    floating_ip: options.FloatingIp = None,
+    floating_ip: FloatingIp = None,
     machines: Machines = None,
     no_start: options.NoStart = False,
     timeout: options.StepTimeout = 15,

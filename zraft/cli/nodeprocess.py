@@ -10,6 +10,7 @@ from zraft.cli.common import streams
 from zraft.cli.common.requirements import check_file_limit, check_system
 from zraft.cli.common.target import listed_node, load_config, places
 from zraft.config.effective import Report, settings_of
+from zraft.config.jobrecord import saved_checksum
 from zraft.config.machinelist import as_supervised
 from zraft.config.socketplace import with_usable_sockets
 from zraft.errors import TRY_AGAIN, UNFIT_MACHINE, ConfigError, TemporaryStorageError, UnfitMachine
@@ -64,7 +65,9 @@ def run(
     process = server.node_process(settings, node, quiet=quiet, log_file=log_file, warns=supervised is None)
     with _telling_supervisor(supervised is not None), process:
         settings = with_usable_sockets(settings, node) if supervised is None else settings
-        report = Report(settings.path, settings_of(settings, node), supervised is not None)
+        report = Report(
+            settings.path, settings_of(settings, node), supervised is not None, path_checksum=saved_checksum(settings)
+        )
         settings = settings if supervised is None else as_supervised(settings)
         if directory is not None:
             code = identical.run(settings, directory, join=join, status_every_s=status_every, report=report)

@@ -172,13 +172,17 @@ def _unit_variables() -> dict[str, str]:
 
 def unit_text(config: Config, node: NodeId | None, name: str | None = None) -> str:
     """Return the systemd unit for a listed node, or for a replica found by DNS; or raise `ConfigError`."""
-    stopping_ms = config.election.timeout_upper_ms + config.hooks.stopping_ms + config.hooks.grace_ms
     words = ["node", "run", *([] if node is None else ["--id", node])]
-    return _UNIT.format(
-        stop_s=math.ceil(stopping_ms / 1_000) + _STOP_MARGIN_S,
-        capabilities=_CAPABILITIES if call_of(config.hooks) is not None else "",
-        **_fields(config, node, words, name),
-    )
+    return _UNIT.format(**job_fields(config), **_fields(config, node, words, name))
+
+
+def job_fields(config: Config) -> dict[str, object]:
+    """Return the parts of a node's unit that depend on its job."""
+    stopping_ms = config.election.timeout_upper_ms + config.hooks.stopping_ms + config.hooks.grace_ms
+    return {
+        "stop_s": math.ceil(stopping_ms / 1_000) + _STOP_MARGIN_S,
+        "capabilities": _CAPABILITIES if call_of(config.hooks) is not None else "",
+    }
 
 
 def gateway_unit_text(

@@ -4,7 +4,9 @@ All edits are made in the text. The caller checks the result, and then writes it
 leaves the file as it was, and a node never reads half of a change.
 """
 
-from collections.abc import Mapping
+import os
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager
 from pathlib import Path
 
 from zraft.cluster.rundirectory import RunDirectory
@@ -20,6 +22,7 @@ from zraft.config.projectpaths import FileBase
 from zraft.config.schema import scripts_of
 from zraft.config.upoptions import Command
 from zraft.errors import ConfigError
+from zraft.files import replace_text
 from zraft.supervisor.reload import load_supervised
 
 
@@ -61,19 +64,37 @@ def save_job(file: Path, text: str, scripts: Scripts, record: JobRecord | None) 
         RunDirectory(file.parent).write(text)
         _save_record(file, scripts, record)
         return
-    before = read_text(file, "the configuration")
-    _replace(file, before, text)
-    try:
+    with undone_after(ConfigError, file):
+        _replace(file, text)
         _save_record(file, scripts, record)
-    except ConfigError:
-        _replace(file, text, before)
+
+
+@contextmanager
+def undone_after(refusal: type[Exception], file: Path) -> Iterator[None]:
+    """Put a configuration and the record of its job back as they are now, if the block raises `refusal`."""
+    text = read_text(file, "the configuration")
+    record_file = file.with_name(jobrecord.JOB_RECORD)
+    record = _text_if_any(record_file)
+    try:
+        yield
+    except refusal:
+        _replace(file, text)
+        if _text_if_any(record_file) != record:
+            if record is None:
+                jobrecord.forget(file)
+            else:
+                replace_text(record_file, record, 0o600)
         raise
 
 
-def _replace(file: Path, before: str, after: str) -> None:
-    FileBase(file).remember(after)
-    if after != before:
-        rewrite(file, after)
+def _text_if_any(file: Path) -> str | None:
+    return file.read_text(errors="replace") if file.is_file() and os.access(file, os.R_OK) else None
+
+
+def _replace(file: Path, text: str) -> None:
+    FileBase(file).remember(text)
+    if text != read_text(file, "the configuration"):
+        rewrite(file, text)
 
 
 def _save_record(file: Path, scripts: Scripts, record: JobRecord | None) -> None:

@@ -25,6 +25,10 @@ _OLD_SUPERVISOR = (
 )
 
 
+class NothingRestarted(InvalidRequest):
+    """The restart was refused before the supervisor had taken anything from the file."""
+
+
 class _Reloaded(msgspec.Struct):
     """The supervisor's answer to ``reload``."""
 
@@ -34,10 +38,11 @@ class _Reloaded(msgspec.Struct):
     stop_ms: float = 0.0
 
 
-def restart(settings: Config, node: NodeId | None, timeout_s: float) -> Iterator[str]:
+def restart(settings: Config, node: NodeId | None, timeout_s: float, *, tells_hooks: bool = True) -> Iterator[str]:
     """Restart one node, or all, and yield the lines to print.
 
     No node is stopped if the file cannot be applied, or if the restart would end the leader script during a pause.
+    Without `tells_hooks`, the changes under ``hooks`` get no lines.
     """
     with ControlClient.of(settings) as control:
         if holder := _paused_holder(drift.running(settings)):
@@ -61,7 +66,7 @@ def restart(settings: Config, node: NodeId | None, timeout_s: float) -> Iterator
         ignored |= {
             new.origin for _, _, new in differences(report.settings, settings_of(settings, name)) if new.beats_file
         }
-    yield from (f"changed {change}" for change in changes.values())
+    yield from (f"changed {change}" for key, change in changes.items() if tells_hooks or not key.startswith("hooks."))
     if node is None and any(key.endswith(".http") for key in changes):
         yield from addresses(settings, _waiting_gateways(settings))
     yield from (f"note: {each} of this shell counts only after zraft cluster down and up" for each in sorted(ignored))
@@ -101,7 +106,7 @@ def _runs_here(control: ControlClient, node: NodeId, timeout_s: float) -> bool:
 
 
 def _holder_refusal(holder: NodeId) -> InvalidRequest:
-    return InvalidRequest(
+    return NothingRestarted(
         f"cannot restart {holder}: it holds the script lease, and scripts are paused, so its leader script would end"
         " and no node would take over; no node was restarted. Run zraft hooks resume first, or restart only other"
         f" nodes. To end the script all the same: zraft cluster stop {holder}, then zraft cluster start {holder}"
@@ -114,7 +119,7 @@ def _reload(control: ControlClient, node: NodeId | None, timeout_s: float) -> _R
     except InvalidRequest as error:
         if str(error).startswith(_NO_RELOAD):
             return _Reloaded(node, {}, [_OLD_SUPERVISOR])
-        raise InvalidRequest(f"{error}; no node was restarted") from error
+        raise NothingRestarted(f"{error}; no node was restarted") from error
 
 
 def _ask(settings: Config, node: NodeId | None) -> drift.Answers:

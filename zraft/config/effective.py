@@ -68,6 +68,8 @@ class Report(msgspec.Struct, frozen=True):
     script_pid: int | None = None
     script_lines: tuple[str, ...] = ()
     """The process of the leader script, and the last output of its newest run."""
+    path_checksum: int | None = None
+    """Stands for the job's saved PATH when the node started; None if that is unknown."""
     release: str | None = None
     """The name of the directory to which the job's link points; None without a link, and from a version up to 0.16."""
 

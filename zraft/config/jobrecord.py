@@ -9,6 +9,7 @@ The record is ``job.json`` beside the configuration. It counts for each script w
 
 import json
 import os
+import zlib
 from pathlib import Path
 from typing import NamedTuple
 
@@ -54,10 +55,14 @@ class JobRecord(NamedTuple):
         content = _read(config)
         if content.path is None:
             return cls(None, tuple(content.variables))
-        base = FileBase(config.path)
-        entries = [base.project_path(each.directory) if each.in_project else each.directory for each in content.path]
-        found = next((entry for entry, each in zip(entries, content.path, strict=True) if each.has_program), None)
-        return cls(os.pathsep.join(entries), tuple(content.variables), found, content.program)
+        return _record_of(content, FileBase(config.path))
+
+
+def _record_of(content: _Content, base: FileBase) -> JobRecord:
+    saved = content.path or []
+    entries = [base.project_path(each.directory) if each.in_project else each.directory for each in saved]
+    found = next((entry for entry, each in zip(entries, saved, strict=True) if each.has_program), None)
+    return JobRecord(os.pathsep.join(entries), tuple(content.variables), found, content.program)
 
 
 def project_entries(config: Config) -> list[str]:
@@ -84,17 +89,40 @@ def save(file: Path, record: JobRecord, typed_in: str) -> None:
     from zraft.files import replace_text, why_unwritable  # noqa: PLC0415 - clients start faster without it
 
     base = FileBase(file)
+    text = json.dumps(msgspec.to_builtins(_content_of(record, typed_in, base)), indent=1) + "\n"
+    try:
+        replace_text(base.directory / JOB_RECORD, text, 0o600)
+    except OSError as error:
+        raise ConfigError(f"{base.directory / JOB_RECORD}: cannot be written: {why_unwritable(error)}") from error
+
+
+def as_saved(file: Path, record: JobRecord, typed_in: str) -> JobRecord:
+    """Return what `JobRecord.of` would find after `save` with these arguments."""
+    base = FileBase(file)
+    return record if record.path is None else _record_of(_content_of(record, typed_in, base), base)
+
+
+def _content_of(record: JobRecord, typed_in: str, base: FileBase) -> _Content:
     entries = None
     if record.path is not None:
         entries = [
             msgspec.structs.replace(_entry(each, typed_in, base), has_program=each == record.program_directory)
             for each in record.path.split(os.pathsep)
         ]
-    text = json.dumps(msgspec.to_builtins(_Content(entries, sorted(record.variables), record.program)), indent=1) + "\n"
+    return _Content(entries, sorted(record.variables), record.program)
+
+
+def checksum(path: str | None) -> int:
+    """Return what stands for a saved PATH in the report of a node."""
+    return zlib.crc32(os.fsencode(path or ""))
+
+
+def saved_checksum(config: Config) -> int | None:
+    """Return the `checksum` for the job of a configuration; None if its record cannot be read."""
     try:
-        replace_text(base.directory / JOB_RECORD, text, 0o600)
-    except OSError as error:
-        raise ConfigError(f"{base.directory / JOB_RECORD}: cannot be written: {why_unwritable(error)}") from error
+        return checksum(JobRecord.of(config).path)
+    except ValueError:  # The check of the scripts says why.
+        return None
 
 
 def forget(file: Path) -> None:

@@ -46,13 +46,6 @@ Priority = Annotated[
     ),
 ]
 NoStart = Annotated[bool, typer.Option("--no-start", help="Only write the files.")]
-FloatingIp = Annotated[
-    list[str] | None,
-    typer.Option(
-        metavar="ADDRESS/PREFIX",
-        help="Keep this address on the leader, around its script; @INTERFACE may follow. Repeatable; none removes all.",
-    ),
-]
 StepTimeout = Annotated[
     float,
     typer.Option("--timeout", metavar="SECONDS", parser=durations.seconds(least=0.1), help="Time limit of each step."),

@@ -4,13 +4,15 @@ import inspect
 from collections.abc import Callable, Sequence
 from functools import wraps
 from pathlib import Path
-from typing import Annotated, Any, NamedTuple
+from typing import TYPE_CHECKING, Annotated, Any, NamedTuple
 
 import typer
 
 from zraft.cli.common import durations
-from zraft.cluster.scriptflags import Scripts
 from zraft.hooks.deciding.restartpolicy import Mode
+
+if TYPE_CHECKING:
+    from zraft.cluster.scriptflags import Scripts
 
 LeaderScript = Annotated[
     str | None,
@@ -70,6 +72,13 @@ OnSuccess = Annotated[
 StopSignal = Annotated[
     str | None, typer.Option(metavar="NAME", help="The signal that asks the leader script to end; default: TERM.")
 ]
+FloatingIp = Annotated[
+    list[str] | None,
+    typer.Option(
+        metavar="ADDRESS/PREFIX",
+        help="Keep this address on the leader, around its script; @INTERFACE may follow. Repeatable; none removes all.",
+    ),
+]
 Cwd = Annotated[
     str | None,
     typer.Option(metavar="DIR", help="Where the scripts are, and run. A link such as current is saved as the link."),
@@ -91,8 +100,10 @@ class JobFlags(NamedTuple):
     script_env_file: ScriptEnvFile = None
     cwd: Cwd = None
 
-    def scripts(self, job: Sequence[str] | None, run_directory: Path | None) -> Scripts:
+    def scripts(self, job: Sequence[str] | None, run_directory: Path | None) -> "Scripts":
         """Return what they define together with the words of ``-- CMD``; raise `ConfigError` if they are invalid."""
+        from zraft.cluster.scriptflags import Scripts  # noqa: PLC0415 - `job status` starts faster without it
+
         return Scripts.of(
             leader=self.leader_script,
             follower=self.follower_script,

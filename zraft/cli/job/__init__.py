@@ -2,18 +2,24 @@
 
 import typer
 
-from zraft.cli.job import history, logs, restart, status
+from zraft.cli.common.usage import JobCommand
+from zraft.cli.job import history, logs, remove, restart, show, status
+from zraft.cli.job.set import set_job
 
 app = typer.Typer(add_completion=False, no_args_is_help=True)
 app.command()(status.status)
 app.command()(logs.logs)
 app.command()(history.history)
 app.command()(restart.restart)
+app.command("set", cls=JobCommand)(set_job)
+app.command()(show.show)
+app.command()(remove.remove)
 
 
 @app.callback()
 def _group() -> None:
-    """Show the job, its output and its past; restart it.
+    """Set, show, restart or remove the job.
 
-    The job is your leader script, in any mode. These commands work on the host of any node.
+    The job is your leader script, in any mode. These commands work on the host of any node. Each host saves its
+    own job, so set, show and remove act on this host only.
     """

@@ -1,0 +1,198 @@
+"""What ``job set`` and ``job remove`` share: they carry out a `zraft.cluster.jobchange`, and put it into words."""
+
+import json
+import os
+import re
+from collections.abc import Iterator, Sequence
+from pathlib import Path
+from typing import NamedTuple
+
+from zraft import config
+from zraft.cli.common.hostoptions import where
+from zraft.cli.common.nearby import is_named, note_which, other_cluster
+from zraft.cli.common.streams import print_note
+from zraft.cli.job.place import own_file_refusal
+from zraft.cli.service import job_fields
+from zraft.client.observe import drift
+from zraft.cluster import jobchange, launch
+from zraft.cluster.jobchange import Change
+from zraft.cluster.jobrules import given_scripts
+from zraft.cluster.rundirectory import with_recorded_control
+from zraft.cluster.savedjob import Values, shown
+from zraft.cluster.scriptflags import Scripts
+from zraft.config.endpoints import is_private
+from zraft.config.members import with_members
+from zraft.config.upoptions import Command
+from zraft.raft.types import NodeId
+from zraft.supervisor.control import listens
+from zraft.system.clock import monotonic
+from zraft.wire.requests import Status
+
+
+class Outcome(NamedTuple):
+    """What a command has done, or would do without ``--dry-run``."""
+
+    change: Change
+    outdated: dict[NodeId, list[str]]
+    others: drift.Answers
+    """The nodes of other hosts."""
+    is_restarted: bool = False
+    next_command: str | None = None
+    """What the user must run before the saved job is in effect."""
+    needs_new_unit: bool = False
+
+    @property
+    def is_changed(self) -> bool:
+        """Whether the job differs from the file, or from what runs."""
+        return bool(self.change.differences or self.outdated)
+
+
+class Editor:
+    """Changes the job in `file`; `directory` is the value of ``--dir``."""
+
+    def __init__(self, file: Path, directory: Path | None, *, dry_run: bool, as_json: bool) -> None:
+        self._file = file
+        self._dry_run = dry_run
+        self._as_json = as_json
+        self._settings = with_recorded_control(config.load(file))
+        self._where = where(self._settings, directory)
+        self._is_supervised = listens(self._settings.supervisor.control)
+        if not (self._is_supervised or is_named(directory)):
+            for other in other_cluster(self._settings):
+                if listens(other.supervisor.control):
+                    raise own_file_refusal(Path(other.path))
+        note_which(self._settings, directory)
+
+    def say(self, line: str) -> None:
+        """Print a line for people; with ``--json``, to standard error."""
+        if self._as_json:
+            print_note(line.removeprefix("note: "))
+        else:
+            print(line, flush=True)
+
+    def change(self, scripts: Scripts, floating_ips: Sequence[str]) -> Outcome:
+        """Print, save and apply what the flags change."""
+        with jobchange.exclusively(self._file.parent):
+            outcome = self._plan(scripts, floating_ips)
+            if not self._as_json:
+                for line in _difference_lines(outcome):
+                    self.say(line)
+            for note in _notes(outcome.change):
+                print_note(note)
+            if self._dry_run:
+                self.say("dry run: nothing was saved")
+            elif outcome.is_changed and self._is_supervised:
+                for line in jobchange.save_and_restart(self._file, outcome.change, self._settings):
+                    self.say(line)
+                self.say(f"saved in {self._file}, and applied on this host")
+                return outcome._replace(is_restarted=True)
+            else:
+                jobchange.save(self._file, outcome.change)
+                self._say_next_steps(outcome)
+        return outcome
+
+    def _plan(self, scripts: Scripts, floating_ips: Sequence[str]) -> Outcome:
+        settings = self._settings
+        may_run = settings.spans_hosts or any(
+            not is_private(each.client) or listens(each.client) for each in settings.nodes
+        )
+        answers = drift.running(settings) if may_run else {}
+        change = jobchange.draft(self._file, scripts, floating_ips, answers, os.environ)
+        own = [each.id for each in settings.nodes]
+        members = [*(each.id for each in with_members(settings).nodes), *answers]
+        reports = drift.local_reports(settings, answers)
+        others = {name: answers.get(name) for name in members if name not in own}
+        outcome = Outcome(change, jobchange.outdated(change, reports), others)
+        if outcome.is_changed:
+            jobchange.refuse_in_pause(answers)
+        if self._is_supervised or (reports and not outcome.is_changed):
+            return outcome
+        units = dict.fromkeys(_unit_of(status) for name in reports if (status := answers[name]))
+        command = f"systemctl restart {' '.join(units)}" if units else self._start_command
+        needs_new_unit = job_fields(change.before) != job_fields(change.after)
+        return outcome._replace(next_command=command, needs_new_unit=needs_new_unit)
+
+    @property
+    def _start_command(self) -> str:
+        return f"zraft cluster up --detach{self._where}"
+
+    def _say_next_steps(self, outcome: Outcome) -> None:
+        if outcome.is_changed:
+            self.say(f"saved in {self._file}, but not applied yet")
+        if outcome.needs_new_unit:
+            self.say(
+                "under systemd, the unit must be written again, since its time limit or its capabilities change: save"
+                f" the output of zraft service unit{self._where} as before, and run systemctl daemon-reload"
+            )
+        if outcome.next_command == self._start_command:
+            self.say(f"no node runs here; under systemd, run systemctl start zraft, or else: {outcome.next_command}")
+        elif outcome.next_command:
+            self.say(f"to apply it, restart the node; under systemd: {outcome.next_command}")
+
+    def await_job(self, outcome: Outcome, timeout_s: float) -> None:
+        """Wait until the job is ready; raise `ZraftError` if it fails or is late."""
+        if outcome.next_command:
+            print_note("--wait: the saved job is not in effect yet, so there is nothing to wait for")
+        elif line := launch.await_script(self._settings, monotonic(), timeout_s, self._where.strip()):
+            self.say(line)
+
+    def print_json(self, outcome: Outcome, **more: object) -> None:
+        """Print the result, if ``--json`` is given."""
+        keys = {
+            "changed": outcome.is_changed,
+            "differences": [each._asdict() for each in outcome.change.differences],
+            "kept": _kept(outcome.change),
+            "outdated_nodes": [*outcome.outdated],
+            "restarted": outcome.is_restarted,
+            "next_command": outcome.next_command,
+            "rewrite_unit": outcome.needs_new_unit,
+        }
+        if self._as_json:
+            print(json.dumps(keys | more, indent=2), flush=True)
+
+
+def _difference_lines(outcome: Outcome) -> Iterator[str]:
+    if not outcome.is_changed:
+        yield "nothing differs, so nothing restarts"
+    elif differences := outcome.change.differences:
+        yield from map(str, differences)
+        yield from (f"kept {key}: {shown(value)}" for key, value in _kept(outcome.change).items())
+    else:
+        for name, keys in outcome.outdated.items():
+            yield f"what runs on {name} differs from the saved job in {', '.join(keys)}"
+
+
+def _kept(change: Change) -> Values:
+    """Return what a new command takes over from the saved job."""
+    if "leader" not in given_scripts(change.scripts):
+        return {}
+    keys = [f"leader.{name}" for name in ("env_file", "user", "env", "timeout_ms", "on_failure")]
+    keys += ["follower.command", "check.command", "stop.command", "floating_ips", "grace_ms"]
+    return {key: change.new[key] for key in keys if key in change.new and change.new[key] == change.old.get(key)}
+
+
+def _notes(change: Change) -> Iterator[str]:
+    yield from change.warnings
+    leader = change.scripts.leader
+    new = change.new
+    if isinstance(leader, Command) and leader.is_job:
+        yield "the job gets this shell's PATH, but its other variables do not reach the job; use --script-env-file FILE"
+    elif "leader" in given_scripts(change.scripts):
+        yield "this shell's variables, including PATH, do not reach the leader script; use --script-env-file FILE"
+    elif "path" in new and change.scripts.cwd and new.get("leader.cwd") != change.old.get("leader.cwd"):
+        yield "the saved PATH stays; if it leads into the old directory, give -- CMD again together with --cwd"
+    if "leader.cwd" in new and new.get("follower.cwd") not in (None, new["leader.cwd"]):
+        yield (
+            f"the leader script runs in {new['leader.cwd']}, and the follower script in {new['follower.cwd']};"
+            " --cwd DIR gives both one directory"
+        )
+
+
+def _unit_of(status: Status) -> str:
+    """Return the unit of a node on this host: ``zraft``, unless it was made with ``zraft service unit --name``."""
+    try:
+        groups = Path(f"/proc/{status.pid}/cgroup").read_text()
+    except OSError:  # Only Linux has the file.
+        return "zraft"
+    found = re.search(r"/(zraft[^/\n]*)\.service$", groups, re.MULTILINE)
+    return found[1] if found else "zraft"

@@ -1,0 +1,29 @@
+"""``zraft job remove``."""
+
+from zraft.cli.common.options import AsJson
+from zraft.cli.job.place import Directory, DryRun, OwnFile, file_to_change
+from zraft.client.observe.runs import has_job
+from zraft.config.upoptions import NONE
+
+
+def remove(
+    *, dry_run: DryRun = False, directory: Directory = None, config_file: OwnFile = None, as_json: AsJson = False
+) -> None:
+    """Remove the job from this host.
+
+    This removes leader script, follower script, check and floating IPs, and applies that as zraft job set does. The
+    command names the hosts that still have the job.
+    """
+    from zraft.cli.job.editor import Editor  # noqa: PLC0415 - the other commands start faster without them
+    from zraft.cluster.scriptflags import Scripts  # noqa: PLC0415
+
+    editor = Editor(file_to_change(directory, config_file), directory, dry_run=dry_run, as_json=as_json)
+    outcome = editor.change(Scripts(leader=NONE, follower=NONE, check=NONE), [NONE])
+    hosts = {name: each.host for name, each in outcome.others.items() if each is not None and has_job(each)}
+    silent = [name for name, each in outcome.others.items() if each is None]
+    if hosts:
+        listed = ", ".join(f"{name} (host {host})" for name, host in hosts.items())
+        editor.say(f"the job is still on {listed}; run zraft job remove there too")
+    if silent:
+        editor.say(f"no answer from {', '.join(silent)}, which may still have the job")
+    editor.print_json(outcome, still_on=hosts, no_answer=silent)

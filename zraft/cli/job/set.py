@@ -1,0 +1,50 @@
+"""``zraft job set``."""
+
+from typing import Annotated
+
+import typer
+
+from zraft.cli.common import durations
+from zraft.cli.common.joboptions import FloatingIp, JobFlags, with_job_flags
+from zraft.cli.common.options import AsJson
+from zraft.cli.common.usage import job_of
+from zraft.cli.job.place import Directory, DryRun, OwnFile, file_to_change
+from zraft.errors import ConfigError
+
+
+@with_job_flags
+def set_job(
+    context: typer.Context,
+    *,
+    flags: JobFlags,
+    floating_ip: FloatingIp = None,
+    wait: Annotated[bool, typer.Option("--wait", help="Also wait until the job is ready, or exit with 1.")] = False,
+    timeout: Annotated[
+        float, typer.Option(metavar="SECONDS", parser=durations.seconds(least=0.1), help="Time limit of --wait.")
+    ] = 30,
+    dry_run: DryRun = False,
+    directory: Directory = None,
+    config_file: OwnFile = None,
+    as_json: AsJson = False,
+) -> None:
+    """Give this host a job, or change it.
+
+    The command prints each difference, saves it, and restarts the nodes of this host one by one. If nothing differs,
+    nothing restarts. Without a supervisor, as under systemd, it prints the command that applies the change.
+
+    CMD or --leader-script resets what describes the old program, such as its mode and its stop signal. Other flags
+    change only themselves. CMD gets the PATH of this shell, but none of its other variables.
+
+    Exit code 2: nothing was saved.
+    """
+    from zraft.cli.job.editor import Editor  # noqa: PLC0415 - the other commands start faster without it
+
+    file = file_to_change(directory, config_file)
+    scripts = flags.scripts(job_of(context), file.parent)
+    if not (scripts.is_given or floating_ip):
+        raise ConfigError("there is nothing to set; give a flag or a command, as in: zraft job set -- python3 job.py")
+    editor = Editor(file, directory, dry_run=dry_run, as_json=as_json)
+    outcome = editor.change(scripts, floating_ip or ())
+    editor.print_json(outcome)
+    if wait and not dry_run:
+        editor.await_job(outcome, timeout)

@@ -1,0 +1,64 @@
+"""``zraft job show``."""
+
+import json
+from typing import Any
+
+from zraft.cli.common.options import AsJson
+from zraft.cli.common.streams import print_note
+from zraft.cli.job.place import Directory, OwnFile, file_to_read
+from zraft.config import Config, read_env_file
+from zraft.config.jobrecord import JobRecord
+from zraft.config.loading import load_file_alone
+from zraft.config.schema import scripts_of
+from zraft.errors import ConfigError
+
+_ALWAYS = {"leader": None, "follower": None, "check": None, "floating_ips": (), "path": None, "program": None}
+
+
+def show(*, directory: Directory = None, config_file: OwnFile = None, as_json: AsJson = False) -> None:
+    """Print the job that is saved on this host.
+
+    Of its variables, only the names are printed. The cluster need not run; zraft job status shows what runs.
+    """
+    from zraft.cluster.savedjob import shown, values_of  # noqa: PLC0415 - the other commands start faster without it
+
+    settings = load_file_alone(str(file_to_read(directory, config_file).absolute()))
+    try:
+        record = JobRecord.of(settings)
+    except ValueError as error:
+        print_note(str(error))
+        record = JobRecord()
+    values = values_of(settings, record) | _variables_in_files(settings)
+    if record.variables:
+        values["shell_variables"] = [*record.variables]
+    if as_json:
+        print(json.dumps({"file": settings.path} | _ALWAYS | _nested(values), indent=2))
+        return
+    if settings.hooks.leader is None:
+        print(f"no job is saved in {settings.path}; give one with: zraft job set -- CMD")
+    else:
+        print(f"saved in {settings.path}")
+    for key, value in values.items():
+        print(f"{key}: {shown(value)}")
+
+
+def _variables_in_files(settings: Config) -> dict[str, list[str]]:
+    found = {}
+    for event, script in scripts_of(settings.hooks).items():
+        if script.env_file is not None:
+            try:
+                found[f"{event}.env_file_variables"] = sorted(read_env_file(script.env_file, once=False))
+            except ConfigError as error:
+                print_note(f"{event}.env_file: {error}")
+    return found
+
+
+def _nested(values: dict[str, Any]) -> dict[str, Any]:
+    found: dict[str, Any] = {}
+    for key, value in values.items():
+        event, _, name = key.partition(".")
+        if name:
+            found.setdefault(event, {})[name] = value
+        else:
+            found[key] = value
+    return found

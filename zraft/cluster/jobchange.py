@@ -1,0 +1,194 @@
+"""A change of the job in a run directory: drafted as text, checked, compared with what runs, and only then saved."""
+
+import os
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import contextmanager
+from pathlib import Path
+from typing import NamedTuple
+
+from zraft.client.observe import addresses, drift
+from zraft.client.observe.jobstate import job_state
+from zraft.cluster import fileflags, floatingip, launch, savedjob
+from zraft.cluster.jobrules import redefined
+from zraft.cluster.restart import NothingRestarted, restart
+from zraft.cluster.savedjob import Difference, Values
+from zraft.cluster.scriptflags import Scripts
+from zraft.config import Config, effective, jobrecord
+from zraft.config.addresshooks import addresses_of, without_addresses
+from zraft.config.edit import UnusualLayout
+from zraft.config.environment import read_text
+from zraft.config.hooklist import with_scripts
+from zraft.config.jobrecord import JobRecord
+from zraft.config.loading import load_file_alone
+from zraft.config.projectpaths import typed_directory
+from zraft.config.schema import PROGRAMS
+from zraft.config.upoptions import GRACE, NONE, Additions
+from zraft.errors import ConfigError, ZraftError
+from zraft.raft.types import NodeId
+from zraft.supervisor.reload import check_scripts, load_supervised
+from zraft.system import filelock
+
+_SCRIPT_VARIABLES = {f"ZRAFT_HOOKS_{event.upper()}" for event in PROGRAMS}
+
+
+class Change(NamedTuple):
+    """A checked change that is not saved yet."""
+
+    scripts: Scripts
+    text: str
+    record: JobRecord | None
+    """The shell of a new ``-- CMD``; None if the saved record stays."""
+    before: Config
+    after: Config
+    old: Values
+    new: Values
+    warnings: list[str]
+
+    @property
+    def differences(self) -> list[Difference]:
+        """How the job differs from the saved one."""
+        return savedjob.differences(self.old, self.new)
+
+    @property
+    def parts(self) -> set[str]:
+        """The keys under ``hooks`` that it is about."""
+        parts = {_part(key) for key in self.scripts.by_key}
+        parts |= {each.key.partition(".")[0] for each in self.differences}
+        return parts | {*PROGRAMS} if "*" in parts else parts
+
+
+@contextmanager
+def exclusively(directory: Path) -> Iterator[None]:
+    """Keep other changes out: one would be lost, and two rolling restarts could stop a majority."""
+    descriptor = os.open(directory, os.O_RDONLY | os.O_DIRECTORY)
+    try:
+        if not filelock.try_lock(descriptor):
+            raise ConfigError(f"{directory}: another command is changing the job; repeat this one when that has ended")
+        yield
+    finally:
+        os.close(descriptor)
+
+
+def draft(
+    file: Path, scripts: Scripts, floating_ips: Sequence[str], answers: drift.Answers, shell: Mapping[str, str]
+) -> Change:
+    """Return what the flags make of the job in `file`; raise `ConfigError` if that could not be saved or run."""
+    text = read_text(file, "the configuration")
+    before = load_file_alone(str(file), text)
+    directory = str(scripts.cwd or typed_directory(file.parent))
+    drops_addresses = [*floating_ips] == [NONE]
+    hooks = redefined(without_addresses(before.hooks) if drops_addresses else before.hooks, scripts, directory)
+    try:
+        text = with_scripts(text, before.hooks, hooks, file)
+    except UnusualLayout as error:
+        raise ConfigError(f"{file}: {error}, and restart the nodes of this host") from error
+    if floating_ips and not drops_addresses:
+        text = _with_addresses(file, text, scripts, floating_ips, answers)
+    after = load_file_alone(str(file), text)
+    # The nodes do not get this shell's settings of scripts. With the flags, an error can name the one at fault.
+    variables = {name: value for name, value in shell.items() if name not in _SCRIPT_VARIABLES}
+    flagged = load_supervised(file, Additions(scripts.by_key).added_to(variables), text)
+    warnings = check_scripts(flagged, scripts.commands)
+    old_record = _saved_record(before)
+    new_record = old_record
+    if (record := scripts.shell_record(shell)) is not None:
+        record = record._replace(variables=())
+        new_record = jobrecord.as_saved(file, record, directory)
+    return Change(
+        scripts=scripts,
+        text=text,
+        record=None if new_record == old_record else record,
+        before=before,
+        after=after,
+        old=savedjob.values_of(before, old_record),
+        new=savedjob.values_of(after, new_record),
+        warnings=warnings,
+    )
+
+
+def _saved_record(settings: Config) -> JobRecord:
+    try:
+        return JobRecord.of(settings)
+    except ValueError:  # The check of the scripts reports a damaged record, unless the change does away with it.
+        return JobRecord()
+
+
+def _with_addresses(file: Path, text: str, scripts: Scripts, texts: Sequence[str], answers: drift.Answers) -> str:
+    settings = load_file_alone(str(file), text)
+    if not settings.spans_hosts:
+        raise ConfigError("--floating-ip: is for a cluster on several hosts; see zraft help floating-ip")
+    wanted = floatingip.checked(texts)
+    others = addresses.configured(answers.values())
+    of_cluster = {*addresses_of(settings.hooks)}.union(*others.values()) if others else None
+    if why := floatingip.why_taken(wanted, of_cluster):
+        raise ConfigError(why)
+    grace = {key: value for key, value in scripts.by_key.items() if key == GRACE}
+    return floatingip.with_hooks(text, settings, wanted, grace)
+
+
+def _part(key: str) -> str:
+    return key.split(".")[1]
+
+
+def outdated(change: Change, reports: Mapping[NodeId, effective.Report]) -> dict[NodeId, list[str]]:
+    """Return the nodes that run with another job than that of the change, each with the keys that differ.
+
+    Raises `ConfigError` if a flag or variable of a node would beat the change.
+    """
+    wanted = effective.settings_of(change.after)
+    found = {}
+    for name, report in reports.items():
+        keys = [key for key, _, _ in effective.differences(report.settings, wanted) if key.startswith("hooks.")]
+        overrides = {
+            _part(key): each.origin
+            for key, each in report.settings.items()
+            if key.startswith("hooks.") and each.beats_file
+        }
+        for part in map(_part, keys):
+            if part in overrides and part in change.parts:
+                raise _beaten(name, part, overrides[part], report)
+        keys = [key.removeprefix("hooks.") for key in keys if _part(key) not in overrides]
+        if "path" in change.new and report.path_checksum not in (None, jobrecord.checksum(change.new["path"])):
+            keys.append("path")
+        if keys:
+            found[name] = keys
+    return found
+
+
+def _beaten(node: NodeId, part: str, origin: str, report: effective.Report) -> ConfigError:
+    again = "run zraft cluster down, and zraft cluster up" if report.is_supervised else "start the node"
+    return ConfigError(
+        f"{node} runs with hooks.{part} from {origin}, which beats the file; {again} without it, and try again"
+    )
+
+
+def refuse_in_pause(answers: drift.Answers) -> None:
+    """Raise `ConfigError` during ``zraft hooks pause``."""
+    if any(answers.values()) and job_state(answers).is_paused:
+        raise ConfigError(
+            "scripts are paused, so a restart would end the job, and no node would take over; nothing was saved. Run"
+            " zraft hooks resume first"
+        )
+
+
+def save(file: Path, change: Change) -> None:
+    """Write the change."""
+    fileflags.save_job(file, change.text, change.scripts, change.record)
+
+
+def save_and_restart(file: Path, change: Change, settings: Config) -> Iterator[str]:
+    """Write the change, have the supervisor of `settings` apply it, and yield the lines to print."""
+    with fileflags.undone_after(NothingRestarted, file):
+        save(file, change)
+        try:
+            yield from restart(settings, None, launch.patience_s(settings), tells_hooks=False)
+            left = outdated(change, drift.local_reports(settings, drift.running(settings)))
+        except NothingRestarted as error:
+            raise NothingRestarted(f"{error}, and nothing was saved") from error
+        except ZraftError as error:
+            raise ZraftError(f"the job is saved, but not applied everywhere: {error}") from error
+    if left:
+        raise ZraftError(
+            f"the job is saved, but another one is still in effect on {' '.join(left)}; run zraft cluster down, and"
+            " zraft cluster up"
+        )
