@@ -147,3 +147,19 @@ def test_job_can_start_after_its_first_release_is_deleted(up, place):
     (place / "current").unlink()
     (place / "current").symlink_to("releases/2")
     assert not preflight_of(place / "data")
+
+
+@pytest.mark.parametrize("exception", ["", "own PATH", "outside the project", "edited command"])
+def test_program_of_the_project_has_no_substitute(up, place, exception):
+    own = place / ("releases/1" if exception == "outside the project" else "shop") / "venv/bin"
+    path = f"{own}:{place}/releases/2/venv/bin:{PLAIN}"
+    (place / "shop/vars").write_text(f"PATH={path}" if exception == "own PATH" else "")
+    up("mailer", path=path, env_file="vars")
+    file = place / "shop/.zraft/cluster.yaml"
+    assert not preflight_of(file.parent)
+    if exception == "edited command":
+        file.write_text(file.read_text().replace("mailer", "cat"))
+    shutil.rmtree(own)
+    up()
+    why = preflight_of(file.parent)
+    assert not why if exception else f"{own}/mailer, which is gone" in why

@@ -22,6 +22,9 @@ FAILS = {
     "./plain": "is not executable",
     "./bin": "is a directory",
     "exec orphan": "its interpreter",
+    "exec by-env": "its interpreter missing is not on the job's PATH",
+    "bin/by-env": "its interpreter missing",
+    "bin/split": "its interpreter missing",
     "exec sh missing.sh": "missing.sh for sh",
     "exec env A=b missing": "no program missing",
     "A=b nice -n 1 missing >/dev/null": "no program missing",
@@ -33,6 +36,10 @@ FAILS = {
 }
 PASSES = (
     "exec good",
+    "later/by-env",
+    "bin/own-path",
+    "sh bin/by-env",
+    "env PATH=other bin/needs-other",
     "good missing",
     "sh plain",
     "./text",
@@ -67,6 +74,14 @@ def job(tmp_path):
         (tmp_path / name).write_text(":\n")
     write_program(tmp_path / "text", ":\n")
     write_program(tmp_path / "bin/orphan", "#!/gone/python\n")
+    for name, words in {
+        "bin/by-env": "missing",
+        "later/by-env": "good",
+        "bin/split": "-S missing -u",
+        "bin/own-path": "-S PATH=other elsewhere",
+        "bin/needs-other": "elsewhere",
+    }.items():
+        write_program(tmp_path / name, f"#!/usr/bin/env {words}\n")
     return Job((), str(tmp_path), f"{tmp_path}/bin:later:/usr/bin:/bin")
 
 

@@ -132,7 +132,7 @@ CHECKS = {
     ),
     "deployments": Check(
         _pytest(
-            *(f"tests/hooks/test_hooks_{each}.py" for each in ("preflight", "probes", "watchdog")),
+            *(f"tests/hooks/test_hooks_{each}.py" for each in ("preflight", "probes", "watchdog", "rereading")),
             "tests/cluster/test_cluster_jobshell.py",
             "tests/replica/scripts/test_replica_restart.py",
         ),

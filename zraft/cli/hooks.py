@@ -18,6 +18,7 @@ from zraft.cli.common.streams import print_note
 from zraft.cli.common.target import client_config, find_config, load_config
 from zraft.cli.common.terminal import Line, text_or_dash
 from zraft.cli.job.restart import restart
+from zraft.client.admin.reread import reread_everywhere
 from zraft.client.client import Client
 from zraft.client.history import HookRun, hook_runs
 from zraft.client.observe import drift
@@ -361,14 +362,20 @@ def pause(config_file: ConfigFile = None, timeout: Timeout = 5.0, as_json: AsJso
 
 @app.command()
 def resume(config_file: ConfigFile = None, timeout: Timeout = 5.0, as_json: AsJson = False) -> None:
-    """Start and stop hooks again."""
+    """Start and stop hooks again.
+
+    First, all nodes read each env_file again. A job that still runs keeps its variables until zraft job restart.
+    """
     _set_paused(False, config_file, timeout, as_json)
 
 
 def _set_paused(paused: bool, config_file: ConfigFile, timeout: float, as_json: bool) -> None:
     config = client_config(config_file)
     note_which(config, config_file)
+    not_reread = [] if paused else reread_everywhere(config, timeout)
     with Client(config, timeout_s=timeout) as client:
         (client.pause_hooks if paused else client.resume_hooks)()
+    for line in not_reread:
+        print_note(line)
     text = _PAUSED if paused else "hooks are active"
     print(json.dumps({"paused": paused}) if as_json else text)

@@ -11,7 +11,7 @@ from zraft.errors import ConfigError
 _STATEMENT = re.compile(
     r"""[^\S\n]*+
     (?: (?:[#;].*)?
-      | (?:export[^\S\n]+)? (?P<key>[A-Za-z_][A-Za-z0-9_]*) [^\S\n]* =
+      | (?:export[^\S\n]+)? (?P<key>[A-Za-z_][A-Za-z0-9_.]*) [^\S\n]* =
         (?: [^\S\n]* (?: '(?P<single>[^']*)' | "(?P<double>(?:[^"\\]|\\[\s\S])*)" ) [^\S\n]* (?:\#.*)?
           | (?! [^\S\n]*+ ['"] | [^\S\n]++ \#\s ) (?P<bare>.*) )
       | (?P<mistake>.+) )

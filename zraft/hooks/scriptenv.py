@@ -9,7 +9,7 @@ from typing import Any, NamedTuple
 
 from zraft.config.environment import PREFIX, read_env_file
 from zraft.config.jobrecord import JobRecord, project_entries
-from zraft.config.schema import Config, HookCheck, HookProgram
+from zraft.config.schema import Config, HookCheck, HookProgram, scripts_of
 from zraft.config.upoptions import SHELL
 from zraft.errors import ConfigError
 from zraft.floatingip.commandline import ON_PATH, own_command
@@ -149,6 +149,20 @@ def with_all_variables(argv: list[str], env: dict[str, str], cwd: str) -> tuple[
 def _path_env(path: str | None) -> dict[str, str]:
     """Return the variables that put the programs of this zraft at the end of a PATH."""
     return {"PATH": f"{path or _SHELL_PATH}{os.pathsep}{SHIM_DIRECTORY}", "_ZRAFT_PYTHON": sys.executable}
+
+
+def env_files(config: Config) -> list[str]:
+    """Return each `env_file` of the scripts once."""
+    return sorted({script.env_file for script in scripts_of(config.hooks).values() if script.env_file})
+
+
+def env_file_error(env_file: str) -> str:
+    """Return why a node would not start with this file, without any of its values; empty if it would."""
+    try:
+        _read(env_file)
+    except ValueError as error:
+        return str(error)
+    return ""
 
 
 def _read(env_file: str | None) -> dict[str, str]:

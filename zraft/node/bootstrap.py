@@ -24,7 +24,7 @@ from zraft.hooks import bundled
 from zraft.hooks.checking import hostloss, jobshell, summary
 from zraft.hooks.checking.startcheck import check_hooks
 from zraft.hooks.deciding.healthcheck import CheckSettings, HealthCheck
-from zraft.hooks.scriptenv import ScriptEnvironment
+from zraft.hooks.scriptenv import ScriptEnvironment, env_files
 from zraft.keys import KeyPair
 from zraft.machines.machine import StateMachine
 from zraft.machines.state import Machines
@@ -127,14 +127,17 @@ def link_watch(config: Config) -> "LinkWatch | None":
 
 
 def preflight_watch(config: Config) -> "PreflightWatch | None":
-    """Return the watch of what the leader script needs; None without a script of the user."""
+    """Return the watch of what the scripts need; None without a leader script of the user or an `env_file`."""
     script = config.hooks.program("leader")
-    if script is None or bundled.is_default(script.run):
+    if script is not None and bundled.is_default(script.run):
+        script = None
+    files = env_files(config)
+    if script is None and not files:
         return None
     from zraft.hooks.checking.preflight import Job  # noqa: PLC0415 - other nodes start faster without these
     from zraft.node.preflightwatch import PreflightWatch  # noqa: PLC0415
 
-    return PreflightWatch(Job.of(config, script))
+    return PreflightWatch(None if script is None else Job.of(config, script), files)
 
 
 def every_second(log: Callable[[str], None], now_s: Callable[[], float] = time.monotonic) -> Callable[[str], None]:

@@ -1,8 +1,10 @@
 """Repeats the preflight check of the leader script in a thread, so that a slow file system never blocks the loop."""
 
 import threading
+from collections.abc import Sequence
 
 from zraft.hooks.checking.preflight import Job, why_cannot_run
+from zraft.hooks.scriptenv import env_file_error
 from zraft.text import one_line
 
 EVERY_S = 3.0
@@ -11,10 +13,13 @@ _FAILURE_LENGTH_MAX = 400
 
 
 class PreflightWatch:
-    """Knows whether this host could start `job`. The first check runs at once, in the caller's thread."""
+    """Knows whether this host could start `job`, and read `env_files`. The job's first check runs at once."""
 
-    def __init__(self, job: Job) -> None:
+    def __init__(self, job: Job | None, env_files: Sequence[str] = ()) -> None:
         self._job = job
+        self._env_files = env_files
+        self.file_errors: list[str] = []
+        """These leave the node fit, since it still has the last good values."""
         self._is_due = threading.Event()
         self._is_closed = False
         self.failure = self._check()
@@ -32,10 +37,11 @@ class PreflightWatch:
         self._is_due.set()
 
     def _check(self) -> str:
-        return one_line(why_cannot_run(self._job))[:_FAILURE_LENGTH_MAX]
+        return "" if self._job is None else one_line(why_cannot_run(self._job))[:_FAILURE_LENGTH_MAX]
 
     def _repeat(self) -> None:
         while not self._is_closed:
             self._is_due.wait(EVERY_S)
             self._is_due.clear()
             self.failure = self._check()
+            self.file_errors = [one_line(error) for error in map(env_file_error, self._env_files) if error]

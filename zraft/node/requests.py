@@ -1,6 +1,7 @@
 """Passes the requests of clients to the replica, and answers those that concern the process itself."""
 
 from collections.abc import Collection
+from functools import partial
 from math import inf
 
 import msgspec
@@ -8,6 +9,7 @@ import msgspec
 from zraft.config import Config
 from zraft.config.effective import Report, settings_of
 from zraft.discovery.twins import Process
+from zraft.hooks.scriptenv import env_files
 from zraft.machines.keys import rights
 from zraft.node import scriptrestart
 from zraft.node.network.admission import Admission
@@ -55,6 +57,11 @@ class ClientRequests:
         self._replica, self._transport, self._budget = scripts.replica, connections.transport, by_clock(clock.now_ms)
         self._admission = Admission(self._replica.pending.access, self._transport, clock.now_ms)
         self.restarts = scriptrestart.ReleaseChecks(config)
+        self._releases = scriptrestart.Releases(
+            self._replica.placement, scripts.scheduler, scripts.checks, self._report_files
+        )
+        if env_files(config):
+            scripts.scheduler.rereading.begin = self._reread
         self._joins = Joins(config, self._replica.raft, connections.peers.addresses)
         self.release_link = ReleaseLink(config)
 
@@ -62,12 +69,11 @@ class ClientRequests:
         """Take the requests that have arrived, and send the answers that other threads have found."""
         if self._transport.clients in ready:
             self._receive(count_max)
-        if self.restarts.deadline < inf:
-            for client, request, release in self.restarts.finished(self._clock.now_ms()):
-                self._transport.reply(client, self._restart_script(request, release))
         if self.release_link.deadline < inf:
             for client, asked in self.release_link.finished(self._clock.now_ms()):
                 self._transport.reply(client, self._status_with_settings(asked))
+        if self.restarts.deadline < inf or self.restarts in ready:
+            self.restarts.finish(self._clock.now_ms())
         if self._event_file in ready:
             for client, reply in self._event_file.answers():
                 self._transport.reply(client, reply)
@@ -82,7 +88,7 @@ class ClientRequests:
                 case LinkFaults():
                     self._transport.reply(client, self._connections.faulty_links.apply(request))
                 case HooksRestart():
-                    self.restarts.begin(client, request, self._clock.now_ms())
+                    self.restarts.begin(partial(self._restart_script, client, request), self._clock.now_ms())
                 case CountersRequest():
                     self._transport.reply(client, Reply(request.id, Outcome.DONE, self._counted()))
                 case StatusRequest(settings=True) if key is None or not rights.SETTINGS.refusal(key):
@@ -95,12 +101,15 @@ class ClientRequests:
                 case _:
                     self._replica.request(client, request, batch, key)
 
-    def _restart_script(self, request: HooksRestart, release: scriptrestart.Release) -> Reply:
-        scripts = self._scripts
-        reply = scriptrestart.answer(request, release, self._replica.placement, scripts.scheduler, scripts.checks)
-        if reply.outcome == Outcome.DONE and self._report is not None:
+    def _restart_script(self, client: bytes, request: HooksRestart, release: scriptrestart.Release) -> None:
+        self._transport.reply(client, self._releases.answer(request, release))
+
+    def _reread(self) -> None:
+        self.restarts.begin(self._releases.start_run, self._clock.now_ms(), scriptrestart.REREAD_MS_MAX)
+
+    def _report_files(self, release: scriptrestart.Release) -> None:
+        if self._report is not None:
             self._report = scriptrestart.with_current_files(self._report, release)
-        return reply
 
     def _status_with_settings(self, request: StatusRequest) -> Reply:
         replica = self._replica

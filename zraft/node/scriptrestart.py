@@ -1,15 +1,16 @@
 """The node's side of ``zraft job restart``: checks the new release, and has the leader script restarted.
 
 The check reads each `env_file` again, and runs the preflight check. Files may be slow, so it runs in a thread.
+A node also reads its files in this way before the run that follows a failed one.
 """
 
 import os
 import threading
-from collections import deque
-from collections.abc import Iterator
+from collections.abc import Callable
 from math import inf
 from typing import TYPE_CHECKING, NamedTuple
 
+from loguru import logger
 from msgspec.structs import replace
 
 from zraft.config import Config
@@ -20,6 +21,7 @@ from zraft.hooks.deciding.scheduler import HookScheduler
 from zraft.hooks.scriptenv import ScriptEnvironment
 from zraft.node.scripts import HostChecks
 from zraft.replica.scripts.placement import Placement
+from zraft.system.descriptors import Bell
 from zraft.wire.requests import HooksRestart, Outcome, Reply
 
 if TYPE_CHECKING:
@@ -27,7 +29,8 @@ if TYPE_CHECKING:
 
 CHECK_MS_MAX = 4_000
 """The command waits a little longer, so it hears of a refusal."""
-POLL_MS = 5
+REREAD_MS_MAX = 1_000
+"""How long a run waits for the files after a failed run. The job is down meanwhile."""
 _WAITING_MAX = 16
 
 
@@ -66,67 +69,110 @@ def read_release(config: Config) -> Release:
     )
 
 
-def answer(
-    request: HooksRestart, release: Release, placement: Placement, scheduler: HookScheduler, checks: HostChecks
-) -> Reply:
-    """Carry out the request. If it is refused, the script and its variables stay as they are."""
-    why = release.error
-    if request.term and not why:
-        cannot_start = release.job_failure and f"the job could not start again: {release.job_failure}"
-        why = placement.why_no_restart(request.term) or cannot_start
-    if why:
-        return Reply(request.id, Outcome.INVALID, message=why)
-    found = release.environments
-    programs = {
-        event: replace(program, env=found[event].env, path_env=found[event].path_env)
-        for event, program in scheduler.settings.programs.items()
-    }
-    scheduler.settings = replace(scheduler.settings, programs=programs)
-    if checks.checkup is not None:
-        checks.checkup.set_variables(found["check"].env | found["check"].path_env)
-    if checks.preflight is not None and release.job is not None:
-        checks.preflight.follow(release.job)
-    checks.job_warnings = [*release.warnings]
-    placement.asked_to_lead()
-    return Reply(request.id, Outcome.DONE, placement.restart_script() if request.term else None)
+class Releases(NamedTuple):
+    """Brings what the files say into use."""
+
+    placement: Placement
+    scheduler: HookScheduler
+    checks: HostChecks
+    on_use: Callable[[Release], None]
+    """Is called when the scripts get the variables of a release."""
+
+    def answer(self, request: HooksRestart, release: Release) -> Reply:
+        """Carry out the request. If it is refused, the script and its variables stay as they are."""
+        why = release.error
+        if request.term and not why:
+            cannot_start = release.job_failure and f"the job could not start again: {release.job_failure}"
+            why = self.placement.why_no_restart(request.term) or cannot_start
+        if why:
+            return Reply(request.id, Outcome.INVALID, message=why)
+        self._accept(release)
+        self.placement.asked_to_lead()
+        return Reply(request.id, Outcome.DONE, self.placement.restart_script() if request.term else None)
+
+    def start_run(self, release: Release) -> None:
+        """Let the run start that has waited for this release."""
+        if release.error:
+            logger.warning("the job starts with the variables that were read before: {}", release.error)
+        else:
+            self._accept(release)
+        self.scheduler.rereading.ended()
+        self.placement.is_stale = True
+
+    def _accept(self, release: Release) -> None:
+        self.scheduler.change_variables(lambda: self._use(release))
+        if self.checks.preflight is not None and release.job is not None and self.scheduler.has_script:
+            self.checks.preflight.follow(release.job)
+
+    def _use(self, release: Release) -> None:
+        found = release.environments
+        programs = {
+            event: replace(program, env=found[event].env, path_env=found[event].path_env)
+            for event, program in self.scheduler.settings.programs.items()
+        }
+        self.scheduler.settings = replace(self.scheduler.settings, programs=programs)
+        if self.checks.checkup is not None:
+            self.checks.checkup.set_variables(found["check"].env | found["check"].path_env)
+        self.checks.job_warnings = [*release.warnings]
+        self.on_use(release)
 
 
 class _Waiting(NamedTuple):
-    client: bytes
-    request: HooksRestart
+    then: Callable[[Release], None]
+    limit_ms: int
     until_ms: float
     result: list[Release]
 
 
 class ReleaseChecks:
-    """The requests for a restart whose `Release` is being read."""
+    """Reads each `Release` in a thread, and wakes the loop when it is there."""
 
     def __init__(self, config: Config) -> None:
         self._config = config
-        self._waiting: deque[_Waiting] = deque()
+        self._waiting: list[_Waiting] = []
         self._threads: list[threading.Thread] = []
         """They may outlive their requests, if the file system hangs."""
+        self._bell = Bell()
         self.deadline = inf
-        """When to call `finished` next."""
+        """When to call `finish` at the latest."""
 
-    def begin(self, client: bytes, request: HooksRestart, now_ms: float) -> None:
-        """Begin to read the release for a request."""
+    def fileno(self) -> int:
+        """Return the descriptor that is readable when `finish` must be called."""
+        return self._bell.fileno()
+
+    def begin(self, then: Callable[[Release], None], now_ms: float, limit_ms: int = CHECK_MS_MAX) -> None:
+        """Begin to read the release; `finish` passes it to `then`."""
         result: list[Release] = []
         self._threads = [each for each in self._threads if each.is_alive()]
         if len(self._threads) < _WAITING_MAX:
-            thread = threading.Thread(target=lambda: result.append(read_release(self._config)), daemon=True)
-            thread.start()
+            thread = threading.Thread(target=self._read, args=(result,), daemon=True)
+            try:
+                thread.start()
+            except RuntimeError as error:  # The job may have used up the processes of its user.
+                result.append(Release(f"the job's files could not be read: {error}"))
+                self._bell.ring()
             self._threads.append(thread)
-        self._waiting.append(_Waiting(client, request, now_ms + CHECK_MS_MAX, result))
-        self.deadline = now_ms
+        self._waiting.append(_Waiting(then, limit_ms, now_ms + limit_ms, result))
+        self.deadline = min(self.deadline, now_ms + limit_ms)
 
-    def finished(self, now_ms: float) -> Iterator[tuple[bytes, HooksRestart, Release]]:
-        """Yield the requests that can be answered, with their clients, in the order in which they have arrived."""
-        while self._waiting and (self._waiting[0].result or now_ms >= self._waiting[0].until_ms):
-            client, request, _, result = self._waiting.popleft()
-            slow = Release(f"the job's files could not be read within {CHECK_MS_MAX // 1_000} s; look at their disk")
-            yield client, request, result[0] if result else slow
-        self.deadline = now_ms + POLL_MS if self._waiting else inf
+    def _read(self, result: list[Release]) -> None:
+        result.append(read_release(self._config))
+        self._bell.ring()
+
+    def finish(self, now_ms: float) -> None:
+        """Pass on the releases that have been read, and an error for each that has taken too long."""
+        self._bell.clear()
+        waiting = self._waiting
+        self._waiting = []
+        for each in waiting:
+            if each.result:
+                each.then(each.result[0])
+            elif now_ms >= each.until_ms:
+                limit_s = each.limit_ms // 1_000
+                each.then(Release(f"the job's files could not be read within {limit_s} s; look at their disk"))
+            else:
+                self._waiting.append(each)
+        self.deadline = min((each.until_ms for each in self._waiting), default=inf)
 
 
 def with_current_files(report: Report, release: Release) -> Report:

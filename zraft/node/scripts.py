@@ -77,7 +77,7 @@ class HostChecks:
         self.links = bootstrap.link_watch(config)
         self.preflight = bootstrap.preflight_watch(config)
         self.job_warnings = node_warnings(config, os.environ)
-        """What the job lacks on this node, as found at the start or at the last ``job restart``."""
+        """What the job lacks on this node, as found at the start or when the files were last read."""
 
     def take_preflight(self) -> bool:
         """Record the result of `preflight`; return whether it is new."""
@@ -93,7 +93,9 @@ class HostChecks:
     def warnings(self) -> list[str]:
         """Return what the job lacks here. The verdict tells that only of a standby."""
         cannot_start = self._job_failure and f"it cannot start the job: {self._job_failure}"
-        return [*filter(None, (cannot_start, *self.job_warnings))]
+        errors = [] if self.preflight is None else self.preflight.file_errors
+        files = [f"{each}. Repair the file before any restart: the node does not start without it" for each in errors]
+        return [*filter(None, (cannot_start, *files, *self.job_warnings))]
 
     def take_link_state(self, state: tuple[str, bool]) -> bool:
         """Record a state of `links`; return whether it is new."""

@@ -5,7 +5,6 @@ from types import SimpleNamespace
 
 import pytest
 
-from tests.awaiting import eventually
 from tests.hooks.scheduler_rig import following, scheduler
 from tests.replica.virtual_environment import ended
 from tests.replica.virtual_service import REQUIRED, Service, pair
@@ -18,8 +17,9 @@ from zraft.hooks.deciding.restartpolicy import Mode
 from zraft.hooks.deciding.scheduler import NodeRole
 from zraft.hooks.programs import Program
 from zraft.node import scriptrestart
-from zraft.node.scriptrestart import answer, read_release
+from zraft.node.scriptrestart import Releases, read_release
 from zraft.raft.types import Role
+from zraft.system.descriptors import is_readable
 from zraft.wire.requests import HooksPause, HooksRestart, Outcome
 
 LEADS = NodeRole(Role.LEADER, 1, "n1", True, 7, "election", holds_lease=True)
@@ -34,7 +34,7 @@ def ask(tmp_path):
         settings = config.load(tmp_path / "cluster.yaml", text=FILE.replace("/a,", f"{job},"), env={})
         checks = SimpleNamespace(checkup=None, preflight=None)
         request = HooksRestart(1, node.term * is_leader)
-        reply = answer(request, read_release(settings), node.replica.placement, node.scheduler, checks)
+        reply = Releases(node.replica.placement, node.scheduler, checks, print).answer(request, read_release(settings))
         node.turn()
         return reply
 
@@ -154,12 +154,18 @@ def test_file_system_that_hangs_refuses_the_restart_and_blocks_nothing(monkeypat
     answers = threading.Event()
     monkeypatch.setattr(scriptrestart, "read_release", lambda config: answers.wait() and scriptrestart.Release())
     checks = scriptrestart.ReleaseChecks(None)
-    checks.begin(b"first", HooksRestart(1, 1), 0)
-    assert [*checks.finished(3_999)] == [] and checks.deadline < 4_100
-    assert [(client, "within 4 s" in release.error) for client, _, release in checks.finished(4_000)] == [
-        (b"first", True)
-    ]
+    found = []
+    checks.begin(found.append, 0)
+    checks.begin(found.append, 0, scriptrestart.REREAD_MS_MAX)
+    checks.finish(999)
+    assert not found and checks.deadline == 1_000
+    checks.finish(1_000)
+    assert "within 1 s" in found.pop().error and checks.deadline == 4_000
+    checks.finish(4_000)
+    assert "within 4 s" in found.pop().error
     answers.set()
-    checks.begin(b"second", HooksRestart(2, 1), 5_000)
-    ((client, _, release),) = eventually("the answer", lambda: [*checks.finished(5_000)])
-    assert (client, release.error, checks.deadline) == (b"second", "", float("inf"))
+    checks.begin(found.append, 5_000)
+    while not found:
+        assert is_readable(checks.fileno(), 60), "the loop is woken"
+        checks.finish(5_000)
+    assert (found, checks.deadline) == ([scriptrestart.Release()], float("inf"))

@@ -5,9 +5,10 @@ import re
 from collections.abc import Mapping
 
 from zraft.config import Config
-from zraft.config.jobrecord import JobRecord
+from zraft.config.jobrecord import JobRecord, project_entries
 from zraft.config.upoptions import Command, command_line
 from zraft.hooks.scriptenv import ScriptEnvironment, inherited
+from zraft.system.links import is_below
 
 _OF_A_SESSION = re.compile(
     r"""PATH|HOME|USER|LOGNAME|SHELL|HOSTNAME|MAIL|MOTD_SHOWN|LANG|LANGUAGE|LC_\w+|TMPDIR|SUDO_\w+
@@ -30,7 +31,8 @@ def record_of(environment: Mapping[str, str], job: Command) -> JobRecord:
     path = environment.get("PATH")
     name = _searched_program(job.line)
     directories = path.split(os.pathsep) if path and name else []
-    return JobRecord(path, names, next((each for each in directories if programs_named(name, each, job.cwd)), None))
+    found = next((each for each in directories if programs_named(name, each, job.cwd)), None)
+    return JobRecord(path, names, found, None if found is None else name)
 
 
 def _searched_program(line: str) -> str:
@@ -88,6 +90,20 @@ def other_program_warning(config: Config, environment: Mapping[str, str]) -> str
     )
 
 
+def project_program(config: Config) -> str | None:
+    """Return the file in the project as which the saved PATH found the job's program, unless the user sets PATH."""
+    job = config.hooks.program("leader")
+    if job is None or not job.inherit_env or (record := JobRecord.of(config)).program_directory is None:
+        return None
+    name = _searched_program(command_line(job) or "")
+    is_edited = record.program not in (None, name)
+    if not name or is_edited or "PATH" in ScriptEnvironment.of(job, config).env:
+        return None
+    cwd = job.cwd or os.path.dirname(config.path)
+    file = os.path.join(cwd, record.program_directory, name)
+    return file if is_below(file, [cwd, *project_entries(config)]) else None
+
+
 def substitute_warning(config: Config) -> str:
     """Return which program runs in place of the job's own, as when a release lacks its virtual environment."""
     job = config.hooks.program("leader")
@@ -108,12 +124,14 @@ def substitute_warning(config: Config) -> str:
 
 def node_warnings(config: Config, environment: Mapping[str, str]) -> list[str]:
     """Return what a job lacks on a node with this environment, although it may start."""
-    return [*filter(None, (substitute_warning(config), lost_variables_warning(config, environment)))]
+    substitute = "" if project_program(config) else substitute_warning(config)  # The preflight check has that one.
+    return [*filter(None, (substitute, lost_variables_warning(config, environment)))]
 
 
 def start_warnings(config: Config, environment: Mapping[str, str]) -> list[str]:
     """Return how a start in `environment` differs from the shell in which the job was given."""
-    return [*filter(None, [other_program_warning(config, environment)]), *node_warnings(config, environment)]
+    other = other_program_warning(config, environment)
+    return [*filter(None, (other, substitute_warning(config), lost_variables_warning(config, environment)))]
 
 
 def programs_named(name: str, path: str, cwd: str) -> list[str]:

@@ -14,8 +14,8 @@ from typing import NamedTuple
 from zraft.config import Config, HookProgram
 from zraft.config.upoptions import SHELL
 from zraft.floatingip.commandline import Call
-from zraft.hooks.checking.jobshell import programs_named
-from zraft.hooks.checking.startcheck import start_error
+from zraft.hooks.checking.jobshell import programs_named, project_program
+from zraft.hooks.checking.startcheck import searched_interpreter, start_error
 from zraft.hooks.guard.spawn import KEEPER
 from zraft.hooks.scriptenv import Account, ScriptEnvironment, account_of
 from zraft.hooks.shellwords import chain_of, is_interpreter, script_operand, wrapped_command
@@ -39,6 +39,8 @@ class Job(NamedTuple):
     cwd: str
     path: str
     user: str | None = None
+    program: str | None = None
+    """The project's own file of a program on the PATH. Another one of that name would lack the job's packages."""
 
     @classmethod
     def of(cls, config: Config, script: HookProgram) -> "Job":
@@ -46,7 +48,8 @@ class Job(NamedTuple):
         found = ScriptEnvironment.of(script, config)
         call = Call.of(script.run)
         cwd = found.cwd or os.path.dirname(config.path) or "/"
-        return cls(script.run if call is None else call.command, cwd, found.path_env["PATH"], script.user)
+        run = script.run if call is None else call.command
+        return cls(run, cwd, found.path_env["PATH"], script.user, project_program(config))
 
 
 def why_cannot_run(job: Job) -> str:
@@ -58,7 +61,7 @@ def why_cannot_run(job: Job) -> str:
         account = account_of(job.user)
     except ValueError as error:
         return str(error)
-    start = _Start(job.cwd, job.path, account)
+    start = _Start(job.cwd, job.path, account, job.program)
     return start.directory_error() or start.command_error(job.run, by_shell=False)
 
 
@@ -77,6 +80,7 @@ class _Start(NamedTuple):
     cwd: str
     path: str
     account: Account | None
+    project_program: str | None
     depth: int = 0
     """The number of shells around the command."""
 
@@ -116,11 +120,26 @@ class _Start(NamedTuple):
 
     def _program_error(self, name: str, *, by_shell: bool) -> str:
         if "/" in name:
-            return self._file_error(os.path.join(self.cwd, name.removeprefix("./")), by_shell=by_shell)
-        errors = [self._file_error(each, by_shell=True) for each in programs_named(name, self.path, self.cwd)]
-        if not errors:
+            file = os.path.join(self.cwd, name.removeprefix("./"))
+            return self._file_error(file, by_shell=by_shell) or self._interpreter_error(file)
+        files = programs_named(name, self.path, self.cwd)
+        if not files:
             return f"there is no program {name} on the job's PATH"
-        return errors[0] if all(errors) else ""  # A search goes on after a file that cannot be started.
+        own = self.project_program
+        if own is not None and os.path.basename(own) == name and _is_gone(own):
+            return f"the job was given with {own}, which is gone; bring it back, or give the job again"
+        errors = [self._file_error(each, by_shell=True) for each in files]
+        # A search goes on after a file that cannot be started.
+        return errors[0] if all(errors) else self._interpreter_error(files[errors.index("")])
+
+    def _interpreter_error(self, file: str) -> str:
+        try:
+            name = searched_interpreter(file)
+        except OSError:  # A binary program need not be readable. Otherwise as in `_file_error`.
+            return ""
+        if not name or programs_named(name, self.path, self.cwd):
+            return ""
+        return f"{file}: its interpreter {name} is not on the job's PATH"
 
     def _file_error(self, file: str, *, by_shell: bool) -> str:
         if _is_gone(file):

@@ -207,6 +207,11 @@ class LastRun:
         return self._run is not None and self._run.state == "failed"
 
     @property
+    def has_failed(self) -> bool:
+        """Whether the run has failed, by itself or by its health check."""
+        return self.has_crashed or self.course.readiness is Readiness.FAILED
+
+    @property
     def has_done_its_work(self) -> bool:
         """Whether the script is no service, and its newest run has exited with 0 and is still in effect."""
         return self._is_in_effect and self.course.has_succeeded and self._program.mode is not Mode.SERVICE

@@ -11,6 +11,7 @@
 `HookScheduler` gives the guard its orders on entering a state. `handover` explains why no two nodes serve at once.
 """
 
+from copy import copy
 from enum import Enum, auto
 from typing import NamedTuple
 
@@ -101,6 +102,16 @@ class Lifecycle:
             self.retry_at = None
         before, self.state = self.state, self._next(event)
         return self.state is not before
+
+    def would_start(self, seen: Observed) -> bool:
+        """Return whether this event leads to a new run of the script, other than an automatic restart."""
+        if self.state in (State.SERVING, State.RESTARTING):
+            return False
+        trial = copy(self)
+        while trial.advance(seen):
+            if trial.state is State.SERVING:
+                return True
+        return False
 
     def is_delayed(self, now_ms: float) -> bool:
         """Return whether the backoff of a failed script lasts."""

@@ -10,7 +10,7 @@ A failed `follower` or `leader_changed` script is repeated on followers.
 """
 
 import math
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from typing import Any, NamedTuple
 
 import msgspec
@@ -22,6 +22,7 @@ from zraft.hooks.deciding.lastrun import NOT_FAILURES, LastRun, ending
 from zraft.hooks.deciding.leftovers import Leftovers
 from zraft.hooks.deciding.lifecycle import HOLDING, Cleared, Ended, Lifecycle, Observed, Restart, State, Stop
 from zraft.hooks.deciding.probation import Probation
+from zraft.hooks.deciding.rereading import Rereading
 from zraft.hooks.deciding.restartpolicy import Mode, OnFailure, Outcome
 from zraft.hooks.deciding.retries import Retry
 from zraft.hooks.guard.output import dropped_text
@@ -99,6 +100,7 @@ class HookScheduler:
         self.probation = Probation()
         self.leftovers = Leftovers()
         self.following = Following()
+        self.rereading = Rereading()
         self._life = Lifecycle(settings.restart_policy.backoff_max_ms)
         self._leader_run: int | None = None
         """Number of the newest `leader` run, until its `follower` run is ordered."""
@@ -196,6 +198,12 @@ class HookScheduler:
         if term != self._check_failed_term or not check.failure:
             return {}
         return {"check_failure": check.failure, CHECK_OUTPUT: check.output}
+
+    def change_variables(self, use: Callable[[], None]) -> None:
+        """Call `use`, which gives the scripts new variables, once no run needs the old ones for check and cleanup."""
+        self.rereading.keep(use)
+        if not (self._is_holder and self.has_script):
+            self.rereading.use_newest()
 
     def end_backoff(self) -> None:
         """Let a failed `leader` script run again at once, and its next backoff begin anew."""
@@ -305,6 +313,10 @@ class HookScheduler:
         has_lease = now.holds_lease if "leader" in self.settings.programs else now.established
         led_term = now.term if now.role == Role.LEADER else 0
         event = Observed(now_ms, led_term, has_lease, now.may_start, now.paused, self.is_stopping, now.may_restart)
+        if not (self._is_holder or self.is_cleaning or self.cleanup_failure):
+            self.rereading.use_newest()
+        if self.rereading.holds_back(is_needed=self.last.has_failed and self._life.would_start(event)):
+            event = event._replace(may_start=False)
         orders: list[ScriptOrder] = []
         before = self._life.state
         while self._life.advance(event):
@@ -495,6 +507,8 @@ class HookScheduler:
         return [{"kind": "end"}] if previous == "leader" and "leader" in self.settings.programs else []
 
     def _run(self, event: str, previous: str | None, now: NodeRole) -> RunOrder:
+        if event == "leader":
+            self.rereading.use_newest()
         follows, self._leader_run = self._leader_run, None
         order = self._first_try(event, self._context(previous, now), follows)
         if event == "leader":

@@ -1,0 +1,32 @@
+"""Has nodes read each `env_file` again, so that the next run of the job gets what the files say."""
+
+from collections.abc import Mapping
+
+from zraft.client.transport.status import ask_all, ask_nodes
+from zraft.config import Config
+from zraft.text import one_line
+from zraft.wire.requests import HooksRestart, Outcome, Status
+
+ANSWER_S = 5.0
+"""Longer than a node waits for its files."""
+
+
+def reread_everywhere(config: Config, timeout_s: float = ANSWER_S) -> list[str]:
+    """Have all nodes read their files; return a line for each that has not. A job that runs keeps its values."""
+    config, statuses = ask_all(config)
+    return reread_on(config, statuses, timeout_s)
+
+
+def reread_on(config: Config, statuses: Mapping[str, Status | None], timeout_s: float = ANSWER_S) -> list[str]:
+    """Have the nodes of these statuses read their files; return a line for each that has not."""
+    able = [name for name, each in statuses.items() if each is not None and each.outage is not None]
+    replies = ask_nodes(config, HooksRestart, nodes=able, timeout_s=timeout_s) if able else {}
+    lines = []
+    for name, status in statuses.items():
+        reply = replies.get(name)
+        if reply is None:
+            why = "it is older" if status is not None and name not in able else "it does not answer"
+            lines.append(f"{name} reads a changed env_file only at its next start: {why}")
+        elif reply.outcome != Outcome.DONE:
+            lines.append(f"{name} keeps the variables that it has read before: {one_line(reply.message)}")
+    return lines
