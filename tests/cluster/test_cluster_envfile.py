@@ -10,7 +10,8 @@ pytestmark = pytest.mark.processes
 JOB = """import os, time
 with open("runs", "a") as file:
     print(os.environ["shop.db"], file=file)
-assert os.environ["shop.db"] != "typo"
+if os.environ["shop.db"] == "typo":
+    os._exit(1)
 time.sleep(600)
 """
 
@@ -39,7 +40,7 @@ def test_standby_keeps_the_old_value_and_the_failed_node_gets_the_corrected_one(
     clusters.run("job", "restart", code=1)
     assert runs(clusters, 3) == ["old", "typo", "old"]
     set_value(clusters, "new")
-    clusters.run("leader", "transfer", first)
+    clusters.run("leader", "--transfer", first)
     assert runs(clusters, 4)[3] == "new"
 
 

@@ -79,3 +79,13 @@ def test_check_and_cleanup_keep_the_values_of_their_run():
     node.hands_over()
     assert node.of_check == {"DB": "new"}
     node.starts(established(3), "new")
+
+
+def test_repeated_cleanup_keeps_the_values_of_its_run():
+    node = Node()
+    node.releases.answer(HooksRestart(1), release("new"))
+    cleanup = node.starts(following(2), "old")
+    node.hooks.ended(node.run, None, "replaced")
+    node.hooks.ended(cleanup, 1)
+    node.hooks.now_ms = 99_000
+    node.starts(following(2), "old")

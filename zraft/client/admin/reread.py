@@ -4,6 +4,7 @@ from collections.abc import Mapping
 
 from zraft.client.transport.status import ask_all, ask_nodes
 from zraft.config import Config
+from zraft.config.schema import scripts_of
 from zraft.text import one_line
 from zraft.wire.requests import HooksRestart, Outcome, Status
 
@@ -14,12 +15,15 @@ ANSWER_S = 5.0
 def reread_everywhere(config: Config, timeout_s: float = ANSWER_S) -> list[str]:
     """Have all nodes read their files; return a line for each that has not. A job that runs keeps its values."""
     config, statuses = ask_all(config)
+    if not any(script.env_file for script in scripts_of(config.hooks).values()):
+        # Other hosts may have a file, but a node that cannot be asked is not worth a note then.
+        statuses = {name: each for name, each in statuses.items() if _can_be_asked(each)}
     return reread_on(config, statuses, timeout_s)
 
 
 def reread_on(config: Config, statuses: Mapping[str, Status | None], timeout_s: float = ANSWER_S) -> list[str]:
     """Have the nodes of these statuses read their files; return a line for each that has not."""
-    able = [name for name, each in statuses.items() if each is not None and each.outage is not None]
+    able = [name for name, each in statuses.items() if _can_be_asked(each)]
     replies = ask_nodes(config, HooksRestart, nodes=able, timeout_s=timeout_s) if able else {}
     lines = []
     for name, status in statuses.items():
@@ -30,3 +34,7 @@ def reread_on(config: Config, statuses: Mapping[str, Status | None], timeout_s: 
         elif reply.outcome != Outcome.DONE:
             lines.append(f"{name} keeps the variables that it has read before: {one_line(reply.message)}")
     return lines
+
+
+def _can_be_asked(status: Status | None) -> bool:
+    return status is not None and status.outage is not None  # A node before 0.15 would not answer.
