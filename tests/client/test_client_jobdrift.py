@@ -8,8 +8,9 @@ import msgspec
 import pytest
 
 from tests.awaiting import eventually
-from tests.client.test_client_verdict import status
+from tests.cluster.statuses import status
 from zraft.client.observe import drift, jobdrift
+from zraft.cluster.unapplied import unapplied_edits
 from zraft.config import HookProgram
 from zraft.config.effective import Report, settings_of
 from zraft.config.loading import load_file_alone
@@ -32,8 +33,12 @@ def saved(project, line="exec python3 job.py", *, variables="A=1\nB=2\n", leader
 
 def answer(name, config, *, release="r1", priority=1, has_script=True):
     report = msgspec.to_builtins(Report(config.path, settings_of(config, "n1"), True, release=release))
-    return status(
-        name, settings=report, has_script=has_script, condition=Condition(priority), host=socket.gethostname()
+    return msgspec.structs.replace(
+        status(name, "follower", 1, None),
+        settings=report,
+        has_script=has_script,
+        condition=Condition(priority),
+        host=socket.gethostname(),
     )
 
 
@@ -114,7 +119,7 @@ def test_status_is_answered_while_the_disk_hangs(tmp_path, monkeypatch):
 def test_job_restart_names_only_what_it_does_not_apply(tmp_path):
     answers = {"n1": answer("n1", saved(tmp_path))}
     edited = saved(tmp_path, "exec python3 job.py --new", variables="A=3\n")
-    (warning,) = drift.file_warnings(edited, answers, is_job_restart=True)["n1"]
+    (warning,) = unapplied_edits(edited, answers)
     assert "--new" in warning
     assert warning.endswith("zraft cluster restart")
 
@@ -132,9 +137,9 @@ def test_edited_sample_needs_a_restart_of_the_nodes(tmp_path):
     sample.write_text((bundled.DIRECTORY / "leader.sh").read_text())
     config = saved(tmp_path, leader={"run": [str(sample)]})
     answers = {"n1": answer("n1", config, has_script=False)}
-    assert drift.file_warnings(config, answers, is_job_restart=True) == {"n1": []}
+    assert unapplied_edits(config, answers) == []
     sample.write_text("#!/bin/sh\nsleep 60\n")
-    (warning,) = drift.file_warnings(config, answers, is_job_restart=True)["n1"]
+    (warning,) = unapplied_edits(config, answers)
     assert warning.endswith("to make it the job: zraft cluster restart")
 
 

@@ -11,6 +11,8 @@ from zraft.cli.common.options import AsJson, ConfigFile, JobTimeout
 from zraft.cli.common.streams import print_note
 from zraft.cli.common.target import client_config
 from zraft.client.admin.scriptrestart import restart_script
+from zraft.client.observe import drift
+from zraft.cluster.unapplied import unapplied_edits
 
 
 def restart(
@@ -36,6 +38,8 @@ def restart(
     """
     config = client_config(config_file)
     note_which(config, config_file)
+    for line in unapplied_edits(config, drift.running(config)):
+        print_note(line)
     status = restart_script(config, timeout, print_note, watch)
     text = f"the leader script is restarted, and ready on {status.node} in term {status.term}"
     print(json.dumps({"node": status.node, "term": status.term}) if as_json else text)

@@ -35,8 +35,7 @@ def restart_script(
     if (found := find_leader(config, patience_s)) is None:
         raise Unavailable("no node leads, so nothing was restarted; see zraft status")
     name = found.node
-    config, statuses = ask_all(config, settings=True)
-    _note_edits(config, statuses, note)
+    config, statuses = ask_all(config)
     timeout_s = timeout_s or default_timeout_s(config, statuses)
     until = began + timeout_s
     if (leader := statuses.get(name) or ask_statuses(config, [name], timeout_s=patience_s)[name]) is None:
@@ -69,12 +68,6 @@ def restart_script(
     for line in _notes_after(leader, now):
         note(line)
     return now
-
-
-def _note_edits(config: Config, statuses: Statuses, note: Callable[[str], None]) -> None:
-    """Say which edits on this host need a restart of its nodes."""
-    for text, names in drift.by_text(drift.file_warnings(config, statuses, is_job_restart=True)).items():
-        note(f"{names}: {one_line(text)}")
 
 
 def _note_other_jobs(config: Config, statuses: Statuses, note: Callable[[str], None]) -> None:

@@ -14,7 +14,6 @@ from zraft.config.loading import load_file_alone
 from zraft.config.members import with_members
 from zraft.config.upoptions import DEFAULT_OF_UP
 from zraft.errors import ConfigError, ZraftError
-from zraft.hooks import bundled
 from zraft.raft.types import NodeId
 from zraft.wire.decoding import convert
 from zraft.wire.requests import Status
@@ -69,7 +68,6 @@ def file_warnings(
             if wanted.is_from_file or not runs.beats_file or key in misleading
             if not is_job_restart or (key.startswith("hooks.") and not _is_edited_env_file(key, runs, wanted))
         ]
-        found[name] += _edited_sample(answers[name], report)
         found[name] += [
             f"{key}: runs with {runs}; {wanted} comes from {wanted.origin} in this shell"
             for key, runs, wanted in differences(report.settings, own)
@@ -82,18 +80,9 @@ def _is_edited_env_file(key: str, runs: Setting, wanted: Setting) -> bool:
     return key.endswith(".env_file") and runs.value == wanted.value
 
 
-def _restart_advice(report: Report) -> str:
+def restart_advice(report: Report) -> str:
+    """Return how to restart a node of this host."""
     return "zraft cluster restart" if report.is_supervised else "restart the node"
-
-
-def _edited_sample(status: Status | None, report: Report) -> Iterator[str]:
-    """Yield a warning if the leader script was the unchanged sample at the start of a local node, and is no longer."""
-    run = report.settings.get("hooks.leader.run", Setting()).value
-    if status is None or status.has_script is not False or not run:
-        return
-    file = run[1] if run[0] == bundled.SHELL and run[1:] else run[0]
-    if os.access(file, os.R_OK) and not bundled.is_default(run):
-        yield f"the sample script {file} was edited after the start; to make it the job: {_restart_advice(report)}"
 
 
 def _describe(key: str, runs: Setting, wanted: Setting, report: Report) -> str:
@@ -101,7 +90,7 @@ def _describe(key: str, runs: Setting, wanted: Setting, report: Report) -> str:
         return f"{key}: {wanted}; repair that file before any restart, since the node does not start without it"
     what = "other variables than the file has" if runs.value == wanted.value else f"{runs}, but the file has {wanted}"
     if not runs.beats_file:
-        fix = _restart_advice(report)
+        fix = restart_advice(report)
         if _is_edited_env_file(key, runs, wanted):
             fix += ", or zraft job restart"
         return f"{key}: runs with {what}; to apply the file: {fix}"

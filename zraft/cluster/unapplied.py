@@ -1,0 +1,29 @@
+"""The edits on this host that ``zraft job restart`` does not apply, since a node reads them only at its start."""
+
+import os
+
+from zraft.client.observe import drift
+from zraft.config import Config
+from zraft.config.effective import Report
+from zraft.hooks import bundled
+from zraft.text import one_line
+from zraft.wire.requests import Status
+
+
+def unapplied_edits(config: Config, answers: drift.Answers) -> list[str]:
+    """Return a note for each such edit, with the nodes that lack it."""
+    found = drift.file_warnings(config, answers, is_job_restart=True)
+    for name, report in drift.local_reports(config, answers).items():
+        if file := _edited_sample(answers[name], report):
+            fix = drift.restart_advice(report)
+            found[name].append(f"the sample script {file} was edited after the start; to make it the job: {fix}")
+    return [f"{names}: {one_line(text)}" for text, names in drift.by_text(found).items()]
+
+
+def _edited_sample(status: Status | None, report: Report) -> str | None:
+    """Return the leader script if it was the unchanged sample at the node's start, and is no longer."""
+    run: list[str] | None = report.settings["hooks.leader.run"].value
+    if status is None or status.has_script is not False or not run:
+        return None
+    file = run[1] if run[0] == bundled.SHELL and run[1:] else run[0]
+    return file if os.access(file, os.R_OK) and not bundled.is_default(run) else None
