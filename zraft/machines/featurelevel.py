@@ -22,6 +22,7 @@ level  version  data format  what begins with it
 6      0.11.0   7            exact codec and `migration` of classes; moves; users of leases; TTLs; increment
 7      0.12.0   8            graphs and more types in classes; expired keys are missing for commands
 8      0.13.0   9            drained members; URLs and secrets of pydantic in classes
+9      0.17.0   10           the stop of the job
 =====  =======  ===========  ===========================================================================
 
 Data format 8 also adds the commit index and the generation file (`zraft.storage`). They need no level.
@@ -51,6 +52,7 @@ OWN_MACHINES = 5
 MOVES = USERS = DEADLINES = 6
 EXACT_DEADLINES = 7
 DRAINS = 8
+STOPS = 9
 """The level at which each of these begins."""
 MACHINES_FROM = {"zraft/keys": KEYS}
 """The level at which a newer machine begins. Below it, the machine is in no entry, snapshot or comparison of states."""

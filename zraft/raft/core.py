@@ -394,6 +394,16 @@ class Raft(Voter):
         if isinstance(self.role, Leader):
             self.become_follower(self.term, None, reason)
 
+    def begin_next_term(self, now: float) -> None:
+        """Give up this term as its leader, and stand for the next one at once, as the target of a transfer does."""
+        self.now = now
+        if not isinstance(self.role, Leader):
+            return
+        if self.id in self.memberships.current.voters and self.role.transfer.successor is None:
+            self.become_candidate(Cause.TRANSFER, now)
+        else:
+            self.become_follower(self.term, None, "transfer")
+
     def election_order(self) -> list[NodeId]:
         """Return the nodes that should stand for election if this leader ends, in this order.
 

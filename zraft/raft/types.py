@@ -15,7 +15,7 @@ NodeId = str
 """A node's name: 1 to 64 of ``A-Z a-z 0-9 . _ -``."""
 
 
-FEATURE_LEVEL = 8
+FEATURE_LEVEL = 9
 """Rises with each change of the replicated state that older versions do not understand; see `machines.featurelevel`."""
 
 

@@ -85,6 +85,7 @@ def assemble(
         split_brain=generations.split_brain,
         log_limit=compaction.limit,
         asked_to_lead=placement.asked_to_lead,
+        stop_proof=placement.stop_proof,
     )
     queries = QueryWatches(
         raft=raft, machines=machines, network=network, distrust=differences.refusal, usage=pending.usage

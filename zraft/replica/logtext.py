@@ -8,6 +8,7 @@ import msgspec
 from zraft.raft.log import Log
 from zraft.raft.ready import Note
 from zraft.raft.types import Ballot, Entry, EntryKind, Index, Membership, decode_membership
+from zraft.wire.jobstop import Start, Stop, StopProved
 from zraft.wire.requests import Batch, EntryView, OwnedSessionChange, Status
 from zraft.wire.scriptlease import Drain, LeaseChange, ScriptLease
 from zraft.wire.scriptlease import read_entry as read_lease_entry
@@ -193,6 +194,8 @@ def _lease_text(change: LeaseChange) -> str:
         return f"{change.node} acquires the script lease of term {change.term}, handover {change.handover_ms} ms"
     if isinstance(change, Drain):
         return f"{change.node} {'drained' if change.is_drained else 'undrained'}"
+    if isinstance(change, Stop | StopProved | Start):
+        return {Stop: "job stopped", StopProved: "stop of the job proved", Start: "job started"}[type(change)]
     return "scripts paused" if change.paused else "scripts resumed"
 
 

@@ -79,6 +79,8 @@ REQUEST_KINDS: dict[int, type[msgspec.Struct]] = {
     53: requests.JoinRequest,
     54: requests.DrainRequest,
     55: requests.HooksRestart,
+    56: requests.JobStopRequest,
+    57: requests.JobStopQuery,
 }
 REPLY_KINDS: dict[int, type[msgspec.Struct]] = {64: requests.Reply}
 

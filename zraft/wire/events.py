@@ -20,7 +20,7 @@ from zraft.raft.types import NodeId
 
 KINDS = (
     *("role", "status", "entry", "log", "hook", "vote", "candidacy", "membership", "transfer", "data_lost"),
-    *("heartbeat", "rejected", "fault", "started", "stopping", "process", "difference"),
+    *("heartbeat", "rejected", "fault", "started", "stopping", "process", "difference", "job"),
 )
 RECORDED = frozenset(KINDS) - {"status", "entry", "log", "rejected"}
 """Kinds in the event file. The others are frequent, or part of the log, or caused by unknown senders."""

@@ -89,6 +89,8 @@ class Condition(msgspec.Struct, frozen=True, omit_defaults=True, gc=False):
     """The term in which the node has lost the leader script, while it is on probation for that."""
     job_failure: str = ""
     """Why the host could not start the leader script; empty while that runs. It also reports `is_pending`, as above."""
+    cleanup: str = ""
+    """A `zraft.wire.jobstop.Cleanup`; empty without a follower script of the user, and from a version up to 0.16."""
 
 
 def rank_of(node: Condition) -> Rank:

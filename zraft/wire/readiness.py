@@ -109,6 +109,8 @@ class RunSummary(msgspec.Struct, frozen=True, array_like=True, gc=False):
     node: NodeId = ""
     is_ready: bool = False
     crashes: Crashes = Crashes()
+    has_cleanup: bool = False
+    """Whether that node has a follower script of the user. A stop must know that of a host that is lost."""
 
 
 class Outage(msgspec.Struct, frozen=True, gc=False):

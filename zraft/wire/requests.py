@@ -15,6 +15,7 @@ from zraft.raft.types import Endpoints, EntryId, Index, Membership, NodeId, Term
 from zraft.wire.comparison import Difference
 from zraft.wire.fitness import Condition
 from zraft.wire.generations import ORIGINAL, Generation, Side
+from zraft.wire.jobstop import REASON_MAX
 from zraft.wire.readiness import Outage
 from zraft.wire.scriptlease import HostLoss, LeaseView, ScriptRun
 from zraft.wire.slowness import describe_slowness
@@ -231,6 +232,20 @@ class DrainRequest(msgspec.Struct, frozen=True, array_like=True):
     id: int
     node: MemberName
     is_drained: bool
+
+
+class JobStopRequest(msgspec.Struct, frozen=True, array_like=True):
+    """Asks the leader to stop the job, or to end the stop; answered once this is committed and applied."""
+
+    id: int
+    is_stopped: bool
+    reason: Annotated[str, msgspec.Meta(max_length=REASON_MAX)] = ""
+
+
+class JobStopQuery(msgspec.Struct, frozen=True, array_like=True):
+    """Asks the leader for a linearizable read of the stop. The result is a `StopView`, or None without a stop."""
+
+    id: int
 
 
 class HooksRestart(msgspec.Struct, frozen=True, array_like=True):
@@ -723,6 +738,8 @@ Request = (
     | BackupRequest
     | HooksPause
     | DrainRequest
+    | JobStopRequest
+    | JobStopQuery
     | HooksRestart
     | CountersRequest
     | VerifyRequest

@@ -18,6 +18,7 @@ from zraft.raft.messages import Message
 from zraft.raft.types import NodeId, Term
 from zraft.wire.comparison import Inquiry, Report
 from zraft.wire.generations import Presence
+from zraft.wire.jobstop import StandingStop, Start, Stop, StopProved, StopView
 from zraft.wire.moves import AddressAnswer, AddressClaim
 
 SECRET_BYTES = 32
@@ -52,7 +53,7 @@ class Drain(msgspec.Struct, frozen=True, array_like=True, tag="drain"):
     is_drained: bool
 
 
-LeaseChange = ScriptLease | Pause | Drain
+LeaseChange = ScriptLease | Pause | Drain | Stop | StopProved | Start
 
 
 class Notice(msgspec.Struct, frozen=True, array_like=True):
@@ -98,6 +99,8 @@ class LeaseView(msgspec.Struct, frozen=True):
     """Whether role changes start and stop no scripts."""
     unbounded: bool | None = None
     """Whether a pause has taken the deadline from that node's script, and nothing proves its end; None up to 0.14."""
+    stop: StopView | None = None
+    """None unless the job is stopped."""
 
 
 class HostLoss(msgspec.Struct, frozen=True):
@@ -226,12 +229,25 @@ class LeaseState(msgspec.Struct):
         Number of changes to this state.
     drained
         The drained members, sorted. Left out if there are none, since older versions do not know the field.
+    stop
+        The stop of the job. Left out in the same way.
     """
 
     held: HeldLease | None = None
     paused: bool = False
     changes: int = 0
     drained: tuple[NodeId, ...] | msgspec.UnsetType = msgspec.UNSET
+    stop: StandingStop | msgspec.UnsetType = msgspec.UNSET
+
+    @property
+    def is_stopped(self) -> bool:
+        """Whether the job is stopped, so that no node may start a `leader` script."""
+        return self.stop is not msgspec.UNSET
+
+    @property
+    def standing_stop(self) -> StandingStop | None:
+        """The stop; None if there is none."""
+        return None if self.stop is msgspec.UNSET else self.stop
 
     def keep_drains_of(self, members: tuple[NodeId, ...]) -> None:
         """Forget the drains of removed nodes, so that a new node of the same name is not drained."""
@@ -258,10 +274,13 @@ class LeaseState(msgspec.Struct):
             again = self.held is not None and self.is_held_by(change.node, change.term)
             since_ms = self.held.since_ms if self.held is not None and again else time_ms
             # A lease acquired during a pause runs no script until scripts are resumed, and then has a time limit.
-            self.held = HeldLease(change, since_ms, self.paused and again)
+            if again or not self.is_stopped:  # One that follows a stop is void, and hides no earlier holder (step 8).
+                self.held = HeldLease(change, since_ms, self.paused and again)
         elif isinstance(change, Drain):
             others = {*(self.drained or ())} - {change.node}
             self.drained = tuple(sorted(others | {change.node} if change.is_drained else others)) or msgspec.UNSET
+        elif isinstance(change, Stop | StopProved | Start):
+            self._change_stop(change)
         else:
             if change.paused and not self.paused and self.held is not None and self.held.lease.term == term:
                 # An older lease ends as usual: its node may have failed, and with it the only proof of the end.
@@ -269,3 +288,12 @@ class LeaseState(msgspec.Struct):
             self.paused = change.paused
         self.changes += 1
         return True
+
+    def _change_stop(self, change: Stop | StopProved | Start) -> None:
+        standing = self.standing_stop
+        if isinstance(change, Start):
+            self.stop = msgspec.UNSET
+        elif isinstance(change, Stop) and standing is None:
+            self.stop = StandingStop(self.changes, change)
+        elif isinstance(change, StopProved) and standing is not None and standing.number == change.number:
+            self.stop = msgspec.structs.replace(standing, is_proved=True)

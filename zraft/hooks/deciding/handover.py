@@ -30,6 +30,20 @@ leadership moves within milliseconds, but a script needs seconds to end. Why the
    * The removal of the holder, and then the handover time. **This is an assumption, and no proof**: the holder has
      learned of its removal, or its host is off. So only an operator removes, replaces or renews such a member, and the
      commands ask first (`zraft.client.observe.removal`). No pause begins while its holder is being replaced.
+8. A stop of the job takes no deadline away, and shortens no wait. From its proof until a start is committed, no
+   `leader` script runs:
+
+   * A new lease that follows the stop in the log is void. So by steps 4 and 5, only the last lease before it matters.
+   * Step 3 counts from the election of a later leader, since a holder that still leads could renew its lease. So the
+     holder gives up its term when it applies the stop, and only an established leader of a later term has a proof.
+   * That proof is a notice, or the handover time. For an unbounded lease it is only a notice: the assumption of step 7
+     does not count here. No pause begins during a stop, and no stop during a pause.
+   * Neither says that a `follower` script has stopped a service. The guard also sends its notice after a failed
+     cleanup, and in mode ``service`` before the cleanup. So if the user has such a script, the last holder must report
+     its success, in that later term. The holder reports the cleanup as owed from before each run starts, and starts no
+     run once it knows a later term. So no outdated report claims a success.
+   * The leader records the proof with the number of the stop, and the command reads it linearizably. So a deposed
+     leader cannot vouch for a stop that a start has ended.
 
 This needs neither synchronised clocks nor leader leases. It does need votes to survive a crash (step 2).
 `zraft.simulation.explorer` checks the code against this proof, for every order of events within its bounds.

@@ -34,7 +34,7 @@ class RunHistory:
             return False
         return True
 
-    def follow(self, run: Course, *, has_lost_processes: bool = False) -> None:
+    def follow(self, run: Course, *, has_lost_processes: bool = False, has_cleanup: bool = False) -> None:
         """Summarize this node's last run, unless a later one is known."""
         if not self._has_script or not run.term or run.term < self.newest.version[0]:
             return
@@ -42,7 +42,7 @@ class RunHistory:
             self._before = self.newest
         self._run, number = run, self.newest.version[1]
         is_ready = run.readiness is Readiness.READY and not has_lost_processes
-        facts = self._node, is_ready, self._before.crashes.after(run)
+        facts = self._node, is_ready, self._before.crashes.after(run), has_cleanup
         if RunSummary((run.term, number), *facts) != self.newest:
             self.newest = RunSummary((run.term, number + 1), *facts)
 

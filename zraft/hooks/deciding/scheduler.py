@@ -33,6 +33,7 @@ from zraft.raft.types import Index, NodeId, Role, Term
 from zraft.text import without_colours
 from zraft.wire.events import CHECK_OUTPUT
 from zraft.wire.fitness import Condition
+from zraft.wire.jobstop import Cleanup
 from zraft.wire.readiness import Course, Readiness
 from zraft.wire.scriptlease import ScriptRun
 
@@ -170,7 +171,15 @@ class HookScheduler:
             has_script=self.has_script,
             has_addresses=self.settings.programs["leader"].addresses is not None if self.has_script else None,
             is_cleaning=self.is_cleaning,
+            cleanup=self._cleanup() if self.has_cleanup else "",
         )
+
+    def _cleanup(self) -> Cleanup:
+        if self._is_holder or any(run.event == "leader" for run in self._active.values()):
+            return Cleanup.OWED
+        if not self._owes_cleanup:
+            return Cleanup.DONE
+        return Cleanup.FAILED if self.cleanup_failure and not self.is_cleaning else Cleanup.OWED
 
     def check_changed(self, check: CheckResult) -> None:
         """Follow the health check. When it recovers, repeat failed role scripts at once: their service may be up."""
@@ -288,6 +297,14 @@ class HookScheduler:
         """Whether there is a `leader` script other than the bundled one."""
         program = self.settings.programs.get("leader")
         return program is not None and not program.is_bundled
+
+    @property
+    def has_cleanup(self) -> bool:
+        """Whether there is a `follower` script that does more than the bundled one, or than removing floating IPs."""
+        program = self.settings.programs.get("follower")
+        if program is None or program.is_bundled:
+            return False
+        return program.addresses is None or bool(program.addresses.command)
 
     def take_transfer_request(self) -> bool:
         """Return whether to transfer leadership because the `leader` script has failed; true only once per failure."""

@@ -75,6 +75,8 @@ REQUESTS: dict[type, Rule] = {
     requests.DrainRequest: Rule(ADMIN, "drain members"),
     requests.HooksPause: Rule(ADMIN, "pause or resume scripts"),
     requests.HooksRestart: Rule(ADMIN, "restart the leader script"),
+    requests.JobStopRequest: Rule(ADMIN, "stop or start the job"),
+    requests.JobStopQuery: Rule(ADMIN, "stop or start the job"),
     requests.BackupRequest: Rule(ADMIN, "save a backup"),
     requests.VerifyRequest: Rule(ADMIN, "compare the nodes"),
     requests.LinkFaults: Rule(ADMIN, "inject faults"),

@@ -26,6 +26,7 @@ from zraft.wire.requests import (
     Commands,
     DrainRequest,
     HooksPause,
+    JobStopRequest,
     MembershipChange,
     OpenSession,
     Outcome,
@@ -43,7 +44,8 @@ PEERS_MAX = 200
 OPEN_MAX = 65_536
 """The most unanswered requests that are tracked for latency; a node refuses more than a quarter of that."""
 PROPOSING = tuple(
-    kind.__name__ for kind in (Commands, OpenSession, CloseSession, HooksPause, DrainRequest, MembershipChange)
+    kind.__name__
+    for kind in (Commands, OpenSession, CloseSession, HooksPause, DrainRequest, JobStopRequest, MembershipChange)
 )
 """Requests that become an entry of the log."""
 _WAITING = frozenset((CHANGES, QUERY_WATCHES))

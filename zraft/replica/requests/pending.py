@@ -38,9 +38,11 @@ from zraft.replica.membership.addresses import Addresses
 from zraft.replica.requests.access import CONTEXTS, Access
 from zraft.replica.requests.backup import Backups
 from zraft.replica.requests.expiry import Expiry
+from zraft.replica.requests.jobstops import JobStops
 from zraft.replica.requests.members import MembershipRequests
 from zraft.replica.requests.successors import drain_refusal, pause_refusal, why_not_leader
 from zraft.replica.requests.watches import Watches
+from zraft.replica.scripts.stopproof import StopProof
 from zraft.replica.upgrades.featurelevel import LevelRaiser
 from zraft.replica.usage import Usage
 from zraft.wire.fitness import BY_COMMAND
@@ -55,6 +57,8 @@ from zraft.wire.requests import (
     DrainRequest,
     From,
     HooksPause,
+    JobStopQuery,
+    JobStopRequest,
     MembershipChange,
     MembersRequest,
     OpenSession,
@@ -132,6 +136,7 @@ class PendingRequests:
         split_brain: Callable[[], str],
         log_limit: LogLimit,
         asked_to_lead: Callable[[], None],
+        stop_proof: StopProof,
     ) -> None:
         network, host = environment.network, environment.host
         self._wall_ms = environment.clock.wall_ms
@@ -170,6 +175,7 @@ class PendingRequests:
         """Checks connections and requests of keys."""
         self.levels = LevelRaiser(raft, machines)
         """Raises the feature level, and explains refusals until then."""
+        self._stops = JobStops(raft, machines, environment, self.levels, stop_proof)
         self.usage = Usage(machines)
         """Tracks the machines whose states need a comparison."""
         self.log_limit = log_limit
@@ -196,15 +202,16 @@ class PendingRequests:
                 self._queries(client, request, now, key)
             case OpenSession():
                 self._session_change(client, request.id, 0, now, key)
+            case CloseSession(session=0):
+                self._refuse(client, request.id, Outcome.INVALID, "invalid session number 0")
             case CloseSession():
-                if request.session:
-                    self._session_change(client, request.id, request.session, now)
-                else:
-                    self._refuse(client, request.id, Outcome.INVALID, "invalid session number 0")
+                self._session_change(client, request.id, request.session, now)
             case HooksPause():
                 self._pause(client, request, now)
             case DrainRequest():
                 self._drain(client, request, now)
+            case JobStopRequest() | JobStopQuery():
+                self._stop(client, request, now)
             case TransferRequest():
                 self._transfer(client, request, now)
             case MembersRequest() | MembershipChange():
@@ -250,6 +257,8 @@ class PendingRequests:
             for client, request in proposal.requests:
                 self._refuse(client, request, Outcome.UNKNOWN, "overwritten by an entry of another leader")
             return
+        if entry.kind == EntryKind.SCRIPT_LEASE:
+            self._stops.applied(entry)
         result = self.levels.explained(result, self._machines.last_machine)
         if self._machines.last_key is not None:
             self.access.note(result)
@@ -268,6 +277,7 @@ class PendingRequests:
 
     def confirmed(self, reads: list[ReadReady]) -> None:
         """Handle reads that a heartbeat round has confirmed."""
+        reads = self._stops.confirmed(reads)
         for read in self._membership_requests.confirmed(self._backups.confirmed(self.access.confirmed(reads))):
             waiting = self._reads.pop(read.context)
             if waiting.request.machine == LEASE_TIMES:
@@ -375,6 +385,7 @@ class PendingRequests:
         """Refuse all requests that need this node as leader. Reads did not happen; commands may still be committed."""
         self._membership_requests.leadership_lost()
         self._backups.leadership_lost()
+        self._stops.leadership_lost()
         self.expiry.follow_term()
         proposals, self._proposals = self._proposals, {}
         self._commands_waiting = self._repetitions = 0
@@ -520,7 +531,7 @@ class PendingRequests:
         self._query_bytes_waiting += one * sum(map(len, request.queries))
 
     def _pause(self, client: bytes, request: HooksPause, now: float) -> None:
-        if (refusal := pause_refusal(request, self._raft)) is not None:
+        if (refusal := pause_refusal(request, self._raft, self._machines)) is not None:
             self._refuse(client, request.id, Outcome(refusal.outcome), refusal.message)
             return
         self._propose(client, request.id, EntryKind.SCRIPT_LEASE, entry_data(Pause(request.paused)), now)
@@ -531,6 +542,14 @@ class PendingRequests:
             return
         data = entry_data(Drain(request.node, request.is_drained))
         self._propose(client, request.id, EntryKind.SCRIPT_LEASE, data, now)
+
+    def _stop(self, client: bytes, request: JobStopRequest | JobStopQuery, now: float) -> None:
+        if isinstance(request, JobStopQuery):
+            self._stops.read(client, request, now)
+        elif isinstance(found := self._stops.entry_for(request, now), Result):
+            self._refuse(client, request.id, Outcome(found.outcome), found.message)
+        else:
+            self._propose(client, request.id, EntryKind.SCRIPT_LEASE, entry_data(found), now)
 
     def _transfer(self, client: bytes, request: TransferRequest, now: float) -> None:
         role = self._raft.role

@@ -67,7 +67,7 @@ def drain_refusal(
     return Result(Outcome.INVALID, message=why) if why else None
 
 
-def pause_refusal(request: HooksPause, raft: Raft) -> Result | None:
+def pause_refusal(request: HooksPause, raft: Raft, machines: Machines) -> Result | None:
     """Return why a pause, or its end, must not enter this leader's log now.
 
     See step 7 in `zraft.hooks.deciding.handover`.
@@ -76,6 +76,10 @@ def pause_refusal(request: HooksPause, raft: Raft) -> Result | None:
         return None
     if raft.log.has_unapplied(EntryKind.SCRIPT_LEASE):
         return _BUSY
+    if request.paused and machines.lease_state.is_stopped:
+        return Result(
+            Outcome.INVALID, message="the job is stopped, so no script can be kept running; first run: zraft job start"
+        )
     current = raft.memberships.current
     if request.paused and (raft.id in current.replacing.values() or raft.id not in current.voters):
         why = f"the leader {raft.id} is being replaced or removed, and its script could outlast that in a pause"

@@ -60,6 +60,9 @@ class Consensus(Protocol):
     def step_down(self, reason: str, now: float) -> None:
         """Stop leading."""
 
+    def begin_next_term(self, now: float) -> None:
+        """Stop leading this term, and stand for the next one."""
+
     def election_order(self) -> list[NodeId]:
         """Return the nodes that should stand for election if this leader ends."""
 

@@ -21,6 +21,7 @@ from zraft.raft.ready import Note
 from zraft.raft.types import NodeId, Report, Term
 from zraft.replica.environment import Environment
 from zraft.replica.scripts.scriptlease import LeaseHolder
+from zraft.replica.scripts.stopproof import StopProof
 from zraft.wire.fitness import BY_COMMAND, Condition, condition_in, rank_of, why_not_fit, with_condition
 from zraft.wire.readiness import START_WITHIN_MS, Outage, RunSummary
 
@@ -46,6 +47,8 @@ class Placement:
     """The last `RunSummary` that another node has sent, still encoded."""
     _idle_peer_since = inf
     """Since when a successor without a cleanup has been there, while this leader's own cleanup runs."""
+    _was_stopped = False
+    """Whether the job was stopped at the last update."""
     cleanup_until = inf
     """When the running `follower` script reaches its time limit."""
 
@@ -65,6 +68,7 @@ class Placement:
         self.differs = differs
         """Whether this node's state differs from the majority's. Other nodes should lead then."""
         self.start_stop = StartStopWatch(scheduler.settings, past)
+        self.stop_proof = StopProof(raft, machines, lease, environment.clock)
         self._history = RunHistory(raft.id, has_script=scheduler.has_script)
         self._handover: tuple[Term, str] = (0, "")
         """The term that the newest transfer from this node begins, and the reason that its scripts get for that."""
@@ -131,9 +135,11 @@ class Placement:
         self._scheduler.end_backoff()
         self.is_stale = True
 
-    def why_no_restart(self, term: Term) -> str:
+    def why_no_restart(self, term: Term) -> str:  # noqa: PLR0911 - a return for each reason
         """Return why the `leader` script cannot be restarted here; empty if it can. A backoff is no obstacle."""
         raft, scheduler, role = self._raft, self._scheduler, self._raft.role
+        if self._machines.lease_state.is_stopped:
+            return "the job is stopped; to start it with today's code: zraft job start"
         if not isinstance(role, Leader) or raft.term != term or role.transfer.current or scheduler.is_stopping:
             return "leadership is moving; try again"
         if not scheduler.has_script:
@@ -211,6 +217,7 @@ class Placement:
     def _update(self, now: float) -> bool:
         raft, scheduler, lease = self._raft, self._scheduler, self._lease
         lease.settle()
+        self._follow_start()
         slow_from = self._cleanup_slow_from(now)
         self.deadline = inf if now >= slow_from else slow_from
         self._is_reluctant = scheduler.is_reluctant(now) or scheduler.is_stopping
@@ -221,12 +228,21 @@ class Placement:
         is_leaving = isinstance(raft.role, Leader) and self._leave_if_unable(raft.role, now)
         lease.advance(now, may_start=self.may_start, may_restart=self._may_restart())
         self._report_condition()
-        if scheduler.awaits_restart:  # No event tells that a transfer has failed.
+        has_proposed = self.stop_proof.record(now)
+        if scheduler.awaits_restart or self.stop_proof.is_sought:  # No event tells of a failed transfer, or a report.
             self.deadline = min(self.deadline, now + raft.settings.heartbeat_interval_ms)
         self.deadline = min(self.deadline, lease.deadline, self._run_changes_at(now))
         is_paused = self._machines.lease_state.paused
         self._history.observe(raft.term, now, has_leader=raft.leader is not None, is_paused=is_paused)
-        return is_leaving or lease.has_called_core
+        return is_leaving or has_proposed or lease.has_called_core
+
+    def _follow_start(self) -> None:
+        """After a stop, forget the backoff, and give the job the time of an ordinary start."""
+        is_stopped = self._machines.lease_state.is_stopped
+        if self._was_stopped and not is_stopped:
+            self._scheduler.end_backoff()
+            self._history.unready_since = inf
+        self._was_stopped = is_stopped
 
     def _may_restart(self) -> bool:
         """Return whether a service that has exited with 0 may start again here. A pause keeps it on its node."""
@@ -252,7 +268,11 @@ class Placement:
         """Tell the core the drains, and the rank that follows from this node's check and scripts."""
         raft, drained = self._raft, self._machines.lease_state.drained or ()
         self._scheduler.last.judge(self._check(), self._scheduler.lease_term, self._clock.now_ms())
-        self._history.follow(self._scheduler.last.course, has_lost_processes=self._scheduler.has_lost_processes)
+        self._history.follow(
+            self._scheduler.last.course,
+            has_lost_processes=self._scheduler.has_lost_processes,
+            has_cleanup=self._scheduler.has_cleanup,
+        )
         found = self._scheduler.condition(self._check(), raft.settings.priority, is_drained=raft.id in drained)
         found = replace(found, runs=self._history.newest if any(self._history.newest.version) else None)
         is_backing_off = self._is_reluctant and not (self.differs or self._scheduler.is_stopping)
@@ -265,6 +285,8 @@ class Placement:
         """Decide whether this node may start the `leader` script."""
         raft, role, self.may_start = self._raft, self._raft.role, False
         if not isinstance(role, Leader) or not raft.is_established:  # Until then it may not know of its own drain.
+            return
+        if self._machines.lease_state.is_stopped:
             return
         rank = raft.standing.rank
         if rank > Rank.BARRED and not self._scheduler.is_cleaning:  # The cleanup may still fail.
@@ -296,7 +318,7 @@ class Placement:
 
     def _publish_progress(self, publish_status: Callable[[], None]) -> None:
         """Publish the status when the leader's wait changes. Otherwise monitors show the old one for up to a second."""
-        progress = self._raft.term, self._lease.holds_lease, self._history.newest
+        progress = self._raft.term, self._lease.holds_lease, self._history.newest, self._machines.lease_state.stop
         if self._raft.is_established and self._scheduler.has_script and progress != self._published:
             self._published = progress
             publish_status()

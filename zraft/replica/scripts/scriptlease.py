@@ -148,6 +148,13 @@ class LeaseHolder:
         `deadline` is then when to call this again, which is at the latest when the guard would end the script.
         """
         self.deadline = inf
+        if self._machines.lease_state.is_stopped:
+            may_start = False
+            may_restart = False
+        if self.must_end_term:
+            self._raft.begin_next_term(now)
+            self._reason = "transfer"
+            self.has_called_core = True
         if self._leads and self._guard_has_lease:
             self._keep_lease(now)
         role = self._node_role(may_start=may_start)._replace(may_restart=may_restart)
@@ -255,6 +262,24 @@ class LeaseHolder:
             return
         self._claim = None
         self.notices.spread(Notice(claim.term, claim.released))
+
+    # -- the stop of the job (step 8 of the proof) ---------------------------------------------------------------------
+
+    @property
+    def must_end_term(self) -> bool:
+        """Whether the job is stopped, and this leader has the lease of its term, or has requested it."""
+        return self._machines.lease_state.is_stopped and self._leads and (self.holds_lease or self._claim is not None)
+
+    def stopped_from(self) -> float:
+        """Return from when this node knows that no `leader` script runs until a start; infinite if time cannot tell."""
+        held = self._machines.lease_state.held
+        if not self._machines.lease_state.is_stopped or not self._raft.is_established:
+            return inf
+        if held is not None and held.lease.term >= self._raft.term:
+            return inf
+        if held is not None and held.unbounded and held.lease.term != self.notices.shown:
+            return inf
+        return self.free_from()
 
     # -- the guard -----------------------------------------------------------------------------------------------------
 

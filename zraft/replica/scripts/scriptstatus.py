@@ -35,8 +35,9 @@ class ScriptStatus(msgspec.Struct):
         lease_state, role = self.machines.lease_state, self.raft.role
         waits_for = self._waits_for(now) if isinstance(role, Leader) and self.scheduler.has_script else ""
         held, paused = lease_state.held, lease_state.paused
+        stop = self.placement.stop_proof.view()
         if held is None:
-            return LeaseView(None, 0, 0, False, waits_for, paused, False) if waits_for or paused else None
+            return LeaseView(None, 0, 0, False, waits_for, paused, False, stop) if waits_for or paused or stop else None
         since_ms = max(0, (role.time_ms if isinstance(role, Leader) else self.machines.time_ms) - held.since_ms)
         if not isinstance(role, Leader):  # Cluster time stands still while nothing is committed, as without a leader.
             if held.lease.term != self._lease_seen[0]:
@@ -44,13 +45,13 @@ class ScriptStatus(msgspec.Struct):
             since_ms = max(0, int(now - self._lease_seen[1]))
         holds = role.leader is not None and lease_state.is_held_by(role.leader, self.raft.term)
         is_unbounded = self.lease.unbounded_holder is not None
-        return LeaseView(held.lease.node, held.lease.term, since_ms, holds, waits_for, paused, is_unbounded)
+        return LeaseView(held.lease.node, held.lease.term, since_ms, holds, waits_for, paused, is_unbounded, stop)
 
     def _waits_for(self, now: float) -> str:
         lease_state, trouble = self.machines.lease_state, self.scheduler.retry_text(now)
         held, left_ms, is_cleaning = lease_state.held, self.lease.free_from() - now, self.scheduler.is_cleaning
-        if self.lease.holds_lease:
-            return trouble
+        if self.lease.holds_lease or lease_state.is_stopped:  # Older commands know of a stop only by this text.
+            return "zraft job start, since the job is stopped" if lease_state.is_stopped else trouble
         if not self.placement.may_start and (unfit := why_not_fit(replace(self.placement.condition, declines=False))):
             return f"another node that can lead: {unfit}"
         if lease_state.paused:

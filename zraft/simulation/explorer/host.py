@@ -109,6 +109,10 @@ class Oracle:
         if self.is_established:
             self.leader, self.confirmed_at, self.proposal = None, -inf, None
 
+    def begin_next_term(self, now: float) -> None:
+        """Stop leading. The search chooses the winner of the next term."""
+        self.step_down("transfer", now)
+
     def election_order(self) -> list[NodeId]:
         """Return no order: any host may win the next election, at any time."""
         return []
