@@ -4,7 +4,7 @@ from msgspec.structs import replace
 
 from tests.replica.virtual_cluster import VirtualCluster
 from tests.replica.virtual_service import FAILS, Service, pair
-from zraft.wire.requests import HooksPause
+from zraft.wire.requests import HooksPause, JobStopRequest
 
 
 def no_job():
@@ -61,6 +61,12 @@ def lost_in_pause():
     service["n1"].kill()
     service.led(other_than="n1")
     return _after(service, 1_000)
+
+
+def stopped():
+    service = pair()
+    service.call(service.led(), JobStopRequest(0, True, "migration"))
+    return _after(service, 5_000)
 
 
 def without_job(statuses, *names):

@@ -346,7 +346,7 @@ def await_script(settings: Config, began: float, timeout_s: float, where: str) -
     run, _ = await_run(lambda: ask_all(settings)[1], began, began + timeout_s)
     if run.readiness == Readiness.READY:
         return run.text
-    late = "" if run.readiness == Readiness.FAILED else f"after the --timeout of {timeout_s:g} s, "
+    late = "" if run.readiness == Readiness.FAILED or run.is_stopped else f"after the --timeout of {timeout_s:g} s, "
     raise ZraftError(f"{late}{run.text}; the cluster keeps running: zraft status {where}".rstrip())
 
 

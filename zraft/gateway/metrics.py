@@ -189,8 +189,8 @@ def _from_service(count: VoterCount) -> Iterator[Metric]:
     text = "FAILING: whether the leader script, its check, its address or a cleanup fails, or no node may run it."
     failing = GaugeMetricFamily("zraft_service_failing", text, labels=["reason"])
     failing.add_metric([failure.text if failure else ""], bool(failure))
-    # The lack of a leader has a metric and an alert of its own.
-    doubt = None if failure or job.cause is Cause.NO_LEADER else explain(job)
+    # The lack of a leader and a stop have metrics and alerts of their own.
+    doubt = None if failure or job.cause in (Cause.NO_LEADER, Cause.STOPPED) else explain(job)
     text = "DEGRADED: whether the leader script is not ready in time, or lacks an address, processes or a standby."
     degraded = GaugeMetricFamily("zraft_service_degraded", text, labels=["reason"])
     degraded.add_metric([doubt.text if doubt else ""], bool(doubt))

@@ -20,6 +20,7 @@ from zraft.wire.splitbrain import SPLIT_BRAIN
 _FAILED_FOR_MS = 300_000
 """How long a failure of the leader script is shown beside a node that no longer leads."""
 CAUSE_WORDS = {
+    Cause.STOPPED: "the job is stopped",
     Cause.RUN_FAILED: "leader script has failed on {node}",
     Cause.ADDRESS_CONTESTED: "another host has the floating IP too",
     Cause.LINK_DOWN: "cannot hold the floating IP",

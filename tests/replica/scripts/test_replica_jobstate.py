@@ -28,6 +28,7 @@ DISPLAYS = [
     (situations.failing_check, "failing", "n1", "FAILING", "check fails", "check fails", "check fails", "failed"),
     (situations.lost_processes, "degraded", "n1", "DEGRADED", "has killed", "has lost", "has killed", "ready"),
     (situations.cut, "waiting", None, "DEGRADED", "runs nowhere", "waits for", "runs nowhere", None),
+    (situations.stopped, "stopped", None, "DEGRADED", "(migration)", "is stopped", "zraft job start", None),
     (situations.lost_in_pause, "unknown", None, "FAILING", "not answer", "n1 does not answer", "not answer", None),
 ]
 
@@ -60,7 +61,7 @@ def test_every_display_tells_the_same_phase(case):
 
     lines = text_of(Reading(None, None, voters=voter_count(statuses))).decode().splitlines()
     raised = [line.partition("{")[0] for line in lines if line.startswith("zraft_service_") and line.endswith(" 1.0")]
-    assert raised == ([f"zraft_service_{level.lower()}"] if is_bad else [])
+    assert raised == ([f"zraft_service_{level.lower()}"] if is_bad and phase != "stopped" else [])
 
     assert awaited_run(statuses, 0).readiness == awaited
 

@@ -3,7 +3,7 @@
 import typer
 
 from zraft.cli.common.usage import JobCommand
-from zraft.cli.job import history, logs, remove, restart, show, status
+from zraft.cli.job import history, logs, remove, restart, show, status, stop
 from zraft.cli.job.set import set_job
 
 app = typer.Typer(add_completion=False, no_args_is_help=True)
@@ -11,6 +11,8 @@ app.command()(status.status)
 app.command()(logs.logs)
 app.command()(history.history)
 app.command()(restart.restart)
+app.command()(stop.stop)
+app.command()(stop.start)
 app.command("set", cls=JobCommand)(set_job)
 app.command()(show.show)
 app.command()(remove.remove)
@@ -18,7 +20,7 @@ app.command()(remove.remove)
 
 @app.callback()
 def _group() -> None:
-    """Set, show, restart or remove the job.
+    """Set, show, stop, start or remove the job.
 
     The job is your leader script, in any mode. These commands work on the host of any node. Each host saves its
     own job, so set, show and remove act on this host only.

@@ -14,19 +14,21 @@ from zraft.client.admin.scriptrestart import restart_script
 from zraft.client.observe import drift
 from zraft.cluster.unapplied import unapplied_edits
 
+Watch = Annotated[
+    float | None,
+    typer.Option(
+        metavar="SECONDS",
+        parser=durations.seconds(least=0, most=86_400),
+        help="How long the new run must last; default: 5, or 0 with a check.",
+    ),
+]
+
 
 def restart(
     config_file: ConfigFile = None,
     timeout: JobTimeout = None,
     as_json: AsJson = False,
-    watch: Annotated[
-        float | None,
-        typer.Option(
-            metavar="SECONDS",
-            parser=durations.seconds(least=0, most=86_400),
-            help="How long the new run must last; default: 5, or 0 with a check.",
-        ),
-    ] = None,
+    watch: Watch = None,
 ) -> None:
     """Restart the job on its node.
 

@@ -80,7 +80,7 @@ def status(config_file: ConfigFile = None, timeout: Timeout = 1.0, as_json: AsJs
     """Show where the job runs, and who could take over.
 
     The output also says why the job last moved, and what it printed last. The phase is running if the job is ready;
-    otherwise it is starting, waiting, degraded, failing, unknown, or none if there is no job.
+    otherwise it is starting, waiting, degraded, failing, stopped, unknown, or none if there is no job.
 
     Exit code 1: the job is not ready. Exit code 3: no node answers.
     """

@@ -5,6 +5,7 @@ from collections.abc import Callable, Iterator
 from functools import partial
 from math import inf
 
+from zraft.client.admin.reread import reread_on
 from zraft.client.observe import drift
 from zraft.client.observe.leader import find_leader
 from zraft.client.observe.readywait import POLL_S, Statuses, awaited_run, default_timeout_s
@@ -55,12 +56,12 @@ def restart_script(
         lack = f"{name} does not answer" if now is None else why_not_restarted(leader, reply.result, now, note)
         if now is not None and now.script is not None and now.script.seq >= reply.result:
             started_at = min(started_at, monotonic())
-            watch_s = _default_watch_s(now, note) if watch_s is None else watch_s
+            watch_s = default_watch_s(now, note) if watch_s is None else watch_s
         is_watching = watch_s is not None and monotonic() < started_at + watch_s < inf
         if not is_watching and (not lack or monotonic() >= until):
             break
         time.sleep(POLL_S)  # Readiness is part of the status, and no event tells of it.
-    for line in _tell_standbys(config, {node: each for node, each in statuses.items() if node != name}):
+    for line in reread_on(config, {node: each for node, each in statuses.items() if node != name}):
         note(line)
     _note_other_jobs(config, statuses, note)
     if now is None or lack:
@@ -86,7 +87,7 @@ def _notes_after(before: Status, now: Status) -> Iterator[str]:
         yield "the verdict stays FAILING until this run has outlasted the crash loop before it: zraft status"
 
 
-def _default_watch_s(leader: Status, note: Callable[[str], None]) -> float:
+def default_watch_s(leader: Status, note: Callable[[str], None]) -> float:
     """Return how long to watch a new run on this node, and say so."""
     if leader.outage is not None and leader.outage.has_check:
         return 0.0
@@ -109,13 +110,3 @@ def why_not_restarted(before: Status, seq: int, now: Status, note: Callable[[str
     if (now.pid, now.term, now.leader) != (before.pid, before.term, before.node):
         raise ZraftError(f"{now.node} has stopped leading during the restart; see zraft status")
     return "" if found.readiness == Readiness.READY else found.text
-
-
-def _tell_standbys(config: Config, statuses: Statuses) -> Iterator[str]:
-    """Have the other nodes read their files too, so that a failover brings no old values back; yield what fails."""
-    able = [name for name, each in statuses.items() if each is not None and each.outage is not None]
-    replies = ask_nodes(config, HooksRestart, nodes=able, timeout_s=_ANSWER_S) if able else {}
-    for name, status in statuses.items():
-        if (reply := replies.get(name)) is None or reply.outcome != Outcome.DONE:
-            why = reply.message if reply else "it is older" if status and name not in able else "it does not answer"
-            yield f"{name} reads a changed env_file only at its next start: {why}"

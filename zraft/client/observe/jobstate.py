@@ -18,6 +18,7 @@ from zraft.client.transport.status import leading
 from zraft.raft.policy import Rank
 from zraft.raft.types import NodeId
 from zraft.wire.fitness import Condition, rank_of
+from zraft.wire.jobstop import StopView
 from zraft.wire.readiness import Crashes, Readiness
 from zraft.wire.requests import Status
 from zraft.wire.scriptlease import LeaseView, RunState
@@ -38,11 +39,14 @@ class Phase(StrEnum):
     DEGRADED = auto()
     """The job has come up, but a part of it is missing."""
     FAILING = auto()
+    STOPPED = auto()
+    """An operator has stopped the job."""
 
 
 class Cause(StrEnum):
     """What is wrong with the job. The values are those of ``zraft job status --json``."""
 
+    STOPPED = auto()
     RUN_FAILED = auto()
     ADDRESS_CONTESTED = auto()
     LINK_DOWN = auto()
@@ -82,6 +86,7 @@ class _Effect(NamedTuple):
 
 _DOWN = _Effect(Severity.FAILING, Phase.FAILING)
 _EFFECTS = {
+    Cause.STOPPED: _Effect(Severity.DEGRADED, Phase.STOPPED),
     Cause.RUN_FAILED: _DOWN,
     Cause.ADDRESS_CONTESTED: _DOWN,
     Cause.LINK_DOWN: _DOWN,
@@ -177,6 +182,11 @@ class JobState(NamedTuple):
         """Whether scripts are paused, so that the job does not follow the leader."""
         return self.facts.lease.paused
 
+    @property
+    def stop(self) -> StopView | None:
+        """The stop that stands; None if there is none."""
+        return self.facts.lease.stop
+
 
 def job_state(statuses: Mapping[NodeId, Status | None], members: Iterable[NodeId] = ()) -> JobState:
     """Return the state of the job from the statuses, which are None for nodes that do not answer."""
@@ -186,6 +196,8 @@ def job_state(statuses: Mapping[NodeId, Status | None], members: Iterable[NodeId
 def job_among(nodes: VoterCount) -> JobState:
     """Do the same as `job_state`, for a caller that has counted the voters already."""
     facts = _facts(nodes)
+    if facts.lease.stop is not None:  # What fails now is no outage.
+        return JobState(Phase.STOPPED, None, Fault(Cause.STOPPED), facts.lease.stop.ago_ms, facts)
     run = _current_run(facts)
     fault = _worst_fault(facts, run)
     phase = _phase(facts, run, fault)

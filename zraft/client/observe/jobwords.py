@@ -7,6 +7,7 @@ from zraft.client.observe import addresses
 from zraft.client.observe.jobstate import Cause, Facts, Fault, JobState
 from zraft.client.observe.runs import check_cannot_start
 from zraft.client.observe.standbys import conditions_of
+from zraft.client.observe.stopwords import awaited_text, since_text
 from zraft.raft.types import NodeId
 from zraft.text import spoken
 from zraft.wire.fitness import Condition, why_not_fit
@@ -43,6 +44,8 @@ def _explain(fault: Fault, facts: Facts) -> Words:  # noqa: PLR0911, PLR0912 - a
     node = fault.node
     others = " ".join(fault.others)
     match fault.cause:
+        case Cause.STOPPED:
+            return _stopped(facts)
         case Cause.RUN_FAILED:
             return _failed_run(fault, facts)
         case Cause.ADDRESS_CONTESTED:
@@ -97,6 +100,13 @@ def _explain(fault: Fault, facts: Facts) -> Words:  # noqa: PLR0911, PLR0912 - a
             return Words(text, differ or f"give the job to {others} too, or make a tie-breaker with priority 0")
         case _:
             assert_never(fault.cause)
+
+
+def _stopped(facts: Facts) -> Words:
+    stop = facts.lease.stop
+    assert stop is not None, "only a stopped job has this cause"
+    doubt = "" if stop.awaits is None else f"it may still run, since the stop waits for {awaited_text(stop)}"
+    return Words("the job is stopped", joined(since_text(stop), doubt, "to run it again: zraft job start"))
 
 
 def _failed_run(fault: Fault, facts: Facts) -> Words:

@@ -36,6 +36,7 @@ class Stage(Enum):
     """An election, the wait for the old run, or the start of the new one."""
     DOWN = auto()
     CRASH_LOOP = auto()
+    STOPPED = auto()
     GONE = auto()
     """No node answers."""
 
@@ -86,8 +87,8 @@ def _stage(verdict: Verdict, job: JobState) -> Stage:
         return Stage.HANDOVER
     if job.phase in (Phase.NONE, Phase.RUNNING, Phase.DEGRADED):
         return Stage.WORKS
-    if job.facts.crashes.is_loop:
-        return Stage.CRASH_LOOP
+    if job.phase is Phase.STOPPED or job.facts.crashes.is_loop:
+        return Stage.STOPPED if job.phase is Phase.STOPPED else Stage.CRASH_LOOP
     return Stage.HANDOVER if job.cause in _HANDOVER_CAUSES and not job.is_paused else Stage.DOWN
 
 

@@ -5,6 +5,7 @@ from collections.abc import Callable, Iterator, Mapping
 from typing import NamedTuple
 
 from zraft.client.observe.jobstate import Phase, job_state
+from zraft.client.observe.jobwords import explain
 from zraft.client.observe.runs import Run, is_holder, newest_summary
 from zraft.client.transport.status import leading
 from zraft.config import Config
@@ -29,6 +30,8 @@ class Awaited(NamedTuple):
     """None while there is no such run."""
     text: str
     node: NodeId = ""
+    is_stopped: bool = False
+    """Whether the job is stopped, so that no run will come."""
 
 
 def default_timeout_s(config: Config, statuses: Statuses) -> float:
@@ -40,6 +43,8 @@ def default_timeout_s(config: Config, statuses: Statuses) -> float:
 def awaited_run(statuses: Statuses, waited_ms: float, but: NodeId = "") -> Awaited:
     """Return the first run that has failed during the wait, or else the run of a holder other than `but`."""
     job = job_state(statuses)
+    if job.phase is Phase.STOPPED and (words := explain(job)):
+        return Awaited(None, words.line, is_stopped=job.facts.leader is not None)  # Others may have missed a start.
     if job.phase is Phase.NONE:
         holders = [name for name, each in job.facts.nodes.known.items() if name != but and is_holder(each)]
         if holders:
@@ -74,7 +79,7 @@ def await_run(ask: Callable[[], Statuses], began: float, until: float, but: Node
         run = awaited_run(statuses, (monotonic() - began) * 1_000, but)
         is_done = run.readiness == Readiness.READY and not is_involved(statuses.get(but))
         is_done &= not (but and newest_summary(statuses.values()).crashes.is_loop)  # Each of those runs was ready, too.
-        if is_done or run.readiness == Readiness.FAILED or monotonic() >= until:
+        if is_done or run.is_stopped or run.readiness == Readiness.FAILED or monotonic() >= until:
             return run, statuses
         time.sleep(POLL_S)
 
@@ -92,6 +97,8 @@ def is_involved(status: Status | None) -> bool:
 
 def drain_notes(node: NodeId, run: Awaited, statuses: Statuses) -> Iterator[str]:
     """Yield what the operator should know after the wait of a drain; raise `ZraftError` if the drain has not worked."""
+    if run.is_stopped:
+        return
     own, holder = statuses.get(node), statuses.get(run.node)
     if run.readiness == Readiness.FAILED:
         raise ZraftError(f"{node} is drained, but {run.text}; to let {node} run it again: zraft member undrain {node}")

@@ -87,7 +87,8 @@ def _with_leader(job: JobState, processes: Processes, leader: Status, before: No
         yield Finding(Kind.PAUSED, Level.DEGRADED, text, "to let them follow the leader: zraft hooks resume")
     else:
         yield from _serving(nodes, processes, leader, who)
-        yield from _degraded_by(Kind.UNFIT, unfit_nodes(nodes, leader))
+        if job.phase is not Phase.STOPPED:  # Many checks fail without the job. The warnings of the nodes name them.
+            yield from _degraded_by(Kind.UNFIT, unfit_nodes(nodes, leader))
         yield from _job_fault(job)
         yield Finding(Kind.NOTE, Level.OK, advice=_notes(job, leader))
 

@@ -287,9 +287,9 @@ def script_state(nodes: Sequence[NodeRow]) -> tuple[NodeId, str, bool, str]:
         failed = job.facts.runs[job.fault.node]
         return failed.node, run_text(failed), True, failed.told.output
     node = job.node or job.facts.last_node or job.facts.lease.node or ""
-    sentences = [_phase_text(job)]
+    sentences = [] if job.phase is Phase.STOPPED else [_phase_text(job)]
     if (words := explain(job)) is not None:
-        text = words.line if job.phase is Phase.STARTING else words.text.removesuffix(".")
+        text = words.line if job.phase in (Phase.STARTING, Phase.STOPPED) else words.text.removesuffix(".")
         sentences.append(f"{_capitalized(text)}.")
     elif job.is_paused:
         sentences.append("Scripts are paused: there is no failover.")

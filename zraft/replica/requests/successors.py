@@ -76,14 +76,13 @@ def pause_refusal(request: HooksPause, raft: Raft, machines: Machines) -> Result
         return None
     if raft.log.has_unapplied(EntryKind.SCRIPT_LEASE):
         return _BUSY
-    if request.paused and machines.lease_state.is_stopped:
-        return Result(
-            Outcome.INVALID, message="the job is stopped, so no script can be kept running; first run: zraft job start"
-        )
     current = raft.memberships.current
     if request.paused and (raft.id in current.replacing.values() or raft.id not in current.voters):
         why = f"the leader {raft.id} is being replaced or removed, and its script could outlast that in a pause"
         return Result(Outcome.INVALID, message=f"{why}; first complete that change, or run: zraft leader --transfer")
+    if request.paused and machines.lease_state.is_stopped:
+        why = "the job is stopped, so no script can be kept running; first run: zraft job start"
+        return Result(Outcome.INVALID, message=why)
     return None
 
 

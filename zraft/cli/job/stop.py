@@ -1,0 +1,66 @@
+"""``zraft job stop`` and ``zraft job start``."""
+
+import json
+from typing import Annotated
+
+import typer
+
+from zraft.cli.common import durations
+from zraft.cli.common.nearby import note_which
+from zraft.cli.common.options import AsJson, ConfigFile
+from zraft.cli.common.streams import print_note
+from zraft.cli.common.target import client_config
+from zraft.cli.job.restart import Watch
+from zraft.client.admin.jobstart import start_job
+from zraft.client.admin.jobstop import stop_job
+from zraft.client.observe.jobstate import Cause, Phase
+from zraft.text import iso
+
+Timeout = Annotated[
+    float | None,
+    typer.Option(
+        "--timeout",
+        metavar="SECONDS",
+        parser=durations.seconds(least=0.001),
+        help="How long to wait; by default at least a minute more than the script lease lasts.",
+    ),
+]
+
+
+def stop(
+    reason: Annotated[str, typer.Option(metavar="TEXT", help="Why; zraft status shows it.", show_default=False)] = "",
+    config_file: ConfigFile = None,
+    timeout: Timeout = None,
+    as_json: AsJson = False,
+) -> None:
+    """Stop the job on all hosts, until zraft job start.
+
+    The job ends as at a handover, and the store keeps serving. The command succeeds only on proof that no copy of the
+    job runs, and that your follower script, if you have one, has succeeded. It can be repeated.
+
+    Exit code 1: the stop is recorded, but not proved. Exit codes 2 and 3: nothing was stopped.
+    """
+    config = client_config(config_file)
+    note_which(config, config_file)
+    proved = stop_job(config, reason, timeout, print_note)
+    keys = {"phase": Phase.STOPPED, "since": iso(proved.at_ms), "reason": proved.reason}
+    print(json.dumps(keys) if as_json else "the job is stopped; to run it again: zraft job start")
+
+
+def start(
+    config_file: ConfigFile = None, timeout: Timeout = None, as_json: AsJson = False, watch: Watch = None
+) -> None:
+    """Start the job again after zraft job stop.
+
+    The nodes first read each env_file again. The command ends any backoff, and waits until the run is ready, and has
+    lasted for --watch. It never overrides a required health check, and leaves a job that runs as it is.
+
+    Exit code 1: the run has failed, or is not ready in time. Exit codes 2 and 3: the job is still stopped.
+    """
+    config = client_config(config_file)
+    note_which(config, config_file)
+    job = start_job(config, timeout, watch, print_note)
+    if job.cause is Cause.CRASH_LOOP:
+        print_note("the verdict stays FAILING until this run has outlasted the crash loop before it: zraft status")
+    text = "nothing is stopped now, but no node has a job" if job.node is None else f"the job is ready on {job.node}"
+    print(json.dumps({"phase": job.phase, "node": job.node}) if as_json else text)

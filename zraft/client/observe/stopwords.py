@@ -1,0 +1,28 @@
+"""Puts a stop of the job into words."""
+
+import math
+
+from zraft.text import iso, one_line, spoken
+from zraft.wire.jobstop import Awaits, StopView
+
+_AWAITED: dict[str | None, str] = {
+    Awaits.LEADER: "the leader of the next term",
+    Awaits.LEASE: "the job to end on {node}, or its script lease to run out, in {left} at most",
+    Awaits.NOTICE: "{node} to report that the job has ended: a pause has left it without a deadline there",
+    Awaits.CLEANUP: "the scripts on {node} to finish",
+    Awaits.REPAIR: "the follower script to succeed on {node}, where it has failed",
+    Awaits.REPORT: "{node}, which does not answer, to report that its follower script has succeeded",
+}
+
+
+def awaited_text(stop: StopView) -> str:
+    """Return what the proof of a stop waits for."""
+    words = _AWAITED.get(stop.awaits, "the cluster to record the proof")
+    return words.format(node=stop.node, left=spoken(math.ceil(stop.left_ms / 1_000)))
+
+
+def since_text(stop: StopView) -> str:
+    """Return when the job was stopped, and why."""
+    moment = iso(stop.at_ms).partition(".")[0].replace("T", " ")
+    since = f"since {moment} UTC, for {spoken(stop.ago_ms / 1_000)}"
+    return f"{since} ({one_line(stop.reason)})" if stop.reason else since
