@@ -79,11 +79,8 @@ def _has_own_script(hooks: Hooks, event: str) -> bool:
 
 
 def _like_the_others(hooks: Hooks, event: str, source: Hooks) -> Hooks:
-    """Give an added script the `env_file` of those in `source`, and what it must share with the job."""
+    """Give an added script the `env_file` of those in `source`, and the job's `inherit_env`."""
     files = (each.env_file for each in scripts_of(source).values())
     hooks = _with_keys(hooks, event, env_file=next(filter(None, files), None))
     job = hooks.program("leader")
-    if job is None:
-        return hooks
-    hooks = _with_keys(hooks, event, inherit_env=job.inherit_env)
-    return _with_keys(hooks, event, user=job.user) if event == "check" else hooks
+    return hooks if job is None else _with_keys(hooks, event, inherit_env=job.inherit_env)
