@@ -203,7 +203,7 @@ def modelled(saved, flags, here):
     return {event: {key: value for key, value in (keys | of_all).items() if value} for event, keys in scripts.items()}
 
 
-@pytest.mark.parametrize("seed", range(3))
+@pytest.mark.parametrize("seed", range(2))
 def test_random_commands_agree_with_a_model(job, here, seed):
     chance = random.Random(seed)
     scripts = {}

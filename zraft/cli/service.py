@@ -1,6 +1,5 @@
 """``zraft service unit``: prints a unit of systemd for the node of this host, or for its gateway."""
 
-import math
 import os
 import pwd
 import sys
@@ -14,10 +13,9 @@ from zraft.cli.common import gatewayoptions as of_gateway
 from zraft.cli.common.options import ConfigFile, LocalNode
 from zraft.cli.common.streams import print_note
 from zraft.cli.common.target import load_config, local_node
+from zraft.cli.common.units import job_fields
 from zraft.client.observe import drift
-from zraft.cluster import floatingip
 from zraft.config import Config
-from zraft.config.addresshooks import call_of
 from zraft.config.endpoints import host_of, is_loopback
 from zraft.config.environment import VARIABLES
 from zraft.config.jobrecord import JobRecord
@@ -30,7 +28,6 @@ from zraft.raft.types import NodeId
 
 app = typer.Typer(add_completion=False, no_args_is_help=True)
 
-_STOP_MARGIN_S = 10
 _UNIT = """\
 # Made by zraft service unit. Stop the node if it runs, save this as /etc/systemd/system/{unit}.service, and then:
 #   systemctl daemon-reload && systemctl enable --now {unit}
@@ -93,7 +90,6 @@ LimitNOFILE=524288
 [Install]
 WantedBy=multi-user.target
 """
-_CAPABILITIES = f"\n# For the floating IP.\nAmbientCapabilities={' '.join(floatingip.CAPABILITIES)}\n"
 _RELOAD = "ExecReload=/bin/sh -c 'kill -HUP \"$$MAINPID\"'\n"
 
 
@@ -174,15 +170,6 @@ def unit_text(config: Config, node: NodeId | None, name: str | None = None) -> s
     """Return the systemd unit for a listed node, or for a replica found by DNS; or raise `ConfigError`."""
     words = ["node", "run", *([] if node is None else ["--id", node])]
     return _UNIT.format(**job_fields(config), **_fields(config, node, words, name))
-
-
-def job_fields(config: Config) -> dict[str, object]:
-    """Return the parts of a node's unit that depend on its job."""
-    stopping_ms = config.election.timeout_upper_ms + config.hooks.stopping_ms + config.hooks.grace_ms
-    return {
-        "stop_s": math.ceil(stopping_ms / 1_000) + _STOP_MARGIN_S,
-        "capabilities": _CAPABILITIES if call_of(config.hooks) is not None else "",
-    }
 
 
 def gateway_unit_text(

@@ -18,6 +18,15 @@ def is_mounted() -> bool:
         return not isinstance(error, UNREADABLE)  # A shortage of files or memory passes.
 
 
+def control_groups(pid: int) -> str:
+    """Return the lines that name the cgroups of a process (cgroups(7)); empty if they cannot be read."""
+    try:
+        with open(f"/proc/{pid}/cgroup", "rb") as file:
+            return os.fsdecode(file.read())
+    except UNREADABLE:
+        return ""
+
+
 def descendants(root: int) -> list[int]:
     """Return all running descendants of process `root`, in any process group or session; parents come first."""
     children: dict[int, list[int]] = defaultdict(list)

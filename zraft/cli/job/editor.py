@@ -2,7 +2,6 @@
 
 import json
 import os
-import re
 from collections.abc import Iterator, Sequence
 from pathlib import Path
 from typing import NamedTuple
@@ -11,8 +10,8 @@ from zraft import config
 from zraft.cli.common.hostoptions import where
 from zraft.cli.common.nearby import is_named, note_which, other_cluster
 from zraft.cli.common.streams import print_note
+from zraft.cli.common.units import job_fields, unit_of
 from zraft.cli.job.place import own_file_refusal
-from zraft.cli.service import job_fields
 from zraft.client.observe import drift
 from zraft.cluster import jobchange, launch
 from zraft.cluster.jobchange import Change
@@ -26,7 +25,6 @@ from zraft.config.upoptions import Command
 from zraft.raft.types import NodeId
 from zraft.supervisor.control import listens
 from zraft.system.clock import monotonic
-from zraft.wire.requests import Status
 
 
 class Outcome(NamedTuple):
@@ -107,7 +105,7 @@ class Editor:
             jobchange.refuse_in_pause(answers)
         if self._is_supervised or (reports and not outcome.is_changed):
             return outcome
-        units = dict.fromkeys(_unit_of(status) for name in reports if (status := answers[name]))
+        units = dict.fromkeys(unit_of(status.pid) for name in reports if (status := answers[name]))
         command = f"systemctl restart {' '.join(units)}" if units else self._start_command
         needs_new_unit = job_fields(change.before) != job_fields(change.after)
         return outcome._replace(next_command=command, needs_new_unit=needs_new_unit)
@@ -186,13 +184,3 @@ def _notes(change: Change) -> Iterator[str]:
             f"the leader script runs in {new['leader.cwd']}, and the follower script in {new['follower.cwd']};"
             " --cwd DIR gives both one directory"
         )
-
-
-def _unit_of(status: Status) -> str:
-    """Return the unit of a node on this host: ``zraft``, unless it was made with ``zraft service unit --name``."""
-    try:
-        groups = Path(f"/proc/{status.pid}/cgroup").read_text()
-    except OSError:  # Only Linux has the file.
-        return "zraft"
-    found = re.search(r"/(zraft[^/\n]*)\.service$", groups, re.MULTILINE)
-    return found[1] if found else "zraft"
