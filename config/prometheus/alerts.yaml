@@ -110,7 +110,7 @@ groups:
 
       # A node keeps the outcome of its last run, also when another one leads.
       - alert: ZraftLeaderScriptFails
-        expr: zraft_leader_script_failed == 1 and etcd_server_is_leader == 1
+        expr: zraft_leader_script_failed == 1 and etcd_server_is_leader == 1 unless on (job) zraft_job_stopped == 1
         for: 1m
         labels: {severity: critical}
         annotations:
@@ -132,8 +132,14 @@ groups:
           summary: 'DEGRADED: {{ with printf "zraft_service_degraded{job=%q} == 1" $labels.job | query }}{{ . | first | label "reason" }}{{ end }}. zraft status says what to do.'
 
       - alert: ZraftNodeUnfit
-        expr: max by (job, voter) (zraft_voter_unfit) == 1 unless max by (job, voter) (zraft_voter_drained) == 1
+        expr: max by (job, voter) (zraft_voter_unfit) == 1 unless max by (job, voter) (zraft_voter_drained) == 1 unless on (job) zraft_job_stopped == 1
         for: 3m
         labels: {severity: warning}
         annotations:
           summary: '{{ $labels.voter }} is unfit: {{ with printf "zraft_voter_unfit{job=%q,voter=%q} == 1" $labels.job $labels.voter | query }}{{ . | first | label "reason" }}{{ end }}.'
+
+      - alert: ZraftJobStopped
+        expr: max by (job) (zraft_job_stopped_seconds) >= 3600
+        labels: {severity: warning}
+        annotations:
+          summary: The job has been stopped for over an hour. zraft status has the reason, and zraft job start ends the stop.

@@ -4,27 +4,35 @@ import pytest
 
 from tests.awaiting import eventually
 from tests.cluster.cluster_rig import NODES
-from tests.compatibility.released_versions import LATEST, NEW, V0_12, install_over, old_cluster
+from tests.compatibility.released_versions import LATEST, NEW, install_over, old_cluster
 from zraft import __version__
 
 pytestmark = pytest.mark.processes
 
 
-def test_supervisor_is_upgraded_and_the_cluster_goes_back_with_its_data():
+def swap_back(code):
+    (code / "zraft").rename(code / "newer")
+    (code / "before").rename(code / "zraft")
+
+
+def test_cluster_goes_back_with_its_data_until_its_last_node_is_upgraded():
     with old_cluster("zb", LATEST) as (cluster, code):
-        cluster.run("kv", "increment", "starts")
-        for count, variables in enumerate((NEW, {"PYTHONPATH": str(code)}), 2):
-            cluster.environment |= NEW
-            cluster.control("down")
-            cluster.environment |= variables
-            cluster.up(nodes=3)
+        install_over(code)
+        for node in NODES[:2]:
+            cluster.control("restart", node)
             cluster.whole(3)
-            assert {each["version"] == __version__ for each in cluster.reports().values()} == {variables is NEW}
-            assert int(cluster.run("kv", "increment", "starts").stdout) == count
+        cluster.run("leader", "--transfer", NODES[0])
+        cluster.run("kv", "put", "a", "new")
+        cluster.control("down")
+        swap_back(code)
+        cluster.up("--wait", nodes=3)
+        cluster.whole(3)
+        assert __version__ not in {each["version"] for each in cluster.reports().values()}
+        assert cluster.run("kv", "get", "a").stdout.strip() == "new"
 
 
 def test_backup_from_before_the_upgrade_leads_back_to_an_older_format():
-    with old_cluster("zb", V0_12, nodes=1) as (cluster, _):
+    with old_cluster("zb", LATEST, nodes=1) as (cluster, _):
         cluster.run("kv", "put", "a", "old")
         cluster.run("snapshot", "save", "before.snap")
         cluster.control("down")
@@ -37,7 +45,7 @@ def test_backup_from_before_the_upgrade_leads_back_to_an_older_format():
         assert cluster.run("kv", "get", "a").stdout.strip() == "old"
 
 
-def test_job_runs_through_a_rolling_upgrade_and_the_way_back():
+def test_job_runs_through_a_rolling_upgrade_and_that_of_the_supervisor():
     with old_cluster("zj", LATEST) as (cluster, code):
         runs = cluster.place / "runs"
         job = (
@@ -65,12 +73,7 @@ def test_job_runs_through_a_rolling_upgrade_and_the_way_back():
             cluster.transfer(cluster.whole(3))
             runs_the_job()
         cluster.control("down")
-        cluster.up("--wait", *job, nodes=3)  # As the changelog says, for the saved PATH.
-        assert (cluster.directory / "job.json").exists()
-        cluster.control("down")
-        (code / "zraft").rename(code / "newer")
-        (code / "before").rename(code / "zraft")
         cluster.up("--wait", nodes=3)
         runs_the_job()
-        assert __version__ not in {each["version"] for each in cluster.reports().values()}
+        assert {each["version"] for each in cluster.reports().values()} == {__version__}
         assert "exit code 99" not in cluster.run("hooks", "history").stdout, "two jobs have run at once"

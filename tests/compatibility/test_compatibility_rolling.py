@@ -23,6 +23,11 @@ pytestmark = [pytest.mark.processes, pytest.mark.timeout(200)]
 
 LEADS = """cd {place}; mkdir held || touch overlap
 trap 'rmdir held; exit' TERM; echo "$ZRAFT_TERM" >> terms; sleep 600 & wait"""
+OLD_COMMANDS = (
+    *("status --json", "status a", "kv put old 1", "kv get old", "leader", "leaders", "elections", "events"),
+    *("hooks history", "member list", "log show a", "verify", "snapshot save stopped.snap"),
+)
+"""What the latest release must still do on a cluster whose job is stopped."""
 
 
 def old_code(place: Path, release: str = LATEST) -> dict[str, str]:
@@ -80,6 +85,8 @@ def test_encrypted_cluster_of_joined_hosts_is_upgraded(release: str) -> None:
             writer.goes_on()
             hosts.environment |= NEW
             assert release != V0_12 or "needs zraft 0.13" in hosts.run("member", "drain", "b", code=2).stderr
+            refusal = hosts.run("job", "stop", code=2).stderr
+            assert {*refusal.partition("upgrade ")[2].strip().split(", ")} == {each for each in "abc" if each >= host}
             on(host, NEW, "cluster", "down")
             writer.goes_on()
             on(host, NEW, "cluster", "up", "--detach", "--wait")
@@ -87,6 +94,13 @@ def test_encrypted_cluster_of_joined_hosts_is_upgraded(release: str) -> None:
             assert await_three_voters(hosts.place / host / "cluster.yaml") == {*"abc"}
             eventually("the leader script runs", (hosts.place / "held").exists)
             eventually("the verdict is OK", is_ok)
+        on("c", NEW, "job", "stop")
+        assert not (hosts.place / "held").exists()
+        writer.goes_on()
+        for words in OLD_COMMANDS if release == LATEST else ():
+            on("a", old, *words.split())
+        assert "job start" in " ".join(on("a", old, "status").split())
+        on("b", NEW, "job", "start", "--watch", "0")
         assert "zraft member undrain b" in on("a", NEW, "member", "drain", "b")
         writer.goes_on()
         writer.finish()

@@ -103,9 +103,9 @@ def await_healthy(cluster: Cluster, node: str) -> None:
     ("commit", "last_words"),
     [
         (V0_1, "requires-zraft-0.2"),
-        (V0_2, "has feature level 8"),
-        (V0_3, "has feature level 8"),
-        (V0_8, "has feature level 8"),
+        (V0_2, "has feature level 9"),
+        (V0_3, "has feature level 9"),
+        (V0_8, "has feature level 9"),
     ],
 )
 @pytest.mark.thorough

@@ -42,6 +42,10 @@ def down(*nodes: str, values: str = "0x20") -> dict[str, str]:
     return {f'zraft_voter_up voter="{node}"': values for node in nodes}
 
 
+def stopped(minutes):
+    return {"zraft_job_stopped": "1x20", "zraft_job_stopped_seconds": f"{60 * (minutes - 20)}+60x20"}
+
+
 def certificate(days: int) -> dict[str, str]:
     """Return the series of a certificate with so many days left. The time of promtool begins at 0."""
     return {f'{EXPIRY} option="cert"': f"{days * 86_400}x20", f'{EXPIRY} option="client-ca"': f"{900 * 86_400}x20"}
@@ -106,6 +110,11 @@ SITUATIONS = {
     ),
     "an unfit standby": ({"all": UNFIT}, {"ZraftNodeUnfit": ['voter="n2"']}),
     "maintenance": ({"all": UNFIT | {'zraft_voter_drained voter="n2"': "1x20"}}, {}),
+    "failures during a stop of 59 minutes": (
+        {"all": UNFIT | FAILED | stopped(59), "n1": {"etcd_server_is_leader": "1x20"}},
+        {},
+    ),
+    "a stop of an hour": ({"all": stopped(60)}, {"ZraftJobStopped": [""]}),
     "the script fails": (
         {"all": FAILED, "n1": {"etcd_server_is_leader": "1x20"}},
         {"ZraftLeaderScriptFails": ['instance="n1"']},

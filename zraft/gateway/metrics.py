@@ -205,6 +205,9 @@ def _from_service(count: VoterCount) -> Iterator[Metric]:
         drained.add_metric([name], each.is_drained)
         priority.add_metric([name], each.priority)
     yield from (failing, degraded, unfit, drained, priority)
+    yield GaugeMetricFamily("zraft_job_stopped", "Whether zraft job stop is in effect.", job.stop is not None)
+    stopped_s = 0 if job.stop is None else job.stop.ago_ms / 1_000
+    yield GaugeMetricFamily("zraft_job_stopped_seconds", "How long that stop has lasted; 0 without one.", stopped_s)
 
 
 def _from_differences(differences: Sequence[Difference]) -> Iterator[Metric]:

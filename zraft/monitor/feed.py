@@ -37,6 +37,7 @@ LIVE_KINDS = (
     "transfer",
     "data_lost",
     "difference",
+    "job",
     "fault",
     "started",
     "stopping",

@@ -11,7 +11,7 @@ from typing import Any, NamedTuple
 from zraft.client.observe.leaderperiods import LeaderPeriod, leader_periods
 from zraft.client.observe.verdict import brief, groups_of
 from zraft.raft.types import NodeId, Role, Term
-from zraft.text import spoken
+from zraft.text import one_line, spoken
 from zraft.wire.events import Event
 
 CLUSTER = "--"
@@ -19,7 +19,7 @@ CLUSTER = "--"
 KINDS = frozenset(
     (
         *("role", "candidacy", "transfer", "hook", "started", "stopping", "process", "fault", "membership"),
-        *("data_lost", "difference", "violation"),
+        *("data_lost", "difference", "violation", "job"),
     )
 )
 """The kinds of events from which `happenings` learns."""
@@ -72,6 +72,7 @@ def happenings(events: Iterable[Event], *, folds: bool = True) -> list[Happening
         *(_fold_restarts(restarts) if folds else restarts),
         *(fold_starts(starts) if folds else starts),
         *(_of_difference(event) for event in ordered if event.kind == "difference"),
+        *(_of_stop(event) for event in ordered if event.kind == "job"),
         *(line for event in others if (line := _of_node(event, event.node in supervised)) is not None),
     ]
     found.sort(key=lambda each: each.at_ms)
@@ -134,6 +135,13 @@ def _of_scripts(events: Iterable[Event]) -> Iterator[Happening]:
             yield Happening(_at(event), event.node, text, "failed" if is_bad else "", is_bad)
     for event in running.values():
         yield Happening(_at(event), event.node, "leader script runs", "runs")
+
+
+def _of_stop(event: Event) -> Happening:
+    if event.data.get("what") != "stopped":
+        return Happening(event.wall_ms, CLUSTER, "job started by command")
+    reason = f": {event.data['reason']}" if event.data.get("reason") else ""
+    return Happening(event.wall_ms, CLUSTER, one_line(f"JOB STOPPED by command{reason}"))
 
 
 def _script_end(data: dict[str, Any]) -> str | None:

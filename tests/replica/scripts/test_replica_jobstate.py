@@ -5,8 +5,10 @@ from msgspec import to_builtins
 from msgspec.structs import replace
 
 from tests.replica import job_situations as situations
+from tests.replica.virtual_service import REQUIRED, pair
 from zraft.cli.job.status import TAKEOVER_WORDS, Report, as_keys, as_lines
 from zraft.client.observe.findings import PRECEDENCE, Finding, Kind, verdict_of
+from zraft.client.observe.jobhistory import job_runs, why_ended
 from zraft.client.observe.jobstate import Cause, Phase, job_state
 from zraft.client.observe.readywait import awaited_run
 from zraft.client.observe.standbys import Takeover, standbys_of
@@ -16,7 +18,9 @@ from zraft.gateway.metrics import Reading, text_of
 from zraft.gateway.ui.scene import script_state
 from zraft.monitor.model import MonitorModel
 from zraft.monitor.noderow import CAUSE_WORDS
+from zraft.monitor.timeline import happenings
 from zraft.wire.events import Event
+from zraft.wire.requests import JobStopRequest
 
 DISPLAYS = [
     # situation, phase, node, level, in the verdict, in the leader's row, on the page, what --wait sees
@@ -140,3 +144,21 @@ def test_standby_says_why_it_could_not_take_over(condition, changes, takeover):
 def test_fit_standby_needs_a_majority_and_no_pause(down, is_paused, takeover):
     nodes = voter_count(situations.running() | dict.fromkeys(down))
     assert standbys_of(nodes, "n1", is_paused=is_paused)[1].takeover is takeover
+
+
+def test_stop_shows_in_history_monitor_and_metrics_and_failed_checks_raise_no_alarm(monkeypatch):
+    service = pair()
+    monkeypatch.setattr(type(service.clock), "wall_ms", lambda clock: int(clock.now_ms()))
+    service.call(service.led(), JobStopRequest(0, True, "migration"))
+    service.run(100)
+    for node in service.running:
+        node.set_check(**REQUIRED)
+    service.run(10_000)
+    service.says(Level.DEGRADED, "(migration); to run it again: zraft job start")
+    events = [event for node in service.running for event in node.events]
+    assert why_ended(job_runs(events)[-1], with_output=False) == "stopped by command (migration)"
+    assert "JOB STOPPED by command: migration" in [each.text for each in happenings(events)]
+    metrics = text_of(Reading(None, None, voters=voter_count(service.statuses()))).decode()
+    values = dict(line.split() for line in metrics.splitlines() if line.startswith("zraft_job_"))
+    assert float(values["zraft_job_stopped"]) == 1
+    assert float(values["zraft_job_stopped_seconds"]) == pytest.approx(10, abs=0.5)

@@ -112,6 +112,10 @@ def _rejected(data: dict[str, Any]) -> str:
     return f"{data.get('count')} messages dropped on the {data.get('socket')} socket; the last: {data.get('reason')}"
 
 
+def _what_and_why(data: dict[str, Any]) -> str:
+    return f"{data.get('what')}: {data['reason']}" if data.get("reason") else str(data.get("what"))
+
+
 def _names(value: Any) -> str:
     return " ".join(map(str, value)) if isinstance(value, list | tuple) else str(value)
 
@@ -131,5 +135,6 @@ _DESCRIBERS: dict[str, Callable[[dict[str, Any]], str]] = {
     "started": _started,
     "rejected": _rejected,
     "stopping": lambda data: str(data.get("reason", "")),
-    "process": lambda data: f"{data.get('what')}{': ' + str(data['reason']) if data.get('reason') else ''}",
+    "process": _what_and_why,
+    "job": _what_and_why,
 }

@@ -151,7 +151,7 @@ def lease_lines(lease: LeaseView, answers: Answers) -> list[str]:
         lines.append(f"script lease: {state} by {lease.node}, acquired in term {lease.term}, {since} ago")
     if lease.paused:
         lines.append("script lease: scripts are paused and do not follow the leader; zraft hooks resume ends that")
-    elif lease.waits_for:
+    elif lease.waits_for and lease.stop is None:
         lines.append(f"script lease: the leader waits for {lease.waits_for}")
     return [one_line(line) for line in lines]
 

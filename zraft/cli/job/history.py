@@ -10,6 +10,8 @@ from zraft.cli.common.streams import print_note
 from zraft.cli.common.target import find_config
 from zraft.cli.common.terminal import Line
 from zraft.client.observe.jobhistory import JobRun, read_job_runs, why_ended
+from zraft.client.observe.jobstate import job_state
+from zraft.client.observe.stopwords import since_text
 from zraft.client.transport.status import ask_all
 from zraft.cluster.localrecords import LocalRecords
 from zraft.errors import Unavailable
@@ -35,6 +37,8 @@ def history(config_file: ConfigFile = None, timeout: Timeout = 2.0, as_json: AsJ
     found = read_job_runs(config, timeout_s=timeout, records=LocalRecords(config), has_job=has_job)
     for note in found.notes:
         print_note(note)
+    if stop := job_state(statuses).stop:
+        print_note(f"the job is stopped, {since_text(stop)}; to run it again: zraft job start")
     now_ms = time.time_ns() // 1_000_000
     if as_json:
         print(json.dumps([_keys(run, now_ms) for run in found.runs]))

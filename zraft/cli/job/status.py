@@ -23,6 +23,7 @@ from zraft.errors import AccessDenied, ZraftError
 from zraft.raft.types import NodeId
 from zraft.text import iso, one_line, spoken
 from zraft.wire.events import Event
+from zraft.wire.jobstop import StopView
 from zraft.wire.requests import Status
 from zraft.wire.scriptlease import RunState
 
@@ -127,7 +128,7 @@ def as_lines(report: Report) -> Iterator[str]:
         yield "last move: none is recorded"
     standbys = report.standbys
     width = max((len(each.node) for each in standbys), default=0)
-    yield "nodes:"
+    yield "nodes:" if report.job.stop is None else "nodes, after zraft job start:"
     for each in standbys:
         yield f"  {each.node:<{width}}  {_takeover_text(each)}"
     if difference := drift.job_warning(report.job.facts.nodes.known):
@@ -186,11 +187,16 @@ def as_keys(report: Report) -> dict[str, Any]:
         "pid": pid,
         "age_ms": job.since_ms,
         "restarts": report.restarts,
+        "stop": None if job.stop is None else _stop_keys(job.stop),
         "last_move": None if move is None else _move_keys(move, report.runs[-1].node),
         "nodes": [_standby_keys(each) for each in report.standbys],
         "differences": [each._asdict() for each in differences],
         "output": [line_keys(line) for line in report.output],
     }
+
+
+def _stop_keys(stop: StopView) -> dict[str, Any]:
+    return {"since": iso(stop.at_ms), "reason": stop.reason, "proved": stop.awaits is None}
 
 
 def _move_keys(move: JobRun, to: NodeId) -> dict[str, Any]:

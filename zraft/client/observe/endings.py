@@ -27,6 +27,7 @@ class Ending(StrEnum):
     FAILBACK = "failback"
     REMOVED = "removed"
     RESTART = "restart"
+    STOPPED = "stopped"
     RECYCLED = "recycled"
     """The service has exited with 0, to be started again."""
     SHUTDOWN = "shutdown"

@@ -47,6 +47,7 @@ _WORDS = {
     Ending.FAILBACK: "failback",
     Ending.REMOVED: "{node} was removed",
     Ending.RESTART: "restarted by command",
+    Ending.STOPPED: "stopped by command",
     Ending.RECYCLED: "exited with 0, to start again",
     Ending.SHUTDOWN: "node {node} was stopped",
     Ending.UNKNOWN: "cause unknown",
@@ -125,6 +126,8 @@ def job_runs(events: Iterable[Event], *, has_job: bool = False) -> list[JobRun]:
         heard = {event.node for event in events if event.kind != "process"}
         unheard = [each for each in periods.values() if each.period.node not in heard]
         runs += [_unrecorded(each) for each in unheard if not _is_interim(each)]
+    reasons = {each.term: each.data["reason"] for each in events if each.kind == "job" and each.data.get("ends_term")}
+    runs = [run._replace(detail=reasons[run.term]) if run.ending is Ending.STOPPED else run for run in runs]
     runs.sort(key=lambda run: run.term)  # Terms are in order even if the clocks of the hosts differ.
     return [_with_gap(run, following) for run, following in zip_longest(runs, runs[1:])]
 

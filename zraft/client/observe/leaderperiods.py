@@ -17,7 +17,7 @@ from zraft.raft.types import STOPPING, Cause, NodeId, Role, Term
 from zraft.wire.events import Event
 from zraft.wire.fitness import RELUCTANT
 
-PERIOD_KINDS = ["candidacy", "vote", "role", "hook", "transfer", "stopping", "started", "fault", "process"]
+PERIOD_KINDS = ["candidacy", "vote", "role", "hook", "transfer", "stopping", "started", "fault", "process", "job"]
 """The kinds of events from which `leader_periods` learns."""
 SLACK_MS = 1_000
 """The assumed maximum clock skew between hosts."""
@@ -143,7 +143,9 @@ def _clues(won: Sequence[_Won], events: Iterable[Event]) -> dict[Term, list[_Clu
         clue = _own_clue(event)
         terms = by_node.get(event.node)
         at = bisect_right(terms, event.wall_ms, key=lambda one: one.at_ms) if terms and clue else 0
-        if terms and clue and at:
+        if clue and event.kind == "job":  # The node may win the next term within the same millisecond.
+            found[event.term].append(clue)
+        elif terms and clue and at:
             found[terms[at - 1].term].append(clue)
     return found
 
@@ -167,6 +169,8 @@ def _own_clue(event: Event) -> _Clue | None:
         case "hook" if data.get("event") == "leader" and data.get("state") in ("ended", "failed"):
             code = data.get("exit_code")
             clue = _Clue("script", at_ms, "" if code == 0 else f"leader script failed ({_ending(data)})")
+        case "job" if data.get("ends_term"):
+            clue = _Clue("gave up", at_ms, "job stopped", Ending.STOPPED)
         case "stopping":
             clue = _Clue("stops", at_ms, f"stopped: {reason}", Ending.SHUTDOWN)
         case "started":

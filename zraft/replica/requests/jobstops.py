@@ -61,7 +61,8 @@ class JobStops:
         """Publish a stop or a start that this leader has proposed, unless it has changed nothing."""
         change = read_entry(entry.data)
         if isinstance(change, Stop) and not self._was_stopped:
-            self._environment.publisher.publish("job", what="stopped", reason=change.reason)
+            ends_term = self._proof.lease.must_end_term
+            self._environment.publisher.publish("job", what="stopped", reason=change.reason, ends_term=ends_term)
             self._environment.log("INFO", "job stopped by command")
         elif isinstance(change, Start) and self._was_stopped:
             self._environment.publisher.publish("job", what="started")
