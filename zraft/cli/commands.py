@@ -14,7 +14,7 @@ SECTIONS = {
     "Cluster": {
         "cluster": "Run a cluster on this host, and inject faults.",
         "status": "Show the health of the cluster and of each node.",
-        "job": "Set, show, restart or remove the job.",
+        "job": "Set, show, stop, start or remove the job.",
         "monitor": "Watch the cluster live.",
         "verify": "Check that no replica has diverged.",
         "leader": "Print, follow or change the leader.",

@@ -5,6 +5,7 @@ from msgspec import to_builtins
 from msgspec.structs import replace
 
 from tests.replica import job_situations as situations
+from tests.replica.virtual_environment import Clock
 from tests.replica.virtual_service import REQUIRED, pair
 from zraft.cli.job.status import TAKEOVER_WORDS, Report, as_keys, as_lines
 from zraft.client.observe.findings import PRECEDENCE, Finding, Kind, verdict_of
@@ -148,7 +149,7 @@ def test_fit_standby_needs_a_majority_and_no_pause(down, is_paused, takeover):
 
 def test_stop_shows_in_history_monitor_and_metrics_and_failed_checks_raise_no_alarm(monkeypatch):
     service = pair()
-    monkeypatch.setattr(type(service.clock), "wall_ms", lambda clock: int(clock.now_ms()))
+    monkeypatch.setattr(Clock, "wall_ms", lambda clock: int(clock.now_ms()))
     service.call(service.led(), JobStopRequest(0, True, "migration"))
     service.run(100)
     for node in service.running:
