@@ -54,9 +54,10 @@ def previous_runs(config: Config, node_id: NodeId, event_file: EventFile) -> Pre
 
 def publish_late(reports: Iterable[LateReport], settings: HookSettings, publisher: Publisher) -> None:
     """Publish, log and echo what the previous guard did after its node had exited, each with its own time."""
-    bundled = {program.argv[0] for program in settings.programs.values() if program.is_bundled}
+    bundled = {(event, program.argv[0]) for event, program in settings.programs.items() if program.is_bundled}
     for report in reports:
-        data = report.data | {"is_bundled": True} if report.data["hook"] in bundled else report.data
+        is_bundled = (report.data["event"], report.data["hook"]) in bundled
+        data = report.data | {"is_bundled": True} if is_bundled else report.data
         publisher.publish("hook", **data)
         known = {name: value for name, value in data.items() if value is not None}
         level, line = logtext.hook_line(known)
