@@ -67,9 +67,9 @@ class GuardLeases:
         """The newest lease whose end was announced, by publishing its secret."""
         self.failed_cleanup: FailedCleanup | None = None
         self._held: list[GuardLease] = []
-        """The leases whose end is not announced yet, oldest first."""
+        """The leases whose end is not announced yet, oldest first. The newest run of a term stands for all of it."""
         self._uncleaned: set[int] = set()
-        """Numbers of the runs with lasting effects that no script has cleaned up after."""
+        """Numbers of the first and the last run with lasting effects that no script has cleaned up after."""
         self._escaped_term = 0
         """The newest term whose script may have left a process that cannot be ended."""
         self._was_cut_short = False
@@ -91,7 +91,8 @@ class GuardLeases:
         """Open the lease of a `leader` run. The lease before it must be closed."""
         assert self.current is None or not self.current.open, "the previous lease is still open"
         self.current, self.failed_cleanup = GuardLease(order), None
-        if self.current.claim is not None:
+        if (claim := self.current.claim) is not None:
+            self._held = [each for each in self._held if each.claim and each.claim["term"] != claim["term"]]
             self._held.append(self.current)
         if self._pending is not None and self._reason is None:
             self.current.is_retry, self._pending = True, self.current
@@ -148,7 +149,7 @@ class GuardLeases:
             if self.current.afterwards is not None:
                 self._set_pending(self.current)
             if self.current.claim is not None and self.current.claim["lasting"]:
-                self._uncleaned.add(order["seq"])
+                self._await_cleanup(order["seq"])
                 self._was_cut_short = False  # No cleanup has started after this run.
         elif order["event"] in CLEANERS:
             self._set_pending(None)
@@ -164,8 +165,12 @@ class GuardLeases:
 
     def exited(self, seq: int) -> None:
         """Record that a `leader` script without a mode has exited by itself, so that its effects need a cleanup."""
-        self._uncleaned.add(seq)
+        self._await_cleanup(seq)
         self._was_cut_short = False
+
+    def _await_cleanup(self, seq: int) -> None:
+        """Record a run with lasting effects. Only the newest can still fail to start, so one other run is enough."""
+        self._uncleaned = {min(self._uncleaned, default=seq), seq}
 
     def expect_no_cleanup(self) -> None:
         """Let a closed lease end without a cleanup, if its `leader` script has no mode and no `follower` script.
