@@ -124,7 +124,7 @@ def test_service_that_exits_with_0_and_leaves_a_helper_is_started_again(has_addr
     trial = started(Version(crash_ms=6_000, exit_code=0, leaves_helper=True), has_address=has_address)
     verdict = trial.watch(22_000)[-1]
     assert len(trial.service.runs) == 4
-    assert "run the program in the foreground" in verdict.advice and "--on-success restart" in verdict.advice
+    assert "run the program in the foreground" in verdict.advice and "--on-success restart" not in verdict.advice
 
 
 @pytest.mark.parametrize("has_address", [False, True])
@@ -138,7 +138,7 @@ def test_service_that_goes_into_the_background_runs_on_and_is_degraded(has_addre
 @pytest.mark.parametrize(("has_address", "leaves_helper"), [(False, False), (False, True), (True, True)])
 def test_worker_that_recycles_itself_is_ok_and_stays_in_its_term(has_address, leaves_helper):
     worker = Version(crash_ms=1_200, exit_code=0, leaves_helper=leaves_helper)
-    trial = started(worker, on_success="restart", has_address=has_address)
+    trial = started(worker, on_success="restart", has_address=has_address, check="plain" if leaves_helper else "")
     trial.watch(4_000)
     assert levels(trial.watch(8_000)) == {Level.OK}
     (leader,) = [each for each in trial.statuses().values() if each.role == "leader"]

@@ -36,6 +36,7 @@ CAUSE_WORDS = {
     Cause.NO_LEADER: "leader script runs nowhere",
     Cause.LEADER_LACKS_JOB: "has no leader script",
     Cause.LEADER_LACKS_ADDRESS: "lacks a floating IP",
+    Cause.DAEMON_LOOP: "leader script keeps leaving processes",
     Cause.SLOW_START: "leader script is not ready: {why}",
     Cause.UNBOUNDED_LEASE: "waits for {waits_for}",
     Cause.SLOW_HANDOVER: "waits for {waits_for}",

@@ -157,6 +157,8 @@ class ScriptRun(msgspec.Struct, frozen=True):
     """The node's ``hooks.grace_ms``; 0 from a version up to 0.15."""
     has_been_ready: bool = False
     """Whether a run of this term has been ready, such as the one before a restart."""
+    is_in_daemon_loop: bool = False
+    """Whether runs keep exiting with 0 and leaving processes that zraft ends, and no check has passed under them."""
 
 
 _encode = msgspec.msgpack.Encoder().encode

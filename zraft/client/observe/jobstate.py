@@ -63,6 +63,8 @@ class Cause(StrEnum):
     NO_LEADER = auto()
     LEADER_LACKS_JOB = auto()
     LEADER_LACKS_ADDRESS = auto()
+    DAEMON_LOOP = auto()
+    """Runs keep exiting with 0 and leaving processes, which zraft ends before each automatic restart."""
     SLOW_START = auto()
     UNBOUNDED_LEASE = auto()
     SLOW_HANDOVER = auto()
@@ -102,6 +104,7 @@ _EFFECTS = {
     Cause.NO_LEADER: _Effect(Severity.DEGRADED),
     Cause.LEADER_LACKS_JOB: _Effect(Severity.DEGRADED, Phase.WAITING),
     Cause.LEADER_LACKS_ADDRESS: _Effect(Severity.DEGRADED, Phase.DEGRADED),
+    Cause.DAEMON_LOOP: _Effect(Severity.DEGRADED, Phase.DEGRADED),
     Cause.SLOW_START: _Effect(Severity.DEGRADED),
     Cause.UNBOUNDED_LEASE: _Effect(Severity.DEGRADED, Phase.UNKNOWN),
     Cause.SLOW_HANDOVER: _Effect(Severity.DEGRADED),
@@ -261,10 +264,10 @@ def _worst_fault(facts: Facts, run: Run | None) -> Fault | None:
         return Fault(Cause.NO_LEADER) if facts.has_job and run is None else None
     rules: list[Rule]
     if facts.lease.paused:
-        rules = [_failed_holder, _down_in_pause, _crash_loop, _stuck_cleanup]
+        rules = [_failed_holder, _down_in_pause, _crash_loop, _stuck_cleanup, _daemon_loop]
     else:
         rules = [_failed_run, _failed_holder, _no_fit_node, _crash_loop, _stuck_cleanup]
-        rules += [_ill_equipped_leader, _overdue_start, _leftovers, _no_standby]
+        rules += [_ill_equipped_leader, _daemon_loop, _overdue_start, _leftovers, _no_standby]
     return next((fault for rule in rules if (fault := rule(facts, facts.leader)) is not None), None)
 
 
@@ -355,6 +358,11 @@ def _ill_equipped_leader(facts: Facts, leader: Status) -> Fault | None:
     if missing := addresses.not_configured(leader, facts.voters):
         return Fault(Cause.LEADER_LACKS_ADDRESS, leader.node, address=missing)
     return None
+
+
+def _daemon_loop(facts: Facts, leader: Status) -> Fault | None:
+    run = _current_run(facts)
+    return Fault(Cause.DAEMON_LOOP, run.node) if run is not None and run.told.is_in_daemon_loop else None
 
 
 def _overdue_start(facts: Facts, leader: Status) -> Fault | None:

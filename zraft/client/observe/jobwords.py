@@ -10,7 +10,7 @@ from zraft.client.observe.standbys import conditions_of
 from zraft.client.observe.stopwords import awaited_text, since_text
 from zraft.raft.types import NodeId
 from zraft.text import spoken
-from zraft.wire.fitness import Condition, why_not_fit
+from zraft.wire.fitness import why_not_fit
 
 
 class Words(NamedTuple):
@@ -59,7 +59,7 @@ def _explain(fault: Fault, facts: Facts) -> Words:  # noqa: PLR0911, PLR0912 - a
             return _failed_check(node, facts)
         case Cause.CHECK_NOT_RECOVERED:
             text = f"the health check has failed on {fault.others[0]}, and has not passed on the new leader {node} yet."
-            return Words(text, f"see zraft job history; {_why_never_passed(facts.conditions[fault.others[0]])}")
+            return Words(text, f"see zraft job history; {_why_never_passed(fault.others[0], facts)}")
         case Cause.SILENT_IN_PAUSE:
             return _in_pause(f"{node}, which had the leader script, does not answer")
         case Cause.FAILED_IN_PAUSE:
@@ -82,6 +82,9 @@ def _explain(fault: Fault, facts: Facts) -> Words:  # noqa: PLR0911, PLR0912 - a
         case Cause.LEADER_LACKS_ADDRESS:
             differ = addresses.difference(addresses.configured(facts.voters)) or "see zraft help floating-ip"
             return Words(f"the leader {node} lacks the floating IP {fault.address}", differ)
+        case Cause.DAEMON_LOOP:
+            text = f"the leader script keeps exiting with 0 on {node} and leaving processes, which zraft ends"
+            return Words(text, "run the program in the foreground; if they are only helpers, a health check must pass")
         case Cause.SLOW_START:
             return _slow_start(node, facts)
         case Cause.UNBOUNDED_LEASE:
@@ -132,17 +135,25 @@ def _failed_check(node: NodeId, facts: Facts) -> Words:
     own = facts.conditions[node]
     advice = joined(
         "scripts are paused: zraft hooks resume" if facts.lease.paused else f"repair the service on {node}",
-        _why_never_passed(own) if own.is_unproven else "",
+        _why_never_passed(node, facts) if own.is_unproven else "",
         _why_others_cannot(facts, but=node),
     )
     return Words(f"the health check fails on the leader {node}: {own.check_failure}.", advice, names_silent_nodes=True)
 
 
-def _why_never_passed(node: Condition) -> str:
+def _why_never_passed(node: NodeId, facts: Facts) -> str:
     """Return the likely cause for a health check that has not passed beside the job."""
-    if check_cannot_start(node):
+    if check_cannot_start(facts.conditions[node]):
         return "that exit code means that the check cannot start one of its programs"
-    return "if the service needs more time to start, raise --start-period (check.start_period_ms)"
+    slow = "if the service needs more time to start, raise --start-period (check.start_period_ms)"
+    return _daemon_advice(node, facts) or slow
+
+
+def _daemon_advice(node: NodeId, facts: Facts) -> str:
+    """Return what to add to a worse fault, if the runs on this node have been in a daemon loop."""
+    if node not in facts.runs or not facts.runs[node].told.is_in_daemon_loop:
+        return ""
+    return "the job keeps exiting with 0 and leaving processes, which zraft ends: run the program in the foreground"
 
 
 def _in_pause(what: str) -> Words:
@@ -158,7 +169,8 @@ def _no_fit_node(facts: Facts) -> Words:
 def _crash_loop(node: NodeId, facts: Facts) -> Words:
     why = ""
     if (last := facts.runs.get(node)) is not None:
-        why = joined(": ".join(filter(None, (last.why_not_ready, last.told.output))), last.told.advice)
+        advice = last.told.advice or _daemon_advice(node, facts)
+        why = joined(": ".join(filter(None, (last.why_not_ready, last.told.output))), advice)
     ends = f"the loop ends when a run succeeds, or lasts {math.ceil(facts.crashes.outlasted_ms / 1_000)} s"
     count = f"  {facts.crashes.count} runs in a row have failed."
     return Words("the leader script is in a crash loop.", joined(why, f"{ends}: zraft job history"), count)

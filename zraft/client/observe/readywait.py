@@ -55,10 +55,17 @@ def awaited_run(statuses: Statuses, waited_ms: float, but: NodeId = "") -> Await
     if job.run is None or job.node == but or not job.run.is_current:
         waits = f": it waits for {job.facts.lease.waits_for}" if job.facts.lease.waits_for else ""
         return Awaited(None, f"the leader script has not started{waits}")
-    if job.run.readiness is Readiness.READY:
-        return Awaited(Readiness.READY, f"the leader script is ready on {job.node}", job.run.node)
-    text = f"the leader script is still starting on {job.node}: {job.run.why_not_ready}"
-    return Awaited(Readiness.STARTING, text, job.run.node)
+    return _progress(job.run)
+
+
+def _progress(run: Run) -> Awaited:
+    """Return how far the current run has come."""
+    if run.readiness is not Readiness.READY:
+        text = f"the leader script is still starting on {run.node}: {run.why_not_ready}"
+        return Awaited(Readiness.STARTING, text, run.node)
+    if run.told.is_in_daemon_loop:
+        return Awaited(Readiness.FAILED, f"the leader script is not ready on {run.node}: {run.why_not_ready}", run.node)
+    return Awaited(Readiness.READY, f"the leader script is ready on {run.node}", run.node)
 
 
 def _has_failed_within(run: Run, waited_ms: float) -> bool:
@@ -68,8 +75,10 @@ def _has_failed_within(run: Run, waited_ms: float) -> bool:
 
 def _failure_text(run: Run) -> str:
     last_line = f"; the job's last line: {one_line(run.told.output)}" if run.told.output else ""
-    slow = "" if run.state is RunState.FAILED else " (a slow service needs a --start-period)"
-    return f"the leader script has failed on {run.node}: {run.why_not_ready}{slow}{last_line}"
+    hint = "" if run.state is RunState.FAILED else " (a slow service needs a --start-period)"
+    if run.told.is_in_daemon_loop:
+        hint = " (its runs keep leaving processes, which zraft ends: run the program in the foreground)"
+    return f"the leader script has failed on {run.node}: {run.why_not_ready}{hint}{last_line}"
 
 
 def await_run(ask: Callable[[], Statuses], began: float, until: float, but: NodeId = "") -> tuple[Awaited, Statuses]:

@@ -71,7 +71,10 @@ class CheckContext(NamedTuple):
     """What the other scripts of the node have done, as far as the health check must know."""
 
     leader_run: int = 0
-    """The number of the run of the leader script that is in effect; 0 if none is."""
+    """The number of the run of the leader script that is in effect; 0 if none is.
+
+    An automatic restart keeps the number, and so the failures and the start period, unless the check has passed.
+    """
     role_run: int = 0
     """The number of the newest successful run of the user's `follower` or `leader_changed` script."""
     leader: NodeId = ""
@@ -82,6 +85,8 @@ class CheckContext(NamedTuple):
     """See `Leftovers.killed_run`."""
     is_restarting: bool = False
     """Whether the leader script is being ended for a restart. No run of the check counts then."""
+    leader_run_at: float = 0
+    """When `leader_run` has started."""
 
 
 class Recovery(IntEnum):

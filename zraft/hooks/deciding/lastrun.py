@@ -8,6 +8,7 @@ from typing import Any
 from msgspec.structs import replace
 
 from zraft.floatingip.commandline import EXITED, PREFIX, RUN_AGAIN, STARTED, SUCCEEDED, WITH_PROCESSES, said
+from zraft.hooks.deciding.daemonloop import DaemonLoop
 from zraft.hooks.deciding.healthcheck import OUTPUT_MAX, CheckResult
 from zraft.hooks.deciding.restartpolicy import Mode, Outcome, RestartPolicy
 from zraft.hooks.guard.output import LAST_LINES
@@ -22,6 +23,7 @@ RESTART_WITHIN_MS = 500
 """A service stays ready for so long between an exit with 0 and its automatic restart."""
 _DIGITS_MAX = 10
 _SUCCESS = re.compile(rf"([0-9]{{1,15}}) ms({WITH_PROCESSES})?")
+_IN_DAEMON_LOOP = "it keeps exiting with 0 and leaving processes, which zraft ends; run the program in the foreground"
 LONG_RUN_MS = 10_000
 """A script without a mode that exits with 0 after this time is more likely a stopped worker than a start script."""
 
@@ -61,6 +63,7 @@ class LastRun:
     def __init__(self, program: Program, policy: RestartPolicy) -> None:
         self._program = program
         self._policy = policy
+        self._daemon_loop = DaemonLoop()
         self._lines: dict[int, str] = {}
         """The last non-empty line of output, by run number."""
 
@@ -102,6 +105,7 @@ class LastRun:
             self._restarts = self._restarts if term == self.course.term else 0
             self.course = Course(term, seq, Readiness.STARTING)
             self.continued_ms = 0.0
+            self._daemon_loop = DaemonLoop()
             self.started_at = self._lasts_from = now_ms
         self._run = ScriptRun("runs", term, 0)
         self._changed_at = now_ms
@@ -155,7 +159,9 @@ class LastRun:
             self.is_daemon = True
         elif self._policy.outcome(0, lasted_ms) is Outcome.RESTART:
             self._set("done", report, now_ms)
-            self._idle_since = min(self._idle_since, now_ms)
+            if self._idle_since == inf:
+                self._idle_since = now_ms
+                self._daemon_loop.exited(lasted_ms, has_left_processes=self._has_left_processes)
         else:
             self._set("failed", report, now_ms)
             if report.get("reason", "exit") == "exit":
@@ -192,6 +198,8 @@ class LastRun:
         if before.readiness is Readiness.FAILED and (is_over or readiness is Readiness.FAILED):
             return
         state, lasted_ms = None if is_over and not has_failed else readiness, int(now_ms - self.started_at)
+        if state is Readiness.READY and check.has_passed:
+            self._daemon_loop.check_passed()
         self._ready_term = run.term if state is Readiness.READY else self._ready_term
         self.course = before._replace(
             readiness=state,
@@ -228,6 +236,8 @@ class LastRun:
         if self._run is None:
             return None
         has_failed = self.course.readiness is Readiness.FAILED
+        until_ms = now_ms if self._run.state == "runs" else min(self._changed_at, self._idle_since)
+        is_in_daemon_loop = self._daemon_loop.goes_on(until_ms - self.started_at - self.continued_ms)
         return replace(
             self._run,
             ago_ms=max(0, int(now_ms - self._changed_at)),
@@ -237,7 +247,8 @@ class LastRun:
             is_broken=False,
             is_bundled=self._program.is_bundled,
             readiness=self.course.readiness or "",
-            why_not_ready=self.course.why,
+            why_not_ready=self.course.why or (_IN_DAEMON_LOOP if is_in_daemon_loop else ""),
+            is_in_daemon_loop=is_in_daemon_loop,
             has_lost_processes=has_lost_processes,
             restarts=self._restarts,
             advice=self._advice,

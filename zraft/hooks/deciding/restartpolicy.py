@@ -106,12 +106,12 @@ class RestartPolicy(NamedTuple):
 
     def advice(self, *, has_left_processes: bool) -> str:
         """Return what to do about a service whose exit with 0 has counted as a failure."""
+        if has_left_processes:
+            return "it has left processes, which zraft has ended: run the program in the foreground"
         if self.restarts_on_success:
             on_purpose = f"a run of under {RESTART_AFTER_MS // 1_000} s is a failure, also with --on-success restart"
         else:
             on_purpose = "if the job exits on purpose, add --on-success restart"
-        if has_left_processes:
-            return f"it has left processes, which zraft has ended: run the program in the foreground; or, {on_purpose}"
         return f"{on_purpose}; if it is a hook that should run once, give it --leader-mode oneshot"
 
 

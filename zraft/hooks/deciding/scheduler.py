@@ -386,7 +386,7 @@ class HookScheduler:
             run = self.last.course if self.last.course.term == self._life.term else Course()
             self.probation.served(run.ready_until_ms or 0, fault)
             if run.readiness is Readiness.FAILED and fault == "check" and self._check.is_unproven:
-                self.check_context = self.check_context._replace(too_short_ms=now_ms - self.last.started_at)
+                self.check_context = self.check_context._replace(too_short_ms=now_ms - self.check_context.leader_run_at)
             elif run.ready_until_ms is not None:
                 self.check_context = self.check_context._replace(too_short_ms=0)
 
@@ -428,8 +428,9 @@ class HookScheduler:
         if kind == "started" and run.event == "leader":
             self.cleanup_failure = ""  # What was not undone is in use again.
             self._owes_cleanup = True
-            if not self.last.is_continued_by(seq):  # For the health check, an automatic restart is no new run.
+            if not self.last.is_continued_by(seq) or self._check.has_passed:
                 self._set_leader_run(seq if self._is_holder else 0)
+                self.check_context = self.check_context._replace(leader_run_at=now_ms)
         output = self.last.reported(seq, run.event, run.term, report, now_ms, is_held=is_held)
         program = self.settings.programs[run.event]
         if not (kind == "exited" and program.mode is Mode.SERVICE and not self.last.is_daemon):  # Those are ended.

@@ -13,6 +13,7 @@ SERVES_AFTER_MS = 900.0
 ONESHOT_TIMEOUT_MS = 12_000
 ON_PURPOSE_AFTER_MS = 1_000.0
 """With ``on_success: restart``, an exit with 0 after this time is no crash."""
+SLOW_WORKER_SERVES_MS = 20_000.0
 TOLERANCE = 0.9
 """A node measures a run a little differently. A crash loop is certain only within this share of its limits."""
 
@@ -91,8 +92,12 @@ def with_exits(random: Random, setup: Setup, version: Version, *, is_good: bool)
     if setup.mode != "service" or version.crash_ms < inf or not chance(random, 0.5):
         return version
     exits = version._replace(exit_code=0, leaves_helper=chance(random, 0.5))
+    if is_good and not setup.check:  # Only a check tells a worker with a helper from the launcher of a daemon.
+        exits = exits._replace(leaves_helper=False)
     if setup.on_success == "restart" and version.start_ms in (0, inf) and version.hang_ms == inf:
         return exits._replace(crash_ms=random.uniform(1_100, 4_000))  # A sick worker recycles itself too.
+    if setup.on_success == "restart" and is_good and setup.start_period_ms:
+        return exits._replace(crash_ms=version.start_ms + SLOW_WORKER_SERVES_MS)
     if setup.on_success != "restart" and not is_good:
         return exits._replace(crash_ms=random.uniform(100, 20_000))
     return version
