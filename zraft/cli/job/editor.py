@@ -13,6 +13,8 @@ from zraft.cli.common.streams import print_note
 from zraft.cli.common.units import job_fields, unit_of
 from zraft.cli.job.place import own_file_refusal
 from zraft.client.observe import drift
+from zraft.client.observe.jobstate import job_state
+from zraft.client.observe.stopwords import since_text
 from zraft.cluster import jobchange, launch
 from zraft.cluster.jobchange import Change
 from zraft.cluster.jobrules import given_scripts
@@ -103,6 +105,8 @@ class Editor:
         outcome = Outcome(change, jobchange.outdated(change, reports), others)
         if outcome.is_changed:
             jobchange.refuse_in_pause(answers)
+        if any(answers.values()) and (stop := job_state(answers).stop):
+            print_note(f"the job is stopped {since_text(stop)}, and no job runs until: zraft job start")
         if self._is_supervised or (reports and not outcome.is_changed):
             return outcome
         units = dict.fromkeys(unit_of(status.pid) for name in reports if (status := answers[name]))

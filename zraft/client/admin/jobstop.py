@@ -130,10 +130,10 @@ def _unproved(awaited: str) -> ZraftError:
 
 def _uncleaned(stop: StopView) -> ZraftError:
     if stop.awaits == Awaits.REPAIR:
-        why = "its follower script has failed (zraft job logs). Repair that script"
+        why = "its follower script has failed (zraft job logs). Repair that script, wait for the node to retry it"
     else:
         why = "that node does not answer, so nothing shows that its follower script has succeeded. Bring the node back"
     return ZraftError(
         f"the stop is recorded, but the service may still run on {stop.node}: {why}, and repeat this command;"
-        " or make sure yourself that the service is down on that host"
+        " or make sure yourself that the service is down on that host, and go on: zraft job start needs no proof"
     )
