@@ -1,14 +1,12 @@
 """``job set`` and ``job remove`` with real nodes."""
 
 import json
-import threading
-from concurrent.futures import ThreadPoolExecutor
-from contextlib import contextmanager
 
 import pytest
 
 from tests.awaiting import eventually
 from tests.cluster.cluster_rig import temporary_cluster
+from tests.cluster.job_trials import job, runs, writing
 from tests.executables import write_script
 from tests.ports import free_ports_in_a_row
 from zraft.config.edit import with_value
@@ -21,37 +19,6 @@ def cluster():
     with temporary_cluster("zs") as made:
         (made.place / "job.sh").write_text('echo "$1" >> runs; exec sleep 600\n')
         yield made
-
-
-def job(cluster, verb, *words, **variables):
-    return json.loads(cluster.run("job", verb, "--json", *words, **variables).stdout)
-
-
-def runs(cluster):
-    file = cluster.place / "runs"
-    return file.read_text().split() if file.exists() else []
-
-
-@contextmanager
-def writing(cluster):
-    """Have a client write during the block, and raise its error."""
-    done = threading.Event()
-
-    def write():
-        count = 0
-        with cluster.client() as client:
-            while not done.wait(0.02):
-                client.kv.put("count", str(count))
-                count += 1
-        return count
-
-    with ThreadPoolExecutor(1) as pool:
-        writer = pool.submit(write)
-        try:
-            yield
-        finally:
-            done.set()
-        assert writer.result() > 0
 
 
 def test_each_change_is_one_command_and_starts_the_job_once(cluster):

@@ -337,6 +337,23 @@ def test_recipe_works_as_written_and_keeps_confirmed_writes(site: Site):
     figures("redis", f"{sum(each[1] for each in accepted)} confirmed writes, none lost; {len(lost)} others lost")
 
 
+def test_recipe_keeps_its_data_through_a_stop_and_a_start(site: Site):
+    servers, nodes, *_ = blocks("redis", "sh")
+    site.follow(servers + nodes)
+    with site.client.repeating(writes) as site.written:
+        site.settle()
+        for restarts in (False, True):
+            site.c.zraft("job", "stop")
+            for host in (site.a, site.b):
+                assert not has_address(host) and "role:slave" in redis(host, "info")
+                if restarts:
+                    host.run("service", "redis-server", "restart")
+            site.kept |= numbers_of(site.primary)
+            site.await_verdict("DEGRADED", "zraft job start")
+            site.c.zraft("job", "start")
+            site.settle()
+
+
 def test_recipe_of_0_13_is_upgraded_as_written(site: Site, place: Sandbox):
     (upgrade,) = [block for block in blocks("changelog", "sh") if "scripts/examples/redis" in block]
     old = unpack(V0_13, place.path / "old")
