@@ -1,7 +1,9 @@
 """Which lines ``zraft job logs`` shows, and what it says about the others. Without processes."""
 
+import pytest
+
 from zraft.cli.job.logs import notes
-from zraft.client.observe.joboutput import BLOCKED_MS, SILENT_MS, Change, Notice, Output, Position
+from zraft.client.observe.joboutput import BACKLOG_MAX, SILENT_MS, Change, Notice, Output, Position
 from zraft.client.observe.subscriptions import Delivery, News
 from zraft.wire.events import RECENT_MAX, Event, Publisher
 
@@ -10,8 +12,8 @@ def line(node, seq, at_ms=0, boot="first", **data):
     return Event(1, "zraft", node, boot, seq, at_ms, 1, "leader", "hook", {"state": "output", "line": "x", **data})
 
 
-def advance(position, events, now_ms=0):
-    return list(position.advance([News(events[0].node, Delivery(events, 0, 0))], now_ms))
+def advance(position, events, now_ms=0, **options):
+    return list(position.advance([News(events[0].node, Delivery(events, 0, 0))], now_ms, **options))
 
 
 def test_lines_are_merged_by_the_time_at_which_they_were_printed():
@@ -42,7 +44,15 @@ def test_possible_loss_is_told():
     full = [line("a", seq) for seq in range(5, 5 + RECENT_MAX)]
     assert advance(Position(Output({"a": full}, []), 0), full) == []
     assert advance(Position(Output({"a": []}, []), 0), full)[0] == Notice(Change.OVERRUN, "a")
-    assert advance(Position(Output({"a": []}, []), 0), full[:1], BLOCKED_MS)[0] == Notice(Change.OVERRUN, "a")
+
+
+@pytest.mark.parametrize(("is_behind", "count"), [(True, 2), (False, 0)])
+def test_reader_that_never_catches_up_hears_of_a_possible_loss(is_behind, count):
+    position = Position(Output({"a": []}, []), 0)
+    told = []
+    for first in range(1, 2 * BACKLOG_MAX, 500):
+        told += advance(position, [line("a", seq) for seq in range(first, first + 500)], is_behind=is_behind)
+    assert told.count(Notice(Change.OVERRUN, "a")) == count
 
 
 def test_full_memory_needs_no_note_if_it_has_the_wanted_lines():

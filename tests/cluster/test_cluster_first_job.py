@@ -60,7 +60,7 @@ def test_detached_start_shows_its_steps_and_where_the_output_is(clusters: Cluste
     )
     up.until(lambda text: "zraft monitor" in text, "the start")
     code, notes = up.finish()
-    steps = "starting n1", "n1 runs; waiting", "starting the gateway of n1", "cluster ready", "http: ", "cluster logs"
+    steps = "starting n1", "n1 runs; waiting", "starting the gateway of n1", "cluster ready", "http: ", "job logs"
     assert code == 0 and re.search(".*".join(steps), up.text, re.DOTALL)
     assert "COLOUR" in notes and "--script-env-file .env" in notes and "secret" not in notes
     eventually("the line is in the log", lambda: "n1 paints None" in clusters.control("logs", "leader"))

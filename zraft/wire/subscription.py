@@ -13,8 +13,9 @@ from zraft.wire.events import Event
 from zraft.wire.link import Channel, ConnectionWatch, Connector
 from zraft.wire.requests import Reply
 
-_OPTIONS = sockets.CONNECTING | {zmq.RCVHWM: 20_000}
+QUEUE_MAX = 20_000
 """The queue holds the events of some seconds of a busy cluster."""
+_OPTIONS = sockets.CONNECTING | {zmq.RCVHWM: QUEUE_MAX}
 _MESSAGES_PER_TURN = 500
 
 

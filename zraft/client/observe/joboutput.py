@@ -3,6 +3,7 @@
 The lines are the `hook` events that the monitor shows. A node keeps the newest in memory, and all others in its log.
 """
 
+from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping
 from contextlib import closing
 from enum import Enum, auto
@@ -18,11 +19,12 @@ from zraft.system.clock import monotonic
 from zraft.wire.decoding import convert
 from zraft.wire.events import RECENT_MAX, Event, in_order_of_time, is_user_output
 from zraft.wire.requests import Outcome, RecentEvents, Status
+from zraft.wire.subscription import QUEUE_MAX
 
 SILENT_MS = 3_500
 """A node publishes its status every second. After this long without an event, it counts as missing."""
-BLOCKED_MS = 60_000
-"""The queue of a subscription holds what a script may print in this time."""
+BACKLOG_MAX = QUEUE_MAX // 2
+"""A queue that gives this many events without running empty may have been full. ZeroMQ frees it in halves."""
 _TURN_MS = 500
 _ANSWER_S = 5.0
 _QUESTION = RecentEvents(0, RECENT_MAX, only_hooks=True)
@@ -85,13 +87,14 @@ class Position:
         self._newest = {(each.node, each.boot_id): each.seq for events in past.events.values() for each in events}
         self._heard_ms = dict.fromkeys(past.events, now_ms)
         self._missing = set(past.missing)
-        self._turn_ms = now_ms
+        self._backlog: Counter[NodeId] = Counter()
+        """The events of each node since the queues were last empty, or since its last `OVERRUN`."""
 
-    def advance(self, news: Iterable[News], now_ms: float) -> Iterator[Event | Notice]:
-        """Yield what has changed about the nodes, and then the lines that are new."""
-        if now_ms - self._turn_ms >= BLOCKED_MS:
-            yield from (Notice(Change.OVERRUN, node) for node in self._heard_ms)
-        self._turn_ms = now_ms
+    def advance(self, news: Iterable[News], now_ms: float, *, is_behind: bool = False) -> Iterator[Event | Notice]:
+        """Yield what has changed about the nodes, and then the lines that are new.
+
+        `is_behind` says that more events wait in the queues.
+        """
         streams: dict[NodeId, list[Event]] = {}
         for node, delivery in news:
             unread = [each for each in delivery.events if each.seq > self._newest.get((node, each.boot_id), 0)]
@@ -100,8 +103,12 @@ class Position:
             if node in self._missing:
                 self._missing.remove(node)
                 yield Notice(Change.BACK, node)
-            if len(unread) >= RECENT_MAX:
+            self._backlog[node] += len(delivery.events)
+            if len(unread) >= RECENT_MAX or self._backlog[node] >= BACKLOG_MAX:
+                del self._backlog[node]
                 yield Notice(Change.OVERRUN, node)
+        if not is_behind:
+            self._backlog.clear()
         for node, heard_ms in self._heard_ms.items():
             if now_ms - heard_ms >= SILENT_MS and node not in self._missing:
                 self._missing.add(node)
@@ -118,5 +125,6 @@ def follow_output(config: Config, past: Output) -> Iterator[Event | Notice]:
         while True:
             ready = sources.wait(_TURN_MS)
             now_ms = monotonic() * 1_000
-            yield from position.advance(sources.take(ready, now_ms), now_ms)
+            news = sources.take(ready, now_ms)
+            yield from position.advance(news, now_ms, is_behind=bool(sources.wait(0)))
             sources.check_cluster()
