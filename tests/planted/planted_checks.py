@@ -258,6 +258,7 @@ CHECKS = {
         _failed_test,
     ),
     "proof": Check(_pytest("tests/patterns/test_patterns_proof.py"), _failed_test),
+    "jobstate": Check(_pytest("tests/replica/scripts/test_replica_jobstate.py"), _failed_test),
     "notices": Check(_pytest("tests/replica/scripts/test_replica_notices.py"), _failed_test),
     "failover": Check(_pytest("tests/client/test_client_probes.py"), _failed_test),
     "jobstores": Check(_pytest("tests/patterns/test_patterns_jobstores.py"), _failed_test),

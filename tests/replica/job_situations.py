@@ -69,6 +69,15 @@ def stopped():
     return _after(service, 5_000)
 
 
+def cut_in_pause():
+    service = pair()
+    service.call(service.led(), HooksPause(0, True))
+    service.run(100)
+    service.isolate("n1")
+    service.led(other_than="n1")
+    return _after(service, 1_000)
+
+
 def without_job(statuses, *names):
     """Return the statuses as they would be if these nodes had no job."""
     changed = dict(statuses)

@@ -103,6 +103,16 @@ def test_tie_breaker_alone_does_not_claim_that_there_is_no_job():
     assert job_state(alone).phase is job_state(dict.fromkeys(alone)).phase is Phase.UNKNOWN
 
 
+def test_paused_job_runs_on_under_another_leader():
+    job = job_state(situations.cut_in_pause())
+    assert job.facts.leader.node != "n1" and (job.phase, job.node) == (Phase.RUNNING, "n1")
+
+
+def test_voter_that_is_down_may_have_the_job():
+    statuses = situations.without_job(situations.running(), "n2") | {"n3": None}
+    assert job_state(statuses).cause is None
+
+
 def test_state_says_since_when():
     assert job_state(situations.running()).since_ms == pytest.approx(2_300, abs=200)
     assert job_state(situations.cut()).since_ms == pytest.approx(3_500, abs=200)
