@@ -113,6 +113,14 @@ def test_voter_that_is_down_may_have_the_job():
     assert job_state(statuses).cause is None
 
 
+@pytest.mark.parametrize(("failed_term", "is_advised"), [(0, True), (1, False)])
+def test_check_that_has_failed_beside_the_job_gets_no_advice_to_run_only_there(failed_term, is_advised):
+    statuses = situations.running()
+    condition = replace(statuses["n2"].condition, check_failure="exit code 22", check_failed_term=failed_term)
+    statuses["n2"] = replace(statuses["n2"], condition=condition)
+    assert ("--leader-check" in judge(statuses).advice) is is_advised
+
+
 def test_state_says_since_when():
     assert job_state(situations.running()).since_ms == pytest.approx(2_300, abs=200)
     assert job_state(situations.cut()).since_ms == pytest.approx(3_500, abs=200)

@@ -163,10 +163,18 @@ def test_message_names_the_cause_without_output_until_it_is_sent():
     messages = Messages(lambda: [JobRun("n1", 1, 0, 9, Ending.CRASH, "exit code 3", "hunter2"), JobRun("n2", 2, 10)])
     cause = "The job's run on n1 has ended: crashed (exit code 3)."
     assert messages.next(WELL) == "OK  The job runs on n1.  Text."
-    assert messages.next(WAITING) == f"DEGRADED  {cause}  Text."
+    assert messages.next(WAITING) == f"DEGRADED  {cause}  No new run has started yet.  Text."
     assert messages.next(SHORT) == f"DEGRADED  The job runs on n2.  {cause}  Text."
     assert cause in messages.next(MOVED, is_last_unsent=True)
     assert cause not in messages.next(SHORT)
+
+
+@pytest.mark.parametrize(("stage", "is_told"), [(Stage.WORKS, False), (Stage.HANDOVER, True)])
+def test_restart_that_has_worked_is_not_the_cause_of_a_later_message(stage, is_told):
+    messages = Messages(lambda: [JobRun("n1", 1, 0, 9, Ending.RESTART), JobRun("n1", 1, 10)])
+    messages.next(WELL)
+    later = Sight(Verdict(Level.DEGRADED, "Text."), stage, "n1", (1, 99))
+    assert ("restarted" in messages.next(later)) is is_told
 
 
 def test_handover_that_is_on_time_is_not_told():

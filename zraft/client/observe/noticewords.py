@@ -22,9 +22,10 @@ class Messages:
         if sight.run is not None and (sight.stage is Stage.WORKS or self._before is None):
             self._before = sight
         verdict = sight.verdict
-        return one_line(
-            "  ".join(filter(None, (verdict.level, _where(sight), self._cause, verdict.text, verdict.advice)))
-        )
+        parts = [verdict.level, _where(sight), self._cause]
+        if self._cause and sight.stage is Stage.HANDOVER and sight.node is None:
+            parts.append("No new run has started yet.")
+        return one_line("  ".join(filter(None, (*parts, verdict.text, verdict.advice))))
 
     def _why_moved(self, sight: Sight) -> str:
         before = self._before
@@ -33,9 +34,16 @@ class Messages:
         term, _ = before.run
         runs = [run for run in self._read_runs() if run.node == before.node and run.term >= term and run.ending]
         has_moved = sight.node != before.node
-        if runs and (has_moved or runs[-1].ending is not Ending.RECYCLED):
+        if runs and (has_moved or _is_news(runs[-1], sight)):
             return f"The job's run on {before.node} has ended: {why_ended(runs[-1], with_output=False)}."
         return f"The job was on {before.node}." if has_moved else ""
+
+
+def _is_news(run: JobRun, sight: Sight) -> bool:
+    """Return whether to tell why a run has ended in place. A restart that has worked may be weeks old."""
+    if run.ending is Ending.RESTART:
+        return sight.stage is not Stage.WORKS
+    return run.ending is not Ending.RECYCLED
 
 
 def _where(sight: Sight) -> str:

@@ -88,7 +88,8 @@ def _fails_only_on_standbys(leader: Condition, voters: Iterable[Condition]) -> b
     standbys = [each for each in voters if not each.is_holder and rank_of(each) is not Rank.NEVER]
     passes = leader.is_holder and not (leader.check_failure or leader.is_unproven or leader.is_check_required)
     # A node that has just lost the job by its check has failed that beside the job.
-    return passes and any(each.check_failure and not (each.is_check_only_one or each.probation) for each in standbys)
+    others = [each for each in standbys if not (each.probation or each.check_failed_term)]
+    return passes and any(each.check_failure and not each.is_check_only_one for each in others)
 
 
 def failback_warning(statuses: Mapping[NodeId, Status | None], leader: NodeId) -> str:
