@@ -363,6 +363,8 @@ CHECKS = {
     "supervisor": Check(_pytest("tests/supervisor", "tests/cluster", "-m", "not processes"), _failed_test),
     "coordination": Check(_pytest("tests/coordination", f"--ignore={_LOCK_GUARD}"), _failed_test),
     "simulated-service": Check(_pytest("tests/simulation/test_simulation_service.py"), _failed_test),
+    "stop-proof": Check(_pytest("tests/replica/scripts/test_replica_jobstop.py"), _failed_test),
+    "simulated-stops": Check(_pytest("tests/simulation/test_simulation_stops.py"), _failed_test),
     "simulated-rest": Check(_pytest("tests/simulation/test_simulation_rest.py"), _failed_test),
     "explorer": Check(_pytest("tests/simulation/test_simulation_explorer.py", "-k", "not shortest"), _failed_test),
     "simulator": Check([sys.executable, "tests/planted/planted_simulator.py", str(BUDGET_S)], _failed_seed),

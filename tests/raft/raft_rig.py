@@ -218,6 +218,12 @@ class Rig:
         raft.step_down(reason, self.now)
         self._happened(raft)
 
+    def begin_next_term(self, id: NodeId) -> None:
+        """Make a leader give up its term."""
+        raft = self._awake(id)
+        raft.begin_next_term(self.now)
+        self._happened(raft)
+
     def snapshot(self, id: NodeId) -> None:
         """Take a snapshot of what a node has applied; its disk has it later."""
         log, disk = self.rafts[id].log, self.disks[id]

@@ -89,8 +89,29 @@ def test_follower_ignores_what_concerns_a_leader():
     rig = led()
     raft = rig.rafts["n2"]
     raft.step_down("quorum_lost", rig.now)
+    raft.begin_next_term(rig.now)
     raft.unreachable("n3")
     assert raft.ready() is None
+
+
+@pytest.mark.parametrize("count", [1, 3])
+def test_leader_wins_the_next_term_without_a_timeout_and_keeps_its_entries(count):
+    rig = led(count)
+    entry = rig.propose("n1", b"x")
+    rig.begin_next_term("n1")
+    rig.stabilize()
+    assert [(each.id, each.term) for each in rig.leaders] == [("n1", entry.term + 1)]
+    assert rig.witness.ledger[entry.index - 1].id == entry
+
+
+def test_leader_leaves_the_next_term_to_the_successor_that_it_has_told():
+    rig = led()
+    term = rig.rafts["n1"].term
+    rig.transfer("n1", "n2")
+    rig.begin_next_term("n1")
+    assert (rig.rafts["n1"].role_name, rig.rafts["n1"].term) == (Role.FOLLOWER, term)
+    rig.stabilize()
+    assert [(each.id, each.term) for each in rig.leaders] == [("n2", term + 1)]
 
 
 # -- members

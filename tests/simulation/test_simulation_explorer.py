@@ -1,5 +1,7 @@
 """The explorer: no order of events makes two leader scripts overlap, and a broken rule gives a shortest trace."""
 
+from math import inf
+
 import pytest
 from msgspec.structs import replace
 
@@ -7,7 +9,8 @@ from zraft.hooks.deciding.restartpolicy import Mode
 from zraft.replica.scripts.scriptlease import LeaseHolder
 from zraft.simulation.explorer.host import Host, Situation, settings_of
 from zraft.simulation.explorer.search import SHORT, Bounds, explore
-from zraft.wire.scriptlease import Pause, entry_data
+from zraft.wire.jobstop import Stop
+from zraft.wire.scriptlease import Claim, Pause, entry_data
 
 
 @pytest.mark.parametrize("mode", [Mode.SERVICE, Mode.ONESHOT])
@@ -69,6 +72,25 @@ def test_automatic_restart_in_a_pause_overlaps_with_nothing() -> None:
     purpose = Situation.AUTOMATIC_RESTART, Situation.RESTART_OF_A_FOLLOWER
     result = explore(Bounds(Mode.SERVICE, ticks=0, faults=2, terms=2, restarts=True, purpose=purpose))
     assert (result.trace, result.serving) == ([], {1, 2})
+
+
+def test_no_script_runs_between_the_proof_of_a_stop_and_a_start() -> None:
+    purpose = Situation.STOP_BY_NOTICE, Situation.STOP_WITHOUT_LEASE, Situation.START
+    assert explore(Bounds(Mode.SERVICE, ticks=0, faults=0, terms=2, stops=2, purpose=purpose)).trace == []
+
+
+def test_success_at_the_commit_of_a_stop_gives_the_shortest_trace(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(LeaseHolder, "stopped_from", lambda self: 0 if self._machines.lease_state.is_stopped else inf)
+    trace = [" ".join(line.split()) for line in explore(Bounds(Mode.SERVICE, ticks=0, faults=0, stops=1)).trace]
+    assert trace[2:] == ["0 s a: the operator stops the job a runs leader, the stop is proved"]
+
+
+def test_time_proves_no_stop_of_the_leaders_own_unbounded_lease() -> None:
+    host = Host(settings_of("a", Mode.SERVICE))
+    lease = Claim(1, b"a", b"b").entry("a", 2_000)
+    changes = map(entry_data, (Pause(paused=True), Pause(paused=False), Stop()))
+    host.learn(2, "a", tuple((1, data) for data in (lease, *changes)))
+    assert host.node.lease.free_from() < host.node.lease.stopped_from() == inf
 
 
 def test_search_that_misses_its_purpose_fails() -> None:

@@ -17,6 +17,7 @@ Reading order
 5. `network`, `disk`, `diskthread`, `durable`, `guard` and `healthcheck` are the environment of a node.
 6. `faults` causes the faults of the plan; `copies` has clones and rollbacks.
 7. `violation` lists the invariants, `invariants` and `scriptchecker` check them, and `liveness` runs the second phase.
+   `stopchecker` checks the promise of a stopped job.
 8. `clients` uses the state machines of `machines` and writes a `history`, which the `checkers` compare with the log.
 9. `sessionclient`, `lockclient` and `watchclient` run the decisions of the product's client, each in a `clientprocess`.
    `keepalive` and `watcher` stand in for the threads that keep its leases alive and ask for its watches.

@@ -12,6 +12,7 @@ from zraft.simulation.machines import create_machines
 from zraft.simulation.network import Name, Network
 from zraft.simulation.observer import Observer
 from zraft.simulation.plan import Plan
+from zraft.simulation.stopchecker import StopChecker
 from zraft.simulation.timeline import SeededRandom, Timeline, chance
 
 CLUSTER_ID = 0x51B
@@ -50,6 +51,7 @@ class Context:
         self.network = Network(self.timeline, plan, self.random.of("net"), self.hits)
         self.checker = InvariantChecker(plan.digest_entries, self.empty_state)
         self.checker.states.by_value = bool(plan.machine)
+        self.stops = StopChecker(self.checker)
         self.answered_at: dict[tuple[bytes, bytes], tuple[Term, Index]] = {}
         self.ids = tuple(f"n{number}" for number in range(1, plan.nodes + plan.spare + 1))
         self.voters = self.ids[: plan.nodes]

@@ -22,7 +22,7 @@ from zraft.simulation.plan import (
 from zraft.simulation.scriptchecker import drained_by
 from zraft.simulation.timeline import STALE, chance, log_uniform
 from zraft.wire.codec import Codec
-from zraft.wire.requests import DrainRequest, VerifyRequest
+from zraft.wire.requests import DrainRequest, JobStopRequest, VerifyRequest
 from zraft.wire.scriptlease import SECRET_BYTES, Notice
 
 PARTITIONS = ("isolate", "split", "one_way", "bridge", "ring", "chain", "single_link")
@@ -40,9 +40,11 @@ RESTART_SPANS = 4
 """Wrong addresses after a restart last so many times as long as other faults: for many elections."""
 LASTING_SHARE = 0.3
 """Share of broken scripts that no timer repairs."""
+REPEATED_SHARE = 0.2
+"""Share of the stops and starts of the job that ask for the state that it has."""
 VOTERS_MAX = 7
 OPERATOR = b"operator"
-"""The client that asks for comparisons and drains."""
+"""The client that asks for comparisons, drains and stops."""
 
 
 class Nemesis:
@@ -59,6 +61,7 @@ class Nemesis:
         self._context = simulation.context
         self._random = self._context.random.of("faults")
         self._service_random = self._context.random.of("service")
+        self._stop_random = self._context.random.of("stops")
         self.operator = Operator(simulation, self._context.random.of("membership"))
         self._undo: list[Callable[[], object]] = []
         """Functions that end the lasting faults."""
@@ -75,7 +78,7 @@ class Nemesis:
                 self._plan(kind, rate)
 
     def stop(self) -> None:
-        """End all faults, except drains, some broken scripts and the `LASTING_FAULTS`, and cause no more."""
+        """End all faults, except drains, a stop, some broken scripts and the `LASTING_FAULTS`, and cause no more."""
         self._stopped = True
         for undo in self._undo:
             undo()
@@ -110,6 +113,7 @@ class Nemesis:
             "check_fails": lambda: self._break({"check"}),
             "role_script_fails": lambda: self._break({"follower"}, {"leader_changed"}, {"follower", "leader_changed"}),
             "drain": self._drain,
+            "job_stop": self._stop_or_start,
             "all_disks_slow": self._slow_all_disks,
             "all_starved": self._starve_all,
             "wipe": self.operator.wipe,
@@ -346,6 +350,17 @@ class Nemesis:
         for process in leaders:
             node = self._service_random.choice((process.id, *context.ids))
             context.request(OPERATOR, process.id, self._codec.encode(DrainRequest(2, node, node not in drained)))
+        return bool(leaders)
+
+    def _stop_or_start(self) -> bool:
+        is_stopped = self._context.stops.is_stopped()
+        return self.set_stopped(is_stopped=is_stopped if chance(self._stop_random, REPEATED_SHARE) else not is_stopped)
+
+    def set_stopped(self, *, is_stopped: bool) -> bool:
+        """Ask each leader to stop the job, or to start it. Return whether there was a leader."""
+        leaders = list(self._simulation.leaders())
+        for process in leaders:
+            self._context.request(OPERATOR, process.id, self._codec.encode(JobStopRequest(3, is_stopped)))
         return bool(leaders)
 
     # -- duration ------------------------------------------------------------------------------------------------------

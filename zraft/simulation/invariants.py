@@ -655,6 +655,10 @@ class LeaderScripts:
         self.overlaps += bool(others)
         self._runs[guard] = _Run(node, token, lasting)
 
+    def in_effect(self) -> list[NodeId]:
+        """Return the nodes whose script runs or has left effects, apart from those that were suspended under it."""
+        return [run.node for run in self._runs.values() if not run.suspended]
+
     def _is_committed(self, token: Term) -> bool:
         for entry in reversed(self._committed):
             if entry.term < token:

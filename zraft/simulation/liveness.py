@@ -1,10 +1,11 @@
-"""The liveness phase: all faults have ended, and the cluster must make progress in time (L1 to L4, L7, L9).
+"""The liveness phase: all faults have ended, and the cluster must make progress in time (L1 to L4, L7, L9, L10).
 
 If all disks are slow or all nodes are starved, the cluster must first make progress in spite of that (L8).
 
 1. In half of the runs only a majority recovers at first. The other nodes are down, or connected in one direction only,
    or connected to one node of the majority. They must not prevent progress (L2).
 2. All nodes recover. There must be a leader, every request must end, and all members must become equal (L1, L4).
+   A stop of the job must be proved, and a start must end it (L10).
 3. In some runs the leader's disk stalls. Another node must take over (L3).
 4. The leader script must run on a fit node, in some runs also after a minority is cut off (L7).
 5. In some runs a steady fault follows, under which the scripts must come to rest (L9, `rest`).
@@ -21,7 +22,7 @@ from zraft.raft.leader import Leader
 from zraft.raft.state import RELUCTANCE_TIMEOUTS, ROUND_DOUBLINGS_MAX
 from zraft.raft.types import EntryKind, Membership, NodeId, decode_membership
 from zraft.simulation.cluster import Simulation
-from zraft.simulation.faults import Nemesis
+from zraft.simulation.faults import CLOG_MS, Nemesis
 from zraft.simulation.invariants import state_of
 from zraft.simulation.network import Pair, between
 from zraft.simulation.node import Process
@@ -43,6 +44,8 @@ SETTLE_TIMEOUTS = 60
 """Pending requests must end, and nodes that lag behind must catch up, within this time."""
 STALL_TIMEOUTS = 3
 """A leader whose disk has stalled must be replaced within this time after the stall was detected."""
+LATE_TIMEOUTS = 10
+"""The duplicate of a request arrives within this time."""
 STEADY_TIMEOUTS = 2
 """The leader script must stay on a fit node for this time."""
 
@@ -88,6 +91,8 @@ class Liveness:
             if majority is not None:
                 self._check_majority(majority)
         self._check_all()
+        if "job_stop" in self._context.plan.faults:
+            self._check_stop()
         if self._random.random() < 0.3:  # noqa: PLR2004 - some of the runs
             self._check_stalled_leader()
         self.check_service(self._context.ids)
@@ -295,6 +300,31 @@ class Liveness:
             states[process.machines.index].append(process.checker.states.comparable(process.machines))
         if any(len({*equal}) > 1 for equal in states.values()):
             raise Violation("L1", f"{', '.join(process.id for process in self._members())} have different states")
+
+    def _check_stop(self) -> None:
+        """Stop the job, wait for the proof, and start it. `check_service` then expects it back."""
+        context = self._context
+        self._nemesis.set_stopped(is_stopped=True)
+        self._simulation.run_for(max(CLOG_MS, LATE_TIMEOUTS * context.plan.election_upper_ms))
+        if not context.stops.is_stopped():
+            return
+        context.checker.checked["L10"] += 1
+        backoff_ms = retry_delay_ms(RETRY_DOUBLINGS_MAX + 1) / (1 - context.plan.clock_drift)
+        within = SETTLE_TIMEOUTS * self._timeout_ms + backoff_ms
+        if self._can_prove_stop() and not self._simulation.run_until(context.stops.is_promised, within):
+            views = [each.replica.placement.stop_proof.view() for each in self._simulation.leaders()]
+            raise Violation("L10", f"no proof after {within:.0f} ms: {views}")
+        for _ in range(SETTLE_TIMEOUTS):
+            self._nemesis.set_stopped(is_stopped=False)
+            if self._simulation.run_until(lambda: not context.stops.is_stopped(), self._timeout_ms):
+                self._expect(self._are_equal, "L4", self._describe)
+                return
+        raise Violation("L10", f"no start is committed: {self._describe()}")
+
+    def _can_prove_stop(self) -> bool:
+        members = [each.id for each in self._members()]
+        can_clean_up = all("follower" not in self._context.broken[id] for id in members)
+        return can_clean_up and self._context.stops.holder in (None, *members)
 
     # -- 3. the leader's disk ------------------------------------------------------------------------------------------
 

@@ -52,6 +52,7 @@ from zraft.wire.codec import PEER_KINDS, REQUEST_KINDS, Codec
 from zraft.wire.comparison import Inquiry
 from zraft.wire.events import Event, Publisher
 from zraft.wire.generations import UNMARKED, Generation, Mark, Presence
+from zraft.wire.jobstop import Awaits
 from zraft.wire.moves import may_be_clone
 from zraft.wire.requests import Batch, PastEvents, Reply
 from zraft.wire.scriptlease import Notice, PeerMessage
@@ -565,6 +566,7 @@ class Process:
             self.node.disk_failed(error)
             return None
         self.checker.check_turn(self)
+        self._check_stop()
         self._busy_until = timeline.now + self.context.plan.turn_ms * self.slowness * handled
         if self.context.cpu_wait_ms:
             self._busy_until += self._pauses.uniform(0, self.context.cpu_wait_ms)
@@ -636,6 +638,11 @@ class Process:
         if damaged:
             raise Violation("I22", f"{self.id} accepts a damaged message as {received}")
         return received
+
+    def _check_stop(self) -> None:
+        stop = self.replica.placement.stop_proof.view()
+        if stop is not None and stop.awaits in (None, Awaits.COMMIT):
+            self.context.stops.called_proved(self.id, self.machines.index)
 
     def _check_commit(self) -> None:
         if self.raft.log.commit_index != self.notes.commit_index:

@@ -106,6 +106,7 @@ SERVICE_FAULTS: Final = {
     "check_fails": "the nodes have a health check, and it fails on one host",
     "role_script_fails": "the nodes have a leader_changed script; it, the follower script or both fail on one host",
     "drain": "a member is drained, or its drain ends",
+    "job_stop": "the job is stopped, or started again",
 }
 """Some of these outlast the other faults, so that the leader script must avoid such a node."""
 LASTING_FAULTS: Final = {

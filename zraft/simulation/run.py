@@ -23,6 +23,7 @@ from zraft.simulation.cluster import Simulation
 from zraft.simulation.disasters import Disasters, disaster_plan
 from zraft.simulation.faults import Nemesis
 from zraft.simulation.jobs.commands import CommandTrial
+from zraft.simulation.jobs.stops import StopTrial
 from zraft.simulation.jobs.trial import JobTrial
 from zraft.simulation.liveness import Liveness
 from zraft.simulation.observer import Record
@@ -108,7 +109,7 @@ def _run_cluster(simulation: Simulation) -> Report:
         if "bad_deployment" in plan.faults and not plan.machine:
             _run_beside(simulation, JobTrial(plan))
         if "operator_commands" in plan.faults and not plan.machine:
-            _run_beside(simulation, CommandTrial(plan))
+            _run_beside(simulation, StopTrial(plan) if "job_stop" in plan.faults else CommandTrial(plan))
     except Violation as error:
         violation, broken = str(error), error.id
     except Broken as error:

@@ -57,6 +57,9 @@ class ScriptChecker:
         self._leader_runs = order["event"] == "leader"
         if self._leader_runs:
             self.serving_term, self.has_failed_to_follow = int(order["env"]["ZRAFT_TERM"]), False
+            # A clone reports under the name of the holder, and knows nothing of the holder's cleanup.
+            needs_cleanup = bool(order.get("afterwards")) and "clone" not in self._context.plan.faults
+            self._context.stops.leader_started(self._node, needs_cleanup=needs_cleanup)
         elif order["event"] == "follower":
             self.serving_term = 0
 
@@ -73,6 +76,8 @@ class ScriptChecker:
             self.has_failed_to_follow = exit_code != 0
         elif event == "follower" and exit_code is not None:
             self._release_from = min(self._release_from, now_ms + plan.grace_ms) if exit_code else -inf
+            if exit_code == 0:
+                self._context.stops.uncleaned.discard(self._node)
 
     def released(self, term: Term, now_ms: float) -> None:
         """Check that the guard may let the next leader start before the lease has expired."""

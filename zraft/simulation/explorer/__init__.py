@@ -1,5 +1,9 @@
 """Visits every order of events for the script lease, within bounds, and checks that leader scripts never overlap.
 
+Searches with `Bounds.stops` also stop and start the job. They check that no script is in effect from the moment at
+which a leader has the proof of a stop (`LeaseHolder.stopped_from`) until a start is committed. The report on the
+`follower` script can only delay that moment; the simulator checks it.
+
 There is no second model: `host` runs the product's `LeaseHolder`, `LeaseNotices`, `HookScheduler`, `Lifecycle`,
 `RunQueue` and `LeaseState`. `search` goes through the states breadth first, so the trace of an overlap is a shortest
 one. ``scripts/explore`` runs it.

@@ -38,6 +38,12 @@ class Situation(StrEnum):
     AUTOMATIC_RESTART = "automatic restart"
     RESTART_OF_A_FOLLOWER = "restart of a follower"
     """A service starts again after an exit with 0: on the leader, or in a pause on a node that no longer leads."""
+    STOP_WITHOUT_LEASE = "stop without a lease"
+    STOP_BY_NOTICE = "stop by notice"
+    STOP_BY_TIME = "stop by time"
+    """A leader has the proof that the job is stopped."""
+    START = "start"
+    """A `leader` script runs under a lease that follows a stop and a start."""
 
 
 def settings_of(node: NodeId, mode: Mode, yield_ticks: int = 1, *, restarts_on_success: bool = False) -> HookSettings:
@@ -369,6 +375,15 @@ class Node:
         self.lease.advance(self._host.now_ms(), may_start=True)
         if held is not None and held.lease.node != self.raft.id and self.raft.proposal not in (None, proposal):
             self._host.reached |= {Situation.NOTICE if self.lease.notices.shown == held.lease.term else Situation.WAIT}
+
+    def stop_proof(self) -> Situation | None:
+        """Return what proves to this node that the job is stopped; None if nothing does."""
+        if self._host.now_ms() < self.lease.stopped_from():
+            return None
+        held = self.raft.lease_state.held
+        if held is None:
+            return Situation.STOP_WITHOUT_LEASE
+        return Situation.STOP_BY_NOTICE if self.lease.notices.shown == held.lease.term else Situation.STOP_BY_TIME
 
     def _draw_secret(self, size: int) -> bytes:
         self._secrets = 1 - self._secrets

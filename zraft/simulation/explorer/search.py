@@ -8,9 +8,12 @@ from zraft.hooks.deciding.restartpolicy import Mode
 from zraft.raft.types import Term
 from zraft.simulation.explorer.host import HOSTS, Host, Log, Situation, settings_of
 from zraft.simulation.explorer.states import Event, HostStates, View
+from zraft.wire.jobstop import Start, Stop
 from zraft.wire.scriptlease import Pause, entry_data
 
 _PAUSE, _RESUME = entry_data(Pause(paused=True)), entry_data(Pause(paused=False))
+_STOP = entry_data(Stop())
+_START = entry_data(Start())
 
 
 class Bounds(NamedTuple):
@@ -24,6 +27,8 @@ class Bounds(NamedTuple):
     """``yield_after_ms``. With one tick, each deadline passes before a heartbeat can extend it."""
     restarts: bool = False
     """Whether the service has ``on_success: restart``. Each exit with 0 counts as a fault, so that the search ends."""
+    stops: int = 0
+    """How often the operator may stop the job. A start may follow each stop."""
     purpose: tuple[Situation, ...] = ()
     """What the search must reach."""
 
@@ -33,6 +38,7 @@ _RENEWALS = Situation.RENEWAL, Situation.QUIET_RENEWAL
 _FAULTS = Situation.NOTICE, Situation.ORPHAN, Situation.UNBOUNDED
 _OF_A_SERVICE = *_FAULTS, Situation.WAIT, Situation.DEADLINE, Situation.RESTART
 _RECYCLING = Situation.AUTOMATIC_RESTART, Situation.DEADLINE, *_HANDOVERS
+_STOPS = Situation.STOP_BY_NOTICE, Situation.START
 SHORT = (
     Bounds(Mode.SERVICE, ticks=2, faults=0, purpose=(*_HANDOVERS, Situation.DEADLINE)),
     Bounds(Mode.SERVICE, ticks=0, faults=1, purpose=(*_FAULTS, Situation.RESTART)),
@@ -40,6 +46,8 @@ SHORT = (
     Bounds(Mode.ONESHOT, ticks=4, faults=0, terms=2, purpose=_HANDOVERS),
     Bounds(Mode.SERVICE, ticks=4, faults=1, terms=2, yield_ticks=2, purpose=(*_OF_A_SERVICE, *_RENEWALS)),
     Bounds(Mode.SERVICE, ticks=2, faults=1, terms=2, restarts=True, purpose=_RECYCLING),
+    Bounds(Mode.SERVICE, ticks=2, faults=0, terms=2, stops=1, purpose=(*_STOPS, Situation.STOP_BY_TIME)),
+    Bounds(Mode.ONESHOT, ticks=0, faults=1, terms=2, stops=1, purpose=(*_STOPS, *_FAULTS)),
 )
 """The searches of continuous integration. The handover takes `yield_ticks` + 1 for a service, and + 3 for a oneshot."""
 LONG = (
@@ -53,6 +61,7 @@ LONG = (
         purpose=(*_OF_A_SERVICE, *_RECYCLING, Situation.RESTART_OF_A_FOLLOWER),
     ),
     Bounds(Mode.ONESHOT, ticks=4, faults=1, terms=2, purpose=(*_FAULTS, Situation.WAIT)),
+    Bounds(Mode.SERVICE, ticks=2, faults=1, terms=2, stops=1, purpose=(*_STOPS, *_FAULTS, Situation.STOP_BY_TIME)),
 )
 
 
@@ -63,7 +72,7 @@ class Result(NamedTuple):
     serving: frozenset[Term]
     """The terms in which a `leader` script has started in some state. A search without starts would prove nothing."""
     trace: list[str]
-    """A shortest way to two `leader` scripts at once; empty if there is none."""
+    """A shortest way to two `leader` scripts at once, or to one in spite of a proved stop; empty if there is none."""
 
 
 class World(NamedTuple):
@@ -80,6 +89,8 @@ class World(NamedTuple):
     """The committed entries."""
     proposal: bytes | None = None
     """The entry that the newest leader has appended. The next leader may commit it, or lose it."""
+    is_promised: bool = False
+    """Whether ``job stop`` may have reported success, and no start is committed since."""
 
 
 Step = tuple[int | None, str, World]
@@ -87,13 +98,14 @@ Step = tuple[int | None, str, World]
 
 
 def explore(bounds: Bounds) -> Result:
-    """Visit every state within the bounds, or stop at the first overlap. Asserts that the purpose is reached."""
+    """Visit every state within the bounds, or stop at the first violation. Asserts that the purpose is reached."""
     return _Search(bounds).run()
 
 
 class _Search:
     def __init__(self, bounds: Bounds) -> None:
         self._bounds = bounds
+        self._reached: set[Situation] = set()
         self._states: list[HostStates] = []
         for node in HOSTS:
             host = Host(settings_of(node, bounds.mode, bounds.yield_ticks, restarts_on_success=bounds.restarts))
@@ -115,9 +127,9 @@ class _Search:
                 waiting.append(after)
                 views = self._views(after)
                 serving |= {each.term for each in views if each.script == "leader" and each.leads}
-                if all(each.is_in_effect for each in views):
+                if sum(each.is_in_effect for each in views) > (0 if after.is_promised else 1):
                     return Result(len(parents), frozenset(serving), self._trace(after, parents))
-        missed = {*self._bounds.purpose}.difference(*(each.reached for each in self._states))
+        missed = {*self._bounds.purpose}.difference(self._reached, *(each.reached for each in self._states))
         assert not missed, f"the search has not reached: {', '.join(sorted(missed))}"
         return Result(len(parents), frozenset(serving), [])
 
@@ -131,6 +143,8 @@ class _Search:
                 for name, each in zip(HOSTS, self._views(world), strict=True)
                 if each.script
             ]
+            if world.is_promised:
+                scripts.append("the stop is proved")
             lines.append(f"{self._bounds.ticks - world.ticks} s  {who + text:56}{', '.join(scripts)}".rstrip())
             world = before
         return lines[::-1]
@@ -144,7 +158,17 @@ class _Search:
         view, hosts = self._states[host].views[state], (world.hosts[0], state) if host else (state, world.hosts[1])
         is_committed = world.log[-1:] == ((view.term, view.proposal),)
         is_new = view.proposal is not None and view.term == world.term and not is_committed
-        return world._replace(hosts=hosts, proposal=view.proposal if is_new else world.proposal)
+        after = world._replace(hosts=hosts, proposal=view.proposal if is_new else world.proposal)
+        return self._follow_stop(after, view) if self._bounds.stops else after
+
+    def _follow_stop(self, world: World, view: View) -> World:
+        """Count a proof from the moment at which a host has it, unless a start has ended that stop."""
+        if view.script == "leader" and view.is_holder and (view.term, _START) in world.log[:-1]:
+            self._reached.add(Situation.START)
+        if view.stop_proof is None or any(data == _START for _, data in world.log[view.applied :]):
+            return world
+        self._reached.add(view.stop_proof)
+        return world._replace(is_promised=True)
 
     def _steps(self, world: World) -> Iterator[Step]:
         if world.ticks and world.term:
@@ -182,19 +206,37 @@ class _Search:
                 yield host, f"gets the notice for term {notice.term}", self._at(world, host, ("receive", notice))
         if view.leads and view.term == world.term:
             yield from self._heartbeats(world, host, view)
-            is_paused = next((data == _PAUSE for _, data in world.log[::-1] if data in (_PAUSE, _RESUME)), False)
             if world.proposal is not None:
                 yield host, "its lease is committed", tell(commit(world.proposal))
-            elif is_paused:
-                yield host, "the operator resumes scripts", tell(commit(_RESUME))
-            elif world.faults:
-                yield host, "the operator pauses scripts", tell(commit(_PAUSE)._replace(faults=world.faults - 1))
+            for text, after in _commands(world, self._bounds):
+                yield host, text, tell(after)
         elif (view.leads or view.is_holder) and world.leader != host:
             yield host, f"hears the leader of term {world.term}", tell(world)
         own = tuple(entry for entry in world.log if entry[0] <= view.term)
         if view.leads and view.term < world.term and len(own) > view.applied:
             late = ("learn", view.term, HOSTS[host], own)
             yield host, "learns late that its lease is committed", self._at(world, host, late)
+
+
+def _commands(world: World, bounds: Bounds) -> Iterator[tuple[str, World]]:
+    """Yield the commands that the leader accepts, each with the state after its commit."""
+
+    def commit(data: bytes) -> World:
+        return world._replace(log=(*world.log, (world.term, data)))
+
+    given = [data for _, data in world.log]
+    is_paused = given.count(_PAUSE) > given.count(_RESUME)
+    is_stopped = given.count(_STOP) > given.count(_START)
+    if not (is_paused or is_stopped) and given.count(_STOP) < bounds.stops:
+        yield "the operator stops the job", commit(_STOP)  # A lease that is under way follows the stop in the log.
+    if world.proposal is not None:
+        return
+    if is_stopped:
+        yield "the operator starts the job", commit(_START)._replace(is_promised=False)
+    elif is_paused:
+        yield "the operator resumes scripts", commit(_RESUME)
+    elif world.faults:
+        yield "the operator pauses scripts", commit(_PAUSE)._replace(faults=world.faults - 1)
 
 
 def _free_events(view: View, mode: Mode) -> Iterator[tuple[str, Event]]:

@@ -46,6 +46,7 @@ class View(NamedTuple):
     """Whether a quorum has answered in this tick, so that another answer changes nothing."""
     applied: int = 0
     proposal: bytes | None = None
+    stop_proof: Situation | None = None
 
 
 class HostStates:
@@ -143,4 +144,5 @@ def _view_of(host: Host) -> View:
         is_confirmed=raft.confirmed_at == host.now_ms(),
         applied=raft.applied,
         proposal=raft.proposal,
+        stop_proof=node.stop_proof(),
     )

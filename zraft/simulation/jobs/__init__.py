@@ -5,5 +5,5 @@
 3. `trial` deploys bad versions, disturbs nodes, and computes the real verdict from the statuses all the while.
    In the end some hosts may lose the job's program. Or it repairs only one node,
    which the broken ones must not starve.
-4. `commands` pauses, restarts, drains, removes and replaces, during partitions.
+4. `commands` pauses, restarts, drains, removes and replaces, during partitions. `stops` adds stops and starts.
 """

@@ -25,9 +25,10 @@ LEARNS_WITHIN_MS = 10_000
 class CommandTrial(JobCluster):
     """Three voters with a healthy job, and two spare nodes."""
 
-    def __init__(self, plan: Plan) -> None:
+    def __init__(self, plan: Plan, setup: Setup | None = None) -> None:
         self._random = SeededRandom(plan.seed).of("commands")
-        super().__init__(plan, Setup(self._random.choice(("service", "service", "oneshot", None))), 3, spare=2)
+        setup = setup or Setup(self._random.choice(("service", "service", "oneshot", None)))
+        super().__init__(plan, setup, 3, spare=2)
         self._heals: list[Callable[[], None]] = []
         self._spares = list(self.context.ids[3:])
 

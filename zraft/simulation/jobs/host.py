@@ -166,6 +166,8 @@ class JobProcess(Process):
         )
         if self.id not in self._setup.without_script:
             programs["leader"] = replace(leader, addresses=call if self._holds_address else None)
+        if not self._setup.has_follower_script:
+            del programs["follower"]
         grace_ms, yield_after_ms = self._limits or (settings.grace_ms, settings.yield_after_ms)
         settings = replace(settings, grace_ms=grace_ms, yield_after_ms=yield_after_ms)
         return replace(settings, programs=programs, start_period_ms=self._setup.start_period_ms)

@@ -30,6 +30,7 @@ class Setup(NamedTuple):
     without_script: tuple[NodeId, ...] = ()
     without_address: tuple[NodeId, ...] = ()
     on_success: str = "fail"
+    has_follower_script: bool = True
 
 
 class Version(NamedTuple):

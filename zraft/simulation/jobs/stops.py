@@ -1,0 +1,62 @@
+"""An operator also stops and starts the job, between the other commands (I35, L10)."""
+
+from zraft.raft.types import NodeId
+from zraft.simulation.jobs.commands import CommandTrial
+from zraft.simulation.jobs.model import Setup
+from zraft.simulation.plan import Plan
+from zraft.simulation.timeline import SeededRandom, chance, log_uniform
+from zraft.simulation.violation import Violation
+from zraft.wire.requests import DrainRequest, HooksPause, JobStopRequest, Request
+
+SETUPS = (Setup(), Setup("oneshot"), Setup(None), *[Setup(has_follower_script=False)] * 3)
+"""Only without a follower script can time alone prove a stop."""
+STOP_SHARE = 0.3
+"""The share of the commands that are a stop or a start."""
+RETURNS_WITHIN_MS = 60_000
+
+
+class StopTrial(CommandTrial):
+    """A `CommandTrial` with stops and starts, after which the job must come back."""
+
+    def __init__(self, plan: Plan, setup: Setup | None = None) -> None:
+        self._stop_random = SeededRandom(plan.seed).of("stops")
+        super().__init__(plan, setup or self._stop_random.choice(SETUPS))
+
+    def run(self) -> None:
+        """Raise `Violation` if two scripts overlap, one runs in spite of a proved stop, or none after the start."""
+        super().run()
+        self.heal()
+        until = self.context.now + RETURNS_WITHIN_MS
+        while self.context.stops.is_stopped() or not self.context.checker.scripts.in_effect():
+            if self.context.now > until:
+                self._expect_obstacle()
+                return
+            self._allow_job()
+        self.context.checker.checked["L10"] += 1
+
+    def _step(self, node: NodeId) -> None:
+        if not chance(self._stop_random, STOP_SHARE):
+            super()._step(node)
+            return
+        self.ask(HooksPause(1, False))  # A stop during a pause is refused.
+        self.simulation.run_for(log_uniform(self._stop_random, 1, 500))
+        self.ask(JobStopRequest(1, not self.context.stops.is_stopped()))
+        self.context.hits["job_stop"] += 1
+
+    def _allow_job(self) -> None:
+        requests: list[Request] = [JobStopRequest(1, False), HooksPause(1, False)]
+        requests += [DrainRequest(1, node, False) for node in self.context.ids]
+        for request in requests:
+            self.ask(request)
+            self.simulation.run_for(200)
+
+    def _expect_obstacle(self) -> None:
+        """Accept only that hosts which were turned off have taken the majority with them, or an unbounded lease."""
+        for leader in self.simulation.leaders():
+            held = leader.machines.lease_state.held
+            may_serve = any(map(self.context.priority_of, self._running_voters(leader.raft.memberships.current.voters)))
+            if may_serve and not (held is not None and held.unbounded):
+                raise Violation("L10", f"{leader.id} leads, and no job runs {RETURNS_WITHIN_MS} ms after the start")
+
+    def _running_voters(self, voters: tuple[NodeId, ...]) -> list[NodeId]:
+        return [each.id for each in self.simulation.running() if each.id in voters]
