@@ -98,4 +98,5 @@ def test_end_of_a_pause_waits_until_the_pause_is_applied():
     trial.cut(holder)
     trial.ask(HooksPause(1, True))
     trial.simulation.run_for(100)
-    assert pause_refusal(HooksPause(2, False), trial.simulation.nodes[holder].process.raft).outcome == Outcome.REFUSED
+    process = trial.simulation.nodes[holder].process
+    assert pause_refusal(HooksPause(2, False), process.raft, process.machines).outcome == Outcome.REFUSED
