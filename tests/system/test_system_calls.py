@@ -14,10 +14,10 @@ import pytest
 from tests.linux_only import needs_boot_clock, needs_timerfd
 from zraft import linux
 from zraft.files import Lock, Release
-from zraft.hooks.guard.children import STUCK_AFTER_MS, KillRounds
 from zraft.system import clock, descriptors, disk, family, libc, resources, timer
 from zraft.system.descriptors import Bell, is_readable
 from zraft.system.exits import ExitWatch
+from zraft.system.processtree import STUCK_AFTER_MS, KillRounds
 
 F_FULLFSYNC = 51
 

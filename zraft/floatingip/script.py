@@ -125,7 +125,7 @@ def _hold_for(service: Service, holder: Holder, signals: SignalQueue) -> int:
     if _is_stopped(signals, 0):  # The command may have started too late for that signal.
         service.end()
     while code is None or service.has_processes:
-        received = signals.take(max(0.0, renew_at - time.monotonic()))
+        received = signals.take(max(0.0, min(renew_at - time.monotonic(), service.due_in_s)))
         if received is not None and received.number in _STOP:
             service.end(has_signal=received.is_from_terminal or service.is_from_keeper(received.sender))
         if time.monotonic() >= renew_at:

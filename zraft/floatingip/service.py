@@ -8,7 +8,6 @@ import json
 import os
 import signal
 import sys
-import time
 from collections.abc import Sequence
 from math import inf
 from typing import NoReturn
@@ -26,18 +25,15 @@ from zraft.floatingip.commandline import (
     setting_text,
 )
 from zraft.system import family
+from zraft.system.clock import boot_ms
 from zraft.system.execute import NOT_RUNNABLE, become, become_user, inherited_environment
 from zraft.system.links import pinned
 from zraft.system.parent import die_with_parent
+from zraft.system.processtree import LEFT_AFTER_MS, Exit, ProcessTree
 from zraft.system.procfs import status_fields
 
 GRACE_MS = 5_000
 """The time from SIGTERM to SIGKILL outside a hook."""
-LEFT_AFTER_S = 0.1
-"""The processes of a pipeline exit one after the other, so they count as left only after this time.
-
-By then the keeper also takes lines again, if the command has exceeded the limit for output.
-"""
 TIMED_OUT = 124
 """The exit code after the time limit, as that of timeout(1)."""
 
@@ -47,12 +43,12 @@ class Service:
 
     code: int | None = None
     """The exit code of the command, as a shell gives it; None while it runs."""
-    has_processes = False
-    _pid = 0
-    _kill_at = _timeout_at = _report_at = inf
-    _has_reported = _is_ending = _has_spared_others = False
-    _started_at = 0.0
-    _lasted_ms = 0
+    _tree: ProcessTree
+    _timeout_at = inf
+    _report_at = inf
+    _has_reported = False
+    _is_ending = False
+    _is_terminated = False
 
     def __init__(self, command: Sequence[str], addresses: Sequence[str]) -> None:
         self._command, self._addresses = command, addresses
@@ -70,18 +66,29 @@ class Service:
     def start(self) -> None:
         """Start the command as a child."""
         family.become_subreaper()
-        self._started_at = time.monotonic()
-        parent, timeout_ms = os.getpid(), int(os.environ.get("ZRAFT_TIMEOUT_MS", "0"))
-        self._pid, self.has_processes = os.fork(), True  # noqa: TID251 - the child execs the command
-        if self._pid == 0:
+        parent = os.getpid()
+        timeout_ms = int(os.environ.get("ZRAFT_TIMEOUT_MS", "0"))
+        pid = os.fork()  # noqa: TID251 - the child execs the command
+        if pid == 0:
             if self._has_own_group:
                 os.setsid()  # As a script without addresses has.
             self.become(parent)
-        family.follow(self._pid)
+        family.follow(pid)
+        self._tree = ProcessTree(pid, self._stop_signal, group_first=self._signals_group)
         if self._setting:
-            print(f"{STARTED}{self._pid}", flush=True)
+            print(f"{STARTED}{pid}", flush=True)
         if timeout_ms and self._setting.get("may_exit"):  # The guard's limit would also end the addresses.
-            self._timeout_at = time.monotonic() + timeout_ms / 1_000
+            self._timeout_at = boot_ms() + timeout_ms
+
+    @property
+    def has_processes(self) -> bool:
+        """Whether any process of the started command is left."""
+        return not self._tree.is_gone
+
+    @property
+    def due_in_s(self) -> float:
+        """The time until `look` has a signal to send; may be infinite."""
+        return (self._tree.due_ms - boot_ms()) / 1_000
 
     def become(self, parent: int) -> NoReturn:
         """Replace this process by the command, which dies with `parent`."""
@@ -121,51 +128,30 @@ class Service:
             self._terminate(has_signal=has_signal)
 
     def _terminate(self, *, has_signal: bool = False) -> None:
-        if self._kill_at == inf:
-            self._kill_at = time.monotonic() + int(os.environ.get("ZRAFT_GRACE_MS", GRACE_MS)) / 1_000
-            if self._signals_group:
-                self._terminate_group()
-            elif self._has_own_group or not has_signal:
-                self._send(self._stop_signal, signal.SIGCONT)
-
-    def _terminate_group(self) -> None:
-        """Signal the command's group, or the command itself if it has not made that group yet."""
-        found = family.own_descendants()
-        has_group = -self._pid in map(family.group_of, found)
-        for number in (self._stop_signal, signal.SIGCONT) if has_group or self._pid in found else ():
-            family.send(-self._pid if has_group else self._pid, number)
-        self._has_spared_others = True
-        self._terminate_others_after_group()
-
-    def _terminate_others_after_group(self) -> None:
-        """Signal the other processes once the command has exited, and its group is empty."""
-        if self.code is not None and -self._pid not in map(family.group_of, family.own_descendants()):
-            self._has_spared_others = False
-            self._send(self._stop_signal, signal.SIGCONT)
+        if not self._is_terminated:
+            self._is_terminated = True
+            self._tree.kill_at(boot_ms() + int(os.environ.get("ZRAFT_GRACE_MS", GRACE_MS)))
+            if self._has_own_group or not has_signal:
+                self._tree.terminate()
 
     def look(self) -> int | None:
         """Collect the processes that have exited; return the exit code of the run if the command ends it."""
-        now, self.has_processes = time.monotonic(), False
-        for pid, status in family.ended_children():
-            self.has_processes |= pid is None
-            if pid == self._pid and self.code is None:
-                code = os.waitstatus_to_exitcode(status)
-                self.code, self._report_at = code if code >= 0 else 128 - code, now + LEFT_AFTER_S
-                self._lasted_ms = int((now - self._started_at) * 1_000)
-        if self._has_spared_others:
-            self._terminate_others_after_group()
-        if self.has_processes and now >= self._kill_at:
-            self._send(signal.SIGKILL)
+        now = boot_ms()
+        if (ended := self._tree.reap()) is not None and self.code is None:
+            self.code = ended.code if ended.code >= 0 else 128 - ended.code
+            self._report_at = now + LEFT_AFTER_MS
+        self._tree.act(now)
         if self.has_processes and now >= self._timeout_at and not self._is_ending:
             if self.code is None:
                 print("floating-ip: the command has exceeded its time limit", file=sys.stderr, flush=True)
-                self.code, self._report_at = TIMED_OUT, now + LEFT_AFTER_S
+                self.code = TIMED_OUT
+                self._report_at = now + LEFT_AFTER_MS
             self._terminate()  # As in any hook, a script that has exited keeps its result.
         is_ignored = self._setting.get("may_fail") and self.code not in (RUN_AGAIN, *CANNOT_RUN)
         if self._is_ending or (self.code and not is_ignored):
             return self.code
-        if self.code == 0 and self._daemon_within_ms is not None:
-            return self._end_of_service(now, self._daemon_within_ms)
+        if self._tree.exit is not None and self.code == 0 and self._daemon_within_ms is not None:
+            return self._end_of_service(self._tree.exit, now, self._daemon_within_ms)
         self._report(now)
         if self.has_processes or self._setting.get("may_exit"):
             return None
@@ -173,11 +159,11 @@ class Service:
             print("floating-ip: the command has exited with 0; if it may, set mode: oneshot", file=sys.stderr)
         return int(bool(self._setting))
 
-    def _end_of_service(self, now: float, daemon_within_ms: int) -> int | None:
+    def _end_of_service(self, ended: Exit, now: float, daemon_within_ms: int) -> int | None:
         """Return 0 for a service that has exited with 0, or None while it goes on as a daemon."""
-        is_daemon = self.has_processes and self._lasted_ms < daemon_within_ms
+        is_daemon = self.has_processes and ended.allows_daemon(daemon_within_ms)
         if self._report_at < inf and (now >= self._report_at or not is_daemon):
-            print(f"{SUCCEEDED}{self._lasted_ms} ms{WITH_PROCESSES * self.has_processes}", flush=True)
+            print(f"{SUCCEEDED}{int(ended.lasted_ms)} ms{WITH_PROCESSES * self.has_processes}", flush=True)
         if not is_daemon:
             return 0
         self._report(now)
@@ -190,12 +176,7 @@ class Service:
             if self._setting.get("may_exit"):
                 print(f"{EXITED}{self.code}", flush=True)
             if self.has_processes:
-                print(LEFT + ", ".join(map(str, family.own_descendants())), flush=True)
+                print(LEFT + ", ".join(map(str, self._tree.pids())), flush=True)
         elif self._has_reported and not self.has_processes:
             self._has_reported = False
-            print(NONE_LEFT if self._kill_at == inf else KILLED, flush=True)
-
-    def _send(self, *numbers: int) -> None:
-        for number in numbers:
-            for pid in family.own_descendants():
-                family.send(pid, number)
+            print(KILLED if self._is_terminated else NONE_LEFT, flush=True)

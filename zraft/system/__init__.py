@@ -17,6 +17,7 @@ module         what                                  without the calls of Linux
 `host`         forks and handlers of a program       the same
 `callrecord`   memory shared with a child            a temporary file
 `family`       list and signal descendants           process groups; a process can leave its group
+`processtree`  stop a command and its descendants    the same, within the limits of `family`
 `signalqueue`  wait for signals                      the same, but their origin is unknown
 `terminal`     give a process group the terminal     the same
 `disk`         write and sync files                  F_FULLFSYNC on macOS, else `fsync`

@@ -24,11 +24,11 @@ from zraft.client.locks import Lock
 from zraft.client.patterns.locktimes import LockTimes, checked_times
 from zraft.config import Config
 from zraft.errors import ClusterReplaced, OutcomeUnknown, SessionExpired, Unavailable, ZraftError
-from zraft.hooks.guard.children import kill_all_descendants
 from zraft.hooks.running.runner import Leftovers, Result, Runner
 from zraft.machines.kv.commands import printable
 from zraft.system import family
 from zraft.system.execute import NOT_FOUND, NOT_RUNNABLE
+from zraft.system.processtree import kill_all_descendants
 from zraft.system.signalqueue import SignalQueue
 from zraft.text import fit, one_line
 

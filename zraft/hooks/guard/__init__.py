@@ -12,7 +12,7 @@ Read in this order:
 4. `scriptlease`: deadlines and secrets of script leases, and the cleanup after them.
 5. `executor` carries out the actions of that queue; `keeperprocess` is its handle of a keeper.
 6. `keeper` and `run`: the program of a keeper, and the script that it runs. `output` limits what that prints.
-7. `spawn` and `children`: how processes are started, and how all of them are ended.
+7. `spawn` and `children`: how processes are started and heard. `zraft.system.processtree` ends them.
 8. `reports`, `lock` and `notices`: reports to the node, the lock between two guards, and notices to the peers.
    `heldlines` keeps the output of scripts whose node has died.
 9. `command`: the program that guards a ``-- CMD`` of the command line.

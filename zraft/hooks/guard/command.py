@@ -53,6 +53,7 @@ from zraft.system.clock import boot_ms
 from zraft.system.descriptors import pipe
 from zraft.system.execute import NOT_RUNNABLE, become, inherited_environment
 from zraft.system.parent import die_with_parent
+from zraft.system.processtree import ProcessTree, kill_all_descendants
 from zraft.system.terminal import take_foreground
 from zraft.system.timer import BootTimer
 
@@ -70,6 +71,9 @@ class CommandGuard:
 
     `orders` and `reports` are the pipes from and to the runner. `grace_ms` is the time between SIGTERM and SIGKILL.
     """
+
+    _tree: ProcessTree
+    """The processes of the newest run."""
 
     def __init__(self, command: list[str], orders: int, reports: int, grace_ms: float) -> None:
         self._command = command
@@ -91,8 +95,8 @@ class CommandGuard:
         """The flags of the ``begin`` order: ``group``, ``spare``, ``wait`` or ``again``."""
         self._until_ms = 0.0
         """The deadline by which all processes of the command must be gone."""
-        self._failure = self._feed = self._pid = -1
-        """The pipe for the command's exec error, the pipe to its standard input, and its process id."""
+        self._failure = self._feed = -1
+        """The pipe for the command's exec error, and the pipe to its standard input."""
         self._has_own_group = family.knows_only_groups()
         self._result = ""
         """How the command itself has ended."""
@@ -102,7 +106,6 @@ class CommandGuard:
         """Why the guard has ended the command; empty if it has not."""
         self._asked_ms = inf
         """When SIGTERM was sent."""
-        self._kills = children.KillRounds()
 
     def serve(self) -> None:
         """Run the command as often as it is wanted, and report each run."""
@@ -117,7 +120,8 @@ class CommandGuard:
                 self._report(f"failed {NOT_RUNNABLE} {error.strerror}")
                 return
             self._follow()
-            stays = "again" in self._words and not self._why and not self._has_descendants()
+            stays = "again" in self._words and not self._why and self._tree.is_gone
+            family.forget_groups()
             self._report((self._why or self._result) + READY * stays)
             if not stays:
                 return
@@ -162,8 +166,7 @@ class CommandGuard:
         if self._feed >= 0:
             poll.register(self._feed, select.POLLOUT)
         while self._reap():
-            looks = bool(self._result) and family.knows_only_groups()
-            due_ms = min(self._due_ms(), boot_ms() + family.LOOK_EVERY_MS if looks else inf)
+            due_ms = min(self._due_ms(), self._tree.due_ms)
             self._timer.set(None if due_ms == inf else due_ms)
             for descriptor, _ in self._timer.wait(poll):
                 if descriptor == self._wakeup:
@@ -184,15 +187,16 @@ class CommandGuard:
         guard = os.getpid()
         # The guard's handlers would swallow a signal that is meant for the child.
         signal.pthread_sigmask(signal.SIG_BLOCK, _ALL_SIGNALS)
-        self._pid = os.fork()  # noqa: TID251 - the child execs the command
-        if not self._pid:
+        pid = os.fork()  # noqa: TID251 - the child execs the command
+        if not pid:
             try:
                 code, reason = self._become_command(guard, stdin)
                 os.write(failure, f"{code} {reason}".encode("utf-8", "replace"))
             finally:
                 os._exit(NOT_RUNNABLE)
         signal.pthread_sigmask(signal.SIG_SETMASK, ())
-        family.follow(self._pid, -self._pid)
+        family.follow(pid, -pid)
+        self._tree = ProcessTree(pid)
         os.close(failure)
         if stdin is not None:
             os.close(stdin)
@@ -223,19 +227,14 @@ class CommandGuard:
         self._feed = -1
         return False
 
-    def _has_descendants(self) -> bool:
-        has_any = any(pid is None for pid, _ in family.ended_children()) or bool(family.living_groups())
-        family.forget_groups()
-        return has_any
-
     def _report(self, line: str) -> None:
         with suppress(BrokenPipeError):  # The runner has gone.
             os.write(self._reports, line.encode("utf-8", "replace"))
 
     def _due_ms(self) -> float:
-        """Return when SIGTERM or SIGKILL is due next."""
-        if self._kills.due_ms is not None:
-            return self._kills.due_ms
+        """Return when SIGTERM or the first SIGKILL is due."""
+        if self._tree.is_killed:
+            return inf
         return self._until_ms - self._grace_ms if self._asked_ms == inf else self._kill_ms()
 
     def _kill_ms(self) -> float:
@@ -245,33 +244,28 @@ class CommandGuard:
         if self._asked_ms == inf and now_ms >= self._until_ms - self._grace_ms:
             self._end("lost")
         if now_ms >= self._kill_ms():
-            self._kills.begin(now_ms)
-        self._kills.act(now_ms)
+            self._tree.kill_at(now_ms)
+        self._tree.act(now_ms)
 
     def _end(self, why: str) -> None:
         """Send SIGTERM to the command and all its descendants, once."""
         if self._asked_ms == inf:
             self._why = "" if self._result and not self._is_waiting else why
             self._asked_ms = boot_ms()
-            for pid in family.own_descendants():
-                family.send(pid, signal.SIGTERM)
-                family.send(pid, signal.SIGCONT)  # A stopped process gets no other signal.
+            self._tree.terminate()
 
     def _reap(self) -> bool:
         """Collect the processes that have exited; return whether to wait for others."""
-        for pid, status in family.ended_children():
-            if pid is None:
-                return True
-            if pid == self._pid:
-                self._exited(os.waitstatus_to_exitcode(status))
-                if "spare" in self._words and self._asked_ms == inf:
-                    return False
-                if "wait" in self._words and self._result == "exit 0" and self._asked_ms == inf:
-                    self._is_waiting = self._reap()
-                    self._report(WAITING * self._is_waiting)
-                    return self._is_waiting
+        if (ended := self._tree.reap()) is not None:
+            self._exited(ended.code)
+            if self._tree.is_gone or ("spare" in self._words and self._asked_ms == inf):
+                return False
+            if "wait" in self._words and self._result == "exit 0" and self._asked_ms == inf:
+                self._is_waiting = True
+                self._report(WAITING)
+            else:
                 self._end("")
-        return bool(family.living_groups())
+        return not self._tree.is_gone
 
     def _exited(self, code: int) -> None:
         failure = os.read(self._failure, _READ_BYTES)  # Its other end has closed by now.
@@ -283,7 +277,7 @@ class CommandGuard:
         if not data:
             self._end("lost")
             if self._until_ms == inf:
-                self._kills.begin(boot_ms())
+                self._tree.kill_at(boot_ms())
             return False
         self._carry_out(data)
         return True
@@ -302,8 +296,8 @@ class CommandGuard:
                 self._end("lost")
 
     def _pass_on(self, number: int) -> None:
-        if not (self._has_own_group and number in _OF_TERMINALS and family.send(-self._pid, number)):
-            family.send(self._pid, number)
+        if not (self._has_own_group and number in _OF_TERMINALS and family.send(-self._tree.pid, number)):
+            family.send(self._tree.pid, number)
 
 
 def main(arguments: list[str]) -> int:
@@ -315,7 +309,7 @@ def main(arguments: list[str]) -> int:
     try:
         CommandGuard(command, int(orders), int(reports), float(grace_ms)).serve()
     except BaseException:
-        children.kill_all_descendants()
+        kill_all_descendants()
         raise
     return 0
 

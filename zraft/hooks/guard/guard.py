@@ -60,6 +60,7 @@ from zraft.hooks.guard.watchdog import LOOK_EVERY_MS, Watchdog
 from zraft.system import callrecord, family, procfs, resources
 from zraft.system.clock import boot_ms
 from zraft.system.parent import signal_at_parent_exit
+from zraft.system.processtree import kill_all_descendants
 from zraft.system.timer import BootTimer
 
 if TYPE_CHECKING:
@@ -153,7 +154,7 @@ class Guard:
                 fresh.inherit(order, self._reporter.life)
                 fresh.serve()
                 return
-            children.kill_all_descendants()
+            kill_all_descendants()
             time.sleep(RESTART_PAUSE_S)  # Nothing tells when a shortage is over.
 
     def _wait(self) -> None:
@@ -373,7 +374,7 @@ def main(arguments: list[str]) -> int:
             guard.inherit(inherited, arguments[1])
         guard.serve()
     except BaseException:
-        children.kill_all_descendants()
+        kill_all_descendants()
         guard.clean_up_after_error()
         raise
     return 0

@@ -37,6 +37,7 @@ from zraft.hooks.guard.run import Run
 from zraft.hooks.guard.spawn import LOCK_FD
 from zraft.system import family
 from zraft.system.clock import boot_ms
+from zraft.system.processtree import kill_all_descendants
 from zraft.system.timer import BootTimer
 
 READ_BYTES = 1 << 16
@@ -92,20 +93,13 @@ class Keeper:
         """Continue after any event: handle the run, and report its end."""
         if self._writer.broken and not self._guard_gone:
             self._handle_guard_exit()
-        if self._run is not None:
-            self._run.act(boot_ms())
-        if not self._reap() and self._run is not None:
+        if self._run is None:
+            return
+        self._run.act(boot_ms())
+        if not self._run.reap():
             self._run.finish()
-            self._run, self._over = None, True
-
-    def _reap(self) -> bool:
-        """Collect the children that have exited; return whether any process is left."""
-        for pid, status in family.ended_children():
-            if pid is None:
-                return True
-            if self._run is not None and pid == self._run.pid:
-                self._run.exited(status)
-        return bool(family.living_groups())
+            self._run = None
+            self._over = True
 
     def _read_orders(self) -> None:
         try:
@@ -159,7 +153,7 @@ def main() -> int:
     try:
         Keeper(orders, reports).serve()
     except BaseException:
-        children.kill_all_descendants()
+        kill_all_descendants()
         raise
     return 0
 

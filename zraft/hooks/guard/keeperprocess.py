@@ -6,7 +6,6 @@ import signal
 from collections import deque
 from typing import Any
 
-from zraft.hooks.guard.children import KillRounds
 from zraft.hooks.guard.output import LAST_LINES, STREAMS
 from zraft.hooks.guard.protocol import KEEPER_REPORTS, KEEPER_WAIT_MS, SCRIPT_OPTIONS, Decoder, RunOrder, Writer
 from zraft.hooks.guard.reports import Reporter
@@ -14,6 +13,7 @@ from zraft.hooks.guard.runqueue import RunEnd
 from zraft.hooks.guard.spawn import spawn_keeper
 from zraft.system import family
 from zraft.system.clock import boot_ms
+from zraft.system.processtree import KillRounds
 
 READ_BYTES = 1 << 16
 ORDER_BACKLOG_BYTES_MAX = 1 << 22

@@ -18,27 +18,21 @@ import signal
 from math import inf
 from typing import Any
 
-from zraft.hooks.guard.children import KillRounds
 from zraft.hooks.guard.output import Line, Output
 from zraft.hooks.guard.protocol import KEEPER_WAIT_MS, Writer
 from zraft.hooks.guard.spawn import NOT_NOW, spawn
-from zraft.system import family
 from zraft.system.clock import boot_ms
+from zraft.system.processtree import LEFT_AFTER_MS, Exit, ProcessTree
 
 READ_BYTES = 1 << 16
 DRAIN_BYTES_MAX = 1 << 20
 """How much output is read after the run has ended. Another process may hold the pipe and continue to write."""
-LEFT_AFTER_MS = 100.0
-"""Delay between the exit of the script and the report of its remaining processes.
-The processes of a pipeline exit one after the other."""
 TELL_DROPPED_MS = 1_000.0
 """How often the number of dropped lines is reported."""
 PAUSE_MS = 10.0
 """Pause after each read of a pipe. A pipe holds 64 KiB, so a script can still print 6 MB a second."""
 HELD_LINES_MS = 50.0
 """How often lines that the rate limit has held back are tried again."""
-GROUP_LOOK_MS = 20.0
-"""How often to look whether the script's group is empty. The keeper is not the parent of all its members."""
 
 
 class Run:
@@ -58,38 +52,28 @@ class Run:
         """How long after the deadline the keeper has ended the script by itself."""
         self._grace_ms: int = order["grace_ms"]
         self._is_service: bool = order.get("is_service", False)
-        self._signals_group: bool = order.get("signals_group", False)
-        self._stop_signal: int = order.get("stop_signal", signal.SIGTERM.value)
         self._daemon_within_ms: float = order.get("daemon_within_ms", inf)  # A node of version 0.15 sets no limit.
-        self._has_spared_others = False
-        """Whether the processes outside the script's group still have to get the stop signal."""
         self._writer = writer
         self._poll = poll
         spawned = spawn(order)
-        self.pid = spawned.pid
-        self._started_ms = boot_ms()
-        self._timeout_at = None if order["timeout_ms"] is None else self._started_ms + order["timeout_ms"]
+        stop_signal = order.get("stop_signal", signal.SIGTERM)
+        self._tree = ProcessTree(spawned.pid, stop_signal, group_first=order.get("signals_group", False))
+        self._timeout_at = None if order["timeout_ms"] is None else self._tree.started_ms + order["timeout_ms"]
         self._start_pipe: int | None = spawned.failure
         """The pipe for an exec error; open until it is known whether the script could be started."""
         self._failure = b""
         """Why the script could not be started."""
         self._streams = {spawned.stdout: "stdout", spawned.stderr: "stderr"}
         """Open output pipes of the script."""
-        self._output = Output(self._started_ms)
+        self._output = Output(self._tree.started_ms)
         self._tell_dropped_at = 0.0
         """When the number of dropped lines may be reported next."""
         self._paused: dict[int, float] = {}
         """Output pipes that are not read now, and when they will be read again."""
-        self._status: int | None = None
-        """Wait status of the script itself, once it has exited."""
-        self._exited_ms = self._started_ms
-        """When the script itself exited."""
         self._left_at: float | None = None
         """When to report the remaining processes of an exited script."""
         self._tether = spawned.tether
         self._was_stuck = False
-        self._rounds = KillRounds()
-        """Repeated SIGKILL."""
         self._has_killed_leftovers = False
         """Whether SIGKILL was needed after the script itself had exited."""
         for descriptor in (spawned.failure, *self._streams):
@@ -97,15 +81,14 @@ class Run:
 
     def due_ms(self) -> float | None:
         """Return when to call `act` next, if nothing else happens before."""
+        tree_ms = self._tree.due_ms
         moments = [
             self._left_at,
-            self._rounds.due_ms,
+            None if tree_ms == inf else tree_ms,
             None if self.reason else self._timeout_at,
             None if self.reason or self.deadline_ms is None else self.deadline_ms + KEEPER_WAIT_MS,
             self._tell_dropped_at if self._output.dropped else None,
             boot_ms() + HELD_LINES_MS if self._output.is_waiting else None,
-            boot_ms() + GROUP_LOOK_MS if self._has_spared_others and self._status is not None else None,
-            None if self._tether is None or self._status is None else boot_ms() + family.LOOK_EVERY_MS,
             *self._paused.values(),
         ]
         return min((moment for moment in moments if moment is not None), default=None)
@@ -128,14 +111,14 @@ class Run:
 
         If called again, the first reason and the shortest period apply.
         """
-        self._rounds.begin(boot_ms() + grace_ms)
+        self._tree.kill_at(boot_ms() + grace_ms)
         if self.reason is None:
             self.reason = reason
-            self._terminate()
+            self._tree.terminate()
 
     def kill(self, reason: str) -> None:
         """Kill the script now."""
-        self._rounds.begin(boot_ms())
+        self._tree.kill_at(boot_ms())
         self.reason = self.reason or reason
 
     def act(self, now_ms: float) -> None:
@@ -145,15 +128,13 @@ class Run:
         if self.reason is None and self.deadline_ms is not None and now_ms >= self.deadline_ms + KEEPER_WAIT_MS:
             self._late_ms = int(now_ms - self.deadline_ms)
             self.end("deadline", max(0, self._grace_ms - self._late_ms))  # The next leader does not wait longer.
-        began = self._rounds.began
-        if stuck := self._rounds.act(now_ms):
+        was_killed = self._tree.is_killed
+        if stuck := self._tree.act(now_ms):
             self._was_stuck = True
             self._writer.put({"kind": "stuck", "seq": self.seq, "pids": stuck})
-        if self._rounds.began and not began:
-            self._has_killed_leftovers = self._status is not None
+        if self._tree.is_killed and not was_killed:
+            self._has_killed_leftovers = self._tree.exit is not None
             self._writer.put({"kind": "killing"})
-        if self._has_spared_others and self._status is not None:
-            self._terminate_others_after_group()
         if self._left_at is not None and now_ms >= self._left_at:
             self._report_leftovers()
         self._pass_on(self._output.take(now_ms))
@@ -165,14 +146,16 @@ class Run:
             del self._paused[descriptor]
             self._poll.modify(descriptor, select.POLLIN)
 
-    def exited(self, status: int) -> None:
-        """Record the exit of the script itself, with its wait status."""
-        self._status = status
-        self._exited_ms = boot_ms()
-        self._left_at = self._exited_ms + LEFT_AFTER_MS
-        is_daemon = not status and self._exited_ms - self._started_ms < self._daemon_within_ms
-        if self._is_service and not is_daemon and self.reason is None:
-            if not status and family.own_descendants():  # The node must know of them, however fast they end.
+    def reap(self) -> bool:
+        """Collect the processes that have exited; return whether any is left."""
+        if (ended := self._tree.reap()) is not None:
+            self._exited(ended)
+        return not self._tree.is_gone
+
+    def _exited(self, ended: Exit) -> None:
+        self._left_at = boot_ms() + LEFT_AFTER_MS
+        if self._is_service and not ended.allows_daemon(self._daemon_within_ms) and self.reason is None:
+            if ended.code == 0 and not self._tree.is_gone:  # The node must know of them, however fast they end.
                 self._report_leftovers()
             self.end("exit", self._grace_ms)
 
@@ -184,8 +167,7 @@ class Run:
         for descriptor in tuple(self._streams):
             self._read_stream(descriptor)
         self._pass_on_last_lines()
-        left = [abs(pid) for pid in family.own_descendants()]
-        self._writer.put({"kind": "exited", "seq": self.seq, **self._result(), "left": left})
+        self._writer.put({"kind": "exited", "seq": self.seq, **self._result(), "left": self._tree.pids()})
 
     def finish(self) -> None:
         """Report the end of the run. No process of the script is left."""
@@ -204,7 +186,7 @@ class Run:
             self._writer.put({"kind": "failed", "seq": self.seq, "exit_code": exit_code, "reason": sentence})
         else:
             reason, result = self.reason or "exit", self._result()
-            if reason != "exit" and result["signal"] == self._stop_signal and self._has_killed_leftovers:
+            if reason != "exit" and result["signal"] == self._tree.stop_signal and self._has_killed_leftovers:
                 # A shell dies of SIGTERM at once. Its status would hide that the cleanup of its job was cut short.
                 result["signal"] = signal.SIGKILL.value
             self._writer.put({"kind": "ended", "seq": self.seq, **result, "reason": reason, "late_ms": self._late_ms})
@@ -219,12 +201,12 @@ class Run:
             return True
 
     def _result(self) -> dict[str, int | None]:
-        assert self._status is not None, "the run ended before its script"
-        killed = os.WIFSIGNALED(self._status)
+        assert self._tree.exit is not None, "the run ended before its script"
+        code = self._tree.exit.code
         return {
-            "exit_code": None if killed else os.WEXITSTATUS(self._status),
-            "signal": os.WTERMSIG(self._status) if killed else None,
-            "duration_ms": int(self._exited_ms - self._started_ms),
+            "exit_code": None if code < 0 else code,
+            "signal": -code if code < 0 else None,
+            "duration_ms": int(self._tree.exit.lasted_ms),
         }
 
     # Output
@@ -241,7 +223,7 @@ class Run:
         self._close(self._start_pipe)
         self._start_pipe = None
         if not self._failure:
-            self._writer.put({"kind": "started", "seq": self.seq, "pid": self.pid})
+            self._writer.put({"kind": "started", "seq": self.seq, "pid": self._tree.pid})
 
     def _read_stream(self, descriptor: int) -> int:
         """Read once from a pipe; return the number of bytes."""
@@ -288,27 +270,3 @@ class Run:
         self._poll.unregister(descriptor)
         self._paused.pop(descriptor, None)
         os.close(descriptor)
-
-    # Signals
-
-    def _terminate(self) -> None:
-        """Send the stop signal to the script's group, and to its other processes unless the group comes first."""
-        found = family.own_descendants()
-        outside = [pid for pid in found if family.group_of(pid) != -self.pid]
-        # While a descendant is in the group, the group belongs to the script. One signal to the group reaches all
-        # members at once.
-        has_group = len(outside) < len(found)
-        self._has_spared_others = self._signals_group and has_group
-        self._signal([-self.pid] * has_group + ([] if self._has_spared_others else outside))
-
-    def _terminate_others_after_group(self) -> None:
-        """Signal the other processes once the group is empty. Until then, a worker could wait for its task."""
-        found = family.own_descendants()
-        if -self.pid not in map(family.group_of, found):
-            self._has_spared_others = False
-            self._signal(found)
-
-    def _signal(self, pids: list[int]) -> None:
-        for number in (self._stop_signal, signal.SIGCONT):  # A stopped process handles a signal only when it continues.
-            for pid in pids:
-                family.send(pid, number)
