@@ -1,11 +1,11 @@
 """The bundled program ``zraft-floating-ip``, which keeps IP addresses on the leader. For Linux, with iproute2.
 
-The program is an ordinary hook, so script lease and guard know nothing of it. Each failover waits for its start, so
+The program is an ordinary hook, except for a pipe on which it reports. Each failover waits for its start, so
 this package loads only the standard library, `zraft.errors` and `zraft.system`.
 
 1. `script`: the program, and why two hosts do not have an address at once. `commandline` reads its arguments.
 2. `holder`: adds, renews and announces the addresses; `address`: one address, its interface, and the calls of ``ip``.
-3. `service`: the user's command, which runs while the addresses are there.
+3. `service`: the user's command, which runs while the addresses are there. `reports` tells the node of it.
 4. `watch`: how a node sees its links and addresses, for its fitness and its status.
 5. `zraft.system.neighbours`: asks the network for addresses, and announces them.
 """

@@ -12,18 +12,8 @@ from collections.abc import Sequence
 from math import inf
 from typing import NoReturn
 
-from zraft.floatingip.commandline import (
-    CANNOT_RUN,
-    EXITED,
-    KILLED,
-    LEFT,
-    NONE_LEFT,
-    RUN_AGAIN,
-    STARTED,
-    SUCCEEDED,
-    WITH_PROCESSES,
-    setting_text,
-)
+from zraft.floatingip.commandline import CANNOT_RUN, RUN_AGAIN, setting_text
+from zraft.floatingip.reports import Sender
 from zraft.system import family
 from zraft.system.clock import boot_ms
 from zraft.system.execute import NOT_RUNNABLE, become, become_user, inherited_environment
@@ -52,6 +42,7 @@ class Service:
 
     def __init__(self, command: Sequence[str], addresses: Sequence[str]) -> None:
         self._command, self._addresses = command, addresses
+        self._reports = Sender()
         self._setting = json.loads(setting_text(os.environ) or "{}")
         self._stop_signal: int = self._setting.get("stop_signal", signal.SIGTERM)
         self._signals_group = bool(self._setting.get("signals_group"))
@@ -70,13 +61,9 @@ class Service:
         timeout_ms = int(os.environ.get("ZRAFT_TIMEOUT_MS", "0"))
         pid = os.fork()  # noqa: TID251 - the child execs the command
         if pid == 0:
-            if self._has_own_group:
-                os.setsid()  # As a script without addresses has.
-            self.become(parent)
+            self._begin_as_child(parent)
         family.follow(pid)
         self._tree = ProcessTree(pid, self._stop_signal, group_first=self._signals_group)
-        if self._setting:
-            print(f"{STARTED}{pid}", flush=True)
         if timeout_ms and self._setting.get("may_exit"):  # The guard's limit would also end the addresses.
             self._timeout_at = boot_ms() + timeout_ms
 
@@ -89,6 +76,17 @@ class Service:
     def due_in_s(self) -> float:
         """The time until `look` has a signal to send; may be infinite."""
         return (self._tree.due_ms - boot_ms()) / 1_000
+
+    def _begin_as_child(self, parent: int) -> NoReturn:
+        """Report from here, so that the report comes before any output of the command."""
+        try:
+            if self._has_own_group:
+                os.setsid()  # As a script without addresses has.
+            if self._setting:
+                self._reports.send({"kind": "started", "pid": os.getpid()})
+            self.become(parent)
+        finally:
+            os._exit(NOT_RUNNABLE)  # The keeper has gone. This copy of the holder must not continue.
 
     def become(self, parent: int) -> NoReturn:
         """Replace this process by the command, which dies with `parent`."""
@@ -163,7 +161,9 @@ class Service:
         """Return 0 for a service that has exited with 0, or None while it goes on as a daemon."""
         is_daemon = self.has_processes and ended.allows_daemon(daemon_within_ms)
         if self._report_at < inf and (now >= self._report_at or not is_daemon):
-            print(f"{SUCCEEDED}{int(ended.lasted_ms)} ms{WITH_PROCESSES * self.has_processes}", flush=True)
+            self._reports.send(
+                {"kind": "succeeded", "duration_ms": int(ended.lasted_ms), "has_processes": self.has_processes}
+            )
         if not is_daemon:
             return 0
         self._report(now)
@@ -174,9 +174,9 @@ class Service:
         if now >= self._report_at:
             self._report_at, self._has_reported = inf, self.has_processes
             if self._setting.get("may_exit"):
-                print(f"{EXITED}{self.code}", flush=True)
+                self._reports.send({"kind": "exited", "exit_code": self.code})
             if self.has_processes:
-                print(LEFT + ", ".join(map(str, self._tree.pids())), flush=True)
+                self._reports.send({"kind": "left", "pids": self._tree.pids()})
         elif self._has_reported and not self.has_processes:
             self._has_reported = False
-            print(KILLED if self._is_terminated else NONE_LEFT, flush=True)
+            self._reports.send({"kind": "gone", "were_killed": self._is_terminated})

@@ -1,13 +1,13 @@
 """Gathers the evidence on the newest `leader` run of a node, and judges it by `zraft.wire.readiness`. No I/O."""
 
-import re
 from collections.abc import Mapping
 from math import inf
 from typing import Any
 
 from msgspec.structs import replace
 
-from zraft.floatingip.commandline import EXITED, PREFIX, RUN_AGAIN, STARTED, SUCCEEDED, WITH_PROCESSES, said
+from zraft.floatingip.commandline import PREFIX, RUN_AGAIN
+from zraft.floatingip.reports import Receiver
 from zraft.hooks.deciding.daemonloop import DaemonLoop
 from zraft.hooks.deciding.healthcheck import OUTPUT_MAX, CheckResult
 from zraft.hooks.deciding.restartpolicy import Mode, Outcome, RestartPolicy
@@ -21,8 +21,6 @@ NOT_FAILURES = ("end", "replaced", "stop", "deadline", "node_died")
 """Reasons for ending a script that are not failures of the script."""
 RESTART_WITHIN_MS = 500
 """A service stays ready for so long between an exit with 0 and its automatic restart."""
-_DIGITS_MAX = 10
-_SUCCESS = re.compile(rf"([0-9]{{1,15}}) ms({WITH_PROCESSES})?")
 _IN_DAEMON_LOOP = "it keeps exiting with 0 and leaving processes, which zraft ends; run the program in the foreground"
 LONG_RUN_MS = 10_000
 """A script without a mode that exits with 0 after this time is more likely a stopped worker than a start script."""
@@ -63,6 +61,7 @@ class LastRun:
     def __init__(self, program: Program, policy: RestartPolicy) -> None:
         self._program = program
         self._policy = policy
+        self._holder = Receiver()
         self._daemon_loop = DaemonLoop()
         self._lines: dict[int, str] = {}
         """The last non-empty line of output, by run number."""
@@ -122,15 +121,21 @@ class LastRun:
             return 0
         return int(report.get("duration_ms", 0)) if self._exit_ms is None else self._exit_ms
 
+    def of_holder(self, report: Mapping[str, Any]) -> Mapping[str, Any] | None:
+        """Return what the holder of floating IPs says in a report about a `leader` run, if anything."""
+        return self._holder.find(report) if self._program.addresses else None
+
     def _leader_reported(self, report: Mapping[str, Any], now_ms: float, *, is_held: bool) -> None:
-        kind, may_exit = report["kind"], not self._program.is_service
-        if self._program.addresses and (told := said(STARTED, report.get("line", ""))[:_DIGITS_MAX]).isdecimal():
-            self.pid = int(told)
-        if self._program.addresses and (told := said(EXITED, report.get("line", ""))[:_DIGITS_MAX]).isdecimal():
-            kind, may_exit, report = "exited", True, {"kind": "exited", "exit_code": int(told)}
-        if self._program.addresses and (success := _SUCCESS.match(said(SUCCEEDED, report.get("line", "")))):
-            kind = "exited"
-            report = {"kind": kind, "exit_code": 0, "duration_ms": int(success[1]), "left": bool(success[2])}
+        may_exit = not self._program.is_service
+        match self.of_holder(report):
+            case {"kind": "started", "pid": pid}:
+                self.pid = pid
+            case {"kind": "exited"} as exited:
+                may_exit = True
+                report = exited
+            case {"kind": "succeeded", "duration_ms": lasted_ms, "has_processes": has_processes}:
+                report = {"kind": "exited", "exit_code": 0, "duration_ms": lasted_ms, "left": has_processes}
+        kind = report["kind"]
         if kind not in ("exited", "ended", "failed"):  # After ``exited``, other processes of the script are left.
             return
         self.pid = None

@@ -230,7 +230,7 @@ class ActiveRun:
             self.has_escaped = True
         elif kind in ("ended", "failed"):
             self._final = report
-        elif kind == "output":
+        elif kind == "output" and "holder" not in report:
             self._pass_on(report)
         elif kind == "dropped":
             self._dropped += report["lines"]

@@ -39,7 +39,8 @@ pong      n: of the ping
 renewed   n, late_ms: of the order; the longest delay of the guard's timer since the last such report
 waiting   what: the reason why no script can start yet
 started   seq, pid, at_ms: of the script; the pid is also its process group and session
-output    seq, stream, line, cut, at_ms: a line of ``stdout`` or ``stderr``, and how many bytes were cut off its end
+output    seq, stream, line, cut, holder, at_ms: a line of ``stdout`` or ``stderr``, and how many bytes were cut off
+          its end. With `holder`, one of `HOLDER_REPORTS`, the line is the text of that report, and is never dropped
 dropped   seq, lines, at_ms: so many lines of output were dropped at this point
 exited    seq, exit_code, signal, duration_ms, left, at_ms: the script has exited, but these of its processes are left
 stuck     seq, pids, at_ms: processes of the script that SIGKILL has not ended yet; `ended` waits for them
@@ -131,6 +132,11 @@ SCRIPT_OPTIONS = ("is_service", "daemon_within_ms", "signals_group", "stop_signa
 """The optional fields of a run that the guard passes on to the keeper."""
 _OPTIONAL = {"retries", *SCRIPT_OPTIONS}
 """Fields that a node of an older version leaves out. It may start a guard after the package was upgraded."""
+HOLDER_CHANNEL = "_ZRAFT_REPORTS"
+"""If a run has this variable, the keeper sets it to the descriptor of a pipe for `HOLDER_REPORTS`.
+
+It is no field of the order, since a keeper of version 0.16 would refuse that.
+"""
 
 Check = Callable[[object], bool]
 
@@ -233,9 +239,28 @@ _RESULT: dict[str, Check] = {
 
 Kinds = Mapping[str, Mapping[str, Check]]
 
+_OF_A_HOLDER: Kinds = {
+    "started": {"pid": _is_integer},
+    "exited": {"exit_code": _is_integer},
+    "succeeded": {"duration_ms": _is_integer, "has_processes": _is_flag},
+    "left": {"pids": _is_pids},
+    "gone": {"were_killed": _is_flag},
+}
+HOLDER_REPORTS: Kinds = {kind: {**fields, "line": _is_line} for kind, fields in _OF_A_HOLDER.items()}
+"""The fields of each report from the holder of floating IPs to its keeper, about the user's command.
+
+`exited` says that the addresses outlast the command, and `succeeded` that a service has exited with 0. `left` and
+`gone` are about the processes that outlive it. The keeper moves `line`, the text for the log, into the report `output`.
+"""
+
+
+def _is_of_a_holder(value: object) -> bool:
+    return flaw(value, _OF_A_HOLDER) is None
+
+
 _OF_A_RUN: Kinds = {
     "started": {"seq": _is_integer, "pid": _is_integer},
-    "output": {"seq": _is_integer, "stream": _is_text, "line": _is_line, "cut": _is_integer},
+    "output": {"seq": _is_integer, "stream": _is_text, "line": _is_line, "cut": _is_integer, "holder": _is_of_a_holder},
     "dropped": {"seq": _is_integer, "lines": _is_integer},
     "exited": {**_RESULT, "left": _is_pids},
     "stuck": {"seq": _is_integer, "pids": _is_pids},
@@ -335,7 +360,7 @@ def flaw(message: object, kinds: Kinds) -> str | None:
         return f"unknown kind {str(kind)[:40]!r}"
     fields = kinds[kind]
     if message.keys() != {"kind", *fields}:
-        optional = {"at_ms"} if kind in DURING_A_RUN else _OPTIONAL
+        optional = {"at_ms", "holder"} if kind in DURING_A_RUN else _OPTIONAL
         if missing := fields.keys() - message.keys() - optional:
             return f"{kind} without {', '.join(sorted(missing))}"
         if unknown := message.keys() - fields.keys() - {"kind"}:

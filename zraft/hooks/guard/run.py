@@ -9,7 +9,8 @@ daemon that puts itself into the background; see `zraft.hooks.deciding.restartpo
 Where the keeper cannot be a subreaper, the process group stands for the descendants. A process that has left the group
 cannot be ended. The keeper reports that one is left if it still holds the tether, a pipe that the script has inherited.
 
-`output` limits what the script prints. After each read of a pipe, there is a pause.
+`output` limits what the script prints. After each read of a pipe, there is a pause. The holder of floating IPs
+reports on a channel of its own, which has no such limit.
 """
 
 import os
@@ -19,7 +20,7 @@ from math import inf
 from typing import Any
 
 from zraft.hooks.guard.output import Line, Output
-from zraft.hooks.guard.protocol import KEEPER_WAIT_MS, Writer
+from zraft.hooks.guard.protocol import HOLDER_REPORTS, KEEPER_WAIT_MS, Decoder, Message, Writer
 from zraft.hooks.guard.spawn import NOT_NOW, spawn
 from zraft.system.clock import boot_ms
 from zraft.system.processtree import LEFT_AFTER_MS, Exit, ProcessTree
@@ -76,8 +77,13 @@ class Run:
         self._was_stuck = False
         self._has_killed_leftovers = False
         """Whether SIGKILL was needed after the script itself had exited."""
-        for descriptor in (spawned.failure, *self._streams):
-            poll.register(descriptor, select.POLLIN)
+        self._channel = spawned.channel
+        self._decoder = Decoder(HOLDER_REPORTS)
+        self._of_holder: list[Message] = []
+        """Reports from the channel that wait for the output which was printed before them."""
+        for descriptor in (spawned.failure, *self._streams, self._channel):
+            if descriptor is not None:
+                poll.register(descriptor, select.POLLIN)
 
     def due_ms(self) -> float | None:
         """Return when to call `act` next, if nothing else happens before."""
@@ -94,9 +100,11 @@ class Run:
         return min((moment for moment in moments if moment is not None), default=None)
 
     def readable(self, descriptor: int) -> None:
-        """Read from a pipe: output, or the result of the start."""
+        """Read from a pipe: output, reports, or the result of the start."""
         if descriptor == self._start_pipe:
             self._read_start()
+        elif descriptor == self._channel:
+            self._read_channel()
         elif descriptor in self._streams:
             if self._streams[descriptor] == "stderr":  # An error comes after what was printed during the pause.
                 for other in self._paused.keys() - {descriptor}:
@@ -135,6 +143,8 @@ class Run:
         if self._tree.is_killed and not was_killed:
             self._has_killed_leftovers = self._tree.exit is not None
             self._writer.put({"kind": "killing"})
+        if self._of_holder:
+            self._catch_up()
         if self._left_at is not None and now_ms >= self._left_at:
             self._report_leftovers()
         self._pass_on(self._output.take(now_ms))
@@ -162,11 +172,7 @@ class Run:
     def _report_leftovers(self) -> None:
         """Report that the script itself has exited, after its last lines."""
         self._left_at = None
-        if self._start_pipe is not None:
-            self._read_start()
-        for descriptor in tuple(self._streams):
-            self._read_stream(descriptor)
-        self._pass_on_last_lines()
+        self._catch_up()
         self._writer.put({"kind": "exited", "seq": self.seq, **self._result(), "left": self._tree.pids()})
 
     def finish(self) -> None:
@@ -175,7 +181,7 @@ class Run:
             self._read_start()
         for descriptor in tuple(self._streams):
             self._drain(descriptor)
-        self._pass_on_last_lines()
+        self._catch_up()
         if self._has_escaped():
             text = "(a process has left the process group of the script; this system cannot end it)"
             self._pass_on([("guard", Line(text, 0))])
@@ -211,6 +217,39 @@ class Run:
 
     # Output
 
+    def _catch_up(self) -> None:
+        """Pass on the last lines that have been printed, and then what the holder has reported."""
+        if self._start_pipe is not None:
+            self._read_start()
+        self._read_channel()
+        for descriptor in tuple(self._streams):
+            self._read_stream(descriptor)
+        self._pass_on_last_lines()
+        for report in self._of_holder:
+            self._writer.put(report)
+        self._of_holder.clear()
+
+    def _read_channel(self) -> None:
+        if self._channel is None:
+            return
+        try:
+            data = os.read(self._channel, READ_BYTES)
+        except BlockingIOError:
+            return
+        if not data:
+            self._close(self._channel)
+            self._channel = None
+        messages, mistakes = self._decoder.feed(data)
+        if mistakes:  # The holder may be of a later version.
+            self._pass_on([("guard", Line(f"(a report of zraft-floating-ip is ignored: {mistakes[0]})", 0))])
+        for message in messages:
+            line = Line(message.pop("line"), 0)
+            report = self._line_report("stdout", line) | {"holder": message}
+            if message["kind"] == "started":
+                self._writer.put(report)
+            else:
+                self._of_holder.append(report)
+
     def _read_start(self) -> None:
         assert self._start_pipe is not None
         try:
@@ -236,6 +275,7 @@ class Run:
 
     def _feed(self, descriptor: int, data: bytes) -> None:
         """Pass on what a pipe has given. Without data, the stream has ended."""
+        self._read_channel()  # The node must hear of the channel before the first line of the command.
         now_ms = boot_ms()
         self._output.feed(self._streams[descriptor], data, now_ms)
         self._pass_on(self._output.take(now_ms))

@@ -13,6 +13,7 @@ import sys
 from collections.abc import Callable
 from typing import Any, NamedTuple, NoReturn
 
+from zraft.hooks.guard.protocol import HOLDER_CHANNEL
 from zraft.system import family
 from zraft.system.execute import NOT_FOUND, NOT_RUNNABLE, become_user
 from zraft.system.links import pinned
@@ -39,6 +40,8 @@ class Spawned(NamedTuple):
     """A pipe that closes without data when the script runs, or has ``<exit code> <message>`` if exec failed."""
     tether: int | None = None
     """Where descendants cannot be found: a pipe that they inherit, so that it stays open while one is left."""
+    channel: int | None = None
+    """The pipe for the reports of a script that holds floating IPs."""
 
 
 class SpawnedKeeper(NamedTuple):
@@ -51,12 +54,17 @@ class SpawnedKeeper(NamedTuple):
 
 def spawn(order: dict[str, Any]) -> Spawned:
     """Start the script of a `run` order in its own session; raises OSError if no process can be created."""
-    pipes = _pipes(4 if family.knows_only_groups() else 3)
-    its_ends = [writing for _, writing in pipes]
+    names = ["stdout", "stderr", "failure"]
+    if family.knows_only_groups():
+        names.append("tether")
+    if HOLDER_CHANNEL in order["env"]:
+        names.append("channel")
+    pipes = _pipes(len(names))
+    its_ends = {name: writing for name, (_, writing) in zip(names, pipes, strict=True)}
     pid = _fork(pipes, lambda keeper: _become_script(order, keeper, its_ends))
-    _close(*its_ends)
+    _close(*its_ends.values())
     family.follow(-pid)
-    return Spawned(pid, *(_unblocked(reading) for reading, _ in pipes))
+    return Spawned(pid, **{name: _unblocked(reading) for name, (reading, _) in zip(names, pipes, strict=True)})
 
 
 def spawn_keeper(lock: int) -> SpawnedKeeper:
@@ -113,9 +121,9 @@ def _forget_signals() -> None:
         signal.signal(number, signal.SIG_DFL)
 
 
-def _become_script(order: dict[str, Any], keeper: int, pipes: list[int]) -> NoReturn:
+def _become_script(order: dict[str, Any], keeper: int, pipes: dict[str, int]) -> NoReturn:
     """Replace this forked child by the script. All other descriptors close on exec (PEP 446)."""
-    stdout, stderr, failure, *tether = pipes
+    failure = pipes["failure"]
     code, what = NOT_RUNNABLE, "cannot start"
     try:
         os.setsid()
@@ -126,10 +134,13 @@ def _become_script(order: dict[str, Any], keeper: int, pipes: list[int]) -> NoRe
         what = "cannot start"
         die_with_parent(keeper, execs=True)  # After the change of user, which resets this setting.
         _forget_signals()
-        os.dup2(stdout, 1)  # Descriptor 0 comes from the keeper, and is /dev/null.
-        os.dup2(stderr, 2)
-        if tether:
-            fcntl.fcntl(tether[0], fcntl.F_DUPFD, _TETHER_FD)  # The copy stays open on exec.
+        os.dup2(pipes["stdout"], 1)  # Descriptor 0 comes from the keeper, and is /dev/null.
+        os.dup2(pipes["stderr"], 2)
+        if "tether" in pipes:
+            fcntl.fcntl(pipes["tether"], fcntl.F_DUPFD, _TETHER_FD)  # The copy stays open on exec.
+        if "channel" in pipes:
+            os.set_inheritable(pipes["channel"], True)
+            order["env"][HOLDER_CHANNEL] = str(pipes["channel"])
         what = order["cwd"]
         start = pinned(what, order["argv"], order["env"])
         os.chdir(start.cwd)

@@ -5,7 +5,7 @@ import os
 
 from zraft.floatingip.commandline import ON_PATH, PROGRAM, Call, setting_variables
 from zraft.hooks.bundled import SHELL
-from zraft.hooks.guard.protocol import RunOrder
+from zraft.hooks.guard.protocol import HOLDER_CHANNEL, RunOrder
 from zraft.hooks.scriptenv import SHIM_DIRECTORY
 
 _PYTHON = "_ZRAFT_PYTHON"
@@ -38,5 +38,7 @@ def for_addresses(order: RunOrder, call: Call, of_node: dict[str, str], *, may_e
             # So the keeper's SIGTERM does not reach the command, which has its own group.
             order["signals_group"] = True
         order["env"] = of_node | kept | setting_variables(json.dumps(setting))
+        if order["event"] == "leader":
+            order["env"][HOLDER_CHANNEL] = ""
         order["user"], order["cwd"] = None, "/"
     return order
