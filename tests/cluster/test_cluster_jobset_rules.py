@@ -68,6 +68,17 @@ def test_hook_in_place_of_a_job_starts_afresh(job, here):
     assert "job.json" not in files()
 
 
+def test_variables_of_the_earlier_shell_are_named_before_they_are_forgotten(capsys):
+    scripts = Scripts.of(None, None, None, None, job=["./a"], run_directory=RUN)
+    shell = {"PATH": os.environ["PATH"], "DATABASE": "shop", "PASSWORD": "hunter2"}
+    prepare(UpOptions(scripts=scripts, directory=RUN), shell, lambda _: True).lock.release()
+    words = ["job", "set", "--script-env-file", "job.env", "--", "./b"]
+    assert commands.run(words) == 0
+    assert "was given with DATABASE. " in capsys.readouterr().err
+    assert commands.run(words) == 0
+    assert "DATABASE" not in capsys.readouterr().err
+
+
 def test_file_that_is_given_again_loses_its_arguments(job, here):
     edit(run=[f"{here}/a", "--old"])
     job("set", "--leader-script", "./a")
@@ -130,6 +141,26 @@ def test_refused_command_saves_nothing(job, words, why):
         job("set", *words.split())
     assert files() == before
     assert not Path("other").exists()
+
+
+def test_command_needs_its_interpreter_on_the_path_of_this_shell(job, here, monkeypatch):
+    up("./a")
+    (here / "b").write_text("#!/usr/bin/env shop-runtime\n")
+    write_script(here / "one" / "shop-runtime")
+    before = files()
+    with pytest.raises(ConfigError, match="its interpreter shop-runtime"):
+        job("set", "--", "./b")
+    assert files() == before
+    monkeypatch.setenv("PATH", str(here / "one"), prepend=os.pathsep)
+    assert job("set", "--", "./b")["changed"]
+
+
+def test_job_whose_environment_is_gone_can_be_given_again(job, here, monkeypatch):
+    monkeypatch.setenv("PATH", f"{here}/one:{here}/two", prepend=os.pathsep)
+    job("set", "--", "a")
+    (here / "one" / "a").unlink()
+    job("set", "--", "a")
+    assert job("show")["program"] == f"{here}/two/a"
 
 
 def test_layout_that_cannot_be_edited_is_refused(job):

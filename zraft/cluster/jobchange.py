@@ -24,6 +24,8 @@ from zraft.config.projectpaths import typed_directory
 from zraft.config.schema import PROGRAMS
 from zraft.config.upoptions import GRACE, NONE, Additions
 from zraft.errors import ConfigError, ZraftError
+from zraft.hooks.checking import preflight
+from zraft.hooks.checking.jobshell import unset_variables
 from zraft.raft.types import NodeId
 from zraft.supervisor.reload import check_scripts, load_supervised
 from zraft.system import filelock
@@ -92,8 +94,10 @@ def draft(
     old_record = _saved_record(before)
     new_record = old_record
     if (record := scripts.shell_record(shell)) is not None:
+        _refuse_certain_failure(flagged)
         record = record._replace(variables=())
         new_record = jobrecord.as_saved(file, record, directory)
+        warnings += _forgotten_variables(flagged, old_record)
     return Change(
         scripts=scripts,
         text=text,
@@ -104,6 +108,22 @@ def draft(
         new=savedjob.values_of(after, new_record),
         warnings=warnings,
     )
+
+
+def _refuse_certain_failure(settings: Config) -> None:
+    """Keep a job that works from being replaced by one that fails the preflight check."""
+    job = settings.hooks.program("leader")
+    if job is not None and (why := preflight.why_cannot_run(preflight.Job.of(settings, job))):
+        raise ConfigError(f"-- CMD: the job could not start: {why}; correct that, and repeat the command")
+
+
+def _forgotten_variables(settings: Config, old_record: JobRecord) -> Iterator[str]:
+    if names := unset_variables(settings, old_record):
+        yield (
+            f"the earlier job was given with {', '.join(names)}. The job may still inherit these from a running"
+            " supervisor, but not after a reboot, and zraft no longer warns of that; put those that it needs into"
+            " the file of --script-env-file"
+        )
 
 
 def _saved_record(settings: Config) -> JobRecord:

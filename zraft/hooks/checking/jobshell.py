@@ -48,8 +48,16 @@ def lost_variables(config: Config, environment: Mapping[str, str]) -> list[str]:
     job = config.hooks.program("leader")
     if job is None or not job.inherit_env:
         return []
+    return [name for name in unset_variables(config, JobRecord.of(config)) if name not in environment]
+
+
+def unset_variables(config: Config, record: JobRecord) -> list[str]:
+    """Return the variables of `record` that neither `env` nor `env_file` gives to the job."""
+    job = config.hooks.program("leader")
+    if job is None or not record.variables:
+        return []
     configured = ScriptEnvironment.of(job, config).env
-    return [name for name in JobRecord.of(config).variables if name not in environment and name not in configured]
+    return [name for name in record.variables if name not in configured]
 
 
 def lost_variables_warning(config: Config, environment: Mapping[str, str], start: str = "this start") -> str:
@@ -86,7 +94,7 @@ def other_program_warning(config: Config, environment: Mapping[str, str]) -> str
     what = f"the job runs {runs[0]}, from" if runs else f"{name} is not on"
     return (
         f"{what} the PATH with which the job was given, although this start would find {other[0]}. To change that, give"
-        " the job again with zraft cluster up -- CMD, or set PATH in its env_file"
+        " the job again with zraft job set -- CMD, or set PATH in its env_file"
     )
 
 
