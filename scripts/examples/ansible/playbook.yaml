@@ -1,0 +1,85 @@
+# Sets up a cluster with a job, and deploys releases of that job. zraft must be installed on each host.
+#
+#   ansible-playbook -i inventory.yaml playbook.yaml -e release=1 -e source=$HOME/my-job
+#
+# A second run changes nothing. Give another release to deploy it, or edit job in the inventory to change the command.
+# If a run fails after it has switched the link, repair the cause, and run zraft job restart on one host.
+- name: Run a job on one of several hosts
+  hosts: zraft
+  gather_facts: false
+  any_errors_fatal: true
+  vars:
+    first_host: "{{ groups.zraft[0] }}"
+    job_path: "{{ app }}/current/.venv/bin:/usr/local/bin:/usr/bin:/bin"
+    zraft: "{{ zraft_command | default('/opt/zraft/bin/zraft') }}"
+    cluster_file: "{{ app }}/.zraft/cluster.yaml"
+  environment:
+    ZRAFT_DIR: "{{ app }}/.zraft"
+
+  tasks:
+    - name: Copy the release
+      ansible.builtin.copy:
+        src: "{{ source }}/"
+        dest: "{{ app }}/releases/{{ release }}/"
+        mode: preserve
+
+    # If your job has a virtual environment, create it here, as .venv in the release.
+
+    - name: Point the link at the release
+      ansible.builtin.file:
+        path: "{{ app }}/current"
+        src: releases/{{ release }}
+        state: link
+        follow: false
+      register: link
+
+    - name: Create the cluster
+      when: inventory_hostname == first_host
+      ansible.builtin.command:
+        cmd: "{{ zraft }} init --name prod --id {{ inventory_hostname }} --listen {{ listen }}"
+        creates: "{{ cluster_file }}"
+
+    - name: Look for a node
+      ansible.builtin.stat:
+        path: "{{ cluster_file }}"
+      register: node
+
+    - name: Add the hosts that have no node
+      when: not node.stat.exists
+      block:
+        - name: Create a join token
+          delegate_to: "{{ first_host }}"
+          ansible.builtin.command: "{{ zraft }} token create --ttl 600 --dir {{ hostvars[first_host].app | quote }}/.zraft"
+          register: token
+          no_log: true
+
+        - name: Join the cluster
+          throttle: 1
+          ansible.builtin.command:
+            cmd: "{{ zraft }} join --id {{ inventory_hostname }} --listen {{ listen }} --timeout 60"
+            stdin: "{{ token.stdout }}"
+
+    # A change restarts the node, so the hosts take turns. Ansible's chdir would resolve the link, and --cwd keeps it.
+    - name: Set the job
+      throttle: 1
+      ansible.builtin.command: "{{ zraft }} job set --json --cwd {{ app | quote }}/current -- {{ job }}"
+      environment:
+        PATH: "{{ job_path }}"
+      register: saved
+      changed_when: saved.rc == 0 and (saved.stdout | from_json).changed
+
+    # If systemd runs the node, job set only saves the job, and names the command that applies it.
+    - name: Restart a node of systemd
+      when: (saved.stdout | from_json).next_command is match("systemctl ")
+      throttle: 1
+      become: true
+      ansible.builtin.shell: "{{ (saved.stdout | from_json).next_command }} && {{ zraft }} health --ready --timeout 60"
+
+    - name: Check that the node serves
+      ansible.builtin.command: "{{ zraft }} health --ready --timeout 60"
+      changed_when: false
+
+    - name: Restart the job in the new release
+      when: ansible_play_hosts | map("extract", hostvars, "link") | select("changed") | list | length > 0
+      run_once: true
+      ansible.builtin.command: "{{ zraft }} job restart"

@@ -1,0 +1,81 @@
+"""``scripts/examples/ansible`` with the real ansible-core; each host is a directory with a local connection."""
+
+import json
+import re
+import shlex
+import shutil
+import sys
+
+import pytest
+
+from tests.ports import free_ports_in_a_row
+from tests.sandbox import ROOT, ZRAFT, Sandbox, sandbox
+
+EXAMPLE = ROOT / "scripts" / "examples" / "ansible"
+HOSTS = ("a", "b", "c")
+JOB = """
+import os, time
+with open({starts!r}, "a") as file:
+    print("version {release} in", os.path.basename(os.getcwd()), file=file)
+time.sleep(3600)
+"""
+pytestmark = [
+    pytest.mark.processes,
+    pytest.mark.timeout(600),
+    pytest.mark.skipif(
+        shutil.which("ansible-playbook") is None,
+        reason="ANSIBLE IS NOT INSTALLED, so its example is not tested: apt-get install ansible-core",
+    ),
+]
+
+
+@pytest.fixture
+def box():
+    with sandbox("zan") as place:
+        hosts = {
+            name: {"app": str(place / name), "listen": f"tcp://127.0.0.1:{free_ports_in_a_row(3)}"} for name in HOSTS
+        }
+        shared = {
+            "ansible_connection": "local",
+            "ansible_python_interpreter": sys.executable,
+            "ansible_remote_tmp": str(place / "tmp"),
+            "zraft_command": shlex.join(ZRAFT),
+            "source": str(place / "source"),
+        }
+        (place / "local.json").write_text(json.dumps({"zraft": {"hosts": hosts, "vars": shared}}))
+        (place / "source").mkdir()
+        yield Sandbox(place, HOME=str(place), LC_ALL="C.UTF-8", ANSIBLE_PIPELINING="1", ANSIBLE_NOCOLOR="1")
+
+
+def play(box, release):
+    """Run the playbook; return how many tasks have changed something on each host."""
+    (box.path / "source" / "job.py").write_text(JOB.format(starts=str(box.path / "starts"), release=release))
+    command = ["ansible-playbook", str(EXAMPLE / "playbook.yaml"), "-e", f"release={release}"]
+    inventories = ["-i", str(EXAMPLE / "inventory.yaml"), "-i", "local.json"]
+    with box.running_command([*command, *inventories], box.path) as process:
+        output, _ = process.communicate()
+    print(output)
+    assert process.returncode == 0
+    return [int(count) for count in re.findall(r" changed=(\d+)", output)]
+
+
+def starts(box):
+    return (box.path / "starts").read_text().splitlines()
+
+
+def test_playbook_sets_up_then_changes_nothing_then_deploys(box):
+    """With `chdir` in place of ``--cwd``, the job would stay in the first release (ansible/ansible#39216)."""
+    assert all(play(box, "1"))
+    first = starts(box)
+    assert {*first} == {"version 1 in 1"}
+
+    assert play(box, "1") == [0, 0, 0]
+    assert starts(box) == first
+
+    assert play(box, "2") == [3, 2, 2], "each host gets the files and the link, and one restarts the job"
+    assert starts(box) == [*first, "version 2 in 2"]
+    with box.running("status", "--strict", "--dir", "c/.zraft") as process:
+        output, _ = process.communicate()
+    assert process.returncode == 0, output
+    assert "3 of 3 nodes up" in output
+    assert "differs" not in output
