@@ -253,7 +253,7 @@ echo {code} > shop.py
 
 
 def test_systemd_runs_a_job_of_a_virtual_environment_through_deployments_and_reboots(hosts):
-    """The test replaces the leader script, so it comes last."""
+    """The test replaces the leader script, so it comes after those that need it."""
 
     def release(name, code):
         for host in ADDRESSES:
@@ -296,3 +296,49 @@ def test_systemd_runs_a_job_of_a_virtual_environment_through_deployments_and_reb
     hosts.until("a", "zraft status", f"{standby} is unfit: it cannot start the job")
     hosts.run(standby, "mv gone releases/2/venv")
     serves("2")
+
+
+WORKER = f"""
+import fcntl, sys
+lock = open("/shared/out/lock", "w")
+with open("/shared/out/starts", "a") as starts:
+    try:
+        fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
+    except BlockingIOError:
+        print("beside another copy", file=starts)
+    print(sys.argv[1], sys.prefix, file=starts)
+print("works on", sys.argv[1], flush=True)
+{JOB}"""
+
+
+def test_systemd_command_is_changed_with_two_commands_on_each_host(hosts):
+    def give(host, queue):
+        said = hosts.run(host, f". current/.venv/bin/activate; zraft job set --cwd current -- python job.py {queue}")
+        assert "systemctl restart zraft" in said
+        hosts.run(host, "sudo systemctl restart zraft")
+
+    def standbys_first():
+        leader = hosts.leader()
+        return sorted(ADDRESSES, key=lambda host: host == leader)
+
+    for host in standbys_first():
+        hosts.run(host, "python3 -m venv --without-pip releases/worker/.venv; ln -sfn releases/worker current")
+        hosts.run(host, f"echo {shlex.quote(WORKER)} > current/job.py")
+        give(host, "mail")
+    hosts.until("a", "zraft job logs", "works on mail")
+    first, second, old_leader = standbys_first()
+    give(first, "orders")
+    hosts.until(old_leader, "zraft job status", "the job differs between nodes: command")
+    give(second, "orders")
+    give(old_leader, "orders")
+    hosts.until("a", "zraft job logs", "works on orders")
+    new_leader = hosts.leader()
+    for host in ADDRESSES:
+        status = json.loads(hosts.until(host, "zraft job status --json"))
+        assert (status["phase"], status["node"], status["differences"]) == ("running", new_leader, [])
+        assert "works on orders" in hosts.run(host, "zraft job logs")
+        runs = json.loads(hosts.run(host, "zraft job history --json"))
+        assert [run["node"] for run in runs[-2:]] == [old_leader, new_leader]
+        assert "/home/user/current" in hosts.run(host, "zraft job show")
+    starts = (hosts.box.shared / "out" / "starts").read_text().splitlines()
+    assert starts == [f"{queue} /home/user/releases/worker/.venv" for queue in ("mail", "orders")]
