@@ -1,8 +1,9 @@
 """Measures the memory of a node and its guard beside a worker that exits every second, with --on-success restart.
 
-    .venv/bin/python -m scripts.bench.restartmemory [--restarts N] [--every N]
+    .venv/bin/python -m scripts.bench.restartmemory [--restarts N] [--every N] [--lines N]
 
 The job has a follower script. The node keeps its newest 1,000 events, so it grows until it has that many.
+With --lines 50, each run prints 50 lines, and that takes only 20 restarts.
 """
 
 import argparse
@@ -24,10 +25,11 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
     parser.add_argument("--restarts", type=int, default=300)
     parser.add_argument("--every", type=int, default=25)
+    parser.add_argument("--lines", type=int, default=0)
     options = parser.parse_args()
     with temporary_cluster("zr") as cluster:
         flags = ("--wait", "--on-success", "restart", "--follower-script", "true")
-        cluster.up(*flags, "--", "sh", "-c", "echo >>runs; exec sleep 1.1", nodes=1)
+        cluster.up(*flags, "--", "sh", "-c", f"seq {options.lines}; echo >>runs; exec sleep 1.1", nodes=1)
         node = cluster.status()["n1"]
         for count in range(0, options.restarts + 1, options.every):
             while (cluster.place / "runs").stat().st_size <= count:

@@ -2,6 +2,7 @@
 
 from typing import Any
 
+from zraft.hooks.deciding.restartpolicy import Mode
 from zraft.hooks.deciding.scheduler import HookScheduler, NodeRole
 from zraft.hooks.programs import HookSettings, Program
 from zraft.raft.types import Role
@@ -86,3 +87,24 @@ def cleaned(hooks: Hooks) -> Hooks:
     history(hooks, following(0))
     hooks.ended(1)
     return hooks
+
+
+def serving(**changed):
+    """Return a scheduler whose service has started, as run 2."""
+    hooks = cleaned(scheduler(BOTH | {"leader": Program(("/job",), mode=Mode.SERVICE, **changed)}))
+    assert history(hooks, established(1)) == ["leader@1 election"]
+    hooks.hear(kind="started", seq=2, pid=1)
+    return hooks
+
+
+def exits(hooks, seq, after_ms, code=0, reason="exit"):
+    hooks.now_ms += after_ms
+    hooks.hear(kind="ended", seq=seq, exit_code=code, signal=None, duration_ms=after_ms, reason=reason)
+
+
+def restart(hooks):
+    """Check that the service starts again, and nothing else does; return the number of its run."""
+    (order,) = hooks.see(established(1))
+    assert told([order]) == ["leader@1 restart"]
+    hooks.hear(kind="started", seq=order["seq"], pid=1)
+    return order["seq"]

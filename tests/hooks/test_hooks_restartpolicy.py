@@ -4,10 +4,16 @@ from itertools import product
 
 import pytest
 
-from tests.hooks.scheduler_rig import BOTH, cleaned, established, following, history, scheduler, told
+from tests.hooks.scheduler_rig import (
+    established,
+    exits,
+    following,
+    history,
+    restart,
+    serving,
+)
 from zraft.hooks.deciding.healthcheck import CheckResult
 from zraft.hooks.deciding.restartpolicy import Backoff, Mode, OnFailure, Outcome, RestartPolicy
-from zraft.hooks.programs import Program
 from zraft.wire.readiness import Readiness
 
 
@@ -63,27 +69,6 @@ def test_only_a_run_of_five_minutes_resets_the_backoff(lasted_ms, wait_ms):
     assert [backoff.next_wait_ms(), backoff.next_wait_ms()] == [1_000, 2_000]
     backoff.served(lasted_ms)
     assert backoff.next_wait_ms() == wait_ms
-
-
-def serving(**changed):
-    """Return a scheduler whose service has started, as run 2."""
-    hooks = cleaned(scheduler(BOTH | {"leader": Program(("/job",), mode=Mode.SERVICE, **changed)}))
-    assert history(hooks, established(1)) == ["leader@1 election"]
-    hooks.hear(kind="started", seq=2, pid=1)
-    return hooks
-
-
-def exits(hooks, seq, after_ms, code=0, reason="exit"):
-    hooks.now_ms += after_ms
-    hooks.hear(kind="ended", seq=seq, exit_code=code, signal=None, duration_ms=after_ms, reason=reason)
-
-
-def restart(hooks):
-    """Check that the service starts again, and nothing else does; return the number of its run."""
-    (order,) = hooks.see(established(1))
-    assert told([order]) == ["leader@1 restart"]
-    hooks.hear(kind="started", seq=order["seq"], pid=1)
-    return order["seq"]
 
 
 def test_worker_that_recycles_itself_starts_again_under_its_lease():

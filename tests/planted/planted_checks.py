@@ -120,6 +120,10 @@ CHECKS = {
     "search": Check(_pytest("tests/hooks/test_hooks_processsearch.py"), _failed_test),
     "laptops": Check(_pytest("tests/system/test_system_laptops.py", "-m", "quick"), _failed_test),
     "node": Check(_pytest("tests/hooks/test_hooks_previousruns.py", "tests/node/test_node_guard.py"), _failed_test),
+    "recycling": Check(
+        _pytest("tests/hooks/test_hooks_recycling.py", "tests/simulation/test_simulation_recycling.py", "-m", "quick"),
+        _failed_test,
+    ),
     "restarts": Check(
         _pytest(
             "tests/hooks/test_hooks_restartpolicy.py",

@@ -5,25 +5,13 @@ from math import inf
 import pytest
 from msgspec.structs import replace
 
-from tests.simulation.established_cluster import plan
+from tests.simulation.job_trials import levels, started
 from zraft.client.observe.readywait import awaited_run
 from zraft.client.observe.verdict import Level, Verdict, judge
-from zraft.simulation.jobs.model import MISSING, Setup, Version
+from zraft.simulation.jobs.model import MISSING, Version
 from zraft.simulation.jobs.trial import JobTrial
 from zraft.simulation.plan import draw
 from zraft.simulation.violation import Violation
-
-GOOD = Version()
-
-
-def started(version=GOOD, nodes=3, judge=judge, **setup):
-    trial = JobTrial(replace(plan(nodes), check_timeouts=1.0, check_rise=2, check_fall=3), Setup(**setup), judge)
-    trial.deploy(version, *trial.context.ids)
-    return trial
-
-
-def levels(verdicts):
-    return {each.level for each in verdicts}
 
 
 @pytest.mark.medium

@@ -4,7 +4,7 @@ from math import inf
 
 import pytest
 
-from tests.simulation.test_simulation_jobs import levels, started
+from tests.simulation.job_trials import levels, started
 from zraft.client.observe.jobstate import Cause, Phase, job_state
 from zraft.client.observe.readywait import awaited_run
 from zraft.client.observe.verdict import Level
