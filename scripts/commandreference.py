@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Writes zraft/docs/command-reference.md from the commands themselves. Run it after a change of a command's help."""
+"""Writes the manual's command reference from the commands themselves. Run it after a change of a command's help."""
 
 import inspect
 from collections.abc import Iterator
@@ -10,7 +10,7 @@ import typer
 
 from zraft.cli import commands
 
-PAGE = Path(__file__).parents[1] / "zraft" / "docs" / "command-reference.md"
+PAGE = Path(__file__).parents[1] / "zraft" / "docs" / "reference" / "command-reference.md"
 HEAD = """# Command reference
 
 Every command, with its options. `zraft COMMAND -h` prints the same text, and `scripts/commandreference.py` generates

@@ -6,7 +6,9 @@ from pathlib import Path
 
 from tests.sandbox import ROOT, clean_environment
 
-PAGES = [ROOT / "README.md", *sorted((ROOT / "zraft" / "docs").glob("*.md"))]
+INDEX = ROOT / "zraft" / "docs" / "index.md"
+PAGE_OF = {page.stem: page for page in sorted(INDEX.parent.glob("*/*.md"), key=lambda page: page.name)}
+PAGES = [ROOT / "README.md", INDEX, *PAGE_OF.values()]
 TEXT = "\n".join(page.read_text() for page in PAGES)
 
 

@@ -11,13 +11,13 @@ import pytest
 
 from scripts import commandreference
 from tests.distributions import build
-from tests.manual import PAGES, ROOT, TEXT
+from tests.manual import INDEX, PAGE_OF, PAGES, ROOT, TEXT
 from tests.reader import fits, reading
 from zraft.cli.help import TOPICS, show
 from zraft.client import Status
 from zraft.hooks.programs import REASONS, VARIABLES
 
-README, DOCS = PAGES[0], ROOT / "zraft" / "docs"
+README = PAGES[0]
 FOLLOWED = (
     "clusters backup upgrading leader-scripts deploy health-checks role-hooks job-is-down coordination python"
     " watching commands catalog speed architecture"
@@ -68,7 +68,7 @@ def test_tutorial_works_from_a_wheel(installed: Path) -> None:
     """A gateway of the README's cluster is still up."""
     with reading(installed, from_checkout=False) as reader:
         reader.type(reader.localised("zraft cluster up --dir readme --nodes 1 --http --detach"), [])
-        reader.follow(DOCS / "tutorial.md")
+        reader.follow(PAGE_OF["tutorial"])
 
 
 @pytest.mark.processes
@@ -76,7 +76,7 @@ def test_tutorial_works_from_a_wheel(installed: Path) -> None:
 def test_page_prints_what_it_shows(name: str) -> None:
     with reading(Path(sys.executable), from_checkout=True) as reader:
         reader.type("zraft cluster up --nodes 3 --detach && zraft kv put greeting hello", [])
-        reader.follow(DOCS / f"{name}.md")
+        reader.follow(PAGE_OF[name])
 
 
 def test_each_page_with_a_transcript_is_followed() -> None:
@@ -103,7 +103,7 @@ def test_reader_ignores_only_what_varies(shown: list[str], printed: str, is_same
 
 def test_readme_has_commands_for_hosts_and_compose_that_their_pages_run() -> None:
     shown = re.findall(r"^(\w\$ .*?)(?: +#.*)?$|`(docker .*?)`", README.read_text(), re.MULTILINE)
-    pages = "".join((DOCS / f"{page}.md").read_text() for page in ("hosts", "containers", "floating-ip"))
+    pages = "".join(PAGE_OF[page].read_text() for page in ("hosts", "containers", "floating-ip"))
     assert shown and all("".join(each) in pages for each in shown)
 
 
@@ -136,20 +136,27 @@ def test_command_reference_is_not_stale() -> None:
 
 
 def test_help_lists_and_prints_every_page(capfd: pytest.CaptureFixture[str]) -> None:
-    assert sorted(TOPICS) == sorted(["configuration", *(page.stem for page in PAGES[1:])])
+    assert sorted(TOPICS) == sorted(["configuration", *PAGE_OF])
     show()
     listed = capfd.readouterr().out
     assert max(map(len, listed.splitlines())) <= 80
-    assert re.findall(r"^(\w+):$", listed, re.MULTILINE) == ["Start", "Guides", "Reference", "Internals"]
-    in_readme = re.findall(r"\[([\w-]+)\]\((?:zraft/docs|config)/", README.read_text().partition("## Documentation")[2])
-    assert re.findall(r"^  (\S+) +\S", listed, re.MULTILINE) == in_readme[: len(TOPICS)]
-    for page in PAGES[1:]:
+    assert re.findall(r"^(\w+):$", listed, re.MULTILINE) == [
+        "Start",
+        "Jobs",
+        "Operate",
+        "Python",
+        "Reference",
+        "Develop",
+    ]
+    in_index = re.findall(r"\[([\w-]+)\]\(", INDEX.read_text())
+    assert re.findall(r"^  (\S+) +\S", listed, re.MULTILINE) == in_index
+    for page in PAGE_OF.values():
         show([page.stem])
         assert capfd.readouterr().out == page.read_text()
 
 
 def test_first_test_of_a_contributor_lacks_only_the_new_field() -> None:
-    exec(re.search(r"```py\n(.*?)```", (DOCS / "contributing.md").read_text(), re.DOTALL)[1], names := {})
+    exec(re.search(r"```py\n(.*?)```", PAGE_OF["contributing"].read_text(), re.DOTALL)[1], names := {})
     (test,) = (each for name, each in names.items() if name.startswith("test_"))
     with nullcontext() if hasattr(Status, "peer_count") else pytest.raises(AttributeError, match="peer_count"):
         test()

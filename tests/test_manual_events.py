@@ -13,7 +13,7 @@ from tests.sandbox import ROOT
 from zraft.system.descriptors import is_readable
 from zraft.wire.events import KINDS, Event
 
-PAGE = (ROOT / "zraft/docs/events.md").read_text()
+PAGE = (ROOT / "zraft/docs/reference/events.md").read_text()
 FOLLOW, CURVE = re.findall(r"```py\n(.*?)```", PAGE, re.DOTALL)
 
 

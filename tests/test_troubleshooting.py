@@ -8,7 +8,7 @@ from functools import cache
 
 import pytest
 
-from tests.manual import ROOT
+from tests.manual import PAGE_OF, ROOT
 from zraft import config
 from zraft.cli.status import as_json
 from zraft.client.observe.verdict import Level, Verdict
@@ -17,8 +17,7 @@ from zraft.wire.generations import Generation
 from zraft.wire.requests import EntryView, FloatingIpView, MachineView, Status
 from zraft.wire.scriptlease import LeaseView
 
-DOCS = ROOT / "zraft" / "docs"
-HEADINGS = re.findall(r"^### (.*)$", (DOCS / "troubleshooting.md").read_text(), re.MULTILINE)
+HEADINGS = re.findall(r"^### (.*)$", PAGE_OF["troubleshooting"].read_text(), re.MULTILINE)
 DIVERGENCE = Difference("kv", ANSWERS, 8, 9, (("n2", "n3"), ("n1",)), ("n2", "n3"), "zraft member replace n1")
 FIELD = "\0"
 """Stands for a replacement field of an f-string."""
@@ -103,5 +102,5 @@ def test_status_json_has_exactly_the_keys_that_are_explained() -> None:
     )
     settings = config.load(ROOT / "config" / "cluster.yaml", env={})
     printed = json.loads(as_json(settings, {"n1": status}, with_log=True, verdict=Verdict(Level.OK, "n1 leads.")))
-    section = (DOCS / "watching.md").read_text().partition("## `zraft status --json`")[2].partition("\n## ")[0]
+    section = PAGE_OF["watching"].read_text().partition("## `zraft status --json`")[2].partition("\n## ")[0]
     assert {*re.findall(r"`([a-z_]+)`", section)} == (keys(printed) - {"jobs"}) | {*Generation._fields}

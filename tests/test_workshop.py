@@ -37,7 +37,9 @@ class Lister:
 
 sys.exit(pytest.main(["--collect-only", "-qqq", "-p", "no:cacheprovider", *sys.argv[2:]], [Lister()]))
 """
-HEADINGS = re.findall(r"^## (\d+\.\d+) \((.*)\)$", (ROOT / "zraft/docs/changelog.md").read_text(), re.MULTILINE)
+HEADINGS = re.findall(
+    r"^## (\d+\.\d+) \((.*)\)$", (ROOT / "zraft/docs/reference/changelog.md").read_text(), re.MULTILINE
+)
 
 
 @pytest.fixture

@@ -14,7 +14,8 @@ and publishes its state to the monitor. A tour, from ``zraft cluster up`` on:
 6. `hooks/guard/guard.py`: the guard process has a keeper run the hook.
 7. `monitor/feed.py`: the monitor subscribes to each node's PUB socket.
 
-`raft/__init__.py` is an essay on the protocol. `docs/architecture.md` lists all packages, and each has its own guide.
+`raft/__init__.py` is an essay on the protocol. `docs/develop/architecture.md` lists all packages, and each has its
+own guide.
 """
 
 import importlib

@@ -10,6 +10,7 @@ import typer.main
 
 from tests.cli.transcript import all_commands, answer
 from tests.cli.whole_command import run
+from tests.manual import PAGE_OF
 from zraft import cli
 from zraft.cli import commands
 from zraft.errors import ConfigError, ZraftError
@@ -64,7 +65,7 @@ def test_help_prints_the_documented_configuration(capsys: pytest.CaptureFixture[
 @pytest.mark.parametrize(("topic", "page"), [("machines", "hosts"), ("versions", "changelog")])
 def test_help_prints_the_page_of_a_former_topic(capsys: pytest.CaptureFixture[str], topic: str, page: str) -> None:
     assert commands.run(["help", topic]) == 0
-    assert capsys.readouterr().out == (Path(__file__).parents[2] / "zraft" / "docs" / f"{page}.md").read_text()
+    assert capsys.readouterr().out == PAGE_OF[page].read_text()
 
 
 def test_help_begins_with_three_examples(capsys: pytest.CaptureFixture[str]) -> None:

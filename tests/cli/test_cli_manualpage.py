@@ -3,12 +3,12 @@
 import re
 from collections import Counter
 from contextlib import closing
-from importlib.resources import files
 
 import pytest
 
 from tests.cli.command_process import Process
 from tests.executables import write_script
+from tests.manual import PAGE_OF
 from zraft.cli.common.manualpage import render
 from zraft.cli.common.pager import pager_of
 
@@ -21,7 +21,7 @@ def shown(topic="tutorial", terminal=(80, 24), **variables):
 
 
 def source(topic):
-    return (files("zraft") / "docs" / f"{topic}.md").read_text(encoding="utf-8")
+    return PAGE_OF[topic].read_text(encoding="utf-8")
 
 
 @pytest.mark.parametrize("topic", ["script-reference", "floating-ip"])
@@ -38,6 +38,8 @@ def test_long_command_stays_on_one_line():
 
 def test_link_to_a_page_names_its_command():
     assert render("See [more](hosts.md).", 80, colour=False) == "See more (zraft help hosts).\n"
+    assert render("[more](../operate/hosts.md)", 80, colour=False) == "more (zraft help hosts)\n"
+    assert render("[more](../../../tests/README.md)", 80, colour=False) == "more (../../../tests/README.md)\n"
     assert render("[`zraft help hosts`](hosts.md)", 80, colour=False) == "zraft help hosts\n"
 
 

@@ -24,7 +24,7 @@ from zraft.client.querywatch import QueryWatch
 from zraft.client.watches import Watch
 from zraft.cluster.embedded import ChildNode
 
-PAGE = (ROOT / "zraft/docs/python-api.md").read_text()
+PAGE = (ROOT / "zraft/docs/reference/python-api.md").read_text()
 CLASSES = {
     "client": Client,
     "kv": KeyValueClient,
@@ -89,7 +89,7 @@ def test_each_operation_of_the_store_has_its_twins() -> None:
 
 
 def test_every_error_of_a_client_is_explained() -> None:
-    page = (ROOT / "zraft/docs/python.md").read_text()
+    page = (ROOT / "zraft/docs/python/python.md").read_text()
     of_nodes = (errors.ProtocolError, errors.StorageError)
     kinds = [kind for kind in vars(errors).values() if isinstance(kind, type) and not issubclass(kind, of_nodes)]
     assert not [kind for kind in kinds if f"`{kind.__name__}`" not in page]

@@ -9,7 +9,7 @@ import pytest
 import yaml
 
 from tests.cluster.saved_flags import save_flags
-from tests.sandbox import ROOT
+from tests.manual import PAGE_OF
 from zraft import config
 from zraft.cli.service import unit_text
 from zraft.cluster import floatingip
@@ -78,7 +78,7 @@ def written(tmp_path, more="", flags=None, addresses=("10.0.0.100/24",), **varia
 
 
 def test_flag_writes_what_the_manual_shows(tmp_path):
-    shown = re.search(r"```yaml\n(.*?)```", (ROOT / "zraft" / "docs" / "floating-ip.md").read_text(), re.DOTALL)[1]
+    shown = re.search(r"```yaml\n(.*?)```", PAGE_OF["floating-ip"].read_text(), re.DOTALL)[1]
     assert yaml.safe_load(written(tmp_path)) == yaml.safe_load(NODES + shown)
     edited = shown.replace("grace_ms: 200", "grace_ms: 900")
     assert yaml.safe_load(written(tmp_path, edited.replace(".100/", ".7/"))) == yaml.safe_load(NODES + edited)

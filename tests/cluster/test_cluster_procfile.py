@@ -18,7 +18,7 @@ pytestmark = pytest.mark.processes
 
 def test_client_in_the_procfile_of_the_manual_survives_the_first_start(clusters: Cluster):
     """Honcho starts all lines at once, and ends all with the first that exits: nickstenning/honcho#175."""
-    page = (ROOT / "zraft/docs/clusters.md").read_text()
+    page = (ROOT / "zraft/docs/operate/clusters.md").read_text()
     place = clusters.place
     (place / "Procfile").write_text(re.search(r"```text\n(cluster: [^`]*app\.py\n)```", page)[1])
     (place / "app.py").write_text(

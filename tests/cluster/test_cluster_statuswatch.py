@@ -56,7 +56,7 @@ def cluster():
 
 
 def test_webhook_hears_of_each_loss_and_of_the_recovery(cluster, webhook):
-    (script,) = re.findall(r"```python\n(.*?)```", (ROOT / "zraft/docs/production.md").read_text(), re.DOTALL)
+    (script,) = re.findall(r"```python\n(.*?)```", (ROOT / "zraft/docs/operate/production.md").read_text(), re.DOTALL)
     cluster.environment |= {"WEBHOOK_URL": f"http://127.0.0.1:{webhook.server_port}", "no_proxy": "*"}
     up = [*cluster.up_words("--detach", nodes=3), "--", "sleep", "600"]
     with cluster.sandbox.running("status", "--watch", "--", sys.executable, "-c", script) as watcher:

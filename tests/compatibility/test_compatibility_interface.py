@@ -14,6 +14,7 @@ import pytest
 
 from tests.compatibility.interface import CLASSES
 from tests.compatibility.interface_record import RECORD, extend, missing
+from tests.manual import PAGE_OF
 
 HERE = Path(__file__).parent
 
@@ -43,7 +44,7 @@ def undocumented(classes: Any, released: Any, reference: str) -> list[str]:
 
 
 def test_new_member_of_a_public_class_has_an_underscore_or_is_in_the_reference(current: Any) -> None:
-    reference = (HERE.parents[1] / "zraft" / "docs" / "python-api.md").read_text()
+    reference = PAGE_OF["python-api"].read_text()
     released = json.loads(RECORD.read_text())["classes"]
     assert not undocumented(current["classes"], released, reference)
     grown = {"zraft.client.locks:Lock": {"steal": [], "put": [], "acquire": []}}

@@ -11,7 +11,7 @@ from tests.manual import ROOT
 
 pytestmark = ONLY_IN_SOAK
 BLOCKS = re.findall(
-    r"^```console\n(.*?)^```$", (ROOT / "zraft/docs/containers.md").read_text(), re.DOTALL | re.MULTILINE
+    r"^```console\n(.*?)^```$", (ROOT / "zraft/docs/operate/containers.md").read_text(), re.DOTALL | re.MULTILINE
 )
 BASE_IMAGE = r"""
 mkdir -p /tmp/more/etc /tmp/more/usr/local/bin

@@ -26,7 +26,9 @@ pytestmark = [
         reason="NO KUBERNETES: conda-forge has kubernetes-server and kubernetes-client",
     ),
 ]
-BLOCKS = re.findall(r"^```sh\n(.*?)^```$", (ROOT / "zraft/docs/containers.md").read_text(), re.DOTALL | re.MULTILINE)
+BLOCKS = re.findall(
+    r"^```sh\n(.*?)^```$", (ROOT / "zraft/docs/operate/containers.md").read_text(), re.DOTALL | re.MULTILINE
+)
 (SCALE,), (UPDATE,) = ([each for each in BLOCKS if text in each] for text in ("kubectl scale", "kubectl set image"))
 START_S = 1.5
 """How long a pod takes to get ready."""

@@ -6,12 +6,12 @@ import sys
 import pytest
 
 from tests.etcd.etcd_rig import OF_ETCDCTL, Served, needs_etcdctl
-from tests.manual import ROOT, blocks
+from tests.manual import PAGE_OF, blocks
 from zraft.client import watches
 from zraft.gateway import budget
 from zraft.gateway.etcd import api, http2, maintenance, overgrpc, watch
 
-PAGE = " ".join((ROOT / "zraft" / "docs" / "etcd.md").read_text().split())
+PAGE = " ".join(PAGE_OF["etcd"].read_text().split())
 
 
 @pytest.mark.processes

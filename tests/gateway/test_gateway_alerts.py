@@ -10,6 +10,7 @@ import yaml
 
 from tests.gateway.gateway_rig import Gateway
 from tests.gateway.metrics_rig import needs_promtool, scrape
+from tests.manual import PAGE_OF
 
 ROOT = Path(__file__).parents[2]
 FILE = ROOT / "config" / "prometheus" / "alerts.yaml"
@@ -160,7 +161,7 @@ def test_alerts_fire_in_their_situation_alone(situation: str, tmp_path: Path) ->
 
 def test_each_alert_has_a_situation_and_is_in_the_manual() -> None:
     assert {name for _, firing in SITUATIONS.values() for name in firing} == RULES.keys()
-    assert {*re.findall(r"`(Zraft\w+)`", (ROOT / "zraft" / "docs" / "gateway.md").read_text())} == RULES.keys()
+    assert {*re.findall(r"`(Zraft\w+)`", PAGE_OF["gateway"].read_text())} == RULES.keys()
 
 
 @pytest.mark.processes

@@ -15,13 +15,14 @@ from tests.awaiting import PATIENCE_S
 from tests.gateway.access_rig import basic
 from tests.gateway.data_rig import Site, ask, site_of
 from tests.gateway.gateway_rig import Gateway
+from tests.manual import PAGE_OF
 from zraft.client.transactions import Delete
 from zraft.gateway.rest.preconditions import TAGS_MAX
 from zraft.gateway.users import hash_password
 
 pytestmark = pytest.mark.processes
 MIB = 1 << 20
-MANUAL = Path(__file__).parents[2] / "zraft" / "docs" / "gateway.md"
+MANUAL = PAGE_OF["gateway"]
 
 
 @pytest.fixture(scope="module")

@@ -4,19 +4,19 @@ import json
 import re
 import shutil
 import subprocess
-from pathlib import Path
 
 import pytest
 from msgspec.structs import replace
 
 from tests.gateway.gateway_rig import Gateway
+from tests.manual import PAGE_OF
 from zraft.client.observe.votercount import voter_count
 from zraft.gateway.metrics import Reading, text_of
 from zraft.wire.counters import Counters
 from zraft.wire.requests import Status
 from zraft.wire.scriptlease import LeaseView
 
-PAGE = Path(__file__).parents[2] / "zraft" / "docs" / "gateway.md"
+PAGE = PAGE_OF["gateway"]
 
 
 @pytest.mark.processes

@@ -54,5 +54,10 @@ def test_transitions(events: str, states: str) -> None:
 
 
 def test_manual_draws_every_state() -> None:
-    drawing = (ROOT / "zraft/docs/script-reference.md").read_text().partition("one of these states:")[2].split("```")[1]
+    drawing = (
+        (ROOT / "zraft/docs/reference/script-reference.md")
+        .read_text()
+        .partition("one of these states:")[2]
+        .split("```")[1]
+    )
     assert all(state.name in drawing for state in State)

@@ -24,7 +24,7 @@ def names(cluster: KeyedCluster) -> set[str]:
 
 
 def test_example_of_the_manual(cluster: KeyedCluster) -> None:
-    section = (ROOT / "zraft/docs/security.md").read_text().partition("## Client keys")[2]
+    section = (ROOT / "zraft/docs/operate/security.md").read_text().partition("## Client keys")[2]
     lines = section.partition("```sh\n")[2].partition("```")[0].splitlines()
     printed = [
         cluster.run(*line.partition("#")[0].split()[1:], code=7 if "exit code 7" in line else 0) for line in lines

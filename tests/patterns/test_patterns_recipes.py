@@ -22,7 +22,10 @@ processes = pytest.mark.processes
 
 
 def test_page_shows_the_programs():
-    page, programs = (ROOT / "zraft/docs/recipes.md").read_text().partition("## Test your")[0].partition("\n## ")[2], ""
+    page, programs = (
+        (ROOT / "zraft/docs/python/recipes.md").read_text().partition("## Test your")[0].partition("\n## ")[2],
+        "",
+    )
     for each in filter(Path.is_file, RECIPES.iterdir()):
         programs += each.read_text()
     shown = re.findall(r"^```\w+\n(.*?)\n```$", page, re.DOTALL | re.MULTILINE)

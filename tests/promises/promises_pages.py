@@ -7,8 +7,8 @@ from collections import defaultdict
 
 from tests.awaiting import SOON_S, eventually
 from tests.executables import write_script
+from tests.manual import PAGE_OF
 from tests.promises.promises_bridge import Bridge, Machine
-from tests.sandbox import ROOT
 
 WAIT_S = 60
 _LISTENER = """
@@ -28,7 +28,7 @@ with open(sys.argv[1], "w", buffering=1) as file:
 
 
 def blocks(page: str, language: str) -> list[str]:
-    text = (ROOT / "zraft" / "docs" / f"{page}.md").read_text()
+    text = PAGE_OF[page].read_text()
     return re.findall(rf"^```{language}\n(.*?)^```$", text, re.DOTALL | re.MULTILINE)
 
 

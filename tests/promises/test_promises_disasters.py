@@ -124,7 +124,7 @@ def test_returning_members_start_no_script_and_serve_nothing(here: Host) -> None
 
 def steps(heading: str) -> Iterator[tuple[str, str, list[str]]]:
     """Yield host, command and shown output of each line under a heading of the page."""
-    text = (ROOT / "zraft/docs/backup.md").read_text().split(f"# {heading}\n")[1].split("\n#")[0]
+    text = (ROOT / "zraft/docs/operate/backup.md").read_text().split(f"# {heading}\n")[1].split("\n#")[0]
     for host, command, shown in re.findall(r"^ +([abc])\$ (.*)\n((?: +(?![abc]\$|```)\S.*\n)*)", text, re.MULTILINE):
         yield host, command, [part.strip() for part in re.split(r"\n|\.\.\.", shown) if part.strip()]
 

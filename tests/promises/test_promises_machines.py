@@ -17,6 +17,7 @@ import pytest
 
 from tests.awaiting import eventually
 from tests.executables import write_script
+from tests.manual import PAGE_OF
 from tests.measuring import LIMIT_S, figures, size
 from tests.promises.promises_bridge import Bridge, Machine, needs_bridge
 from tests.promises.promises_ledger import Ledger
@@ -42,7 +43,7 @@ def init(machine: Machine, *words: Any) -> str:
 
 def test_page_of_the_manual_works_as_written(bridge: Bridge, place: Sandbox):
     """Each line runs on the machine that its prompt names, beside the configuration of a checkout."""
-    page = (ROOT / "zraft" / "docs" / "hosts.md").read_text()
+    page = PAGE_OF["hosts"].read_text()
     lines = "".join(re.findall(r"^```sh\n(.*?)^```$", page, re.DOTALL | re.MULTILINE)).splitlines()
     (place.path / "bin").mkdir()
     write_script(place.path / "bin/zraft", f'exec {sys.executable} -m zraft "$@"')

@@ -11,12 +11,13 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from tests.awaiting import SOON_S, eventually
+from tests.manual import PAGE_OF
 from tests.measuring import LIMIT_S, figures
 from tests.ports import free_ports_in_a_row
 from tests.promises.promises_bridge import Bridge, Machine, needs_bridge
 from tests.promises.promises_hosts import Host
 from tests.promises.promises_joined import init, listen, members, on
-from tests.sandbox import ROOT, Sandbox
+from tests.sandbox import Sandbox
 from zraft import Client
 from zraft.errors import OutcomeUnknown, Unavailable
 
@@ -79,7 +80,7 @@ def test_one_host_and_then_all_get_new_addresses_under_load(bridge: Bridge):
             list(pool.map(lambda each: each.zraft("cluster", "down"), hosts))
     for number, each in enumerate(hosts, 21):
         each.move(f"10.0.0.{number}")
-    page = (ROOT / "zraft" / "docs" / "hosts.md").read_text()
+    page = PAGE_OF["hosts"].read_text()
     (command,) = re.findall(r"^\$ zraft (member move a=.*)$", page, re.MULTILINE)
     for each in hosts:
         each.zraft(*command.split())

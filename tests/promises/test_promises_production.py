@@ -6,15 +6,15 @@ import sys
 import pytest
 
 from tests.awaiting import eventually
+from tests.manual import PAGE_OF
 from tests.promises.promises_bridge import Bridge, needs_bridge
-from tests.sandbox import ROOT
 
 pytestmark = [pytest.mark.processes, needs_bridge]
 
 
 def test_two_hosts_and_a_tie_breaker_work_as_written(bridge: Bridge) -> None:
     """The comment after a command that only looks is a part of its output."""
-    page = (ROOT / "zraft" / "docs" / "production.md").read_text()
+    page = PAGE_OF["production"].read_text()
     (script,) = re.findall(r"^```sh\n(#!.*?)^```$", page, re.DOTALL | re.MULTILINE)
     hosts = {name: bridge.machine(name) for name in "abc"}
     for name in "ab":

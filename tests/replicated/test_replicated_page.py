@@ -14,9 +14,9 @@ import pytest
 from tests.awaiting import eventually
 from tests.cluster.cluster_rig import Cluster, temporary_cluster
 from tests.executables import write_script
-from tests.manual import ROOT, environment
+from tests.manual import PAGE_OF, ROOT, environment
 
-PAGE = (ROOT / "zraft" / "docs" / "state-machines.md").read_text()
+PAGE = PAGE_OF["state-machines"].read_text()
 BLOCKS = re.findall(r"^```(python|sh|diff)\n(.*?)^```$", PAGE, re.DOTALL | re.MULTILINE)
 EXAMPLE = ROOT / "scripts" / "examples" / "jobs"
 

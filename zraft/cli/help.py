@@ -1,10 +1,11 @@
 """``zraft help``: the manual in `zraft/docs/`."""
 
 import os
+import re
 import shutil
 import sys
 from importlib.resources import files
-from typing import Annotated
+from typing import Annotated, NamedTuple
 
 import typer
 
@@ -17,22 +18,32 @@ from zraft.text import wants_colour
 app = typer.Typer(add_completion=False)
 
 _PAGES = files("zraft") / "docs"
-_SUFFIX = ".md"
 _CONFIGURATION = "configuration"
 """The topic whose page is the documented configuration file."""
-PARTS = {
-    "Start": "tutorial concepts",
-    "Guides": "clusters hosts systemd production containers security backup upgrading"
-    " leader-scripts deploy health-checks role-hooks failover floating-ip from-systemd keepalived redis patroni"
-    " python coordination recipes state-machines etcd job-is-down watching troubleshooting",
-    "Reference": f"commands command-reference script-reference {_CONFIGURATION} python-api events gateway catalog"
-    " limits speed systems changelog",
-    "Internals": "architecture contributing",
-}
-"""The pages, in the order of reading."""
-TOPICS = " ".join(PARTS.values()).split()
+_ENTRY = re.compile(r"^\* \[([\w-]+)\]\((.+?)\): (.+)$", re.MULTILINE)
 _RENAMED = {"machines": "hosts", "versions": "changelog"}
 """Former topics, and their pages today."""
+
+
+class Entry(NamedTuple):
+    """A line of the manual's index."""
+
+    topic: str
+    path: str
+    summary: str
+
+
+def _read_index() -> dict[str, list[Entry]]:
+    """Return the entries under each heading of ``index.md``, in the order of reading."""
+    parts = {}
+    for section in (_PAGES / "index.md").read_text(encoding="utf-8").split("\n## ")[1:]:
+        heading = section.partition("\n")[0]
+        parts[heading] = [Entry(*found) for found in _ENTRY.findall(section)]
+    return parts
+
+
+PARTS = _read_index()
+TOPICS = {entry.topic: entry for entries in PARTS.values() for entry in entries}
 
 
 @app.command()
@@ -44,10 +55,7 @@ def show(
     Without TOPIC, list all pages.
     """
     if not words:
-        width = max(map(len, TOPICS))
-        for part, names in PARTS.items():
-            print(f"{part}:", *(f"  {name:<{width}}  {_summary(name)}" for name in names.split()), sep="\n", end="\n\n")
-        print("zraft help TOPIC prints a page; zraft --help lists the commands.")
+        _show_index()
         return
     topic = _RENAMED.get(words[0], words[0])
     if len(words) == 1 and topic in TOPICS:
@@ -57,6 +65,16 @@ def show(
     if words[0] in commands.NAMES:
         raise typer.Exit(commands.run([*words, "--help"]))
     raise ConfigError(f"TOPIC: no page {' '.join(words)!r}; the pages are {', '.join(TOPICS)}; see also zraft --help")
+
+
+def _show_index() -> None:
+    width = max(map(len, TOPICS))
+    for part, entries in PARTS.items():
+        print(f"{part}:")
+        for entry in entries:
+            print(f"  {entry.topic:<{width}}  {entry.summary}")
+        print()
+    print("zraft help TOPIC prints a page; zraft --help lists the commands.")
 
 
 def _show_page(topic: str) -> None:
@@ -74,12 +92,4 @@ def _show_page(topic: str) -> None:
 def _text(topic: str) -> str:
     if topic == _CONFIGURATION:  # It lies beside the bundled scripts, in a wheel as in a checkout.
         return (bundled.DIRECTORY.with_name("config") / "cluster.yaml").read_text(encoding="utf-8")
-    return (_PAGES / f"{topic}{_SUFFIX}").read_text(encoding="utf-8")
-
-
-def _summary(topic: str) -> str:
-    """Return the first sentence after the heading."""
-    if topic == _CONFIGURATION:
-        return "Every option, with its default"
-    paragraph = _text(topic).split("\n\n")[1]
-    return " ".join(paragraph.split()).partition(". ")[0].rstrip(".")
+    return (_PAGES / TOPICS[topic].path).read_text(encoding="utf-8")

@@ -1,7 +1,7 @@
 """Events that a node publishes about itself, for the monitor, for programs, and for its event file.
 
-`Publisher` numbers them, and `zraft.node.network.transport` sends them on the PUB socket. ``zraft/docs/events.md`` has
-the frames, and the `data` of each kind.
+`Publisher` numbers them, and `zraft.node.network.transport` sends them on the PUB socket.
+``zraft/docs/reference/events.md`` has the frames, and the `data` of each kind.
 
 A node keeps its newest events in memory, so that a late subscriber can ask for them (`requests.RecentEvents`). It keeps
 only the newest status and heartbeat, which would otherwise displace all other events. So numbers may be missing in such

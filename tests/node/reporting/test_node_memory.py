@@ -5,6 +5,7 @@ from pathlib import Path
 import pytest
 from loguru import logger
 
+from tests.manual import PAGE_OF
 from zraft import config
 from zraft.node.reporting import memory
 from zraft.system.resources import MemoryLimit, cgroup_memory_limits
@@ -26,7 +27,7 @@ def test_warning_names_the_need_and_the_limit(limit_mib: int, warns: bool, monke
 
 def test_manual_has_the_same_rule() -> None:
     rule = f"{memory.BASE_BYTES // MIB} MiB + {memory.COPIES} * (limits.store_bytes_max + limits.history_bytes_max)"
-    assert f"{rule} + {memory.PERIODS} * storage.snapshot_bytes" in (ROOT / "zraft" / "docs" / "limits.md").read_text()
+    assert f"{rule} + {memory.PERIODS} * storage.snapshot_bytes" in PAGE_OF["limits"].read_text()
 
 
 def test_limits_of_both_versions_of_cgroups_are_found(tmp_path: Path) -> None:

@@ -71,7 +71,7 @@ def _target(link: str) -> str:
     """Return the command that shows the page behind `link`, or the link itself if it leads elsewhere."""
     if link.endswith("../config/cluster.yaml"):
         return "zraft help configuration"
-    found = re.fullmatch(r"([\w-]+)\.md(#.*)?", link)
+    found = re.fullmatch(r"(?:\.\./\w+/)?([\w-]+)\.md(#.*)?", link)
     if found is None:
         return link
     return f"zraft help {found[1]}, {found[2]}" if found[2] else f"zraft help {found[1]}"
