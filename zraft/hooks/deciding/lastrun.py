@@ -130,9 +130,9 @@ class LastRun:
         match self.of_holder(report):
             case {"kind": "started", "pid": pid}:
                 self.pid = pid
-            case {"kind": "exited"} as exited:
+            case {"kind": "exited", "exit_code": exit_code}:
                 may_exit = True
-                report = exited
+                report = {"kind": "exited", "exit_code": exit_code}
             case {"kind": "succeeded", "duration_ms": lasted_ms, "has_processes": has_processes}:
                 report = {"kind": "exited", "exit_code": 0, "duration_ms": lasted_ms, "left": has_processes}
         kind = report["kind"]
