@@ -29,6 +29,7 @@ from zraft import Client
 
 VARYING = {
     r"\d{4}-\d\d-\d\dT[\d:.]+Z": "TIME",
+    r"\b\d\d:\d\d:\d\d\b": "CLOCK",
     r"ipc://\S+": "ENDPOINT",
     r"\b[0-9a-f]{16}\b|\b[0-9a-f]{13,15}\b": "LEASE",
     r"\bn\d\b": "NODE",
