@@ -177,8 +177,8 @@ class HookScheduler:
     def _cleanup(self) -> Cleanup:
         if self._is_holder or any(run.event == "leader" for run in self._active.values()):
             return Cleanup.OWED
-        if not self._owes_cleanup:
-            return Cleanup.DONE
+        if not self._owes_cleanup:  # After a power loss, a holder may not know that it owes one.
+            return Cleanup.FAILED if self.cleanup_failure else Cleanup.DONE
         return Cleanup.FAILED if self.cleanup_failure and not self.is_cleaning else Cleanup.OWED
 
     def check_changed(self, check: CheckResult) -> None:

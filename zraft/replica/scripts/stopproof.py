@@ -90,7 +90,7 @@ class StopProof(msgspec.Struct):
                 return _Lack(Awaits.REPORT, holder)
         elif reports[holder].is_holder or reports[holder].is_cleaning:
             return _Lack(Awaits.CLEANUP, holder)
-        elif _has_failed_cleanup(reports[holder]):
+        elif reports[holder].cleanup == Cleanup.FAILED:
             return _Lack(Awaits.REPAIR, holder)
         return _owed_cleanup(reports)
 
@@ -99,11 +99,6 @@ class StopProof(msgspec.Struct):
         reports = {peer: each.report for peer, each in leader.progress.items() if leader.reconfiguration.answers(peer)}
         reports[self.raft.id] = self.raft.policy.report
         return {node: condition_in(report) for node, report in reports.items() if report is not None}
-
-
-def _has_failed_cleanup(holder: Condition) -> bool:
-    """Return whether the newest cleanup has failed. After a power loss, the holder may not know that it owes one."""
-    return holder.cleanup == Cleanup.FAILED or (holder.cleanup == Cleanup.DONE and bool(holder.follower_failure))
 
 
 def _owed_cleanup(reports: dict[NodeId, Condition]) -> _Lack | None:
