@@ -57,7 +57,7 @@ def logs(
         count = _FOLLOW_TAIL
     lines = past.lines
     if not lines and job_state(statuses).phase is Phase.NONE:
-        print_note("no node has a job; see zraft help leader-scripts")
+        print_note("no node has a job; give one with: zraft job set -- CMD")
     if count is not None:
         lines = lines[max(0, len(lines) - count) :]
     for note in notes(past, lines, wants_more=count is None or count > len(lines)):

@@ -43,7 +43,7 @@ TAKEOVER_WORDS = {
     Takeover.PAUSED: "cannot take over: scripts are paused until zraft hooks resume",
 }
 _WITHOUT_FAULT = {
-    Phase.NONE: "no node has a job; see zraft help leader-scripts",
+    Phase.NONE: "no node has a job; give one with: zraft job set -- CMD",
     Phase.UNKNOWN: "the job runs on no node that answers; see zraft status",
 }
 
