@@ -40,7 +40,7 @@ VARYING = {
 }
 """What differs from run to run. In the rows of a table, so do numbers, lists of nodes, and which node leads."""
 ONLY_LOOKS = re.compile(
-    r"((sleep \d && )?cat|curl|etcdctl"
+    r"((sleep \d && )?cat|ls|curl|etcdctl"
     r"|zraft (status|cluster logs|leaders|elections|locks|hooks history|job (status|logs|history)))\b"
 )
 """A person types more slowly than a test, so these commands are repeated until their output is there."""
