@@ -175,11 +175,13 @@ def test_typo_in_the_file_gets_a_warning(tmp_path, run, warning):
 
 def test_processes_that_outlive_the_command_get_a_warning():
     leftovers = Leftovers()
-    for line, warns in (
-        ("floating-ip: the command has exited, but left process 7", True),
-        ("floating-ip: those processes have ended", False),
+    printed = {"kind": "output", "line": "floating-ip: the command has exited, but left process 7"}
+    for of_holder, warns in (
+        (None, False),
+        ({"kind": "left", "pids": [7]}, True),
+        ({"kind": "gone", "were_killed": False}, False),
     ):
-        leftovers.reported("leader", {"kind": "output", "line": line}, has_timeout=False)
+        leftovers.reported("leader", printed, has_timeout=False, of_holder=of_holder)
         assert ("left process 7," in leftovers.warning) is warns
 
 

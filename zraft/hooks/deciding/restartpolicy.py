@@ -23,6 +23,7 @@ from enum import Enum, StrEnum, auto
 from typing import NamedTuple
 
 from zraft.floatingip.commandline import CANNOT_RUN, RUN_AGAIN
+from zraft.system.processtree import Exit
 
 RESTART_AFTER_MS = 1_000
 """A service that exits with 0 sooner has failed, also with ``on_success: restart``. That prevents a tight loop."""
@@ -90,7 +91,7 @@ class RestartPolicy(NamedTuple):
 
     def is_daemon(self, lasted_ms: float) -> bool:
         """Return whether a service that exits with 0 after this time goes on in the processes that it has left."""
-        return lasted_ms < self.daemon_within_ms
+        return Exit(0, lasted_ms).allows_daemon(self.daemon_within_ms)
 
     def outcome(self, exit_code: int | None, lasted_ms: float) -> Outcome:
         """Return what follows once no process of a run is left. `exit_code` is None for the end by a signal."""

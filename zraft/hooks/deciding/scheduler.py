@@ -434,7 +434,8 @@ class HookScheduler:
         output = self.last.reported(seq, run.event, run.term, report, now_ms, is_held=is_held)
         program = self.settings.programs[run.event]
         if not (kind == "exited" and program.mode is Mode.SERVICE and not self.last.is_daemon):  # Those are ended.
-            self.leftovers.reported(run.event, report, has_timeout=program.timeout_ms is not None)
+            of_holder = self.last.of_holder(report) if run.event == "leader" else None
+            self.leftovers.reported(run.event, report, has_timeout=program.timeout_ms is not None, of_holder=of_holder)
         is_restarting = self.check_context.is_restarting and not is_held
         self.check_context = self.check_context._replace(
             killed_run=self.leftovers.killed_run, is_restarting=is_restarting

@@ -5,7 +5,8 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from zraft.floatingip.commandline import EXITED, KILLED, LEFT, SUCCEEDED, WITH_PROCESSES, Call
+from zraft.floatingip.commandline import Call
+from zraft.floatingip.reports import Report, sentence
 from zraft.hooks.deciding.healthcheck import CheckResult
 from zraft.hooks.deciding.restartpolicy import OnFailure
 from zraft.hooks.guard.protocol import RunOrder
@@ -60,7 +61,7 @@ class JobGuard(SimulatedGuard):
         setup, run.has_crashed = self.service.setup, code != _NEVER_IGNORED[0]
         is_ignored = setup.mode != "service" and setup.on_failure == "ignore" and code not in _NEVER_IGNORED
         if self.holds_address and is_ignored:
-            self._say(order, f"{EXITED}{code}")
+            self._say(order, {"kind": "exited", "exit_code": code})
         else:
             self._ended(order, "exit", code)
 
@@ -74,7 +75,9 @@ class JobGuard(SimulatedGuard):
         run.has_succeeded = run.version.recycles(self.service.setup)
         run.has_crashed = not (run.has_succeeded or is_daemon)
         if self.holds_address:
-            self._say(order, f"{SUCCEEDED}{lasted_ms} ms{WITH_PROCESSES * has_helper}", *[f"{LEFT}2"] * is_daemon)
+            self._say(order, {"kind": "succeeded", "duration_ms": lasted_ms, "has_processes": has_helper})
+            if is_daemon:
+                self._say(order, {"kind": "left", "pids": [2]})
         elif has_helper:
             self._report({"kind": "exited", "seq": order["seq"], "exit_code": 0, "duration_ms": lasted_ms, "left": [2]})
         if not is_daemon:
@@ -87,7 +90,9 @@ class JobGuard(SimulatedGuard):
             return
         run.has_succeeded = True
         if self.holds_address:
-            self._say(order, f"{EXITED}0", *[f"{LEFT}2"] * run.version.forks)
+            self._say(order, {"kind": "exited", "exit_code": 0})
+            if run.version.forks:
+                self._say(order, {"kind": "left", "pids": [2]})
         elif run.version.forks:
             self._report({"kind": "exited", "seq": order["seq"], "exit_code": 0, "left": [2]})
         else:
@@ -100,13 +105,13 @@ class JobGuard(SimulatedGuard):
             return
         self._stop_service()
         if self.holds_address:
-            self._say(order, KILLED)
+            self._say(order, {"kind": "gone", "were_killed": True})
         else:
             self._ended(order, "timeout", 0)
 
-    def _say(self, order: RunOrder, *lines: str) -> None:
-        for line in lines:
-            self._report({"kind": "output", "seq": order["seq"], "stream": "stdout", "line": line})
+    def _say(self, order: RunOrder, report: Report) -> None:
+        line = sentence(report)
+        self._report({"kind": "output", "seq": order["seq"], "stream": "stdout", "line": line, "holder": report})
 
     def _stop_service(self) -> None:
         """End the service. The follower script comes right after each leader script, and does so too."""
