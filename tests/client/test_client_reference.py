@@ -1,28 +1,19 @@
-"""The Python reference names every method and error, with parameters that exist."""
+"""The Python reference is up to date, and names every method and error."""
 
 import importlib
 import inspect
-import itertools
 import re
 
 import pytest
 
+from scripts import pythonreference
 from tests.manual import ROOT
-from zraft import Client, DistDict, errors
-from zraft.client import transactions
+from zraft import Client, client, errors
 from zraft.client.asynchronous import AsyncKeyValueClient
 from zraft.client.history import HistoryClient
 from zraft.client.keys import KeysClient
 from zraft.client.kv import KeyValueClient
-from zraft.client.leaseclient import LeaseClient
-from zraft.client.leases import Lease
-from zraft.client.locks import Election, Lock
 from zraft.client.members import MembersClient
-from zraft.client.patterns.semaphore import Semaphore
-from zraft.client.patterns.singleton import Singleton
-from zraft.client.querywatch import QueryWatch
-from zraft.client.watches import Watch
-from zraft.cluster.embedded import ChildNode
 
 PAGE = (ROOT / "zraft/docs/reference/python-api.md").read_text()
 CLASSES = {
@@ -31,45 +22,42 @@ CLASSES = {
     "members": MembersClient,
     "keys": KeysClient,
     "history": HistoryClient,
-    "leases": LeaseClient,
-    "lease": Lease,
-    "lock": Lock,
-    "election": Election,
-    "semaphore": Semaphore,
-    "job": Singleton,
-    "watch": Watch,
-    "data": DistDict,
-    "answers": QueryWatch,
-    "node": ChildNode,
 }
 
 
-@pytest.mark.parametrize("noun", ["client", "kv", "members", "keys", "history"])
+@pytest.mark.parametrize("noun", CLASSES)
 def test_every_method_is_on_the_page(noun: str) -> None:
     names = [name for name, found in vars(CLASSES[noun]).items() if inspect.isfunction(found)]
     missing = [name for name in names if not name.startswith(("_", "submit_")) and f"`{noun}.{name}(" not in PAGE]
     assert not missing
 
 
-def test_every_call_on_the_page_fits_its_signature() -> None:
-    calls = re.findall(r"[*,]\s+`(?:(\w+)\.)?(\w+)\(([^`]*)\)`", PAGE)
-    assert calls
-    for noun, name, arguments in calls:
-        parameters = inspect.signature(getattr(CLASSES[noun] if noun else transactions, name)).parameters
-        shown = [re.sub(r"^\*|=.*", "", each) for each in arguments.split(", ")]
-        assert {*shown} - {""} <= parameters.keys(), name
-        positional = itertools.takewhile(bool, shown)
-        assert all(parameters[each].kind is not inspect.Parameter.KEYWORD_ONLY for each in positional), name
+def test_page_is_not_stale() -> None:
+    assert pythonreference.page() == PAGE, "run scripts/pythonreference.py"
 
 
-def returned_by(noun: str, name: str) -> str:
-    kind = inspect.signature(getattr(CLASSES[noun], name)).return_annotation
-    return re.sub(r"\w+\.|'", "", inspect.formatannotation(kind))
+def test_page_has_no_markup_of_docstrings_and_no_internal_names() -> None:
+    assert not re.findall(r"(?<!`)``(?!`)| ---|^---|:::|:\w+:`| at 0x|\b_[a-zA-Z]\w+|`\w+_MAX`", PAGE, re.MULTILINE)
 
 
-def test_types_on_the_page_are_those_of_the_code() -> None:
-    typed = re.findall(r"`(\w+)\.(\w+)\([^`]*\)`\s+→\s+`([^`]*)`", PAGE)
-    assert typed and [kind for _, _, kind in typed] == [returned_by(noun, name) for noun, name, _ in typed]
+def test_results_have_public_types() -> None:
+    shown = {*re.findall(r"\b[A-Z]\w+", " ".join(re.findall(r"→\s+`([^`]*)`", PAGE)))}
+    assert shown - {*client.__all__} == {
+        "Any",
+        "AsyncGenerator",
+        "Future",
+        "ItemsView",
+        "Iterator",
+        "KeysView",
+        "None",
+        "ValuesView",
+    }
+
+
+@pytest.mark.parametrize("name", ["missing", "__init__"])
+def test_member_that_is_gone_or_has_no_docstring_is_an_error(name: str) -> None:
+    with pytest.raises((AttributeError, ValueError), match=name):
+        pythonreference.expand(f"::: members zraft.Client client {name}")
 
 
 @pytest.mark.parametrize("package", ["zraft", "zraft.client", "zraft.testing", "zraft.contrib"])

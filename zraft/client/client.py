@@ -60,8 +60,8 @@ _STATUS_S = 0.8
 class Client:
     """A connection to a cluster. It finds the leader, batches calls and retries them; a command is never applied twice.
 
-    The client is thread-safe. Its own thread does the input and output. If nothing else is in flight, a thread that
-    makes a blocking call does them itself. Callbacks of futures run on either thread, and must be short.
+    Use it in a ``with`` block, or close it when you are done. It is thread-safe. Callbacks of futures must be short,
+    since they run in the thread that does the input and output: the client's own, or one that makes a blocking call.
 
     It may be used in signal handlers, under gevent, and in a forked process, which gets a connection of its own. Locks,
     leases and watches stay with the parent. A copy, as `multiprocessing` passes it to a new process, is another client.
@@ -69,8 +69,9 @@ class Client:
     Parameters
     ----------
     config
-        A configuration, or the path of its file or of a run directory. None: the file in ZRAFT_CONFIG, or with
-        ZRAFT_DISCOVERY_DNS only the variables, or else ``.zraft/cluster.yaml``.
+        The path of a run directory such as ``".zraft"`` or of a configuration file, a `Config`, or one node's client
+        endpoint. By default the file in ZRAFT_CONFIG, or with ZRAFT_DISCOVERY_DNS only the variables, or else
+        ``.zraft/cluster.yaml``.
     endpoints
         Instead of `config`: client endpoints of one or more nodes. The client learns the other nodes from them. For an
         encrypted cluster, ZRAFT_SECURITY_SECRET_FILE must be set.
@@ -83,8 +84,8 @@ class Client:
     Raises
     ------
     ConfigError
-        Neither or both of `config` and `endpoints` are given, or one of them is invalid. The constructor does not check
-        whether the cluster answers; the first call does.
+        Both `config` and `endpoints` are given, one of them is invalid, or no configuration is found. The constructor
+        does not check whether the cluster answers; the first call does.
     """
 
     def __init__(
@@ -171,7 +172,7 @@ class Client:
     def lease(self, ttl_s: float = 10.0) -> Lease:
         """Return a lease: the keys that are put with it are removed when this program has been gone for `ttl_s`.
 
-        A lease lasts at least 2 s, and a whole number of seconds.
+        The client renews the lease. It lasts at least 2 s, and a whole number of seconds.
         """
         return self.leases.grant(ttl_s)
 
@@ -183,7 +184,10 @@ class Client:
         return Lock(self._caller, name, ttl_s)
 
     def election(self, name: str | bytes, ttl_s: float = 10.0) -> Election:
-        """Return an election among programs: one of them leads at a time."""
+        """Return an election among programs: one of them leads at a time.
+
+        Join it with `campaign`. It has `token` and `lost`, as a lock does.
+        """
         return Election(self._caller, name, ttl_s)
 
     def singleton(
@@ -198,6 +202,8 @@ class Client:
         fast_handover: bool = False,
     ) -> "Singleton":
         """Run work in one process at a time, with failover when that process ends; return at once.
+
+        Unlike a lock, it needs no further call: your process joins the singleton's queue at once.
 
         Parameters
         ----------
@@ -252,13 +258,18 @@ class Client:
         the next waiter gets True. A success is forgotten after `keep_s`; by default never. The block ends with
         `LockLost` if its lock was lost. With ``blocking=False``, the others get False at once. ``sys.exit(0)`` in the
         block is a success, unless a signal handler calls it.
+
+        Use it as ``with client.once(name) as first``. The `Once` object has `token` and `lost`, as a lock does.
         """
         from zraft.client.patterns.once import Once  # noqa: PLC0415
 
         return Once(self._caller, name, keep_s, ttl_s, blocking=blocking)
 
     def semaphore(self, name: str | bytes, slots: int, ttl_s: float = 10.0) -> "Semaphore":
-        """Return a distributed semaphore for `slots` holders, first come, first served; use it like `lock`."""
+        """Return a distributed semaphore for `slots` holders, first come, first served; use it like `lock`.
+
+        A ``with`` block gives you a `Slot`, which has `slot`, `token` and `lost`.
+        """
         from zraft.client.patterns.semaphore import Semaphore  # noqa: PLC0415
 
         return Semaphore(self._caller, name, slots, ttl_s)
@@ -296,14 +307,28 @@ class Client:
 
     @property
     def header(self) -> requests.Header | None:
-        """The store's revision and the term in the newest answer. Each future also has its own `header`."""
+        """The store's `revision` and the `term` in the newest answer. Each future also has its own `header`."""
         return self._caller.connection.header
 
     def machine(self, kind: type[Machine], name: str | None = None) -> Machine:
         """Return a proxy whose methods call the commands and queries of a `Replicated` class in the cluster.
 
         ``jobs.add("x")`` waits for the result, ``jobs.add.submit("x")`` returns a future, and ``jobs.count.watch()``
-        follows the answer of a query. Nothing is sent before the first call.
+        follows the answer of a query. Nothing is sent before the first call. `AsyncClient` has no `submit`. Pass the
+        query's arguments to `watch`; you need not close the watch.
+
+        The proxy does not have the fields of the class, so read them through a query. You can pickle it and use it
+        after a fork, as you can a client.
+
+        A call raises the exceptions that the class lists in `errors`. For a subclass that your program does not know,
+        you get the listed class itself. `WrongArgument` means that nothing was sent.
+
+        Your program may be unable to decode an answer, such as a subclass of a record that it has not imported. For a
+        command, you then get `OutcomeUnknown`, although the command was carried out. For a query, you get
+        `Unavailable`.
+
+        A type checker knows the arguments and results of your methods. To annotate the proxy yourself, write `Jobs`.
+        For `AsyncClient.machine`, write ``type[Jobs]``: that is how the type checker learns that calls must be awaited.
 
         Parameters
         ----------
@@ -324,7 +349,7 @@ class Client:
         machine
             The name under which the configuration mounts the state machine.
         command
-            The argument of its `apply`.
+            The argument of its `apply`, as bytes.
         read
             Converts the bytes that `apply` returned to the result.
         """
@@ -341,7 +366,7 @@ class Client:
         machine, query, read
             As for `command`, with the state machine's `query` instead of `apply`.
         source
-            Which nodes may answer. LEADER and ANY are linearizable; STALE is not.
+            Which nodes may answer. `From.LEADER` and `From.ANY` are linearizable; `From.STALE` is not.
         """
         return Call(*checked(machine, query, read, "query"), checked_source(source))
 
@@ -355,7 +380,10 @@ class Client:
         return QueryWatch(self._caller, *checked(machine, query, read, "query"))
 
     def wait(self, future: "Future[Result]") -> Result:
-        """Wait for a future of this client and return its result."""
+        """Wait for a future of this client and return its result.
+
+        Waiting inside a future's callback would deadlock the client, so there it raises an error.
+        """
         return self._caller.wait(future)
 
     def status(self) -> dict[NodeId, requests.Status | None]:
@@ -375,11 +403,14 @@ class Client:
         return {node: None if reply is None else read_status(reply.result) for node, reply in replies.items()}
 
     def pause_hooks(self) -> None:
-        """Stop starting and ending hooks when roles change, until `resume_hooks`. Both calls may be repeated."""
+        """Pause the failover: until `resume_hooks`, a change of leader neither starts nor stops a script.
+
+        Both calls may be repeated. If the nodes keep refusing, they may take up to 1 s longer than `timeout_s`.
+        """
         self._set_paused(True)
 
     def resume_hooks(self) -> None:
-        """Start and end hooks on role changes again."""
+        """Resume the failover of scripts."""
         self._set_paused(False)
 
     def _set_paused(self, paused: bool) -> None:

@@ -201,7 +201,7 @@ class DistDict(MutableMapping[str, Any]):
             The value that the key must have; `MISSING` if the key must not exist. Values are compared as Python
             objects, not as bytes, so the order of the keys of a dict does not matter.
         value
-            The new value; `MISSING` removes the key.
+            The new value; `DistDict.MISSING` removes the key.
         """
         name = self._full_key(key)
         becomes = None if value is MISSING else self._encoding.encode(value)
@@ -219,7 +219,8 @@ class DistDict(MutableMapping[str, Any]):
     def increment(self, key: str, by: int = 1) -> int:
         """Add `by` to the whole number at `key`, and return the sum; atomic.
 
-        A missing key counts as 0. A key keeps its TTL and its lease. The numbers have 64 bits with a sign.
+        A missing key counts as 0. A key keeps its TTL and its lease. The numbers have 64 bits with a sign. Several
+        programs may increment one key at once, with either encoding.
         """
         name = self._full_key(key)
         if self._encoding is not ENCODINGS["json"]:

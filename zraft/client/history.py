@@ -53,8 +53,11 @@ class HistoryClient:
     What comes from the log is linearizable and complete for the newest 10,000 terms. It requires a leader. What comes
     from event files is asked of all nodes, and is incomplete if some do not answer.
 
-    Every method raises `Unavailable` if no node could serve it. `note` is called with a line about each node whose
-    events are missing.
+    Every method raises `Unavailable` if no node could serve it.
+
+    Notes
+    -----
+    `note` is called with a line about each node whose events are missing.
     """
 
     def __init__(self, client: Caller) -> None:
@@ -69,6 +72,10 @@ class HistoryClient:
     ) -> list[ElectionRecord]:
         """Return all elections, or that of one term, oldest first; terms without any record are left out.
 
+        Each record has the candidates and votes of its term.
+
+        Notes
+        -----
         With `unconfirmed`, return what the nodes that answer have recorded if there is no leader to confirm it. Then
         `note` says so.
         """
@@ -82,7 +89,11 @@ class HistoryClient:
         """Return when each node led, and why that ended, oldest first.
 
         Unlike `leaders`, this tells when a leader really ceased to lead, from the events of all nodes. If there is
-        no leader now, it is what the nodes that answer have recorded, and `note` says so.
+        no leader now, it is what the nodes that answer have recorded.
+
+        Notes
+        -----
+        `note` is told if there is no leader.
         """
         _check_term(term)
         past = self._read_past(PERIOD_KINDS, note)
@@ -127,7 +138,7 @@ class HistoryClient:
         nodes
             Only events of these nodes; None for all nodes.
         kinds
-            Only events of these kinds, see `zraft.wire.events`; empty for all kinds.
+            Only events of these kinds, which ``zraft help events`` lists; empty for all kinds.
         since_ms
             Only events from this time on, in milliseconds since 1970 by the clock of each node.
 

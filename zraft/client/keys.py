@@ -22,7 +22,10 @@ class KeysClient:
     def add(
         self, name: str, public: str, role: str, *, prefix: str | bytes = b"", lasts_s: float | None = None
     ) -> Call[Key]:
-        """Register a public key, in base64. With `lasts_s`, it expires after that time by the leader's clock."""
+        """Register a public key, in base64. With `lasts_s`, it expires after that time by the leader's clock.
+
+        To also generate the key pair and a configuration file for it, use ``zraft key create`` instead.
+        """
         if lasts_s is not None and not 0 < lasts_s <= LASTS_MS_MAX // 1_000:
             raise InvalidRequest(f"{lasts_s:g} s: the time must be above 0, and at most {LASTS_MS_MAX // 1_000:,} s")
         command = Create(name, public, role, raw(prefix), ceil((lasts_s or 0) * 1_000))
@@ -31,7 +34,7 @@ class KeysClient:
 
     @operation
     def revoke(self, name: str, public: str = "") -> Call[Key]:
-        """Revoke a key, with `public` only if it has that public key; raise `NotFound` if there is none."""
+        """Revoke a key, and return it; raise `NotFound` if there is none. `public`, if given, must match too."""
         commands.check_name(name)
 
         def read(result: bytes) -> Key:

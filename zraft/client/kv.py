@@ -38,8 +38,8 @@ _encode = commands.encode
 class KeyValueClient:
     """The key-value store; use it as `Client.kv`.
 
-    Keys and values are bytes, or text as UTF-8; reads give bytes. Each method has a variant that starts with
-    ``submit_`` and returns a future at once; thousands of calls may be in flight. The commands of one client are
+    Keys and values are bytes, or text as UTF-8; reads give bytes. Each method except `watch` has a variant that starts
+    with ``submit_`` and returns a future at once; thousands of calls may be in flight. The commands of one client are
     applied in the order in which they were submitted. Apart from that, calls in flight at the same time may be carried
     out in any order.
 
@@ -79,7 +79,7 @@ class KeyValueClient:
     submit_put = submitting(put)
 
     def submit_puts(self, entries: Iterable[tuple[str | bytes, str | bytes]]) -> "list[Future[int]]":
-        """Submit many puts, in order; none of them if one is invalid."""
+        """Submit a put for each pair of key and value, in order. If one pair is invalid, nothing is sent."""
         puts = [described(self.put)(key, value) for key, value in entries]
         return [self._caller.submit(put) for put in puts]
 
@@ -109,9 +109,13 @@ class KeyValueClient:
         ----------
         from_follower
             Any node may answer, preferably a follower, which relieves the leader. The follower first asks the leader
-            for the index that it must have applied, so the answer is still linearizable (thesis §6.4).
+            for the index that it must have applied, so the answer is still linearizable.
         stale
-            Any node may answer from its own state, without asking the leader. The answer may be arbitrarily old.
+            Any node may answer from its own state, even when there is no leader. The answer may be arbitrarily old.
+
+        Notes
+        -----
+        Reads from a follower are in §6.4 of the thesis.
         """
         return Call(_MACHINE, _encode(commands.Get(raw(key))), _read_value, _source(from_follower, stale))
 
@@ -126,7 +130,10 @@ class KeyValueClient:
 
     @operation
     def delete(self, key: str | bytes) -> Call[bool]:
-        """Remove `key`; return whether it existed."""
+        """Remove `key`; return whether it existed.
+
+        To remove all keys under a prefix, use ``kv.transaction(then=[Delete("jobs/", prefix=True)])``.
+        """
         return Call(_MACHINE, _encode(commands.Delete(raw(key))), _read_existed)
 
     submit_delete = submitting(delete)
@@ -180,8 +187,11 @@ class KeyValueClient:
     ) -> Call[Entries]:
         """Return the entries whose keys begin with `prefix`, in the order of their keys: all, or the first `limit`.
 
-        The other options are those of `get`. All entries are of one revision. While a node runs version 0.1.0, that
-        holds only within each page of 1 MiB.
+        The other options are those of `get`. All entries are of one revision.
+
+        Notes
+        -----
+        While a node runs version 0.1.0, only each page of 1 MiB is of one revision.
         """
         listing = _Listing(raw(prefix), number(limit, "limit"))
         return Call(_MACHINE, listing.next_page().payload, listing.read, _source(from_follower, stale))
@@ -211,7 +221,7 @@ class KeyValueClient:
 
     @operation
     def read(self, query: Range, *, from_follower: bool = False, stale: bool = False) -> Call[Found]:
-        """Return the entries of a range, all as of one revision, however many there are.
+        """Return the entries of a `Range`, all as of one revision, however many there are.
 
         It also says how many keys the range has, and which revision that was. The options are those of `get`.
         """
@@ -259,10 +269,11 @@ class KeyValueClient:
         puts, deletes
             False leaves out the changes of that kind.
         backlog
-            Pass the same `Backlog` to all watches of one reader, so that they pause together.
+            To limit its memory use, a watch stops fetching while too many of its changes are unread. To make several
+            watches share one such limit, pass the same ``Backlog()`` to each.
         stale
-            Begin without asking the leader, so also without a quorum. The watch then starts at the revision of
-            whichever node answers.
+            Begin without asking the leader, so also without a quorum. The watch then starts at `start_revision`,
+            or else at the revision of whichever node answers.
         """
         start, end = _watched(key, prefix, end)
         if number(start_revision, "start_revision") and initial:

@@ -32,7 +32,7 @@ class LeaseClient:
 
     @operation
     def end(self, number: int) -> Call[None]:
-        """End a lease and remove its keys; raise `InvalidRequest` if there is none."""
+        """End a lease and remove its keys; raise `LeaseNotFound` if there is none."""
         return revoking(number_of(number))
 
     @operation

@@ -305,6 +305,7 @@ class LeaseView(NamedTuple):
     left_s: int
     """The time until the lease expires, unless it is renewed."""
     keys: list[bytes]
+    """The keys that are attached to the lease."""
 
 
 def _interval_ms(ttl_s: float) -> float:

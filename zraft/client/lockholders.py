@@ -60,13 +60,13 @@ class Contender(NamedTuple):
     """
     host: str | None
     pid: int | None
-    """The contender's process id. Like `host`, it is None if the contender's client wrote no note."""
+    """The contender's process id. Like `host`, it is None if the contender's client has not recorded it."""
     token: int
     lease: int
     left_s: float
     """The time until the contender's lease expires, unless it is renewed."""
     value: bytes
-    """The first `VALUE_SHOWN_MAX` bytes of a candidate's value in an election; empty for a lock."""
+    """The first 1,024 bytes of a candidate's value in an election; empty for a lock."""
     kind: str = ""
     """``singleton``, ``semaphore`` or ``once``; empty for a lock or an election."""
     since_ms: int | None = None

@@ -367,7 +367,7 @@ class _Candidate:
     token : int
         The fencing token: higher than that of every earlier holder.
     lost : threading.Event
-        Set when the lock is no longer held, also without `release` or `resign`: stop at once what it protects.
+        Set when the lock is released, or may have passed to another holder. Stop at once what it protects.
     """
 
     def __init__(self, caller: Caller, name: str | bytes, ttl_s: float, *, kind: str = "") -> None:
@@ -537,13 +537,17 @@ class Lock(_Candidate):
 
         The arguments of `threading.Lock` work: ``acquire(False)``, ``acquire(True, 5)``, `blocking` and `timeout`.
 
-        The time does not count while no node answers: then it raises an error after the time that each call may take.
+        If no node answers, the call raises an error as other calls do, and does not return False even after `timeout_s`
+        has passed.
         """
         return self._acquire(b"", waiting_time(timeout_s, timeout, blocking))
 
     @operation
     def release(self) -> Program[None]:
-        """Release the lock, even if another thread has acquired it; it does no harm to call this again."""
+        """Release the lock, even if another thread has acquired it; it does no harm to call this again.
+
+        If no node answers, the call raises an error, but the client keeps trying to release the lock in the background.
+        """
         return steps(self.end)(self.holder)
 
     def __enter__(self) -> Self:

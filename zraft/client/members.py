@@ -30,8 +30,11 @@ from zraft.wire.requests import (
 class MembersClient:
     """The membership; use it as `Client.members`.
 
-    Each change returns the resulting membership, once the change is complete. A change that is already in effect
-    succeeds, so a change may be repeated.
+    Each method returns a `Members` object, whose attribute `members` has a `Member` for each node. A change returns
+    once it is complete. A change that is already in effect succeeds, so it may be repeated. If you name a node that is
+    not a member, `promote` and `drain` raise `InvalidRequest`, but `remove` succeeds.
+
+    If the nodes keep refusing a change, the call may take up to 1 s longer than the client's `timeout_s`.
 
     Every method raises these errors of `zraft.errors`:
 
@@ -68,7 +71,7 @@ class MembersClient:
         node
             The name of the node.
         endpoints
-            The node's endpoints. Relative ipc paths are relative to the current directory.
+            The node's `Endpoints`. Relative ipc paths are relative to the current directory.
         manual
             Whether the node stays a learner until `promote`.
         replaces
@@ -86,9 +89,10 @@ class MembersClient:
     def remove(self, *nodes: NodeId) -> Members:
         """Remove members, all in one change. If the leader is among them, it transfers leadership.
 
-        After `pause_hooks`, the leader script of one member has no deadline. To remove that member while it does not
-        answer means that its host is off; otherwise two leader scripts run. Unlike the commands, this call does not
-        ask. The same holds for `renew`, and for `replaces` of `add`.
+        If a member ran the leader script during `pause_hooks` and no longer answers, its script may still be running.
+        If you name that member in `remove`, in `renew`, or as `replaces`, zraft assumes that its host is off. Unlike
+        the commands, these calls do not ask you to confirm that. So power the host off first, or two copies of the
+        script can run.
         """
         return self._ask(MembershipChange(0, remove=nodes))
 
@@ -108,7 +112,7 @@ class MembersClient:
 
         With `wait`, return when the script is ready on another node. Raise `ZraftError` if that run fails, or if the
         script has not moved within `timeout_s`; the member stays drained. A run that is still starting then is no
-        error. That and other notes go to `on_note`, or else to the log as warnings.
+        error. That and other notes are strings, which go to your function `on_note`, or else to the log as warnings.
         """
         if not wait:
             self._send(DrainRequest(0, node, True))

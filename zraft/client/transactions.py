@@ -54,14 +54,14 @@ class Compare(NamedTuple):
 
 
 class Put(NamedTuple):
-    """Sets a key."""
+    """Sets a key in a transaction."""
 
     key: str | bytes
     value: str | bytes = b""
     lease: Numbered | int | None = None
     """The lease to attach the key to: the key is deleted when the lease ends."""
     previous: bool = False
-    """Return the entry as it was before."""
+    """Whether the result has the old entry, as `previous`."""
     keep_value: bool = False
     """Change only the lease. The key must exist."""
     keep_lease: bool = False
@@ -69,18 +69,18 @@ class Put(NamedTuple):
 
 
 class Delete(NamedTuple):
-    """Removes a key, or all keys that begin with it."""
+    """Removes a key, or with `prefix` all keys that begin with it. The result has the `count` of deleted keys."""
 
     key: str | bytes
     prefix: bool = False
     previous: bool = False
-    """Whether to return the deleted entries."""
+    """Whether the result has the deleted entries, as `previous`."""
     end: str | bytes | None = None
     """If set, remove all keys from `key` up to, but excluding, `end`."""
 
 
 class Get(NamedTuple):
-    """Reads a key, or all keys that begin with it; a `Range` can do more."""
+    """Reads a key, or with `prefix` all keys that begin with it. The result has them in `found.entries`."""
 
     key: str | bytes
     prefix: bool = False

@@ -111,6 +111,8 @@ class Backlog:
 class Watch:
     """The changes of a range of keys, as an iterator that waits for the next one; close it when it is done.
 
+    ``for change in watch`` yields each `Change`, and ends when the watch or its client is closed.
+
     Attributes
     ----------
     on_change : callable or None
@@ -208,7 +210,10 @@ class Watch:
         return change
 
     def take(self, timeout_s: float | None) -> Change | None:
-        """Return the next change, or None if there is none in time; raises `Compacted` as ``next`` does."""
+        """Return the next change, or None if there is none in time; raises `Compacted` as ``next`` does.
+
+        An `AsyncWatch` does not have this method.
+        """
         self._check_process()
         with self._changed:
             if not self._waiting and timeout_s != 0:
@@ -231,7 +236,10 @@ class Watch:
         return bool(self._waiting) or self.is_closed
 
     def take_revisions(self, until: int | None = None) -> Revisions:
-        """Take the buffered changes without blocking, in whole revisions: about 1 MiB, and none after `until`.
+        """Return changes that have already arrived, without waiting: about 1 MiB, and none after the revision `until`.
+
+        Changes with the same revision always come in the same call. The result has the `changes`, and the `revision` up
+        to which you have now taken all changes.
 
         After the last change it raises `Compacted` as ``next`` does, or `Unavailable` if the watch was closed.
         """

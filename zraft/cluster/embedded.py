@@ -77,12 +77,16 @@ def run_node(
     """Return a context manager that runs a node as a child process, for ``with`` or ``async with``.
 
     The block begins when the node serves its sockets; there need be no leader yet. At its end the node is stopped
-    cleanly. It also ends with this process, however that ends. Its log is in the log directory of the configuration.
+    cleanly. It also ends with this process, however that ends.
+
+    The node finds modules where your program does, and logs to ``NODE.log`` in the log directory. Ctrl-C reaches only
+    your program, and not the node. If your program forks, only the original process can stop the node.
 
     Parameters
     ----------
     config
-        A configuration file, a `Config`, or a dict with the sections of such a file.
+        A configuration file, a `Config`, or a dict with the sections of such a file. Paths in such a dict are relative
+        to the current directory.
     node
         The id of one of its nodes.
     timeout_s
@@ -123,6 +127,7 @@ class ChildNode:
         self.config = with_usable_sockets(config, node)
         """The configuration; a `Client` takes it too."""
         self.id = node
+        """The id of the node."""
         self._timeout_s, self._resets = timeout_s, resets
         self._child: _Child | None = None
 

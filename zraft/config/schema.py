@@ -172,13 +172,16 @@ class HookProgram(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     env_file: str | None = None
     """A file with more of them, as ``KEY=VALUE`` lines; `env` beats it. Read at the start, and by ``job restart``."""
     inherit_env: bool = False
-    """Whether it gets the whole environment of the node, except zraft's own variables."""
+    """Whether the program gets the node's environment, except zraft's own variables. ``-- CMD`` sets it to True."""
     sigterm: Literal["all", "group"] = "all"
-    """Who gets SIGTERM: all its descendants at once, or first its process group, and the others when that is empty."""
+    """Who gets the stop signal: by default, all descendants of the program at once.
+
+    With ``"group"``, which ``-- CMD`` sets, its process group gets the signal first, and the others when that is empty.
+    """
     on_success: OnSuccess = "fail"
-    """Only for `leader`. Whether a service that exits with 0 has failed, or starts again at once on the same node."""
+    """As ``--on-success``: whether a `leader` service that exits with 0 has failed, or starts again on its node."""
     stop_signal: StopSignal = "TERM"
-    """The signal that asks it to end, in place of SIGTERM."""
+    """As ``--stop-signal``: the signal that asks the program to end, in place of SIGTERM."""
 
 
 class HookCheck(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -208,9 +211,9 @@ class HookCheck(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     inherit_env: bool = False
     """Both as in `HookProgram`."""
     only_leader: bool = False
-    """Whether the check runs only beside the leader program. On a standby it counts as passed."""
+    """As ``--leader-check``: whether the check runs only beside the job. On a standby it counts as passed."""
     env: dict[str, str] = {}
-    """As in `HookProgram`."""
+    """Additional variables for the check, as in `HookProgram`."""
 
 
 class Hooks(msgspec.Struct, frozen=True, forbid_unknown_fields=True):

@@ -35,8 +35,14 @@ class StateChanged(ZraftError, AssertionError):
 def machine(kind: type[Machine]) -> Machine:
     """Return an object with the methods of ``client.machine(kind)``, and a state of its own.
 
-    Beside the errors of a client, its calls raise `StateChanged`, and a `StorageError` if a restart may change the
-    state. A record that comes back as a dict gets a `UserWarning`, and so does a default that varies.
+    It runs the class in memory, and reports these mistakes:
+
+    * A query changes the state, or a command changes it and then refuses the call, for example with one of the class's
+      `errors`. You get `zraft.testing.StateChanged`, and the change is undone.
+    * The state cannot be saved in a snapshot, or a restart may change it. You get a `StorageError`, and the change is
+      undone.
+    * The class has a mistake that ``zraft status`` would warn about, such as a default of ``datetime.now()``, or a
+      record that comes back as a dict. You get a `UserWarning`.
 
     Raises
     ------

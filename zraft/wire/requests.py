@@ -496,7 +496,11 @@ class FloatingIpView(msgspec.Struct, frozen=True):
 
 
 class Status(msgspec.Struct, frozen=True):
-    """One node's own view of its state; the keys of ``zraft status --json``."""
+    """One node's own view of its state.
+
+    It has the keys of ``zraft status --json``, except those that the command computes, such as `fitness` or
+    `host_loss_ms`.
+    """
 
     node: NodeId
     endpoint: str
@@ -605,13 +609,13 @@ class Status(msgspec.Struct, frozen=True):
     unconnected: list[NodeId] = []
     """The members to which it has had no TCP connection for some seconds."""
     floating_ips: list[FloatingIpView] | None = None
-    """None from a version up to 0.13."""
+    """The node's floating IPs; None from a version up to 0.13."""
     has_service: bool = False
     """Whether a leader script of the user runs behind its floating IPs."""
     shows_data: bool = True
-    """Whether the key of the request may read data. If not, `log` has no values."""
+    """Whether the caller's client key may read data. If not, the entries in `log` come without their values."""
     outage: Outage | None = None
-    """For how long it has known of no ready leader script; None from a version up to 0.14."""
+    """How long no node has had a ready leader script, as far as this node knows; None from a version up to 0.14."""
 
     @property
     def slowness(self) -> str:

@@ -38,10 +38,11 @@ class Key(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """The key of a client, or a token, as the cluster knows it."""
 
     name: str
+    """The name under which the key was added."""
     public: str
     """The public key, in base64."""
     role: str
-    """One of `ROLES`."""
+    """One of ``monitor``, ``read``, ``write``, ``admin``, ``join``."""
     prefix: bytes = b""
     """It may use only the keys of the store that begin with this; empty for all."""
     created_ms: int = 0

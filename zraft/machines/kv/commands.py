@@ -114,7 +114,12 @@ class List(msgspec.Struct, frozen=True, array_like=True, gc=False, tag=1, forbid
 
 
 class KeyValue(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """One entry of the store. The store leaves out the last fields where they are 0, as older versions do."""
+    """One entry of the store.
+
+    Notes
+    -----
+    The store leaves out the last fields where they are 0, as older versions do.
+    """
 
     key: bytes
     value: bytes
@@ -201,7 +206,7 @@ class Relation(IntEnum):
 
 
 class Range(msgspec.Struct, frozen=True, array_like=True, gc=False, tag=2, forbid_unknown_fields=True):
-    """Reads the entries of a range of keys, all as of one revision."""
+    """Reads the entries of a range of keys, all as of one revision. It can also be an operation of a transaction."""
 
     key: bytes
     """The first key."""
@@ -210,9 +215,9 @@ class Range(msgspec.Struct, frozen=True, array_like=True, gc=False, tag=2, forbi
     revision: _Number = 0
     """Read the store as it was then; 0 for its present state."""
     limit: _Number = 0
-    """Maximum number of entries; 0 for as many as fit on a page."""
+    """Maximum number of entries; 0 for no limit. A node sends one page at a time, and `kv.read` fetches all."""
     order: Field = Field.KEY
-    """Sort by this. Anything else than KEY needs a range of at most `EXAMINED_MAX` keys."""
+    """Sort by this. Any other order than `Field.KEY` needs a range of at most 250,000 keys."""
     descending: bool = False
     keys_only: bool = False
     """Leave out the values."""
@@ -234,6 +239,7 @@ class Found(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """The result of `Range`."""
 
     entries: list[KeyValue]
+    """A `KeyValue` for each key that was read."""
     count: int
     """How many keys the range has, with those that limit and bounds leave out."""
     more: bool
@@ -321,13 +327,14 @@ class Read(msgspec.Struct, frozen=True, array_like=True, gc=False, tag=2):
 
 
 class TransactionResult(msgspec.Struct, frozen=True, array_like=True, gc=False, tag=3):
-    """The result of `Transaction`."""
+    """The result of a transaction."""
 
     succeeded: bool
     """Whether all conditions held."""
     results: list["Written | Removed | Read | TransactionResult"]
     """One for each operation that was carried out."""
     revision: int
+    """The store's revision after the transaction."""
     term: int
 
 
@@ -439,13 +446,14 @@ SORT_KEYS: dict[Field, Callable[[KeyValue], int | bytes]] = {
 
 
 class Change(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """One change of a key."""
+    """One change of a key, as a watch yields it."""
 
     entry: KeyValue
-    """After a removal, it has only the key, and the revision of the removal as `mod_revision`."""
+    """The new entry. After a removal, it has only the key, and the revision of the removal as `mod_revision`."""
     removed: bool
+    """Whether the key was deleted."""
     previous: KeyValue | None
-    """The entry before, if it was asked for and is known."""
+    """The entry before the change, if the watch has ``previous=True`` and that entry is known."""
 
 
 class News(msgspec.Struct, frozen=True, array_like=True, gc=False):
