@@ -46,7 +46,11 @@ if TYPE_CHECKING:  # Most programs need none of these, and start faster without 
 
 
 class AsyncClient:
-    """A connection to a cluster for asyncio; the parameters, methods and errors are those of `Client`."""
+    """A connection to a cluster for asyncio; the parameters, methods and errors are those of `Client`.
+
+    Most calls need no thread from asyncio's pool. Those that do include `status`, `pause_hooks`, `resume_hooks`, and
+    the methods of `members` and `history`.
+    """
 
     def __init__(
         self,

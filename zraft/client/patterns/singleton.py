@@ -141,7 +141,16 @@ class Singleton:
         return topology is not None and endpoint in topology.endpoints.values()
 
     def close(self) -> None:
-        """Stop the work, and hand over to the next standby. A callback may call this too, and then does not wait."""
+        """Stop the work, and hand over to the next standby. A callback may call this too, and then does not wait.
+
+        It waits at most `grace_s` for the work, and does not wait for your other threads. If the work is slower, the
+        next process does not start until `on_stop` has returned and the work has ended.
+
+        Notes
+        -----
+        Without `fast_handover`, the next process waits even if this one has no other thread, task or child process. The
+        calling thread may itself be in the middle of a step, for example if a signal handler makes the call.
+        """
         if self._process != this_process():
             return
         is_inside = threading.current_thread() is self._thread or (self._run is not None and self._run.is_caller)

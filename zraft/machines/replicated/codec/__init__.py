@@ -14,7 +14,8 @@ stay out of digests, since a restart changes whether a value is one object with 
 would be most of the table, `graph` writes each large object once. `merkle` gives both forms one digest.
 
 **`__post_init__`** runs when a record is read, for the attributes that it derives. Then all fields get their values
-again. An attribute that it does not derive as it was is stored like a field.
+again. An attribute that it does not derive as it was is stored like a field. No validator of pydantic runs, so old data
+still loads after a validator has become stricter.
 
 Reading order:
 
