@@ -1,9 +1,12 @@
 """What people type without reading the manual works, or gets advice that does no harm."""
 
+import io
+
 import pytest
 import typer
 
 from tests.cli.transcript import all_commands
+from tests.ports import free_ports_in_a_row
 from zraft import Client, __version__
 from zraft.cli import commands
 from zraft.cli.common.aliases import expanded
@@ -111,3 +114,13 @@ def test_fresh_names_the_gateways_only_if_they_go(tmp_path):
     file.write_text(with_gateway)
     assert losses(file, plain) == ["the gateways (--http)"]
     assert losses(file, with_gateway) == []
+
+
+def test_token_from_standard_input_may_follow_the_dashes(monkeypatch):
+    monkeypatch.setattr("sys.stdin", io.TextIOWrapper(io.BytesIO(b"no token\n")))
+    assert refusal(f"join --listen tcp://127.0.0.1:{free_ports_in_a_row(3)} -- -").startswith("standard input: ")
+
+
+def test_node_whose_name_begins_with_a_dash_may_follow_the_dashes(tmp_path):
+    RunDirectory(tmp_path).create(1, Scripts())
+    assert "there is no node '-a'" in refusal("status --dir . --timeout 0.01 -- -a")

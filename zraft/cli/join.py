@@ -14,7 +14,7 @@ from zraft.cli.common.joboptions import FloatingIp, JobFlags, with_job_flags
 from zraft.cli.common.options import AsJson, Machines
 from zraft.cli.common.requirements import check_file_limit, check_system
 from zraft.cli.common.streams import print_note
-from zraft.cli.common.usage import JobCommand, job_of
+from zraft.cli.common.usage import JobCommand, after_dashes, job_of
 from zraft.client.admin.tokens import Token, looks_like_token, read_token
 from zraft.cluster import joining, resize, scriptnotes
 from zraft.cluster.host import Machine
@@ -66,9 +66,12 @@ def join(
     """
     check_system()
     check_file_limit()
-    job = job_of(context)
+    job = after_dashes(context)
     if job and not words and _names_token(job):  # Before there were jobs, the token could follow the dashes.
-        words, job = job, None
+        words = job
+        job = None
+    else:
+        job = job_of(context)
     scripts = flags.scripts(job, directory or run_directory())
     machine = Machine.of(
         directory or run_directory(),

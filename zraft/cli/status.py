@@ -12,8 +12,7 @@ from zraft.cli.common import durations
 from zraft.cli.common.options import NUMBER_MAX, AsJson, ConfigFile
 from zraft.cli.common.statustext import Answers, block, job_of, newest_lease, table, warnings_of
 from zraft.cli.common.target import chosen, find_config, unanswered
-from zraft.cli.common.usage import JobCommand
-from zraft.cli.common.usage import job_of as command_of
+from zraft.cli.common.usage import JobCommand, after_dashes
 from zraft.cli.supervised import processes as ask_supervisor
 from zraft.cli.survey import ask_patiently, processes_behind
 from zraft.client.observe import drift
@@ -110,7 +109,7 @@ def status(
     node answers. CMD runs for each line, with ZRAFT_VERDICT, ZRAFT_MESSAGE and ZRAFT_JOB_NODE in its environment. If
     CMD fails or takes more than 20 s, it is tried again with the newest message.
     """
-    command = command_of(context) or []
+    command = after_dashes(context) or []
     if watches:
         if node is not None:
             raise ConfigError("--watch is about the whole cluster, and takes no NODE; a command goes after --")
@@ -150,9 +149,9 @@ def status(
         raise ZraftError(f"the verdict is {verdict.level}")
 
 
-def _named_node(node: str | None, after_dashes: list[str]) -> str | None:
+def _named_node(node: str | None, rest: list[str]) -> str | None:
     """Return NODE, which may also follow ``--``."""
-    words = after_dashes if node is None else [node, *after_dashes]
+    words = rest if node is None else [node, *rest]
     if len(words) > 1:
         raise ConfigError("a command needs --watch: zraft status --watch -- CMD...")
     return words[0] if words else None

@@ -45,7 +45,7 @@ class JobCommand(Command):
     """A command that takes a job after ``--``. Only there, so that a stray word is not run."""
 
     def parse_args(self, ctx: Any, args: list[str]) -> list[str]:
-        """Parse the words before ``--``, and keep the others for `job_of`."""
+        """Parse the words before ``--``, and keep the others for `after_dashes`."""
         at = args.index("--") if "--" in args else len(args)
         ctx.meta[__name__] = args[at + 1 :] if args[at:] else None
         return super().parse_args(ctx, args[:at])
@@ -55,9 +55,15 @@ class JobCommand(Command):
         return [*super().collect_usage_pieces(ctx), JOB_USAGE]
 
 
-def job_of(context: typer.Context) -> list[str] | None:
+def after_dashes(context: typer.Context) -> list[str] | None:
     """Return the words after the ``--`` of a `JobCommand`; None if it has none."""
     words: list[str] | None = context.meta[__name__]
+    return words
+
+
+def job_of(context: typer.Context) -> list[str] | None:
+    """Return the words of `after_dashes` as a job; raise `ConfigError` if they begin with an option."""
+    words = after_dashes(context)
     if words and words[0].startswith("-"):
         raise ConfigError(
             f"-- CMD: the job must begin with a program, not with {words[0]}; options of zraft go before --"
