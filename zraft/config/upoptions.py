@@ -108,8 +108,10 @@ def flag_of(key: str, value: str | Command) -> str:
 
 
 def with_flags(hooks: Hooks, flags: Flags) -> Hooks:
-    """Return the hooks as the flags leave them."""
+    """Return the hooks that the flags save. Only here does a new check take after the job, and not for one start."""
     for key, value in flags.items():
+        if key in ("hooks.check", LEADER_CHECK) and hooks.check is None:
+            hooks = replace(hooks, check=_check_beside(hooks.program("leader")))
         hooks = replace(hooks, **set_by(key, value, hooks))
     return hooks
 
@@ -123,7 +125,7 @@ def set_by(key: str, value: str | Command, hooks: Hooks) -> dict[str, Hook | int
     if key == GRACE:
         return {event: _milliseconds(value)}
     if key in ("hooks.check", LEADER_CHECK):
-        check = replace(hooks.check or _check_beside(hooks.program("leader")), only_leader=key == LEADER_CHECK)
+        check = replace(hooks.check or HookCheck(()), only_leader=key == LEADER_CHECK)
         return {event: _with_script(check, value)}
     if field:
         given = _milliseconds(value) if key == START_PERIOD else True if field == "inherit_env" else value
