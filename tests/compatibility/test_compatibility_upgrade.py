@@ -10,7 +10,7 @@ import pytest
 import yaml
 
 from tests.awaiting import eventually
-from tests.cluster.cluster_rig import Cluster
+from tests.cluster.cluster_rig import Cluster, temporary_cluster
 from tests.compatibility.released_versions import (
     LATEST,
     NEW,
@@ -23,6 +23,7 @@ from tests.compatibility.released_versions import (
     install_over,
     mount_tally,
     old_cluster,
+    unpack,
 )
 from tests.compatibility.writer import Writer
 from zraft import Client, config, errors
@@ -244,3 +245,15 @@ def config_text(path: Path, own: dict[str, str]) -> str:
     settings["nodes"].append({"id": "n4"} | own)
     settings["storage"] = {"directory": str(path.parent / "joining")}
     return yaml.safe_dump(settings)
+
+
+@pytest.mark.processes
+def test_node_without_a_job_rereads_its_files_after_an_installation_over_it() -> None:
+    """Only then does it load the preflight check, so that new module meets the old ones."""
+    with temporary_cluster("zr") as cluster:
+        code = unpack(LATEST, cluster.place / "code")
+        cluster.environment["PYTHONPATH"] = str(code)
+        cluster.run("cluster", "up", "--nodes", "1", "--detach")
+        cluster.remember()
+        install_over(code)
+        assert cluster.run("hooks", "resume").stderr == ""

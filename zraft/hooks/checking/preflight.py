@@ -4,9 +4,13 @@ Without it, a standby that has lost the job's program would look healthy until a
 the check is unfit, so the check fails only on what is certain. It passes a shell line that it cannot follow.
 
 `shellcheck` looks further into a line, since a start may also warn of what is merely likely.
+
+A node without a job loads this module late, perhaps after an upgrade has replaced the package. So the imports, and the
+check of the bundled script, may use only names that the last release has.
 """
 
 import os
+import re
 import sys
 from collections.abc import Sequence
 from typing import NamedTuple
@@ -14,8 +18,9 @@ from typing import NamedTuple
 from zraft.config import Config, HookProgram
 from zraft.config.upoptions import SHELL
 from zraft.floatingip.commandline import Call
-from zraft.hooks.checking.jobshell import programs_named, project_program
-from zraft.hooks.checking.startcheck import searched_interpreter, start_error
+from zraft.hooks.checking import jobshell
+from zraft.hooks.checking.jobshell import programs_named
+from zraft.hooks.checking.startcheck import start_error
 from zraft.hooks.guard.spawn import KEEPER
 from zraft.hooks.scriptenv import Account, ScriptEnvironment, account_of
 from zraft.hooks.shellwords import chain_of, is_interpreter, script_operand, wrapped_command
@@ -29,6 +34,9 @@ _OF_THE_SHELL = frozenset(
 )
 """What dash or bash knows without a PATH."""
 _INNER_LINES_MAX = 3
+_FIRST_LINE_BYTES = 256
+_THROUGH_ENV = re.compile(rb"#![ \t]*(?:/usr)?/bin/env[ \t]+(?:-S[ \t]*)?(\w[\w.+-]*)\s")
+"""Other options of env, and assignments, may change where it searches."""
 
 
 class Job(NamedTuple):
@@ -49,7 +57,8 @@ class Job(NamedTuple):
         call = Call.of(script.run)
         cwd = found.cwd or os.path.dirname(config.path) or "/"
         run = script.run if call is None else call.command
-        return cls(run, cwd, found.path_env["PATH"], script.user, project_program(config))
+        program = jobshell.project_program(config) if script.inherit_env else None
+        return cls(run, cwd, found.path_env["PATH"], script.user, program)
 
 
 def why_cannot_run(job: Job) -> str:
@@ -72,6 +81,13 @@ def _is_gone(path: str) -> bool:
     except OSError as error:
         return isinstance(error, FileNotFoundError | NotADirectoryError)
     return False
+
+
+def _searched_interpreter(path: str) -> str:
+    """Return the NAME of a script that begins with ``#!/usr/bin/env NAME``, or an empty text; may raise OSError."""
+    with open(path, "rb") as file:
+        found = _THROUGH_ENV.match(file.read(_FIRST_LINE_BYTES))
+    return found[1].decode() if found else ""
 
 
 class _Start(NamedTuple):
@@ -134,7 +150,7 @@ class _Start(NamedTuple):
 
     def _interpreter_error(self, file: str) -> str:
         try:
-            name = searched_interpreter(file)
+            name = _searched_interpreter(file)
         except OSError:  # A binary program need not be readable. Otherwise as in `_file_error`.
             return ""
         if not name or programs_named(name, self.path, self.cwd):

@@ -26,8 +26,6 @@ from zraft.hooks.scriptenv import ScriptEnvironment
 
 _CALLS_ZRAFT = re.compile(rb"^[^#\n]*\bzraft}?\"? +[a-z](?!.*--config)", re.MULTILINE)
 _PATH_VARIABLE = re.compile(r"\$(PATH\b|\{PATH\})")
-_THROUGH_ENV = re.compile(rb"#![ \t]*(?:/usr)?/bin/env[ \t]+(?:-S[ \t]*)?(\w[\w.+-]*)\s")
-"""Other options of env, and assignments, may change where it searches."""
 _NO_INTERPRETER = "has no interpreter in its first line; begin it with: #!/bin/sh"
 _SEARCHED_BYTES = 1 << 14
 _FIRST_LINE_BYTES = 256
@@ -262,13 +260,6 @@ def _interpreter_error(path: str) -> str | None:
     if exists:
         return None
     return f"its interpreter {interpreter!r} is missing or not executable; correct the first line"
-
-
-def searched_interpreter(path: str) -> str:
-    """Return the NAME of a script that begins with ``#!/usr/bin/env NAME``, or an empty text; may raise OSError."""
-    with open(path, "rb") as file:
-        found = _THROUGH_ENV.match(file.read(_FIRST_LINE_BYTES))
-    return found[1].decode() if found else ""
 
 
 def _ignores_return(interpreter: str, arguments: list[bytes]) -> bool:

@@ -13,7 +13,7 @@ import sys
 from collections.abc import Callable
 from typing import Any, NamedTuple, NoReturn
 
-from zraft.hooks.guard.protocol import HOLDER_CHANNEL
+from zraft.hooks.guard import protocol  # Not its names: an older node may load this module through `preflight`.
 from zraft.system import family
 from zraft.system.execute import NOT_FOUND, NOT_RUNNABLE, become_user
 from zraft.system.links import pinned
@@ -57,7 +57,7 @@ def spawn(order: dict[str, Any]) -> Spawned:
     names = ["stdout", "stderr", "failure"]
     if family.knows_only_groups():
         names.append("tether")
-    if HOLDER_CHANNEL in order["env"]:
+    if protocol.HOLDER_CHANNEL in order["env"]:
         names.append("channel")
     pipes = _pipes(len(names))
     its_ends = {name: writing for name, (_, writing) in zip(names, pipes, strict=True)}
@@ -140,7 +140,7 @@ def _become_script(order: dict[str, Any], keeper: int, pipes: dict[str, int]) ->
             fcntl.fcntl(pipes["tether"], fcntl.F_DUPFD, _TETHER_FD)  # The copy stays open on exec.
         if "channel" in pipes:
             os.set_inheritable(pipes["channel"], True)
-            order["env"][HOLDER_CHANNEL] = str(pipes["channel"])
+            order["env"][protocol.HOLDER_CHANNEL] = str(pipes["channel"])
         what = order["cwd"]
         start = pinned(what, order["argv"], order["env"])
         os.chdir(start.cwd)
