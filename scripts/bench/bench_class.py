@@ -12,6 +12,10 @@ with its journal, which it writes but does not sync, and in memory only, where a
 Its cluster is started for each measurement, so that its ticks take no time from zraft.
 
 Figures are medians of all rounds. After each measurement the class must have counted exactly the calls that were made.
+
+PySyncObj's batching is off with one call in flight. Runs differ by up to a quarter, and by more with one call in
+flight, since each call waits for the disk. On two cores of an AMD EPYC, a snapshot of 100,000 records takes 0.08 s of
+CPU time for structs, 0.23 s for dataclasses, and 0.7 s with shared objects.
 """
 
 import argparse

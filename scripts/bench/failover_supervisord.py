@@ -6,6 +6,10 @@ defaults, except that it restarts the job after any exit, and never gives up.
 * A crash is ``kill -9`` of a job that has run for three seconds, under a new cluster or supervisord each time.
 * A worker that recycles itself exits with 0 after 1.5 s.
 * In an outage the job exits with 1, as if its database were away. The gap counts from the end of the outage.
+
+The figure of an outage is the rest of the backoff during which the outage ends, so it is partly luck. zraft's backoff
+is 10 s at most, and supervisord's grows by a second with each try. After single outages of 5, 34 and 70 s, zraft took
+2.4, 2.1 and 6.6 s, and supervisord 0.1, 3.2 and 0.3 s.
 """
 
 import os

@@ -2,6 +2,8 @@
 
 * The gap: the leader's host is unplugged, and the time until the next leader script starts counts.
 * The blip: the host is plugged in again. The longest of `BLIPS_S` counts that stops the script in none of the runs.
+
+The manual has the median gap of nine runs.
 """
 
 import random

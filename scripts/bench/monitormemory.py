@@ -4,6 +4,8 @@
 
 Each line of the job makes two events: one of output, and one of the log. The job numbers its lines, and the count is
 read from the monitor's pane. It prints a little less than the 200 lines a second that a guard passes on.
+
+The monitor has 39 MiB at first, and 43 MiB after both 20,000 and 40,000 events.
 """
 
 import argparse

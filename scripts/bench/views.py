@@ -4,6 +4,8 @@
 
 The load is that of ``zraft bench``, as fast as it goes. Each view is compared with the mean of a run before it and one
 after it. The page needs Chromium, which shares the processors. The page also reports its longest delay of a timer.
+
+Of 6,700 puts a second on two cores of an AMD EPYC, the page costs 7 %, and the monitor 4 %.
 """
 
 import argparse

@@ -1,4 +1,9 @@
-"""Warns in a node's log if the store's quota does not fit into memory, or if the store nears its quota."""
+"""Warns in a node's log if the store's quota does not fit into memory, or if the store nears its quota.
+
+The rule covers a full store whose keys are overwritten without a pause; ``scripts/soak -k without_end`` tests that.
+Users' machines, waiting requests, unread answers and the answers that sessions keep come on top. A node that runs out
+of memory exits, and says so. With msgspec up to 0.23, it may crash with SIGSEGV instead.
+"""
 
 from math import inf
 
