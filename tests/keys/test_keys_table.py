@@ -92,6 +92,8 @@ ROWS = [
     Row(ADMIN, requests.TransferRequest(0, "nobody")),
     Row(ADMIN, requests.DrainRequest(0, "nobody", True)),
     Row(ADMIN, requests.HooksRestart(0)),
+    Row(ADMIN, requests.JobStopRequest(0, is_stopped=False)),
+    Row(ADMIN, requests.JobStopQuery(0)),
     Row(ADMIN, requests.MembershipChange(0)),
     Row(ADMIN | TOKEN, requests.JoinRequest(0, ("new",), Endpoints("", "", ""))),
     Row(ADMIN, requests.HooksPause(0, paused=False)),
