@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.sandbox import ROOT
+from zraft.hooks.deciding import lifecycle
 from zraft.hooks.deciding.lifecycle import Cleared, Ended, Lifecycle, Observed, State, Stop
 from zraft.hooks.deciding.restartpolicy import Outcome
 
@@ -53,11 +53,5 @@ def test_transitions(events: str, states: str) -> None:
     assert seen == states.split()
 
 
-def test_manual_draws_every_state() -> None:
-    drawing = (
-        (ROOT / "zraft/docs/reference/script-reference.md")
-        .read_text()
-        .partition("one of these states:")[2]
-        .split("```")[1]
-    )
-    assert all(state.name in drawing for state in State)
+def test_docstring_draws_every_state() -> None:
+    assert all(state.name in lifecycle.__doc__ for state in State)

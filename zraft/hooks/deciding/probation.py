@@ -2,6 +2,9 @@
 
 Time alone is no evidence of that. Each try stops a working script on another node, so without evidence the tries would
 never end. A node on probation still takes over when it is needed, and when an operator asks.
+
+A check that passes again is doubtful evidence if it may test less on a standby, or if the follower script may have made
+it fail. Such a recovery ends one probation. It ends another only if the script has served for `STEADY_MS` in between.
 """
 
 from zraft.hooks.deciding.healthcheck import Recovery
