@@ -79,7 +79,7 @@ def test_page_prints_what_it_shows(name: str) -> None:
         reader.follow(PAGE_OF[name])
 
 
-@pytest.mark.parametrize("page", [page for page in PAGES if page.parent.name == "jobs"], ids=lambda page: page.stem)
+@pytest.mark.parametrize("page", [page for page in PAGES if page.stem != "changelog"], ids=lambda page: page.stem)
 def test_no_start_depends_on_a_cluster_down(page: Path) -> None:
     """On a stopped cluster, ``cluster down`` exits with 3, so the start would be skipped."""
     assert not re.search("cluster down &&.*cluster up", page.read_text())
