@@ -21,7 +21,7 @@ from zraft.config.schema import Hooks
 PROVEN = (
     "zraft cluster up --nodes 5",
     "scripts/test",
-    "# on-leader.sh",
+    "# job.sh",
     "zraft leader --watch",
     "--detach --machine jobs:Jobs",
     "python producer.py",
