@@ -6,7 +6,6 @@ import shutil
 import signal
 import subprocess
 import sys
-import time
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -194,13 +193,12 @@ def test_lock_waits_in_line(client: Client, app: Cluster) -> None:
     eventually("it is in line", lambda: len(client.kv.list("job/")) == 2)
     waiting.terminate()
     assert waiting.wait(20) == 143
-    assert len(client.kv.list("job/")) == 1
+    (held,) = client.kv.list("job/")
     following = start(app, "lock", "job", "--", "true")
     holder.terminate()
     assert holder.wait(20) == 143
-    began = time.monotonic()
+    assert client.kv.get(held.key) is None, "released at an orderly end, and not left to expire"
     assert following.wait(20) == 0
-    assert time.monotonic() - began < 4, "at once after an orderly end"
 
 
 @pytest.mark.parametrize("how", ["killed", "stopped", "guard killed", "guard stopped"])
