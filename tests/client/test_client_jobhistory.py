@@ -92,6 +92,19 @@ def test_successor_tells_of_a_crash_on_a_silent_node():
     assert why_ended(job_runs([FOLLOWS, told, *takeover()])[0], with_output=True) == "crashed (exit code 3)"
 
 
+def test_run_of_a_host_stays_when_another_joins_under_its_name():
+    follows = event("a", 21, "role", 2, role="follower", leader="b")
+    returns = [event("a", 40, "candidacy", 3, outcome="won", cause="timeout"), script(45, "started", term=3, seq=2)]
+    joins = event("b", 60, "role", 3, role="follower", leader="a")
+    run = last_move(job_runs([*START, transfer("drained"), KILLED, follows, *returns, joins]))
+    assert (run.node, run.ending, run.is_estimated) == ("b", Ending.HOST_LOST, True)
+
+
+def test_forgotten_leadership_before_the_first_run_is_no_run():
+    joins = event("a", 60, "role", 2, role="follower", leader="b")
+    assert [run.node for run in job_runs([FOLLOWS, *takeover(), joins])] == ["b"]
+
+
 def test_cluster_without_a_job_has_no_runs():
     assert job_runs([FOLLOWS, takeover()[0], script(25, "started", "b", 2, is_bundled=True)]) == []
     assert [run.node for run in job_runs([FOLLOWS], has_job=True)] == ["a"]

@@ -123,8 +123,7 @@ def job_runs(events: Iterable[Event], *, has_job: bool = False) -> list[JobRun]:
         for script, following in zip_longest(scripts, scripts[1:])
     ]
     if runs or has_job:
-        heard = {event.node for event in events if event.kind != "process"}
-        unheard = [each for each in periods.values() if each.period.node not in heard]
+        unheard = _unheard(periods.values(), events, runs)
         runs += [_unrecorded(each) for each in unheard if not _is_interim(each)]
     reasons = {each.term: each.data["reason"] for each in events if each.kind == "job" and each.data.get("ends_term")}
     runs = [run._replace(detail=reasons[run.term]) if run.ending is Ending.STOPPED else run for run in runs]
@@ -240,6 +239,19 @@ def _detail(led: JudgedPeriod) -> str:
     if led.ending is Ending.CRASH:
         return failure_in(led.period.why)
     return led.period.why if led.ending in (Ending.UNFIT, Ending.FAILBACK) else ""
+
+
+def _unheard(periods: Iterable[JudgedPeriod], events: Iterable[Event], runs: Sequence[JobRun]) -> list[JudgedPeriod]:
+    """Return the periods whose leader's events are missing: it is silent, or was replaced under the same name.
+
+    In the second case, periods before the first of `runs` are left out, since there may have been no job yet.
+    """
+    heard = {(event.node, event.term) for event in events if event.kind != "process"}
+    heard.update((run.node, run.term) for run in runs)
+    nodes = {node for node, _ in heard}
+    first_term = min((run.term for run in runs), default=inf)
+    missing = [each for each in periods if (each.period.node, each.period.term) not in heard]
+    return [each for each in missing if each.period.node not in nodes or each.period.term > first_term]
 
 
 def _is_interim(led: JudgedPeriod) -> bool:
