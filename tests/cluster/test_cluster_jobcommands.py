@@ -107,6 +107,17 @@ def test_operator_on_the_tie_breaker_learns_where_the_job_runs_and_why_it_moved(
         assert "a does not answer" in cluster.run("job", "logs", *here).stderr
 
 
+def test_wait_on_a_standby_says_that_it_has_seen_the_job_of_another_host():
+    with temporary_cluster("zj") as cluster:
+        start_hosts(cluster)
+        holder = running(cluster, "--dir", "c")["node"]
+        standby = "b" if holder == "a" else "a"
+        (cluster.place / "job.env").write_text("QUEUE=bulk\n")
+        said = cluster.run("job", "set", "--dir", standby, "--wait", "--script-env-file", "job.env", "--", *GREETER)
+        assert f"{holder} runs the job that is saved on its own host" in said.stderr
+        assert re.search("put them into .*job.env", said.stderr)
+
+
 @pytest.mark.parametrize("release", [None, V0_16])
 def test_followed_output_has_each_line_once_across_a_failover(release):
     """Output ended at a move in hashicorp/nomad#10308, and was repeated in FoldingAtHome/fah-issues#507."""

@@ -137,6 +137,10 @@ class Editor:
             print_note("--wait: the saved job is not in effect yet, so there is nothing to wait for")
         elif line := launch.await_script(self._settings, monotonic(), timeout_s, self._where.strip()):
             self.say(line)
+            if outcome.is_changed and outcome.others:
+                node = job_state(drift.running(self._settings)).node
+                if node in outcome.others:
+                    print_note(f"--wait: {node} runs the job that is saved on its own host, not the one saved here")
 
     def print_json(self, outcome: Outcome, **more: object) -> None:
         """Print the result, if ``--json`` is given."""
@@ -177,10 +181,11 @@ def _notes(change: Change) -> Iterator[str]:
     yield from change.warnings
     leader = change.scripts.leader
     new = change.new
+    advice = f"put them into {file}" if (file := new.get("leader.env_file")) else "use --script-env-file FILE"
     if isinstance(leader, Command) and leader.is_job:
-        yield "the job gets this shell's PATH, but its other variables do not reach the job; use --script-env-file FILE"
+        yield f"the job gets this shell's PATH, but its other variables do not reach the job; {advice}"
     elif "leader" in given_scripts(change.scripts):
-        yield "this shell's variables, including PATH, do not reach the leader script; use --script-env-file FILE"
+        yield f"this shell's variables, including PATH, do not reach the leader script; {advice}"
     elif "path" in new and change.scripts.cwd and new.get("leader.cwd") != change.old.get("leader.cwd"):
         yield "the saved PATH stays; if it leads into the old directory, give -- CMD again together with --cwd"
     if "leader.cwd" in new and new.get("follower.cwd") not in (None, new["leader.cwd"]):
