@@ -14,10 +14,10 @@ import time
 from collections.abc import Callable
 from pathlib import Path
 
-from tests.awaiting import eventually
+from tests.awaiting import PATIENCE_S, eventually
 from tests.sandbox import ZRAFT, clean_environment
 
-WAIT_S = 15.0
+WAIT_S = PATIENCE_S
 
 
 class Process:
