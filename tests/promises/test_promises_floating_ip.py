@@ -213,9 +213,11 @@ def test_removal_of_one_address_leaves_the_others_of_its_subnet(hosts):
     assert "dev line" in a.run("ip", "route", "get", "10.0.0.2"), "an interface without the subnet needs a route"
     assert a.run("ip", "-4", "-br", "address", "show", "line").split()[2:].count(V4) == 1, "dnsmasq reads the netmask"
     a.run("ip", "address", "add", "10.0.0.1/24", "dev", "line")
-    eventually(
-        "both give the prefix up", lambda: a.run("ip", "-4", "address", "show", "line").count("/24") == 1, SOON_S
-    )
+
+    def prefixes():
+        return [each.partition("/")[2] for each in a.run("ip", "-4", "-br", "address", "show", "line").split()[2:]]
+
+    eventually("both give the prefix up, and follow the host's own", lambda: prefixes() == ["24", "32", "32"], SOON_S)
     assert "src 10.0.0.1 " in a.run("ip", "route", "get", "10.0.0.2")
     stop(first)
     assert has(a, "10.0.0.1") and has(a, "10.0.0.101") and "here again" not in a.output
