@@ -4,6 +4,7 @@ Most cases are defects that other loops have had: Zeebe 5022, etcd 7312, toydb 2
 """
 
 from math import inf
+from operator import attrgetter
 from unittest.mock import Mock
 
 import pytest
@@ -11,17 +12,16 @@ import pytest
 from zraft.node.actor import Actor
 
 NOW = 1_000.0
-TIMED = ["replica", "housekeeping", "stop", "scripts"]
+TIMED = ["replica", "housekeeping", "stop", "scripts", "clients.restarts", "clients.release_link"]
 
 
 @pytest.fixture
 def node():
     """Return the collaborators of an idle node; `mock_calls` has the calls of all, in order."""
     node = Mock()
-    node.clients.restarts.deadline = float("inf")
     node.guard.has_reports = False
     for name in TIMED:
-        getattr(node, name).deadline = inf
+        attrgetter(name)(node).deadline = inf
     node.housekeeping.deadline, node.replica.busy = NOW + 500, False
     node.clock.now_ms.return_value = NOW
     node.guard.receive.return_value = []
@@ -59,7 +59,7 @@ def test_long_work_neither_sleeps_nor_holds_up_peers_and_disk(node):
 
 @pytest.mark.parametrize("name", TIMED)
 def test_missed_deadline_is_no_negative_timeout_which_would_wait_for_ever(node, name):
-    getattr(node, name).deadline = NOW - 7
+    attrgetter(name)(node).deadline = NOW - 7
     turn(node)
     node.transport.poller.poll.assert_called_once_with(0)
 
