@@ -17,7 +17,7 @@ from zraft.client.transport.status import (
 )
 from zraft.config import Config
 from zraft.discovery.hostnames import hosts_of, with_hosts
-from zraft.hooks.checking import hostloss, summary
+from zraft.hooks.checking import hostlossline, summary
 from zraft.raft.policy import Rank
 from zraft.text import one_line
 from zraft.wire.fitness import Condition, rank_of, rank_word, why_not_fit
@@ -69,8 +69,8 @@ def table(config: Config, answers: Answers, *, colour: bool, wide: bool = True) 
     scripts += [] if lease is None else lease_lines(lease, answers)
     with_script = [each for each in answers.values() if each is not None and each.host_loss is not None]
     likely_holder = max(with_script, key=lambda each: each.role == "leader", default=None)
-    if likely_holder and (loss := likely_holder.host_loss) and hostloss.is_worth_a_line(config):
-        scripts.append(hostloss.describe(loss))
+    if likely_holder and (loss := likely_holder.host_loss) and hostlossline.is_worth_a_line(config):
+        scripts.append(hostlossline.describe(loss))
     left_out = (*(() if wide else _WIDE), *(("HOST",) if not hosts else () if wide else ("APPLIED",)))
     places = [place for place, header in enumerate(_HEADERS) if header not in left_out]
     shown = [Line(tuple(row.cells[place] for place in places), row.style) for row in rows]

@@ -3,13 +3,11 @@
 from collections import Counter
 
 from zraft.config import Config
-from zraft.config.endpoints import host_of, is_private
+from zraft.hooks.checking.hostlossline import describe, is_worth_a_line
 from zraft.hooks.deciding.handover import parts, waits_ms
 from zraft.hooks.programs import HookSettings, hook_settings
 from zraft.wire.scriptlease import HostLoss
 
-LONG_MS = 15_000
-"""Above this pause, the setting that counts most is named."""
 _ELECTION = "election.timeout_upper_ms"
 
 
@@ -27,19 +25,6 @@ def host_loss(settings: HookSettings, election_ms: int) -> HostLoss | None:
     for part in parts(settings):
         shares[keys.get(part.what, f"hooks.{part.what}.timeout_ms")] += part.ms
     return HostLoss(shares.total(), shares.most_common(1)[0][0])
-
-
-def describe(loss: HostLoss) -> str:
-    """Return the line for the start and for ``zraft status``."""
-    advice = f"; {loss.setting} counts most: zraft help failover" if loss.pause_ms > LONG_MS else ""
-    return f"failover: the leader script pauses about {loss.pause_ms / 1_000:.1f} s after the loss of its host{advice}"
-
-
-def is_worth_a_line(config: Config) -> bool:
-    """Return whether the cluster may have several hosts. After the loss of the only one, no node takes over."""
-    is_shared = config.spans_hosts or config.discovery.dns is not None
-    hosts = {host_of(each.peer) for each in config.nodes if not is_private(each.peer)}
-    return is_shared or len(hosts) > 1
 
 
 def start_lines(config: Config) -> list[str]:

@@ -1,0 +1,21 @@
+"""The line on the pause after the loss of a host. ``zraft status`` prints it without loading what computes it."""
+
+from zraft.config import Config
+from zraft.config.endpoints import host_of, is_private
+from zraft.wire.scriptlease import HostLoss
+
+LONG_MS = 15_000
+"""Above this pause, the setting that counts most is named."""
+
+
+def describe(loss: HostLoss) -> str:
+    """Return the line for the start and for ``zraft status``."""
+    advice = f"; {loss.setting} counts most: zraft help failover" if loss.pause_ms > LONG_MS else ""
+    return f"failover: the leader script pauses about {loss.pause_ms / 1_000:.1f} s after the loss of its host{advice}"
+
+
+def is_worth_a_line(config: Config) -> bool:
+    """Return whether the cluster may have several hosts. After the loss of the only one, no node takes over."""
+    is_shared = config.spans_hosts or config.discovery.dns is not None
+    hosts = {host_of(each.peer) for each in config.nodes if not is_private(each.peer)}
+    return is_shared or len(hosts) > 1
