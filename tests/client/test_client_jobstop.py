@@ -1,10 +1,12 @@
 """When `job stop` and `job start` stop waiting, and what they say."""
 
 import pytest
+from msgspec.structs import replace
 
 from tests.replica import job_situations as situations
 from zraft.client.admin.jobstart import StartWait
-from zraft.client.admin.jobstop import CLEANUP_PATIENCE_S, ProofWait
+from zraft.client.admin.jobstop import CLEANUP_PATIENCE_S, ProofWait, silent_nodes_warning
+from zraft.client.observe.jobstate import job_state
 from zraft.client.observe.readywait import await_run, drain_notes
 from zraft.errors import ZraftError
 from zraft.wire.jobstop import Awaits, StopView
@@ -55,6 +57,14 @@ def test_missing_cleanup_names_its_node_before_the_timeout(awaits):
     assert wait.take(stop(Awaits.CLEANUP), CLEANUP_PATIENCE_S) is None, "a retry may finish"
     with pytest.raises(ZraftError, match="may still run on n1"):
         wait.take(stop(awaits), CLEANUP_PATIENCE_S)
+
+
+def test_silent_node_is_named_only_if_there_is_a_follower_script():
+    statuses = situations.running()
+    assert silent_nodes_warning(job_state(statuses)) == ""
+    assert silent_nodes_warning(job_state(statuses | {"n2": None})).startswith("n2 did not answer")
+    bare = {name: replace(each, condition=replace(each.condition, cleanup="")) for name, each in statuses.items()}
+    assert silent_nodes_warning(job_state(bare | {"n2": None})) == ""
 
 
 def test_start_watches_a_new_run_but_not_one_that_was_there():

@@ -63,6 +63,14 @@ def test_refusals_name_the_way_on(cluster):
     assert phase(cluster) == "stopped"
 
 
+def test_stop_names_an_earlier_holder_that_does_not_answer(cluster):
+    cluster.up("--wait", "--follower-script", "true", *JOB, nodes=3)
+    earlier = job(cluster, "status")["node"]
+    cluster.control("stop", earlier)
+    eventually("another node runs the job", lambda: len(runs(cluster)) == 2)
+    assert f"{earlier} did not answer" in cluster.run("job", "stop").stderr
+
+
 def test_stop_fails_until_the_follower_script_has_succeeded(cluster):
     follower = write_script(cluster.place / "follow", 'test ! -e "up.$ZRAFT_NODE"')
     hooks = ("--leader-script", 'touch "up.$ZRAFT_NODE"', "--follower-script", follower, "--cwd", cluster.place)

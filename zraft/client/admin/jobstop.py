@@ -41,7 +41,8 @@ def stop_job(config: Config, reason: str, timeout_s: float | None, note: Note) -
     config, statuses = ask_all(config)
     patience_s = timeout_s or default_timeout_s(config, statuses) + (config.hooks.timeout_of("follower") or 0) / 1_000
     set_stopped(config, statuses, patience_s, is_stopped=True, reason=reason)
-    for line in _notes(job_state(statuses)):
+    before = job_state(statuses)
+    for line in _notes(before):
         note(line)
     wait = ProofWait(began + patience_s, note, covers_lease=timeout_s is None)
     with closing(LeaderClient(Topology.of(config), _ANSWER_S)) as leader:
@@ -54,6 +55,8 @@ def stop_job(config: Config, reason: str, timeout_s: float | None, note: Note) -
                 raise _unproved("a leader") from error
             stop = None if reply.result is None else read_result(reply, StopView)
             if proved := wait.take(stop, monotonic()):
+                if warning := silent_nodes_warning(before):
+                    note(warning)
                 return proved
             time.sleep(POLL_S)  # Only a read can confirm that the stop still stands.
 
@@ -119,6 +122,18 @@ def _notes(before: JobState) -> Iterator[str]:
         own = before.facts.conditions.get(before.run.node)
         if own is not None and not own.cleanup:
             yield f"the leader script has exited, and no follower script stops what it has started on {before.node}"
+
+
+def silent_nodes_warning(job: JobState) -> str:
+    """Return which nodes may owe a cleanup in spite of the proof, which needs only the last holder's report."""
+    silent = " ".join(job.facts.nodes.down)
+    has_follower_script = any(each.cleanup for each in job.facts.conditions.values())
+    if not (silent and has_follower_script):
+        return ""
+    return (
+        f"{silent} did not answer. If the job ran there earlier, nothing shows that your follower script has stopped"
+        " the service there; make sure of that yourself"
+    )
 
 
 def _unproved(awaited: str) -> ZraftError:
