@@ -15,6 +15,7 @@ from zraft.errors import ConfigError
 from zraft.hooks.checking.preflight import Job, why_cannot_run
 from zraft.hooks.programs import hook_settings
 from zraft.hooks.scriptenv import SHIM_DIRECTORY
+from zraft.supervisor.reload import Reload
 
 PLAIN = "/usr/bin:/bin"
 
@@ -114,6 +115,17 @@ def test_release_without_its_virtual_environment_is_named(up, place):
     assert "was given with" not in up()[1]
     shutil.rmtree(own)
     assert f"the mailer of {own}, which has none now, so it runs {system}/mailer" in up()[1]
+
+
+def test_restart_names_the_substitute_of_a_lost_program(up, place):
+    own = place / "shop/venv/bin"
+    system = place / "releases/2/venv/bin"
+    up("mailer", path=f"{own}:{system}:{PLAIN}")
+    running = config.load(".zraft/cluster.yaml", env={})
+    assert Reload(running, {}).check(running) == []
+    shutil.rmtree(own)
+    (warning,) = Reload(running, {}).check(running)
+    assert f"so it runs {system}/mailer" in warning
 
 
 def test_dry_run_shows_the_saved_path(up, place, capsys):

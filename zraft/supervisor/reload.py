@@ -12,6 +12,7 @@ from zraft.config.loading import refuse_discovery
 from zraft.config.secret import node_keyring
 from zraft.config.upoptions import Additions
 from zraft.errors import ConfigError
+from zraft.hooks.checking.jobshell import substitute_warning
 from zraft.hooks.checking.shellcheck import check_commands
 from zraft.hooks.checking.startcheck import check_hooks, with_bundled
 from zraft.supervisor.gateways import check_gateways, describe_unsupervised
@@ -77,7 +78,10 @@ class Reload:
         check_gateways(moved)
         known = {each.partition(": ")[2] for each in running.warnings}
         warnings = [each for each in new.warnings if each.partition(": ")[2] not in known]
-        return [*warnings, *check_scripts(new), *describe_unsupervised(moved), *self._unapplied(started)]
+        warnings += check_scripts(new)
+        if substitute := substitute_warning(new):
+            warnings.append(substitute)
+        return [*warnings, *describe_unsupervised(moved), *self._unapplied(started)]
 
     def _obstacles(self) -> Iterator[tuple[str, str]]:
         new, old = self.config, self._running
