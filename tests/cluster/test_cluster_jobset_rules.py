@@ -99,6 +99,22 @@ def test_cwd_keeps_its_link_also_in_the_path(job, here, monkeypatch, is_start):
     assert not job("set", "--cwd", "current", "--", "a")["changed"]
 
 
+@pytest.mark.parametrize(
+    ("cwd", "active", "program", "warns"),
+    [
+        ("current", "one", "a", True),
+        ("current", "two", "a", False),
+        ("current", "one", "sleep", False),
+        ("two", "one", "a", False),
+    ],
+)
+def test_program_of_an_older_release_is_named(here, monkeypatch, capsys, *, cwd, active, program, warns):
+    (here / "current").symlink_to("two")
+    monkeypatch.setenv("PATH", f"{here / active}:{os.environ['PATH']}")
+    assert commands.run(["job", "set", "--cwd", cwd, "--", program]) == 0
+    assert ("does not follow the link" in capsys.readouterr().err) is warns
+
+
 def test_program_that_is_found_elsewhere_is_a_difference(job, here, monkeypatch):
     monkeypatch.setenv("COLOUR", "blue")
     for name in ("one", "two"):

@@ -29,6 +29,7 @@ from zraft.hooks.checking.jobshell import unset_variables
 from zraft.raft.types import NodeId
 from zraft.supervisor.reload import check_scripts, load_supervised
 from zraft.system import filelock
+from zraft.system.links import is_below
 
 _SCRIPT_VARIABLES = {f"ZRAFT_HOOKS_{event.upper()}" for event in PROGRAMS}
 
@@ -98,6 +99,7 @@ def draft(
         record = record._replace(variables=())
         new_record = jobrecord.as_saved(file, record, directory)
         warnings += _forgotten_variables(flagged, old_record)
+        warnings += _program_outside_of_release(new_record, directory)
     return Change(
         scripts=scripts,
         text=text,
@@ -123,6 +125,18 @@ def _forgotten_variables(settings: Config, old_record: JobRecord) -> Iterator[st
             f"the earlier job was given with {', '.join(names)}. The job may still inherit these from a running"
             " supervisor, but not after a reboot, and zraft no longer warns of that; put those that it needs into"
             " the file of --script-env-file"
+        )
+
+
+def _program_outside_of_release(record: JobRecord, cwd: str) -> Iterator[str]:
+    """Warn of a program beside the target of the link `cwd`, as in a shell that has activated an older release."""
+    found = record.program_directory
+    if found is None or not os.path.islink(cwd) or is_below(found, [cwd]):
+        return
+    if is_below(found, [os.path.dirname(os.path.realpath(cwd))]):
+        yield (
+            f"this shell finds {record.program} in {found}, which does not follow the link {cwd}. If each release has"
+            " its own environment, activate the one behind that link, and repeat this command"
         )
 
 
