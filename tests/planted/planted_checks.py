@@ -21,7 +21,8 @@ TEST_S = 60
 """Limit for one test. It finds bugs that make a test hang."""
 HISTORIES = 100
 """Number of random histories of Raft cores."""
-_FAILED = re.compile(r"^(?:FAILED|ERROR) (tests/\S+\.py.*?)(?: - (.*))?$", re.MULTILINE)
+_FAILED = re.compile(r"^(?:FAILED|ERROR) (tests/\S+\.py::.*?)(?: - (.*))?$", re.MULTILINE)
+"""A file that cannot be collected does not match, since none of its tests has run."""
 _HISTORY = re.compile(r"test_random_history\[(\d+)\]")
 _SEED = re.compile(r"^seed (\d+) fails, the (\d+)th: (.*)\n(.*)$", re.MULTILINE)
 

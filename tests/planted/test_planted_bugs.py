@@ -58,10 +58,14 @@ def test_finding_of_a_test_has_its_name() -> None:
     spaced = CHECKS["scenarios"].read("FAILED tests/raft/test_raft_log.py::test_flaw[entry 5 follows 3] - assert\n")
     assert spaced is not None
     assert spaced.where == "tests/raft/test_raft_log.py::test_flaw[entry 5 follows 3]"
-    finding = CHECKS["replica"].read("1 failed\nERROR tests/replica/test_replica_order.py - KeyError\n")
+    finding = CHECKS["replica"].read("1 failed\nERROR tests/replica/test_replica_order.py::test_order - KeyError\n")
     assert finding is not None
-    assert finding.replay == "python -m pytest 'tests/replica/test_replica_order.py'"
+    assert finding.replay == "python -m pytest 'tests/replica/test_replica_order.py::test_order'"
     assert CHECKS["replica"].read("243 passed in 13.87s\n") is None
+
+
+def test_file_that_cannot_be_collected_finds_nothing() -> None:
+    assert CHECKS["replica"].read("ERROR tests/replica/test_replica_order.py - FileNotFoundError\n") is None
 
 
 def test_sample_follows_from_the_commit() -> None:
