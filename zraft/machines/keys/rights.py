@@ -74,7 +74,7 @@ REQUESTS: dict[type, Rule] = {
     requests.JoinRequest: Rule(ADMIN, "join", for_tokens=True),  # An admin could make a token anyway.
     requests.DrainRequest: Rule(ADMIN, "drain members"),
     requests.HooksPause: Rule(ADMIN, "pause or resume scripts"),
-    requests.HooksRestart: Rule(ADMIN, "restart the leader script"),
+    requests.HooksRestart: Rule(ADMIN, "start or restart the leader script"),
     requests.JobStopRequest: Rule(ADMIN, "stop or start the job"),
     requests.JobStopQuery: Rule(ADMIN, "stop or start the job"),
     requests.BackupRequest: Rule(ADMIN, "save a backup"),
