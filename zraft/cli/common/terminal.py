@@ -7,8 +7,10 @@ from zraft.text import fit, one_line
 
 _NUMBERS = frozenset(("TERM", "COMMIT", "APPLIED", "LAST", "AGE", "UPTIME", "PID"))
 """Headers of columns that are aligned to the right."""
-CELL_MAX, _CELL_NARROW_MAX = 64, 24
-"""Longest text of a cell, in columns; the second one applies when the width of the table is limited."""
+CELL_MAX = 64
+"""Longest text of a cell, in columns."""
+_CELL_NARROW_MAX = 24
+"""The same, if the width of the table is limited."""
 _PLAIN = "\x1b[0m"
 _OF_TERMS = (36, 34, 33, 32, 35)
 _CODES = {

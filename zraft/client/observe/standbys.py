@@ -50,7 +50,8 @@ def lacks_job_of(node: Status, other: Status) -> bool:
 def troubles_of(statuses: Iterable[Status | None]) -> dict[NodeId, str]:
     """Return the fault that keeps each node from serving; empty for a node without one."""
     known = {each.node: each for each in statuses if each is not None}
-    conditions, found = conditions_of(known.values()), {}
+    conditions = conditions_of(known.values())
+    found = {}
     for name, status in known.items():
         own = conditions.get(name, Condition())
         run = run_of(status)
@@ -94,7 +95,8 @@ def _fails_only_on_standbys(leader: Condition, voters: Iterable[Condition]) -> b
 
 def failback_warning(statuses: Mapping[NodeId, Status | None], leader: NodeId) -> str:
     """Return a warning if a script or a priority will take leadership away from `leader` again; else an empty text."""
-    status, conditions = statuses.get(leader), conditions_of(statuses.values())
+    status = statuses.get(leader)
+    conditions = conditions_of(statuses.values())
     if status is None or leader not in conditions:
         return ""
     own = conditions[leader]
