@@ -71,7 +71,9 @@ def test_worker_restarts_in_a_pause_and_moves_with_a_drain(clusters: Cluster):
 @pytest.mark.thorough
 @needs("busybox")
 def test_task_of_a_cron_daemon_cleans_up_at_a_restart(clusters: Cluster):
-    """Cron starts a task only at a full minute. On Debian, it is the package busybox-static that has crond."""
+    """Cron starts a task only at a full minute."""
+    if "crond" not in subprocess.check_output(["busybox", "--list"], text=True).split():
+        pytest.skip("needs a busybox with crond; on Debian, that is the package busybox-static")
     place = clusters.place
     task = write_script(place / "backup", f"cd {place}; trap 'rmdir lock; exit' TERM; mkdir lock; sleep 600 & wait")
     (place / "tabs").mkdir()
