@@ -74,3 +74,6 @@ def test_host_without_a_supervisor_is_told_what_is_left_to_do(cluster):
     token = json.loads(first.stdout)["token"]
     cluster.run("join", token, "--id", "b", "--dir", "b", "--listen", f"tcp://127.0.0.1:{port + 3}", *command)
     assert [*job(cluster, "remove", "--dir", "b")["still_on"]] == ["a"]
+    assert "did not answer" not in cluster.run("job", "set", "--grace", "2").stderr
+    cluster.run("cluster", "down", "--dir", "b")
+    assert "b did not answer; before the restart" in cluster.run("job", "set", "--grace", "3").stderr

@@ -130,6 +130,8 @@ class Editor:
             self.say(f"no node runs here; under systemd, run systemctl start zraft, or else: {outcome.next_command}")
         elif outcome.next_command:
             self.say(f"to apply it, restart the node; under systemd: {outcome.next_command}")
+            if silent := " ".join(name for name, status in outcome.others.items() if status is None):
+                print_note(f"{silent} did not answer; before the restart, see in zraft status if one more may fail")
 
     def await_job(self, outcome: Outcome, timeout_s: float) -> None:
         """Wait until the job is ready; raise `ZraftError` if it fails or is late."""
