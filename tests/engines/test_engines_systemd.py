@@ -1,6 +1,7 @@
 """The unit of ``zraft service unit`` under a real systemd, on three hosts that systemd-nspawn boots."""
 
 import json
+import re
 import shlex
 from itertools import count
 
@@ -8,6 +9,7 @@ import pytest
 
 from tests.awaiting import eventually
 from tests.engines.box import ONLY_IN_SOAK, WAIT_S, box_with
+from tests.manual import PAGE_OF
 from tests.promises.promises_pages import blocks
 
 pytestmark = ONLY_IN_SOAK
@@ -342,3 +344,57 @@ def test_systemd_command_is_changed_with_two_commands_on_each_host(hosts):
         assert "/home/user/current" in hosts.run(host, "zraft job show")
     starts = (hosts.box.shared / "out" / "starts").read_text().splitlines()
     assert starts == [f"{queue} /home/user/releases/worker/.venv" for queue in ("mail", "orders")]
+
+
+CHAT = """
+from http.server import BaseHTTPRequestHandler, HTTPServer
+
+class Webhook(BaseHTTPRequestHandler):
+    def do_POST(self):
+        with open("/shared/out/chat", "ab") as file:
+            file.write(self.rfile.read(int(self.headers["Content-Length"])) + b"\\n")
+        self.send_response(200)
+        self.end_headers()
+
+HTTPServer(("127.0.0.1", 8099), Webhook).serve_forever()
+"""
+NEW_WATCHER = """
+sudo systemd-run python3 -c {chat}
+sudo useradd --system zraft
+echo {script} | sudo tee /usr/local/bin/zraft-notify
+sudo chmod 755 /usr/local/bin/zraft-notify
+zraft key create watcher --role monitor
+sudo install -D --owner zraft --mode 600 watcher.yaml /etc/zraft-watch/watcher.yaml
+echo WEBHOOK_URL=http://127.0.0.1:8099 | sudo tee /etc/zraft-watch/webhook
+echo {unit} | sudo tee /etc/systemd/system/zraft-watch.service
+sudo systemctl enable --now zraft-watch
+"""
+
+
+def test_systemd_watcher_reports_a_failover_and_its_host_is_removed_as_written(booted):
+    """The test takes host c away, so it comes last."""
+    (script,) = blocks("production", "python")
+    (unit,) = blocks("production", "ini")
+    if booted.leader() != "a":
+        booted.run("a", "zraft leader --transfer a")
+    booted.run("c", NEW_WATCHER.format(chat=shlex.quote(CHAT), script=shlex.quote(script), unit=shlex.quote(unit)))
+    booted.box.until("tail -n 1 /shared/out/chat", "OK  The job runs on a.")
+    booted.box.run(f"kill -KILL {booted.first_process('a')}")
+    booted.running["a"].wait(WAIT_S)
+    booted.box.until("grep 'DEGRADED  The job runs on [bc]' /shared/out/chat", "host lost: a stopped answering")
+    booted.boot("a")
+    if booted.leader() != "c":
+        booted.run("a", "zraft leader --transfer c")
+    booted.box.until("tail -n 1 /shared/out/chat", "OK  The job runs on c.")
+
+    section = PAGE_OF["hosts"].read_text().split("## Remove zraft from a host")[1].split("\n## ")[0]
+    for line in re.findall(r"`(zraft member .*?)`", section):
+        booted.run("a", line)
+    for name in ("zraft", "zraft-watch"):
+        for line in re.findall(r"c\$ (.*)", section):
+            booted.run("c", line.replace("zraft", name))
+    assert booted.attempt("c", "pgrep --full '^/opt/zraft/bin/python'").returncode == 1
+    assert booted.run("c", "systemctl list-units --all --no-legend 'zraft*'; find /etc/systemd -name 'zraft*'") == ""
+    booted.until("a", "zraft status", "2 of 2 nodes up")
+    booted.until("a", "zraft job status", "running on")
+    assert booted.run("b", "zraft kv get motto").strip() == "together"
