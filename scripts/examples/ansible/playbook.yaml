@@ -59,6 +59,11 @@
             cmd: "{{ zraft }} join --id {{ inventory_hostname }} --listen {{ listen }} --timeout 60"
             stdin: "{{ token.stdout }}"
 
+    # While one node is down, the restart of another would cost the cluster its majority.
+    - name: Check that the node serves before any is restarted
+      ansible.builtin.command: "{{ zraft }} health --ready --timeout 60"
+      changed_when: false
+
     # A change restarts the node, so the hosts take turns. Ansible's chdir would resolve the link, and --cwd keeps it.
     - name: Set the job
       throttle: 1
