@@ -8,6 +8,7 @@ import sys
 
 import pytest
 
+from tests.executables import write_script
 from tests.ports import free_ports_in_a_row
 from tests.sandbox import ROOT, ZRAFT, Sandbox, sandbox
 
@@ -47,15 +48,15 @@ def box():
         yield Sandbox(place, HOME=str(place), LC_ALL="C.UTF-8", ANSIBLE_PIPELINING="1", ANSIBLE_NOCOLOR="1")
 
 
-def play(box, release):
+def play(box, release, *options, code=0):
     """Run the playbook; return how many tasks have changed something on each host."""
     (box.path / "source" / "job.py").write_text(JOB.format(starts=str(box.path / "starts"), release=release))
-    command = ["ansible-playbook", str(EXAMPLE / "playbook.yaml"), "-e", f"release={release}"]
+    command = ["ansible-playbook", str(EXAMPLE / "playbook.yaml"), "-e", f"release={release}", *options]
     inventories = ["-i", str(EXAMPLE / "inventory.yaml"), "-i", "local.json"]
     with box.running_command([*command, *inventories], box.path) as process:
         output, _ = process.communicate()
     print(output)
-    assert process.returncode == 0
+    assert process.returncode == code
     return [int(count) for count in re.findall(r" changed=(\d+)", output)]
 
 
@@ -79,3 +80,11 @@ def test_playbook_sets_up_then_changes_nothing_then_deploys(box):
     assert process.returncode == 0, output
     assert "3 of 3 nodes up" in output
     assert "differs" not in output
+
+
+def test_playbook_leaves_the_other_hosts_alone_after_a_failed_change(box):
+    """With `throttle` in place of `serial`, Ansible would finish the task on all hosts."""
+    calls = box.path / "calls"
+    failing = write_script(box.path / "zraft", f'[ "$1" = job ] || exit 0; echo "$2 $ZRAFT_DIR" >> {calls}; exit 1')
+    play(box, "1", "-e", f"zraft_command={failing}", code=2)
+    assert calls.read_text() == f"set {box.path}/a/.zraft\n"

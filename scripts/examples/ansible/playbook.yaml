@@ -4,16 +4,16 @@
 #
 # A second run changes nothing. Give another release to deploy it, or edit job in the inventory to change the command.
 # If a run fails after it has switched the link, repair the cause, and run zraft job restart on one host.
-- name: Run a job on one of several hosts
+- name: Set up the hosts
   hosts: zraft
   gather_facts: false
   any_errors_fatal: true
-  vars:
+  vars: &variables
     first_host: "{{ groups.zraft[0] }}"
     job_path: "{{ app }}/current/.venv/bin:/usr/local/bin:/usr/bin:/bin"
     zraft: "{{ zraft_command | default('/opt/zraft/bin/zraft') }}"
     cluster_file: "{{ app }}/.zraft/cluster.yaml"
-  environment:
+  environment: &environment
     ZRAFT_DIR: "{{ app }}/.zraft"
 
   tasks:
@@ -64,9 +64,17 @@
       ansible.builtin.command: "{{ zraft }} health --ready --timeout 60"
       changed_when: false
 
-    # A change restarts the node, so the hosts take turns. Ansible's chdir would resolve the link, and --cwd keeps it.
+# A change restarts the node, so the hosts take turns. If one fails, the playbook ends before it touches the next.
+- name: Give each host the job
+  hosts: zraft
+  gather_facts: false
+  serial: 1
+  vars: *variables
+  environment: *environment
+
+  tasks:
+    # Ansible's chdir would resolve the link, and --cwd keeps it.
     - name: Set the job
-      throttle: 1
       ansible.builtin.command: "{{ zraft }} job set --json --cwd {{ app | quote }}/current -- {{ job }}"
       environment:
         PATH: "{{ job_path }}"
@@ -76,14 +84,20 @@
     # If systemd runs the node, job set only saves the job, and names the command that applies it.
     - name: Restart a node of systemd
       when: (saved.stdout | from_json).next_command is match("systemctl ")
-      throttle: 1
       become: true
-      ansible.builtin.shell: "{{ (saved.stdout | from_json).next_command }} && {{ zraft }} health --ready --timeout 60"
+      ansible.builtin.command: "{{ (saved.stdout | from_json).next_command }}"
 
     - name: Check that the node serves
       ansible.builtin.command: "{{ zraft }} health --ready --timeout 60"
       changed_when: false
 
+- name: Deploy the release
+  hosts: zraft
+  gather_facts: false
+  vars: *variables
+  environment: *environment
+
+  tasks:
     - name: Restart the job in the new release
       when: ansible_play_hosts | map("extract", hostvars, "link") | select("changed") | list | length > 0
       run_once: true
