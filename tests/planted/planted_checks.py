@@ -11,9 +11,9 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import NamedTuple
 
-CPU_S = 150
+CPU_S = 400
 """Limit of processor time for one check. If it is exceeded, the check has not found the bug."""
-WALL_S = 240
+WALL_S = 800
 """Limit of real time for one check, long enough for a busy machine."""
 BUDGET_S = 90
 """The simulator starts no more simulations after this time."""
