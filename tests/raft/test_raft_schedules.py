@@ -8,6 +8,7 @@ The seed decides which faults occur and how often. A failure prints the command 
 
 import os
 from collections.abc import Callable
+from math import inf
 from random import Random
 
 import pytest
@@ -25,7 +26,7 @@ STEPS = 1_500
 TIMEOUT_MAX_MS = 1_000.0
 """The longest election timeout."""
 HEAL_WITHIN_MS = 10 * TIMEOUT_MAX_MS
-"""There must be a leader within this time after the last fault."""
+"""There must be a leader within this time after the last fault, and after a round of voting that is under way."""
 
 
 class Chaos:
@@ -134,7 +135,9 @@ class Chaos:
     def compact(self) -> None:
         """Let a node take a snapshot; after the second one, its log is compacted."""
         if self.rig.rafts:
-            self.rig.snapshot(self.dice.choice(sorted(self.rig.rafts)))
+            raft = self.rig.rafts[self.dice.choice(sorted(self.rig.rafts))]
+            if raft.memberships.at(raft.log.last_applied).voters:  # As in `zraft.replica.compaction`.
+                self.rig.snapshot(raft.id)
 
     def mend(self) -> None:
         """End the partition and one stall."""
@@ -208,7 +211,7 @@ class Chaos:
     def lose_disk(self) -> None:
         """Let one node come back without its data."""
         # Every log must register all nodes. Before that, blank nodes cannot distinguish this from a new cluster.
-        if self.wiped is None and len(self.rig.rafts) == len(self.rig.ids) and self._is_spared():
+        if self._may_lose_data():
             self.wiped = self.dice.choice(sorted(self.rig.rafts))
             self.rig.crash(self.wiped)
             self.rig.wipe(self.wiped)
@@ -216,14 +219,18 @@ class Chaos:
     def lose_entries(self) -> None:
         """Let a node come back without the end of its log; one at a time, or no node might be able to lead."""
         rig = self.rig
-        lacking = any(disk.lacks_entries for disk in rig.disks.values())
-        if self.wiped is not None or lacking or len(rig.rafts) < len(rig.ids) or not self._is_spared():
+        if not self._may_lose_data():
             return
         id = self.dice.choice(sorted(rig.rafts))
         rig.crash(id)
         disk = rig.disks[id]
         first = (disk.begins_after.last.index if disk.begins_after else 0) + 1
         disk.lose(self.dice.randint(first, len(disk.entries) + 1))
+
+    def _may_lose_data(self) -> bool:
+        rig = self.rig
+        lacking = any(disk.lacks_entries for disk in rig.disks.values())
+        return self.wiped is None and not lacking and len(rig.rafts) == len(rig.ids) and self._is_spared()
 
     def _is_spared(self) -> bool:
         """Return whether one more node may fail.
@@ -251,7 +258,7 @@ class Chaos:
                 rig.start(id)
             rig.turn(id)
         rig.stabilize()
-        until = rig.now + HEAL_WITHIN_MS
+        until = self._round_ends_at() + HEAL_WITHIN_MS
         while not self._is_writable() and rig.now < until:
             rig.elapse(50, flowing=True)
         assert self._is_writable(), f"no leader takes proposals {HEAL_WITHIN_MS:.0f} ms after the last fault"
@@ -265,7 +272,14 @@ class Chaos:
         rig.elapse(1_000, flowing=True)
         assert context in rig.confirmed, "a read on a healthy leader is not confirmed"
         assert made in {entry.id for entry in rig.witness.ledger}, "a healthy leader does not commit"
+        if rig.leaders[-1:] != [leader]:  # A failback has just added an entry.
+            rig.elapse(1_000, flowing=True)
         assert self._is_settled(), "what a healthy leader commits does not reach all nodes"
+
+    def _round_ends_at(self) -> float:
+        """Return when the votes that are under way are given up. Lost rounds and slow writes have lengthened that."""
+        deadlines = [raft.deadline for raft in self.rig.rafts.values() if raft.rounds and raft.deadline < inf]
+        return max([self.rig.now, *deadlines])
 
     def _is_settled(self) -> bool:
         # Every member that counts has applied the same log, and no membership change is unfinished.
