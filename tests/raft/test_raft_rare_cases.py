@@ -38,6 +38,28 @@ def alone(**settings) -> Raft:
 # -- elections
 
 
+def test_write_from_before_the_candidacy_is_not_the_own_vote():
+    raft = alone()
+    raft.become_follower(2, None, "election")
+    earlier = raft.ready().write
+    raft.become_candidate(Cause.TIMEOUT, 0)
+    own = raft.ready().write
+    raft.written(earlier.id, 0)
+    assert raft.role.votes == {}
+    raft.written(own.id, 0)
+    assert raft.role.votes == {"n1": True}
+
+
+def test_vote_that_a_newer_term_overtakes_is_never_sent():
+    """Only the second vote reaches the disk."""
+    raft = alone()
+    raft.step("n2", RequestVote(term=2, last=EntryId(0, 0), transfer=True, disk_id="d", registered_as=None), 0)
+    raft.step("n3", RequestVote(term=3, last=EntryId(0, 0), transfer=True, disk_id="d", registered_as=None), 0)
+    write = raft.ready().write
+    assert write.hard_state == HardState(3, "n3")
+    assert [(target, answer.term) for target, answer in write.responses] == [("n3", 3)]
+
+
 def test_candidate_wins_only_once_its_own_vote_is_durable():
     raft = alone()
     raft.become_candidate(Cause.TIMEOUT, 0)
