@@ -1,0 +1,50 @@
+"""The rule of `promises_witness`: zraft names the node of each copy too many of a service. No I/O."""
+
+import re
+from collections.abc import Iterable, Mapping
+from typing import Any, NamedTuple
+
+from zraft.raft.types import NodeId
+
+_NODE = re.compile(r"(?<![\w/-])n\d\b(?!/)")
+_HARMLESS = re.compile(r"n\d leads|(?:n\d )+(?:is|are) drained|undrain n\d|(?:leader script|ready|succeeded) on n\d")
+"""Words about a node that send nobody to look for a service there."""
+_ABOUT_CLEANUP = re.compile(r"follower script|cleanup|service may still")
+
+
+class Copy(NamedTuple):
+    """A service that is up."""
+
+    node: NodeId
+    release: str
+    """The resolved directory of its start script."""
+    pair: str
+    """The start and stop script that it belongs to."""
+
+    def __str__(self) -> str:
+        return ".".join(self)
+
+
+def unnamed(copies: Iterable[Copy], allowed: Copy | None, error: str, status: Mapping[str, Any]) -> list[Copy]:
+    """Return the copies other than `allowed` whose node zraft does not name.
+
+    `error` is the standard error of a step that has failed, and `status` is what ``zraft status --json`` prints.
+    """
+    named = _named_by_error(error) | _named_by_verdict(status)
+    return sorted(copy for copy in copies if copy != allowed and copy.node not in named)
+
+
+def _named_by_error(error: str) -> set[NodeId]:
+    return _nodes_in("\n".join(line for line in error.splitlines() if not line.startswith("zraft: note: ")))
+
+
+def _named_by_verdict(status: Mapping[str, Any]) -> set[NodeId]:
+    verdict = status["verdict"]
+    warned = {row["node"] for row in status["nodes"] if any(map(_ABOUT_CLEANUP.search, row["warnings"] or ()))}
+    if verdict["level"] == "OK":
+        return warned
+    return warned | _nodes_in(verdict["text"]) | _nodes_in(verdict["advice"])
+
+
+def _nodes_in(text: str) -> set[NodeId]:
+    return {*_NODE.findall(_HARMLESS.sub("", text))}

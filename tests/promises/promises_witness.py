@@ -1,0 +1,348 @@
+"""Looks for a service that zraft's own commands leave up without saying so.
+
+    python -m tests.promises.promises_witness --seed 7 --steps 300
+    python -m tests.promises.promises_witness --zraft PATH      with the command of another installation
+
+Three real nodes run a pair: a start script that creates a file, and a stop script that removes it. The file is named
+after the node, the resolved directory and the pair. Once a step has settled, the node of each copy too many must be
+named by the step's failure or by the verdict (`promises_copies`). Only the copy that was started last is allowed, and
+none after ``job stop --strict`` or ``job remove``. Exit code 1 if that does not hold, or if a step does not settle.
+
+The seed fixes the steps. They choose nodes by role, since the winner of an election differs between runs.
+"""
+
+import argparse
+import json
+import random
+import re
+import shlex
+import shutil
+import sys
+import tempfile
+import time
+from collections.abc import Iterator
+from enum import StrEnum, auto
+from pathlib import Path
+from subprocess import CompletedProcess
+from typing import NamedTuple
+
+from tests.awaiting import eventually
+from tests.cluster.cluster_rig import Cluster
+from tests.executables import write_script
+from tests.promises.promises_copies import Copy, unnamed
+from tests.sandbox import Sandbox
+from zraft.raft.types import NodeId
+from zraft.wire.jobstop import Cleanup
+from zraft.wire.requests import Status
+from zraft.wire.scriptlease import RunState
+
+COMMAND = "python -m tests.promises.promises_witness"
+NODES = ("n1", "n2", "n3")
+VERDICT_S = 3.0
+"""How long the verdict may lag: a cleanup counts as stuck only after its retry has failed too."""
+TIMEOUT = ("--timeout", "3")
+SETTINGS = {"ZRAFT_HOOKS_TIMEOUT_MS": "1500", "ZRAFT_SUPERVISOR_BACKOFF_UPPER_MS": "400"}
+_NAME = 'copy=$ZRAFT_NODE.$(basename "$(pwd -P)").$1\n'
+START_SCRIPT = _NAME + 'echo "$copy" >> ../started; touch "../up/$copy"'
+STOP_SCRIPT = _NAME + 'if [ -e "../up/$copy" ]; then [ ! -e "../busy/$ZRAFT_NODE" ] && rm "../up/$copy"; fi'
+
+
+class Action(StrEnum):
+    """What a step does."""
+
+    SET_PAIR = auto()
+    SET_FOLLOWER = auto()
+    """A repair: another follower script that stops the same service."""
+    SET_GRACE = auto()
+    REMOVE = auto()
+    STOP = auto()
+    STOP_STRICT = auto()
+    START = auto()
+    RESTART = auto()
+    SWITCH_LINK = auto()
+    DRAIN = auto()
+    UNDRAIN = auto()
+    BREAK_SCRIPT = auto()
+    """From now on, stop scripts fail on one more node whenever they have something to stop."""
+    MEND_SCRIPT = auto()
+    KILL_NODE = auto()
+    STOP_NODE = auto()
+    START_NODE = auto()
+
+
+UNDONE_BY = {
+    Action.REMOVE: Action.SET_PAIR,
+    Action.STOP: Action.START,
+    Action.STOP_STRICT: Action.START,
+    Action.DRAIN: Action.UNDRAIN,
+    Action.BREAK_SCRIPT: Action.MEND_SCRIPT,
+    Action.STOP_NODE: Action.START_NODE,
+}
+
+
+class Step(NamedTuple):
+    """An action, and its node if it needs one."""
+
+    action: Action
+    target: int = 0
+    """0 is the leader; the other running nodes follow."""
+
+
+def plan(seed: int, steps: int) -> Iterator[Step]:
+    """Yield the steps of a seed. A shorter plan is the beginning of a longer one."""
+    chance = random.Random(seed)
+    due: set[Action] = set()
+    for _ in range(steps):
+        (action,) = chance.choices([*Action], [_weight(each, due) for each in Action])
+        due.discard(action)
+        if action in UNDONE_BY:
+            due.add(UNDONE_BY[action])
+        yield Step(action, chance.choice((0, 0, 0, 0, 1, 2)))
+
+
+def _weight(action: Action, due: set[Action]) -> int:
+    """Return how likely an action is while those in `due` have something to undo. Most steps should meet a service."""
+    if action in due:
+        return 4 if action in (Action.MEND_SCRIPT, Action.UNDRAIN) else 12
+    match action:
+        case Action.UNDRAIN | Action.MEND_SCRIPT | Action.START_NODE:
+            return 0
+        case Action.DRAIN | Action.STOP_NODE:
+            return 0 if UNDONE_BY[action] in due else 2
+        case Action.SET_FOLLOWER | Action.SET_GRACE | Action.REMOVE:
+            return 0 if Action.SET_PAIR in due else 1
+        case Action.SWITCH_LINK | Action.BREAK_SCRIPT:
+            return 3
+        case _:
+            return 2 if action in (Action.SET_PAIR, Action.STOP_STRICT, Action.KILL_NODE) else 1
+
+
+class Witness:
+    """Takes steps on a cluster, which it starts and does not stop. A violation raises `AssertionError`."""
+
+    def __init__(self, cluster: Cluster) -> None:
+        self._cluster = cluster
+        self._place = cluster.place
+        self._number = 0
+        """Number of the current step. New releases, pairs and follower scripts are named after it."""
+        self._running = [*NODES]
+        self._stopped_node: NodeId | None = None
+        self._drained_node: NodeId | None = None
+        self._is_stop_strict = False
+        self._strict_flag = ["--strict"] if "--strict" in cluster.run("job", "stop", "--help").stdout else []
+
+    def up(self) -> None:
+        """Start the nodes with the first pair."""
+        (self._place / "up").mkdir()
+        (self._place / "busy").mkdir()
+        self._switch_link()
+        self._cluster.environment |= SETTINGS
+        self._cluster.up("--grace", "0.3", *self._new_pair(), nodes=len(NODES))
+        self._settle()
+        assert len(self._copies()) == 1, f"the first pair has started {self._copies()}"
+
+    def take(self, step: Step) -> None:
+        """Take a step, print it, and check the rule."""
+        self._number += 1
+        began = time.monotonic()
+        leader = self._settle().node
+        nodes = sorted(self._running, key=lambda node: node != leader)
+        print(f"{self._number:3} {step.action} ({leader} leads)", flush=True)
+        done = self._act(step.action, nodes[step.target % len(nodes)])
+        if step.action is Action.STOP_NODE or len(self._running) < len(NODES):  # A change of the job starts nodes too.
+            self._running = [node for node, row in self._cluster.status().items() if row["state"] != "stopped"]
+        if self._settle().office.stop is None:
+            self._is_stop_strict = False
+        print(f"      up after {time.monotonic() - began:.1f} s: {_listed(self._copies())}", flush=True)
+        error = done.stderr if done and done.returncode else ""
+        eventually(lambda: self._violation(error), lambda: not self._violation(error), VERDICT_S)
+        if error and done.stdout and "--json" in done.args:
+            self._remove_given_up({each["node"] for each in json.loads(done.stdout).get("given_up", ())})
+
+    # -- actions -------------------------------------------------------------------------------------------------------
+
+    def _act(self, action: Action, node: NodeId) -> CompletedProcess[str] | None:
+        """Return how the action's command has ended, if that may fail."""
+        match action:
+            case Action.SWITCH_LINK:
+                self._switch_link()
+            case Action.BREAK_SCRIPT:
+                print(f"      on {node}")
+                (self._place / "busy" / node).touch()
+            case Action.MEND_SCRIPT:
+                for file in (self._place / "busy").iterdir():
+                    file.unlink()
+            case Action.KILL_NODE:
+                self._kill(node)
+            case _:
+                return self._command(action, node)
+        return None
+
+    def _command(self, action: Action, node: NodeId) -> CompletedProcess[str]:
+        match action:
+            case Action.DRAIN:
+                self._drained_node = node
+                words = ["member", "drain", node, *TIMEOUT]
+            case Action.UNDRAIN:
+                words = ["member", "undrain", self._drained_node]
+            case Action.STOP_NODE:
+                self._stopped_node = node
+                words = ["cluster", "stop", node]
+            case Action.START_NODE:
+                words = ["cluster", "start", self._stopped_node]
+            case Action.STOP_STRICT:
+                self._is_stop_strict = True
+                words = ["job", "stop", *self._strict_flag, *TIMEOUT]
+            case _:
+                words = ["job", *self._job_words(action)]
+        return self._zraft(*words)
+
+    def _job_words(self, action: Action) -> list[str]:
+        return {
+            Action.SET_PAIR: ["set", "--json", *self._new_pair()],
+            Action.SET_FOLLOWER: ["set", "--json", *self._new_follower(self._saved_pair() or "nothing")],
+            Action.SET_GRACE: ["set", "--json", "--grace", f"0.{300 + self._number % 100}"],
+            Action.REMOVE: ["remove", "--json"],
+            Action.STOP: ["stop", *TIMEOUT],
+            Action.START: ["start", "--watch", "0", *TIMEOUT],
+            Action.RESTART: ["restart", "--watch", "0", *TIMEOUT],
+        }[action]
+
+    def _new_pair(self) -> list[str]:
+        pair = f"pair{self._number}"
+        return ["--leader-mode", "oneshot", "--leader-script", f"sh start {pair}", *self._new_follower(pair)]
+
+    def _new_follower(self, pair: str) -> list[str]:
+        return ["--follower-script", f"sh stop {pair} version{self._number}", "--cwd", "current"]
+
+    def _zraft(self, *words: str) -> CompletedProcess[str]:
+        print(f"      $ zraft {shlex.join(words)}", flush=True)
+        done = self._cluster.run(*words, code=None)
+        if done.returncode:
+            print(f"      exit code {done.returncode}: {done.stderr.splitlines()[-1]}", flush=True)
+        return done
+
+    def _switch_link(self) -> None:
+        release = self._place / f"release{self._number}"
+        release.mkdir()
+        write_script(release / "start", START_SCRIPT)
+        write_script(release / "stop", STOP_SCRIPT)
+        link = self._place / "next"
+        link.symlink_to(release.name)
+        link.replace(self._place / "current")
+
+    def _kill(self, node: NodeId) -> None:
+        def pids() -> set[int]:
+            return {status.pid for status in self._cluster.statuses(node).values()}
+
+        before = eventually(f"{node} answers", pids)
+        self._zraft("cluster", "kill", node)
+        eventually(f"{node} is back", lambda: pids() - before)
+
+    def _remove_given_up(self, nodes: set[NodeId]) -> None:
+        for copy in self._copies():
+            if copy.node in nodes and copy.pair != self._saved_pair():
+                print(f"      given up, so removed: {copy}")
+                (self._place / "up" / str(copy)).unlink()
+
+    # -- facts ---------------------------------------------------------------------------------------------------------
+
+    def _saved_pair(self) -> str | None:
+        found = re.search(r"\bpair\d+\b", self._cluster.file.read_text())
+        return found and found[0]
+
+    def _copies(self) -> set[Copy]:
+        return {Copy(*file.name.split(".")) for file in (self._place / "up").iterdir()}
+
+    def _allowed(self) -> Copy | None:
+        if self._is_stop_strict or self._saved_pair() is None:
+            return None
+        return Copy(*(self._place / "started").read_text().split()[-1].split("."))
+
+    def _settle(self) -> Status:
+        """Wait until the nodes agree on a leader, and all scripts that are due have run; return the leader's status."""
+        return eventually(lambda: f"the step settles\n{self._status()}", self._settled_leader)
+
+    def _settled_leader(self) -> Status | None:
+        statuses = self._cluster.statuses(*self._running)
+        views = {(status.leader, status.term) for status in statuses.values()}
+        if len(statuses) < len(self._running) or len(views) > 1 or any(map(_is_busy, statuses.values())):
+            return None
+        leader = statuses.get(views.pop()[0])
+        if leader is None or leader.office is None:
+            return None
+        holders = [node for node, status in statuses.items() if status.has_script and status.condition.is_holder]
+        if leader.office.stop is not None or not leader.has_script:
+            return None if holders else leader
+        run = leader.script
+        has_started = run is not None and run.term == leader.term and run.state == RunState.DONE
+        return leader if has_started and holders == [leader.node] else None
+
+    def _status(self, *flags: str) -> str:
+        return self._cluster.run("status", *flags).stdout
+
+    def _violation(self, error: str) -> str:
+        """Return how the rule is broken now; empty if it holds."""
+        copies = self._copies()
+        allowed = self._allowed()
+        if copies <= {allowed}:
+            return ""
+        status = json.loads(self._status("--json"))
+        found = unnamed(copies, allowed, error, status)
+        verdict = "{level}  {text}  {advice}".format_map(status["verdict"])
+        return f"zraft must name the node of {_listed({*found})}, but the verdict is {verdict}" if found else ""
+
+
+def _is_busy(status: Status) -> bool:
+    own = status.condition
+    return own is None or own.is_cleaning or (own.cleanup == Cleanup.OWED and not own.is_holder)
+
+
+def _listed(copies: set[Copy]) -> str:
+    return " ".join(map(str, sorted(copies))) or "nothing"
+
+
+def run(place: Sandbox, seed: int, steps: int, zraft: Path | None = None) -> None:
+    """Take the steps of a seed on a new cluster; raise `AssertionError` with the line that replays a violation."""
+    cluster = Cluster(place)
+    flags = ""
+    if zraft is not None:
+        cluster.command = [str(zraft.absolute())]
+        del cluster.environment["PYTHONPATH"]
+        flags = f" --zraft {shlex.quote(str(zraft))}"
+    witness = Witness(cluster)
+    witness.up()
+    for number, step in enumerate(plan(seed, steps), 1):
+        try:
+            witness.take(step)
+        except AssertionError as error:
+            raise AssertionError(f"{error}\nreplay: {COMMAND} --seed {seed} --steps {number}{flags}") from error
+    cluster.control("down")
+    place.gone(5)
+
+
+def main(arguments: list[str]) -> int:
+    """Run as a command; return the exit code."""
+    parser = argparse.ArgumentParser(prog=COMMAND, description=__doc__.splitlines()[0])
+    parser.add_argument("--seed", type=int, default=1)
+    parser.add_argument("--steps", type=int, default=300)
+    parser.add_argument("--zraft", type=Path, help="the command to test; by default that of this checkout")
+    asked = parser.parse_args(arguments)
+    if asked.steps < 1:
+        parser.error("--steps: at least 1")
+    place = Sandbox.with_tmp(Path(tempfile.mkdtemp(prefix="zw", dir="/tmp")).resolve())
+    began = time.monotonic()
+    try:
+        run(place, asked.seed, asked.steps, asked.zraft)
+    except AssertionError as error:
+        print(f"FAILED: {error}\nlogs and copies: {place.path}")
+        return 1
+    finally:
+        place.clear()
+    shutil.rmtree(place.path)
+    print(f"the rule held for {asked.steps} steps ({time.monotonic() - began:.0f} s, seed {asked.seed})")
+    return 0
+
+
+if __name__ == "__main__":
+    sys.exit(main(sys.argv[1:]))
