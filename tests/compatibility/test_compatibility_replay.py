@@ -21,6 +21,7 @@ from tests.compatibility.released_versions import (
     V0_10,
     V0_11,
     V0_12,
+    V0_16,
     old_cluster,
     unpack,
 )
@@ -41,7 +42,18 @@ def replayed(code: Path, level: int) -> list[str]:
 @pytest.mark.long
 @pytest.mark.parametrize(
     ("commit", "level"),
-    [(V0_1, 0), (V0_3, 1), (V0_3, 2), (V0_6, 3), (V0_8, 4), (V0_10, 5), (V0_11, 6), (V0_12, 7), (LATEST, 8)],
+    [
+        (V0_1, 0),
+        (V0_3, 1),
+        (V0_3, 2),
+        (V0_6, 3),
+        (V0_8, 4),
+        (V0_10, 5),
+        (V0_11, 6),
+        (V0_12, 7),
+        (V0_16, 8),
+        (LATEST, 9),
+    ],
 )
 def test_log_gives_the_same_answers_and_snapshots(commit: str, level: int, tmp_path: Path) -> None:
     wanted = replayed(unpack(commit, tmp_path, runs_commands=False), level)

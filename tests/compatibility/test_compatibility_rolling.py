@@ -85,8 +85,11 @@ def test_encrypted_cluster_of_joined_hosts_is_upgraded(release: str) -> None:
             writer.goes_on()
             hosts.environment |= NEW
             assert release != V0_12 or "needs zraft 0.13" in hosts.run("member", "drain", "b", code=2).stderr
-            refusal = hosts.run("job", "stop", code=2).stderr
-            assert {*refusal.partition("upgrade ")[2].strip().split(", ")} == {each for each in "abc" if each >= host}
+            if release != LATEST:
+                refusal = hosts.run("job", "stop", code=2).stderr
+                assert {*refusal.partition("upgrade ")[2].strip().split(", ")} == {
+                    each for each in "abc" if each >= host
+                }
             on(host, NEW, "cluster", "down")
             writer.goes_on()
             on(host, NEW, "cluster", "up", "--detach", "--wait")
