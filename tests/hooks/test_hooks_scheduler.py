@@ -153,6 +153,7 @@ def test_script_gets_exact_environment() -> None:
     hooks = scheduler(BOTH | {"leader": program})
     history(hooks, following(0, "n2"))
     (order,) = hooks.see(established(3))
+    assert "/srv" in order["env"].pop("_ZRAFT_LINKS_OF"), "only the keeper gets this one"
     assert order["env"] == PASSED | {
         "COLOR": "blue",
         "PYTHONUNBUFFERED": "1",

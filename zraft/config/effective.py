@@ -72,6 +72,8 @@ class Report(msgspec.Struct, frozen=True):
     """Stands for the job's saved PATH when the node started; None if that is unknown."""
     release: str | None = None
     """The name of the directory to which the job's link points; None without a link, and from a version up to 0.16."""
+    debts_at_start: tuple[dict[str, Any], ...] = ()
+    """Each `zraft.hooks.deciding.debts.Debt` that the node's earlier processes have left; empty up to 0.17."""
 
 
 def settings_of(config: Config, node: NodeId | None = None) -> dict[str, Setting]:

@@ -17,6 +17,7 @@ from zraft.config.schema import HOOK_EVENTS, RETRIED_EVENTS
 from zraft.errors import ConfigError
 from zraft.floatingip.commandline import Call
 from zraft.hooks import bundled
+from zraft.hooks.deciding.debts import Debt
 from zraft.hooks.deciding.restartpolicy import Mode, OnFailure, RestartPolicy
 from zraft.hooks.guard.protocol import RunOrder
 from zraft.hooks.guard.scriptlease import CLEANERS
@@ -95,6 +96,15 @@ class Program(msgspec.Struct, frozen=True):
     """Whether processes outside the script's process group get the stop signal only once that group is empty."""
     stop_signal: int = signal.SIGTERM.value
     restarts_on_success: bool = False
+    file: str = ""
+    """For a cleanup script: the file with its code, as the command names it; empty if that names none."""
+
+    @property
+    def own_command(self) -> tuple[str, ...]:
+        """What the user has written; empty for a bundled script, and for floating IPs without a command."""
+        if self.is_bundled:
+            return ()
+        return self.argv if self.addresses is None else self.addresses.command
 
     @property
     def is_service(self) -> bool:
@@ -140,8 +150,8 @@ class HookSettings(msgspec.Struct, frozen=True):
     """Largest permitted deviation of a clock rate."""
     interrupted: bool = False
     """The previous process of this node died while its `leader` script may have been running."""
-    owes_cleanup: bool = False
-    """An earlier process of this node has run the `leader` script, and no cleanup has succeeded since."""
+    debts: tuple[Debt, ...] = ()
+    """The runs of the `leader` script under earlier processes of this node that no cleanup has undone."""
     start_period_ms: int = 0
     """That of the health check."""
     backoff_max_ms: int | None = None
@@ -240,7 +250,7 @@ def _program(config: Config, event: str) -> Program | None:
     # Without a mode, an exit of the command must not leave the addresses without their service.
     is_service = found.on_success == "restart" or (event == "leader" and call is not None and bool(call.command))
     mode = found.mode or (Mode.SERVICE if is_service else None)
-    return Program(
+    program = Program(
         argv=found.run,
         timeout_ms=config.hooks.timeout_of(event),
         mode=Mode(mode or Mode.ANY),
@@ -257,6 +267,17 @@ def _program(config: Config, event: str) -> Program | None:
         stop_signal=signal.Signals[f"SIG{found.stop_signal}"].value,
         restarts_on_success=found.on_success == "restart",
     )
+    if event in CLEANERS and program.own_command:
+        return msgspec.structs.replace(program, file=_file_of(program.own_command))
+    return program
+
+
+def _file_of(command: tuple[str, ...]) -> str:
+    from zraft.hooks.shellwords import code_files  # noqa: PLC0415 - nodes start faster without it
+
+    files = code_files(command)
+    is_on_path = len(files) == 1 and "/" not in files[0]
+    return files[0] if files and not is_on_path else ""
 
 
 class RunContext(msgspec.Struct, frozen=True):

@@ -152,6 +152,19 @@ def script_operand(arguments: Sequence[str | None]) -> str:
     return "" if not operand or operand[0] in "-+" else operand
 
 
+def code_files(command: Sequence[str]) -> list[str]:
+    """Return the program of a command, preceded by the file that it runs if it is an interpreter."""
+    is_line = tuple(command[:2]) == ("/bin/sh", "-c") and command[2:]
+    try:
+        words = next(simple_commands(command[2])).words if is_line else command
+    except ValueError:  # An open quote.
+        return []
+    if not words or not (program := words[0]):
+        return []
+    operand = script_operand(words[1:]) if is_interpreter(program) else ""
+    return [operand, program] if operand else [program]
+
+
 def chain_of(line: str) -> list[SimpleCommand]:
     """Return the commands of a line that fails if any of them does, as ``cd app && ./run``; empty for other lines."""
     if words := words_of_exec_line(line):  # Its arguments are quoted, whatever they look like.

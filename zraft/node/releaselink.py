@@ -10,7 +10,6 @@ from math import inf
 from pathlib import Path
 
 from zraft.config import Config, HookProgram
-from zraft.config.upoptions import command_line
 from zraft.floatingip.commandline import own_command
 from zraft.wire.requests import StatusRequest
 
@@ -25,26 +24,16 @@ def release_name(script: HookProgram, config_path: str) -> str | None:
 
     A link that keeps its name, as ``/bin`` does, or whose target holds the configuration, leads to no release.
     """
+    from zraft.hooks.shellwords import code_files  # noqa: PLC0415 - nodes start faster without it
+
     config_file = Path(os.path.realpath(config_path))
     cwd = Path(script.cwd or config_file.parent)
-    for directory in (cwd, *((cwd / file).parent for file in _code_files(script))):
+    for directory in (cwd, *((cwd / file).parent for file in code_files(own_command(script.run)))):
         for link in filter(os.path.islink, (directory, *directory.parents)):
             target = Path(os.path.realpath(link))
             if target.name != link.name and not config_file.is_relative_to(target):
                 return target.name.encode(errors="backslashreplace").decode()
     return None
-
-
-def _code_files(script: HookProgram) -> list[str]:
-    """Return the program of a script, preceded by the file that it runs if it is an interpreter."""
-    from zraft.hooks import shellwords  # noqa: PLC0415 - nodes start faster without it
-
-    line = command_line(script)
-    words = own_command(script.run) if line is None else next(shellwords.simple_commands(line)).words
-    if not words or not (program := words[0]):
-        return []
-    operand = shellwords.script_operand(words[1:]) if shellwords.is_interpreter(program) else ""
-    return [operand, program] if operand else [program]
 
 
 class ReleaseLink:

@@ -118,7 +118,12 @@ class ClientRequests:
         )
         advice, run = replica.placement.start_stop.advice, self._scripts.scheduler.last
         report = msgspec.structs.replace(
-            self._report, advice=advice, script_pid=run.pid, script_lines=run.last_lines, release=self.release_link.name
+            self._report,
+            advice=advice,
+            script_pid=run.pid,
+            script_lines=run.last_lines,
+            release=self.release_link.name,
+            debts_at_start=msgspec.to_builtins(self._scripts.scheduler.settings.debts),
         )
         status = msgspec.to_builtins(replica.status(request.log, request.until, with_values=True, with_private=True))
         return Reply(request.id, Outcome.DONE, status | {"settings": msgspec.to_builtins(report)}, replica.raft.leader)

@@ -12,6 +12,7 @@ from loguru import logger
 from zraft.config import Config
 from zraft.errors import StorageError
 from zraft.hooks.checking.jobshell import node_warnings
+from zraft.hooks.cleanup import new_debt
 from zraft.hooks.deciding.healthcheck import CheckResult
 from zraft.hooks.deciding.previousruns import (
     GUARD_DIED,
@@ -30,6 +31,7 @@ from zraft.node.reporting.eventfile import EventFile
 from zraft.raft.types import NodeId
 from zraft.replica import logtext
 from zraft.replica.replica import Replica
+from zraft.system.links import left_releases
 from zraft.wire.events import Publisher, late_ms
 from zraft.wire.requests import (
     FloatingIpView,
@@ -41,9 +43,18 @@ def new_scheduler(
 ) -> HookScheduler:
     """Return the scheduler of the scripts, which continues after the runs of earlier processes."""
     settings = hook_settings(config, node_id, endpoints)
-    return HookScheduler(
-        msgspec.structs.replace(settings, interrupted=past.interrupted, owes_cleanup=past.owes_cleanup)
-    )
+    scheduler = HookScheduler(msgspec.structs.replace(settings, interrupted=past.interrupted, debts=past.debts))
+    new = new_debt(settings)
+    for debt in filter(lambda each: each.is_lasting, past.debts):
+        if debt.is_given_up_for(new):
+            logger.error("the job has changed before a cleanup succeeded; if the old service is up, stop it yourself")
+        elif not debt.inherited_by(new).links and (releases := left_releases(debt.links)):
+            scheduler.missed_release = (
+                f"the service may still be up in {releases[0]!r}, since the changed follower script follows today's"
+                " link; stop it there yourself. This warning ends when the node restarts"
+            )
+            logger.warning("{}", scheduler.missed_release)
+    return scheduler
 
 
 def previous_runs(config: Config, node_id: NodeId, event_file: EventFile) -> PreviousRuns:

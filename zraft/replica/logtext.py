@@ -114,7 +114,7 @@ def hook_line(event: Mapping[str, Any]) -> tuple[str, str]:
         return "INFO", f"{who} | {event['line']}"
     about = ", ".join(
         f"{name.replace('_', ' ')} {event[name]}"
-        for name in ("reason", "exit_code", "signal", "duration_ms")
+        for name in ("reason", "exit_code", "signal", "duration_ms", "to_repair")
         if name in event and not (name == "reason" and event[name] == "exit")
     )
     about = "bundled script" if state == "started" and event.get("is_bundled") else about

@@ -2,14 +2,24 @@
 
 A working directory stays where it is when a link is switched, but a path in a variable does not. Python, for one, finds
 its packages through the entry of PATH in which it was found.
+
+A cleanup belongs to the release of the run that it undoes. So that run takes a *snapshot* of the links at its start,
+and the cleanup follows the snapshot. It is ASCII text, since it travels in variables and events, and a path need not be
+UTF-8. Without links, it is empty.
 """
 
+import json
 import os
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from typing import NamedTuple
 
 PROJECT_PATH = "_ZRAFT_PROJECT_PATH"
 """The variable in which a node names further entries of PATH that are the project's. The script does not get it."""
+SNAPSHOT = "_ZRAFT_LINKS"
+"""The variable with the snapshot that a run follows."""
+TAKE_SNAPSHOT = "_ZRAFT_LINKS_OF"
+"""The variable in which a node asks for a snapshot, of a JSON list of directories. The script does not get it."""
+_MERGED_INTO_USR = ("/bin", "/sbin")
 
 
 class Start(NamedTuple):
@@ -20,11 +30,17 @@ class Start(NamedTuple):
     env: dict[str, str]
 
 
-def pinned(cwd: str, argv: Sequence[str], env: Mapping[str, str]) -> Start:
-    """Return a start without the links in its directory, and in the project's entries of PATH. This may block."""
-    links = _Links()
+def pinned(
+    cwd: str, argv: Sequence[str], env: Mapping[str, str], snapshot: str = "", *, is_service: bool = False
+) -> Start:
+    """Return a start without the links in its directory, and in the project's entries of PATH. This may block.
+
+    The links of a `snapshot` also count for a program or an entry of PATH elsewhere, so that a start script and its
+    stop script see the same paths. A service keeps those paths as they are written: others may find it by them.
+    """
+    links = _Links(snapshot)
     start = Start(links.resolve(cwd), [*argv], dict(env))
-    passed = links.found()
+    passed = [*links.found()] if is_service else [*links.found(), *_targets(snapshot)]
     roots = [cwd, *passed, *start.env.pop(PROJECT_PATH, "").split(os.pathsep)]
     if "PATH" in env:
         entries = env["PATH"].split(os.pathsep)
@@ -37,6 +53,59 @@ def pinned(cwd: str, argv: Sequence[str], env: Mapping[str, str]) -> Start:
     return start
 
 
+def take_snapshot(directories: Iterable[str]) -> str:
+    """Return a snapshot of the links on the way to these directories. This may block."""
+    links = _Links()
+    for directory in directories:
+        if os.path.isabs(directory) and directory not in _MERGED_INTO_USR and os.path.isdir(directory):
+            links.resolve(directory)
+    return _as_snapshot(links.found())
+
+
+def without_gone(snapshot: str) -> tuple[str, dict[str, str]]:
+    """Split a snapshot into what still exists, and the links whose old targets are deleted. This may block."""
+    targets = _targets(snapshot)
+    gone = {link: target for link, target in targets.items() if _is_gone(target)}
+    return _as_snapshot({link: target for link, target in targets.items() if link not in gone}), gone
+
+
+def left_releases(snapshot: str) -> list[str]:
+    """Return the targets in a snapshot to which their links no longer lead. This may block."""
+    return [target for link, target in _targets(snapshot).items() if os.path.realpath(link) != target]
+
+
+def as_it_stood(path: str, snapshot: str) -> str:
+    """Return an absolute path with the links of a snapshot replaced. No I/O."""
+    targets = _targets(snapshot)
+    real = "/"
+    for name in filter(None, path.split("/")):
+        real = os.path.normpath(os.path.join(real, name))
+        real = targets.get(real, real)
+    return real
+
+
+def is_switched(one: str, other: str) -> bool:
+    """Return whether a link has different targets in two snapshots."""
+    others = _targets(other)
+    return any(others.get(link, target) != target for link, target in _targets(one).items())
+
+
+def _targets(snapshot: str) -> dict[str, str]:
+    return json.loads(snapshot) if snapshot else {}
+
+
+def _as_snapshot(targets: Mapping[str, str]) -> str:
+    return json.dumps(targets) if targets else ""
+
+
+def _is_gone(path: str) -> bool:
+    try:
+        os.stat(path)
+    except OSError as error:  # After any other error it may still be there, and its use will tell.
+        return isinstance(error, FileNotFoundError | NotADirectoryError)
+    return False
+
+
 def is_below(path: str, directories: Sequence[str]) -> bool:
     """Return whether a path is written as one of these directories, or below it. The root directory does not count."""
     return any(f"{path}/".startswith(f"{each.rstrip('/')}/") for each in directories if each.strip("/"))
@@ -45,12 +114,13 @@ def is_below(path: str, directories: Sequence[str]) -> bool:
 class _Links:
     """Reads each link only once. Two calls of `os.path.realpath` could find two releases."""
 
-    def __init__(self) -> None:
+    def __init__(self, snapshot: str = "") -> None:
+        self._earlier = _targets(snapshot)
         self._real: dict[str, str] = {}
 
-    def found(self) -> list[str]:
-        """Return the links that have been followed so far."""
-        return [path for path, real in self._real.items() if path != real]
+    def found(self) -> dict[str, str]:
+        """Return the links that have been followed so far, with their targets."""
+        return {path: real for path, real in self._real.items() if path != real}
 
     def entry(self, directory: str) -> str:
         """Return the real form of a directory, unless a PATH cannot hold that."""
@@ -65,7 +135,9 @@ class _Links:
         return real
 
     def _follow(self, path: str) -> str:
-        if path not in self._real:
+        if path in self._earlier:
+            self._real[path] = self._earlier[path]
+        elif path not in self._real:
             self._real[path] = path  # This also ends a loop of links.
             try:
                 target = os.readlink(path)

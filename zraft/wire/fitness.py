@@ -91,6 +91,14 @@ class Condition(msgspec.Struct, frozen=True, omit_defaults=True, gc=False):
     """Why the host could not start the leader script; empty while that runs. It also reports `is_pending`, as above."""
     cleanup: str = ""
     """A `zraft.wire.jobstop.Cleanup`; empty without a follower script of the user, and from a version up to 0.16."""
+    owes_cleanup: bool = False
+    """Whether no cleanup has undone a run of the leader script that the node has given up; False up to 0.17."""
+    to_repair: str = ""
+    """The file, or else the directory, in which such a cleanup has failed. It may be in an earlier release."""
+    lacks_cleanup: bool | None = None
+    """Whether the leader script is a start script without a follower script; None without a script, and up to 0.17."""
+    has_unfinished_run: bool = False
+    """Whether processes are left of a leader script that the node has given up; False up to 0.17."""
 
 
 def rank_of(node: Condition) -> Rank:

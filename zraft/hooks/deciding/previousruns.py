@@ -12,6 +12,7 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 from zraft.errors import StorageError
+from zraft.hooks.deciding.debts import Debt, Debts
 from zraft.hooks.deciding.healthcheck import OUTPUT_MAX
 from zraft.hooks.guard.lock import HookLock
 from zraft.hooks.guard.output import dropped_text
@@ -31,7 +32,7 @@ GUARD_DIED = "guard_died"
 """The reason for the end of a run that its guard could not report. Such a cleanup is still owed."""
 _NEVER_RAN = ("skipped", "failed")
 _EVENT_FIELDS = ("hook", "seq", "event", "term", "life")
-_RESULT_FIELDS = ("exit_code", "signal", "reason", "duration_ms")
+_RESULT_FIELDS = ("exit_code", "signal", "reason", "duration_ms", "links")
 
 
 class LateReport(NamedTuple):
@@ -54,8 +55,8 @@ class PreviousRuns(NamedTuple):
     """Proof that this node's last script lease has ended; None if its cleanup was cut short."""
     unbounded: Notice | None
     """Proof of release for the last lease without a deadline; valid once a cleanup has ended in this process."""
-    owes_cleanup: bool = False
-    """A `leader` script has run, and no cleanup script has succeeded after it."""
+    debts: tuple[Debt, ...] = ()
+    """The runs of the `leader` script that no cleanup has undone."""
     late: tuple[LateReport, ...] = ()
     """All that the guard recorded after its node had died, for people."""
 
@@ -86,8 +87,7 @@ def read_previous_runs(recorded: Iterable[Event], directory: Path, *, has_cleanu
         unbounded = None  # It would replace the newer proof.
     elif unbounded is not None and not has_cleanup and _is_idle(directory):
         released, unbounded = unbounded, None
-    effective = [(boot, run) for boot, run in runs if run.get("event") == "leader" or run.get("exit_code") == 0]
-    return PreviousRuns(_is_interrupted(runs), alone, released, unbounded, _is_interrupted(effective), tuple(late))
+    return PreviousRuns(_is_interrupted(runs), alone, released, unbounded, _debts(runs), tuple(late))
 
 
 def take_orphan_reports(directory: Path) -> list[LateReport]:
@@ -135,6 +135,14 @@ def _is_interrupted(runs: list[tuple[str, dict[str, Any]]]) -> bool:
         elif run.get("event") in CLEANERS and run.get("state") in OVER and run.get("reason") != GUARD_DIED:
             cleaned = max(cleaned, place)
     return led > cleaned
+
+
+def _debts(runs: list[tuple[str, dict[str, Any]]]) -> tuple[Debt, ...]:
+    boot_order = {boot: place for place, boot in enumerate(dict.fromkeys(boot for boot, _ in runs))}
+    debts = Debts(Debt())
+    for _, run in sorted(runs, key=lambda each: boot_order[each[0]]):
+        debts.observe(run)
+    return tuple(debts.owed)
 
 
 def _read(path: Path, *, deletes: bool = False) -> bytes:

@@ -16,11 +16,14 @@ from typing import Any, NamedTuple
 import msgspec
 
 from zraft.config.schema import RETRIED_EVENTS
+from zraft.hooks.cleanup import cleaners_of, link_variables, new_debt, place_to_repair
+from zraft.hooks.deciding.debts import Debt, Debts
 from zraft.hooks.deciding.following import Following
 from zraft.hooks.deciding.healthcheck import CheckContext, CheckResult, Recovery
 from zraft.hooks.deciding.lastrun import NOT_FAILURES, LastRun, ending
 from zraft.hooks.deciding.leftovers import Leftovers
 from zraft.hooks.deciding.lifecycle import HOLDING, Cleared, Ended, Lifecycle, Observed, Restart, State, Stop
+from zraft.hooks.deciding.previousruns import OVER
 from zraft.hooks.deciding.probation import Probation
 from zraft.hooks.deciding.rereading import Rereading
 from zraft.hooks.deciding.restartpolicy import Mode, OnFailure, Outcome
@@ -83,6 +86,8 @@ class HookScheduler:
 
     check_context = CheckContext()
     """What the health check must know of the other scripts."""
+    missed_release = ""
+    """A warning if the node has started with a debt that its changed `follower` script cannot settle."""
     _check = CheckResult(is_unchecked=True)
     """The last known result of the health check."""
     _check_failed_term: Term = 0
@@ -136,8 +141,9 @@ class HookScheduler:
         """The context of the newest run of each script that is no retry. Retries keep its reason and previous role."""
         self._failed_cleanup: dict[int, _OrderedRun] = {}
         """The newest failed `follower` run. The guard of a stopping node repeats it under the same number."""
-        self._owes_cleanup = settings.owes_cleanup
-        """Whether the `leader` script has run here, and no `follower` script has succeeded since."""
+        self._debts = Debts(new_debt(settings), settings.debts, ignores_failures=not settings.retries("follower"))
+        self.has_cleanup = "follower" in cleaners_of(settings)
+        """Whether there is a `follower` script that does more than the bundled one, or than removing floating IPs."""
 
     def condition(self, check: CheckResult, priority: int, *, is_drained: bool) -> Condition:
         """Return what decides whether this node may run the `leader` script."""
@@ -165,14 +171,47 @@ class HookScheduler:
             follower_failure=follower.failure,
             leader_changed_failure=self.following.blame(self._retries["leader_changed"].failure),
             probation=self.probation.cause,
-            is_cleanup_stuck=self._owes_cleanup and follower.count > 1 and not is_holder,
+            is_cleanup_stuck=self._is_cleanup_stuck,
             is_pending=is_busy or awaits_leader or is_unconfirmed or has_fault or bool(job_failure),
             is_holder=is_holder,
             has_script=self.has_script,
             has_addresses=self.settings.programs["leader"].addresses is not None if self.has_script else None,
             is_cleaning=self.is_cleaning,
             cleanup=self._cleanup() if self.has_cleanup else "",
+            owes_cleanup=self._owes_cleanup,
+            to_repair=self.to_repair,
+            lacks_cleanup=self._lacks_cleanup if self.has_script else None,
+            has_unfinished_run=self.has_script and "leader" in unfinished and not is_holder,
         )
+
+    @property
+    def _due_debts(self) -> list[Debt]:
+        """The debts apart from that of the run in effect."""
+        return self._debts.owed[:-1] if self._is_holder else self._debts.owed
+
+    @property
+    def _owes_cleanup(self) -> bool:
+        return any(each.is_lasting or self.has_cleanup for each in self._due_debts)
+
+    @property
+    def _is_cleanup_stuck(self) -> bool:
+        if self._is_holder:  # A retry could stop the new service, so there is none.
+            return any(each.has_failed for each in self._due_debts)
+        return bool(self._due_debts) and self._retries["follower"].count > 1
+
+    @property
+    def _lacks_cleanup(self) -> bool:
+        return not self.has_cleanup and any(each.is_lasting for each in (self._debts.new, *self._debts.owed))
+
+    @property
+    def to_repair(self) -> str:
+        """See `Condition.to_repair`."""
+        failed = [each for each in self._due_debts if each.has_failed]
+        return place_to_repair(self.settings, failed[-1].links) if failed else ""
+
+    def uncleaned_releases(self) -> list[str]:
+        """Return where a cleanup is owed for runs before the newest one, as `place_to_repair` names it."""
+        return [place_to_repair(self.settings, each.links) for each in self._debts.owed[:-1]]
 
     def _cleanup(self) -> Cleanup:
         if self._is_holder or any(run.event == "leader" for run in self._active.values()):
@@ -298,14 +337,6 @@ class HookScheduler:
         program = self.settings.programs.get("leader")
         return program is not None and not program.is_bundled
 
-    @property
-    def has_cleanup(self) -> bool:
-        """Whether there is a `follower` script that does more than the bundled one, or than removing floating IPs."""
-        program = self.settings.programs.get("follower")
-        if program is None or program.is_bundled:
-            return False
-        return program.addresses is None or bool(program.addresses.command)
-
     def take_transfer_request(self) -> bool:
         """Return whether to transfer leadership because the `leader` script has failed; true only once per failure."""
         wants_transfer, self._wants_transfer = self._wants_transfer, False
@@ -427,7 +458,6 @@ class HookScheduler:
             report = {**report, "line": without_colours(report["line"])}
         if kind == "started" and run.event == "leader":
             self.cleanup_failure = ""  # What was not undone is in use again.
-            self._owes_cleanup = True
             if not self.last.is_continued_by(seq) or self._check.has_passed:
                 self._set_leader_run(seq if self._is_holder else 0)
                 self.check_context = self.check_context._replace(leader_run_at=now_ms)
@@ -442,11 +472,23 @@ class HookScheduler:
         )
         if kind in ("ended", "skipped", "failed"):
             self._active.pop(seq, None)
+        data = _event_data(run, program, report, output)
+        data |= self._follow_debts(data)
         if (end := as_end_report(report)) is not None and is_held:
             self._handle_leader_end(end, now_ms)
         elif end is not None and run.event in RETRIED_EVENTS:
             self._handle_role_script_end(run, end, now_ms)
-        return _event_data(run, program, report, output) | self._why_job_ends(run, report, is_held=is_held)
+        return data | self._why_job_ends(run, report, is_held=is_held)
+
+    def _follow_debts(self, event: Mapping[str, Any]) -> dict[str, Any]:
+        """Bring the debts up to date, and return what the `hook` event must record of them."""
+        self._debts.observe(event)
+        lacks_mode = event["event"] == "leader" and not self.settings.programs["leader"].is_mode_given
+        if lacks_mode and self.last.course.has_succeeded:
+            self._debts.script_exited()
+        if event["event"] in CLEANERS and event["state"] in OVER and self.to_repair and event.get("exit_code") != 0:
+            return self._debts.for_record(event) | {"to_repair": self.to_repair}
+        return self._debts.for_record(event)
 
     def _why_job_ends(self, run: _OrderedRun, report: Mapping[str, Any], *, is_held: bool) -> dict[str, Any]:
         """Return the data that the `hook` event needs to explain the end of the job, beyond the guard's report."""
@@ -465,7 +507,7 @@ class HookScheduler:
             return
         failure = "" if (report["reason"], report["exit_code"]) == ("exit", 0) else ending(report)
         if run.event == "follower":
-            self.cleanup_failure, self._owes_cleanup = failure, self._owes_cleanup and bool(failure)
+            self.cleanup_failure = failure
             self._failed_cleanup = {report["seq"]: run} if failure else {}
         elif run.leader != self._leader or run.leader == self.settings.node:
             return  # Such a run does not show whether this node follows the current leader.
@@ -475,6 +517,8 @@ class HookScheduler:
             self.check_context = self.check_context._replace(role_run=report["seq"])
         if self.settings.retries(run.event):
             self._retries[run.event].finished(failure, now_ms)
+        if run.event == "follower" and not failure and self.has_cleanup and self._due_debts:
+            self._retries["follower"].due_at = now_ms  # An earlier release is next.
 
     def _next_retry(self, now: NodeRole, now_ms: float) -> list[ScriptOrder]:
         """Return the order that repeats a failed role script, if that is due and holds up no other script."""
@@ -553,7 +597,9 @@ class HookScheduler:
             now = msgspec.structs.replace(now, leader=None, leader_before=now.leader)
         self._seq += 1
         self._active[self._seq] = _OrderedRun(event, self.settings.programs[event].argv[0], now.term, now.leader)
-        return run_order(self.settings, event, self._seq, now, follows=follows)
+        order = run_order(self.settings, event, self._seq, now, follows=follows)
+        order["env"] |= link_variables(self.settings, event, self._debts.links)
+        return order
 
     def _context(self, previous: str | None, now: NodeRole, role: str | None = None) -> RunContext:
         before = self._leader_before if now.leader else self._leader
@@ -597,7 +643,7 @@ def _role_in(state: State) -> str | None:
 def _event_data(run: _OrderedRun, program: Program, report: Mapping[str, Any], output: str) -> dict[str, Any]:
     """Return the data of the `hook` event for a report. `output` is the last line of a script that has failed."""
     data = {"hook": run.hook, "seq": report["seq"], "event": run.event, "term": run.term, "state": _state(report)}
-    for name in ("line", "stream", "exit_code", "signal", "reason", "duration_ms", "at_ms"):
+    for name in ("line", "stream", "exit_code", "signal", "reason", "duration_ms", "at_ms", "links"):
         if report.get(name) is not None:
             data[name] = report[name]
     if program.is_bundled:

@@ -16,6 +16,7 @@ from zraft.hooks.guard.runqueue import Action, End, Finish, PutOff, Release, Run
 from zraft.hooks.guard.scriptlease import CLEANERS
 from zraft.system import family
 from zraft.system.clock import boot_ms
+from zraft.system.links import SNAPSHOT
 
 KEEPER_DELAY_MS = 200.0
 """Delay between the start of a run and the start of the next keeper.
@@ -46,6 +47,8 @@ class Executor:
         """Nice value of the scripts."""
         self.run: ActiveRun | None = None
         """The processes of the queue's active run."""
+        self._owed_links = ""
+        """The snapshot of the last ``leader`` run, until a cleanup has succeeded."""
         self._unstarted: dict[str, object] = {}
         """The report for an active run that has got no keeper."""
         self._next_keeper: KeeperProcess | None = None
@@ -143,7 +146,15 @@ class Executor:
             self._unstarted = {"kind": "failed", "seq": order["seq"], "exit_code": None, "reason": reason}
             self._queue.ended(RunEnd(has_failed=True, lacked=reason), boot_ms())
             return
+        order = self.with_links(order)
         self.run = ActiveRun(order=order, keeper=keeper, nice=self._nice, reporter=self._reporter, poll=self._poll)
+
+    def with_links(self, order: RunOrder) -> RunOrder:
+        """Return a cleanup with the links of the run that it undoes. The node may order it before it knows them."""
+        links = self.run.links if self.run is not None and self.run.links else self._owed_links
+        if order["event"] not in CLEANERS or not links:
+            return order
+        return {**order, "env": order["env"] | {SNAPSHOT: links}}
 
     def _finish(self) -> None:
         run = self.run
@@ -152,6 +163,11 @@ class Executor:
             self._reporter.put(self._unstarted)
             return
         run.finish()
+        end = run.outcome()
+        if run.event == "leader" and run.started:
+            self._owed_links = run.links
+        elif run.event in CLEANERS and end.is_done and end.exit_code == 0:
+            self._owed_links = ""
         if run.event in CLEANERS and run.started and not run.was_interrupted:
             self._reporter.cleaned()
 

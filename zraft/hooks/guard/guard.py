@@ -151,7 +151,7 @@ class Guard:
         for _ in range(RESTARTS_MAX):
             with suppress(OSError, MemoryError):  # The caller reports the first error.
                 fresh = Guard(self._orders, self._reports, self._lock, None)
-                fresh.inherit(order, self._reporter.life)
+                fresh.inherit(self._executor.with_links(order), self._reporter.life)
                 fresh.serve()
                 return
             kill_all_descendants()

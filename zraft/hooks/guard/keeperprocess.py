@@ -57,6 +57,8 @@ class ActiveRun:
         self.event: str = order["event"]
         self.started = False
         """The script has been started."""
+        self.links = ""
+        """The snapshot of links that the script follows."""
         self.keeper_pid = keeper.pid
         self.has_escaped = False
         """Whether the script may have left a process that cannot be killed. Then nothing proves its lease's end."""
@@ -237,6 +239,7 @@ class ActiveRun:
         else:
             if kind == "started":
                 self.started, self._pid = True, report["pid"]
+                self.links = report.get("links", "")
                 family.follow(-report["pid"])
             elif kind == "exited":
                 self._result = {name: report[name] for name in self._result}

@@ -38,7 +38,8 @@ ready     pid, locked, nice: of the guard; whether its memory is locked, and its
 pong      n: of the ping
 renewed   n, late_ms: of the order; the longest delay of the guard's timer since the last such report
 waiting   what: the reason why no script can start yet
-started   seq, pid, at_ms: of the script; the pid is also its process group and session
+started   seq, pid, links, at_ms: of the script; the pid is also its process group and session. `links` is the
+          snapshot of `zraft.system.links` that the run follows, if its variables have asked for one or given one
 output    seq, stream, line, cut, holder, at_ms: a line of ``stdout`` or ``stderr``, and how many bytes were cut off
           its end. With `holder`, one of `HOLDER_REPORTS`, the line is the text of that report, and is never dropped
 dropped   seq, lines, at_ms: so many lines of output were dropped at this point
@@ -130,8 +131,8 @@ _LEADERS_ALONE = ("deadline_ms", "office", "afterwards")
 """Fields that only ``leader`` runs have."""
 SCRIPT_OPTIONS = ("is_service", "daemon_within_ms", "signals_group", "stop_signal")
 """The optional fields of a run that the guard passes on to the keeper."""
-_OPTIONAL = {"retries", *SCRIPT_OPTIONS}
-"""Fields that a node of an older version leaves out. It may start a guard after the package was upgraded."""
+_OPTIONAL = {"retries", "links", *SCRIPT_OPTIONS}
+"""Fields that may be left out, as by an older node. That may start a guard after the package was upgraded."""
 HOLDER_CHANNEL = "_ZRAFT_REPORTS"
 """If a run has this variable, the keeper sets it to the descriptor of a pipe for `HOLDER_REPORTS`.
 
@@ -259,7 +260,7 @@ def _is_of_a_holder(value: object) -> bool:
 
 
 _OF_A_RUN: Kinds = {
-    "started": {"seq": _is_integer, "pid": _is_integer},
+    "started": {"seq": _is_integer, "pid": _is_integer, "links": _is_text},
     "output": {"seq": _is_integer, "stream": _is_text, "line": _is_line, "cut": _is_integer, "holder": _is_of_a_holder},
     "dropped": {"seq": _is_integer, "lines": _is_integer},
     "exited": {**_RESULT, "left": _is_pids},

@@ -21,7 +21,7 @@ from typing import Any
 
 from zraft.hooks.guard.output import Line, Output
 from zraft.hooks.guard.protocol import HOLDER_REPORTS, KEEPER_WAIT_MS, Decoder, Message, Writer
-from zraft.hooks.guard.spawn import NOT_NOW, spawn
+from zraft.hooks.guard.spawn import NOT_NOW, read_start, spawn
 from zraft.system.clock import boot_ms
 from zraft.system.processtree import LEFT_AFTER_MS, Exit, ProcessTree
 
@@ -62,6 +62,7 @@ class Run:
         self._timeout_at = None if order["timeout_ms"] is None else self._tree.started_ms + order["timeout_ms"]
         self._start_pipe: int | None = spawned.failure
         """The pipe for an exec error; open until it is known whether the script could be started."""
+        self._start_data = b""
         self._failure = b""
         """Why the script could not be started."""
         self._streams = {spawned.stdout: "stdout", spawned.stderr: "stderr"}
@@ -253,16 +254,16 @@ class Run:
     def _read_start(self) -> None:
         assert self._start_pipe is not None
         try:
-            data = os.read(self._start_pipe, READ_BYTES)
+            while data := os.read(self._start_pipe, READ_BYTES):
+                self._start_data += data
         except BlockingIOError:
-            return
-        if data:
-            self._failure += data
             return
         self._close(self._start_pipe)
         self._start_pipe = None
+        snapshot, self._failure = read_start(self._start_data)
         if not self._failure:
-            self._writer.put({"kind": "started", "seq": self.seq, "pid": self._tree.pid})
+            started = {"kind": "started", "seq": self.seq, "pid": self._tree.pid}
+            self._writer.put(started | {"links": snapshot} if snapshot else started)
 
     def _read_stream(self, descriptor: int) -> int:
         """Read once from a pipe; return the number of bytes."""

@@ -7,6 +7,7 @@ started. A keeper has no such pipe; if it cannot run, it exits.
 
 import errno
 import fcntl
+import json
 import os
 import signal
 import sys
@@ -14,9 +15,8 @@ from collections.abc import Callable
 from typing import Any, NamedTuple, NoReturn
 
 from zraft.hooks.guard import protocol  # Not its names: an older node may load this module through `preflight`.
-from zraft.system import family
+from zraft.system import family, links
 from zraft.system.execute import NOT_FOUND, NOT_RUNNABLE, become_user
-from zraft.system.links import pinned
 from zraft.system.parent import die_with_parent
 
 NOT_NOW = 75
@@ -37,7 +37,7 @@ class Spawned(NamedTuple):
     stdout: int
     stderr: int
     failure: int
-    """A pipe that closes without data when the script runs, or has ``<exit code> <message>`` if exec failed."""
+    """A pipe that closes when the script runs, or cannot. See `read_start` for its data."""
     tether: int | None = None
     """Where descendants cannot be found: a pipe that they inherit, so that it stays open while one is left."""
     channel: int | None = None
@@ -142,7 +142,8 @@ def _become_script(order: dict[str, Any], keeper: int, pipes: dict[str, int]) ->
             os.set_inheritable(pipes["channel"], True)
             order["env"][protocol.HOLDER_CHANNEL] = str(pipes["channel"])
         what = order["cwd"]
-        start = pinned(what, order["argv"], order["env"])
+        snapshot = _snapshot_for(order["env"], failure)
+        start = links.pinned(what, order["argv"], order["env"], snapshot, is_service=order.get("is_service", False))
         os.chdir(start.cwd)
         what = order["argv"][0]
         signal.pthread_sigmask(signal.SIG_SETMASK, ())
@@ -158,6 +159,29 @@ def _become_script(order: dict[str, Any], keeper: int, pipes: dict[str, int]) ->
     finally:
         # Reached only if exec failed. This copy of the keeper must not continue.
         os._exit(code)
+
+
+def _snapshot_for(env: dict[str, str], start_pipe: int) -> str:
+    """Return the links that this run follows: it takes a snapshot, or has got that of the run which it undoes."""
+    if links.TAKE_SNAPSHOT in env:
+        snapshot = links.take_snapshot(json.loads(env.pop(links.TAKE_SNAPSHOT)))
+    else:
+        snapshot, gone = links.without_gone(env.pop(links.SNAPSHOT, ""))
+        for link, target in gone.items():
+            os.write(2, os.fsencode(f"zraft: the release {target} is gone, so this cleanup follows the link {link}\n"))
+    if snapshot:
+        env[links.SNAPSHOT] = snapshot  # For the holder of floating IPs, which starts the command itself.
+        os.write(start_pipe, snapshot.encode() + b"\0")
+    return snapshot
+
+
+def read_start(data: bytes) -> tuple[str, bytes]:
+    """Split the data of `Spawned.failure`: the snapshot that the run follows, and ``<exit code> <message>``.
+
+    Either may be empty. There is a message only if the script could not be started.
+    """
+    snapshot, _, failure = data.rpartition(b"\0")
+    return snapshot.decode(), failure
 
 
 def _become_keeper(orders: int, reports: int, lock: int) -> NoReturn:

@@ -15,6 +15,7 @@ from zraft.hooks.guard.protocol import REPORTS, Decoder, Writer, encode
 from zraft.hooks.guard.scriptlease import CLEANERS
 from zraft.system import callrecord, family, resources
 from zraft.system.clock import boot_ms
+from zraft.system.links import SNAPSHOT
 
 GUARD = Path(__file__).parents[1] / "guard" / "guard.py"
 READ_BYTES = 1 << 14
@@ -317,6 +318,8 @@ class _OwedCleanup:
     def reported(self, report: dict[str, Any]) -> None:
         if report["kind"] == "ended" and report["seq"] in self._settling:
             self._order = None
+        if self._order is not None and "links" in report:
+            self._order = self._order | {"env": self._order["env"] | {SNAPSHOT: report["links"]}}
         if report["kind"] in ("waiting", "started", "ended", "failed"):
             self.is_put_off = report["kind"] == "waiting" and self._order is not None
 

@@ -81,11 +81,17 @@ class ScriptStatus(msgspec.Struct):
         found = [
             f"the {event} script has failed ({how}): zraft hooks history" for event, how in failures.items() if how
         ]
+        if scheduler.cleanup_failure and health.to_repair:
+            found.append(f"the follower script that must succeed is in {health.to_repair}")
+        found += [
+            f"the service of an earlier release may still be up, until the cleanup in {place} has run: zraft job stop"
+            for place in scheduler.uncleaned_releases()
+        ]
         found += [f"it cannot hold its floating IP: {health.link_failure}"] if health.link_failure else []
         is_fault = health.is_holder or not health.is_check_only_one
         found += [f"its health check fails: {health.check_failure}"] if health.check_failure and is_fault else []
         if is_fault and (line := check_output):
             found.append(Confidential(f"its health check has printed: {line}", "its health check has printed a line"))
         found += [scheduler.leftovers.warning, scheduler.following.warning, self.placement.start_stop.warning(now)]
-        found.append(scheduler.last.warning)
+        found += [scheduler.last.warning, scheduler.missed_release]
         return [each for each in found if each]

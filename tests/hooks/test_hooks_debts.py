@@ -1,0 +1,156 @@
+"""A cleanup follows the links of the run that it undoes, until it has succeeded."""
+
+import json
+import os
+import random
+import shutil
+
+import pytest
+
+from tests.hooks.scheduler_rig import cleaned, established, following, scheduler
+from zraft.hooks.deciding.debts import Debt, Debts
+from zraft.hooks.deciding.healthcheck import CheckResult
+from zraft.hooks.deciding.restartpolicy import Mode
+from zraft.hooks.programs import Program
+from zraft.system.links import SNAPSHOT, TAKE_SNAPSHOT, pinned, take_snapshot, without_gone
+
+START = Program(("/srv/current/start",), mode=Mode.ONESHOT)
+STOP = Program(("/srv/current/stop",), file="/srv/current/stop")
+PAIR = {"leader": START, "follower": STOP}
+
+
+def links(release):
+    return json.dumps({"/srv/current": f"/srv/{release}"})
+
+
+class Node:
+    """A scheduler, with a guard that does as the test says."""
+
+    def __init__(self, programs=PAIR):
+        self.hooks = cleaned(scheduler(programs))
+        self.events = []
+        self.term = 0
+
+    def _run(self, order, snapshot, code):
+        self.events.append(self.hooks.hear(kind="started", seq=order["seq"], pid=1, links=snapshot))
+        end = {"exit_code": code, "signal": None, "duration_ms": 1, "reason": "exit"}
+        self.events.append(self.hooks.hear(kind="ended", seq=order["seq"], **end))
+
+    def start(self, release, code=0):
+        self.term += 1
+        self._run(self.hooks.see(established(self.term))[0], links(release), code)
+
+    def clean(self, code=0):
+        """Run the cleanup that is due, and return its links; None if none is due."""
+        self.hooks.now_ms += 60_000
+        for order in self.hooks.see(following(self.term)):
+            snapshot = order["env"].get(SNAPSHOT, "")
+            self._run(order, snapshot, code)
+            return snapshot
+        return None
+
+    def restart(self, programs=PAIR):
+        recorded = Debts(Debt())
+        for event in json.loads(json.dumps(self.events)):
+            recorded.observe(event)
+        self.hooks = scheduler(programs, debts=tuple(recorded.owed))
+
+    @property
+    def condition(self):
+        return self.hooks.condition(CheckResult(), 1, is_drained=False)
+
+
+@pytest.mark.parametrize("seed", range(20))
+def test_each_started_release_is_cleaned_up(seed):
+    """The model is the set of releases that are up. The old one stayed up in orachide/ansible-role-springboot#8."""
+    chance = random.Random(seed)
+    node = Node()
+    up = set()
+    for _ in range(30):
+        node.start(release := chance.randrange(4))
+        up.add(links(release))
+        for _ in range(chance.randint(1, 4)):
+            if chance.random() < 0.3:
+                node.restart()
+            code = chance.choice((0, 1))
+            followed = node.clean(code)
+            assert followed in up if up else not followed
+            if code == 0:
+                up.discard(followed)
+            assert node.condition.owes_cleanup == bool(up)
+
+
+def test_debt_outlasts_the_events_of_its_run():
+    node = Node()
+    node.start(1)
+    node.clean(code=1)
+    del node.events[:-1]
+    node.restart()
+    assert node.clean() == links(1)
+
+
+def test_failed_start_is_cleaned_up_in_its_release():
+    """A failed start skipped the cleanup before systemd/systemd#4843."""
+    node = Node()
+    node.start(1, code=1)
+    assert node.clean() == links(1)
+
+
+@pytest.mark.parametrize(("release", "to_repair"), [(1, ""), (2, "/srv/1/stop")])
+def test_new_run_hides_a_failed_cleanup_only_in_the_same_release(release, to_repair):
+    """A restart put a second daemon beside the first in OpenIPC/firmware#2245."""
+    node = Node()
+    node.start(1)
+    node.clean(code=1)
+    node.start(release)
+    assert (node.condition.is_cleanup_stuck, node.condition.to_repair) == (bool(to_repair), to_repair)
+
+
+@pytest.mark.parametrize(
+    ("changed", "followed", "owes"),
+    [(["leader"], links(1), True), (["follower"], "", True), (["leader", "follower"], "", False)],
+)
+def test_only_an_unchanged_cleanup_follows_the_old_links(changed, followed, owes):
+    node = Node()
+    node.start(1)
+    node.restart(PAIR | dict.fromkeys(changed, Program(("/other",), mode=Mode.ONESHOT)))
+    assert node.clean(code=1) == followed
+    assert node.condition.owes_cleanup == owes
+
+
+@pytest.mark.parametrize("start", [START, Program(("/start",), is_mode_given=False)])
+def test_bundled_follower_script_undoes_no_start_script(start):
+    node = Node({"leader": start, "follower": Program(("/follower.sh",), is_bundled=True)})
+    node.start(1)
+    node.clean()
+    assert node.condition.lacks_cleanup and node.condition.owes_cleanup
+
+
+def test_job_without_a_follower_script_reports_its_unfinished_run():
+    hooks = scheduler({"leader": Program(("/job",), mode=Mode.SERVICE)})
+    (order,) = hooks.see(established(1))
+    assert TAKE_SNAPSHOT not in order["env"]
+    hooks.hear(kind="started", seq=order["seq"], pid=1)
+    hooks.see(following(2))
+    assert hooks.condition(CheckResult(), 1, is_drained=False).has_unfinished_run
+    hooks.ended(order["seq"], None, "end")
+    assert not hooks.condition(CheckResult(), 1, is_drained=False).has_unfinished_run
+
+
+@pytest.mark.parametrize("name", ["1", "a b\n", os.fsdecode(b"\xff")])
+def test_snapshot_keeps_directory_program_and_path_until_the_release_is_gone(tmp_path, name):
+    old = tmp_path.resolve() / name
+    link = old.with_name("current")
+    (old / "bin").mkdir(parents=True)
+    link.symlink_to(name)
+    snapshot = take_snapshot([f"{link}/bin", "/bin"])
+    assert snapshot.isascii()
+    link.unlink()
+    link.symlink_to("2")
+    for cwd, real in ((link, old), ("/", "/")):
+        start = pinned(str(cwd), [f"{link}/stop"], {"PATH": f"{link}/bin:/bin"}, snapshot)
+        assert start == (str(real), [f"{old}/stop"], {"PATH": f"{old}/bin:/bin"})
+    assert pinned("/", [f"{link}/job"], {}, snapshot, is_service=True).argv == [f"{link}/job"]
+    assert without_gone(snapshot) == (snapshot, {})
+    shutil.rmtree(old)
+    assert without_gone(snapshot) == ("", {str(link): str(old)})
