@@ -5,9 +5,12 @@ from msgspec.structs import replace
 
 from tests.replica import job_situations as situations
 from zraft.client.admin.jobstart import StartWait
-from zraft.client.admin.jobstop import CLEANUP_PATIENCE_S, ProofWait, silent_nodes_warning
+from zraft.client.admin.jobstop import CLEANUP_PATIENCE_S, ProofWait
+from zraft.client.observe.findings import Level
 from zraft.client.observe.jobstate import job_state
 from zraft.client.observe.readywait import await_run, drain_notes
+from zraft.client.observe.remains import remains
+from zraft.client.observe.verdict import judge
 from zraft.errors import ZraftError
 from zraft.wire.jobstop import Awaits, StopView
 
@@ -17,14 +20,14 @@ def stop(awaits, number=3):
 
 
 def waiting(notes=None, *, covers_lease=False):
-    return ProofWait(60, ([] if notes is None else notes).append, covers_lease=covers_lease)
+    return ProofWait(60, ([] if notes is None else notes).append, facts, covers_lease=covers_lease)
 
 
 @pytest.mark.parametrize("awaits", [*Awaits, "what a later version awaits"])
 def test_only_a_proof_ends_the_wait(awaits):
     wait = waiting()
     assert wait.take(stop(awaits), 0) is None
-    assert wait.take(stop(None), 1) == stop(None)
+    assert wait.take(stop(None), 1) == (stop(None), [])
 
 
 def test_timeout_says_that_the_stop_stands():
@@ -59,12 +62,56 @@ def test_missing_cleanup_names_its_node_before_the_timeout(awaits):
         wait.take(stop(awaits), CLEANUP_PATIENCE_S)
 
 
-def test_silent_node_is_named_only_if_there_is_a_follower_script():
-    statuses = situations.running()
-    assert silent_nodes_warning(job_state(statuses)) == ""
-    assert silent_nodes_warning(job_state(statuses | {"n2": None})).startswith("n2 did not answer")
-    bare = {name: replace(each, condition=replace(each.condition, cleanup="")) for name, each in statuses.items()}
-    assert silent_nodes_warning(job_state(bare | {"n2": None})) == ""
+def facts(silent=(), **condition_of_n2):
+    statuses = situations.stopped()
+    changed = replace(statuses["n2"], condition=replace(statuses["n2"].condition, **condition_of_n2))
+    return job_state(statuses | {"n2": changed} | dict.fromkeys(silent)).facts
+
+
+@pytest.mark.parametrize(
+    "report",
+    [
+        {"cleanup": "owed"},
+        {"cleanup": "failed", "owes_cleanup": True},
+        {"cleanup": "failed", "is_cleanup_stuck": True},
+        {"cleanup": "", "has_unfinished_run": True},
+    ],
+)
+def test_present_report_beats_a_recorded_proof(report):
+    """A failed stop command still gave exit code 0 in systemd/systemd#6478."""
+    wait = ProofWait(60, print, lambda: facts(**report), covers_lease=False)
+    assert wait.take(stop(None), 0) is None, "the node gets a moment"
+    with pytest.raises(ZraftError, match="stop is recorded, but .* on n2"):
+        wait.take(stop(None), CLEANUP_PATIENCE_S)
+
+
+@pytest.mark.parametrize(
+    ("report", "kind"),
+    [
+        ({"silent": ["n2"]}, "silent"),
+        ({"cleanup": "failed"}, "follower_failed"),
+        ({"cleanup": "", "lacks_cleanup": True, "owes_cleanup": True}, "no_follower_script"),
+    ],
+)
+def test_doubt_does_not_fail_the_stop(report, kind):
+    stopped = ProofWait(60, print, lambda: facts(**report), covers_lease=False).take(stop(None), 0)
+    assert [(each.node, each.kind) for each in stopped.doubts] == [("n2", kind)]
+
+
+def test_silent_node_is_no_doubt_for_a_plain_job():
+    statuses = situations.stopped()
+    bare = {
+        name: replace(each, condition=replace(each.condition, cleanup="", runs=None)) for name, each in statuses.items()
+    }
+    assert [*remains(job_state(bare | {"n2": None}).facts)] == []
+
+
+def test_stop_does_not_lower_the_verdict_on_a_stuck_cleanup():
+    statuses = facts(is_cleanup_stuck=True, to_repair="/srv/1/stop.sh").nodes.known
+    verdict = judge(statuses)
+    assert verdict.level is Level.FAILING
+    assert "may still run on n2" in verdict.advice and "/srv/1/stop.sh" in verdict.advice
+    assert job_state(statuses).phase == "stopped"
 
 
 def test_start_watches_a_new_run_but_not_one_that_was_there():

@@ -14,6 +14,7 @@ from zraft.cli.job.restart import Watch
 from zraft.client.admin.jobstart import start_job
 from zraft.client.admin.jobstop import stop_job
 from zraft.client.observe.jobstate import Cause, Phase
+from zraft.errors import ZraftError
 from zraft.text import iso
 
 Timeout = Annotated[
@@ -32,19 +33,30 @@ def stop(
     config_file: ConfigFile = None,
     timeout: Timeout = None,
     as_json: AsJson = False,
+    strict: Annotated[bool, typer.Option("--strict", help="Also exit with 1 if there is a doubt.")] = False,
 ) -> None:
     """Stop the job on all hosts, until zraft job start.
 
-    The job ends as at a handover, and the store keeps serving. The command succeeds only on proof that no copy of the
-    job runs, and that your follower script, if you have one, has succeeded. It can be repeated.
+    The job ends as at a handover, and the store keeps serving. The command succeeds on proof that the job has ended,
+    if no node reports that its follower script has yet to succeed. It can be repeated.
 
-    Exit code 1: the stop is recorded, but not proved. Exit codes 2 and 3: nothing was stopped.
+    What zraft cannot tell is printed as a doubt, such as whether a service is down on a host that does not answer.
+
+    Exit code 1: the stop is recorded, but a copy may still run. Exit codes 2 and 3: nothing was stopped.
     """
     config = client_config(config_file)
     note_which(config, config_file)
-    proved = stop_job(config, reason, timeout, print_note)
-    keys = {"phase": Phase.STOPPED, "since": iso(proved.at_ms), "reason": proved.reason}
-    print(json.dumps(keys) if as_json else "the job is stopped; to run it again: zraft job start")
+    proved, doubts = stop_job(config, reason, timeout, print_note)
+    if as_json:
+        keys = {"phase": Phase.STOPPED, "since": iso(proved.at_ms), "reason": proved.reason}
+        print(json.dumps(keys | {"doubts": [each._asdict() for each in doubts]}), flush=True)
+    if doubts and strict:
+        texts = "; ".join(each.text for each in doubts)
+        raise ZraftError(f"the stop is recorded, but {texts}; check that yourself, and then go on without --strict")
+    for each in doubts:
+        print_note(f"{each.text}; check that yourself")
+    if not as_json:
+        print("the job is stopped; to run it again: zraft job start")
 
 
 def start(

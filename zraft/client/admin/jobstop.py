@@ -1,13 +1,16 @@
-"""The work of ``zraft job stop``: records the stop, and waits for its proof."""
+"""The work of ``zraft job stop``: records the stop, waits for its proof, and looks at what remains."""
 
 import time
 from collections.abc import Callable, Iterator
 from contextlib import closing
 from functools import partial
 from math import inf
+from typing import NamedTuple
 
-from zraft.client.observe.jobstate import JobState, job_state
+from zraft.client.observe.jobstate import Facts, JobState, job_state
 from zraft.client.observe.readywait import POLL_S, Statuses, default_timeout_s
+from zraft.client.observe.remains import Remnant, remains, repair_text
+from zraft.client.observe.standbys import conditions_of
 from zraft.client.observe.stopwords import awaited_text, since_text
 from zraft.client.transport.leaderrequest import LeaderClient, read_result
 from zraft.client.transport.status import ask_all, is_removed
@@ -19,7 +22,6 @@ from zraft.raft.types import NodeId
 from zraft.system.clock import monotonic
 from zraft.wire.jobstop import REASON_MAX, Awaits, StopView
 from zraft.wire.requests import JobStopQuery, JobStopRequest, Outcome
-from zraft.wire.scriptlease import RunState
 
 Note = Callable[[str], None]
 REQUEST_S = 10.0
@@ -30,10 +32,18 @@ _ANSWER_S = 1.0
 _ROUTINE = (Awaits.LEADER, Awaits.COMMIT)
 
 
-def stop_job(config: Config, reason: str, timeout_s: float | None, note: Note) -> StopView:
+class Stopped(NamedTuple):
+    """A stop that is proved, and that no node's report contradicts."""
+
+    stop: StopView
+    doubts: list[Remnant]
+
+
+def stop_job(config: Config, reason: str, timeout_s: float | None, note: Note) -> Stopped:
     """Stop the job; return the stop once it is proved that no copy runs.
 
-    Raises `InvalidRequest` or `Unavailable` if nothing was stopped, and `ZraftError` if the stop lacks its proof.
+    Raises `InvalidRequest` or `Unavailable` if nothing was stopped, and `ZraftError` if the stop lacks its proof, or a
+    node reports that the job or its cleanup has not ended.
     """
     if len(reason) > REASON_MAX:
         raise InvalidRequest(f"--reason: {len(reason)} characters are more than {REASON_MAX}; nothing was stopped")
@@ -44,7 +54,8 @@ def stop_job(config: Config, reason: str, timeout_s: float | None, note: Note) -
     before = job_state(statuses)
     for line in _notes(before):
         note(line)
-    wait = ProofWait(began + patience_s, note, covers_lease=timeout_s is None)
+    look = partial(_present_facts, config)
+    wait = ProofWait(began + patience_s, note, look, covers_lease=timeout_s is None)
     with closing(LeaderClient(Topology.of(config), _ANSWER_S)) as leader:
         while True:
             try:
@@ -54,11 +65,13 @@ def stop_job(config: Config, reason: str, timeout_s: float | None, note: Note) -
             except Unavailable as error:
                 raise _unproved("a leader") from error
             stop = None if reply.result is None else read_result(reply, StopView)
-            if proved := wait.take(stop, monotonic()):
-                if warning := silent_nodes_warning(before):
-                    note(warning)
-                return proved
+            if stopped := wait.take(stop, monotonic()):
+                return stopped
             time.sleep(POLL_S)  # Only a read can confirm that the stop still stands.
+
+
+def _present_facts(config: Config) -> Facts:
+    return job_state(ask_all(config, settings=True)[1]).facts
 
 
 def set_stopped(config: Config, statuses: Statuses, timeout_s: float, *, is_stopped: bool, reason: str = "") -> None:
@@ -77,26 +90,28 @@ def set_stopped(config: Config, statuses: Statuses, timeout_s: float, *, is_stop
 
 
 class ProofWait:
-    """Judges the linearizable reads of a stop, one after the other. No I/O.
+    """Judges the linearizable reads of a stop, one after the other. `look` asks the nodes; there is no other I/O.
 
     With `covers_lease`, the deadline `until` moves once, by the time that the last script lease has left.
     """
 
-    def __init__(self, until: float, note: Note, *, covers_lease: bool) -> None:
+    def __init__(self, until: float, note: Note, look: Callable[[], Facts], *, covers_lease: bool) -> None:
         self.until = until
         self._note = note
+        self._look = look
+        self._proved_at = inf
         self._covers_lease = covers_lease
         self._number: int | None = None
         self._told: set[tuple[str, NodeId | None]] = set()
         self._gives_up_at = inf
 
-    def take(self, stop: StopView | None, now: float) -> StopView | None:
-        """Return the stop if it is proved, or None to read again; raise `ZraftError` if waiting does not help."""
+    def take(self, stop: StopView | None, now: float) -> Stopped | None:
+        """Return the stop if it is complete, or None to read again; raise `ZraftError` if waiting does not help."""
         if stop is None or self._number not in (None, stop.number):
             raise ZraftError("zraft job start has ended this stop meanwhile, so the job may run; see zraft job status")
         self._number = stop.number
         if stop.awaits is None:
-            return stop
+            return self._judge_reports(stop, now)
         if stop.awaits == Awaits.LEASE and self._covers_lease:
             self._covers_lease = False
             self.until += stop.left_ms / 1_000
@@ -106,10 +121,21 @@ class ProofWait:
         if stop.awaits in (Awaits.REPAIR, Awaits.REPORT):
             self._gives_up_at = min(self._gives_up_at, now + CLEANUP_PATIENCE_S)
             if now >= self._gives_up_at:
-                raise _uncleaned(stop)
+                raise _uncleaned(stop, self._look())
         if now >= self.until:
             raise _unproved(awaited_text(stop))
         return None
+
+    def _judge_reports(self, stop: StopView, now: float) -> Stopped | None:
+        """Allow a moment for a node that has just returned, or has not heard of the end of its run yet."""
+        found = [*remains(self._look())]
+        if all(each.is_doubt for each in found):
+            return Stopped(stop, found)
+        self._proved_at = min(self._proved_at, now)
+        if now < min(self.until, self._proved_at + CLEANUP_PATIENCE_S):
+            return None
+        texts = [each.text for each in sorted(found, key=lambda each: each.is_doubt)]
+        raise ZraftError(f"the stop is recorded, but {'; '.join(texts)}; then repeat this command")
 
 
 def _notes(before: JobState) -> Iterator[str]:
@@ -118,22 +144,6 @@ def _notes(before: JobState) -> Iterator[str]:
         yield f"the job is already stopped, {since_text(before.stop)}"
     elif not before.facts.has_job and not before.facts.nodes.down:
         yield "no node has a job; one that you give now waits for zraft job start"
-    elif before.run is not None and before.run.state is RunState.DONE and not before.run.told.restarts:
-        own = before.facts.conditions.get(before.run.node)
-        if own is not None and not own.cleanup:
-            yield f"the leader script has exited, and no follower script stops what it has started on {before.node}"
-
-
-def silent_nodes_warning(job: JobState) -> str:
-    """Return which nodes may owe a cleanup in spite of the proof, which needs only the last holder's report."""
-    silent = " ".join(job.facts.nodes.down)
-    has_follower_script = any(each.cleanup for each in job.facts.conditions.values())
-    if not (silent and has_follower_script):
-        return ""
-    return (
-        f"{silent} did not answer. If the job ran there earlier, nothing shows that your follower script has stopped"
-        " the service there; make sure of that yourself"
-    )
 
 
 def _unproved(awaited: str) -> ZraftError:
@@ -143,12 +153,14 @@ def _unproved(awaited: str) -> ZraftError:
     )
 
 
-def _uncleaned(stop: StopView) -> ZraftError:
+def _uncleaned(stop: StopView, facts: Facts) -> ZraftError:
     if stop.awaits == Awaits.REPAIR:
-        why = "its follower script has failed (zraft job logs). Repair that script, wait for the node to retry it"
+        why = repair_text(conditions_of(facts.nodes.known.values()).get(stop.node or ""))
     else:
         why = "that node does not answer, so nothing shows that its follower script has succeeded. Bring the node back"
+    others = "".join(f". Also, {each.text}" for each in remains(facts) if each.node != stop.node)
     return ZraftError(
         f"the stop is recorded, but the service may still run on {stop.node}: {why}, and repeat this command;"
         " or make sure yourself that the service is down on that host, and go on: zraft job start needs no proof"
+        f"{others}"
     )

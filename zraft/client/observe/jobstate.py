@@ -199,8 +199,9 @@ def job_state(statuses: Mapping[NodeId, Status | None], members: Iterable[NodeId
 def job_among(nodes: VoterCount) -> JobState:
     """Do the same as `job_state`, for a caller that has counted the voters already."""
     facts = _facts(nodes)
-    if facts.lease.stop is not None:  # What fails now is no outage.
-        return JobState(Phase.STOPPED, None, Fault(Cause.STOPPED), facts.lease.stop.ago_ms, facts)
+    if facts.lease.stop is not None:  # What fails now is no outage, but a service that stays up is a fault.
+        worst = _stuck_cleanup(facts, facts.leader) or Fault(Cause.STOPPED)
+        return JobState(Phase.STOPPED, None, worst, facts.lease.stop.ago_ms, facts)
     run = _current_run(facts)
     fault = _worst_fault(facts, run)
     phase = _phase(facts, run, fault)
@@ -347,9 +348,9 @@ def _crash_loop(facts: Facts, leader: Status) -> Fault | None:
     return Fault(Cause.CRASH_LOOP, "" if last is None else last.node)
 
 
-def _stuck_cleanup(facts: Facts, leader: Status) -> Fault | None:
+def _stuck_cleanup(facts: Facts, leader: Status | None) -> Fault | None:
     stuck = [name for name, each in conditions_of(facts.nodes.known.values()).items() if each.is_cleanup_stuck]
-    return Fault(Cause.CLEANUP_STUCK, stuck[0]) if stuck else None
+    return Fault(Cause.CLEANUP_STUCK, stuck[0], tuple(stuck)) if stuck else None
 
 
 def _ill_equipped_leader(facts: Facts, leader: Status) -> Fault | None:

@@ -71,9 +71,7 @@ def _explain(fault: Fault, facts: Facts) -> Words:  # noqa: PLR0911, PLR0912 - a
         case Cause.CRASH_LOOP:
             return _crash_loop(node, facts)
         case Cause.CLEANUP_STUCK:
-            failure = conditions_of(facts.nodes.known.values())[node].follower_failure
-            text = f"the follower script keeps failing on the former leader {node}: {failure}."
-            return Words(text, f"the service may still run on {node}; see its log, and zraft help troubleshooting")
+            return _stuck_cleanup(fault, facts)
         case Cause.NO_LEADER:
             return Words(f"the leader script runs {'on no node that answers' if facts.nodes.down else 'nowhere'}", "")
         case Cause.LEADER_LACKS_JOB:
@@ -110,6 +108,19 @@ def _stopped(facts: Facts) -> Words:
     assert stop is not None, "only a stopped job has this cause"
     doubt = "" if stop.awaits is None else f"it may still run, since the stop waits for {awaited_text(stop)}"
     return Words("the job is stopped", joined(since_text(stop), doubt, "to run it again: zraft job start"))
+
+
+def _stuck_cleanup(fault: Fault, facts: Facts) -> Words:
+    own = conditions_of(facts.nodes.known.values())[fault.node]
+    may_run = f"the service may still run on {' '.join(fault.others)}"
+    repair = f"repair the script in {own.to_repair}" if own.to_repair else ""
+    if own.is_holder:
+        text = f"the follower script has failed to stop an earlier release on {fault.node}."
+        return Words(text, joined(may_run, repair, "then run zraft job stop, and zraft job start"))
+    text = f"the follower script keeps failing on the former leader {fault.node}: {own.follower_failure}."
+    stop = facts.lease.stop
+    stopped = "" if stop is None else f"the job is stopped {since_text(stop)}, until zraft job start"
+    return Words(text, joined(may_run, repair, "see its log, and zraft help troubleshooting", stopped))
 
 
 def _failed_run(fault: Fault, facts: Facts) -> Words:
