@@ -190,3 +190,22 @@ def test_compose_volumes_of_the_last_release_come_up_with_data_and_secret(projec
     found = [project.zraft(words).split()[-1] for words in ("kv get greeting", "status | grep ^secret", "key list")]
     assert found == ["hello", secret, keys]
     project.until(f"{CURL}/nodes/position", "code=200")
+
+
+def test_deployment_of_a_pair_leaves_only_the_project_of_the_new_release(engine):
+    page = (ROOT / "zraft/docs/jobs/deploy.md").read_text()
+    give, deploy = re.findall(r"^```text\n(.*?)^```$", page, re.DOTALL | re.MULTILINE)
+    image = re.search(r"^FROM (\S+)", (ROOT / "config/docker/Dockerfile").read_text(), re.MULTILINE)[1]
+    service = {"image": image, "command": "sleep 600", "network_mode": "none", "stop_signal": "SIGKILL"}
+    for name in "12":
+        (release := engine.shared / "app/releases" / name).mkdir(parents=True)
+        (release / "compose.yaml").write_text(json.dumps({"services": {"app": service}}))
+    engine.run("cp -r /shared/new /tmp/source; python3 -m venv /opt/zraft")
+    engine.run("/opt/zraft/bin/pip install --no-index --find-links /shared/wheels /tmp/source")
+    enter = "cd /shared/app; PATH=$PATH:/opt/zraft/bin\n"
+    # One node: the nodes of a real cluster do not share an engine.
+    engine.run(f"{enter}ln -s releases/1 current; zraft cluster up --nodes 1 --detach\n{give}")
+    assert engine.run("docker compose ls --quiet").split() == ["1"]
+    engine.run(enter + deploy)
+    assert engine.run("docker compose ls --quiet").split() == ["2"]
+    engine.run(f"{enter}zraft cluster down")

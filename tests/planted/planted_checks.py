@@ -321,6 +321,15 @@ CHECKS = {
     "stop": Check(_pytest("tests/node/test_node_run.py", "-k", "clean_stop"), _failed_test),
     "syntax": Check(_pytest("tests/config/test_config_envfile.py", "tests/cli/test_cli_nodeline.py"), _failed_test),
     "jobdrift": Check(_pytest("tests/client/test_client_jobdrift.py"), _failed_test),
+    "cleanups": Check(
+        _pytest(
+            "tests/hooks/test_hooks_debts.py",
+            "tests/client/test_client_jobstop.py",
+            "tests/cluster/test_cluster_oldservices.py",
+        ),
+        _failed_test,
+    ),
+    "pairs": Check(_pytest("tests/cluster/test_cluster_pairs.py", "-k", "crash"), _failed_test),
     "paused-job": Check(_pytest("tests/client/test_client_paused_job.py"), _failed_test),
     "guesses": Check(_pytest("tests/cli/test_cli_guesses.py"), _failed_test),
     "edit": Check(_pytest("tests/config/test_config_hooklist.py"), _failed_test),

@@ -156,8 +156,8 @@ class Witness:
         print(f"      up after {time.monotonic() - began:.1f} s: {_listed(self._copies())}", flush=True)
         error = done.stderr if done and done.returncode else ""
         eventually(lambda: self._violation(error), lambda: not self._violation(error), VERDICT_S)
-        if error and done.stdout and "--json" in done.args:
-            self._remove_given_up({each["node"] for each in json.loads(done.stdout).get("given_up", ())})
+        if done and done.stdout and "--json" in done.args:
+            self._remove_given_up(json.loads(done.stdout).get("given_up", []))
 
     # -- actions -------------------------------------------------------------------------------------------------------
 
@@ -239,9 +239,10 @@ class Witness:
         self._zraft("cluster", "kill", node)
         eventually(f"{node} is back", lambda: pids() - before)
 
-    def _remove_given_up(self, nodes: set[NodeId]) -> None:
+    def _remove_given_up(self, given_up: list[dict[str, str]]) -> None:
+        named = {Copy(each["node"], Path(each["directory"]).name, each["command"].split()[2]) for each in given_up}
         for copy in self._copies():
-            if copy.node in nodes and copy.pair != self._saved_pair():
+            if copy in named:
                 print(f"      given up, so removed: {copy}")
                 (self._place / "up" / str(copy)).unlink()
 

@@ -1,6 +1,7 @@
 """A change of the job in a run directory: drafted as text, checked, compared with what runs, and only then saved."""
 
 import os
+import time
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from pathlib import Path
@@ -8,8 +9,10 @@ from typing import NamedTuple
 
 from zraft.client.observe import addresses, drift
 from zraft.client.observe.jobstate import job_state
+from zraft.client.observe.readywait import POLL_S
 from zraft.cluster import fileflags, floatingip, launch, savedjob
-from zraft.cluster.jobrules import redefined
+from zraft.cluster.jobrules import given_scripts, redefined
+from zraft.cluster.oldservices import Fate, OldService, left_behind
 from zraft.cluster.restart import NothingRestarted, restart
 from zraft.cluster.savedjob import Difference, Values
 from zraft.cluster.scriptflags import Scripts
@@ -29,8 +32,10 @@ from zraft.hooks.checking.jobshell import unset_variables
 from zraft.raft.types import NodeId
 from zraft.supervisor.reload import check_scripts, load_supervised
 from zraft.system import filelock
+from zraft.system.clock import monotonic
 from zraft.system.links import is_below
 
+_ANSWER_S = 5.0
 _SCRIPT_VARIABLES = {f"ZRAFT_HOOKS_{event.upper()}" for event in PROGRAMS}
 
 
@@ -92,6 +97,11 @@ def draft(
     variables = {name: value for name, value in shell.items() if name not in _SCRIPT_VARIABLES}
     flagged = load_supervised(file, Additions(scripts.by_key).added_to(variables), text)
     warnings = check_scripts(flagged, scripts.commands)
+    if "follower" in given_scripts(scripts) and after.hooks.stop is not None:
+        warnings.append(
+            "the saved hook stop runs in place of the new follower script when a node shuts down; if it does not stop"
+            f" this service, change or remove hooks.stop in {file}, and restart the nodes"
+        )
     old_record = _saved_record(before)
     new_record = old_record
     if (record := scripts.shell_record(shell)) is not None:
@@ -226,3 +236,15 @@ def save_and_restart(file: Path, change: Change, settings: Config) -> Iterator[s
             f"the job is saved, but another one is still in effect on {' '.join(left)}; run zraft cluster down, and"
             " zraft cluster up"
         )
+
+
+def old_services(
+    settings: Config, before: Mapping[NodeId, effective.Report], saved: effective.Report
+) -> list[OldService]:
+    """Ask the restarted nodes which services they have left behind; see `left_behind`."""
+    until = monotonic() + _ANSWER_S
+    while True:
+        found = [*left_behind(before, drift.local_reports(settings, drift.running(settings)), saved)]
+        if all(each.fate is not Fate.UNKNOWN for each in found) or monotonic() >= until:
+            return found
+        time.sleep(POLL_S)  # On a busy host, a node may miss one question.

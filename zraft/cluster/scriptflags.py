@@ -66,6 +66,8 @@ class Scripts(NamedTuple):
     stop_signal: str | None = None
     cwd: Path | None = None
     """The directory of all scripts, with its links."""
+    removes_stop: bool | None = None
+    """Whether the hook ``stop`` goes too, as in ``zraft job remove``."""
 
     @classmethod
     def of(
@@ -120,6 +122,7 @@ class Scripts(NamedTuple):
         values = {
             "hooks.leader": self.leader,
             "hooks.follower": self.follower,
+            "hooks.stop": NONE if self.removes_stop else None,
             LEADER_MODE: self.mode,
             "hooks.check": self.check,
             LEADER_CHECK: self.leader_check,

@@ -131,7 +131,7 @@ def set_by(key: str, value: str | Command, hooks: Hooks) -> dict[str, Hook | int
         given = _milliseconds(value) if key == START_PERIOD else True if field == "inherit_env" else value
         return {event: replace(scripts[event], **{field: given})} if event in scripts else {}
     before = hooks.program(event)
-    if before is not None and (call := Call.of(before.run)) is not None:
+    if before is not None and event != "stop" and (call := Call.of(before.run)) is not None:
         return {event: _behind_addresses(before, call, value)}
     return {event: _with_script(getattr(hooks, event), value)}
 

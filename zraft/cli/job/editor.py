@@ -14,16 +14,21 @@ from zraft.cli.common.units import job_fields, unit_of
 from zraft.cli.job.place import own_file_refusal
 from zraft.client.observe import drift
 from zraft.client.observe.jobstate import job_state
+from zraft.client.observe.standbys import conditions_of
 from zraft.client.observe.stopwords import since_text
 from zraft.cluster import jobchange, launch
 from zraft.cluster.jobchange import Change
 from zraft.cluster.jobrules import given_scripts
+from zraft.cluster.oldservices import Fate, OldService, replaces_pair
+from zraft.cluster.restart import NothingRestarted
 from zraft.cluster.rundirectory import with_recorded_control
 from zraft.cluster.savedjob import Values, shown
 from zraft.cluster.scriptflags import Scripts
+from zraft.config.effective import Report, settings_of
 from zraft.config.endpoints import is_private
 from zraft.config.members import with_members
 from zraft.config.upoptions import Command
+from zraft.errors import ZraftError
 from zraft.raft.types import NodeId
 from zraft.supervisor.control import listens
 from zraft.system.clock import monotonic
@@ -36,7 +41,12 @@ class Outcome(NamedTuple):
     outdated: dict[NodeId, list[str]]
     others: drift.Answers
     """The nodes of other hosts."""
+    reports: dict[NodeId, Report]
+    """The settings with which the nodes of this host ran before."""
+    ends_running_pair: bool = False
+    """Whether the change replaces a start script with its stop script, whose service may be up."""
     is_restarted: bool = False
+    old_services: Sequence[OldService] = ()
     next_command: str | None = None
     """What the user must run before the saved job is in effect."""
     needs_new_unit: bool = False
@@ -82,14 +92,29 @@ class Editor:
             if self._dry_run:
                 self.say("dry run: nothing was saved")
             elif outcome.is_changed and self._is_supervised:
-                for line in jobchange.save_and_restart(self._file, outcome.change, self._settings):
-                    self.say(line)
-                self.say(f"saved in {self._file}, and applied on this host")
-                return outcome._replace(is_restarted=True)
+                return self._apply(outcome)
             else:
                 jobchange.save(self._file, outcome.change)
                 self._say_next_steps(outcome)
         return outcome
+
+    def _apply(self, outcome: Outcome) -> Outcome:
+        try:
+            for line in jobchange.save_and_restart(self._file, outcome.change, self._settings):
+                self.say(line)
+        except NothingRestarted:
+            raise
+        except (ZraftError, KeyboardInterrupt):
+            for each in self._old_services(outcome):  # A repeated command would not know of them.
+                print_note(each.text)
+            raise
+        self.say(f"saved in {self._file}, and applied on this host")
+        return outcome._replace(is_restarted=True, old_services=self._old_services(outcome))
+
+    def _old_services(self, outcome: Outcome) -> list[OldService]:
+        saved_before = _report_of(outcome.change.before)
+        before = {each.id: outcome.reports.get(each.id, saved_before) for each in self._settings.nodes}
+        return jobchange.old_services(self._settings, before, _report_of(outcome.change.after))
 
     def _plan(self, scripts: Scripts, floating_ips: Sequence[str]) -> Outcome:
         settings = self._settings
@@ -102,7 +127,7 @@ class Editor:
         members = [*(each.id for each in with_members(settings).nodes), *answers]
         reports = drift.local_reports(settings, answers)
         others = {name: answers.get(name) for name in members if name not in own}
-        outcome = Outcome(change, jobchange.outdated(change, reports), others)
+        outcome = Outcome(change, jobchange.outdated(change, reports), others, reports)
         if outcome.is_changed:
             jobchange.refuse_in_pause(answers)
         if any(answers.values()) and (stop := job_state(answers).stop):
@@ -112,7 +137,10 @@ class Editor:
         units = dict.fromkeys(unit_of(status.pid) for name in reports if (status := answers[name]))
         command = f"systemctl restart {' '.join(units)}" if units else self._start_command
         needs_new_unit = job_fields(change.before) != job_fields(change.after)
-        return outcome._replace(next_command=command, needs_new_unit=needs_new_unit)
+        conditions = conditions_of(answers[name] for name in reports).values()
+        may_be_up = job_state(answers).stop is None or any(each.owes_cleanup for each in conditions)
+        ends_pair = may_be_up and any(replaces_pair(each, _report_of(change.after)) for each in reports.values())
+        return outcome._replace(next_command=command, needs_new_unit=needs_new_unit, ends_running_pair=ends_pair)
 
     @property
     def _start_command(self) -> str:
@@ -125,6 +153,11 @@ class Editor:
             self.say(
                 "under systemd, the unit must be written again, since its time limit or its capabilities change: save"
                 f" the output of zraft service unit{self._where} as before, and run systemctl daemon-reload"
+            )
+        if outcome.ends_running_pair:
+            self.say(
+                "before the restart, run zraft job stop --strict, and after it zraft job start: this command cannot see"
+                " whether the old stop script succeeds, and the restarted node will not try it again"
             )
         if outcome.next_command == self._start_command:
             self.say(f"no node runs here; under systemd, run systemctl start zraft, or else: {outcome.next_command}")
@@ -144,8 +177,9 @@ class Editor:
                 if node in outcome.others:
                     print_note(f"--wait: {node} runs the job that is saved on its own host, not the one saved here")
 
-    def print_json(self, outcome: Outcome, **more: object) -> None:
-        """Print the result, if ``--json`` is given."""
+    def finish(self, outcome: Outcome, **more: object) -> None:
+        """Print the result, if ``--json`` is given; raise `ZraftError` if the service of another job may be up."""
+        services = outcome.old_services
         keys = {
             "changed": outcome.is_changed,
             "differences": [each._asdict() for each in outcome.change.differences],
@@ -154,9 +188,21 @@ class Editor:
             "restarted": outcome.is_restarted,
             "next_command": outcome.next_command,
             "rewrite_unit": outcome.needs_new_unit,
+            "given_up": [
+                {"node": each.node, "command": each.command, "directory": each.directory} for each in services
+            ],
         }
         if self._as_json:
             print(json.dumps(keys | more, indent=2), flush=True)
+        if any(each.fate is not Fate.MISSED for each in services):
+            raise ZraftError("; ".join(each.text for each in services))
+        for each in services:
+            print_note(each.text)
+
+
+def _report_of(settings: config.Config) -> Report:
+    """Return what a node would report of these settings."""
+    return Report(settings.path, settings_of(settings))
 
 
 def _difference_lines(outcome: Outcome) -> Iterator[str]:

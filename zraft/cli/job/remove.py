@@ -11,14 +11,16 @@ def remove(
 ) -> None:
     """Remove the job from this host.
 
-    This removes leader script, follower script, check and floating IPs, and applies that as zraft job set does. The
-    command names the hosts that still have the job.
+    This removes leader script, follower script, the hook stop, check and floating IPs, and applies that as zraft job
+    set does. The command names the hosts that still have the job.
+
+    Exit code 1: the job is removed, but its service may still be up.
     """
     from zraft.cli.job.editor import Editor  # noqa: PLC0415 - the other commands start faster without them
     from zraft.cluster.scriptflags import Scripts  # noqa: PLC0415
 
     editor = Editor(file_to_change(directory, config_file), directory, dry_run=dry_run, as_json=as_json)
-    outcome = editor.change(Scripts(leader=NONE, follower=NONE, check=NONE), [NONE])
+    outcome = editor.change(Scripts(leader=NONE, follower=NONE, check=NONE, removes_stop=True), [NONE])
     hosts = {name: each.host for name, each in outcome.others.items() if each is not None and has_job(each)}
     silent = [name for name, each in outcome.others.items() if each is None]
     if hosts:
@@ -26,4 +28,4 @@ def remove(
         editor.say(f"the job is still on {listed}; run zraft job remove there too")
     if silent:
         editor.say(f"no answer from {', '.join(silent)}, which may still have the job")
-    editor.print_json(outcome, still_on=hosts, no_answer=silent)
+    editor.finish(outcome, still_on=hosts, no_answer=silent)

@@ -35,7 +35,8 @@ def set_job(
     CMD or --leader-script resets what describes the old program, such as its mode and its stop signal. Other flags
     change only themselves. CMD gets the PATH of this shell, but none of its other variables.
 
-    Exit code 2: nothing was saved.
+    Exit code 1: the job is saved, but is not applied or not ready, or the old service may still be up. Exit code 2:
+    nothing was saved.
     """
     from zraft.cli.job.editor import Editor  # noqa: PLC0415 - the other commands start faster without it
 
@@ -45,6 +46,6 @@ def set_job(
         raise ConfigError("there is nothing to set; give a flag or a command, as in: zraft job set -- python3 job.py")
     editor = Editor(file, directory, dry_run=dry_run, as_json=as_json)
     outcome = editor.change(scripts, floating_ip or ())
-    editor.print_json(outcome)
+    editor.finish(outcome)
     if wait and not dry_run:
         editor.await_job(outcome, timeout)

@@ -1,0 +1,124 @@
+"""Finds the services that a change of the job leaves behind.
+
+A *pair* is a start script with its stop script. A node runs the old stop script as it shuts down. If that fails, the
+node starts with a debt, which the new job cannot settle. The node reports that debt, and this module puts it beside the
+old definition, which only the command still knows.
+"""
+
+import os
+import shlex
+from collections.abc import Iterator, Mapping
+from enum import Enum, auto
+from typing import NamedTuple
+
+from zraft.config import HookProgram
+from zraft.config.effective import Report, Setting
+from zraft.config.upoptions import command_line
+from zraft.floatingip.commandline import Call
+from zraft.hooks import bundled
+from zraft.hooks.deciding.debts import Debt
+from zraft.hooks.guard.scriptlease import CLEANERS
+from zraft.raft.types import NodeId
+from zraft.system.links import as_it_stood, left_releases
+from zraft.wire.decoding import convert
+
+
+class Fate(Enum):
+    """What a node does about an old service after its restart."""
+
+    GIVEN_UP = auto()
+    RETRIED = auto()
+    """The new job has the same stop script."""
+    MISSED = auto()
+    """Only the stop script is new, but it runs in another release than the start script did."""
+    UNKNOWN = auto()
+    """The node does not answer."""
+
+
+class OldService(NamedTuple):
+    """A service that may still be up on a node, and the command that stops it."""
+
+    node: NodeId
+    fate: Fate
+    command: str
+    directory: str
+
+    @property
+    def text(self) -> str:
+        """What has happened, and what to do."""
+        stop = f"cd {shlex.quote(self.directory)} && export ZRAFT_NODE={self.node} && {self.command}"
+        return f"the old service may still be up on {self.node}, since {_WHY[self.fate]}. To stop it: ({stop})"
+
+
+_FORGOTTEN = "zraft will not try again, and later commands will not know of it"
+_WHY = {
+    Fate.GIVEN_UP: f"its stop script has not succeeded; {_FORGOTTEN}",
+    Fate.RETRIED: f"its stop script had not succeeded by the restart; once the new job starts there, {_FORGOTTEN}",
+    Fate.MISSED: f"it was started in another release than the new follower script runs in; {_FORGOTTEN}",
+    Fate.UNKNOWN: f"that node does not say whether its stop script has succeeded; {_FORGOTTEN}",
+}
+
+
+class _Script(NamedTuple):
+    event: str
+    command: tuple[str, ...]
+    cwd: str
+
+
+def replaces_pair(old: Report, new: Report) -> bool:
+    """Return whether the `old` settings may be a pair, and the `new` ones have another job, or no stop script."""
+    if not _may_be_pair(old):
+        return False
+    return _script(old, "leader") != _script(new, "leader") or _cleaner(new) is None
+
+
+def left_behind(before: Mapping[NodeId, Report], after: Mapping[NodeId, Report], saved: Report) -> Iterator[OldService]:
+    """Yield the services that may be up, from the nodes' settings before and after they restart with `saved`."""
+    for name, old in before.items():
+        cleaner = _cleaner(old)
+        if cleaner is None or not _may_be_pair(old):
+            continue
+        if name not in after:
+            if replaces_pair(old, saved):
+                yield _old_service(name, Fate.UNKNOWN, cleaner, "")
+            continue
+        for debt in convert(after[name].debts_at_start, list[Debt]):
+            if (debt.is_lasting or not debt.job) and (fate := _fate(debt, old, after[name])):
+                yield _old_service(name, fate, cleaner, debt.links)
+
+
+def _fate(debt: Debt, old: Report, new: Report) -> Fate | None:
+    cleaner = _cleaner(new)
+    if replaces_pair(old, new):
+        return Fate.RETRIED if cleaner == _cleaner(old) else Fate.GIVEN_UP
+    return Fate.MISSED if cleaner != _cleaner(old) and left_releases(debt.links) else None
+
+
+def _old_service(node: NodeId, fate: Fate, cleaner: _Script, links: str) -> OldService:
+    program, *arguments = cleaner.command
+    if os.path.isabs(program):
+        program = as_it_stood(program, links)
+    command = command_line(HookProgram(cleaner.command)) or shlex.join(
+        [program, *arguments, cleaner.event, "follower", node]
+    )
+    return OldService(node, fate, command, as_it_stood(cleaner.cwd, links))
+
+
+def _may_be_pair(report: Report) -> bool:
+    mode = report.settings.get("hooks.leader.mode", Setting()).value
+    return mode in (None, "oneshot") and _script(report, "leader") is not None and _cleaner(report) is not None
+
+
+def _cleaner(report: Report) -> _Script | None:
+    return next(filter(None, (_script(report, event) for event in CLEANERS)), None)
+
+
+def _script(report: Report, event: str) -> _Script | None:
+    """Return the user's own script for an event."""
+    run = tuple(report.settings.get(f"hooks.{event}.run", Setting()).value or ())
+    if call := Call.of(run):
+        run = call.command
+    if not run or bundled.is_default(run):
+        return None
+    cwd = report.settings.get(f"hooks.{event}.cwd", Setting()).value
+    return _Script(event, run, cwd or os.path.dirname(report.file))
