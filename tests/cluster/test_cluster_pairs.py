@@ -129,6 +129,17 @@ def test_repair_of_the_follower_script_succeeds_and_names_what_it_cannot_reach(c
     assert bool(cluster.reports()["n1"]["warnings"]) == is_switched
 
 
+def test_repaired_script_stays_in_the_release_when_the_link_is_switched_later(cluster):
+    cluster.up("--wait", *PAIR, nodes=1)
+    busy = break_stop(cluster)
+    cluster.run("job", "stop", "--timeout", "2", code=1)
+    job(cluster, "set", "--cwd", "current", "--follower-script", "sh stop.sh again")
+    deploy(cluster, "2")
+    busy.unlink()
+    job(cluster, "stop")
+    assert copies(cluster) == []
+
+
 def test_hook_stop_goes_with_its_job(cluster):
     cluster.up("--wait", *PAIR, nodes=1)
     add_stop_hook(cluster)

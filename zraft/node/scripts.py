@@ -8,6 +8,7 @@ from typing import Any
 
 import msgspec
 from loguru import logger
+from msgspec.structs import replace
 
 from zraft.config import Config
 from zraft.errors import StorageError
@@ -43,17 +44,26 @@ def new_scheduler(
 ) -> HookScheduler:
     """Return the scheduler of the scripts, which continues after the runs of earlier processes."""
     settings = hook_settings(config, node_id, endpoints)
-    scheduler = HookScheduler(msgspec.structs.replace(settings, interrupted=past.interrupted, debts=past.debts))
     new = new_debt(settings)
-    for debt in filter(lambda each: each.is_lasting, past.debts):
-        if debt.is_given_up_for(new):
+    debts = []
+    missed = []
+    for debt in past.debts:
+        is_given_up = debt.is_given_up_for(new)
+        is_repaired = not is_given_up and debt.links and not debt.inherited_by(new).links
+        releases = left_releases(debt.links) if is_repaired else []
+        if is_given_up and debt.is_lasting:
             logger.error("the job has changed before a cleanup succeeded; if the old service is up, stop it yourself")
-        elif not debt.inherited_by(new).links and (releases := left_releases(debt.links)):
-            scheduler.missed_release = (
-                f"the service may still be up in {releases[0]!r}, since the changed follower script follows today's"
-                " link; stop it there yourself. This warning ends when the node restarts"
-            )
-            logger.warning("{}", scheduler.missed_release)
+        elif debt.is_lasting:
+            missed += releases
+        # If the links are as they were, the new script is in the run's release, and must stay there from now on.
+        debts.append(replace(debt, cleanup=new.cleanup) if is_repaired and not releases else debt)
+    scheduler = HookScheduler(replace(settings, interrupted=past.interrupted, debts=tuple(debts)))
+    if missed:
+        scheduler.missed_release = (
+            f"the service may still be up in {', '.join(map(repr, missed))}, since the changed follower script follows"
+            " today's link; stop it there yourself. This warning ends when the node restarts"
+        )
+        logger.warning("{}", scheduler.missed_release)
     return scheduler
 
 
