@@ -34,8 +34,8 @@ def cluster():
 def deploy(cluster, name):
     release = cluster.place / name
     release.mkdir()
-    (release / "start.sh").write_text(f"touch {COPY}\n")
-    (release / "stop.sh").write_text(f"test ! -e ../busy-$ZRAFT_NODE && rm -f {COPY}\n")
+    (release / "start.sh").write_text(f"cd $(dirname $0); touch {COPY}\n")
+    (release / "stop.sh").write_text(f"cd $(dirname $0); test ! -e ../busy-$ZRAFT_NODE && rm -f {COPY}\n")
     (cluster.place / "next").symlink_to(name)
     (cluster.place / "next").replace(cluster.place / "current")
 
@@ -60,8 +60,12 @@ def without_supervisor(cluster, *before):
     eventually("the job runs", lambda: cluster.run("job", "status", code=None).returncode == 0)
 
 
-def test_deployment_leaves_only_the_new_release(cluster):
-    cluster.up("--wait", *PAIR, nodes=1)
+@pytest.mark.parametrize(
+    "flags",
+    [PAIR, (*OTHER[:2], "--leader-script", "sh current/start.sh web", "--follower-script", "sh 'current/stop.sh' web")],
+)
+def test_deployment_leaves_only_the_new_release(cluster, flags):
+    cluster.up("--wait", *flags, nodes=1)
     deploy(cluster, "2")
     assert job(cluster, "stop", "--strict")["doubts"] == copies(cluster) == []
     job(cluster, "start")
@@ -138,6 +142,15 @@ def test_repaired_script_stays_in_the_release_when_the_link_is_switched_later(cl
     busy.unlink()
     job(cluster, "stop")
     assert copies(cluster) == []
+
+
+def test_node_warns_of_a_service_whose_job_was_removed_while_it_was_down(cluster):
+    cluster.up("--wait", *PAIR, nodes=1)
+    break_stop(cluster)
+    cluster.control("down")
+    job(cluster, "remove")
+    cluster.up(nodes=1)
+    assert "old service may still be up" in cluster.reports()["n1"]["warnings"][0]
 
 
 def test_hook_stop_goes_with_its_job(cluster):

@@ -63,6 +63,8 @@ class _Script(NamedTuple):
     event: str
     command: tuple[str, ...]
     cwd: str
+    env_file: str | None
+    """A variable may name the service."""
 
 
 def replaces_pair(old: Report, new: Report) -> bool:
@@ -121,4 +123,5 @@ def _script(report: Report, event: str) -> _Script | None:
     if not run or bundled.is_default(run):
         return None
     cwd = report.settings.get(f"hooks.{event}.cwd", Setting()).value
-    return _Script(event, run, cwd or os.path.dirname(report.file))
+    env_file = report.settings.get(f"hooks.{event}.env_file", Setting()).value
+    return _Script(event, run, cwd or os.path.dirname(report.file), env_file)

@@ -8,7 +8,7 @@ from zraft.hooks.deciding.debts import Debt
 from zraft.hooks.deciding.restartpolicy import Mode
 from zraft.hooks.guard.scriptlease import CLEANERS
 from zraft.hooks.programs import HookSettings, Program
-from zraft.system.links import SNAPSHOT, TAKE_SNAPSHOT, as_it_stood
+from zraft.system.links import CODE_FILE, SNAPSHOT, TAKE_SNAPSHOT, as_it_stood
 
 _CHECKSUMS = 1 << 20
 """Enough to notice an edit, and too few to identify a password among the arguments."""
@@ -32,16 +32,19 @@ def new_debt(settings: HookSettings) -> Debt:
 
 def link_variables(settings: HookSettings, event: str, owed_links: str) -> dict[str, str]:
     """Return the variables by which a `leader` run takes a snapshot of its cleanup's links, or a cleanup gets that."""
+    file = settings.programs[event].file
+    own = {CODE_FILE: file} if "/" in file else {}
     if event in CLEANERS and owed_links:
-        return {SNAPSHOT: owed_links}
+        return own | {SNAPSHOT: owed_links}
     cleaners = cleaners_of(settings).values()
     if event != "leader" or not cleaners:
         return {}
     directories = []
     for each in cleaners:
-        directories += [each.cwd or settings.cwd, os.path.dirname(each.own_command[0])]
+        cwd = each.cwd or settings.cwd
+        directories += [cwd, os.path.dirname(each.own_command[0]), os.path.join(cwd, os.path.dirname(each.file))]
         directories += each.path_env.get("PATH", "").split(os.pathsep)
-    return {TAKE_SNAPSHOT: json.dumps([*dict.fromkeys(directories)])}
+    return own | {TAKE_SNAPSHOT: json.dumps([*dict.fromkeys(directories)])}
 
 
 def place_to_repair(settings: HookSettings, links: str) -> str:

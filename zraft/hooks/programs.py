@@ -97,7 +97,7 @@ class Program(msgspec.Struct, frozen=True):
     stop_signal: int = signal.SIGTERM.value
     restarts_on_success: bool = False
     file: str = ""
-    """For a cleanup script: the file with its code, as the command names it; empty if that names none."""
+    """For a start or stop script: the file with its code, as the command names it; empty if that names none."""
 
     @property
     def own_command(self) -> tuple[str, ...]:
@@ -267,7 +267,7 @@ def _program(config: Config, event: str) -> Program | None:
         stop_signal=signal.Signals[f"SIG{found.stop_signal}"].value,
         restarts_on_success=found.on_success == "restart",
     )
-    if event in CLEANERS and program.own_command:
+    if event in ("leader", *CLEANERS) and program.own_command and program.mode is not Mode.SERVICE:
         return msgspec.structs.replace(program, file=_file_of(program.own_command))
     return program
 

@@ -46,24 +46,21 @@ def new_scheduler(
     settings = hook_settings(config, node_id, endpoints)
     new = new_debt(settings)
     debts = []
-    missed = []
+    lost = ""
     for debt in past.debts:
         is_given_up = debt.is_given_up_for(new)
         is_repaired = not is_given_up and debt.links and not debt.inherited_by(new).links
         releases = left_releases(debt.links) if is_repaired else []
-        if is_given_up and debt.is_lasting:
-            logger.error("the job has changed before a cleanup succeeded; if the old service is up, stop it yourself")
-        elif debt.is_lasting:
-            missed += releases
+        if debt.is_lasting and debt.cleaner and is_given_up:
+            lost = "the old service may still be up, since the job has changed before its stop script succeeded"
+        elif debt.is_lasting and releases:
+            lost = f"the service may still be up in {releases[0]!r}, since a changed follower script follows the link"
         # If the links are as they were, the new script is in the run's release, and must stay there from now on.
         debts.append(replace(debt, cleanup=new.cleanup) if is_repaired and not releases else debt)
     scheduler = HookScheduler(replace(settings, interrupted=past.interrupted, debts=tuple(debts)))
-    if missed:
-        scheduler.missed_release = (
-            f"the service may still be up in {', '.join(map(repr, missed))}, since the changed follower script follows"
-            " today's link; stop it there yourself. This warning ends when the node restarts"
-        )
-        logger.warning("{}", scheduler.missed_release)
+    if lost:
+        scheduler.lost_service = f"{lost}; stop it yourself. This warning ends when the node restarts"
+        logger.warning("{}", scheduler.lost_service)
     return scheduler
 
 

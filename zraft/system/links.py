@@ -10,6 +10,7 @@ UTF-8. Without links, it is empty.
 
 import json
 import os
+import re
 from collections.abc import Iterable, Mapping, Sequence
 from typing import NamedTuple
 
@@ -19,6 +20,8 @@ SNAPSHOT = "_ZRAFT_LINKS"
 """The variable with the snapshot that a run follows."""
 TAKE_SNAPSHOT = "_ZRAFT_LINKS_OF"
 """The variable in which a node asks for a snapshot, of a JSON list of directories. The script does not get it."""
+CODE_FILE = "_ZRAFT_FILE"
+"""The variable with the word by which a start or stop script's command names its file."""
 _MERGED_INTO_USR = ("/bin", "/sbin")
 
 
@@ -50,7 +53,21 @@ def pinned(
     directory, name = os.path.split(argv[0])
     if is_below(directory, passed):  # The file itself may be a link that must stay, as the python of a venv is.
         start.argv[0] = os.path.join(links.resolve(directory), name)
+    file = env.get(CODE_FILE, "")
+    written = os.path.normpath(os.path.join(start.cwd, file))
+    if file and (real := as_it_stood(written, snapshot)) != written:
+        start.argv[1:] = _with_file(start.argv[1:], file, real)
     return start
+
+
+def _with_file(arguments: list[str], file: str, real: str) -> list[str]:
+    """Return the arguments of an interpreter, or those of a shell with its line, with another path for their file."""
+    if arguments[:1] != ["-c"] or not arguments[1:]:
+        return [real if each == file else each for each in arguments]
+    from shlex import quote  # noqa: PLC0415 - keepers start faster without it
+
+    word = rf"""(?<!\S)(['"]?){re.escape(file)}\1(?![^\s;&|<>])"""
+    return ["-c", re.sub(word, lambda _: quote(real), arguments[1], count=1), *arguments[2:]]
 
 
 def take_snapshot(directories: Iterable[str]) -> str:

@@ -61,7 +61,7 @@ class Condition(msgspec.Struct, frozen=True, omit_defaults=True, gc=False):
     leader_changed_failure: str = ""
     """How the newest finished run of each of these scripts has failed; empty if it has not."""
     is_cleanup_stuck: bool = False
-    """Whether the follower script has failed repeatedly to undo a run of the leader script."""
+    """Whether the follower script has failed repeatedly to undo a run, or a new release keeps it from trying."""
     is_pending: bool = False
     """Whether a role script has not finished, or the check has not passed since. A failback waits for that."""
     is_holder: bool = False

@@ -115,8 +115,8 @@ def _stuck_cleanup(fault: Fault, facts: Facts) -> Words:
     may_run = f"the service may still run on {' '.join(fault.others)}"
     repair = f"repair the script in {own.to_repair}" if own.to_repair else ""
     if own.is_holder:
-        text = f"the follower script has failed to stop an earlier release on {fault.node}."
-        return Words(text, joined(may_run, repair, "then run zraft job stop, and zraft job start"))
+        text = f"the follower script has not stopped an earlier release on {fault.node}."
+        return Words(text, joined(may_run, repair, "run zraft job stop, and zraft job start"))
     text = f"the follower script keeps failing on the former leader {fault.node}: {own.follower_failure}."
     stop = facts.lease.stop
     stopped = "" if stop is None else f"the job is stopped {since_text(stop)}, until zraft job start"

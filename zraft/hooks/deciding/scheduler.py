@@ -86,8 +86,8 @@ class HookScheduler:
 
     check_context = CheckContext()
     """What the health check must know of the other scripts."""
-    missed_release = ""
-    """A warning if the node has started with a debt that its changed `follower` script cannot settle."""
+    lost_service = ""
+    """A warning if the node has started with a debt that its changed scripts cannot settle."""
     _check = CheckResult(is_unchecked=True)
     """The last known result of the health check."""
     _check_failed_term: Term = 0
@@ -196,7 +196,7 @@ class HookScheduler:
     @property
     def _is_cleanup_stuck(self) -> bool:
         if self._is_holder:  # A retry could stop the new service, so there is none.
-            return any(each.has_failed for each in self._due_debts)
+            return bool(self._due_debts)
         return bool(self._due_debts) and self._retries["follower"].count > 1
 
     @property
