@@ -15,6 +15,8 @@ from zraft import namedfiles
 
 WAITING_BYTES_MAX = 8 << 20
 """How much may wait for the thread."""
+RETRY_S = 1.0
+"""How often a file that has failed is tried again while no line arrives."""
 
 
 class RotatingFile:
@@ -82,6 +84,11 @@ class LogWriter:
         self._is_within_line = False
         threading.Thread(target=self._run, name="log", daemon=True).start()
 
+    @property
+    def error(self) -> OSError | None:
+        """Why lines cannot be written at present; None if they can."""
+        return self._error
+
     def write(self, line: bytes) -> None:
         """Queue a line, which ends with its newline; drop it if too much waits."""
         with self._changed:
@@ -106,18 +113,24 @@ class LogWriter:
         self.flush(within_s)
 
     def _run(self) -> None:
-        while lines := self._take():
+        while (lines := self._take()) is not None:
             self._write(lines)
             with self._changed:
                 self._waiting_bytes -= len(lines)
                 self._changed.notify_all()
         self._close_file()
 
-    def _take(self) -> bytes:
-        """Wait for lines; return as many as a pipe takes in one piece, since other processes may share it."""
+    def _take(self) -> bytes | None:
+        """Wait for lines; return as many as a pipe takes in one piece, since other processes may share it.
+
+        Return no bytes when it is time to try a failed file again, and None when the thread shall end.
+        """
+        retries = self._error is not None and isinstance(self._output, RotatingFile)
         with self._changed:
-            self._changed.wait_for(lambda: self._waiting or self._is_closed)
-            dropped, lines = self._waiting.popleft() if self._waiting else (0, b"")
+            self._changed.wait_for(lambda: self._waiting or self._is_closed, RETRY_S if retries else None)
+            if not self._waiting:
+                return None if self._is_closed else b""
+            dropped, lines = self._waiting.popleft()
             self._lost += dropped
             while (
                 self._waiting and not self._waiting[0][0] and len(lines) + len(self._waiting[0][1]) <= select.PIPE_BUF

@@ -23,7 +23,7 @@ KEYS = [
     "node", "endpoint", "role", "term", "leader", "voted_for", "commit_index", "last_applied", "last_index",
     "election_timer_ms", "election_timeout_ms", "healthy", "uptime_s", "pid",
     "version", "python", "feature_level", "http", "warnings", "store_bytes", "store_bytes_max", "secrets",
-    "machines", "host", "sync_ms", "starved_ms", "unconnected", "floating_ips", "generation", "stays_out",
+    "machines", "host", "sync_ms", "starved_ms", "unconnected", "floating_ips", "unrecorded", "generation", "stays_out",
     "priority", "drained", "fitness", "fitness_reason", "host_loss_ms", "readiness", "script_command", "script_pid",
     "script_restarts",
 ]  # fmt: skip

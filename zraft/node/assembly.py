@@ -143,6 +143,7 @@ def build(
         config=config,
         connections=connections,
         disk=disk,
+        event_file=event_file,
         guard=guard,
         foreign_processes=foreign,
         checks=checks,

@@ -19,6 +19,7 @@ from zraft.node import bootstrap
 from zraft.node.disk.diskthread import DiskThread
 from zraft.node.network.connections import Connections
 from zraft.node.reporting import logsinks
+from zraft.node.reporting.eventfile import EventFile
 from zraft.node.reporting.turntimes import TurnTimes
 from zraft.node.scripts import HostChecks
 from zraft.raft.types import FEATURE_LEVEL
@@ -37,6 +38,7 @@ class Health(msgspec.Struct, frozen=True):
     config: Config
     connections: Connections
     disk: DiskThread
+    event_file: EventFile
     guard: GuardProcess
     foreign_processes: ForeignProcessWatch
     checks: HostChecks
@@ -71,7 +73,10 @@ class Health(msgspec.Struct, frozen=True):
         connections = self.connections
         others = (*connections.address_warnings(), self.foreign_processes.warning, *self.times.slow_calls.warnings())
         found = [*connections.faulty_links.warnings, *connections.addressee.warnings(), *filter(None, others)]
-        return found + self.checks.warnings()
+        return found + self.checks.warnings() + self._unrecorded()
+
+    def _unrecorded(self) -> list[str]:
+        return [cause for cause in (self.event_file.failure, logsinks.failure()) if cause]
 
     def check_result(self) -> CheckResult:
         """Return what the health check has found so far."""
@@ -111,6 +116,7 @@ class Health(msgspec.Struct, frozen=True):
             "hosts": self.connections.hosts(),
             "floating_ips": self.checks.floating_ips(),
             "has_service": has_service(self.config.hooks),
+            "unrecorded": self._unrecorded(),
         }
 
     def log(self, level: str, line: str) -> None:

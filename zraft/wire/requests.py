@@ -495,6 +495,10 @@ class FloatingIpView(msgspec.Struct, frozen=True):
     """Whether another host answers for it too."""
 
 
+NO_EVENT_FILE = "cannot write its event file"
+"""How the cause in `Status.unrecorded` begins if events are lost."""
+
+
 class Status(msgspec.Struct, frozen=True):
     """One node's own view of its state.
 
@@ -616,6 +620,8 @@ class Status(msgspec.Struct, frozen=True):
     """Whether the caller's client key may read data. If not, the entries in `log` come without their values."""
     outage: Outage | None = None
     """How long no node has had a ready leader script, as far as this node knows; None from a version up to 0.14."""
+    unrecorded: list[str] = []
+    """Why it cannot write its text log or its event file at present; empty from a version up to 0.17."""
 
     @property
     def slowness(self) -> str:

@@ -11,10 +11,13 @@ from typing import Any
 
 import pytest
 
+from tests.awaiting import eventually
 from tests.storage.crashfs import CrashFS
 from zraft.node.reporting import eventfile as keeper
 from zraft.node.reporting.eventfile import EventFile
 from zraft.storage.filesystem import OsFileSystem
+from zraft.system.disk import write_at
+from zraft.text import iso
 from zraft.wire import events
 from zraft.wire.events import Event
 from zraft.wire.requests import EventsPage, Outcome, PastEvents, Reply
@@ -192,11 +195,52 @@ def test_full_disk_is_logged_once_until_it_has_space(make: Make, warnings: Warni
     assert file.lost == 3
     fs.full = False
     file.record(event(4))
-    assert [each.seq for each in everything(file)] == [4]
+    assert [(each.seq, each.kind) for each in everything(file)] == [(3, "log"), (4, "role")]
     assert warnings[1:] == ["/data/n1: events are recorded again; 3 were lost"]
     file.record(event(5))
-    assert [each.seq for each in everything(file)] == [4, 5]
+    assert [each.seq for each in everything(file)] == [3, 4, 5]
     assert len(warnings) == 2
+
+
+def test_idle_file_recovers_and_records_the_hole(make: Make, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(keeper, "RETRY_S", 0.01)
+    fs = CrashFS()
+    fs.full = True
+    file = make(fs)
+    for seq in (1, 2):
+        file.record(event(seq, wall_ms=seq))
+        answer(file, PastEvents(1))
+    assert file.failure == "cannot write its event file in /data/n1: No space left on device"
+    fs.full = False
+    eventually("the failure ends", lambda: not file.failure)
+    (hole,) = everything(make(fs.after_power_loss("lose_all")))
+    assert hole.data["message"] == f"events were lost from {iso(1)} to {iso(2)}: No space left on device"
+
+
+def test_failed_rotation_lasts_until_a_file_can_be_made(make: Make, monkeypatch: pytest.MonkeyPatch) -> None:
+    """After https://github.com/systemd/systemd/issues/3968, where a failed rotation needed a restart."""
+    fs = CrashFS()
+    file = make(fs)
+    file._rings["events"]._file_bytes = 1_000
+    file.record(event(1))
+    file.record(event(2, "heartbeat"))
+    everything(file)
+    open_file = fs.open
+
+    def open_existing(path: str, *, create: bool = False) -> Any:
+        if create:
+            raise OSError(errno.ENOSPC, "No space left on device")
+        return open_file(path)
+
+    monkeypatch.setattr(fs, "open", open_existing)
+    for each in (event(3, reason="x" * 1_000), event(4, "heartbeat"), event(5)):
+        file.record(each)
+        everything(file)
+        assert file.failure
+    monkeypatch.undo()
+    file.record(event(6))
+    assert [each.kind for each in everything(file)] == ["role", "log", "role"]
+    assert not file.failure
 
 
 def test_missing_directory_loses_only_events(make: Make, warnings: Warnings, tmp_path: Path) -> None:
@@ -278,6 +322,7 @@ def test_unexpected_exception_is_logged(make: Make, warnings: Warnings, monkeypa
     file.record(event(1))
     file._thread.join(PATIENCE_MS / 1_000)
     assert warnings == ["/data/n1: events are no longer recorded: KeyError('ours'); restart the node"]
+    assert "until it is restarted" in file.failure
 
 
 def test_events_are_recorded_again_when_there_is_memory(
@@ -292,10 +337,26 @@ def test_events_are_recorded_again_when_there_is_memory(
 
     monkeypatch.setattr(ring, "append", fail)
     file.record(event(1))
-    assert everything(file) == []
+    assert everything(file, kinds=["role"]) == []
     file.record(event(2))
-    assert [each.seq for each in everything(file)] == [2]
+    assert [each.seq for each in everything(file, kinds=["role"])] == [2]
     assert warnings == [
         "/data/n1: events can't be recorded: not enough memory; the node goes on without them",
         "/data/n1: events are recorded again; 1 were lost",
     ]
+
+
+def test_room_for_one_line_does_not_end_the_failure(
+    make: Make, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def write_first_block(fd: int, buffers: list[memoryview], offset: int) -> int:
+        if offset + sum(map(len, buffers)) > 4_096:
+            raise OSError(errno.ENOSPC, "No space left on device")
+        return write_at(fd, buffers, offset)
+
+    monkeypatch.setattr("zraft.storage.filesystem.write_at", write_first_block)
+    file = make(OsFileSystem(tmp_path))
+    for each in (event(1, reason="x" * 5_000), event(2)):
+        file.record(each)
+        assert everything(file) == []
+        assert file.failure

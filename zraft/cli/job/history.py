@@ -2,6 +2,7 @@
 
 import json
 import time
+from collections.abc import Iterable
 from typing import Any
 
 from zraft.cli.common.historytable import Columns, print_history
@@ -16,7 +17,7 @@ from zraft.client.transport.status import ask_all
 from zraft.cluster.localrecords import LocalRecords
 from zraft.errors import Unavailable
 from zraft.text import iso, spoken
-from zraft.wire.requests import Status
+from zraft.wire.requests import NO_EVENT_FILE, Status
 
 _COLUMNS = Columns(("NODE", "STARTED", "DURATION", "GAP", "REASON"), times=("STARTED",))
 
@@ -35,7 +36,7 @@ def history(config_file: ConfigFile = None, timeout: Timeout = 2.0, as_json: AsJ
     config, statuses = ask_all(find_config(config_file))
     has_job = any(map(_knows_of_job, statuses.values()))
     found = read_job_runs(config, timeout_s=timeout, records=LocalRecords(config), has_job=has_job)
-    for note in found.notes:
+    for note in (*found.notes, *found.holes, *_about_event_files(statuses.values())):
         print_note(note)
     if stop := job_state(statuses).stop:
         print_note(f"the job is stopped, {since_text(stop)}; to run it again: zraft job start")
@@ -48,6 +49,16 @@ def history(config_file: ConfigFile = None, timeout: Timeout = 2.0, as_json: AsJ
         print("no run of a job is recorded")
     if not found.has_answer:
         raise Unavailable(f"none of {', '.join(statuses)} answers; is the cluster running? zraft cluster up")
+
+
+def _about_event_files(statuses: Iterable[Status | None]) -> list[str]:
+    """Return a line about each node that cannot write its event file at present."""
+    return [
+        f"runs may be missing: {status.node} {cause}"
+        for status in filter(None, statuses)
+        for cause in status.unrecorded
+        if cause.startswith(NO_EVENT_FILE)
+    ]
 
 
 def _knows_of_job(status: Status | None) -> bool:

@@ -16,7 +16,8 @@ class Level(StrEnum):
     """The cluster serves, but needs attention.
 
     A voter is not up, not healthy or unfit, nodes differ, addresses conflict, scripts are paused, a node stays out, two
-    clusters share an id, a link is broken, or the leader script is not ready or has no standby.
+    clusters share an id, a link is broken, a node cannot write its text log or event file, or the leader script is not
+    ready or has no standby.
     """
     FAILING = "FAILING"
     """The cluster serves, but the user's service does not: see `jobstate`."""
@@ -69,6 +70,8 @@ class Kind(Enum):
     CONFLICT = auto()
     WRONG_ADDRESSES = auto()
     OTHER_NODE_OUT = auto()
+    UNRECORDED = auto()
+    """A node cannot write its text log or its event file."""
     NOTE = auto()
     SLOW = auto()
 
@@ -104,6 +107,7 @@ PRECEDENCE = {
     Kind.CONFLICT: Shown.AS_ROOT_CAUSE,
     Kind.WRONG_ADDRESSES: Shown.AS_ROOT_CAUSE,
     Kind.OTHER_NODE_OUT: Shown.AS_ONLY_NEWS,
+    Kind.UNRECORDED: Shown.ALWAYS,
     Kind.NOTE: Shown.AS_ONLY_NEWS,
     Kind.SLOW: Shown.ALWAYS,
 }

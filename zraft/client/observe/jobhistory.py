@@ -25,6 +25,8 @@ __all__ = ["Ending", "JobHistory", "JobRun", "job_runs", "last_move", "read_job_
 
 INTERIM_MS = 2_000
 """A leader that is not meant to run the job passes leadership on within this time."""
+_KINDS = (*PERIOD_KINDS, "log")
+"""An event file has a `log` event only in place of events that could not be written."""
 _ABRUPT = (Ending.HOST_LOST, Ending.NODE_DIED)
 """After these, a node may never record the end of its script."""
 _BY_REASON = {
@@ -92,6 +94,8 @@ class JobHistory(NamedTuple):
     """A line about each node whose events are missing."""
     has_answer: bool
     """Whether any node has answered."""
+    holes: Sequence[str] = ()
+    """A line about each node that could not write some of its events."""
 
 
 def read_job_runs(
@@ -103,10 +107,25 @@ def read_job_runs(
     """
     topology = Topology.of(refreshed(config))
     nodes = topology.endpoints
-    past = read_past(topology.cluster_id, nodes, kinds=PERIOD_KINDS, timeout_s=timeout_s, keyring=topology.keyring)
+    past = read_past(topology.cluster_id, nodes, kinds=_KINDS, timeout_s=timeout_s, keyring=topology.keyring)
     if records is not None:
-        past = completed(past, records, nodes, PERIOD_KINDS, 0)
-    return JobHistory(job_runs(merged(past.streams), has_job=has_job), past.notes(), len(past.unanswered) < len(nodes))
+        past = completed(past, records, nodes, _KINDS, 0)
+    events = merged(past.streams)
+    runs = job_runs((event for event in events if event.kind != "log"), has_job=has_job)
+    return JobHistory(runs, past.notes(), len(past.unanswered) < len(nodes), _about_holes(events))
+
+
+def _about_holes(events: Iterable[Event]) -> list[str]:
+    """Return a line about each node that could not write some of its events."""
+    holes: dict[NodeId, list[Event]] = defaultdict(list)
+    for event in events:
+        if event.kind == "log":
+            holes[event.node].append(event)
+    notes = []
+    for node, found in holes.items():
+        more = f" ({len(found) - 1} more: zraft events)" if len(found) > 1 else ""
+        notes.append(one_line(f"runs may be missing: on {node}, {found[-1].data.get('message')}{more}"))
+    return notes
 
 
 def job_runs(events: Iterable[Event], *, has_job: bool = False) -> list[JobRun]:

@@ -69,6 +69,7 @@ def judge(
     findings += _wrong_addresses(nodes, has_problem=any(each.level is not Level.OK for each in findings))
     findings += _nodes_out(nodes)
     findings += _strangers(nodes)
+    findings += _unrecorded(nodes)
     findings.append(Finding(Kind.SLOW, Level.OK, advice=about_slow_nodes(nodes)))
     verdict = verdict_of(findings)
     hosts = hosts_of(statuses.values())
@@ -212,6 +213,16 @@ def _strangers(nodes: VoterCount) -> Iterator[Finding]:
             "stop the nodes of the wrong one, and join them again: see zraft help backup"
         )
         yield Finding(Kind.STRANGERS, Level.DEGRADED, advice=advice)
+
+
+def _unrecorded(nodes: VoterCount) -> Iterator[Finding]:
+    """Yield the nodes that cannot write their text log or event file, with the first cause."""
+    known = nodes.known.values()
+    if failing := [each for each in known if each.unrecorded and not is_removed(each, known)]:
+        others = [each.node for each in failing[1:]]
+        more = f"{_are(others)} losing records too: zraft status" if others else ""
+        advice = joined(f"{failing[0].node} {failing[0].unrecorded[0]}", more)
+        yield Finding(Kind.UNRECORDED, Level.DEGRADED, advice=advice)
 
 
 def _differences(nodes: VoterCount) -> Iterator[Finding]:

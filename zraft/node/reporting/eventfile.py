@@ -17,15 +17,20 @@ import msgspec
 
 from zraft.storage.filesystem import File, FileSystem
 from zraft.system.descriptors import Bell
+from zraft.text import iso, one_line
 from zraft.wire import events
 from zraft.wire.comparison import Difference
 from zraft.wire.events import Event
-from zraft.wire.requests import EventsPage, Outcome, PastEvents, Reply
+from zraft.wire.requests import NO_EVENT_FILE, EventsPage, Outcome, PastEvents, Reply
 
 QUEUE_MAX = 10_000
 """Events and queries that may wait for the thread. Further events are lost, and further queries refused."""
 SYNC_EVERY_S = 1.0
 """How long written events may wait for a sync."""
+RETRY_S = 1.0
+"""How often a file that has failed is tried again while no event arrives."""
+PROBE_BYTES = 8 << 10
+"""The room that a failed file must have again. A short line may fit into its last block even on a full disk."""
 SCAN_BYTES_MAX = 256 << 10
 """How much of the file one query may read. That takes some milliseconds, in which the event loop may have to wait."""
 LINE_BYTES_MAX = 32 << 10
@@ -49,6 +54,19 @@ class _Query(NamedTuple):
     request: PastEvents
     with_values: bool
     """Whether the client may see what is confidential."""
+
+
+class _Hole(NamedTuple):
+    """A series of events that could not be written."""
+
+    first: Event
+    last: Event
+    reason: str
+
+    def event(self) -> Event:
+        """Return the `log` event that takes their place in the file."""
+        message = f"events were lost from {iso(self.first.wall_ms)} to {iso(self.last.wall_ms)}: {self.reason}"
+        return msgspec.structs.replace(self.last, kind="log", data={"level": "WARNING", "message": message})
 
 
 class _Filtered(msgspec.Struct):
@@ -86,8 +104,11 @@ class EventFile:
         """Events that could not be written; counted by the thread."""
         self._lost_told = 0
         """How many lost events were reported."""
-        self._failing = False
-        """Whether the loss of events has been reported."""
+        self.failure = ""
+        """Why events cannot be recorded at present, for `Status.unrecorded`; empty if they can. Set by the thread."""
+        self._failed_rings: set[Ring] = set()
+        self._hole: _Hole | None = None
+        """The lost events that the file does not mention yet."""
         self._sync_at: float | None = None
         """When the next sync is due; None if everything is synced."""
         self.hooks = self._journal("hooks")
@@ -107,7 +128,7 @@ class EventFile:
                 found, cursor, more = self._rings[ring].read(cursor, SCAN_BYTES_MAX)
                 lines += found
         except OSError as error:
-            self._failed(error)
+            self._failed(self._rings[ring], error)
         return list(events.read_lines(lines))
 
     # -- called by the event loop --------------------------------------------------------------------------------------
@@ -155,12 +176,15 @@ class EventFile:
         try:
             self._work()
         except Exception as error:  # noqa: BLE001 - the node goes on without recording, and logs that
+            self.failure = one_line(f"{NO_EVENT_FILE} until it is restarted: {error!r}")
             self._warn(f"{self._fs}: events are no longer recorded: {error!r}; restart the node")
 
     def _work(self) -> None:
         going = True
         while going:
             batch = self._next_batch()
+            if self._failed_rings:
+                self._retry()
             self._write([item for item in batch if isinstance(item, Event)])
             for item in batch:
                 if isinstance(item, _Query):
@@ -172,8 +196,10 @@ class EventFile:
             ring.close()
 
     def _next_batch(self) -> list[Event | _Query | None]:
-        """Wait for an item, at most until a sync is due; return all items in the queue, up to a limit."""
+        """Wait for an item, at most until a sync or a retry is due; return all items in the queue, up to a limit."""
         left = None if self._sync_at is None else max(0.0, self._sync_at - time.monotonic())
+        if left is None and self._failed_rings:
+            left = RETRY_S
         try:
             batch = [self._queue.get(timeout=left)]
         except Empty:
@@ -184,7 +210,12 @@ class EventFile:
 
     def _write(self, found: list[Event]) -> None:
         for name, ring in self._rings.items():
-            lines = [self._line(event) for event in found if name in _RINGS.get(event.kind, _DEFAULT_RINGS)]
+            own = [event for event in found if name in _RINGS.get(event.kind, _DEFAULT_RINGS)]
+            if own and name == "events" and self._hole is not None:  # Readers would skip a hole behind a newer event.
+                self._unwritten += len(own)
+                self._hole = self._hole._replace(last=own[-1])
+                continue
+            lines = [self._line(event) for event in own]
             fit = [line for line in lines if 0 < len(line) < LINE_BYTES_MAX]
             self._unwritten += len(lines) - len(fit)
             try:
@@ -194,7 +225,24 @@ class EventFile:
                     self._recovered()
             except (OSError, MemoryError) as error:
                 self._unwritten += len(fit)
-                self._failed(error)
+                self._failed(ring, error)
+                if name == "events":
+                    self._hole = _Hole(own[0], own[-1], _reason(error))
+
+    def _retry(self) -> None:
+        """End the failure if all failed files can be written again, and record which events are missing."""
+        for ring in list(self._failed_rings):
+            try:
+                ring.probe(PROBE_BYTES)
+                if self._hole is not None and ring is self._rings["events"]:
+                    ring.append([self._line(self._hole.event())])
+                    self._hole = None
+                ring.sync()
+            except (OSError, MemoryError) as error:
+                self._failed(ring, error)
+            else:
+                self._failed_rings.remove(ring)
+        self._recovered()
 
     def _line(self, event: Event) -> bytes:
         """Return the event as JSON; no bytes if it cannot be encoded."""
@@ -205,11 +253,11 @@ class EventFile:
 
     def _sync(self) -> None:
         self._sync_at = None
-        try:
-            for ring in self._rings.values():
+        for ring in self._rings.values():
+            try:
                 ring.sync()
-        except OSError as error:
-            self._failed(error)
+            except OSError as error:
+                self._failed(ring, error)
 
     def _read_page(self, request: PastEvents, *, with_values: bool) -> Reply:
         try:
@@ -227,15 +275,17 @@ class EventFile:
         self._answers.append((client, reply))
         self._bell.ring()
 
-    def _failed(self, error: OSError | MemoryError) -> None:
-        if not self._failing:
-            self._failing = True
+    def _failed(self, ring: "Ring", error: OSError | MemoryError) -> None:
+        self._failed_rings.add(ring)
+        if not self.failure:
             self._warn(f"{self._fs}: events can't be recorded: {_reason(error)}; the node goes on without them")
+        self.failure = one_line(f"{NO_EVENT_FILE} in {self._fs}: {_reason(error)}")
 
     def _recovered(self) -> None:
-        if not self._failing and self.lost == self._lost_told:
+        if self._failed_rings or (not self.failure and self.lost == self._lost_told):
             return
-        self._failing, lost = False, self.lost - self._lost_told
+        self.failure = ""
+        lost = self.lost - self._lost_told
         self._lost_told += lost
         self._warn(f"{self._fs}: events are recorded again; {lost} were lost")
 
@@ -325,6 +375,18 @@ class Ring:
             raise
         self._size += len(data)
         return count
+
+    def probe(self, room: int) -> None:
+        """Raise OSError unless so many bytes can be written. What a failure leaves is cut off as an incomplete line."""
+        try:
+            file = self._opened()
+            if self._size and self._size + room > self._file_bytes:
+                file = self._begin()
+            file.pwritev([b" " * room], self._size)
+            file.truncate(self._size)
+        except OSError:
+            self.close()
+            raise
 
     def sync(self) -> None:
         """Make everything written durable."""

@@ -86,6 +86,7 @@ def configure(
     for_output: Render = partial(_journal_line, render) if journal.is_journal(1) else render
     is_output = bool(file and is_stream(file) and is_standard_output(file))
     to_file = LogWriter(_opened(path, make_directory=file is None), partial(_live.say_failure, path))
+    _live.file = (path, to_file)
     writers = [(for_output if is_output else render, to_file)]
     if sys.stdout is not None and not quiet and not is_output:
         writers.insert(0, (for_output, LogWriter(sys.stdout.fileno())))
@@ -108,6 +109,19 @@ def flush(within_s: float = _CLOSE_S) -> None:
     """Wait until the queued log lines are written, but at most `within_s` for each terminal or file."""
     for writer in _live.writers if _live is not None else ():
         writer.flush(within_s)
+
+
+def failure() -> str:
+    """Return why the log file cannot be written at present, for `Status.unrecorded`; empty if it can."""
+    if _live is None or _live.file is None:
+        return ""
+    path, writer = _live.file
+    error = writer.error
+    return "" if error is None else one_line(f"cannot write its text log {path}: {_reason(error)}")
+
+
+def _reason(error: OSError) -> str:
+    return "no process reads this pipe" if error.errno == errno.ENXIO else error.strerror or str(error)
 
 
 def log(level: str, line: str, trace: str = "") -> None:
@@ -212,6 +226,8 @@ class _Live:
         self._pending: deque[tuple[str, str]] = deque(maxlen=_PENDING_MAX)
         """Level and message of records that are not published yet."""
         self.writers: list[LogWriter] = []
+        self.file: tuple[Path, LogWriter] | None = None
+        """The log file, and its writer."""
         self.echo: LogWriter | None = None
         """Standard output, if the supervisor wants the output of scripts there."""
         self.echo_form = echo.Form.TEXT
@@ -223,7 +239,7 @@ class _Live:
 
     def say_failure(self, path: Path, error: OSError) -> None:
         if sys.stderr is not None:
-            why = "no process reads this pipe" if error.errno == errno.ENXIO else error.strerror
+            why = _reason(error)
             self._standard_error.write(os.fsencode(f"zraft: {path}: cannot write the log: {why}; the node goes on\n"))
 
     def patch(self, record: "Record") -> None:
