@@ -14,11 +14,11 @@ from typing import TYPE_CHECKING, Any, Final, Literal, Self
 from zraft.client.client import Client
 from zraft.client.encodings import ENCODINGS
 from zraft.client.kv import checked_amount
-from zraft.client.patterns.mirror import Mirror
+from zraft.client.patterns.mirror import Mirror, is_item
 from zraft.client.transactions import Compare, Delete, Put, raw
 from zraft.config import Config
 from zraft.errors import ConfigError, InvalidRequest, TooLarge, Unavailable, ZraftError
-from zraft.machines.kv.commands import COUNTS, KEY_BYTES_HIGHEST, KeyValue, Range, Removed
+from zraft.machines.kv.commands import COUNTS, KEY_BYTES_HIGHEST, KeyValue, Range, Removed, TransactionResult
 from zraft.system.clock import monotonic
 
 if TYPE_CHECKING:
@@ -63,7 +63,8 @@ class DistDict(MutableMapping[str, Any]):
         A client, which stays open when the dict is closed. Or what to create one from: a configuration, the path of a
         configuration file, or endpoints.
     prefix
-        Prepended to every key, so that one store can hold several dicts.
+        Prepended to every key, so that one store can hold several dicts. A dict without a prefix skips the keys of
+        holders and waiters of locks, and the records of `Client.once`, when it lists, counts, pops, clears or watches.
     timeout_s
         The timeout of the client, if one is created.
     encoding
@@ -172,7 +173,7 @@ class DistDict(MutableMapping[str, Any]):
         """Remove `key` and return its value; atomic. If it is missing, return `default` or raise KeyError."""
         for _ in self._attempts():
             entry = self._entry(key)
-            if entry is None:
+            if entry is None or not is_item(self._prefix, entry):
                 break
             value = self._encoding.value_of(entry)
             if self._swap(entry.key, entry.mod_revision, None):
@@ -184,13 +185,23 @@ class DistDict(MutableMapping[str, Any]):
     def popitem(self) -> tuple[str, Any]:
         """Remove the first key and return it with its value; atomic. Raise KeyError if the dict is empty."""
         for _ in self._attempts():
-            first = next(iter(self._kv.list(self._prefix, limit=1)), None)
+            first = self._first_item()
             if first is None:
                 break
             key, value = self._key(first), self._encoding.value_of(first)
             if self._swap(first.key, first.mod_revision, None):
                 return key, value
         raise KeyError("the dict is empty")
+
+    def _first_item(self) -> KeyValue | None:
+        """Return the entry of the first item, from the cluster."""
+        limit = 1
+        while True:
+            entries = self._kv.list(self._prefix, limit=limit)
+            first = next((entry for entry in entries if is_item(self._prefix, entry)), None)
+            if first is not None or len(entries) < limit:
+                return first
+            limit *= 2
 
     def compare_and_set(self, key: str, expected: Any, value: Any) -> bool:
         """Set `key` to `value` if its value is `expected`; return whether it was. Atomic.
@@ -240,7 +251,7 @@ class DistDict(MutableMapping[str, Any]):
             if (total := value + by) not in COUNTS:
                 raise TooLarge("the sum does not fit into 64 bits with a sign")
             if revision := self._replace_value(name, entry, data := self._encoding.encode(total)):
-                self._note(name, data, revision)
+                self._note(name, data, revision, 0 if entry is None else entry.lease)
                 break
             time.sleep(_jitter.uniform(0, _BACKOFF_S * min(conflicts + 1, 10)))
         return total
@@ -266,9 +277,17 @@ class DistDict(MutableMapping[str, Any]):
         """Remove all keys of this dict concurrently. Errors are raised as by `update`."""
         if self._mirror is None:
             self._wait_for_all([(self._kv.submit_delete(self._full_key(key)), None) for key in self])
-            return
-        revision = self._kv.transaction(then=[Delete(self._prefix, prefix=True)]).revision
-        self._mirror.note_empty(revision)
+        elif self._prefix:
+            revision = self._kv.transaction(then=[Delete(self._prefix, prefix=True)]).revision
+            self._mirror.note_empty(revision)
+        else:  # Any range may have the key of a lock by the time it is deleted.
+            self._mirror.reload()
+            self._wait_for_all(
+                [(self._kv.submit_transaction(then=[Delete(key)]), partial(self._note_removal, key)) for key in self]
+            )
+
+    def _note_removal(self, name: str, done: TransactionResult) -> None:
+        self._note(name, None, done.revision)
 
     def _wait_for_all(self, futures: Iterable[tuple[Future[Any], Callable[[Any], None] | None]]) -> None:
         """Wait for all futures, and pass each result to its callback; then raise the first error, if any."""
@@ -290,9 +309,12 @@ class DistDict(MutableMapping[str, Any]):
         The value is `MISSING` if the key was removed. With `initial`, the existing items come first. Close the iterator
         when done, or use it in a ``with`` statement.
         """
+        previous = not self._prefix  # A removal does not have the lease, by which the key of a lock is known.
         if key is None:
-            return DictWatch(self._kv.watch(prefix=self._prefix, initial=initial), self._key, self._encoding.value_of)
-        return DictWatch(self._kv.watch(self._full_key(key), initial=initial), self._key, self._encoding.value_of)
+            changes = self._kv.watch(prefix=self._prefix, initial=initial, previous=previous)
+        else:
+            changes = self._kv.watch(self._full_key(key), initial=initial, previous=previous)
+        return DictWatch(changes, self._key, self._encoding.value_of, partial(is_item, self._prefix))
 
     def close(self) -> None:
         """End the cache, and close the client if it was created for this dict."""
@@ -332,14 +354,17 @@ class DistDict(MutableMapping[str, Any]):
             return self._kv.entry(name)
         found = self._kv.read(Range(raw(name)))
         entry = next(iter(found.entries), None)
-        self._note(name, None if entry is None else entry.value, found.revision)
+        if entry is None:
+            self._note(name, None, found.revision)
+        else:
+            self._note(name, entry.value, found.revision, entry.lease)
         return entry
 
     def _delete(self, name: str) -> bool:
         if self._mirror is None:
             return self._kv.delete(name)
         done = self._kv.transaction(then=[Delete(name)])
-        self._note(name, None, done.revision)
+        self._note_removal(name, done)
         return any(isinstance(each, Removed) and each.count for each in done.results)
 
     def _swap(self, name: str | bytes, expected: int | None, value: bytes | None) -> int | None:
@@ -347,9 +372,9 @@ class DistDict(MutableMapping[str, Any]):
             self._note(name, value, revision)
         return revision
 
-    def _note(self, name: str | bytes, value: bytes | None, revision: int) -> None:
+    def _note(self, name: str | bytes, value: bytes | None, revision: int, lease: int = 0) -> None:
         if self._mirror is not None:
-            self._mirror.note(raw(name), value, revision)
+            self._mirror.note(raw(name), value, revision, lease)
 
     def _is_possible(self, key: str) -> bool:
         """Whether a store can contain this key at all. If not, reading it finds nothing, as in any mapping."""
@@ -366,7 +391,8 @@ class DistDict(MutableMapping[str, Any]):
     def _entries(self, prefix: str) -> list[tuple[str, KeyValue]]:
         """Return the keys without the prefix of the dict, each with its entry, in the order of the keys."""
         read = self._kv.list if self._mirror is None else self._mirror.entries
-        return [(self._key(entry), entry) for entry in read(raw(self._full_key(prefix)))]
+        entries = read(raw(self._full_key(prefix)))
+        return [(self._key(entry), entry) for entry in entries if is_item(self._prefix, entry)]
 
     def _attempts(self) -> Iterator[None]:
         """Yield once for each try of a compare-and-set loop; raise `Unavailable` after the client's timeout."""
@@ -379,16 +405,26 @@ class DistDict(MutableMapping[str, Any]):
 class DictWatch:
     """The changes of a `DistDict`, as an iterator that waits for the next one; see `DistDict.watch`."""
 
-    def __init__(self, changes: "Watch", key: Callable[[KeyValue], str], value: Callable[[KeyValue], Any]) -> None:
+    def __init__(
+        self,
+        changes: "Watch",
+        key: Callable[[KeyValue], str],
+        value: Callable[[KeyValue], Any],
+        shows: Callable[[KeyValue], bool] = lambda _: True,
+    ) -> None:
         self._changes = changes
+        self._shows = shows
         self._key, self._value = key, value
 
     def __iter__(self) -> Iterator[tuple[str, Any]]:
         return self
 
     def __next__(self) -> tuple[str, Any]:
-        change = next(self._changes)
-        return self._key(change.entry), MISSING if change.removed else self._value(change.entry)
+        while True:
+            change = next(self._changes)
+            entry = change.previous if change.removed and change.previous else change.entry
+            if self._shows(entry):
+                return self._key(entry), MISSING if change.removed else self._value(entry)
 
     def close(self) -> None:
         """Stop watching."""

@@ -9,6 +9,7 @@ The queues are found through the leases, so that keys without a lease cost nothi
 """
 
 import os
+import re
 import time
 from collections.abc import Callable, Iterable
 from itertools import islice
@@ -44,6 +45,9 @@ VALUE_SHOWN_MAX = 1_024
 """How many bytes of a candidate's value `Client.locks` returns."""
 _NOTE_KEY = b"zraft.candidate.%x"
 """The key for the note of an election's candidate. It has no slash, so it is in no lock's queue."""
+_ONCE_PREFIX = commands.once_key(b"")
+_QUEUE_KEY = re.compile(rb".+/[0-9a-f]+", re.DOTALL)
+_NOTE_START = b'{"host":'
 _IN_FLIGHT = 256
 _KIND_SHOWN_MAX = 20
 SINGLETON, SEMAPHORE, ONCE = "singleton", "semaphore", "once"
@@ -157,6 +161,21 @@ def _name_of(key: bytes, lease: int) -> bytes:
 def is_lock_key(key: bytes, lease: int) -> bool:
     """Return whether a lock or an election has written a key."""
     return bool(lease and (_name_of(key, lease) or key == _NOTE_KEY % lease))
+
+
+def is_coordination_entry(entry: KeyValue) -> bool:
+    """Return whether an entry stands for a holder or a waiter, or records the success of a `Once`."""
+    if entry.key.startswith(_ONCE_PREFIX) and b"/" not in entry.key:
+        return True
+    return is_lock_key(entry.key, entry.lease) if entry.lease else _is_closed_singleton(entry)
+
+
+def _is_closed_singleton(entry: KeyValue) -> bool:
+    """Return whether an entry is that of a holder which has left its lease; see `patterns.handover`."""
+    if not entry.value.startswith(_NOTE_START) or not _QUEUE_KEY.fullmatch(entry.key):
+        return False
+    note = read_note(entry.value)
+    return note is not None and note.kind == SINGLETON
 
 
 def _names(caller: Caller) -> Program[list[bytes]]:

@@ -9,21 +9,23 @@ from tests.replica import job_situations as situations
 from tests.replica.virtual_service import FAILS, Service
 from zraft.client.observe.findings import Level, Verdict
 from zraft.client.observe.jobhistory import Ending, JobRun
-from zraft.client.observe.notices import BURST, HANDOVER_MS, Notices, Sight, Stage, sight_of
+from zraft.client.observe.notices import BURST, HANDOVER_MS, Faulty, Notices, Sight, Stage, sight_of
 from zraft.client.observe.noticewords import Messages
 from zraft.client.observe.verdict import ProcessState, judge
+from zraft.wire.requests import HooksPause, JobStopRequest
 from zraft.wire.scriptlease import RunState
 
 
 class Watched(Service):
     """A job on n1, with the standby n2 and a tie-breaker."""
 
-    def __init__(self, grace_ms=1_000):
-        super().__init__(10, 1, 0)
+    def __init__(self, grace_ms=1_000, priorities=(10, 1, 0)):
+        super().__init__(*priorities)
         self["n1"].scheduler.settings = replace(self["n1"].scheduler.settings, grace_ms=grace_ms)
         self.served_by("n1")
         self.run(2_000)
         self.notices = Notices()
+        self.messages = Messages(list)
         assert self.watch(1) == [("OK", "n1")]
 
     def watch(self, seconds):
@@ -33,6 +35,7 @@ class Watched(Service):
             sight = sight_of(self.statuses(), {})
             if self.notices.take(sight, self.now):
                 told.append((sight.verdict.level, sight.node))
+                self.message = self.messages.next(sight)
             self.run(500)
         return told
 
@@ -179,3 +182,68 @@ def test_restart_that_has_worked_is_not_the_cause_of_a_later_message(stage, is_t
 
 def test_handover_that_is_on_time_is_not_told():
     assert told_of((WELL, 5), (seen("OK", stage=Stage.HANDOVER), 5), (MOVED, 5)) == [WELL, MOVED]
+
+
+def test_second_dead_host_of_five_is_told_once_and_so_is_its_return() -> None:
+    """A check that was down already stayed silent on the next failure: healthchecks/healthchecks#691."""
+    service = Watched(priorities=(10, 1, 1, 1, 1))
+    for node in ("n4", "n5"):
+        service[node].kill()
+        assert service.watch(10) == [("DEGRADED", "n1")]
+    assert "Not up: n4 n5." in service.message
+    service.boot("n5")
+    assert service.watch(10) == [("DEGRADED", "n1")]
+    assert "Not up: n4." in service.message
+
+
+@pytest.mark.parametrize("dead", ["n2", "n3"])
+def test_dead_standby_is_told_while_one_is_unfit(dead: str) -> None:
+    service = Watched(priorities=(10, 1, 1))
+    service["n2"].set_check(**FAILS)
+    assert service.watch(5) == [("DEGRADED", "n1")]
+    service[dead].kill()
+    assert service.watch(5) == [("DEGRADED", "n1")]
+    assert f"Not up: {dead}." in service.message
+
+
+def test_unfit_standby_is_told_while_a_host_is_down() -> None:
+    service = Watched()
+    service["n3"].kill()
+    service.watch(5)
+    service["n2"].set_check(**FAILS)
+    assert service.watch(5) == [("DEGRADED", "n1")]
+    assert "Unfit: n2." in service.message
+
+
+@pytest.mark.parametrize("order", [JobStopRequest(0, True, "migration"), HooksPause(0, True)])
+def test_dead_host_is_told_during_a_stop_or_a_pause(order: JobStopRequest | HooksPause) -> None:
+    service = Watched()
+    service.call(service.led(), order)
+    told = service.watch(5)
+    service["n2"].kill()
+    assert service.watch(5) == told
+    assert "Not up: n2." in service.message
+
+
+def test_node_that_cannot_record_is_a_second_fault() -> None:
+    statuses = Watched().statuses() | {"n3": None}
+    first = sight_of(statuses, {})
+    second = sight_of(statuses | {"n2": replace(statuses["n2"], unrecorded=["the disk is full"])}, {})
+    assert second.faulty.nodes == {"n2", "n3"}
+    assert told_of((first, 5), (second, 5)) == [first, second]
+
+
+def test_faulty_nodes_give_no_flood() -> None:
+    down = SHORT._replace(faulty=Faulty(down=frozenset({"n1"})))
+    unfit = SHORT._replace(faulty=Faulty(unfit=frozenset({"n1"})))
+    assert told_of((WELL, 5), (down, 9), (unfit, 9), (MOVED, 9)) == [WELL, down, MOVED]
+    assert told_of((unfit, 9), (down, 1), (unfit, 9)) == [unfit]
+    assert len(told_of(*[(SHORT, 5), (down, 5)] * 60)) <= BURST + 10
+
+
+def test_check_that_fails_during_a_stop_is_not_told() -> None:
+    service = Watched()
+    service.call(service.led(), JobStopRequest(0, True, "migration"))
+    service.watch(5)
+    service["n2"].set_check(**FAILS)
+    assert service.watch(5) == []

@@ -6,13 +6,16 @@ Each `Sight` is compared with the last one that was told. So a change can be hel
 from collections.abc import Mapping
 from enum import Enum, auto
 from math import inf
+from types import MappingProxyType
 from typing import NamedTuple
 
 from msgspec.structs import replace
 
 from zraft.client.observe.findings import Level, Verdict
 from zraft.client.observe.jobstate import Cause, JobState, Phase, job_state
+from zraft.client.observe.standbys import troubles_of
 from zraft.client.observe.verdict import Processes, ProcessState, judge
+from zraft.discovery.hostnames import Hosts, hosts_of
 from zraft.raft.types import NodeId, Term
 from zraft.wire.requests import Status
 
@@ -41,6 +44,21 @@ class Stage(Enum):
     """No node answers."""
 
 
+class Faulty(NamedTuple):
+    """The nodes that need attention."""
+
+    down: frozenset[NodeId] = frozenset()
+    """The voters that do not answer, or do not count for a majority."""
+    unfit: frozenset[NodeId] = frozenset()
+    unrecorded: frozenset[NodeId] = frozenset()
+    """The nodes that cannot write their text log or their event file."""
+
+    @property
+    def nodes(self) -> frozenset[NodeId]:
+        """All of them."""
+        return self.down | self.unfit | self.unrecorded
+
+
 class Sight(NamedTuple):
     """What one look at the cluster has shown. Nothing in it has output of a script or check."""
 
@@ -50,11 +68,20 @@ class Sight(NamedTuple):
     """The job's node; None in a crash loop, in which it changes all the time."""
     run: tuple[Term, int] | None = None
     """The term and the number of the job's run."""
+    faulty: Faulty = Faulty()
+    hosts: Hosts = MappingProxyType({})
 
     @property
-    def state(self) -> tuple[Level, NodeId | None, bool]:
+    def state(self) -> tuple[Level, NodeId | None, bool, frozenset[NodeId]]:
         """The part whose change is worth a message."""
-        return self.verdict.level, self.node, self.stage is Stage.GONE
+        return self.verdict.level, self.node, self.stage is Stage.GONE, self.faulty.nodes
+
+    def is_news_after(self, earlier: "Sight") -> bool:
+        """Return whether the state has changed, or a node that was only unfit has gone down.
+
+        The reverse is no news, since a node that comes back is unfit until its check has passed.
+        """
+        return self.state != earlier.state or bool(self.faulty.down - earlier.faulty.down)
 
 
 def sight_of(statuses: Mapping[NodeId, Status | None], processes: Processes) -> Sight:
@@ -63,9 +90,25 @@ def sight_of(statuses: Mapping[NodeId, Status | None], processes: Processes) -> 
     verdict = judge(statuses, {name: _without_reason(each) for name, each in processes.items()})
     job = job_state(statuses)
     stage = _stage(verdict, job)
+    sight = Sight(verdict, stage, faulty=_faulty(verdict, job, stage), hosts=hosts_of(statuses.values()))
     if job.run is None or stage is Stage.CRASH_LOOP:
-        return Sight(verdict, stage)
-    return Sight(verdict, stage, job.node, (job.run.told.term, job.run.told.seq))
+        return sight
+    return sight._replace(node=job.node, run=(job.run.told.term, job.run.told.seq))
+
+
+def _faulty(verdict: Verdict, job: JobState, stage: Stage) -> Faulty:
+    if stage is Stage.GONE:
+        return Faulty()
+    nodes = job.facts.nodes
+    up = nodes.up if verdict.serves else nodes.answering
+    troubles = troubles_of(nodes.known[name] for name in nodes.answering)
+    # A job that fails or is stopped makes nodes unfit by itself, through their checks and backoffs.
+    counts_unfit = stage in (Stage.WORKS, Stage.HANDOVER) and verdict.level is Level.DEGRADED
+    return Faulty(
+        down=frozenset(nodes.voters.names).difference(up),
+        unfit=frozenset(name for name, trouble in troubles.items() if trouble and counts_unfit),
+        unrecorded=frozenset(name for name, status in nodes.known.items() if status.unrecorded),
+    )
 
 
 def _without_output(status: Status) -> Status:
@@ -110,7 +153,7 @@ class Notices:
 
     def take(self, sight: Sight, now_ms: float) -> bool:
         """Return whether a message on this sight is due; it then counts as told."""
-        if self._seen is None or (sight.state, sight.stage) != (self._seen.state, self._seen.stage):
+        if self._seen is None or sight.is_news_after(self._seen) or sight.stage is not self._seen.stage:
             self._seen_since_ms = now_ms
         self._seen = sight
         if self._told is not None:
@@ -129,7 +172,7 @@ class Notices:
             self._was_interrupted = True
         elif sight.stage is Stage.WORKS and sight.run == told.run:
             self._was_interrupted = False
-        is_news = sight.state != told.state or self._has_recovered(told, sight)
+        is_news = sight.is_news_after(told) or self._has_recovered(told, sight)
         is_restless = is_news and not _is_mere_step(told, sight)
         self._outdated_since_ms = min(self._outdated_since_ms, now_ms) if is_news else inf
         self._restless_since_ms = min(self._restless_since_ms, now_ms) if is_restless else inf

@@ -2,8 +2,10 @@
 
 from collections.abc import Callable, Sequence
 
+from zraft.client.observe.findings import Level
 from zraft.client.observe.jobhistory import Ending, JobRun, why_ended
 from zraft.client.observe.notices import Sight, Stage
+from zraft.discovery.hostnames import with_hosts
 from zraft.text import one_line
 
 
@@ -15,6 +17,7 @@ class Messages:
         self._before: Sight | None = None
         """The sight with the run whose end is to be explained."""
         self._cause = ""
+        self._last_level = Level.OK
 
     def next(self, sight: Sight, *, is_last_unsent: bool = False) -> str:
         """Return the message. If it replaces one that has not been sent, it keeps the cause of that one."""
@@ -25,6 +28,9 @@ class Messages:
         parts = [verdict.level, _where(sight), self._cause]
         if self._cause and sight.stage is Stage.HANDOVER and sight.node is None:
             parts.append("No new run has started yet.")
+        if self._last_level is not Level.OK:  # The verdict may speak only of the earlier fault.
+            parts.append(_faulty_nodes(sight))
+        self._last_level = verdict.level
         return one_line("  ".join(filter(None, (*parts, verdict.text, verdict.advice))))
 
     def _why_moved(self, sight: Sight) -> str:
@@ -44,6 +50,13 @@ def _is_news(run: JobRun, sight: Sight) -> bool:
     if run.ending is Ending.RESTART:
         return sight.stage is not Stage.WORKS
     return run.ending is not Ending.RECYCLED
+
+
+def _faulty_nodes(sight: Sight) -> str:
+    faulty = sight.faulty
+    groups = {"Not up": faulty.down, "Unfit": faulty.unfit, "Cannot write log or events": faulty.unrecorded}
+    text = "  ".join(f"{label}: {' '.join(sorted(nodes))}." for label, nodes in groups.items() if nodes)
+    return with_hosts(text, sight.hosts)
 
 
 def _where(sight: Sight) -> str:

@@ -10,6 +10,7 @@ from collections.abc import Iterable
 
 from zraft.client.calls.caller import Caller
 from zraft.client.kv import KeyValueClient
+from zraft.client.lockholders import is_coordination_entry
 from zraft.client.transactions import end_of_prefix
 from zraft.client.watches import Watch
 from zraft.errors import AccessDenied, ClusterReplaced, Compacted, Unavailable, ZraftError
@@ -21,12 +22,19 @@ RETRY_S = 0.5
 _log = logging.getLogger(__name__)
 
 
+def is_item(prefix: str | bytes, entry: KeyValue) -> bool:
+    """Return whether an entry under the prefix of a dict is one of its items."""
+    return bool(prefix) or not is_coordination_entry(entry)
+
+
 class Mirror:
     """An in-memory cache of the entries under a prefix, updated by a watch. A forked child reloads at first use."""
 
     def __init__(self, caller: Caller, prefix: bytes) -> None:
         self._caller, self._kv, self._prefix = caller, KeyValueClient(caller), prefix
         self._entries: dict[bytes, KeyValue] = {}
+        self._skipped: set[bytes] = set()
+        """The keys of the entries that are not items."""
         self._ahead: dict[bytes, int] = {}
         """The keys whose cached state is newer than the watch's position, each with its revision."""
         self._process = 0
@@ -56,23 +64,29 @@ class Mirror:
         return [entries[key] for key in sorted(entries) if key.startswith(prefix)]
 
     def count(self) -> int:
-        """Return how many entries there are."""
+        """Return how many of the entries are items."""
         self._check()
-        return len(self._entries)
+        with self._lock:
+            return len(self._entries) - len(self._skipped)
 
-    def note(self, key: bytes, value: bytes | None, revision: int) -> None:
+    def note(self, key: bytes, value: bytes | None, revision: int, lease: int = 0) -> None:
         """Cache the value of `key` at `revision`, unless the cache is newer. None means that the key was missing."""
         if self._process != this_process():
             self._check()
         with self._lock:
             if revision > max(self._revision, self._ahead.get(key, 0)):
                 self._ahead[key] = revision
-                self._set(key, None if value is None else KeyValue(key, value, 0, revision, 0))
+                self._set(key, None if value is None else KeyValue(key, value, 0, revision, 0, lease))
 
     def note_empty(self, revision: int) -> None:
         """Record that no key under the prefix existed at `revision`; newer entries stay cached."""
         self._check()
         self._replace([], revision)
+
+    def reload(self) -> None:
+        """Read all entries from the cluster, without waiting for the watch."""
+        self._check()
+        self._load()
 
     def close(self) -> None:
         """Stop the watch that updates the cache; later reads fail."""
@@ -120,10 +134,13 @@ class Mirror:
         self._ahead = {key: ahead for key, ahead in self._ahead.items() if ahead > revision}
 
     def _set(self, key: bytes, entry: KeyValue | None) -> None:
+        self._skipped.discard(key)
         if entry is None:
             self._entries.pop(key, None)
         else:
             self._entries[key] = entry
+            if not is_item(self._prefix, entry):
+                self._skipped.add(key)
 
     def _run(self, process: int) -> None:
         must_load = False

@@ -1,0 +1,47 @@
+"""A `DistDict` without a prefix, beside real holders and waiters."""
+
+import asyncio
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+from unittest.mock import Mock
+
+import pytest
+
+from tests.awaiting import PATIENCE_S, eventually
+from zraft import AsyncClient, Client, DistDict
+from zraft.gateway.etcd.lockqueue import LockQueues
+
+pytestmark = [pytest.mark.processes, pytest.mark.parametrize("cached", [False, True])]
+
+
+def test_clear_frees_no_lock(zraft_client: Client, cached: bool) -> None:
+    """The clean-up of a cache removed the lock that another process held: clearml/clearml#1724."""
+    client = zraft_client
+    with DistDict(client, cached=cached) as data, data.watch() as changes, ThreadPoolExecutor() as pool:
+        with client.once("done"):
+            assert client.election("e").campaign(b"me")
+        with client.lock("l"), client.semaphore("s", 2), client.once("o"), client.singleton("one"):
+            waiter = pool.submit(client.lock("l").acquire, timeout_s=PATIENCE_S)
+            eventually("all have joined", lambda: len(client.locks()) == 6)
+            keys = [entry.key for entry in client.kv.list()]
+            data["user/1"] = 4
+            assert dict(data) == {"user/1": 4}
+            data.clear()
+            assert [entry.key for entry in client.kv.list()] == keys
+            assert not waiter.done()
+        assert waiter.result()
+        data["last"] = 1
+        assert [next(changes) for _ in range(3)] == [("user/1", 4), ("user/1", data.MISSING), ("last", 1)]
+
+
+def test_dict_of_an_async_client_skips_a_lock_of_etcd(zraft_client: Client, zraft_config: Path, cached: bool) -> None:
+    async def run() -> None:
+        async with AsyncClient(zraft_config) as client:
+            held, _ = await LockQueues(client).acquire(Mock(), b"l", lease.number)
+            with DistDict(client, cached=cached) as data:
+                assert not data
+                data.clear()
+            assert await client.kv.entry(held.key)
+
+    with zraft_client.lease() as lease:
+        asyncio.run(run())
