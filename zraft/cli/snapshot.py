@@ -24,9 +24,10 @@ from zraft.client.observe.roles import resolve_role
 from zraft.client.transport.sides import main_side
 from zraft.client.transport.status import ask_all, ask_statuses
 from zraft.cluster.backup import write_pieces
+from zraft.cluster.othersides import refuse_restore_if_served
 from zraft.cluster.recovery import clock_warning
 from zraft.cluster.recovery import restore as restore_cluster
-from zraft.cluster.rundirectory import new_run_directory
+from zraft.cluster.rundirectory import FILE, MEMBERS, new_run_directory
 from zraft.config import Config
 from zraft.config.machinelist import Choice, found_in
 from zraft.errors import ConfigError, UnfitMachine
@@ -170,6 +171,8 @@ def restore(
     directories of all nodes. The configuration must then have a new cluster.id or cluster.name. Directories must be
     empty. With discovery.dns, it writes those of discovery.expect identical replicas.
 
+    In the directory of a member, the command first asks the other members, and refuses if they still serve.
+
     A new run directory gets the state machines of --machine, and those of the cluster here whose data is in FILE.
 
     Terms (and so fencing tokens) and revisions leap to the time in microseconds, at least 1,000,000 above those in
@@ -188,6 +191,7 @@ def restore(
                     "--machine is for a new run directory; name the class in machines of the configuration"
                 )
             place = directory or Path(config.storage.directory)
+            _ask_members(config, place)
             start = f"zraft cluster up --config {config_file}"
             if config.discovery.dns is not None:
                 from zraft.node.volume import restoring  # noqa: PLC0415 - loads what only nodes need
@@ -195,6 +199,8 @@ def restore(
                 config = stack.enter_context(restoring(config, place))
                 start = "zraft node run, in each replica"
         elif directory is not None:
+            if (directory / MEMBERS).exists() and (directory / FILE).exists():
+                _ask_members(load_config(directory / FILE))
             config = stack.enter_context(
                 new_run_directory(directory, nodes, _with_those_here(Choice.of(machines), saved.pieces()))
             )
@@ -225,6 +231,14 @@ def restore(
     print(f"start it with: {start}")
     if config.hooks.leader is None:
         print_note("a backup has no scripts; if the old cluster had a leader script, name it again at the start")
+
+
+def _ask_members(config: Config, place: Path | None = None) -> None:
+    """Refuse to replace the data of a member whose cluster serves. Another `place` for the data is no such case."""
+    if place is not None and place.resolve() != Path(config.storage.directory).resolve():
+        return
+    for warning in refuse_restore_if_served(config):
+        print_note(warning)
 
 
 def _sender(config: Config, *, is_stale: bool) -> str | None:

@@ -1,13 +1,15 @@
-"""Asks the other members before a recovery: the logs of one host cannot tell whether the cluster goes on elsewhere."""
+"""Asks the other members before a recovery or restore: one host cannot tell whether the cluster goes on elsewhere."""
 
 import time
 from collections.abc import Iterator, Sequence
+from typing import NamedTuple
 
 from zraft.client.transport.sides import side_of
 from zraft.client.transport.status import TIMEOUT_S, ask, elected, read_status
 from zraft.config import Config
+from zraft.config.members import read_members, with_recorded_id
 from zraft.config.secret import keyring_of
-from zraft.errors import InvalidRequest, KeyRefused
+from zraft.errors import ConfigError, InvalidRequest, KeyRefused
 from zraft.raft.types import NodeId
 from zraft.wire.generations import MemberHost
 from zraft.wire.requests import Status, StatusRequest
@@ -17,24 +19,74 @@ PATIENCE_TIMEOUTS = 2
 """For how many election timeouts a node may still name a leader that has just lost its quorum."""
 
 
+class _Answers(NamedTuple):
+    leader: NodeId | None
+    """The leader of a related side that serves."""
+    running: list[NodeId]
+    """The nodes that answer, and could elect one."""
+    warnings: list[str]
+
+
 def refuse_if_served(config: Config, hosts: Sequence[MemberHost]) -> list[str]:
     """Raise `InvalidRequest` if a related side serves at these hosts; return warnings about nodes that run there."""
+    leader, running, warnings = _ask_until_settled(config, hosts)
+    if leader is not None:
+        raise InvalidRequest(
+            f"the quorum is not lost: {leader} leads; start this node, and see zraft status. To go on with the data"
+            f" here instead, first save a backup of {leader}, and stop all nodes of its side"
+        )
+    return warnings + _still_running(running)
+
+
+def refuse_restore_if_served(config: Config) -> list[str]:
+    """Do the same before a restore into the directory of a member. What cannot be asked is only a warning."""
+    if config.membership.file is None:
+        return []
+    node = config.nodes[0].id
+    try:
+        recorded = with_recorded_id(config)
+        members = read_members(recorded)
+        if not members.keys() - {node}:
+            return []
+        hosts = [MemberHost(name, endpoints, "") for name, endpoints in members.items()]
+        leader, running, warnings = _ask_until_settled(recorded, hosts)
+    except FileNotFoundError:  # This node has never been a member.
+        return []
+    except (OSError, ValueError, ConfigError) as error:
+        return [f"the members in {config.membership.file} were not asked whether they still serve: {error}"]
+    if leader is None:
+        return warnings + _still_running(running)
+    undo = ""
+    if recorded.cluster_id != config.cluster_id:
+        undo = f'set cluster.id back to "{recorded.cluster.id}" in {config.path}; '
+    raise InvalidRequest(
+        f"the members still serve, and {leader} leads, so nothing was restored: that would make a second cluster, with"
+        f" a second copy of the job. To repair {node} and keep all writes: stop it (zraft cluster down); {undo}move"
+        f" {config.data_directory(node)} aside, if it is there; start it (zraft cluster up --detach); and run zraft"
+        f" member replace {node}. To roll the whole cluster back, and lose all writes since the backup, first stop all"
+        " members: see zraft help backup"
+    )
+
+
+def _still_running(nodes: Sequence[NodeId]) -> list[str]:
+    return [f"{node} still runs; stop it, or it may lead old members that return" for node in nodes]
+
+
+def _ask_until_settled(config: Config, hosts: Sequence[MemberHost]) -> _Answers:
+    """Wait for a leader without a quorum to step down, and for a majority without a leader to elect one."""
     until = time.monotonic() + PATIENCE_TIMEOUTS * config.election.timeout_upper_ms / 1_000
     unplaced = sorted({host.node for host in hosts} - {host.node for host in hosts if host.endpoints is not None})
     while True:
         warnings = [f"{node} was not asked whether it serves, since this host lacks its address" for node in unplaced]
         statuses = list(_related(config, hosts, warnings))
         leader = next(filter(None, (side_of(each).leader for each in statuses)), None)
+        running = [*dict.fromkeys(each.node for each in statuses if not each.stays_out and each.last_index)]
         if leader is None:
-            running = dict.fromkeys(each.node for each in statuses if not each.stays_out and each.last_index)
-            return warnings + [
-                f"{node} still runs; stop it, or it may lead old members that return" for node in running
-            ]
-        if elected({each.node: each for each in statuses}, len(hosts)) or time.monotonic() >= until:
-            raise InvalidRequest(
-                f"the quorum is not lost: {leader} leads; start this node, and see zraft status. To go on with the data"
-                f" here instead, first save a backup of {leader}, and stop all nodes of its side"
-            )
+            is_settled = 2 * len(running) <= len(hosts)
+        else:
+            is_settled = elected({each.node: each for each in statuses}, len(hosts)) is not None
+        if is_settled or time.monotonic() >= until:
+            return _Answers(leader, running, warnings)
         time.sleep(AGAIN_S)  # Nothing tells another host when a node has given up its leader.
 
 

@@ -44,6 +44,16 @@ def read_members(config: Config) -> dict[NodeId, Endpoints]:
     return {} if record is None else {node: at for node, at in record.members.items() if _is_valid(node, at)}
 
 
+def with_recorded_id(config: Config) -> Config:
+    """Return the configuration with the cluster id of the file, which outlasts an edit of ``cluster.id``.
+
+    Raises OSError or ValueError if the file cannot be read.
+    """
+    record = _read_record.decode(Path(str(config.membership.file)).read_bytes())
+    cluster = msgspec.structs.replace(config.cluster, id=f"{int(record.cluster_id, 16):016x}")
+    return msgspec.structs.replace(config, cluster=cluster)
+
+
 def write_members(config: Config, members: Mapping[NodeId, Endpoints]) -> None:
     """Replace the file, atomically; raise OSError if that fails."""
     _write(config, "", _Record(f"{config.cluster_id:016x}", dict(members)))

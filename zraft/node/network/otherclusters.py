@@ -30,7 +30,13 @@ CALLERS_MAX = 16
 _OF_OTHER_KEYS = (zmq.PROTOCOL_ERROR_ZMTP_CRYPTOGRAPHIC, zmq.PROTOCOL_ERROR_ZMTP_MECHANISM_MISMATCH)
 """The handshake errors of a node with another secret, or with none. A port scanner's handshake fails earlier."""
 _REJOIN = "it needs zraft join, not zraft init (zraft help hosts)"
-_OLD_MEMBERS = "these may be old members from before a restore: stop them, and join them again (zraft help backup)"
+_WAYS_OUT = (
+    "both clusters may run the job, so keep one. To keep the old one, and lose the writes since the restore: stop the"
+    " restored node, move its run directory aside, zraft member remove it on an old member, and join it again. To keep"
+    " the restored one, and lose all writes of the old one since the backup: stop the old members, and join them again"
+    " (zraft help backup)"
+)
+_OLD_MEMBERS = f"if these are old members from before a restore, {_WAYS_OUT}"
 
 
 class Refusal(NamedTuple):
@@ -94,10 +100,7 @@ class OtherClusters:
         """Return a sentence for each peer at whose address another cluster runs, or may run."""
         found = []
         for node, (endpoint, handshake, cluster_id) in sorted(refusals.items()):
-            fix = (
-                "if a backup was restored there, stop the old members, also this node (zraft help backup); if that host"
-                f" was installed again, {_REJOIN}"
-            )
+            fix = f"if a backup was restored there, {_WAYS_OUT}; if that host was installed again, {_REJOIN}"
             if handshake:
                 found.append(
                     f"{node} {handshake}, so another cluster may run at {endpoint}; {fix}; otherwise give all nodes"
