@@ -258,6 +258,7 @@ CHECKS = {
     "patterns": Check(
         _pytest(*(f"tests/patterns/test_patterns_{each}.py" for each in ("turns", "singleton", "cache"))), _failed_test
     ),
+    "dictlocks": Check(_pytest("tests/client/test_client_distdict_locks.py"), _failed_test),
     "programs": Check(_pytest("tests/patterns/test_patterns_programs.py"), _failed_test),
     "handover": Check(_pytest("tests/patterns/test_patterns_handover.py"), _failed_test),
     "parts": Check(
@@ -330,10 +331,12 @@ CHECKS = {
         _failed_test,
     ),
     "pairs": Check(_pytest("tests/cluster/test_cluster_pairs.py", "-k", "crash"), _failed_test),
+    "forks": Check(_pytest("tests/replica/membership/test_replica_forks.py"), _failed_test),
     "paused-job": Check(_pytest("tests/client/test_client_paused_job.py"), _failed_test),
     "guesses": Check(_pytest("tests/cli/test_cli_guesses.py"), _failed_test),
     "edit": Check(_pytest("tests/config/test_config_hooklist.py"), _failed_test),
     "keys": Check(_pytest("tests/replica/requests/test_replica_access.py"), _failed_test),
+    "eventfile": Check(_pytest("tests/node/reporting/test_node_eventfile.py"), _failed_test),
     "export": Check(_pytest("tests/node/disk/test_node_exportchild.py"), _failed_test),
     "lockguard": Check(_pytest(_LOCK_GUARD), _failed_test),
     "disk": Check(

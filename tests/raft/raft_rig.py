@@ -26,6 +26,8 @@ NOTES_TOLD = {
     "vote_refused",
     "data_lost",
     "strange",
+    "second_leader",
+    "contradicted",
     "transfer",
     "membership",
     "membership_change",

@@ -42,7 +42,7 @@ from zraft.storage import generationfile
 from zraft.storage.datadirectory import refuse_if_unfinished, start_from
 from zraft.storage.filesystem import OsFileSystem
 from zraft.storage.wal import Storage
-from zraft.wire import names
+from zraft.wire import names, splitbrain
 from zraft.wire.generations import UNMARKED, Mark
 from zraft.wire.sockets import own_address
 
@@ -272,10 +272,12 @@ def check_repairable(raft: Raft, storage: Storage) -> None:
     current = raft.memberships.current
     if raft.lacks_entries and not {*current.voters, *current.outgoing} - {raft.id}:
         recover = "" if raft.settings.endpoints is None else ", or go on without them (zraft cluster recover)"
+        refill = splitbrain.refill(raft.id, "another member", has_joined_hosts=raft.settings.is_joined_host)
         raise StorageError(
             f"{storage}: acknowledged entries up to {raft.acknowledged.index} of term {raft.acknowledged.term} are"
-            " lost, and there is no other voter to send them; put back an intact copy of the directory, restore a"
-            f" snapshot (zraft snapshot restore){recover}"
+            " lost, and there is no other voter to send them; if this data is from before other hosts joined:"
+            f" {refill}. Otherwise put back an intact copy of the directory, restore a snapshot"
+            f" (zraft snapshot restore){recover}"
         )
 
 

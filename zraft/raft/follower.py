@@ -247,7 +247,7 @@ class Follower:
         if new is not None:
             fresh = message.entries[new:]
             if fresh[0].index <= log.commit_index:
-                state.note("strange", source=source, reason=f"contradicts the committed entry {fresh[0].index}")
+                state.note("contradicted", source=source, index=fresh[0].index)
                 return
             if fresh[0].index <= log.last_index:
                 state.truncate(fresh[0].index)  # Rule 3: remove the conflicting entry and all that follow it.

@@ -109,6 +109,9 @@ class Leader:
 
     def step(self, source: NodeId, message: Message) -> None:
         """Handle a follower's answer."""
+        if isinstance(message, (AppendEntries, Heartbeat, InstallSnapshot)):
+            self.state.note("second_leader", source=source)  # Only a disk that was set back can cause this.
+            return
         progress = self.progress.get(source)
         if progress is None:
             return
@@ -141,8 +144,6 @@ class Leader:
                     self._send_piece(source, progress)
             case ReadIndex():
                 self.read(RemoteRead(source, message.attempt))
-            case AppendEntries() | Heartbeat() | InstallSnapshot():
-                self.state.note("strange", source=source, reason=f"this node leads term {self.state.term}")
 
     def _judge(self, progress: Progress, answer: HeartbeatResponse) -> None:
         if answer.report is None:  # A node before version 0.13 reports priority 0 whenever it accepts no transfer.

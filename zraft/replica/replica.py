@@ -36,6 +36,7 @@ from zraft.replica.budget import IsLate, Job, Worker, by_clock
 from zraft.replica.environment import Environment
 from zraft.replica.inputs import Options, Stored
 from zraft.replica.leadertasks import ROUND
+from zraft.replica.membership import forks
 from zraft.replica.parts import Turn
 from zraft.replica.quiet import QuietTurns
 from zraft.replica.requests.access import sees_private_status, sees_values
@@ -493,6 +494,9 @@ class Replica:
         self.publish_status()
 
     def _report(self, note: Note) -> None:
+        if note.kind in forks.NOTES:
+            self.generations.forked(note, self._turn.now)
+            return
         if note.kind == "round_lost" and self._turn.now < self._rounds_lost[1] + ROUNDS_LOST_EVERY_MS:
             self._rounds_lost = self._rounds_lost[0] + 1, self._rounds_lost[1]
             return

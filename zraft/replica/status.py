@@ -70,7 +70,7 @@ class StatusReporter(msgspec.Struct):
         """
         raft, role, scheduler = self.raft, self.raft.role, self.scripts.scheduler
         now, host, clock = self.turn.now, self.environment.host, self.environment.clock
-        conflicts = self.moves.conflicts(now) + host.conflicts()
+        conflicts = self.generations.forks.conflicts(now) + self.moves.conflicts(now) + host.conflicts()
         warnings = self.generations.warnings() + conflicts + self._warnings(now)
         warnings += self.scripts.warnings(clock.now_ms(), host.check_result().output) + host.warnings()
         script = scheduler.last_run(clock.now_ms())

@@ -98,6 +98,12 @@ class Side(msgspec.Struct, frozen=True):
     """When that entry was written, in milliseconds since 1970; 0 if unknown."""
     has_joined_hosts: bool = False
     """Whether its nodes are added by ``zraft join``."""
+    term: Term = 0
+    """0 from a version up to 0.17."""
+
+    def is_fork_of(self, other: "Side") -> bool:
+        """Return whether two sides have different leaders in one term of one generation."""
+        return self.generation == other.generation and self.term == other.term != 0 and self.leader != other.leader
 
     def is_related(self, disk_ids: Iterable[str]) -> bool:
         """Return whether another cluster shares a data directory with this side. Otherwise it is a stranger."""

@@ -39,6 +39,8 @@ def summary(sides: Sequence[Side]) -> str:
 
 def advice(sides: Sequence[Side]) -> str:
     """Return the last write of each side, and the steps that keep it; `sides` has the newest first."""
+    if sides[0].is_fork_of(sides[-1]):
+        return _advice_for_fork(sides)
     lines = [f"{side.leader} leads {_name(side, sides)}; {_last_write(side)}." for side in sides]
     for kept in sides:
         losers = [side for side in sides if side is not kept]
@@ -50,6 +52,35 @@ def advice(sides: Sequence[Side]) -> str:
         lines.append(f"To keep {own}: {'; '.join(steps)}.")
     how = _rejoin(has_joined_hosts=any(side.has_joined_hosts for side in sides))
     return "  ".join([*lines, f"Then join each stopped node again: {how}.  See zraft help backup"])
+
+
+def _advice_for_fork(sides: Sequence[Side]) -> str:
+    """Return the repair for two leaders of one term. A side that does not know the other leader comes first."""
+    odd = sides[0]
+    main = sides[-1]
+    both = f"{odd.leader} and {main.leader} both lead term {odd.term}, so the job may run twice."
+    is_joined = any(side.has_joined_hosts for side in sides)
+    if main.leader in odd.members or odd.members[1:]:
+        steps = replacement("NODE", "the leader that you keep", has_joined_hosts=is_joined)
+        return f"{both}  Keep one side. For each NODE of the other, whose writes are then lost: {steps}"
+    steps = replacement(str(odd.leader), str(main.leader), has_joined_hosts=is_joined)
+    return f"{both}  {odd.leader} has forgotten its cluster, as after a return to an old image.  To repair it: {steps}"
+
+
+def replacement(node: NodeId, leader: str, *, has_joined_hosts: bool) -> str:
+    """Return the steps that save the forked data of a running node, and give it the leader's instead."""
+    return (
+        f"on {node}, save the writes that only it has with zraft snapshot save FILE --node {node} --stale; stop {node};"
+        f" {refill(node, leader, has_joined_hosts=has_joined_hosts)}"
+    )
+
+
+def refill(node: NodeId, leader: str, *, has_joined_hosts: bool) -> str:
+    """Return the steps that give a stopped node the leader's data. Without ``join``, it could bootstrap a cluster."""
+    aside = f"move data/{node} in its run directory aside"
+    if not has_joined_hosts:
+        aside = "move its data directory aside; set join: true for it in its file"
+    return f"{aside}; start {node}; on {leader}, zraft member replace {node}"
 
 
 def why_out(mark: Mark) -> str:

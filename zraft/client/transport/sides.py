@@ -5,6 +5,8 @@ The nodes of one generation form a side. Terms, indexes and members of two sides
 
 from collections.abc import Iterable, Mapping
 
+from msgspec.structs import replace
+
 from zraft.raft.types import NodeId, Role
 from zraft.wire.generations import LEAP_MIN, ORIGINAL, Side
 from zraft.wire.requests import Status
@@ -28,7 +30,7 @@ def main_side(statuses: Iterable[Status | None]) -> list[Status]:
 
 
 def split_brain(statuses: Mapping[NodeId, Status | None]) -> list[Side]:
-    """Return the related generations that each have a leader, newest first; empty unless there are several."""
+    """Return the related sides that each have a leader, newest first; empty unless there are several."""
     known = [status for status in statuses.values() if status is not None]
     # A leader knows its side best, so it comes last.
     serving = sorted((each for each in known if side_of(each).leader), key=lambda each: each.role == Role.LEADER)
@@ -38,7 +40,17 @@ def split_brain(statuses: Mapping[NodeId, Status | None]) -> list[Side]:
             sides[each.generation] = side_of(each)
     if len(sides) > 1:
         return [sides[generation] for generation in sorted(sides, reverse=True)]
-    return next(([side_of(new), side_of(old)] for new in serving for old in serving if _is_unmarked(new, old)), [])
+    unmarked = ([side_of(new), side_of(old)] for new in serving for old in serving if _is_unmarked(new, old))
+    return next(unmarked, []) or _forks(serving)
+
+
+def _forks(serving: list[Status]) -> list[Side]:
+    """Return two sides with different leaders in one term, first one that does not know the other's leader."""
+    sides = {side_of(each).leader: replace(side_of(each), term=each.term) for each in serving}
+    pairs = [(one, other) for one in sides.values() for other in sides.values() if one.is_related(other.disk_ids)]
+    pairs += [(side_of(each), rival) for each in serving for rival in each.rivals]
+    forks = [[one, other] for one, other in pairs if one.is_fork_of(other)]
+    return min(forks, key=lambda pair: pair[1].leader in pair[0].members, default=[])
 
 
 def _are_rivals(one: Status, other: Status) -> bool:

@@ -18,9 +18,11 @@ from msgspec.structs import replace
 
 from zraft.raft.core import Raft
 from zraft.raft.messages import Heartbeat, ReadIndexResponse
+from zraft.raft.ready import Note
 from zraft.raft.types import NodeId
 from zraft.replica.environment import Environment
 from zraft.replica.membership.addresses import Addresses
+from zraft.replica.membership.forks import Forks
 from zraft.replica.membership.generationrule import MEMBERS_TIMEOUTS, Decision, Situation, decide
 from zraft.replica.membership.lastwrite import LastWrite
 from zraft.replica.reminders import Reminders
@@ -79,6 +81,7 @@ class Generations:
         self._asked_at: dict[tuple[NodeId, str], float] = {}
         """When a probe was last sent to each node and address."""
         self._last_write = LastWrite(raft.log)
+        self.forks = Forks(raft, LASTING_TIMEOUTS * self._timeout_ms)
         self._reminders = Reminders(self._remind)
         self.deadline = raft.now if self._address else inf
         """When to call `turn` next."""
@@ -115,6 +118,11 @@ class Generations:
         self._asked_at.clear()
         if self.deadline < inf:
             self.deadline = now
+
+    def forked(self, note: Note, now: float) -> None:
+        """Handle a note of the core that shows a second side within this generation; see `forks`."""
+        self.forks.noted(note, now)
+        self._reminders.log(self.warnings() + self.forks.conflicts(now), now)
 
     def called(self, source: NodeId, generation: Generation, message: PeerMessage, address: str, now: float) -> None:
         """Answer a message of another generation, whose sender is at `address`."""
@@ -307,6 +315,7 @@ class Generations:
             last_write_index=index,
             last_write_ms=at_ms,
             has_joined_hosts=raft.settings.is_joined_host,
+            term=raft.term,
         )
 
     @property
@@ -317,8 +326,10 @@ class Generations:
         return raft.leader if raft.leader == raft.id or (is_heard and raft.hears_leader()) else None
 
     def rivals(self) -> list[Side]:
-        """Return the other generations of this cluster that have a leader."""
-        return list({each.side.generation: each.side for _, each in self._relatives() if each.side.leader}.values())
+        """Return the other sides of this cluster that have a leader."""
+        sides = {each.side.generation: each.side for _, each in self._relatives() if each.side.leader}
+        fork = self.forks.other_side(self.mark.generation, self._environment.clock.now_ms())
+        return [*sides.values()] if fork is None else [*sides.values(), fork]
 
     def _serving_sides(self) -> list[Side]:
         """Return the sides of a split brain, the newest first; none unless this node's side is among them."""
@@ -346,7 +357,7 @@ class Generations:
     def warnings(self) -> list[str]:
         """Return what the operator must know about other generations."""
         if self.mark.stays_out_for or not (self._heard or self._callers):
-            return [*filter(None, [self.stays_out()])]
+            return [*filter(None, [self.stays_out() or self.split_brain()])]
         found = [*filter(None, [self.split_brain()])]
         found += splitbrain.about_others_out(sorted(node for node, each in self._relatives() if each.stays_out))
         found += [

@@ -1,0 +1,60 @@
+"""Notices that the log of this node has forked from that of its own generation.
+
+Raft assumes that a disk keeps what it has synced. The first host of a cluster, set back to an image from before the
+joins, is the only voter that it knows. So it elects itself, and commits entries of its own. When the real leader
+reaches it, the core notes a second leader of its term, or a leader that contradicts a committed entry.
+
+No node is stopped for this: only the operator knows whose writes matter.
+"""
+
+from math import inf
+from typing import NamedTuple
+
+from zraft.raft.core import Raft
+from zraft.raft.ready import Note
+from zraft.raft.types import NodeId, Term
+from zraft.wire import splitbrain
+from zraft.wire.generations import Generation, Side
+
+NOTES = ("second_leader", "contradicted")
+"""The notes of the core that show a fork. They recur with each heartbeat while the other leader is heard."""
+
+
+class _Sign(NamedTuple):
+    leader: NodeId = ""
+    term: Term = 0
+    until: float = -inf
+
+
+class Forks:
+    """Keeps the last sign of each kind for `lasting_ms`."""
+
+    def __init__(self, raft: Raft, lasting_ms: float) -> None:
+        self._raft = raft
+        self._lasting_ms = lasting_ms
+        self._signs = dict.fromkeys(NOTES, _Sign())
+
+    def noted(self, note: Note, now: float) -> None:
+        """Record one of the `NOTES`."""
+        self._signs[note.kind] = _Sign(str(note.data["source"]), self._raft.term, now + self._lasting_ms)
+
+    def other_side(self, generation: Generation, now: float) -> Side | None:
+        """Return what is known of the side of a second leader. It has this node as a member, since it calls here."""
+        raft = self._raft
+        sign = self._signs["second_leader"]
+        if now >= sign.until or sign.term != raft.term or raft.leader != raft.id:
+            return None
+        return Side(generation, sign.leader, (sign.leader, raft.id), term=sign.term)
+
+    def conflicts(self, now: float) -> list[str]:
+        """Return the repair if a leader contradicts what this node has committed."""
+        sign = self._signs["contradicted"]
+        if now >= sign.until:
+            return []
+        node = self._raft.id
+        steps = splitbrain.replacement(node, sign.leader, has_joined_hosts=self._raft.settings.is_joined_host)
+        conflict = (
+            f"the leader {sign.leader} contradicts what {node} has committed, as after {node} was set back to an old"
+            f" image; to repair {node}: {steps}"
+        )
+        return [conflict]
