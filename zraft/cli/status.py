@@ -61,6 +61,7 @@ _KEYS = (
         "starved_ms",
         "unconnected",
         "floating_ips",
+        "unrecorded",
     ),
 )
 
@@ -105,9 +106,10 @@ def status(
 
     Exit code 3: no node answers. With --strict and without --check, that is 1 too.
 
-    --watch prints a line at its start, and whenever the verdict's level or the job's node changes. It goes on when no
-    node answers. CMD runs for each line, with ZRAFT_VERDICT, ZRAFT_MESSAGE and ZRAFT_JOB_NODE in its environment. If
-    CMD fails or takes more than 20 s, it is tried again with the newest message.
+    --watch prints a line at its start, and whenever the verdict's level, the job's node, or the set of nodes that are
+    down or unfit changes. It goes on when no node answers. CMD runs for each line, with ZRAFT_VERDICT, ZRAFT_MESSAGE
+    and ZRAFT_JOB_NODE in its environment. If CMD fails or takes more than 20 s, it is tried again with the newest
+    message.
     """
     command = after_dashes(context) or []
     if watches:
