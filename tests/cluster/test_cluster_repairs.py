@@ -68,7 +68,7 @@ def test_restore_on_one_member_is_refused_until_the_others_are_silent(hosts):
         hosts.on(host, "cluster", "down")
     shutil.rmtree(hosts.place / "c/data")
     file.write_text(with_new_id)
-    hosts.on("c", *restore)
+    assert "no answer from a b" in hosts.on("c", *restore).stderr
 
 
 @pytest.mark.parametrize(("successors", "said"), [("b", "SPLIT BRAIN"), ("cb", "contradicts")])

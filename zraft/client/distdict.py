@@ -18,7 +18,15 @@ from zraft.client.patterns.mirror import Mirror, is_item
 from zraft.client.transactions import Compare, Delete, Put, raw
 from zraft.config import Config
 from zraft.errors import ConfigError, InvalidRequest, TooLarge, Unavailable, ZraftError
-from zraft.machines.kv.commands import COUNTS, KEY_BYTES_HIGHEST, KeyValue, Range, Removed, TransactionResult
+from zraft.machines.kv.commands import (
+    COUNTS,
+    KEY_BYTES_HIGHEST,
+    OPERATIONS_MAX,
+    KeyValue,
+    Range,
+    Removed,
+    TransactionResult,
+)
 from zraft.system.clock import monotonic
 
 if TYPE_CHECKING:
@@ -282,12 +290,18 @@ class DistDict(MutableMapping[str, Any]):
             self._mirror.note_empty(revision)
         else:  # Any range may have the key of a lock by the time it is deleted.
             self._mirror.reload()
+            keys = [*self]
+            batches = [keys[at : at + OPERATIONS_MAX] for at in range(0, len(keys), OPERATIONS_MAX)]
             self._wait_for_all(
-                [(self._kv.submit_transaction(then=[Delete(key)]), partial(self._note_removal, key)) for key in self]
+                [
+                    (self._kv.submit_transaction(then=[*map(Delete, each)]), partial(self._note_removals, each))
+                    for each in batches
+                ]
             )
 
-    def _note_removal(self, name: str, done: TransactionResult) -> None:
-        self._note(name, None, done.revision)
+    def _note_removals(self, names: Iterable[str], done: TransactionResult) -> None:
+        for name in names:
+            self._note(name, None, done.revision)
 
     def _wait_for_all(self, futures: Iterable[tuple[Future[Any], Callable[[Any], None] | None]]) -> None:
         """Wait for all futures, and pass each result to its callback; then raise the first error, if any."""
@@ -364,7 +378,7 @@ class DistDict(MutableMapping[str, Any]):
         if self._mirror is None:
             return self._kv.delete(name)
         done = self._kv.transaction(then=[Delete(name)])
-        self._note_removal(name, done)
+        self._note(name, None, done.revision)
         return any(isinstance(each, Removed) and each.count for each in done.results)
 
     def _swap(self, name: str | bytes, expected: int | None, value: bytes | None) -> int | None:

@@ -46,22 +46,24 @@ def refuse_restore_if_served(config: Config) -> list[str]:
     try:
         recorded = with_recorded_id(config)
         members = read_members(recorded)
-        if not members.keys() - {node}:
-            return []
         hosts = [MemberHost(name, endpoints, "") for name, endpoints in members.items()]
         leader, running, warnings = _ask_until_settled(recorded, hosts)
     except FileNotFoundError:  # This node has never been a member.
         return []
     except (OSError, ValueError, ConfigError) as error:
         return [f"the members in {config.membership.file} were not asked whether they still serve: {error}"]
+    if leader == node and [*members] == [node]:
+        return []
     if leader is None:
+        if silent := " ".join(sorted(members.keys() - {node, *running})):
+            warnings.append(f"no answer from {silent}; if they return with their data, the job may run twice")
         return warnings + _still_running(running)
     undo = ""
     if recorded.cluster_id != config.cluster_id:
         undo = f'set cluster.id back to "{recorded.cluster.id}" in {config.path}; '
     raise InvalidRequest(
         f"the members still serve, and {leader} leads, so nothing was restored: that would make a second cluster, with"
-        f" a second copy of the job. To repair {node} and keep all writes: stop it (zraft cluster down); {undo}move"
+        f" a second copy of the job. To repair {node} and keep all writes: stop it, if it runs; {undo}move"
         f" {config.data_directory(node)} aside, if it is there; start it (zraft cluster up --detach); and run zraft"
         f" member replace {node}. To roll the whole cluster back, and lose all writes since the backup, first stop all"
         " members: see zraft help backup"
