@@ -11,7 +11,8 @@ from zraft import Client, __version__
 from zraft.cli import commands
 from zraft.cli.common.aliases import expanded
 from zraft.cluster.freshlosses import losses
-from zraft.cluster.rundirectory import RunDirectory, Scripts
+from zraft.cluster.rundirectory import RunDirectory
+from zraft.config.job.edit import JobEdit
 from zraft.errors import ConfigError
 
 
@@ -91,7 +92,7 @@ def test_wrong_value_is_not_taken_for_a_job():
 
 def test_client_takes_a_run_directory(tmp_path):
     (tmp_path / ".zraft").mkdir(mode=0o700)
-    RunDirectory(tmp_path / ".zraft").create(1, Scripts())
+    RunDirectory(tmp_path / ".zraft").create(1, JobEdit())
     with Client(".zraft", node="n1") as client:
         assert client.limits is not None
 
@@ -122,5 +123,5 @@ def test_token_from_standard_input_may_follow_the_dashes(monkeypatch):
 
 
 def test_node_whose_name_begins_with_a_dash_may_follow_the_dashes(tmp_path):
-    RunDirectory(tmp_path).create(1, Scripts())
+    RunDirectory(tmp_path).create(1, JobEdit())
     assert "there is no node '-a'" in refusal("status --dir . --timeout 0.01 -- -a")

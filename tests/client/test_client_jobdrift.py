@@ -11,11 +11,11 @@ from tests.awaiting import eventually
 from tests.cluster.statuses import status
 from zraft.client.observe import drift, jobdrift
 from zraft.cluster.unapplied import unapplied_edits
-from zraft.config import HookProgram
 from zraft.config.effective import Report, settings_of
+from zraft.config.job.definition import Hook, Mode, ShellLine
 from zraft.config.loading import load_file_alone
 from zraft.hooks import bundled
-from zraft.hooks.deciding.restartpolicy import Mode, RestartPolicy
+from zraft.hooks.deciding.restartpolicy import RestartPolicy
 from zraft.node import releaselink
 from zraft.wire.fitness import Condition
 
@@ -99,7 +99,7 @@ def test_release_is_the_target_of_the_link(tmp_path, cwd, line, name):
     (tmp_path / "app/releases/r2/src").mkdir(parents=True)
     (tmp_path / "app/current").symlink_to("releases/r2")
     (tmp_path / "alias").symlink_to("app")
-    script = HookProgram(("/bin/sh", "-c", line), cwd=str(tmp_path / cwd))
+    script = Hook(ShellLine(line), cwd=str(tmp_path / cwd))
     assert releaselink.release_name(script, str(tmp_path / "app/.zraft/cluster.yaml")) == name
 
 

@@ -3,15 +3,15 @@
 from pathlib import Path
 
 from zraft.cluster import fileflags
-from zraft.cluster.scriptflags import Scripts
 from zraft.config.environment import read_text
+from zraft.config.job.edit import JobEdit
 from zraft.config.machinelist import Choice
 
-NO_SCRIPTS, NO_MACHINES = Scripts(), Choice()
+NO_SCRIPTS, NO_MACHINES = JobEdit(), Choice()
 
 
 def save_flags(
-    file: Path, scripts: Scripts = NO_SCRIPTS, machines: Choice = NO_MACHINES, http: int | None = None
+    file: Path, scripts: JobEdit = NO_SCRIPTS, machines: Choice = NO_MACHINES, http: int | None = None
 ) -> tuple[str, ...]:
     """Return the notes on what the flags have replaced."""
     before = read_text(file, "the configuration")

@@ -13,7 +13,8 @@ from tests.manual import PAGE_OF
 from zraft import config
 from zraft.cli.service import unit_text
 from zraft.cluster import floatingip
-from zraft.cluster.scriptflags import Scripts
+from zraft.cluster.scriptflags import parse_flags
+from zraft.config.job.edit import JobEdit
 from zraft.config.schema import scripts_of
 from zraft.errors import ConfigError
 from zraft.floatingip.address import Assigned, FloatingIp, Interface, parse_all
@@ -72,9 +73,9 @@ def test_unusable_address_is_refused(text, why):
         interface_of(text)
 
 
-def written(tmp_path, more="", flags=None, addresses=("10.0.0.100/24",), **variables):
+def written(tmp_path, more="", addresses=("10.0.0.100/24",), **variables):
     settings = config.load(tmp_path / "cluster.yaml", text=NODES + more, env=variables)
-    return floatingip.with_hooks(NODES + more, settings, parse_all(addresses), flags or {})
+    return floatingip.with_hooks(NODES + more, settings, parse_all(addresses), JobEdit())
 
 
 def test_flag_writes_what_the_manual_shows(tmp_path):
@@ -112,14 +113,14 @@ def test_scripts_go_behind_the_addresses_and_keep_the_default_limits(tmp_path):
 def test_later_flags_keep_the_addresses_and_drop_the_short_limits(tmp_path):
     file = tmp_path / "cluster.yaml"
     file.write_text(written(tmp_path, addresses=BOTH[2:]))
-    assert not save_flags(file, Scripts.of("sleep 9", "true", "oneshot", None, "true x"))
+    assert not save_flags(file, parse_flags("sleep 9", "true", "oneshot", None, "true x"))
     shell, cwd = ["/bin/sh", "-c"], str(Path.cwd())
     assert yaml.safe_load(file.read_text())["hooks"] == {
         "leader": {"run": [*BOTH, "--", *shell, "sleep 9"], "mode": "oneshot", "cwd": cwd},
         "follower": {"run": [*BOTH, "--", *shell, "true"], "cwd": cwd},
         "check": {"run": [*shell, "true x"], "cwd": cwd},
     }
-    save_flags(file, Scripts.of("none", None, None, None, "none"))
+    save_flags(file, parse_flags("none", None, None, None, "none"))
     hooks = yaml.safe_load(file.read_text())["hooks"]
     assert hooks["leader"]["run"] == BOTH and "check" not in hooks
 
@@ -130,7 +131,7 @@ def test_none_removes_the_addresses_and_their_short_limits(tmp_path, hooks):
         return config.load(tmp_path / "cluster.yaml", text=text, env={})
 
     text = written(tmp_path, hooks)
-    after = load(floatingip.with_hooks(text, load(text), floatingip.checked(["none"]), {})).hooks
+    after = load(floatingip.with_hooks(text, load(text), floatingip.checked(["none"]), JobEdit())).hooks
     assert scripts_of(after) == scripts_of(load(NODES + hooks).hooks)
     assert (after.grace_ms, after.yield_after_ms) == (5_000, None)
 

@@ -13,7 +13,7 @@ from tests.executables import write_script
 from zraft import config
 from zraft.cli import commands
 from zraft.cluster.launch import UpOptions, prepare
-from zraft.cluster.scriptflags import Scripts
+from zraft.cluster.scriptflags import as_words, parse_flags
 from zraft.errors import ConfigError
 from zraft.floatingip.commandline import Call, setting_text
 from zraft.hooks.checking import summary
@@ -37,10 +37,10 @@ def here(place, monkeypatch):
 
 
 def up(*job, leader=None, follower=None, env_file=None, check=None, grace=None, directory=RUN, **more):
-    scripts = Scripts.of(
+    scripts = parse_flags(
         leader, follower, None, env_file, check, job=job or None, grace_s=grace, run_directory=directory
     )
-    launch = prepare(UpOptions(scripts=scripts, directory=directory, **more), {}, lambda _: True)
+    launch = prepare(UpOptions(edit=scripts, directory=directory, **more), {}, lambda _: True)
     launch.lock.release()
     return launch._replace(settings=config.load(launch.settings.path, env=launch.environment))
 
@@ -222,7 +222,7 @@ def test_redirection_of_bash_is_warned_of():
 def test_hook_in_place_of_a_job_says_what_it_keeps():
     up("./job")
     assert "keeps mode: service, inherit_env: true, sigterm: group from" in " ".join(up(leader="job").notes)
-    launch = prepare(UpOptions(scripts=Scripts.of("true", None, "oneshot", None), directory=RUN), {}, lambda _: True)
+    launch = prepare(UpOptions(edit=parse_flags("true", None, "oneshot", None), directory=RUN), {}, lambda _: True)
     launch.lock.release()
     assert "keeps inherit_env: true, sigterm: group from" in " ".join(launch.notes)
     assert "script keeps" not in " ".join(up("./job").notes)
@@ -287,8 +287,8 @@ def test_large_environment_reaches_a_job_behind_a_floating_ip():
 
 
 def test_restart_and_stop_signal_are_saved_and_reach_the_guard():
-    scripts = Scripts.of("./job", None, None, None, on_success="Restart", stop_signal="sigquit", run_directory=RUN)
-    prepare(UpOptions(scripts=scripts, directory=RUN), {}, lambda _: True).lock.release()
+    scripts = parse_flags("./job", None, None, None, on_success="Restart", stop_signal="sigquit", run_directory=RUN)
+    prepare(UpOptions(edit=scripts, directory=RUN), {}, lambda _: True).lock.release()
     assert (saved()["leader"]["on_success"], saved()["leader"]["stop_signal"]) == ("restart", "QUIT")
     order = order_of(up())
     assert (order["is_service"], order["stop_signal"], order["daemon_within_ms"]) == (True, 3, 0)
@@ -300,13 +300,13 @@ def test_restart_and_stop_signal_are_saved_and_reach_the_guard():
 )
 def test_wrong_keyword_of_a_job_is_refused(flags, message):
     with pytest.raises(ConfigError, match=message):
-        Scripts.of(None, None, None, None, job=("./job",), **flags)
+        parse_flags(None, None, None, None, job=("./job",), **flags)
 
 
 def test_leader_check_is_a_check_until_a_plain_one_replaces_it():
-    scripts = Scripts.of(None, None, None, None, leader_check="./job x", job=("./job",), run_directory=RUN)
-    assert "--leader-check 'exec ./job x'" in scripts.words
-    prepare(UpOptions(scripts=scripts, directory=RUN), {}, lambda _: True).lock.release()
+    scripts = parse_flags(None, None, None, None, leader_check="./job x", job=("./job",), run_directory=RUN)
+    assert "--leader-check 'exec ./job x'" in as_words(scripts)
+    prepare(UpOptions(edit=scripts, directory=RUN), {}, lambda _: True).lock.release()
     assert saved()["check"] == {
         "run": ["/bin/sh", "-c", "exec ./job x"],
         "cwd": "..",
@@ -316,4 +316,4 @@ def test_leader_check_is_a_check_until_a_plain_one_replaces_it():
     assert up().settings.hooks.check.only_leader
     assert not up(check="./job y").settings.hooks.check.only_leader and "only_leader" not in saved()["check"]
     with pytest.raises(ConfigError, match="exclude each other"):
-        Scripts.of(None, None, None, None, "./job", leader_check="./job")
+        parse_flags(None, None, None, None, "./job", leader_check="./job")

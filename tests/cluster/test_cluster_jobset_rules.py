@@ -11,7 +11,7 @@ from tests.executables import write_script
 from zraft.cli import commands
 from zraft.cluster import jobchange
 from zraft.cluster.launch import UpOptions, prepare
-from zraft.cluster.scriptflags import Scripts
+from zraft.cluster.scriptflags import parse_flags
 from zraft.config.edit import with_value
 from zraft.errors import ConfigError
 from zraft.files import Lock
@@ -45,8 +45,8 @@ def job(capsys):
 
 
 def up(*command, **flags):
-    scripts = Scripts.of(None, None, None, None, job=command or None, run_directory=RUN, **flags)
-    prepare(UpOptions(scripts=scripts, directory=RUN), {"PATH": os.environ["PATH"]}, lambda _: True).lock.release()
+    scripts = parse_flags(None, None, None, None, job=command or None, run_directory=RUN, **flags)
+    prepare(UpOptions(edit=scripts, directory=RUN), {"PATH": os.environ["PATH"]}, lambda _: True).lock.release()
 
 
 def edit(**keys):
@@ -69,9 +69,9 @@ def test_hook_in_place_of_a_job_starts_afresh(job, here):
 
 
 def test_variables_of_the_earlier_shell_are_named_before_they_are_forgotten(capsys):
-    scripts = Scripts.of(None, None, None, None, job=["./a"], run_directory=RUN)
+    scripts = parse_flags(None, None, None, None, job=["./a"], run_directory=RUN)
     shell = {"PATH": os.environ["PATH"], "DATABASE": "shop", "PASSWORD": "hunter2"}
-    prepare(UpOptions(scripts=scripts, directory=RUN), shell, lambda _: True).lock.release()
+    prepare(UpOptions(edit=scripts, directory=RUN), shell, lambda _: True).lock.release()
     words = ["job", "set", "--script-env-file", "job.env", "--", "./b"]
     assert commands.run(words) == 0
     assert "was given with DATABASE. " in capsys.readouterr().err

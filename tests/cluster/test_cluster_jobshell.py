@@ -10,9 +10,9 @@ from tests.executables import write_script
 from zraft import config
 from zraft.cli import commands, service
 from zraft.cluster.launch import UpOptions, prepare
-from zraft.cluster.scriptflags import Scripts
+from zraft.cluster.scriptflags import parse_flags
 from zraft.errors import ConfigError
-from zraft.hooks.checking.preflight import Job, why_cannot_run
+from zraft.hooks.checking.preflight import Needs, why_cannot_run
 from zraft.hooks.programs import hook_settings
 from zraft.hooks.scriptenv import SHIM_DIRECTORY
 from zraft.supervisor.reload import Reload
@@ -31,8 +31,8 @@ def up(place, monkeypatch):
         monkeypatch.chdir(place / at)
         monkeypatch.setenv("PWD", str(place / at))
         monkeypatch.setenv("PATH", path)
-        scripts = Scripts.of(leader, None, None, env_file, job=job or None, run_directory=Path(run))
-        options = UpOptions(scripts=scripts, directory=Path(run), fresh=fresh)
+        scripts = parse_flags(leader, None, None, env_file, job=job or None, run_directory=Path(run))
+        options = UpOptions(edit=scripts, directory=Path(run), fresh=fresh)
         launch = prepare(options, {"PATH": path, **variables}, lambda _: True)
         launch.lock.release()
         program = hook_settings(config.load(launch.settings.path, env=launch.environment), "n1", {}).programs["leader"]
@@ -137,7 +137,7 @@ def test_dry_run_shows_the_saved_path(up, place, capsys):
 
 def preflight_of(run_directory):
     settings = config.load(run_directory / "cluster.yaml", env={})
-    return why_cannot_run(Job.of(settings, settings.hooks.program("leader")))
+    return why_cannot_run(Needs.of(settings, settings.hooks.program("leader")))
 
 
 def test_program_is_searched_on_the_path_of_the_env_file(up, place):

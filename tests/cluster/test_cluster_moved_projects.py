@@ -19,7 +19,7 @@ from tests.executables import write_script
 from zraft import config
 from zraft.cluster import launch
 from zraft.cluster.rundirectory import record_control
-from zraft.cluster.scriptflags import Scripts
+from zraft.cluster.scriptflags import parse_flags
 from zraft.config.loading import load_file_alone
 from zraft.config.machinelist import Choice
 from zraft.errors import ConfigError
@@ -34,9 +34,9 @@ REFUSED = "refused"
 def start(project: Path, directory: str | Path = ".zraft", leader: str | None = None, **more) -> Path | str:
     """Start in a project; return the project whose job the nodes run, or `REFUSED`."""
     with chdir(project):
-        scripts = Scripts.of(leader, more.pop("follower", None), None, None, run_directory=Path(directory))
+        scripts = parse_flags(leader, more.pop("follower", None), None, None, run_directory=Path(directory))
         try:
-            started = launch.prepare(launch.UpOptions(1, Path(directory), scripts=scripts, **more), {}, lambda _: True)
+            started = launch.prepare(launch.UpOptions(1, Path(directory), edit=scripts, **more), {}, lambda _: True)
         except ConfigError as error:
             print(error)
             return REFUSED

@@ -12,7 +12,9 @@ from tests.executables import write_script
 from tests.sandbox import path_of
 from zraft import config, files
 from zraft.cluster.launch import Launch, UpOptions, prepare
-from zraft.cluster.rundirectory import RunDirectory, Scripts, lock_data, lock_files, packaged_scripts
+from zraft.cluster.rundirectory import RunDirectory, lock_data, lock_files, packaged_scripts
+from zraft.cluster.scriptflags import parse_flags
+from zraft.config.job.edit import JobEdit
 from zraft.config.nodelist import add_node
 from zraft.errors import ConfigError
 
@@ -132,8 +134,8 @@ def test_fresh_deletes_only_files_of_zraft(place: Path):
 
 
 def test_fresh_names_what_it_drops_before_and_after(place: Path):
-    job = Scripts.of(None, None, None, None, job=["sleep", "9"], grace_s=2)
-    prepared(UpOptions(nodes=5, directory=place / "d", scripts=job), env={"PATH": os.defpath})
+    job = parse_flags(None, None, None, None, job=["sleep", "9"], grace_s=2)
+    prepared(UpOptions(nodes=5, directory=place / "d", edit=job), env={"PATH": os.defpath})
     asked = []
     launch = prepared(UpOptions(directory=place / "d", fresh=True), lambda text: not asked.append(text))
     for lost in ("the job", "grace_ms", "2 of the 5 nodes"):
@@ -142,7 +144,7 @@ def test_fresh_names_what_it_drops_before_and_after(place: Path):
 
 
 def test_fresh_does_not_name_a_job_that_is_given_again(place: Path):
-    wish = UpOptions(directory=place / "d", scripts=Scripts.of(None, None, None, None, job=["sleep", "9"]), fresh=True)
+    wish = UpOptions(directory=place / "d", edit=parse_flags(None, None, None, None, job=["sleep", "9"]), fresh=True)
     prepared(wish, env={"PATH": os.defpath})
     assert "dropped" not in str(prepared(wish, lambda text: True, env={"PATH": os.defpath}).notes)
 
@@ -222,9 +224,9 @@ def test_long_path_gets_short_socket_names(place: Path):
 
 def test_scripts_are_saved_for_next_start(place: Path):
     one, two = write_script(place / "one.sh"), write_script(place / "two.sh")
-    first = prepared(UpOptions(directory=place / "d", scripts=Scripts(leader=one)))
+    first = prepared(UpOptions(directory=place / "d", edit=JobEdit(leader=one)))
     assert first.settings.hooks.leader == str(one)
-    later = prepared(UpOptions(directory=place / "d", scripts=Scripts(leader=two, follower=one)))
+    later = prepared(UpOptions(directory=place / "d", edit=JobEdit(leader=two, follower=one)))
     assert config.load(later.settings.path, env=later.environment).hooks.leader == str(two)
     hooks = prepared(UpOptions(directory=place / "d")).settings.hooks
     assert (hooks.leader, hooks.follower) == (str(two), str(one))
@@ -233,30 +235,30 @@ def test_scripts_are_saved_for_next_start(place: Path):
 def test_scripts_for_a_configuration_file_are_not_saved(place: Path):
     """The file belongs to the user; a line names both scripts."""
     one, two = write_script(place / "one.sh"), write_script(place / "two.sh")
-    file = Path(prepared(UpOptions(directory=place / "d", scripts=Scripts(leader=one))).settings.path)
+    file = Path(prepared(UpOptions(directory=place / "d", edit=JobEdit(leader=one))).settings.path)
     before = file.read_text()
-    launch = prepared(UpOptions(file=file, scripts=Scripts(leader=two, follower=two)))
+    launch = prepared(UpOptions(file=file, edit=JobEdit(leader=two, follower=two)))
     assert launch.notes == (
         f"note: leader script: {two}, for this start only; {file} names {one}",
         f"note: follower script: {two}, for this start only; {file} names none",
     )
-    assert prepared(UpOptions(file=file, scripts=Scripts(leader=one))).notes == ()
+    assert prepared(UpOptions(file=file, edit=JobEdit(leader=one))).notes == ()
     assert file.read_text() == before
 
 
 def test_scripts_that_cannot_be_saved_are_named(place: Path):
     one, two = write_script(place / "one.sh"), write_script(place / "two.sh")
-    file = Path(prepared(UpOptions(directory=place / "d", scripts=Scripts(leader=one))).settings.path)
+    file = Path(prepared(UpOptions(directory=place / "d", edit=JobEdit(leader=one))).settings.path)
     text = file.read_text()
     file.write_text(text[: text.index("hooks:\n")] + f"hooks:\n  ? leader\n  : {one}\n")
-    notes = prepared(UpOptions(directory=place / "d", scripts=Scripts(leader=two))).notes
+    notes = prepared(UpOptions(directory=place / "d", edit=JobEdit(leader=two))).notes
     assert notes[0] == f"note: leader script: {two}, for this start only; {file} names {one}"
 
 
 def test_script_is_saved_with_absolute_path(place: Path, monkeypatch: pytest.MonkeyPatch):
     write_script(place / "one.sh")
     monkeypatch.chdir(place)
-    prepared(UpOptions(directory=place / "d", scripts=Scripts(leader=Path("one.sh"))))
+    prepared(UpOptions(directory=place / "d", edit=JobEdit(leader=Path("one.sh"))))
     assert prepared(UpOptions(directory=place / "d")).settings.hooks.leader == f"{place}/one.sh"
 
 
@@ -279,8 +281,8 @@ def test_unusable_script_is_refused_before_any_write(place: Path, unfit: Callabl
     path = place / "unfit.sh"
     why = unfit(path)
     for wish, env, name in (
-        (UpOptions(directory=place / "d", scripts=Scripts(leader=path)), {}, "--leader-script"),
-        (UpOptions(directory=place / "d", scripts=Scripts(follower=path)), {}, "--follower-script"),
+        (UpOptions(directory=place / "d", edit=JobEdit(leader=path)), {}, "--leader-script"),
+        (UpOptions(directory=place / "d", edit=JobEdit(follower=path)), {}, "--follower-script"),
         (UpOptions(directory=place / "d"), {"ZRAFT_HOOKS_LEADER": str(path)}, "ZRAFT_HOOKS_LEADER"),
         (UpOptions(directory=place / "d"), {"ZRAFT_SCRIPT_FOLLOWER_PATH": str(path)}, "ZRAFT_SCRIPT_FOLLOWER_PATH"),
     ):
@@ -294,7 +296,7 @@ def test_unusable_script_is_refused_before_any_write(place: Path, unfit: Callabl
 
 def test_missing_script_of_configuration_is_refused(place: Path):
     path = write_script(place / "one.sh")
-    file = prepared(UpOptions(directory=place / "d", scripts=Scripts(leader=path))).settings.path
+    file = prepared(UpOptions(directory=place / "d", edit=JobEdit(leader=path))).settings.path
     path.unlink()
     for wish in (UpOptions(directory=place / "d"), UpOptions(file=Path(file))):
         with pytest.raises(ConfigError, match=rf"^hooks\.leader: {path} \(in {file}\): there is no such file"):
@@ -304,7 +306,7 @@ def test_missing_script_of_configuration_is_refused(place: Path):
 def test_invalid_fresh_cluster_keeps_old_one(place: Path):
     first = prepared(UpOptions(directory=place / "d"))
     with pytest.raises(ConfigError, match="--leader-script"):
-        prepared(UpOptions(directory=place / "d", fresh=True, scripts=Scripts(leader=place / "none")))
+        prepared(UpOptions(directory=place / "d", fresh=True, edit=JobEdit(leader=place / "none")))
     with pytest.raises(ConfigError, match="ZRAFT_LOG_LEVEL"):
         prepared(UpOptions(directory=place / "d", fresh=True), env={"ZRAFT_LOG_LEVEL": "LOUD"})
     assert prepared(UpOptions(directory=place / "d")).settings.cluster.id == first.settings.cluster.id
@@ -319,7 +321,7 @@ def test_invalid_variable_creates_no_directory(place: Path):
 def test_flag_overrides_both_script_variables(place: Path):
     one, two = write_script(place / "one.sh"), write_script(place / "two.sh")
     env = {"ZRAFT_SCRIPT_LEADER_PATH": str(two), "ZRAFT_HOOKS_LEADER": str(two)}
-    launch = prepared(UpOptions(directory=place / "d", scripts=Scripts(leader=one)), env=env)
+    launch = prepared(UpOptions(directory=place / "d", edit=JobEdit(leader=one)), env=env)
     assert config.load(launch.settings.path, env=launch.environment).hooks.leader == str(one)
 
 
@@ -377,7 +379,7 @@ def test_full_disk_is_reported_with_file(place: Path, monkeypatch: pytest.Monkey
     (place / ".gitignore").touch()
     monkeypatch.setattr(os, "fsync", full)
     with pytest.raises(ConfigError) as refused:
-        RunDirectory(place).create(1, Scripts())
+        RunDirectory(place).create(1, JobEdit())
     assert str(refused.value) == (
         f"{place}: cannot create a cluster: No space left on device: {place}/cluster.yaml.draft"
     )
@@ -391,7 +393,7 @@ def test_down_knows_the_lock_of_each_supervisor(place: Path):
 
 def test_repeated_flag_changes_nothing_and_does_not_outlive_an_edit(place: Path):
     one, file = write_script(place / "one.sh"), place / "d/cluster.yaml"
-    options = UpOptions(directory=place / "d", scripts=Scripts(leader=one))
+    options = UpOptions(directory=place / "d", edit=JobEdit(leader=one))
     prepared(options)
     file.write_text(text := file.read_text().replace(f'"{one}"', f"{{run: [{one}, -v], env: {{A: b}}}}"))
     launch = prepared(options)
@@ -403,9 +405,9 @@ def test_repeated_flag_changes_nothing_and_does_not_outlive_an_edit(place: Path)
 
 def test_leader_mode_needs_a_script_and_is_kept(place: Path):
     with pytest.raises(ConfigError, match="--leader-mode: there is no leader script"):
-        prepared(UpOptions(directory=place / "d", scripts=Scripts(mode="service")))
-    for scripts in (Scripts(write_script(place / "one.sh"), mode="service"), Scripts(mode="any")):
-        prepared(UpOptions(directory=place / "d", scripts=scripts))
+        prepared(UpOptions(directory=place / "d", edit=JobEdit(mode="service")))
+    for scripts in (JobEdit(write_script(place / "one.sh"), mode="service"), JobEdit(mode="any")):
+        prepared(UpOptions(directory=place / "d", edit=scripts))
         assert prepared(UpOptions(directory=place / "d")).settings.hooks.leader.mode == scripts.mode
 
 

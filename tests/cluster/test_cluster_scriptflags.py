@@ -12,8 +12,9 @@ from tests.executables import write_script
 from zraft import config
 from zraft.cluster import scriptnotes
 from zraft.cluster.launch import Launch, UpOptions, prepare
-from zraft.cluster.scriptflags import Scripts
+from zraft.cluster.scriptflags import as_words, parse_flags
 from zraft.config import HookProgram
+from zraft.config.job.definition import Job
 from zraft.config.schema import scripts_of
 from zraft.errors import ConfigError
 from zraft.hooks import bundled
@@ -32,7 +33,7 @@ def here(place: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
 
 def up(leader=None, follower=None, mode=None, env_file=None, **more) -> Launch:
     where = {} if "file" in more else {"directory": FILE.parent}
-    options = UpOptions(scripts=Scripts.of(leader, follower, mode, env_file), **where | more)
+    options = UpOptions(edit=parse_flags(leader, follower, mode, env_file), **where | more)
     launch = prepare(options, {}, lambda _: True)
     launch.lock.release()
     return launch
@@ -116,7 +117,7 @@ def test_none_removes_a_script_for_later_starts_too(here: Path) -> None:
     launch = up("none")
     assert any(f"sh lead.sh, with env_file {here}/.env, is no longer in" in note for note in launch.notes)
     assert [*saved()] == ["follower"]
-    assert all(bundled.is_default(of_nodes(each).program("leader").run) for each in (launch, up(), up("none")))
+    assert all(bundled.is_default(Job.of(of_nodes(each)).leader) for each in (launch, up(), up("none")))
     up(follower="none")
     assert saved() == {}
     up("./lead.sh")
@@ -153,7 +154,7 @@ def test_env_file_needs_a_script_and_must_exist(leader: str | None, file: str, w
 
 
 def test_words_repeat_the_flags_for_another_host(here: Path) -> None:
-    words = shlex.split(Scripts.of("sh 'lead.sh' | cat", "none", None, ".env").words)
+    words = shlex.split(as_words(parse_flags("sh 'lead.sh' | cat", "none", None, ".env")))
     assert words == [
         "--leader-script",
         "sh 'lead.sh' | cat",
@@ -207,8 +208,8 @@ def test_files_and_rules_of_the_user_are_not_hidden_from_git() -> None:
 
 def test_start_period_is_saved_with_the_check_and_needs_one() -> None:
     def start(check, seconds) -> None:
-        scripts = Scripts.of(None, None, None, None, check, start_period_s=seconds)
-        prepare(UpOptions(directory=FILE.parent, scripts=scripts), {}, lambda _: True).lock.release()
+        scripts = parse_flags(None, None, None, None, check, start_period_s=seconds)
+        prepare(UpOptions(directory=FILE.parent, edit=scripts), {}, lambda _: True).lock.release()
 
     with pytest.raises(ConfigError, match="--start-period: there is no check"):
         start(None, 9)

@@ -13,7 +13,7 @@ from tests.executables import write_script
 from tests.ports import free_ports_in_a_row
 from zraft import config
 from zraft.cluster.launch import UpOptions, prepare
-from zraft.cluster.scriptflags import Scripts
+from zraft.cluster.scriptflags import parse_flags
 from zraft.config.edit import with_value
 from zraft.hooks.scriptenv import ScriptEnvironment
 
@@ -29,8 +29,8 @@ def here(place, monkeypatch):
 
 
 def up(*job, leader=None, follower=None, env_file=None, **flags):
-    scripts = Scripts.of(leader, follower, None, env_file, job=job or None, run_directory=FILE.parent, **flags)
-    launch = prepare(UpOptions(scripts=scripts, directory=FILE.parent), {"PATH": os.environ["PATH"]}, lambda _: True)
+    scripts = parse_flags(leader, follower, None, env_file, job=job or None, run_directory=FILE.parent, **flags)
+    launch = prepare(UpOptions(edit=scripts, directory=FILE.parent), {"PATH": os.environ["PATH"]}, lambda _: True)
     launch.lock.release()
     return "\n".join(launch.notes)
 

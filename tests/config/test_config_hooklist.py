@@ -8,8 +8,9 @@ import yaml
 from zraft import config
 from zraft.config.edit import UnusualLayout, with_option
 from zraft.config.hooklist import with_scripts
+from zraft.config.job.definition import Job
 from zraft.config.loading import load_file_alone
-from zraft.config.upoptions import Flags, with_flags
+from zraft.config.upoptions import Step
 
 NODES = "nodes:  # ours\n  - {id: n1, peer: 'ipc://p', client: 'ipc://c', events: 'ipc://e'}\n"
 CASES = {
@@ -46,11 +47,14 @@ CASES = {
 }
 
 
-def save_flags(file: Path, flags: Flags) -> bool:
+def save_flags(file: Path, flags: dict[str, str]) -> bool:
     """Write the flags into a file; return False if its format does not allow that."""
-    text, hooks = file.read_bytes().decode(), load_file_alone(str(file)).hooks
+    text = file.read_bytes().decode()
+    before = after = Job.of(load_file_alone(str(file)).hooks)
+    for key, value in flags.items():
+        after = Step.decoded(key, value).edit.apply(after)
     try:
-        file.write_bytes(with_scripts(text, hooks, with_flags(hooks, flags), file).encode())
+        file.write_bytes(with_scripts(text, before, after, file).encode())
     except UnusualLayout:
         return False
     return True

@@ -17,10 +17,10 @@ import yaml
 from tests.cluster.saved_flags import save_flags
 from tests.networktools import needs_root_and
 from zraft import config
-from zraft.cluster.scriptflags import Scripts
 from zraft.config import nodelist
 from zraft.config.clientfile import set_cluster_keys
 from zraft.config.edit import rewrite
+from zraft.config.job.edit import JobEdit
 from zraft.config.machinelist import Choice
 from zraft.errors import ConfigError
 from zraft.keys import new_pair
@@ -112,7 +112,7 @@ def document_of(random: Random) -> dict:
 
 
 def script_flags(file: Path, model: dict, random: Random) -> None:
-    save_flags(file, Scripts(Path("/new"), Path("/stop"), "oneshot"))
+    save_flags(file, JobEdit(Path("/new"), Path("/stop"), "oneshot"))
     hooks = model["hooks"] = model.get("hooks") or {}
     old = hooks["leader"] if isinstance(hooks.get("leader"), dict) else {}
     hooks |= {"leader": old | {"run": "/new", "mode": "oneshot"}, "follower": "/stop"}

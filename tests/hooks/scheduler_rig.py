@@ -2,7 +2,7 @@
 
 from typing import Any
 
-from zraft.hooks.deciding.restartpolicy import Mode
+from zraft.config.job.definition import Mode
 from zraft.hooks.deciding.scheduler import HookScheduler, NodeRole
 from zraft.hooks.programs import HookSettings, Program
 from zraft.raft.types import Role

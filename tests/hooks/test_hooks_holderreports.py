@@ -6,10 +6,11 @@ import pytest
 
 from tests.hooks.holder_rig import HOLDER
 from tests.hooks.hooks_rig import run_order
+from zraft.config.job.definition import Mode
 from zraft.floatingip.commandline import EXITED, STARTED, Call
 from zraft.floatingip.reports import CHANNEL, Receiver, sentence
 from zraft.hooks.deciding.lastrun import LastRun
-from zraft.hooks.deciding.restartpolicy import Mode, RestartPolicy
+from zraft.hooks.deciding.restartpolicy import RestartPolicy
 from zraft.hooks.guard.protocol import HOLDER_REPORTS, flaw
 from zraft.hooks.programs import Program
 from zraft.hooks.running.addressorder import for_addresses

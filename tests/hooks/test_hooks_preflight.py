@@ -10,7 +10,7 @@ import pytest
 from tests.awaiting import eventually
 from tests.executables import write_program, write_script
 from zraft.hooks.checking import preflight
-from zraft.hooks.checking.preflight import Job, why_cannot_run
+from zraft.hooks.checking.preflight import Needs, why_cannot_run
 from zraft.hooks.shellwords import exec_line
 from zraft.node import preflightwatch
 from zraft.raft.policy import Rank
@@ -82,7 +82,7 @@ def job(tmp_path):
         "bin/needs-other": "elsewhere",
     }.items():
         write_program(tmp_path / name, f"#!/usr/bin/env {words}\n")
-    return Job((), str(tmp_path), f"{tmp_path}/bin:later:/usr/bin:/bin")
+    return Needs((), str(tmp_path), f"{tmp_path}/bin:later:/usr/bin:/bin")
 
 
 @pytest.mark.parametrize("line", [*FAILS, *PASSES])
@@ -96,21 +96,21 @@ def test_check_fails_only_where_the_shell_does(job, line):
 
 def test_directory_and_user_must_exist(job):
     assert (
-        why_cannot_run(job._replace(run=("/bin/true",), cwd=f"{job.cwd}/gone"))
+        why_cannot_run(job._replace(words=("/bin/true",), cwd=f"{job.cwd}/gone"))
         == f"there is no directory {job.cwd}/gone"
     )
-    assert "no user 'no-such-user'" in why_cannot_run(job._replace(run=("/bin/true",), user="no-such-user"))
+    assert "no user 'no-such-user'" in why_cannot_run(job._replace(words=("/bin/true",), user="no-such-user"))
 
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="only root runs a job as another user")
 def test_user_must_reach_the_directory(job):
-    assert "not accessible to the user nobody" in why_cannot_run(job._replace(run=("/bin/true",), user="nobody"))
+    assert "not accessible to the user nobody" in why_cannot_run(job._replace(words=("/bin/true",), user="nobody"))
 
 
 @pytest.mark.parametrize(("module", "name"), [(preflight, "KEEPER"), (sys, "executable")])
 def test_installation_that_was_deleted_with_its_release_is_found(job, monkeypatch, module, name):
     monkeypatch.setattr(module, name, f"{job.cwd}/releases/1/gone")
-    assert "zraft's own installation is gone" in why_cannot_run(job._replace(run=("/bin/true",)))
+    assert "zraft's own installation is gone" in why_cannot_run(job._replace(words=("/bin/true",)))
 
 
 @pytest.mark.parametrize("is_required", [False, True])
@@ -120,7 +120,7 @@ def test_node_that_fails_is_the_last_resort(is_required):
 
 
 def test_watch_keeps_its_result_while_the_file_system_hangs(job, monkeypatch):
-    watch = preflightwatch.PreflightWatch(job._replace(run=("/gone",)))
+    watch = preflightwatch.PreflightWatch(job._replace(words=("/gone",)))
     hangs, goes_on = threading.Event(), threading.Event()
     monkeypatch.setattr(preflightwatch, "why_cannot_run", lambda job: (hangs.set(), goes_on.wait(), "")[2])
     watch.follow(job)

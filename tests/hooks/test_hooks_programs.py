@@ -10,12 +10,13 @@ import pytest
 from tests.executables import write_script
 from zraft import config
 from zraft.config import Config
+from zraft.config.job.definition import Mode
 from zraft.config.schema import HOOK_EVENTS
 from zraft.errors import ConfigError
 from zraft.hooks import programs as account
 from zraft.hooks.checking.startcheck import check_hooks
 from zraft.hooks.deciding.handover import parts, sentence, waits_ms
-from zraft.hooks.deciding.restartpolicy import Mode, OnFailure
+from zraft.hooks.deciding.restartpolicy import OnFailure
 from zraft.hooks.programs import RunContext, hook_settings, run_order
 from zraft.node.bootstrap import check_scripts
 

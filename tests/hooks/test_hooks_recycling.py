@@ -10,8 +10,8 @@ from msgspec.structs import replace
 from tests.hooks.scheduler_rig import BOTH, established, exits, following, restart, scheduler, serving
 from tests.simulation.job_trials import started
 from zraft import config
+from zraft.config.job.definition import Mode
 from zraft.hooks.deciding.healthcheck import CheckResult, CheckSettings, CheckState
-from zraft.hooks.deciding.restartpolicy import Mode
 from zraft.hooks.guard.runqueue import Release, RunEnd, RunQueue
 from zraft.hooks.programs import Program
 from zraft.hooks.scriptenv import ScriptEnvironment

@@ -12,8 +12,9 @@ from tests.hooks.scheduler_rig import (
     restart,
     serving,
 )
+from zraft.config.job.definition import Mode
 from zraft.hooks.deciding.healthcheck import CheckResult
-from zraft.hooks.deciding.restartpolicy import Backoff, Mode, OnFailure, Outcome, RestartPolicy
+from zraft.hooks.deciding.restartpolicy import Backoff, OnFailure, Outcome, RestartPolicy
 from zraft.wire.readiness import Readiness
 
 

@@ -6,9 +6,10 @@ import pytest
 
 from tests.hooks.scheduler_rig import BASE_ENV, BOTH, Hooks, cleaned, established, following, history, scheduler, told
 from zraft import config
+from zraft.config.job.definition import Mode
 from zraft.hooks.deciding.handover import free_from
 from zraft.hooks.deciding.healthcheck import CheckResult
-from zraft.hooks.deciding.restartpolicy import BACKOFF_FIRST_MS, OTHER_BACKOFF_MAX_MS, Mode, OnFailure
+from zraft.hooks.deciding.restartpolicy import BACKOFF_FIRST_MS, OTHER_BACKOFF_MAX_MS, OnFailure
 from zraft.hooks.deciding.scheduler import NodeRole
 from zraft.hooks.programs import REASONS, VARIABLES, Program
 from zraft.raft.types import Role

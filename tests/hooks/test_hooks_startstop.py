@@ -8,6 +8,7 @@ import pytest
 
 from tests.hooks.hooks_rig import lease
 from zraft import config
+from zraft.config.job.definition import Script
 from zraft.errors import ConfigError
 from zraft.hooks import bundled
 from zraft.hooks.checking.startcheck import check_hooks
@@ -40,9 +41,9 @@ def test_only_a_pair_of_the_user_without_a_mode_takes_turns(hooks: str, lasting:
 
 def test_default_script_with_a_new_command_is_the_users(tmp_path: Path) -> None:
     copy = Path(shutil.copy(bundled.DIRECTORY / "leader.sh", tmp_path))
-    assert bundled.is_default([str(copy)])
+    assert bundled.is_default(Script.parse([str(copy)]))
     copy.write_text(copy.read_text() + "docker start app\n")
-    assert not bundled.is_default([str(copy)])
+    assert not bundled.is_default(Script.parse([str(copy)]))
 
 
 @pytest.mark.processes

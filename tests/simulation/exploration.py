@@ -4,7 +4,7 @@ import argparse
 import sys
 import time
 
-from zraft.hooks.deciding.restartpolicy import Mode
+from zraft.config.job.definition import Mode
 from zraft.simulation.explorer.search import LONG, SHORT, Bounds, explore
 
 

@@ -5,7 +5,7 @@ from math import inf
 import pytest
 from msgspec.structs import replace
 
-from zraft.hooks.deciding.restartpolicy import Mode
+from zraft.config.job.definition import Mode
 from zraft.replica.scripts.scriptlease import LeaseHolder
 from zraft.simulation.explorer.host import Host, Situation, settings_of
 from zraft.simulation.explorer.search import SHORT, Bounds, explore

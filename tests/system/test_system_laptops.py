@@ -25,7 +25,8 @@ from zraft import Client, config
 from zraft.cli import commands
 from zraft.cluster import launch
 from zraft.cluster.rundirectory import RunDirectory, record_control
-from zraft.cluster.scriptflags import Scripts
+from zraft.cluster.scriptflags import parse_flags
+from zraft.config.job.edit import JobEdit
 from zraft.config.socketplace import with_usable_sockets
 from zraft.errors import ConfigError, StorageError
 from zraft.files import Lock
@@ -128,7 +129,7 @@ def test_open_directory_with_modes_keeps_its_sockets(place):
 def test_drive_without_modes_is_named_once_and_runs_a_job(place, monkeypatch):
     job = write_script(place / "job")
     drive.drop_modes(monkeypatch, place)
-    started = prepared(place, scripts=Scripts.of(None, None, None, None, job=[str(job)]))
+    started = prepared(place, edit=parse_flags(None, None, None, None, job=[str(job)]))
     assert str(started.notes).count("modes") == 1 and "chmod" not in str(started.notes)
     assert str(place) not in str(socket_directories(started.settings))
 
@@ -142,12 +143,12 @@ def test_new_secret_on_a_drive_without_modes_is_said_to_be_open(place, monkeypat
 
 
 def test_refused_script_on_a_drive_without_modes_names_a_cure_that_works(place, monkeypatch):
-    scripts = Scripts(write_script(place / "job"))
+    scripts = JobEdit(write_script(place / "job"))
     drive.drop_modes(monkeypatch, place)
     with pytest.raises(ConfigError, match="ZRAFT_HOOKS_CHECK_PERMISSIONS=false") as refusal:
-        prepared(place, scripts=scripts)
+        prepared(place, edit=scripts)
     assert "chmod" not in str(refusal.value)
-    assert prepared(place, {"ZRAFT_HOOKS_CHECK_PERMISSIONS": "false"}, scripts=scripts).settings.hooks.leader
+    assert prepared(place, {"ZRAFT_HOOKS_CHECK_PERMISSIONS": "false"}, edit=scripts).settings.hooks.leader
 
 
 def test_each_kind_of_lock_holds_a_file_that_was_just_created(place, monkeypatch):
@@ -276,7 +277,7 @@ def test_cluster_and_honcho_work_on_a_mount_without_modes(place):
 def test_client_and_monitor_from_before_the_first_start_follow_the_sockets(monkeypatch):
     with temporary_cluster("zl") as cluster:
         cluster.directory.mkdir()
-        RunDirectory(cluster.directory).create(1, Scripts())
+        RunDirectory(cluster.directory).create(1, JobEdit())
         with (
             Client(cluster.file, timeout_s=PATIENCE_S) as client,
             cluster.sandbox.running("monitor", "--brief") as monitor,

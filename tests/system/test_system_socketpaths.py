@@ -12,7 +12,7 @@ from tests.cli.whole_command import run_short
 from tests.sandbox import sandbox
 from zraft import Client, config
 from zraft.cluster.rundirectory import RunDirectory
-from zraft.cluster.scriptflags import Scripts
+from zraft.config.job.edit import JobEdit
 from zraft.config.socketplace import with_usable_sockets
 from zraft.errors import ConfigError, Unavailable
 from zraft.system.socketpaths import MOVED, is_listening
@@ -28,7 +28,7 @@ def moved():
     with sandbox("zm") as place:
         directory = RunDirectory(place / ".zraft")
         directory.open().release()
-        directory.create(1, Scripts())
+        directory.create(1, JobEdit())
         (directory.path / "run" / MOVED).touch()
         sockets = Path(config.load(directory.file, env={}).nodes[0].events.removeprefix("ipc://")).parent
         sockets.mkdir(0o700)

@@ -28,11 +28,11 @@ from zraft.cluster import faults, launch, scriptnotes
 from zraft.cluster.jobplace import JobPlace
 from zraft.cluster.rundirectory import FILE, RunDirectory, with_recorded_control
 from zraft.config import Config
+from zraft.config.job.edit import NONE
 from zraft.config.loading import refuse_discovery
 from zraft.config.machinelist import Choice
 from zraft.config.places import CHECKOUT, run_directory
 from zraft.config.projectpaths import typed_directory
-from zraft.config.upoptions import NONE
 from zraft.errors import ConfigError, InvalidRequest, KeyRefused, Unavailable
 from zraft.hooks.checking import summary
 from zraft.namedfiles import standard_input
@@ -138,16 +138,16 @@ def up(
     if file is not None and directory is not None:
         raise ConfigError(TWO_CLUSTERS)
     place = None if file else directory or run_directory()
-    scripts = flags.scripts(job_of(context), place)
+    edit = flags.edit(job_of(context), place)
     is_new_here = place is not None and directory is None and not place.is_absolute() and not (place / FILE).exists()
-    if is_new_here and scripts.leader not in (None, NONE):
+    if is_new_here and edit.leader not in (None, NONE):
         _refuse_below_member()
     options = launch.UpOptions(
         nodes=nodes,
         directory=place,
         file=file,
         fresh=fresh,
-        scripts=scripts,
+        edit=edit,
         env_file=env_file,
         http=http,
         machines=Choice.of(machine),
@@ -273,7 +273,7 @@ def logs(
         typer.Argument(metavar="[NODE]", help="Only this node, leader or follower; or supervisor for its own log."),
     ] = None,
     follow: Annotated[bool, typer.Option("--follow", "-f", help="Also print new lines, until Ctrl-C.")] = False,
-    scripts: Annotated[bool, typer.Option("--scripts", help="Only the output of your scripts.")] = False,
+    edit: Annotated[bool, typer.Option("--scripts", help="Only the output of your scripts.")] = False,
     tail: Annotated[
         int | None, typer.Option(metavar="N", min=0, help="Last N lines of each node; default: all, with -f 20.")
     ] = None,
@@ -287,23 +287,23 @@ def logs(
     settings = _load(directory, config_file)
     settings = _supervised(settings, is_named(directory, config_file)) or settings
     names, node = [member.id for member in settings.nodes], node and resolve_role(settings, node)
-    look_for_job = JobPlace(settings, print_note).look if scripts and settings.spans_hosts else lambda: None
+    look_for_job = JobPlace(settings, print_note).look if edit and settings.spans_hosts else lambda: None
     look_for_job()
     if node is not None and node not in (*names, "supervisor"):
         if settings.spans_hosts:
             raise InvalidRequest(f"{node}: this host has only the logs of {', '.join(names)} and supervisor")
         raise InvalidRequest(f"{node}: no such node; there are {', '.join(names)}, and supervisor")
     shown = names if node is None else [node]
-    kind = output.ScriptLog if scripts else output.LogFile
+    kind = output.ScriptLog if edit else output.LogFile
     files = [kind(name, Path(settings.log.directory) / f"{name}.log") for name in shown]
     colour = wants_colour(sys.stdout.fileno(), os.environ)
     prefixer = output.Prefixer(names, colour=colour)
-    if scripts and not scriptnotes.logs_output(settings):
+    if edit and not scriptnotes.logs_output(settings):
         print_note(f"log.level {settings.log.level} drops the output of your scripts; INFO keeps it")
 
     def text_of(line: output.LogLine) -> str:
-        head = prefixer.head(line.node) if scripts or node is None else ""
-        return f"{output.short_time(line, datetime.now(UTC).date())} " * scripts + head + line.text
+        head = prefixer.head(line.node) if edit or node is None else ""
+        return f"{output.short_time(line, datetime.now(UTC).date())} " * edit + head + line.text
 
     for line in output.recorded(files, _FOLLOW_TAIL if follow and tail is None else tail):
         print(text_of(line), flush=follow)

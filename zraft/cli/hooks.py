@@ -27,13 +27,14 @@ from zraft.client.observe.roles import resolve_role
 from zraft.client.transport.status import refreshed
 from zraft.cluster.localrecords import LocalRecords
 from zraft.config import Config
+from zraft.config.job.definition import Job, Mode, settings_in
 from zraft.config.jobrecord import JobRecord
 from zraft.config.schema import HOOK_EVENTS
 from zraft.errors import ConfigError, Unavailable
 from zraft.hooks.checking.shellcheck import check_commands
 from zraft.hooks.checking.startcheck import check_hooks, with_bundled
 from zraft.hooks.deciding.handover import parts, sentence, waits_ms
-from zraft.hooks.deciding.restartpolicy import Mode, OnFailure
+from zraft.hooks.deciding.restartpolicy import OnFailure
 from zraft.hooks.deciding.startstop import describe_bound
 from zraft.hooks.programs import HookSettings, Program, RunContext, hook_settings, run_order
 from zraft.system import family
@@ -121,7 +122,7 @@ def _as_text(config: Config, settings: HookSettings) -> Iterator[str]:
             yield f"{event}: {'; '.join(_properties(config, event, program))}"
         elif event in ("leader", "follower"):
             yield f"{event}: no program (zraft cluster up uses a script that comes with zraft)"
-    found = config.hooks.check
+    found = Job.of(config.hooks).check
     if found is not None:
         given = "required; " if found.required else ""
         given += "passes on one host only; " if found.only_one else ""
@@ -132,8 +133,8 @@ def _as_text(config: Config, settings: HookSettings) -> Iterator[str]:
         given += "" if found.cwd is None else f"in {found.cwd}; "
         given += "" if found.env_file is None else f"variables from {found.env_file}; "
         yield (
-            f"check: {shlex.join(found.run)}; every {found.interval_ms:,} ms, timeout {found.timeout_ms:,} ms; unfit"
-            f" after {found.fall} failures in a row, fit after {found.rise} successes; {given}{_owner(found.run[0])}"
+            f"check: {shlex.join(found.argv)}; every {found.interval_ms:,} ms, timeout {found.timeout_ms:,} ms; unfit"
+            f" after {found.fall} failures in a row, fit after {found.rise} successes; {given}{_owner(found.program)}"
         )
 
 
@@ -162,10 +163,9 @@ def _properties(config: Config, event: str, program: Program) -> Iterator[str]:
 def _as_keys(config: Config, settings: HookSettings) -> dict[str, Any]:
     """Return the programs for JSON, by event."""
     found = {event: _program_keys(config, event, program) for event, program in settings.programs.items()}
-    check = config.hooks.check
+    check = Job.of(config.hooks).check
     if check is not None:
-        options = {name: getattr(check, name) for name in check.__struct_fields__ if name != "run"}
-        found["check"] = {"run": list(check.run), **options, **_file(check.run[0])}
+        found["check"] = {"run": list(check.argv), **settings_in(check), **_file(check.program)}
     return found
 
 

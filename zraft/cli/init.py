@@ -14,6 +14,7 @@ from zraft.cli.common.tokentext import invitation, token_keys
 from zraft.cli.common.usage import JobCommand, job_of
 from zraft.cluster import firstnode, scriptnotes
 from zraft.cluster.host import Machine
+from zraft.cluster.scriptflags import as_words
 from zraft.config.endpoints import is_private
 from zraft.config.machinelist import Choice
 from zraft.config.places import run_directory
@@ -53,13 +54,13 @@ def init(
     """
     check_system()
     check_file_limit()
-    scripts = flags.scripts(job_of(context), directory or run_directory())
+    edit = flags.edit(job_of(context), directory or run_directory())
     machine = Machine.of(
         directory or run_directory(),
         node,
         listen,
         bind,
-        scripts,
+        edit,
         choice=Choice.of(machines),
         priority=priority,
         floating_ips=floating_ip or (),
@@ -67,7 +68,7 @@ def init(
     if not machine.directory.file.exists():
         machine.check_free((), print_note if no_start else None)
     settings, token = firstnode.create(machine._replace(warn=print_note), name)
-    options.note_scripts(settings, scripts)
+    options.note_scripts(settings, edit)
     where = options.where(settings, directory)
     try:
         state = options.not_started(settings, directory) if no_start else machine.start(timeout, process_start_ms())
@@ -82,7 +83,7 @@ def init(
         print(json.dumps(options.node_keys(settings, started=not no_start) | token_keys(token), indent=2))
         return
     options.note_unsaved(settings)
-    again = "".join(f" --floating-ip {each}" for each in machine.floating_ips) + machine.scripts.words
+    again = "".join(f" --floating-ip {each}" for each in machine.floating_ips) + as_words(machine.edit)
     output = [] if no_start else scriptnotes.output_lines(settings, where.strip())
     created = f"created the cluster {name} in {machine.directory.path}"
     print(created, state, *options.start_lines(settings), *output, invitation(token, again), sep="\n")

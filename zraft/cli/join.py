@@ -72,19 +72,19 @@ def join(
         job = None
     else:
         job = job_of(context)
-    scripts = flags.scripts(job, directory or run_directory())
+    edit = flags.edit(job, directory or run_directory())
     machine = Machine.of(
         directory or run_directory(),
         node,
         listen,
         bind,
-        scripts,
+        edit,
         choice=Choice.of(machines),
         priority=priority,
         floating_ips=floating_ip or (),
     )
     settings = joining.enter(machine, _token(words or ["-"]), timeout, print_note)
-    options.note_scripts(settings, scripts)
+    options.note_scripts(settings, edit)
     known = None if no_start else _take_part(machine, settings, timeout)
     if known is None:
         lines = [f"{settings.nodes[0].id} may join {settings.cluster.name}", options.not_started(settings, directory)]

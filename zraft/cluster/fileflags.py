@@ -9,18 +9,18 @@ from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from pathlib import Path
 
+from zraft.cluster import saving
 from zraft.cluster.rundirectory import RunDirectory
-from zraft.cluster.scriptflags import Scripts
 from zraft.config import jobrecord
 from zraft.config.edit import rewrite
 from zraft.config.environment import read_text
+from zraft.config.job.edit import JobEdit
 from zraft.config.jobrecord import JobRecord
 from zraft.config.loading import load_file_alone
 from zraft.config.machinelist import Choice
 from zraft.config.nodelist import with_gateways
 from zraft.config.projectpaths import FileBase
 from zraft.config.schema import scripts_of
-from zraft.config.upoptions import Command
 from zraft.errors import ConfigError
 from zraft.files import replace_text
 from zraft.supervisor.reload import load_supervised
@@ -29,7 +29,7 @@ from zraft.supervisor.reload import load_supervised
 def with_flags(
     file: Path,
     text: str,
-    scripts: Scripts,
+    edit: JobEdit,
     machines: Choice,
     environment: Mapping[str, str],
     *,
@@ -46,14 +46,14 @@ def with_flags(
     """
     if http is not None:
         text = with_gateways(text, load_supervised(file, environment, text), http, environment)
-    text, notes = scripts.written_in(file, text)
+    text, notes = saving.written_in(file, text, edit)
     if machines.machines:
         text = machines.written_in(file, text) or text
     return text, notes
 
 
-def save_job(file: Path, text: str, scripts: Scripts, record: JobRecord | None) -> None:
-    """Write the checked `text` that has the `scripts`, and the `record` of a new job's shell. The file may be new.
+def save_job(file: Path, text: str, edit: JobEdit, record: JobRecord | None) -> None:
+    """Write the checked `text` that has the `edit`, and the `record` of a new job's shell. The file may be new.
 
     Raises
     ------
@@ -62,11 +62,11 @@ def save_job(file: Path, text: str, scripts: Scripts, record: JobRecord | None) 
     """
     if not file.exists():
         RunDirectory(file.parent).write(text)
-        _save_record(file, scripts, record)
+        _save_record(file, edit, record)
         return
     with undone_after(ConfigError, file):
         _replace(file, text)
-        _save_record(file, scripts, record)
+        _save_record(file, edit, record)
 
 
 @contextmanager
@@ -97,11 +97,11 @@ def _replace(file: Path, text: str) -> None:
         rewrite(file, text)
 
 
-def _save_record(file: Path, scripts: Scripts, record: JobRecord | None) -> None:
+def _save_record(file: Path, edit: JobEdit, record: JobRecord | None) -> None:
     """Save the record of a new job, or remove that of a job that is gone."""
-    if record is not None and isinstance(scripts.leader, Command):
-        jobrecord.save(file, record, scripts.leader.cwd)
-    elif scripts.leader is not None:
+    if record is not None and edit.job_line is not None:
+        jobrecord.save(file, record, edit.job_line.cwd)
+    elif edit.leader is not None:
         saved = scripts_of(load_file_alone(str(file)).hooks)
         if not any(each.inherit_env for each in saved.values()):
             jobrecord.forget(file)

@@ -4,19 +4,14 @@ import os
 from collections.abc import Iterable, Sequence
 from pathlib import Path
 
+from msgspec.structs import replace
+
 from zraft.config import Config
-from zraft.config.addresshooks import (
-    EVENTS,
-    SHORT_LIMITS,
-    call_of,
-    has_only_addresses,
-    with_addresses,
-    without_addresses,
-)
 from zraft.config.edit import UnusualLayout, with_value
-from zraft.config.hooklist import with_scripts
+from zraft.config.hooklist import SHORT_LIMITS, with_scripts
+from zraft.config.job.definition import Job
+from zraft.config.job.edit import NONE, JobEdit
 from zraft.config.schema import Election, Heartbeat
-from zraft.config.upoptions import GRACE, NONE, Flags, with_flags
 from zraft.errors import ConfigError, ZraftError
 from zraft.floatingip.address import FloatingIp, own_macs, parse_all, read_interfaces
 from zraft.system.neighbours import in_use
@@ -72,21 +67,19 @@ def _check_rights() -> None:
         raise ConfigError(f"needs {' and '.join(missing)} to add and announce the address; {fix}")
 
 
-def with_hooks(text: str, settings: Config, addresses: Sequence[FloatingIp], flags: Flags) -> str:
-    """Return the text of a configuration with the hooks for addresses, then `flags`; `settings` are those of `text`.
+def with_hooks(text: str, settings: Config, addresses: Sequence[FloatingIp], edit: JobEdit) -> str:
+    """Return the text of a configuration with the hooks for addresses, then `edit`; `settings` are those of `text`.
 
     Raises `ConfigError` if a variable would replace these hooks.
     """
-    for event in EVENTS:
+    for event in ("leader", "follower"):
         if variable := settings.origins.get(f"hooks.{event}"):
             raise ConfigError(f"--floating-ip: {variable} would take the place of the {event} script; unset it")
-    before = settings.hooks
-    after = with_flags(
-        with_addresses(before, [*map(str, addresses)]) if addresses else without_addresses(before), flags
-    )
-    is_new = call_of(before) is None  # A repeated join keeps the user's own limits.
-    limits = dict(SHORT_LIMITS) if is_new and has_only_addresses(after) else {}
-    if GRACE in flags:
+    before = Job.of(settings.hooks)
+    after = replace(edit, floating_ips=tuple(map(str, addresses))).apply(before)
+    is_new = before.floating_ips is None  # A repeated join keeps the user's own limits.
+    limits = dict(SHORT_LIMITS) if is_new and after.has_only_ips else {}
+    if edit.grace_s is not None:
         limits.pop("grace_ms", None)
     if (settings.election.timeout_upper_ms, settings.heartbeat) != (Election().timeout_upper_ms, Heartbeat()):
         limits.pop("yield_after_ms", None)

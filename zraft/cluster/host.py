@@ -19,18 +19,18 @@ from zraft import config
 from zraft.cluster import fileflags, floatingip, launch
 from zraft.cluster.ownmachines import check_machines
 from zraft.cluster.rundirectory import MEMBERS, SECRET, RunDirectory, places_and_scripts
-from zraft.cluster.scriptflags import Scripts
 from zraft.config import Config, endpoints
 from zraft.config.environment import PRIORITY
 from zraft.config.environment import priority as priority_of
+from zraft.config.job.edit import NONE, JobEdit
 from zraft.config.machinelist import Choice, found_in
 from zraft.config.members import write_members
 from zraft.config.secret import write_secret
-from zraft.config.upoptions import NONE, Flags
 from zraft.config.validation import is_name
 from zraft.errors import ConfigError
 from zraft.files import why_unwritable
 from zraft.floatingip.address import FloatingIp
+from zraft.hooks.checking.jobshell import record_of
 from zraft.keys import KeyPair
 from zraft.raft.types import Endpoints, NodeId
 from zraft.system.ports import bind_error, describe_holder
@@ -64,7 +64,7 @@ class Machine(NamedTuple):
     endpoints: Endpoints
     bind: str | None
     """The address on which it listens, if that is not the one in its endpoints."""
-    scripts: Scripts
+    edit: JobEdit
     environment: dict[str, str]
     choice: Choice = Choice()
     """The state machines of ``--machine``."""
@@ -83,7 +83,7 @@ class Machine(NamedTuple):
         node: NodeId | None,
         listen: str,
         bind: str | None,
-        scripts: Scripts,
+        edit: JobEdit,
         *,
         choice: Choice,
         priority: int | None,
@@ -101,7 +101,7 @@ class Machine(NamedTuple):
             names=_names(node),
             endpoints=endpoints_at(listen),
             bind=bind,
-            scripts=scripts,
+            edit=edit,
             environment={**os.environ},
             choice=choice,
             priority=priority,
@@ -128,19 +128,19 @@ class Machine(NamedTuple):
             "nodes:",
             f"  - {{{', '.join(_pairs(own | ({'listen': self.bind} if self.bind else {})))}}}",
             *(line for name, options in sections.items() for line in _section(name, options)),
-            *places_and_scripts(self.scripts, self.directory.file),
+            *places_and_scripts(self.edit, self.directory.file),
         ]
         taken_over = shared.get("machines", {})
         choice = self.choice.after(taken_over, found_in(Path(), taken_over))
         text = choice.written_in_new(self.directory.file, "\n".join(lines) + "\n")
-        return self.with_floating_ips(text, self.scripts.by_key)
+        return self.with_floating_ips(text, self.edit)
 
-    def with_floating_ips(self, text: str, flags: Flags) -> str:
+    def with_floating_ips(self, text: str, edit: JobEdit) -> str:
         """Return the text of its configuration with the hooks of ``--floating-ip``, if that was given."""
         if not (self.floating_ips or self.drops_floating_ips):
             return text
         settings = config.load(self.directory.file, text=text, env=self.environment)
-        return floatingip.with_hooks(text, settings, self.floating_ips, flags)
+        return floatingip.with_hooks(text, settings, self.floating_ips, edit)
 
     def check_free(self, of_cluster: Iterable[str] | None, note: Callable[[str], None] | None = None) -> None:
         """Raise `ConfigError` if a host has a floating IP that is not `of_cluster`; or, with `note`, only say so."""
@@ -151,7 +151,7 @@ class Machine(NamedTuple):
 
     def checked(self, text: str) -> Config:
         """Return the configuration with this text; raise `ConfigError` if its node could not start here."""
-        settings = launch.check_text(self.directory.file, self.environment, self.scripts, text)
+        settings = launch.check_text(self.directory.file, self.environment, self.edit, text)
         for key in _WRITTEN:
             if key in settings.origins:
                 raise ConfigError(
@@ -194,11 +194,11 @@ class Machine(NamedTuple):
             write_members(settings, members)
         except OSError as error:
             raise ConfigError(f"{error.filename}: cannot be written: {why_unwritable(error)}") from error
-        fileflags.save_job(self.directory.file, text, self.scripts, self.scripts.shell_record(self.environment))
+        fileflags.save_job(self.directory.file, text, self.edit, record_of(self.environment, self.edit))
 
     def start(self, timeout_s: float, process_start_ms: float) -> str:
         """Start the node as `zraft cluster up --detach` does; return the line that says how it is."""
-        options = launch.UpOptions(directory=self.directory.path, scripts=self.scripts, machines=self.choice)
+        options = launch.UpOptions(directory=self.directory.path, edit=self.edit, machines=self.choice)
         prepared = launch.prepare(options, self.environment, lambda _: False)
         return launch.detach(prepared, timeout_s=timeout_s, process_start_ms=process_start_ms)
 

@@ -7,28 +7,29 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import NamedTuple
 
+from msgspec.structs import replace
+
 from zraft.client.observe import addresses, drift
 from zraft.client.observe.jobstate import job_state
 from zraft.client.observe.readywait import POLL_S
 from zraft.cluster import fileflags, floatingip, launch, savedjob
-from zraft.cluster.jobrules import given_scripts, redefined
 from zraft.cluster.oldservices import Fate, OldService, left_behind
 from zraft.cluster.restart import NothingRestarted, restart
 from zraft.cluster.savedjob import Difference, Values
-from zraft.cluster.scriptflags import Scripts
 from zraft.config import Config, effective, jobrecord
-from zraft.config.addresshooks import addresses_of, without_addresses
 from zraft.config.edit import UnusualLayout
 from zraft.config.environment import read_text
 from zraft.config.hooklist import with_scripts
+from zraft.config.job.definition import Job
+from zraft.config.job.edit import NONE, JobEdit, Rules
 from zraft.config.jobrecord import JobRecord
 from zraft.config.loading import load_file_alone
 from zraft.config.projectpaths import typed_directory
 from zraft.config.schema import PROGRAMS
-from zraft.config.upoptions import GRACE, NONE, Additions
+from zraft.config.upoptions import Additions, steps_of
 from zraft.errors import ConfigError, ZraftError
 from zraft.hooks.checking import preflight
-from zraft.hooks.checking.jobshell import unset_variables
+from zraft.hooks.checking.jobshell import record_of, unset_variables
 from zraft.raft.types import NodeId
 from zraft.supervisor.reload import check_scripts, load_supervised
 from zraft.system import filelock
@@ -42,7 +43,7 @@ _SCRIPT_VARIABLES = {f"ZRAFT_HOOKS_{event.upper()}" for event in PROGRAMS}
 class Change(NamedTuple):
     """A checked change that is not saved yet."""
 
-    scripts: Scripts
+    edit: JobEdit
     text: str
     record: JobRecord | None
     """The shell of a new ``-- CMD``; None if the saved record stays."""
@@ -60,7 +61,7 @@ class Change(NamedTuple):
     @property
     def parts(self) -> set[str]:
         """The keys under ``hooks`` that it is about."""
-        parts = {_part(key) for key in self.scripts.by_key}
+        parts = {_part(key) for key in steps_of(self.edit)}
         parts |= {each.key.partition(".")[0] for each in self.differences}
         return parts | {*PROGRAMS} if "*" in parts else parts
 
@@ -78,40 +79,41 @@ def exclusively(directory: Path) -> Iterator[None]:
 
 
 def draft(
-    file: Path, scripts: Scripts, floating_ips: Sequence[str], answers: drift.Answers, shell: Mapping[str, str]
+    file: Path, edit: JobEdit, floating_ips: Sequence[str], answers: drift.Answers, shell: Mapping[str, str]
 ) -> Change:
     """Return what the flags make of the job in `file`; raise `ConfigError` if that could not be saved or run."""
     text = read_text(file, "the configuration")
     before = load_file_alone(str(file), text)
-    directory = str(scripts.cwd or typed_directory(file.parent))
+    directory = str(edit.cwd or typed_directory(file.parent))
     drops_addresses = [*floating_ips] == [NONE]
-    hooks = redefined(without_addresses(before.hooks) if drops_addresses else before.hooks, scripts, directory)
+    job = Job.of(before.hooks)
+    edited = replace(edit, floating_ips=() if drops_addresses else None).apply(job, Rules.AFRESH, directory)
     try:
-        text = with_scripts(text, before.hooks, hooks, file)
+        text = with_scripts(text, job, edited, file)
     except UnusualLayout as error:
         raise ConfigError(f"{file}: {error}, and restart the nodes of this host") from error
     if floating_ips and not drops_addresses:
-        text = _with_addresses(file, text, scripts, floating_ips, answers)
+        text = _with_addresses(file, text, edit, floating_ips, answers)
     after = load_file_alone(str(file), text)
     # The nodes do not get this shell's settings of scripts. With the flags, an error can name the one at fault.
     variables = {name: value for name, value in shell.items() if name not in _SCRIPT_VARIABLES}
-    flagged = load_supervised(file, Additions(scripts.by_key).added_to(variables), text)
-    warnings = check_scripts(flagged, scripts.commands)
-    if "follower" in given_scripts(scripts) and after.hooks.stop is not None:
+    flagged = load_supervised(file, Additions(steps_of(edit)).added_to(variables), text)
+    warnings = check_scripts(flagged, edit.flags_with_lines)
+    if "follower" in edit.new_scripts and after.hooks.stop is not None:
         warnings.append(
             "the saved hook stop runs in place of the new follower script when a node shuts down; if it does not stop"
             f" this service, change or remove hooks.stop in {file}, and restart the nodes"
         )
     old_record = _saved_record(before)
     new_record = old_record
-    if (record := scripts.shell_record(shell)) is not None:
+    if (record := record_of(shell, edit)) is not None:
         _refuse_certain_failure(flagged)
         record = record._replace(variables=())
         new_record = jobrecord.as_saved(file, record, directory)
         warnings += _forgotten_variables(flagged, old_record)
         warnings += _program_outside_of_release(new_record, directory)
     return Change(
-        scripts=scripts,
+        edit=edit,
         text=text,
         record=None if new_record == old_record else record,
         before=before,
@@ -125,7 +127,7 @@ def draft(
 def _refuse_certain_failure(settings: Config) -> None:
     """Keep a job that works from being replaced by one that fails the preflight check."""
     job = settings.hooks.program("leader")
-    if job is not None and (why := preflight.why_cannot_run(preflight.Job.of(settings, job))):
+    if job is not None and (why := preflight.why_cannot_run(preflight.Needs.of(settings, job))):
         raise ConfigError(f"-- CMD: the job could not start: {why}; correct that, and repeat the command")
 
 
@@ -157,17 +159,16 @@ def _saved_record(settings: Config) -> JobRecord:
         return JobRecord()
 
 
-def _with_addresses(file: Path, text: str, scripts: Scripts, texts: Sequence[str], answers: drift.Answers) -> str:
+def _with_addresses(file: Path, text: str, edit: JobEdit, texts: Sequence[str], answers: drift.Answers) -> str:
     settings = load_file_alone(str(file), text)
     if not settings.spans_hosts:
         raise ConfigError("--floating-ip: is for a cluster on several hosts; see zraft help floating-ip")
     wanted = floatingip.checked(texts)
     others = addresses.configured(answers.values())
-    of_cluster = {*addresses_of(settings.hooks)}.union(*others.values()) if others else None
+    of_cluster = {*Job.of(settings.hooks).ips}.union(*others.values()) if others else None
     if why := floatingip.why_taken(wanted, of_cluster):
         raise ConfigError(why)
-    grace = {key: value for key, value in scripts.by_key.items() if key == GRACE}
-    return floatingip.with_hooks(text, settings, wanted, grace)
+    return floatingip.with_hooks(text, settings, wanted, JobEdit(grace_s=edit.grace_s))
 
 
 def _part(key: str) -> str:
@@ -217,7 +218,7 @@ def refuse_in_pause(answers: drift.Answers) -> None:
 
 def save(file: Path, change: Change) -> None:
     """Write the change."""
-    fileflags.save_job(file, change.text, change.scripts, change.record)
+    fileflags.save_job(file, change.text, change.edit, change.record)
 
 
 def save_and_restart(file: Path, change: Change, settings: Config) -> Iterator[str]:

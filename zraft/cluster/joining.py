@@ -12,15 +12,17 @@ from zraft.client.admin.tokens import Token, ask_to_join
 from zraft.client.client import Client
 from zraft.client.observe import addresses
 from zraft.client.transport.status import ask_all, ask_statuses
-from zraft.cluster import fileflags, launch, ownmachines, resize, startnotes
+from zraft.cluster import fileflags, launch, ownmachines, resize, saving, startnotes
 from zraft.cluster.host import Machine
 from zraft.cluster.rundirectory import RUNNING, SECRET
 from zraft.config import Config, nodelist
-from zraft.config.addresshooks import addresses_of, has_service
 from zraft.config.environment import read_text
+from zraft.config.job.definition import Job
+from zraft.config.job.edit import JobEdit
 from zraft.config.schema import SHARED_SECTIONS
 from zraft.config.secret import read_secret
 from zraft.errors import ConfigError, InvalidRequest, Unavailable, ZraftError
+from zraft.hooks.checking.jobshell import record_of
 from zraft.keys import pair_of
 from zraft.raft.types import NodeId
 from zraft.supervisor.control import ControlClient, listens
@@ -62,7 +64,9 @@ def _compare_addresses(
     machine: Machine, settings: Config, others: Mapping[str, addresses.Setup], note: Callable[[str], None]
 ) -> None:
     own = {
-        settings.nodes[0].id: addresses.setup_of(addresses_of(settings.hooks), has_service=has_service(settings.hooks))
+        settings.nodes[0].id: addresses.setup_of(
+            Job.of(settings.hooks).ips, has_service=Job.of(settings.hooks).has_service_behind_ips
+        )
     }
     if machine.priority != 0 and (difference := addresses.difference({**others, **own})):
         note(difference)
@@ -94,27 +98,27 @@ def _keep_flags(machine: Machine, settings: Config, note: Callable[[str], None])
         )
     priority = own.priority if machine.priority is None else machine.priority
     has_addresses = machine.floating_ips or machine.drops_floating_ips
-    if not (machine.scripts.is_given or has_addresses or choice.machines or priority != own.priority):
+    if not (machine.edit.flags or has_addresses or choice.machines or priority != own.priority):
         return settings
     before = read_text(file, "the configuration")
     others = addresses.configured(ask_all(settings)[1].values()) if has_addresses else {}
-    machine.check_free({*addresses_of(settings.hooks)}.union(*others.values()) if others else None)
-    text = machine.with_floating_ips(before, {})
+    machine.check_free({*Job.of(settings.hooks).ips}.union(*others.values()) if others else None)
+    text = machine.with_floating_ips(before, JobEdit())
     if priority != own.priority:
         text = nodelist.with_priority(text, settings, own.id, priority, machine.environment)
-    text, replaced = fileflags.with_flags(file, text, machine.scripts, choice, machine.environment)
-    checked = launch.check_text(file, machine.environment, machine.scripts, text)
+    text, replaced = fileflags.with_flags(file, text, machine.edit, choice, machine.environment)
+    checked = launch.check_text(file, machine.environment, machine.edit, text)
     ownmachines.check_machines(checked, choice, machine.environment)
-    if machine.scripts.unkept(file, text, {}) or ownmachines.pass_on(file, text, choice, {}):
+    if saving.unkept(file, text, machine.edit, {}) or ownmachines.pass_on(file, text, choice, {}):
         raise ConfigError(f"{file}: cannot be changed automatically in this format; add scripts and machines by hand")
-    surprises = startnotes.replacements(file, before, checked, machine.scripts, machine.environment)
-    fileflags.save_job(file, text, machine.scripts, machine.scripts.shell_record(machine.environment))
+    surprises = startnotes.replacements(file, before, checked, machine.edit, machine.environment)
+    fileflags.save_job(file, text, machine.edit, record_of(machine.environment, machine.edit))
     for line in (*replaced, *surprises):
         note(line.removeprefix("note: "))
     if text != before and ask_statuses(settings, [own.id])[own.id] is not None:
         note(f"the new flags are saved in {file}; {own.id} runs without them until its restart: zraft cluster restart")
-    old, settings = addresses_of(settings.hooks), config.load(file, env=machine.environment)
-    if dropped := [each for each in old if each not in addresses_of(settings.hooks)]:
+    old, settings = Job.of(settings.hooks).ips, config.load(file, env=machine.environment)
+    if dropped := [each for each in old if each not in Job.of(settings.hooks).ips]:
         note(f"the floating IP {' '.join(dropped)} is no longer in {file}")
     _compare_addresses(machine, settings, others, note)
     return settings

@@ -14,7 +14,7 @@ from typing import NamedTuple, NoReturn
 
 from zraft import config
 from zraft.client.transport.status import Elected, ask_all
-from zraft.cluster import fileflags, freshlosses, startnotes
+from zraft.cluster import fileflags, freshlosses, saving, startnotes
 from zraft.cluster.ownmachines import check_machines, describe_forgotten, pass_on
 from zraft.cluster.rundirectory import (
     NODES_DEFAULT,
@@ -26,19 +26,20 @@ from zraft.cluster.rundirectory import (
     packaged_scripts,
     record_control,
 )
-from zraft.cluster.scriptflags import Scripts
 from zraft.cluster.scriptnotes import logs_output, unread_variables
 from zraft.config import Config
 from zraft.config.edit import keep_copy
 from zraft.config.environment import read_text
+from zraft.config.job.edit import JobEdit
 from zraft.config.machinelist import Choice
 from zraft.config.nodelist import has_own_gateway
 from zraft.config.projectpaths import FileBase
 from zraft.config.socketplace import mode_warnings, with_usable_sockets
-from zraft.config.upoptions import Additions
+from zraft.config.upoptions import Additions, steps_of
 from zraft.errors import ConfigError, StorageError, Unavailable, ZraftError
 from zraft.files import Lock, LockWatch, Release
 from zraft.hooks.checking import hostloss, jobshell, summary
+from zraft.hooks.checking.jobshell import record_of
 from zraft.hooks.checking.processsearch import search_warnings
 from zraft.hooks.running import echo
 from zraft.logwriter import RotatingFile
@@ -84,7 +85,7 @@ class UpOptions(NamedTuple):
     file: Path | None = None
     """The configuration, if the cluster is not in a run directory."""
     fresh: bool = False
-    scripts: Scripts = Scripts()
+    edit: JobEdit = JobEdit()
     env_file: Path | None = None
     http: int | None = None
     """Port of the first node's gateway; None to leave the configuration as it is."""
@@ -136,7 +137,7 @@ def _prepare_file(file: Path, options: UpOptions, environment: dict[str, str]) -
     settings = load_supervised(file, environment, text)
     if listens(settings.supervisor.control):
         raise ConfigError(already_running(str(file)))
-    warnings = check_scripts(settings, options.scripts.commands)
+    warnings = check_scripts(settings, options.edit.flags_with_lines)
     check_gateways(settings)
     warnings += _check_machines(settings, options, environment)
     notes = _notes(settings, options, environment, warnings) + _pass_on_flags(file, text, options, environment)
@@ -155,7 +156,7 @@ def _prepare_directory(
         _refuse_one_of_several(directory, "--fresh" if options.fresh else "--nodes")
     draft = None
     if options.fresh or not directory.file.exists():  # A mistake must be found before the directory is created.
-        text = directory.text(options.nodes or NODES_DEFAULT, options.scripts)
+        text = directory.text(options.nodes or NODES_DEFAULT, options.edit)
         draft = _checked_draft(directory.file, text, options, environment)
     with _released_on_error(directory.open()) as lock:
         is_reused = draft is None or (directory.file.exists() and not options.fresh)
@@ -166,16 +167,16 @@ def _prepare_directory(
         check_gateways(draft.settings)
         notes = draft.notes + _pass_on_flags(directory.file, draft.text, options, environment)
         if is_reused:
-            if options.scripts.is_given or draft.text != text:
+            if options.edit.flags or draft.text != text:
                 _refuse_running_nodes(draft.settings)
-            surprises = startnotes.replacements(directory.file, text, draft.settings, options.scripts, environment)
+            surprises = startnotes.replacements(directory.file, text, draft.settings, options.edit, environment)
             surprises += startnotes.old_project(directory.file, draft.settings)
             notes += (*(f"note: {each}" for each in surprises), _reuse_note(directory, draft.settings))
         elif directory.file.exists():
             notes += _clear(directory, draft.text, options, confirm)
         is_for_this_start = "hooks.leader" in Additions.of(environment).flags
-        saved = Scripts() if is_for_this_start else options.scripts
-        fileflags.save_job(directory.file, draft.text, saved, saved.shell_record(environment))
+        saved = JobEdit() if is_for_this_start else options.edit
+        fileflags.save_job(directory.file, draft.text, saved, record_of(environment, saved))
     return Launch(
         settings=draft.settings,
         environment=environment,
@@ -198,13 +199,13 @@ def _checked_draft(file: Path, text: str, options: UpOptions, environment: dict[
     text, replaced = fileflags.with_flags(
         file=file,
         text=text,
-        scripts=options.scripts,
+        edit=options.edit,
         machines=options.machines,
         environment=environment,
         http=options.http,
     )
     settings = load_supervised(file, environment, text)
-    warnings = check_scripts(settings, options.scripts.commands) + _check_machines(settings, options, environment)
+    warnings = check_scripts(settings, options.edit.flags_with_lines) + _check_machines(settings, options, environment)
     return _Draft(
         text, options.machines.added_to(settings), _notes(settings, options, environment, warnings) + replaced
     )
@@ -447,10 +448,10 @@ def _check_machines(settings: Config, options: UpOptions, environment: dict[str,
     return check_machines(settings, options.machines, environment) if options.tries_machines else []
 
 
-def check_text(file: Path, environment: dict[str, str], flags: Scripts, text: str) -> Config:
+def check_text(file: Path, environment: dict[str, str], edit: JobEdit, text: str) -> Config:
     """Return the configuration that `file` would have with `text`; raise `ConfigError` if it could not be started."""
-    settings = load_supervised(file, Additions(flags.by_key).added_to(environment), text)
-    check_scripts(settings, flags.commands)
+    settings = load_supervised(file, Additions(steps_of(edit)).added_to(environment), text)
+    check_scripts(settings, edit.flags_with_lines)
     return settings
 
 
@@ -460,15 +461,15 @@ def _environment(options: UpOptions, own: dict[str, str]) -> dict[str, str]:
     file = options.env_file
     defaults = {"cluster.faults": "enabled", **({} if options.file else packaged_scripts())}
     env_file = inherited.env_file if file is None or is_special(file) else str(file.absolute())
-    additions = Additions(options.scripts.by_key or inherited.flags, defaults, env_file)
+    additions = Additions(steps_of(options.edit) or inherited.flags, defaults, env_file)
     return additions.added_to(own | ({} if file is None else config.read_env_file(file)))
 
 
 def _pass_on_flags(file: Path, text: str, options: UpOptions, environment: dict[str, str]) -> tuple[str, ...]:
     """Leave only those flags in the environment that the file does not keep; return a note for each."""
-    unkept = options.scripts.unkept(file, text, environment)
-    if options.scripts.is_given:
-        flags = {key: options.scripts.by_key[key] for key in unkept}
+    unkept = saving.unkept(file, text, options.edit, environment)
+    if options.edit.flags:
+        flags = {key: steps_of(options.edit)[key] for key in unkept}
         environment |= Additions.of(environment)._replace(flags=flags).added_to({})
     return (*filter(None, unkept.values()), *pass_on(file, text, options.machines, environment))
 
@@ -484,7 +485,7 @@ def _clear(
     notes = describe_forgotten(directory.file, options.machines)
     others = ", ".join(each for each in lost if not each.startswith("machines."))  # Those have their own notes.
     note = f"note: besides the data, --fresh has dropped {others}" if others else "note: the new cluster has a new file"
-    copy = None if directory.is_generated(options.scripts) else keep_copy(directory.file)
+    copy = None if directory.is_generated(options.edit) else keep_copy(directory.file)
     directory.clear()
     if copy is not None:
         return (*notes, f"{note}; your settings are in {copy}")
@@ -492,7 +493,7 @@ def _clear(
 
 
 def _notes(settings: Config, options: UpOptions, environment: dict[str, str], warnings: list[str]) -> tuple[str, ...]:
-    found = [*settings.warnings, *warnings, *unread_variables(settings, options.scripts.commands, os.environ)]
+    found = [*settings.warnings, *warnings, *unread_variables(settings, options.edit.flags_with_lines, os.environ)]
     found += jobshell.start_warnings(settings, environment)
     found += startnotes.different_directories(settings)
     found += search_warnings(settings, options.own_line)

@@ -11,10 +11,8 @@ from collections.abc import Iterator, Mapping
 from enum import Enum, auto
 from typing import NamedTuple
 
-from zraft.config import HookProgram
 from zraft.config.effective import Report, Setting
-from zraft.config.upoptions import command_line
-from zraft.floatingip.commandline import Call
+from zraft.config.job.definition import Arguments, Command, Script
 from zraft.hooks import bundled
 from zraft.hooks.deciding.debts import Debt
 from zraft.hooks.guard.scriptlease import CLEANERS
@@ -61,7 +59,7 @@ _WHY = {
 
 class _Script(NamedTuple):
     event: str
-    command: tuple[str, ...]
+    command: Command
     cwd: str
     env_file: str | None
     """A variable may name the service."""
@@ -97,13 +95,15 @@ def _fate(debt: Debt, old: Report, new: Report) -> Fate | None:
 
 
 def _old_service(node: NodeId, fate: Fate, cleaner: _Script, links: str) -> OldService:
-    program, *arguments = cleaner.command
-    if os.path.isabs(program):
-        program = as_it_stood(program, links)
-    command = command_line(HookProgram(cleaner.command)) or shlex.join(
-        [program, *arguments, cleaner.event, "follower", node]
-    )
-    return OldService(node, fate, command, as_it_stood(cleaner.cwd, links))
+    command = cleaner.command
+    if isinstance(command, Arguments):
+        program = (
+            as_it_stood(os.path.join(cleaner.cwd, command.program), links)
+            if "/" in command.program
+            else command.program
+        )
+        command = Arguments(program, (*command.arguments, cleaner.event, "follower", node))
+    return OldService(node, fate, str(command), as_it_stood(cleaner.cwd, links))
 
 
 def _may_be_pair(report: Report) -> bool:
@@ -117,11 +117,9 @@ def _cleaner(report: Report) -> _Script | None:
 
 def _script(report: Report, event: str) -> _Script | None:
     """Return the user's own script for an event."""
-    run = tuple(report.settings.get(f"hooks.{event}.run", Setting()).value or ())
-    if call := Call.of(run):
-        run = call.command
-    if not run or bundled.is_default(run):
+    script = Script.parse(report.settings.get(f"hooks.{event}.run", Setting()).value or ())
+    if script.command is None or bundled.is_default(script):
         return None
     cwd = report.settings.get(f"hooks.{event}.cwd", Setting()).value
     env_file = report.settings.get(f"hooks.{event}.env_file", Setting()).value
-    return _Script(event, run, cwd or os.path.dirname(report.file), env_file)
+    return _Script(event, script.command, cwd or os.path.dirname(report.file), env_file)

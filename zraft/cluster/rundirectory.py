@@ -18,19 +18,19 @@ from pathlib import Path
 from msgspec.structs import replace
 
 from zraft import config
-from zraft.cluster.scriptflags import Scripts
 from zraft.config import Config, Hooks, jobrecord
 from zraft.config.edit import in_one_line
 from zraft.config.endpoints import endpoint
 from zraft.config.environment import read_text
 from zraft.config.hooklist import as_written
+from zraft.config.job.definition import Job
+from zraft.config.job.edit import JobEdit
 from zraft.config.jobrecord import JOB_RECORD
 from zraft.config.machinelist import Choice
 from zraft.config.nodelist import NUMBERED, read_node_names
 from zraft.config.places import LOCK
 from zraft.config.projectpaths import FileBase
 from zraft.config.projectrecord import RECORD
-from zraft.config.schema import scripts_of
 from zraft.errors import ConfigError
 from zraft.files import Lock, make_directory, replace_text
 from zraft.hooks import bundled
@@ -126,13 +126,13 @@ class RunDirectory:
                 f" --nodes {nodes} --fresh, or choose another directory with --dir"
             )
 
-    def text(self, nodes: int, scripts: Scripts) -> str:
+    def text(self, nodes: int, edit: JobEdit) -> str:
         """Return the configuration of a new cluster, with a new cluster id."""
-        return _configuration(_NAMES[:nodes], secrets.token_hex(8), scripts, self.file)
+        return _configuration(_NAMES[:nodes], secrets.token_hex(8), edit, self.file)
 
-    def create(self, nodes: int, scripts: Scripts) -> None:
+    def create(self, nodes: int, edit: JobEdit) -> None:
         """Write the configuration of a new cluster."""
-        self.write(self.text(nodes, scripts))
+        self.write(self.text(nodes, edit))
 
     def write(self, text: str) -> None:
         """Create the subdirectories, then the configuration file; without that file the directory holds no cluster."""
@@ -159,12 +159,12 @@ class RunDirectory:
     def _cannot_create(self, error: OSError) -> ConfigError:
         return ConfigError(f"{self.path}: cannot create a cluster: {error.strerror}: {error.filename}")
 
-    def is_generated(self, scripts: Scripts) -> bool:
+    def is_generated(self, edit: JobEdit) -> bool:
         """Return whether the user has set nothing in the file but state machines and these scripts."""
         try:
             found = config.load(self.file, env={})
             names, machines = tuple(node.id for node in found.nodes), Choice(found.machines, found.modules.path)
-            texts = (_configuration(names, found.cluster.id or "", each, self.file) for each in (Scripts(), scripts))
+            texts = (_configuration(names, found.cluster.id or "", each, self.file) for each in (JobEdit(), edit))
             return read_text(self.file, "the configuration") in (
                 machines.written_in_new(self.file, each) for each in texts
             )
@@ -215,7 +215,7 @@ def new_run_directory(path: Path, nodes: int | None, machines: Choice) -> Iterat
         raise ConfigError(f"{path}: holds a cluster already; choose a new or empty directory with --dir")
     lock = directory.open()
     try:
-        text = machines.written_in_new(directory.file, directory.text(nodes or NODES_DEFAULT, Scripts()))
+        text = machines.written_in_new(directory.file, directory.text(nodes or NODES_DEFAULT, JobEdit()))
         yield machines.added_to(config.load(directory.file, text=text))
         directory.write(text)
     finally:
@@ -281,7 +281,7 @@ def packaged_scripts() -> dict[str, str]:
     return {key: str(place) for key, place in places.items() if place.is_file()}
 
 
-def _configuration(names: tuple[NodeId, ...], cluster_id: str, scripts: Scripts, file: Path) -> str:
+def _configuration(names: tuple[NodeId, ...], cluster_id: str, edit: JobEdit, file: Path) -> str:
     lines = [
         "# Created by `zraft cluster up`; you may change it. config/cluster.yaml of zraft explains every option.",
         "# Paths are relative to the directory of this file.",
@@ -293,15 +293,15 @@ def _configuration(names: tuple[NodeId, ...], cluster_id: str, scripts: Scripts,
             f"  - {{id: {n}, peer: ipc://run/{n}.peer, client: ipc://run/{n}.client, events: ipc://run/{n}.events}}"
             for n in names
         ),
-        *places_and_scripts(scripts, file),
+        *places_and_scripts(edit, file),
     ]
     return "\n".join(lines) + "\n"
 
 
-def places_and_scripts(scripts: Scripts, file: Path) -> list[str]:
+def places_and_scripts(edit: JobEdit, file: Path) -> list[str]:
     """Return the last lines of the configuration in a run directory."""
-    hooks = scripts.apply(Hooks())
-    given = scripts_of(hooks)
+    job = edit.apply(Job.of(Hooks()))
+    given = job.scripts
     return [
         "storage:",
         "  directory: data",
@@ -310,8 +310,8 @@ def places_and_scripts(scripts: Scripts, file: Path) -> list[str]:
         "supervisor:",
         f"  control: {_CONTROL}",
         "# Without entries here, `zraft cluster up` runs the scripts that come with zraft; /usr/bin/true does nothing.",
-        "hooks:" if given or scripts.grace_s else "# hooks:",
-        *([f"  grace_ms: {hooks.grace_ms}"] if scripts.grace_s else []),
+        "hooks:" if given or edit.grace_s else "# hooks:",
+        *([f"  grace_ms: {job.grace_ms}"] if edit.grace_s else []),
         *(
             f"  {event}: {in_one_line(as_written(given[event], file))}"
             if event in given

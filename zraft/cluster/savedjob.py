@@ -1,16 +1,13 @@
 """The job that a host has saved, as values by key: what ``job show`` prints, and ``job set`` compares."""
 
 import os
-import shlex
 from typing import Any, NamedTuple
 
-from zraft.config import Config, HookCheck, HookProgram, read_env_file
-from zraft.config.addresshooks import call_of
+from zraft.config import Config, read_env_file
+from zraft.config.job.definition import Check, Hook, Job, settings_in
+from zraft.config.job.edit import NONE
 from zraft.config.jobrecord import JobRecord
-from zraft.config.schema import scripts_of
-from zraft.config.upoptions import NONE, command_line
 from zraft.errors import ConfigError
-from zraft.floatingip.commandline import Call, own_command
 from zraft.hooks.checking.jobshell import programs_named
 from zraft.hooks.shellwords import simple_commands
 
@@ -32,10 +29,11 @@ class Difference(NamedTuple):
 def values_of(settings: Config, record: JobRecord) -> Values:
     """Return the job of a configuration, without the keys of scripts that have their defaults."""
     values: Values = {}
-    scripts = scripts_of(settings.hooks)
+    job = Job.of(settings.hooks)
+    scripts = job.scripts
     for event, script in scripts.items():
         values |= {f"{event}.{name}": value for name, value in _keys_of(script, settings).items()}
-    if call := call_of(settings.hooks):
+    if call := job.floating_ips:
         values["floating_ips"] = [*call.addresses]
     values["grace_ms"] = settings.hooks.grace_ms
     if record.path is not None and any(each.inherit_env for each in scripts.values()):
@@ -64,27 +62,25 @@ def _value(values: Values, key: str) -> Any:
     event, _, name = key.partition(".")
     if key in values or f"{event}.command" not in values:
         return values.get(key)
-    return getattr(HookCheck(()) if event == "check" else HookProgram(()), name, None)
+    return getattr(Check() if event == "check" else Hook(), name, None)
 
 
-def _keys_of(script: HookProgram | HookCheck, settings: Config) -> Values:
+def _keys_of(script: Hook | Check, settings: Config) -> Values:
     keys: Values = {}
-    call = Call.of(script.run)
-    if call is None or call.command:
-        keys["command"] = command_line(script) or shlex.join(own_command(script.run))
+    if script.command is not None:
+        keys["command"] = str(script)
         keys["cwd"] = os.path.dirname(settings.path)
-    default = type(script)(())
-    for name in script.__struct_fields__:
-        value = getattr(script, name)
-        if name != "run" and value != getattr(default, name):
+    default = type(script)()
+    for name, value in settings_in(script).items():
+        if value != getattr(default, name):
             keys[name] = sorted(value) if name == "env" else value
     return keys
 
 
 def _program(settings: Config, path: str) -> str | None:
     """Return where the job's program is on the saved `path`; None if it is not found by that."""
-    job = settings.hooks.program("leader")
-    if job is None or not job.inherit_env or not (line := command_line(job)) or _may_set_path(job):
+    job = Job.of(settings.hooks).leader
+    if job is None or not job.inherit_env or not (line := job.line) or _may_set_path(job):
         return None
     name = next(iter(next(simple_commands(line)).words), None)
     if not name or "/" in name:
@@ -92,7 +88,7 @@ def _program(settings: Config, path: str) -> str | None:
     return next(iter(programs_named(name, path, job.cwd or os.path.dirname(settings.path))), None)
 
 
-def _may_set_path(job: HookProgram) -> bool:
+def _may_set_path(job: Hook) -> bool:
     try:
         return "PATH" in job.env or (job.env_file is not None and "PATH" in read_env_file(job.env_file, once=False))
     except ConfigError:  # `job show` and the check of the scripts report the file.

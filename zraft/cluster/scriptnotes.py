@@ -4,10 +4,9 @@ from collections.abc import Iterator, Mapping
 from pathlib import Path
 from shlex import quote
 
-from zraft.config import Config, HookCheck, HookProgram
+from zraft.config import Config
 from zraft.config.environment import PREFIX
-from zraft.config.schema import scripts_of
-from zraft.config.upoptions import command_line
+from zraft.config.job.definition import Check, Hook, Job
 from zraft.hooks import bundled
 from zraft.hooks.programs import VARIABLES, base_environment
 from zraft.hooks.scriptenv import ScriptEnvironment
@@ -52,7 +51,7 @@ def unread_variables(settings: Config, flags: Mapping[str, str], shell: Mapping[
     """Return one note if commands of `flags`, by event, use variables that they do not get, or have an unread .env."""
     found = []
     for event, script in _own_scripts(settings).items():
-        line = command_line(script)
+        line = script.line
         if event not in flags or line is None or script.inherit_env:
             continue
         if any(each.words[:1] in (["."], ["eval"]) for each in simple_commands(line)):
@@ -68,5 +67,5 @@ def unread_variables(settings: Config, flags: Mapping[str, str], shell: Mapping[
     return ["; ".join([*found, fix])] if found else []
 
 
-def _own_scripts(settings: Config) -> dict[str, HookProgram | HookCheck]:
-    return {event: each for event, each in scripts_of(settings.hooks).items() if not bundled.is_default(each.run)}
+def _own_scripts(settings: Config) -> dict[str, Hook | Check]:
+    return {event: each for event, each in Job.of(settings.hooks).scripts.items() if not bundled.is_default(each)}

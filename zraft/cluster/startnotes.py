@@ -4,37 +4,36 @@ import os
 from collections.abc import Iterator, Mapping
 from pathlib import Path
 
-from zraft.cluster.scriptflags import Scripts
-from zraft.config import Config, HookCheck, HookProgram
+from zraft.config import Config
+from zraft.config.job.definition import Check, Hook, Job, settings_in
+from zraft.config.job.edit import JobEdit
 from zraft.config.jobrecord import JobRecord
 from zraft.config.loading import load_file_alone
 from zraft.config.projectrecord import find_home
-from zraft.config.schema import scripts_of
-from zraft.config.upoptions import Command, command_line
-from zraft.floatingip.commandline import Call, own_command
+from zraft.config.upoptions import steps_of
 from zraft.hooks import bundled
 from zraft.hooks.checking.jobshell import programs_named
 from zraft.hooks.scriptenv import ScriptEnvironment
 from zraft.hooks.shellwords import simple_commands
 
-_Script = HookProgram | HookCheck
+_Script = Hook | Check
 
 
-def replacements(file: Path, text: str, after: Config, scripts: Scripts, shell: Mapping[str, str]) -> list[str]:
+def replacements(file: Path, text: str, after: Config, edit: JobEdit, shell: Mapping[str, str]) -> list[str]:
     """Return what the flags keep of the job in `text`, and what they change unseen. Call it before they are saved."""
-    if not scripts.is_given:
+    if not edit.flags:
         return []
     before = load_file_alone(str(file), text)
-    return [*_kept_settings(before, scripts), *_moved_program(before, after, scripts, shell)]
+    return [*_kept_settings(before, edit), *_moved_program(before, after, edit, shell)]
 
 
-def _kept_settings(before: Config, scripts: Scripts) -> Iterator[str]:
-    saved = scripts_of(before.hooks)
-    for event, new in scripts_of(scripts.apply(before.hooks)).items():
-        old = saved.get(event)
-        if old is None or old.run == new.run or not _is_own(new):
+def _kept_settings(before: Config, edit: JobEdit) -> Iterator[str]:
+    saved = Job.of(before.hooks)
+    for event, new in edit.apply(saved).scripts.items():
+        old = saved.scripts.get(event)
+        if old is None or old.argv == new.argv or not bundled.is_own(new):
             continue
-        kept = [_setting_text(new, name) for name in _kept_fields(event, old, new, scripts)]
+        kept = [_setting_text(new, name) for name in _kept_fields(event, old, new, edit)]
         if not kept:
             continue
         if event == "leader":
@@ -45,12 +44,12 @@ def _kept_settings(before: Config, scripts: Scripts) -> Iterator[str]:
         yield f"the {event} script keeps {', '.join(kept)} from {before.path}; {advice}"
 
 
-def _kept_fields(event: str, old: _Script, new: _Script, scripts: Scripts) -> Iterator[str]:
+def _kept_fields(event: str, old: _Script, new: _Script, edit: JobEdit) -> Iterator[str]:
     """Yield the fields of a new script that come neither from a flag nor from a default."""
-    default = type(new)(())
-    for name in new.__struct_fields__:
-        is_implied = name == "only_leader" or (name == "cwd" and command_line(new) is not None)
-        is_given = is_implied or f"hooks.{event}.{name}" in scripts.by_key or f"hooks.*.{name}" in scripts.by_key
+    default = type(new)()
+    for name in settings_in(new):
+        is_implied = name == "only_leader" or (name == "cwd" and new.line is not None)
+        is_given = is_implied or f"hooks.{event}.{name}" in steps_of(edit) or f"hooks.*.{name}" in steps_of(edit)
         value = getattr(new, name)
         if not is_given and value == getattr(old, name) and value != getattr(default, name):
             yield name
@@ -63,11 +62,11 @@ def _setting_text(script: _Script, name: str) -> str:
     return f"{name}: {'true' if value is True else value}"
 
 
-def _moved_program(before: Config, after: Config, scripts: Scripts, shell: Mapping[str, str]) -> Iterator[str]:
+def _moved_program(before: Config, after: Config, edit: JobEdit, shell: Mapping[str, str]) -> Iterator[str]:
     """Yield a note if the PATH that ``-- CMD`` saves leads to another program than the PATH that it replaces."""
-    job = scripts.leader
+    job = edit.job_line
     leader = after.hooks.program("leader")
-    if not isinstance(job, Command) or not job.is_job or leader is None:
+    if job is None or leader is None:
         return
     try:
         saved_path = JobRecord.of(before).path
@@ -90,8 +89,8 @@ def different_directories(settings: Config) -> list[str]:
     """Return a note if the user's hooks do not share a directory, so that one misses the files of another."""
     directories = {
         event: ScriptEnvironment.of(script, settings).cwd or os.path.dirname(settings.path)
-        for event, script in scripts_of(settings.hooks).items()
-        if event != "check" and _is_own(script)
+        for event, script in Job.of(settings.hooks).scripts.items()
+        if event != "check" and bundled.is_own(script)
     }
     if len({*map(os.path.realpath, directories.values())}) <= 1:
         return []
@@ -101,23 +100,17 @@ def different_directories(settings: Config) -> list[str]:
 
 def old_project(file: Path, settings: Config) -> list[str]:
     """Return a note if the run directory of `file` has left its project without a link, and the job stays there."""
-    job = settings.hooks.program("leader")
-    if job is None or not _is_own(job):
+    job = Job.of(settings.hooks).leader
+    if job is None or job.command is None or bundled.is_default(job):
         return []
     real = Path(os.path.realpath(file.parent))
     home, record = find_home(real, file.parent if file.parent.is_symlink() else real)
     if home is None or record is None or Path(os.path.realpath(home)) == real:
         return []
-    if not Path(job.cwd or own_command(job.run)[0]).is_relative_to(record.project):
+    if not Path(job.cwd or job.command.program).is_relative_to(record.project):
         return []
     note = (
         f"the run directory has moved to {real}, but the job still runs the code in {record.project}; to run other"
         " code, go to its directory, and give the job again with zraft job set"
     )
     return [note]
-
-
-def _is_own(script: _Script) -> bool:
-    """Return whether a script runs a command of the user."""
-    call = Call.of(script.run)
-    return not bundled.is_default(script.run) if call is None else bool(call.command)

@@ -5,6 +5,7 @@ import os
 from zraft.client.observe import drift
 from zraft.config import Config
 from zraft.config.effective import Report
+from zraft.config.job.definition import Script
 from zraft.hooks import bundled
 from zraft.text import one_line
 from zraft.wire.requests import Status
@@ -25,5 +26,6 @@ def _edited_sample(status: Status | None, report: Report) -> str | None:
     run: list[str] | None = report.settings["hooks.leader.run"].value
     if status is None or status.has_script is not False or not run:
         return None
-    file = run[1] if run[0] == bundled.SHELL and run[1:] else run[0]
-    return file if os.access(file, os.R_OK) and not bundled.is_default(run) else None
+    script = Script.parse(run)
+    file = bundled.file_of(script)
+    return file if os.access(file, os.R_OK) and not bundled.is_default(script) else None

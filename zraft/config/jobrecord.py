@@ -15,9 +15,9 @@ from typing import NamedTuple
 
 import msgspec
 
+from zraft.config.job.edit import JOB
 from zraft.config.projectpaths import FileBase
 from zraft.config.schema import Config
-from zraft.config.upoptions import JOB
 from zraft.errors import ConfigError
 
 JOB_RECORD = "job.json"

@@ -94,9 +94,3 @@ def _usual(text: str) -> str:
         return str(ip_address(text))
     except ValueError:
         return text
-
-
-def own_command(run: Sequence[str]) -> tuple[str, ...]:
-    """Return the user's part of the ``run`` of a hook: the command behind the addresses, or else the whole."""
-    call = Call.of(run)
-    return call.command if call is not None and call.command else tuple(run)

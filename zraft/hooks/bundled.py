@@ -2,8 +2,9 @@
 
 import os
 import zlib
-from collections.abc import Sequence
 from pathlib import Path
+
+from zraft.config.job.definition import Arguments, Script
 
 _PACKAGE = Path(__file__).resolve().parents[1]
 DIRECTORY = _PACKAGE / "scripts" if (_PACKAGE / "scripts").is_dir() else _PACKAGE.parent / "scripts"
@@ -14,9 +15,21 @@ _CHECKSUMS = {"leader.sh": 0x0B46D781, "follower.sh": 0x1E513760}
 _DEFAULT_BYTES_MAX = 1 << 14
 
 
-def is_default(run: Sequence[str]) -> bool:
-    """Return whether a command line runs an unchanged default script, or a copy. These only print a line."""
-    path = Path(run[1] if run[0] == SHELL and run[1:] else run[0])
+def is_own(script: Script | None) -> bool:
+    """Return whether a script runs a command of the user: no default script, and more than floating IPs."""
+    return script is not None and script.command is not None and not is_default(script)
+
+
+def file_of(script: Script) -> str:
+    """Return the file of a script, also if `command_of` has put the shell before it."""
+    if script.program == SHELL and script.command is not None and script.command.arguments:
+        return script.command.arguments[0]
+    return script.program
+
+
+def is_default(script: Script) -> bool:
+    """Return whether a script is an unchanged default script, or a copy. These only print a line."""
+    path = Path(file_of(script))
     try:
         if path.name not in _CHECKSUMS or not path.is_file() or path.stat().st_size > _DEFAULT_BYTES_MAX:
             return False
@@ -44,6 +57,8 @@ def original_of(path: str) -> str | None:
         return None  # The check of the script says what is wrong with it.
 
 
-def command_of(script: str) -> tuple[str, ...]:
-    """Return the command line for a bundled script. Some archives and file systems drop its execute permission."""
-    return (script,) if os.access(script, os.X_OK) or not script.endswith(".sh") else (SHELL, script)
+def command_of(script: str, arguments: tuple[str, ...]) -> Arguments:
+    """Return the command for a bundled script. Some archives and file systems drop its execute permission."""
+    if os.access(script, os.X_OK) or not script.endswith(".sh"):
+        return Arguments(script, arguments)
+    return Arguments(SHELL, (script, *arguments))

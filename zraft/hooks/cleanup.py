@@ -4,8 +4,8 @@ import json
 import os
 import zlib
 
+from zraft.config.job.definition import Mode
 from zraft.hooks.deciding.debts import Debt
-from zraft.hooks.deciding.restartpolicy import Mode
 from zraft.hooks.guard.scriptlease import CLEANERS
 from zraft.hooks.programs import HookSettings, Program
 from zraft.system.links import CODE_FILE, SNAPSHOT, TAKE_SNAPSHOT, as_it_stood
@@ -42,7 +42,8 @@ def link_variables(settings: HookSettings, event: str, owed_links: str) -> dict[
     directories = []
     for each in cleaners:
         cwd = each.cwd or settings.cwd
-        directories += [cwd, os.path.dirname(each.own_command[0]), os.path.join(cwd, os.path.dirname(each.file))]
+        program = each.own_command.program if each.own_command else ""
+        directories += [cwd, os.path.dirname(program), os.path.join(cwd, os.path.dirname(each.file))]
         directories += each.path_env.get("PATH", "").split(os.pathsep)
     return own | {TAKE_SNAPSHOT: json.dumps([*dict.fromkeys(directories)])}
 
@@ -58,5 +59,5 @@ def place_to_repair(settings: HookSettings, links: str) -> str:
 
 def _checksum(settings: HookSettings, event: str) -> int:
     program = settings.programs.get(event)
-    definition = None if program is None else [program.own_command, program.cwd or settings.cwd]
+    definition = None if program is None else [str(program.own_command), program.cwd or settings.cwd]
     return 1 + zlib.crc32(json.dumps(definition).encode()) % _CHECKSUMS

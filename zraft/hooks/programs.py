@@ -13,12 +13,13 @@ import msgspec
 
 from zraft.config import Config
 from zraft.config.endpoints import host_of
-from zraft.config.schema import HOOK_EVENTS, RETRIED_EVENTS
+from zraft.config.job.definition import Command, Hook, Job, Mode, Script, mode_of
+from zraft.config.schema import RETRIED_EVENTS
 from zraft.errors import ConfigError
 from zraft.floatingip.commandline import Call
 from zraft.hooks import bundled
 from zraft.hooks.deciding.debts import Debt
-from zraft.hooks.deciding.restartpolicy import Mode, OnFailure, RestartPolicy
+from zraft.hooks.deciding.restartpolicy import OnFailure, RestartPolicy
 from zraft.hooks.guard.protocol import RunOrder
 from zraft.hooks.guard.scriptlease import CLEANERS
 from zraft.hooks.running.addressorder import for_addresses
@@ -100,11 +101,9 @@ class Program(msgspec.Struct, frozen=True):
     """For a start or stop script: the file with its code, as the command names it; empty if that names none."""
 
     @property
-    def own_command(self) -> tuple[str, ...]:
-        """What the user has written; empty for a bundled script, and for floating IPs without a command."""
-        if self.is_bundled:
-            return ()
-        return self.argv if self.addresses is None else self.addresses.command
+    def own_command(self) -> Command | None:
+        """What the user has written; None for a bundled script, and for floating IPs without a command."""
+        return None if self.is_bundled else Script.parse(self.argv).command
 
     @property
     def is_service(self) -> bool:
@@ -122,7 +121,10 @@ class Program(msgspec.Struct, frozen=True):
         """Whether the script is a command line with a pipeline, which has the exit code of its last program."""
         from zraft.hooks.shellwords import has_pipeline  # noqa: PLC0415 - nodes start faster without it
 
-        return self.argv[0].endswith("sh") and self.argv[1:2] == ("-c",) and has_pipeline("".join(self.argv[2:3]))
+        command = self.own_command
+        if command is None or not command.program.endswith("sh"):
+            return False
+        return command.arguments[:1] == ("-c",) and has_pipeline("".join(command.arguments[1:2]))
 
 
 class HookSettings(msgspec.Struct, frozen=True):
@@ -218,7 +220,8 @@ def hook_settings(config: Config, node_id: NodeId, endpoints: Mapping[NodeId, st
         The configured user of a script does not exist, or only root may run a script as that user.
     """
     hooks = config.hooks
-    programs = {event: program for event in HOOK_EVENTS if (program := _program(config, event)) is not None}
+    scripts = Job.of(hooks).scripts
+    programs = {event: _program(config, event, each) for event, each in scripts.items() if isinstance(each, Hook)}
     return HookSettings(
         node=node_id,
         cluster=config.cluster.name,
@@ -236,32 +239,26 @@ def hook_settings(config: Config, node_id: NodeId, endpoints: Mapping[NodeId, st
     )
 
 
-def _program(config: Config, event: str) -> Program | None:
-    """Return the configured script of `event`, or None."""
-    found = config.hooks.program(event)
-    if found is None:
-        return None
+def _program(config: Config, event: str, found: Hook) -> Program:
+    """Return a hook with what it gets on this host."""
     try:
         script_env = ScriptEnvironment.of(found, config)
     except ValueError as error:
         option = f"hooks.{event}"
         raise ConfigError(f"{config.origins.get(option, option)}: {error} (in {config.path})") from error
-    call = Call.of(found.run)
-    # Without a mode, an exit of the command must not leave the addresses without their service.
-    is_service = found.on_success == "restart" or (event == "leader" and call is not None and bool(call.command))
-    mode = found.mode or (Mode.SERVICE if is_service else None)
+    mode = mode_of(found) if event == "leader" else None
     program = Program(
-        argv=found.run,
+        argv=found.argv,
         timeout_ms=config.hooks.timeout_of(event),
-        mode=Mode(mode or Mode.ANY),
+        mode=mode or Mode.ANY,
         on_failure=OnFailure(found.on_failure),
         user=script_env.user,
         cwd=script_env.cwd,
         env=script_env.env,
         path_env=script_env.path_env,
-        is_bundled=bundled.is_default(found.run),
+        is_bundled=bundled.is_default(found),
         is_mode_given=mode is not None,
-        addresses=call,
+        addresses=found.floating_ips and found.floating_ips._replace(command=found.words),
         inherits_env=found.inherit_env,
         signals_group=found.sigterm == "group",
         stop_signal=signal.Signals[f"SIG{found.stop_signal}"].value,
@@ -272,7 +269,7 @@ def _program(config: Config, event: str) -> Program | None:
     return program
 
 
-def _file_of(command: tuple[str, ...]) -> str:
+def _file_of(command: Command) -> str:
     from zraft.hooks.shellwords import code_files  # noqa: PLC0415 - nodes start faster without it
 
     files = code_files(command)

@@ -8,11 +8,11 @@ from collections.abc import Mapping
 from typing import Any, NamedTuple
 
 from zraft.config.environment import PREFIX, read_env_file
+from zraft.config.job.definition import Arguments, Check, Hook, Script
 from zraft.config.jobrecord import JobRecord, project_entries
 from zraft.config.schema import Config, HookCheck, HookProgram, scripts_of
-from zraft.config.upoptions import SHELL
 from zraft.errors import ConfigError
-from zraft.floatingip.commandline import ON_PATH, own_command
+from zraft.floatingip.commandline import ON_PATH
 from zraft.hooks.checking.permissions import steps_to
 from zraft.system.disk import has_acl
 from zraft.system.links import PROJECT_PATH, is_below
@@ -91,7 +91,7 @@ class ScriptEnvironment(NamedTuple):
     """The variables that put ``zraft`` on the script's PATH; they override `env`."""
 
     @classmethod
-    def of(cls, program: HookProgram | HookCheck, config: Config) -> "ScriptEnvironment":
+    def of(cls, program: Hook | Check | HookProgram | HookCheck, config: Config) -> "ScriptEnvironment":
         """Look up the user, and read the `env_file`; raise ValueError, with the key and the fix, if that fails."""
         account = account_of(program.user)
         saved_path = JobRecord.of(config).path if program.inherit_env else None
@@ -138,12 +138,12 @@ def with_all_variables(argv: list[str], env: dict[str, str], cwd: str) -> tuple[
         return argv, env
     from zraft.hooks.shellwords import words_of_exec_line  # noqa: PLC0415 - nodes start faster without it
 
-    command = own_command(argv)
-    words = words_of_exec_line(command[2]) if command[:2] == SHELL and command[2:] else []
+    script = Script.parse(argv)
+    words = words_of_exec_line(script.line or "")
     if not words or "=" in words[0]:  # env would take such a program for a variable.
         return argv, env
-    holder = argv[: len(argv) - len(command)]
-    return [*holder, ON_PATH[0], "--", *words], env | {"PWD": cwd}  # The shell would have set that.
+    without_shell = Script(Arguments(ON_PATH[0], ("--", *words)), script.floating_ips)
+    return [*without_shell.argv], env | {"PWD": cwd}  # The shell would have set that.
 
 
 def _path_env(path: str | None) -> dict[str, str]:

@@ -11,6 +11,8 @@ from contextlib import suppress
 from itertools import dropwhile, takewhile
 from typing import NamedTuple
 
+from zraft.config.job.definition import Command, ShellLine
+
 _TOKEN = re.compile(
     r"""(?:[ \t]|\\\n)*+
     (?: (?P<comment>\#.*)
@@ -152,11 +154,12 @@ def script_operand(arguments: Sequence[str | None]) -> str:
     return "" if not operand or operand[0] in "-+" else operand
 
 
-def code_files(command: Sequence[str]) -> list[str]:
+def code_files(command: Command) -> list[str]:
     """Return the program of a command, preceded by the file that it runs if it is an interpreter."""
-    is_line = tuple(command[:2]) == ("/bin/sh", "-c") and command[2:]
+    words: list[str | None] = [command.program, *command.arguments]
     try:
-        words = next(simple_commands(command[2])).words if is_line else command
+        if isinstance(command, ShellLine):
+            words = next(simple_commands(command.line)).words
     except ValueError:  # An open quote.
         return []
     if not words or not (program := words[0]):

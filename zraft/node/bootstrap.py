@@ -14,8 +14,8 @@ from loguru import logger
 
 from zraft import __version__
 from zraft.config import Config, Node, upoptions
-from zraft.config.addresshooks import call_of
 from zraft.config.endpoints import is_private
+from zraft.config.job.definition import Job, Script
 from zraft.config.secret import exposure, node_secret
 from zraft.discovery.lookup import Lookup
 from zraft.discovery.members import endpoints_of
@@ -119,7 +119,7 @@ def health_check(config: Config, node_id: NodeId) -> HealthCheck | None:
 
 def link_watch(config: Config) -> "LinkWatch | None":
     """Return the watch of the node's floating IPs; None if its leader script has none."""
-    if (call := call_of(config.hooks)) is None or not call.expires:
+    if (call := Job.of(config.hooks).floating_ips) is None or not call.expires:
         return None
     from zraft.floatingip.watch import LinkWatch  # noqa: PLC0415 - other nodes start faster without it
 
@@ -129,15 +129,15 @@ def link_watch(config: Config) -> "LinkWatch | None":
 def preflight_watch(config: Config) -> "PreflightWatch | None":
     """Return the watch of what the scripts need; None without a leader script of the user or an `env_file`."""
     script = config.hooks.program("leader")
-    if script is not None and bundled.is_default(script.run):
+    if script is not None and bundled.is_default(Script.parse(script.run)):
         script = None
     files = env_files(config)
     if script is None and not files:
         return None
-    from zraft.hooks.checking.preflight import Job  # noqa: PLC0415 - other nodes start faster without these
+    from zraft.hooks.checking.preflight import Needs  # noqa: PLC0415 - other nodes start faster without these
     from zraft.node.preflightwatch import PreflightWatch  # noqa: PLC0415
 
-    return PreflightWatch(None if script is None else Job.of(config, script), files)
+    return PreflightWatch(None if script is None else Needs.of(config, script), files)
 
 
 def every_second(log: Callable[[str], None], now_s: Callable[[], float] = time.monotonic) -> Callable[[str], None]:

@@ -8,7 +8,6 @@ import msgspec
 
 from zraft import __version__
 from zraft.config import Config
-from zraft.config.addresshooks import has_service
 from zraft.config.endpoints import url_for_others
 from zraft.discovery.hostnames import with_hosts
 from zraft.hooks.deciding.healthcheck import CheckResult
@@ -115,7 +114,7 @@ class Health(msgspec.Struct, frozen=True):
             "host": socket.gethostname(),
             "hosts": self.connections.hosts(),
             "floating_ips": self.checks.floating_ips(),
-            "has_service": has_service(self.config.hooks),
+            "has_service": self.checks.job.has_service_behind_ips,
             "unrecorded": self._unrecorded(),
         }
 

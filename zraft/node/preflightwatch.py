@@ -3,7 +3,7 @@
 import threading
 from collections.abc import Sequence
 
-from zraft.hooks.checking.preflight import Job, why_cannot_run
+from zraft.hooks.checking.preflight import Needs, why_cannot_run
 from zraft.hooks.scriptenv import env_file_error
 from zraft.text import one_line
 
@@ -15,7 +15,7 @@ _FAILURE_LENGTH_MAX = 400
 class PreflightWatch:
     """Knows whether this host could start `job`, and read `env_files`. The job's first check runs at once."""
 
-    def __init__(self, job: Job | None, env_files: Sequence[str] = ()) -> None:
+    def __init__(self, job: Needs | None, env_files: Sequence[str] = ()) -> None:
         self._job = job
         self._env_files = env_files
         self.file_errors: list[str] = []
@@ -26,7 +26,7 @@ class PreflightWatch:
         """What the newest check has found. It stays as it is while the file system does not answer."""
         threading.Thread(target=self._repeat, name="preflight", daemon=True).start()
 
-    def follow(self, job: Job) -> None:
+    def follow(self, job: Needs) -> None:
         """Check this job from now on, and do so at once."""
         self._job = job
         self._is_due.set()

@@ -9,8 +9,8 @@ import threading
 from math import inf
 from pathlib import Path
 
-from zraft.config import Config, HookProgram
-from zraft.floatingip.commandline import own_command
+from zraft.config import Config
+from zraft.config.job.definition import Hook, Job
 from zraft.wire.requests import StatusRequest
 
 WAIT_MS_MAX = 100
@@ -19,7 +19,7 @@ _POLL_MS = 1
 _WAITING_MAX = 16
 
 
-def release_name(script: HookProgram, config_path: str) -> str | None:
+def release_name(script: Hook, config_path: str) -> str | None:
     """Return the name behind the innermost link in the job's directory, or else in that of its code. This may block.
 
     A link that keeps its name, as ``/bin`` does, or whose target holds the configuration, leads to no release.
@@ -28,7 +28,8 @@ def release_name(script: HookProgram, config_path: str) -> str | None:
 
     config_file = Path(os.path.realpath(config_path))
     cwd = Path(script.cwd or config_file.parent)
-    for directory in (cwd, *((cwd / file).parent for file in code_files(own_command(script.run)))):
+    files = [] if script.command is None else code_files(script.command)
+    for directory in (cwd, *((cwd / file).parent for file in files)):
         for link in filter(os.path.islink, (directory, *directory.parents)):
             target = Path(os.path.realpath(link))
             if target.name != link.name and not config_file.is_relative_to(target):
@@ -51,7 +52,7 @@ class ReleaseLink:
 
     def hold(self, client: bytes, request: StatusRequest, now_ms: float) -> bool:
         """Read the link for a request; return False if the request must be answered at once instead."""
-        script = self._config.hooks.program("leader")
+        script = Job.of(self._config.hooks).leader
         if script is None or len(self._waiting) >= _WAITING_MAX:
             return False
         if not self._waiting and not self._is_reading():
@@ -78,5 +79,5 @@ class ReleaseLink:
     def _is_reading(self) -> bool:
         return self._reader is not None and self._reader.is_alive()
 
-    def _read(self, script: HookProgram) -> None:
+    def _read(self, script: Hook) -> None:
         self.name = release_name(script, self._config.path)

@@ -25,7 +25,7 @@ from zraft.system.descriptors import Bell
 from zraft.wire.requests import HooksRestart, Outcome, Reply
 
 if TYPE_CHECKING:
-    from zraft.hooks.checking.preflight import Job
+    from zraft.hooks.checking.preflight import Needs
 
 CHECK_MS_MAX = 4_000
 """The command waits a little longer, so it hears of a refusal."""
@@ -40,7 +40,7 @@ class Release(NamedTuple):
     error: str = ""
     """Why they cannot be used."""
     environments: dict[str, ScriptEnvironment] = {}  # noqa: RUF012 - a named tuple's default, never changed
-    job: "Job | None" = None
+    job: "Needs | None" = None
     job_failure: str = ""
     warnings: tuple[str, ...] = ()
     settings: dict[str, Setting] = {}  # noqa: RUF012 - as above
@@ -49,14 +49,14 @@ class Release(NamedTuple):
 
 def read_release(config: Config) -> Release:
     """Read the files of all scripts, and run the preflight check. This may block."""
-    from zraft.hooks.checking.preflight import Job, why_cannot_run  # noqa: PLC0415 - nodes start faster without it
+    from zraft.hooks.checking.preflight import Needs, why_cannot_run  # noqa: PLC0415 - nodes start faster without it
 
     found, event = {}, "leader"
     try:
         for event, script in scripts_of(config.hooks).items():
             found[event] = ScriptEnvironment.of(script, config)
         event, leader = "leader", config.hooks.program("leader")
-        job = None if leader is None else Job.of(config, leader)
+        job = None if leader is None else Needs.of(config, leader)
         warnings = tuple(node_warnings(config, os.environ))
     except ValueError as error:
         return Release(f"hooks.{event}: {error}")

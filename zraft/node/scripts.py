@@ -11,6 +11,7 @@ from loguru import logger
 from msgspec.structs import replace
 
 from zraft.config import Config
+from zraft.config.job.definition import Job
 from zraft.errors import StorageError
 from zraft.hooks.checking.jobshell import node_warnings
 from zraft.hooks.cleanup import new_debt
@@ -92,6 +93,7 @@ class HostChecks:
     """Why this host could not start the leader script, as the replica was last told."""
 
     def __init__(self, config: Config, node_id: NodeId) -> None:
+        self.job = Job.of(config.hooks)
         self.checkup = bootstrap.health_check(config, node_id)
         self.links = bootstrap.link_watch(config)
         self.preflight = bootstrap.preflight_watch(config)

@@ -13,7 +13,7 @@ from collections.abc import Callable, Container, Iterable, Mapping
 from random import Random
 from typing import Any, cast
 
-from zraft.hooks.deciding.restartpolicy import Mode
+from zraft.config.job.definition import Mode
 from zraft.hooks.guard.protocol import LeaseClaim, RunOrder
 from zraft.hooks.guard.runqueue import End, Release, RunEnd, RunQueue, Skip, Start
 from zraft.raft.types import NodeId

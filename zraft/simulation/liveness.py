@@ -15,7 +15,8 @@ from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Protocol
 
-from zraft.hooks.deciding.restartpolicy import OTHER_BACKOFF_MAX_MS, Mode
+from zraft.config.job.definition import Mode
+from zraft.hooks.deciding.restartpolicy import OTHER_BACKOFF_MAX_MS
 from zraft.hooks.guard.scriptlease import RETRY_DOUBLINGS_MAX, retry_delay_ms
 from zraft.raft.diskstall import HANG_LIMITS
 from zraft.raft.leader import Leader

@@ -13,12 +13,12 @@ from zraft.client.observe import addresses
 from zraft.client.observe.readywait import await_run, awaited_run, drain_notes, is_standby
 from zraft.client.observe.verdict import Level, judge
 from zraft.client.observe.votercount import voter_count
+from zraft.config.job.definition import Mode
 from zraft.errors import ZraftError
 from zraft.floatingip.commandline import Call
 from zraft.gateway.metrics import Reading, text_of
 from zraft.gateway.ui.scene import script_state
 from zraft.hooks.deciding.healthcheck import CheckContext, CheckSettings, CheckState
-from zraft.hooks.deciding.restartpolicy import Mode
 from zraft.hooks.deciding.runhistory import RunHistory
 from zraft.hooks.programs import Program
 from zraft.monitor.model import MonitorModel

@@ -11,9 +11,9 @@ from tests.replica.virtual_service import REQUIRED, Service, pair
 from zraft import config
 from zraft.client.admin.scriptrestart import why_not_restarted
 from zraft.client.observe.verdict import Level
+from zraft.config.job.definition import Mode
 from zraft.errors import ZraftError
 from zraft.hooks.deciding.healthcheck import CheckSettings, CheckState
-from zraft.hooks.deciding.restartpolicy import Mode
 from zraft.hooks.deciding.scheduler import NodeRole
 from zraft.hooks.programs import Program
 from zraft.node import scriptrestart

@@ -10,10 +10,10 @@ import typer
 from zraft.cli.common import durations
 from zraft.cli.common.streams import print_note
 from zraft.cluster import startnotes
-from zraft.cluster.scriptflags import Scripts
 from zraft.cluster.scriptnotes import unread_variables
 from zraft.config import Config
 from zraft.config.effective import differences, settings_of
+from zraft.config.job.edit import JobEdit
 from zraft.config.loading import load_file_alone
 from zraft.config.schema import PRIORITY_MAX
 from zraft.config.socketplace import mode_warnings
@@ -64,9 +64,9 @@ def note_unsaved(settings: Config) -> None:
         print_note(f"{', '.join(unsaved)}: not saved; for later starts, put the same into {settings.path}")
 
 
-def note_scripts(settings: Config, scripts: Scripts) -> None:
+def note_scripts(settings: Config, edit: JobEdit) -> None:
     """Print the warnings about the file system and the scripts, as ``zraft cluster up`` does."""
-    unread = unread_variables(settings, scripts.commands, os.environ)
+    unread = unread_variables(settings, edit.flags_with_lines, os.environ)
     for line in (*mode_warnings(settings), *check_scripts(settings), *unread):
         print_note(line)
     for line in (*startnotes.different_directories(settings), *startnotes.old_project(Path(settings.path), settings)):

@@ -4,15 +4,13 @@ import inspect
 from collections.abc import Callable, Sequence
 from functools import wraps
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated, Any, NamedTuple
+from typing import Annotated, Any, NamedTuple
 
 import typer
 
 from zraft.cli.common import durations
-from zraft.hooks.deciding.restartpolicy import Mode
-
-if TYPE_CHECKING:
-    from zraft.cluster.scriptflags import Scripts
+from zraft.config.job.definition import Mode
+from zraft.config.job.edit import JobEdit
 
 LeaderScript = Annotated[
     str | None,
@@ -100,11 +98,11 @@ class JobFlags(NamedTuple):
     script_env_file: ScriptEnvFile = None
     cwd: Cwd = None
 
-    def scripts(self, job: Sequence[str] | None, run_directory: Path | None) -> "Scripts":
+    def edit(self, job: Sequence[str] | None, run_directory: Path | None) -> JobEdit:
         """Return what they define together with the words of ``-- CMD``; raise `ConfigError` if they are invalid."""
-        from zraft.cluster.scriptflags import Scripts  # noqa: PLC0415 - `job status` starts faster without it
+        from zraft.cluster.scriptflags import parse_flags  # noqa: PLC0415 - `job status` starts faster without it
 
-        return Scripts.of(
+        return parse_flags(
             leader=self.leader_script,
             follower=self.follower_script,
             mode=self.leader_mode,

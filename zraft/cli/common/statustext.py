@@ -16,6 +16,7 @@ from zraft.client.transport.status import (
     machine_texts,
 )
 from zraft.config import Config
+from zraft.config.job.definition import Script
 from zraft.discovery.hostnames import hosts_of, with_hosts
 from zraft.hooks.checking import hostlossline, summary
 from zraft.raft.policy import Rank
@@ -88,7 +89,7 @@ def job_of(status: Status | None) -> tuple[str | None, int | None]:
     """Return the command of a node's leader script and its process, if the caller may see the settings."""
     if status is None or not status.has_script or not (report := drift.reports({"": status}).get("")):
         return None, None
-    return summary.command_text(report.settings["hooks.leader.run"].value), report.script_pid
+    return summary.command_text(Script.parse(report.settings["hooks.leader.run"].value)), report.script_pid
 
 
 def _fitness_lines(conditions: Mapping[str, Condition]) -> list[str]:

@@ -5,7 +5,7 @@ import re
 
 from zraft.cluster import floatingip
 from zraft.config import Config
-from zraft.config.addresshooks import call_of
+from zraft.config.job.definition import Job
 from zraft.system.procfs import control_groups
 
 _STOP_MARGIN_S = 10
@@ -17,7 +17,7 @@ def job_fields(config: Config) -> dict[str, object]:
     stopping_ms = config.election.timeout_upper_ms + config.hooks.stopping_ms + config.hooks.grace_ms
     return {
         "stop_s": math.ceil(stopping_ms / 1_000) + _STOP_MARGIN_S,
-        "capabilities": _CAPABILITIES if call_of(config.hooks) is not None else "",
+        "capabilities": _CAPABILITIES if Job.of(config.hooks).floating_ips is not None else "",
     }
 
 

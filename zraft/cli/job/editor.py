@@ -18,16 +18,14 @@ from zraft.client.observe.standbys import conditions_of
 from zraft.client.observe.stopwords import since_text
 from zraft.cluster import jobchange, launch
 from zraft.cluster.jobchange import Change
-from zraft.cluster.jobrules import given_scripts
 from zraft.cluster.oldservices import Fate, OldService, replaces_pair
 from zraft.cluster.restart import NothingRestarted
 from zraft.cluster.rundirectory import with_recorded_control
 from zraft.cluster.savedjob import Values, shown
-from zraft.cluster.scriptflags import Scripts
 from zraft.config.effective import Report, settings_of
 from zraft.config.endpoints import is_private
+from zraft.config.job.edit import JobEdit
 from zraft.config.members import with_members
-from zraft.config.upoptions import Command
 from zraft.errors import ZraftError
 from zraft.raft.types import NodeId
 from zraft.supervisor.control import listens
@@ -80,10 +78,10 @@ class Editor:
         else:
             print(line, flush=True)
 
-    def change(self, scripts: Scripts, floating_ips: Sequence[str]) -> Outcome:
+    def change(self, edit: JobEdit, floating_ips: Sequence[str]) -> Outcome:
         """Print, save and apply what the flags change."""
         with jobchange.exclusively(self._file.parent):
-            outcome = self._plan(scripts, floating_ips)
+            outcome = self._plan(edit, floating_ips)
             if not self._as_json:
                 for line in _difference_lines(outcome):
                     self.say(line)
@@ -116,13 +114,13 @@ class Editor:
         before = {each.id: outcome.reports.get(each.id, saved_before) for each in self._settings.nodes}
         return jobchange.old_services(self._settings, before, _report_of(outcome.change.after))
 
-    def _plan(self, scripts: Scripts, floating_ips: Sequence[str]) -> Outcome:
+    def _plan(self, edit: JobEdit, floating_ips: Sequence[str]) -> Outcome:
         settings = self._settings
         may_run = settings.spans_hosts or any(
             not is_private(each.client) or listens(each.client) for each in settings.nodes
         )
         answers = drift.running(settings) if may_run else {}
-        change = jobchange.draft(self._file, scripts, floating_ips, answers, os.environ)
+        change = jobchange.draft(self._file, edit, floating_ips, answers, os.environ)
         own = [each.id for each in settings.nodes]
         members = [*(each.id for each in with_members(settings).nodes), *answers]
         reports = drift.local_reports(settings, answers)
@@ -218,7 +216,7 @@ def _difference_lines(outcome: Outcome) -> Iterator[str]:
 
 def _kept(change: Change) -> Values:
     """Return what a new command takes over from the saved job."""
-    if "leader" not in given_scripts(change.scripts):
+    if "leader" not in change.edit.new_scripts:
         return {}
     keys = [f"leader.{name}" for name in ("env_file", "user", "env", "timeout_ms", "on_failure")]
     keys += ["follower.command", "check.command", "stop.command", "floating_ips", "grace_ms"]
@@ -227,14 +225,13 @@ def _kept(change: Change) -> Values:
 
 def _notes(change: Change) -> Iterator[str]:
     yield from change.warnings
-    leader = change.scripts.leader
     new = change.new
     advice = f"put them into {file}" if (file := new.get("leader.env_file")) else "use --script-env-file FILE"
-    if isinstance(leader, Command) and leader.is_job:
+    if change.edit.job_line:
         yield f"the job gets this shell's PATH, but its other variables do not reach the job; {advice}"
-    elif "leader" in given_scripts(change.scripts):
+    elif "leader" in change.edit.new_scripts:
         yield f"this shell's variables, including PATH, do not reach the leader script; {advice}"
-    elif "path" in new and change.scripts.cwd and new.get("leader.cwd") != change.old.get("leader.cwd"):
+    elif "path" in new and change.edit.cwd and new.get("leader.cwd") != change.old.get("leader.cwd"):
         yield "the saved PATH stays; if it leads into the old directory, give -- CMD again together with --cwd"
     if "leader.cwd" in new and new.get("follower.cwd") not in (None, new["leader.cwd"]):
         yield (

@@ -3,7 +3,7 @@
 from zraft.cli.common.options import AsJson
 from zraft.cli.job.place import Directory, DryRun, OwnFile, file_to_change
 from zraft.client.observe.runs import has_job
-from zraft.config.upoptions import NONE
+from zraft.config.job.edit import NONE, JobEdit
 
 
 def remove(
@@ -16,11 +16,10 @@ def remove(
 
     Exit code 1: the job is removed, but its service may still be up.
     """
-    from zraft.cli.job.editor import Editor  # noqa: PLC0415 - the other commands start faster without them
-    from zraft.cluster.scriptflags import Scripts  # noqa: PLC0415
+    from zraft.cli.job.editor import Editor  # noqa: PLC0415 - the other commands start faster without it
 
     editor = Editor(file_to_change(directory, config_file), directory, dry_run=dry_run, as_json=as_json)
-    outcome = editor.change(Scripts(leader=NONE, follower=NONE, check=NONE, removes_stop=True), [NONE])
+    outcome = editor.change(JobEdit(leader=NONE, follower=NONE, check=NONE, stop=NONE), [NONE])
     hosts = {name: each.host for name, each in outcome.others.items() if each is not None and has_job(each)}
     silent = [name for name, each in outcome.others.items() if each is None]
     if hosts:

@@ -41,11 +41,11 @@ def set_job(
     from zraft.cli.job.editor import Editor  # noqa: PLC0415 - the other commands start faster without it
 
     file = file_to_change(directory, config_file)
-    scripts = flags.scripts(job_of(context), file.parent)
-    if not (scripts.is_given or floating_ip):
+    edit = flags.edit(job_of(context), file.parent)
+    if not (edit.flags or floating_ip):
         raise ConfigError("there is nothing to set; give a flag or a command, as in: zraft job set -- python3 job.py")
     editor = Editor(file, directory, dry_run=dry_run, as_json=as_json)
-    outcome = editor.change(scripts, floating_ip or ())
+    outcome = editor.change(edit, floating_ip or ())
     editor.finish(outcome)
     if wait and not dry_run:
         editor.await_job(outcome, timeout)

@@ -10,11 +10,9 @@ from collections.abc import Iterator, Mapping, Sequence
 from enum import StrEnum
 from typing import NamedTuple
 
-from zraft.config import HookProgram
 from zraft.config.effective import Report, Setting
+from zraft.config.job.definition import Script
 from zraft.config.places import RUN_DIRECTORY
-from zraft.config.upoptions import command_line
-from zraft.floatingip.commandline import Call
 from zraft.raft.types import NodeId
 
 
@@ -115,10 +113,9 @@ def _is_same_command(event: str, one: Report, other: Report) -> bool:
 
 def _words(report: Report, event: str) -> list[str]:
     """Return the user's command, without floating IPs, and with only the name of a program that has a full path."""
-    run = tuple(_setting(report, f"{event}.run").value or ())
-    if call := Call.of(run):
-        run = call.command
-    line = command_line(HookProgram(run))
+    script = Script.parse(_setting(report, f"{event}.run").value or ())
+    run = script.words
+    line = script.line
     try:
         words = [*run] if line is None else [*shlex.split(line.removeprefix("exec ")), *run[3:]]
     except ValueError:  # A comment or a here-document has an open quote.

@@ -5,8 +5,9 @@ import re
 from collections.abc import Mapping
 
 from zraft.config import Config
+from zraft.config.job.definition import Job
+from zraft.config.job.edit import JobEdit
 from zraft.config.jobrecord import JobRecord, project_entries
-from zraft.config.upoptions import Command, command_line
 from zraft.hooks.scriptenv import ScriptEnvironment, inherited
 from zraft.system.links import is_below
 
@@ -25,8 +26,10 @@ _OF_A_SESSION = re.compile(
 """The variables of a login, a shell, a terminal or a desktop. A virtual environment needs only its part of the PATH."""
 
 
-def record_of(environment: Mapping[str, str], job: Command) -> JobRecord:
-    """Return what to remember of the environment in which a job is given."""
+def record_of(environment: Mapping[str, str], edit: JobEdit) -> JobRecord | None:
+    """Return what to remember of the environment in which ``-- CMD`` is given; None without that."""
+    if (job := edit.job_line) is None:
+        return None
     names = tuple(name for name in inherited(environment) if not _OF_A_SESSION.fullmatch(name))
     path = environment.get("PATH")
     name = _searched_program(job.line)
@@ -45,7 +48,7 @@ def _searched_program(line: str) -> str:
 
 def lost_variables(config: Config, environment: Mapping[str, str]) -> list[str]:
     """Return the variables with which the job was given, and which it does not get from a start in `environment`."""
-    job = config.hooks.program("leader")
+    job = Job.of(config.hooks).leader
     if job is None or not job.inherit_env:
         return []
     return [name for name in unset_variables(config, JobRecord.of(config)) if name not in environment]
@@ -53,7 +56,7 @@ def lost_variables(config: Config, environment: Mapping[str, str]) -> list[str]:
 
 def unset_variables(config: Config, record: JobRecord) -> list[str]:
     """Return the variables of `record` that neither `env` nor `env_file` gives to the job."""
-    job = config.hooks.program("leader")
+    job = Job.of(config.hooks).leader
     if job is None or not record.variables:
         return []
     configured = ScriptEnvironment.of(job, config).env
@@ -64,7 +67,7 @@ def lost_variables_warning(config: Config, environment: Mapping[str, str], start
     """Return which variables the job lacks after a start in `environment`, and what to do; empty if it has all."""
     if not (names := lost_variables(config, environment)):
         return ""
-    job = config.hooks.program("leader")
+    job = Job.of(config.hooks).leader
     if job is not None and job.env_file:
         fix = f"add lines such as {names[0]}=... to {job.env_file}, and run zraft job restart"
     else:
@@ -80,12 +83,12 @@ def lost_variables_warning(config: Config, environment: Mapping[str, str], start
 
 def other_program_warning(config: Config, environment: Mapping[str, str]) -> str:
     """Return which program runs, if the PATH of `environment` would find another one than the job's; else empty."""
-    job = config.hooks.program("leader")
+    job = Job.of(config.hooks).leader
     if job is None or not job.inherit_env or (saved := JobRecord.of(config).path) is None:
         return ""
     if (path := environment.get("PATH", os.defpath)) == saved or "PATH" in ScriptEnvironment.of(job, config).env:
         return ""
-    if not (name := _searched_program(command_line(job) or "")):
+    if not (name := _searched_program(job.line or "")):
         return ""
     runs, other = (programs_named(name, each, job.cwd or os.path.dirname(config.path))[:1] for each in (saved, path))
     # The directories count, since the python of each virtual environment is a link to the same program.
@@ -100,10 +103,10 @@ def other_program_warning(config: Config, environment: Mapping[str, str]) -> str
 
 def project_program(config: Config) -> str | None:
     """Return the file in the project as which the saved PATH found the job's program, unless the user sets PATH."""
-    job = config.hooks.program("leader")
+    job = Job.of(config.hooks).leader
     if job is None or not job.inherit_env or (record := JobRecord.of(config)).program_directory is None:
         return None
-    name = _searched_program(command_line(job) or "")
+    name = _searched_program(job.line or "")
     is_edited = record.program not in (None, name)
     if not name or is_edited or "PATH" in ScriptEnvironment.of(job, config).env:
         return None
@@ -114,10 +117,10 @@ def project_program(config: Config) -> str | None:
 
 def substitute_warning(config: Config) -> str:
     """Return which program runs in place of the job's own, as when a release lacks its virtual environment."""
-    job = config.hooks.program("leader")
+    job = Job.of(config.hooks).leader
     if job is None or not job.inherit_env or (record := JobRecord.of(config)).program_directory is None:
         return ""
-    name = _searched_program(command_line(job) or "")
+    name = _searched_program(job.line or "")
     cwd = job.cwd or os.path.dirname(config.path)
     if not name or programs_named(name, record.program_directory, cwd):
         return ""

@@ -16,8 +16,7 @@ from collections.abc import Sequence
 from typing import NamedTuple
 
 from zraft.config import Config, HookProgram
-from zraft.config.upoptions import SHELL
-from zraft.floatingip.commandline import Call
+from zraft.config.job.definition import SHELL, Script
 from zraft.hooks.checking import jobshell
 from zraft.hooks.checking.jobshell import programs_named
 from zraft.hooks.checking.startcheck import start_error
@@ -39,10 +38,10 @@ _THROUGH_ENV = re.compile(rb"#![ \t]*(?:/usr)?/bin/env[ \t]+(?:-S[ \t]*)?(\w[\w.
 """Other options of env, and assignments, may change where it searches."""
 
 
-class Job(NamedTuple):
+class Needs(NamedTuple):
     """What the leader script needs of its host."""
 
-    run: tuple[str, ...]
+    words: tuple[str, ...]
     """The user's command, without a holder of floating IPs."""
     cwd: str
     path: str
@@ -51,17 +50,19 @@ class Job(NamedTuple):
     """The project's own file of a program on the PATH. Another one of that name would lack the job's packages."""
 
     @classmethod
-    def of(cls, config: Config, script: HookProgram) -> "Job":
+    def of(cls, config: Config, script: HookProgram) -> "Needs":
         """Return the needs of a script of this configuration; raise as `ScriptEnvironment.of` does."""
         found = ScriptEnvironment.of(script, config)
-        call = Call.of(script.run)
         cwd = found.cwd or os.path.dirname(config.path) or "/"
-        run = script.run if call is None else call.command
         program = jobshell.project_program(config) if script.inherit_env else None
-        return cls(run, cwd, found.path_env["PATH"], script.user, program)
+        return cls(Script.parse(script.run).words, cwd, found.path_env["PATH"], script.user, program)
 
 
-def why_cannot_run(job: Job) -> str:
+Job = Needs
+"""The name by which a running node of 0.17 or earlier imports it."""
+
+
+def why_cannot_run(job: Needs) -> str:
     """Return why a start of the job is certain to fail on this host; empty if nothing shows that. This may block."""
     for own in (sys.executable, KEEPER):  # Each run needs a new keeper.
         if _is_gone(own):
@@ -71,7 +72,7 @@ def why_cannot_run(job: Job) -> str:
     except ValueError as error:
         return str(error)
     start = _Start(job.cwd, job.path, account, job.program)
-    return start.directory_error() or start.command_error(job.run, by_shell=False)
+    return start.directory_error() or start.command_error(job.words, by_shell=False)
 
 
 def _is_gone(path: str) -> bool:

@@ -11,9 +11,8 @@ from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from itertools import takewhile
 
-from zraft.config import Config, HookCheck
-from zraft.config.addresshooks import call_of
-from zraft.config.upoptions import command_line
+from zraft.config import Config
+from zraft.config.job.definition import Check, Job
 
 _SEARCHERS = ("pgrep", "pkill")
 _FULL = re.compile(r"--full|-[a-z]*f[a-z]*")
@@ -25,12 +24,13 @@ _SEARCHED_BYTES = 1 << 14
 
 def search_warnings(config: Config, own_line: Sequence[str]) -> list[str]:
     """Return a warning if the check would find a process of zraft. `own_line` is that of a command that runs on."""
-    if config.hooks.check is None:
+    job = Job.of(config.hooks)
+    if job.check is None:
         return []
     lines = {"this command": " ".join(own_line), "a node": f"zraft node run --config {config.path}"}
-    if (call := call_of(config.hooks)) is not None:
-        lines["the holder of the floating IP"] = " ".join(call.run)
-    for program, pattern in _searches(_text_of(config.hooks.check)):
+    if job.leader is not None and job.floating_ips is not None:
+        lines["the holder of the floating IP"] = " ".join(job.leader.argv)
+    for program, pattern in _searches(_text_of(job.check)):
         for whose, line in lines.items():
             if line and _matches(pattern, line):
                 option = config.origins.get("hooks.check", "hooks.check")
@@ -42,14 +42,14 @@ def search_warnings(config: Config, own_line: Sequence[str]) -> list[str]:
     return []
 
 
-def _text_of(check: HookCheck) -> str:
+def _text_of(check: Check) -> str:
     """Return the lines for the shell that a check runs, as far as they can be read."""
-    if (line := command_line(check)) is not None:
-        return line
-    with suppress(OSError), open(check.run[0], "rb") as file:  # The check of the scripts reports such a file.
+    if check.line is not None:
+        return check.line
+    with suppress(OSError), open(check.program, "rb") as file:  # The check of the scripts reports such a file.
         if (start := file.read(_SEARCHED_BYTES)).startswith(b"#!"):
             return os.fsdecode(start)
-    return shlex.join(check.run)
+    return str(check)
 
 
 def _searches(text: str) -> Iterator[tuple[str, str]]:

@@ -10,9 +10,8 @@ import subprocess
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 
-from zraft.config import Config, HookCheck, HookProgram
-from zraft.config.schema import scripts_of
-from zraft.config.upoptions import SHELL, command_line
+from zraft.config import Config
+from zraft.config.job.definition import SHELL, Check, Hook, Job
 from zraft.hooks.checking.permissions import Flaw, describe, flaws_of, has_no_modes
 from zraft.hooks.checking.startcheck import start_error
 from zraft.hooks.scriptenv import ScriptEnvironment
@@ -42,8 +41,8 @@ def check_commands(config: Config, flags: Mapping[str, str] = {}) -> tuple[list[
     """
     errors: list[str] = []
     warnings: list[str] = []
-    for event, script in scripts_of(config.hooks).items():
-        if (line := command_line(script)) is not None:
+    for event, script in Job.of(config.hooks).scripts.items():
+        if (line := script.line) is not None:
             found = _Walk(script, config)
             found.follow(line)
             option = flags.get(event) or config.origins.get(f"hooks.{event}", f"hooks.{event}")
@@ -85,7 +84,7 @@ def _ask_shell(cwd: str, path: str, *arguments: str) -> subprocess.CompletedProc
 class _Walk:
     """Goes through one command line, with the directory and the PATH that the shell will have."""
 
-    def __init__(self, script: HookProgram | HookCheck, config: Config) -> None:
+    def __init__(self, script: Hook | Check, config: Config) -> None:
         found = ScriptEnvironment.of(script, config)
         self._cwd = found.cwd or os.path.dirname(config.path) or "/"
         self._path = found.path_env["PATH"]

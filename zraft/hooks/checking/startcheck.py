@@ -14,11 +14,11 @@ from typing import NamedTuple
 
 import msgspec
 
-from zraft.config import Config, HookProgram
+from zraft.config import Config
+from zraft.config.job.definition import Check, Hook, Job
+from zraft.config.job.edit import FLAGS, JOB
 from zraft.config.projectpaths import LOST
-from zraft.config.schema import HOOK_EVENTS, HookCheck, scripts_of
-from zraft.config.upoptions import ENV_FILE, FLAGS, JOB
-from zraft.floatingip.commandline import Call
+from zraft.config.schema import HOOK_EVENTS
 from zraft.hooks import bundled
 from zraft.hooks.checking.addresscheck import address_warnings
 from zraft.hooks.checking.permissions import MAKE_EXECUTABLE, Flaw, describe, flaws_of
@@ -34,13 +34,14 @@ _FIRST_LINE_BYTES = 256
 
 def with_bundled(config: Config) -> Config:
     """Return the configuration with bundled scripts in place of any copies of them that `check_hooks` refuses."""
-    changed: dict[str, HookProgram] = {}
-    for event in HOOK_EVENTS:
-        program = config.hooks.program(event)
-        original = None if program is None else bundled.original_of(program.run[0])
-        if program is not None and original is not None and check_script(program.run[0], event)[0]:
-            changed[event] = msgspec.structs.replace(program, run=(*bundled.command_of(original), *program.run[1:]))
-    return msgspec.structs.replace(config, hooks=msgspec.structs.replace(config.hooks, **changed))
+    job = Job.of(config.hooks)
+    changed = {}
+    for event, script in job.scripts.items():
+        original = bundled.original_of(script.program) if event in HOOK_EVENTS else None
+        if script.command is not None and original is not None and check_script(script.program, event)[0]:
+            command = bundled.command_of(original, script.command.arguments)
+            changed[event] = msgspec.structs.replace(script, command=command, as_written=None)
+    return msgspec.structs.replace(config, hooks=msgspec.structs.replace(job, **changed).hooks())
 
 
 class _Script(NamedTuple):
@@ -60,7 +61,7 @@ def check_hooks(config: Config) -> tuple[list[str], list[str]]:
     errors: list[str] = []
     warnings: list[str] = []
     scripts: list[_Script] = []
-    for event, program in scripts_of(config.hooks).items():
+    for event, program in Job.of(config.hooks).scripts.items():
         path, *arguments = _own_program(program, config.path)
         script = _Script(path, *_origin(config, f"hooks.{event}"), arguments=tuple(arguments))
         scripts.append(_check_environment(program, config, script, errors, warnings))
@@ -72,12 +73,12 @@ def check_hooks(config: Config) -> tuple[list[str], list[str]]:
 def _lost_project(config: Config) -> str:
     """Return the error for scripts whose paths lead into a project that cannot be found; empty if there are none."""
     fixes = []
-    for event, script in scripts_of(config.hooks).items():
-        if any(path and path.startswith(LOST) for path in (script.run[0], script.cwd)):
-            flag = f"{JOB} or --leader-script" if event == "leader" else FLAGS.get(f"hooks.{event}")
-            fixes.append(flag or f"an absolute path in hooks.{event}")
+    for event, script in Job.of(config.hooks).scripts.items():
+        if any(path and path.startswith(LOST) for path in (script.program, script.cwd)):
+            flags = {"leader": f"{JOB} or --leader-script", "follower": "--follower-script", "check": "--check"}
+            fixes.append(flags.get(event, f"an absolute path in hooks.{event}"))
         if script.env_file and script.env_file.startswith(LOST):
-            fixes.append(FLAGS[ENV_FILE])
+            fixes.append(FLAGS["env_file"].name)
     if not fixes:
         return ""
     return (
@@ -87,12 +88,12 @@ def _lost_project(config: Config) -> str:
     )
 
 
-def _own_program(program: HookProgram | HookCheck, config_path: str) -> tuple[str, ...]:
+def _own_program(program: Hook | Check, config_path: str) -> tuple[str, ...]:
     """Return the command line to check: the command behind floating IPs, unless it is searched on the PATH."""
-    call = Call.of(program.run)
-    if call is None or not call.command or "/" not in call.command[0]:
-        return program.run
-    return os.path.join(program.cwd or os.path.dirname(config_path), call.command[0]), *call.command[1:]
+    command = program.command
+    if program.floating_ips is None or command is None or "/" not in command.program:
+        return program.argv
+    return os.path.join(program.cwd or os.path.dirname(config_path), command.program), *command.arguments
 
 
 def _origin(config: Config, option: str) -> tuple[str, str]:
@@ -102,7 +103,7 @@ def _origin(config: Config, option: str) -> tuple[str, str]:
 
 
 def _check_environment(
-    program: HookProgram | HookCheck, config: Config, script: _Script, errors: list[str], warnings: list[str]
+    program: Hook | Check, config: Config, script: _Script, errors: list[str], warnings: list[str]
 ) -> _Script:
     """Check a script's user, directory and variables; return the script with that user as a trusted owner."""
     option, where = script.option, f" (in {script.config_path})" if script.config_path else ""

@@ -6,11 +6,12 @@ from typing import Any
 
 from msgspec.structs import replace
 
+from zraft.config.job.definition import Mode
 from zraft.floatingip.commandline import PREFIX, RUN_AGAIN
 from zraft.floatingip.reports import Receiver
 from zraft.hooks.deciding.daemonloop import DaemonLoop
 from zraft.hooks.deciding.healthcheck import OUTPUT_MAX, CheckResult
-from zraft.hooks.deciding.restartpolicy import Mode, Outcome, RestartPolicy
+from zraft.hooks.deciding.restartpolicy import Outcome, RestartPolicy
 from zraft.hooks.guard.output import LAST_LINES
 from zraft.hooks.programs import Program
 from zraft.raft.types import Term

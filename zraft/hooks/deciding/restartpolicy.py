@@ -22,6 +22,7 @@ A service is its main process. Except in the third row, its other processes are 
 from enum import Enum, StrEnum, auto
 from typing import NamedTuple
 
+from zraft.config.job.definition import Mode
 from zraft.floatingip.commandline import CANNOT_RUN, RUN_AGAIN
 from zraft.system.processtree import Exit
 
@@ -35,17 +36,6 @@ OTHER_BACKOFF_MAX_MS = 300_000
 """The defaults of ``hooks.backoff_max_ms``."""
 STEADY_AFTER_MS = 300_000
 """After a run of this length, the backoff begins at its first value again."""
-
-
-class Mode(StrEnum):
-    """How long a `leader` script runs compared with the script lease."""
-
-    ANY = "any"
-    """The script may exit by itself, or run until the lease ends."""
-    ONESHOT = "oneshot"
-    """The script exits by itself within its timeout. Its effects last until the `follower` script has undone them."""
-    SERVICE = "service"
-    """The script runs until the lease ends. An earlier exit is a failure, unless it has ``on_success: restart``."""
 
 
 class OnFailure(StrEnum):

@@ -15,6 +15,7 @@ from typing import Any, NamedTuple
 
 import msgspec
 
+from zraft.config.job.definition import Mode
 from zraft.config.schema import RETRIED_EVENTS
 from zraft.hooks.cleanup import cleaners_of, link_variables, new_debt, place_to_repair
 from zraft.hooks.deciding.debts import Debt, Debts
@@ -26,7 +27,7 @@ from zraft.hooks.deciding.lifecycle import HOLDING, Cleared, Ended, Lifecycle, O
 from zraft.hooks.deciding.previousruns import OVER
 from zraft.hooks.deciding.probation import Probation
 from zraft.hooks.deciding.rereading import Rereading
-from zraft.hooks.deciding.restartpolicy import Mode, OnFailure, Outcome
+from zraft.hooks.deciding.restartpolicy import OnFailure, Outcome
 from zraft.hooks.deciding.retries import Retry
 from zraft.hooks.guard.output import dropped_text
 from zraft.hooks.guard.protocol import EndReport, RunOrder, ScriptOrder, as_end_report

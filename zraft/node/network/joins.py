@@ -11,9 +11,9 @@ import msgspec
 from loguru import logger
 
 from zraft.config import Config
-from zraft.config.addresshooks import addresses_of, has_service
 from zraft.config.effective import shared_sections
 from zraft.config.endpoints import is_canonical, is_private
+from zraft.config.job.definition import Job
 from zraft.config.secret import read_secret
 from zraft.config.validation import is_name
 from zraft.errors import ConfigError
@@ -98,15 +98,16 @@ class Joins:
             raise Refused(f"the leader {self._raft.id} cannot read the secret: {error}") from error
 
     def _welcome(self, node: NodeId) -> Welcome:
-        config, script = self._config, self._config.hooks.program("leader")
+        config = self._config
+        job = Job.of(config.hooks)
         return Welcome(
             node=node,
             members=self._addresses.of(self._raft.memberships.current),
             settings=shared_sections(config),
             secret=self._secret(),
-            has_script=script is not None and not is_default(script.run),
-            floating_ips=addresses_of(config.hooks) if self._raft.settings.priority else None,
-            has_service=has_service(config.hooks),
+            has_script=job.leader is not None and not is_default(job.leader),
+            floating_ips=job.ips if self._raft.settings.priority else None,
+            has_service=job.has_service_behind_ips,
         )
 
 

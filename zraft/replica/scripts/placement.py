@@ -9,7 +9,7 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from zraft.hooks.deciding.restartpolicy import Mode
+from zraft.config.job.definition import Mode
 from zraft.hooks.deciding.runhistory import RunHistory
 from zraft.hooks.deciding.scheduler import HookScheduler
 from zraft.hooks.deciding.startstop import StartStopWatch

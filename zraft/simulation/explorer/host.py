@@ -5,7 +5,8 @@ from enum import StrEnum
 from math import inf
 from typing import Any, NamedTuple, cast
 
-from zraft.hooks.deciding.restartpolicy import RESTART_AFTER_MS, Mode
+from zraft.config.job.definition import Mode
+from zraft.hooks.deciding.restartpolicy import RESTART_AFTER_MS
 from zraft.hooks.deciding.scheduler import HookScheduler
 from zraft.hooks.guard.protocol import LeaseClaim, RunOrder
 from zraft.hooks.guard.runqueue import End, Release, RunEnd, RunQueue, Skip, Start

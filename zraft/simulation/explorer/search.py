@@ -4,7 +4,7 @@ from collections import deque
 from collections.abc import Iterator
 from typing import NamedTuple
 
-from zraft.hooks.deciding.restartpolicy import Mode
+from zraft.config.job.definition import Mode
 from zraft.raft.types import Term
 from zraft.simulation.explorer.host import HOSTS, Host, Log, Situation, settings_of
 from zraft.simulation.explorer.states import Event, HostStates, View

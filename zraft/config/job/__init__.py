@@ -1,0 +1,6 @@
+"""The job as part of the configuration; `zraft.job` tells its whole way.
+
+* `definition`: what a job is, and its conversion from and to the section ``hooks``.
+* `edit`: what the flags of a command change in a job.
+* `hooklist` writes a job into the text of a file, and `jobrecord` keeps the PATH with which it was given.
+"""

@@ -1,0 +1,261 @@
+"""What the flags of a command change in a job. No I/O; `zraft.job.flags` makes an edit of what was typed."""
+
+import os
+from enum import Enum, auto
+from pathlib import Path
+from typing import Any, Final, Literal, NamedTuple, TypeVar
+
+import msgspec
+from msgspec.structs import replace
+
+from zraft.config.job.definition import Arguments, Check, Hook, Job, Mode, ShellLine, mode_of
+from zraft.errors import ConfigError
+from zraft.floatingip.commandline import ON_PATH, Call
+
+NONE: Final = "none"
+"""The value that removes a script or an `env_file`."""
+JOB = "-- CMD"
+CLEANUP_MS = 5_000
+"""The timeout of a follower script that only removes addresses."""
+_OF_THE_PROGRAM = ("mode", "on_success", "stop_signal", "sigterm", "inherit_env")
+_OF_THE_MODE = ("timeout_ms", "on_failure")
+_Script = TypeVar("_Script", Hook, Check)
+
+
+class TypedLine(NamedTuple):
+    """A line for the shell, and the directory in which it was typed."""
+
+    line: str
+    cwd: str
+    is_job: bool = False
+    """Whether it was given as ``-- CMD``."""
+
+
+Given = Path | TypedLine | Literal["none"]
+
+
+class Rules(Enum):
+    """What becomes of the settings that no flag names."""
+
+    ONE_START = auto()
+    """They stay. For flags that are not saved, as beside ``--config``."""
+    KEEP = auto()
+    """They stay, and a new check takes after the job. For ``cluster up``, ``init`` and ``join``."""
+    AFRESH = auto()
+    """Those that describe the old program go, and each added script takes after the job. For ``job set``."""
+
+
+class Flag(NamedTuple):
+    """How a field of `JobEdit` is typed, and the key of the configuration that it sets."""
+
+    name: str
+    key: str
+
+
+FLAGS = {
+    "leader": Flag("--leader-script", "hooks.leader"),
+    "follower": Flag("--follower-script", "hooks.follower"),
+    "stop": Flag("job remove", "hooks.stop"),
+    "mode": Flag("--leader-mode", "hooks.leader.mode"),
+    "check": Flag("--check", "hooks.check"),
+    "leader_check": Flag("--leader-check", "hooks.check.only_leader"),
+    "env_file": Flag("--script-env-file", "hooks.*.env_file"),
+    "start_period_s": Flag("--start-period", "hooks.check.start_period_ms"),
+    "grace_s": Flag("--grace", "hooks.grace_ms"),
+    "on_success": Flag("--on-success", "hooks.leader.on_success"),
+    "stop_signal": Flag("--stop-signal", "hooks.leader.stop_signal"),
+    "cwd": Flag("--cwd", "hooks.*.cwd"),
+}
+
+
+class JobEdit(msgspec.Struct, frozen=True):
+    """What a command says about the job. A field is None if its flag is not given."""
+
+    leader: Given | None = None
+    follower: Given | None = None
+    mode: str | None = None
+    check: Given | None = None
+    leader_check: Given | None = None
+    env_file: Path | Literal["none"] | None = None
+    start_period_s: float | None = None
+    grace_s: float | None = None
+    on_success: str | None = None
+    stop_signal: str | None = None
+    cwd: Path | None = None
+    """The directory of all scripts, with its links."""
+    stop: Literal["none"] | None = None
+    floating_ips: tuple[str, ...] | None = None
+    """Empty to remove them."""
+
+    # What ``-- CMD`` is short for; see `with_implied`.
+    implied_mode: str | None = None
+    sigterm: str | None = None
+    inherit_env: tuple[str, ...] = ()
+    """The events whose scripts inherit the node's variables."""
+
+    @property
+    def flags(self) -> dict[str, Any]:
+        """The values of the `FLAGS` that are given."""
+        return {field: value for field in FLAGS if (value := getattr(self, field)) is not None}
+
+    @property
+    def job_line(self) -> TypedLine | None:
+        """What ``-- CMD`` gives."""
+        return self.leader if isinstance(self.leader, TypedLine) and self.leader.is_job else None
+
+    @property
+    def new_scripts(self) -> dict[str, Path | TypedLine]:
+        """The files and lines that are given, by event."""
+        found = {"leader": self.leader, "follower": self.follower, "check": self.check or self.leader_check}
+        return {event: each for event, each in found.items() if isinstance(each, Path | TypedLine)}
+
+    @property
+    def flags_with_lines(self) -> dict[str, str]:
+        """The flags that give a line for the shell, by event."""
+        fields = [field for field, value in self.flags.items() if isinstance(value, TypedLine)]
+        return {FLAGS[field].key.split(".")[1]: self.flag_of(field) for field in fields}
+
+    def flag_of(self, field: str) -> str:
+        """Return the flag that has given a field."""
+        return JOB if field not in FLAGS or (field == "leader" and self.job_line) else FLAGS[field].name
+
+    def with_implied(self) -> "JobEdit":
+        """Return this edit with the settings that its ``-- CMD`` stands for."""
+        if self.job_line is None:
+            return self
+        mode = mode_of(Hook(mode=self.mode), is_new_job=True)
+        return replace(self, implied_mode=mode, sigterm="group", inherit_env=tuple(self.new_scripts))
+
+    def apply(self, job: Job, rules: Rules = Rules.KEEP, directory: str | None = None) -> Job:
+        """Return the job as this edit leaves it. With a `directory`, the scripts that it gives run there.
+
+        Raises `ConfigError` if `Rules.AFRESH` would drop the mode ``oneshot``.
+        """
+        if self.floating_ips is not None:
+            job = _with_ips(job, self.floating_ips) if self.floating_ips else _without_ips(job)
+        leader = self._leader(job, rules, directory)
+        job = replace(
+            job,
+            leader=leader,
+            follower=self._follower(job, leader, rules, directory),
+            check=self._check(job, leader, rules, directory),
+            stop=None if self.stop else job.stop,
+            **_given(grace_ms=_ms(self.grace_s)),
+        )
+        return replace(job, **{event: replace(each, **self._shared(event)) for event, each in job.scripts.items()})
+
+    def _leader(self, job: Job, rules: Rules, directory: str | None) -> Hook | None:
+        old = job.leader
+        new = _hook(old, self.leader, rules, directory)
+        if new is None:
+            return None
+        mode = self.mode or self.implied_mode
+        if rules is Rules.AFRESH and "leader" in self.new_scripts:
+            if old is not None and old.mode == Mode.ONESHOT and self.mode is None:
+                raise ConfigError(
+                    "the saved leader script has the mode oneshot, which keeps two copies apart, and a new command"
+                    " would drop it; add --leader-mode oneshot to keep it, or --leader-mode service or any"
+                )
+            new = _reset(_like_the_job(new, old, job, None), _OF_THE_PROGRAM)
+            mode = mode or mode_of(new)
+            if old is not None and mode != old.mode:
+                new = _reset(new, _OF_THE_MODE)
+        signals = _given(stop_signal=self.stop_signal, sigterm=self.sigterm)
+        return replace(new, **_given(mode=mode and str(mode), on_success=self.on_success), **signals)
+
+    def _follower(self, job: Job, leader: Hook | None, rules: Rules, directory: str | None) -> Hook | None:
+        new = _hook(job.follower, self.follower, rules, directory)
+        if new is not None and rules is Rules.AFRESH and "follower" in self.new_scripts:
+            new = _like_the_job(new, job.follower, job, leader)
+        return new
+
+    def _check(self, job: Job, leader: Hook | None, rules: Rules, directory: str | None) -> Check | None:
+        given = self.check or self.leader_check
+        new = None if given == NONE else job.check
+        if isinstance(given, Path | TypedLine):
+            if new is None and leader is not None and rules is not Rules.ONE_START:
+                new = Check(user=leader.user, env=leader.env, env_file=leader.env_file, inherit_env=leader.inherit_env)
+            new = replace(new or Check(), only_leader=self.check is None, floating_ips=None)
+            new = _with_command(new, given, rules, directory)
+            if rules is Rules.AFRESH:
+                new = _like_the_job(new, job.check, job, leader)
+        return new and replace(new, **_given(start_period_ms=_ms(self.start_period_s)))
+
+    def _shared(self, event: str) -> dict[str, Any]:
+        """Return what the flags set in a script of any kind."""
+        fields = _given(cwd=self.cwd and os.path.abspath(self.cwd))
+        if self.env_file is not None:
+            fields["env_file"] = None if self.env_file == NONE else os.path.abspath(self.env_file)
+        if event in self.inherit_env:
+            fields["inherit_env"] = True
+        return fields
+
+
+def _hook(old: Hook | None, given: Given | None, rules: Rules, directory: str | None) -> Hook | None:
+    """Return a hook with another command, or without its command. Its floating IPs stay."""
+    if given is None:
+        return old
+    if not isinstance(given, Path | TypedLine):
+        if old is None or old.floating_ips is None:
+            return None
+        return Hook(floating_ips=old.floating_ips, mode=old.mode) if old.command else old
+    if old is None:
+        old = Hook(as_written=str(given) if isinstance(given, Path) else None)
+    elif old.command is None and old.timeout_ms == CLEANUP_MS:
+        old = replace(old, timeout_ms=None)
+    return _with_command(old, given, rules, directory)
+
+
+def _with_command(old: _Script, given: Path | TypedLine, rules: Rules, directory: str | None) -> _Script:
+    if isinstance(given, TypedLine):
+        return replace(old, command=ShellLine(given.line), cwd=directory or given.cwd)
+    file = os.path.abspath(given)
+    if rules is not Rules.AFRESH and old.command is not None and old.command.program == file:
+        return old  # With its arguments.
+    kept_cwd = None if old.line else old.cwd  # The directory of a line belongs to that line.
+    return replace(old, command=Arguments(file), cwd=directory or kept_cwd)
+
+
+def _like_the_job(new: _Script, old: _Script | None, job: Job, leader: Hook | None) -> _Script:
+    """Give a script that is added the `env_file` of the others, and the leader's `inherit_env`."""
+    if old is not None and old.command is not None:
+        return new
+    env_file = next((each.env_file for each in job.scripts.values() if each.env_file), None)
+    return replace(new, env_file=env_file, inherit_env=(leader or new).inherit_env)
+
+
+def _with_ips(job: Job, addresses: tuple[str, ...]) -> Job:
+    def behind(hook: Hook) -> Hook:
+        return replace(hook, floating_ips=(hook.floating_ips or Call(()))._replace(addresses=addresses))
+
+    leader = behind(job.leader or Hook())
+    leader = replace(leader, mode=str(mode_of(leader, is_new_job=True)))
+    return replace(job, leader=leader, follower=behind(job.follower or Hook(timeout_ms=CLEANUP_MS)))
+
+
+def _without_ips(job: Job) -> Job:
+    def alone(hook: Hook | None) -> Hook | None:
+        if hook is None or hook.floating_ips is None:
+            return hook
+        if hook.command is None:
+            return None
+        # The holder has searched the command on the PATH, or in the script's directory.
+        command = hook.command if os.path.isabs(hook.command.program) else Arguments(ON_PATH[0], hook.words)
+        return replace(hook, command=command, floating_ips=None)
+
+    leader = job.leader
+    if leader is not None and job.has_service_behind_ips:
+        leader = replace(leader, mode=str(mode_of(leader)))
+    return replace(job, leader=alone(leader), follower=alone(job.follower))
+
+
+def _reset(hook: Hook, names: tuple[str, ...]) -> Hook:
+    return replace(hook, **{name: getattr(Hook(), name) for name in names})
+
+
+def _given(**fields: object) -> dict[str, Any]:
+    return {name: value for name, value in fields.items() if value is not None}
+
+
+def _ms(seconds: float | None) -> int | None:
+    return None if seconds is None else round(seconds * 1_000)
