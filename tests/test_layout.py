@@ -130,6 +130,17 @@ def only_wire_makes_sockets(modules: list[Module]) -> Iterator[str]:
             yield f"{module.shown}:{line}: {name}; use SocketFactory or monitor of wire/sockets.py"
 
 
+def only_the_definition_unpacks_run(modules: list[Module]) -> Iterator[str]:
+    for module in modules:
+        if module.name == "config.job.definition" or is_in(module.name, "floatingip"):
+            continue
+        for node in nodes(module):
+            is_index = isinstance(node, ast.Subscript) and getattr(node.value, "attr", "") == "run"
+            is_call = isinstance(node, ast.Attribute) and node.attr == "of" and getattr(node.value, "id", "") == "Call"
+            if is_index or is_call:
+                yield f"{module.shown}:{node.lineno}: unpacks run; read the fields of Job"
+
+
 def is_socket_kind_or_context(call: ast.Call, aliases: dict[str, str]) -> bool:
     """Whether ``x.socket(y)`` is that of a ZeroMQ context: by the name of `x`, or since `y` comes from `zmq`."""
     names = [dotted(argument, aliases) or "" for argument in call.args]
@@ -297,6 +308,7 @@ RULES: list[Rule] = [
     import_circles,
     raft_stands_alone,
     only_wire_makes_sockets,
+    only_the_definition_unpacks_run,
     guard_stands_alone,
     banned_methods,
     decoding_without_the_lock,
@@ -334,6 +346,8 @@ PLANTED: list[tuple[Rule, str, str]] = [
         "client/transport/session.py",
         "from typing import TYPE_CHECKING\nif TYPE_CHECKING:\n  from zraft.client.client import Client",
     ),
+    (only_the_definition_unpacks_run, "cli/hooks.py", "script.run[0]"),
+    (only_the_definition_unpacks_run, "cli/hooks.py", "Call.of(words)"),
     (raft_stands_alone, "raft/core.py", "import zmq"),
     (raft_stands_alone, "raft/core.py", "from zraft.wire.codec import Codec"),
     (only_wire_makes_sockets, "client/transport/status.py", "import zmq\nzmq.Context.instance()"),

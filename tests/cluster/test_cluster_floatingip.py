@@ -13,16 +13,16 @@ from tests.manual import PAGE_OF
 from zraft import config
 from zraft.cli.service import unit_text
 from zraft.cluster import floatingip
-from zraft.cluster.scriptflags import parse_flags
 from zraft.config.job.edit import JobEdit
 from zraft.config.schema import scripts_of
 from zraft.errors import ConfigError
 from zraft.floatingip.address import Assigned, FloatingIp, Interface, parse_all
 from zraft.floatingip.commandline import Call
 from zraft.floatingip.watch import LinkJudge
-from zraft.hooks.checking.startcheck import check_hooks
 from zraft.hooks.deciding.leftovers import Leftovers
 from zraft.hooks.programs import RunContext, hook_settings, run_order
+from zraft.job.checking.startcheck import check_hooks
+from zraft.job.flags import parse_flags
 
 HOST = [
     Interface(name, True, b"", [Assigned(ip_interface(each), ".100/" in each) for each in addresses.split()])

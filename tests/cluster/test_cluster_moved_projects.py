@@ -19,11 +19,11 @@ from tests.executables import write_script
 from zraft import config
 from zraft.cluster import launch
 from zraft.cluster.rundirectory import record_control
-from zraft.cluster.scriptflags import parse_flags
 from zraft.config.loading import load_file_alone
 from zraft.config.machinelist import Choice
 from zraft.errors import ConfigError
-from zraft.hooks.checking.startcheck import check_hooks
+from zraft.job.checking.startcheck import check_hooks
+from zraft.job.flags import parse_flags
 
 JOBS = {"file": "job.sh", "command": "sh job.sh"}
 MOVES = [("in place", ""), *itertools.product(["linked", "--dir"], ["zraft", ".zraft"])]

@@ -13,10 +13,10 @@ from tests.sandbox import path_of
 from zraft import config, files
 from zraft.cluster.launch import Launch, UpOptions, prepare
 from zraft.cluster.rundirectory import RunDirectory, lock_data, lock_files, packaged_scripts
-from zraft.cluster.scriptflags import parse_flags
 from zraft.config.job.edit import JobEdit
 from zraft.config.nodelist import add_node
 from zraft.errors import ConfigError
+from zraft.job.flags import parse_flags
 
 
 def never(question: str) -> bool:

@@ -11,8 +11,8 @@ from tests.executables import write_script
 from tests.networktools import needs_root_and
 from zraft import logwriter
 from zraft.cli.job.history import _about_event_files
+from zraft.client.job.jobhistory import _about_holes
 from zraft.client.observe.findings import Level
-from zraft.client.observe.jobhistory import _about_holes
 from zraft.client.observe.verdict import judge
 from zraft.raft.types import Endpoints
 from zraft.wire.events import Event

@@ -10,11 +10,11 @@ from msgspec.structs import replace
 
 from tests.gateway.gateway_rig import Gateway
 from tests.manual import PAGE_OF
-from zraft.client.observe.votercount import voter_count
 from zraft.gateway.metrics import Reading, text_of
 from zraft.wire.counters import Counters
 from zraft.wire.requests import Status
 from zraft.wire.scriptlease import LeaseView
+from zraft.wire.votercount import voter_count
 
 PAGE = PAGE_OF["gateway"]
 

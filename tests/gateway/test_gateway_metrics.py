@@ -12,10 +12,10 @@ from tests.awaiting import eventually
 from tests.cluster.cluster_rig import Cluster, temporary_cluster
 from tests.gateway.gateway_rig import Gateway
 from tests.gateway.metrics_rig import needs_promtool, numbers, scrape
-from zraft.client.transport.voters import voters_of
 from zraft.gateway.metrics import Reading, text_of
 from zraft.wire.counters import WATCH, Counters, RequestCounts
 from zraft.wire.requests import Status
+from zraft.wire.voters import voters_of
 
 DASHBOARD = Path(__file__).parents[2] / "config" / "grafana" / "zraft.json"
 OF_ETCD = {

@@ -9,7 +9,7 @@ import pytest
 
 from tests.executables import write_script
 from zraft.hooks.checking import startcheck as check
-from zraft.hooks.checking.permissions import WITHOUT_MODES
+from zraft.job.checking.permissions import WITHOUT_MODES
 
 as_root = pytest.mark.skipif(os.geteuid() != 0, reason="needs root: files of other users, and root's own strictness")
 

@@ -11,7 +11,7 @@ from tests.awaiting import eventually
 from tests.executables import write_program, write_script
 from zraft.hooks.checking import preflight
 from zraft.hooks.checking.preflight import Needs, why_cannot_run
-from zraft.hooks.shellwords import exec_line
+from zraft.job.shellwords import exec_line
 from zraft.node import preflightwatch
 from zraft.raft.policy import Rank
 from zraft.wire.fitness import Condition, rank_of, trouble_of
@@ -88,7 +88,7 @@ def job(tmp_path):
 @pytest.mark.parametrize("line", [*FAILS, *PASSES])
 def test_check_fails_only_where_the_shell_does(job, line):
     run = ("/bin/sh", "-c", line)
-    why = why_cannot_run(job._replace(run=run))
+    why = why_cannot_run(job._replace(words=run))
     done = subprocess.run(run, cwd=job.cwd, env={"PATH": job.path}, capture_output=True, check=False)
     assert bool(done.returncode) is (line in FAILS), done
     assert FAILS[line] in why if line in FAILS else not why

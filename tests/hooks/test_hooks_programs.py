@@ -14,10 +14,10 @@ from zraft.config.job.definition import Mode
 from zraft.config.schema import HOOK_EVENTS
 from zraft.errors import ConfigError
 from zraft.hooks import programs as account
-from zraft.hooks.checking.startcheck import check_hooks
 from zraft.hooks.deciding.handover import parts, sentence, waits_ms
 from zraft.hooks.deciding.restartpolicy import OnFailure
 from zraft.hooks.programs import RunContext, hook_settings, run_order
+from zraft.job.checking.startcheck import check_hooks
 from zraft.node.bootstrap import check_scripts
 
 NODE = '\nnodes:\n- {id: n1, peer: "tcp://127.0.0.1:1", client: "tcp://127.0.0.1:2", events: "tcp://127.0.0.1:3"}\n'

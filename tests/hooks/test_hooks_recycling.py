@@ -14,7 +14,7 @@ from zraft.config.job.definition import Mode
 from zraft.hooks.deciding.healthcheck import CheckResult, CheckSettings, CheckState
 from zraft.hooks.guard.runqueue import Release, RunEnd, RunQueue
 from zraft.hooks.programs import Program
-from zraft.hooks.scriptenv import ScriptEnvironment
+from zraft.job.scriptenv import ScriptEnvironment
 from zraft.simulation.jobs.model import Version
 
 RUN_MS = 1_200

@@ -6,7 +6,7 @@ import pytest
 
 from tests.hooks.scheduler_rig import cleaned, established, following, scheduler
 from zraft.hooks.deciding.healthcheck import CheckResult
-from zraft.hooks.scriptenv import ScriptEnvironment
+from zraft.job.scriptenv import ScriptEnvironment
 from zraft.node.scriptrestart import Release, Releases
 from zraft.wire.requests import HooksRestart
 

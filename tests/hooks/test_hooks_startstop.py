@@ -10,10 +10,10 @@ from tests.hooks.hooks_rig import lease
 from zraft import config
 from zraft.config.job.definition import Script
 from zraft.errors import ConfigError
-from zraft.hooks import bundled
-from zraft.hooks.checking.startcheck import check_hooks
 from zraft.hooks.deciding.startstop import StartStopWatch
 from zraft.hooks.programs import hook_settings
+from zraft.job import bundled
+from zraft.job.checking.startcheck import check_hooks
 
 NODES = "nodes: [{id: n1, peer: 'ipc://p', client: 'ipc://c', events: 'ipc://e'}]\n"
 

@@ -103,9 +103,7 @@ CHECKS = {
         ),
         _failed_test,
     ),
-    "job": Check(
-        _pytest("tests/cluster/test_cluster_jobflags.py", "tests/replica/scripts/test_replica_restart.py"), _failed_test
-    ),
+    "job": Check(_pytest("tests/job/test_job_flags.py", "tests/replica/scripts/test_replica_restart.py"), _failed_test),
     "removal": Check(
         _pytest(
             "tests/simulation/test_simulation_commands.py",
@@ -118,7 +116,7 @@ CHECKS = {
     "moves": Check(_pytest("tests/cluster/test_cluster_moved_projects.py", "-m", "not processes"), _failed_test),
     "setup": Check(_pytest("tests/test_setup.py"), _failed_test),
     "sockets": Check(_pytest("tests/system/test_system_socketpaths.py"), _failed_test),
-    "search": Check(_pytest("tests/hooks/test_hooks_processsearch.py"), _failed_test),
+    "search": Check(_pytest("tests/job/test_job_processsearch.py"), _failed_test),
     "laptops": Check(_pytest("tests/system/test_system_laptops.py", "-m", "quick"), _failed_test),
     "node": Check(_pytest("tests/hooks/test_hooks_previousruns.py", "tests/node/test_node_guard.py"), _failed_test),
     "recycling": Check(
@@ -138,7 +136,7 @@ CHECKS = {
     "deployments": Check(
         _pytest(
             *(f"tests/hooks/test_hooks_{each}.py" for each in ("preflight", "probes", "watchdog", "rereading")),
-            "tests/cluster/test_cluster_jobshell.py",
+            "tests/job/test_job_shell.py",
             "tests/replica/scripts/test_replica_restart.py",
         ),
         _failed_test,
@@ -266,7 +264,7 @@ CHECKS = {
         _failed_test,
     ),
     "proof": Check(_pytest("tests/patterns/test_patterns_proof.py"), _failed_test),
-    "jobstate": Check(_pytest("tests/replica/scripts/test_replica_jobstate.py"), _failed_test),
+    "jobstate": Check(_pytest("tests/job/test_job_state.py"), _failed_test),
     "notices": Check(_pytest("tests/replica/scripts/test_replica_notices.py"), _failed_test),
     "failover": Check(_pytest("tests/client/test_client_probes.py"), _failed_test),
     "jobstores": Check(_pytest("tests/patterns/test_patterns_jobstores.py"), _failed_test),
@@ -294,9 +292,9 @@ CHECKS = {
     "first-job": Check(
         _pytest(
             "tests/cli/test_cli_historytable.py",
-            "tests/cluster/test_cluster_scriptflags.py",
+            "tests/job/test_job_scriptflags.py",
             "tests/supervisor/test_supervisor_gateway_restarts.py",
-            "tests/hooks/test_hooks_shellcheck.py",
+            "tests/job/test_job_shellcheck.py",
             "tests/client/test_client_roles.py",
             "tests/system/test_system_ports.py",
         ),
@@ -321,20 +319,20 @@ CHECKS = {
     "cleanup": Check(_pytest("tests/hooks/test_hooks_scriptlease.py"), _failed_test),
     "stop": Check(_pytest("tests/node/test_node_run.py", "-k", "clean_stop"), _failed_test),
     "syntax": Check(_pytest("tests/config/test_config_envfile.py", "tests/cli/test_cli_nodeline.py"), _failed_test),
-    "jobdrift": Check(_pytest("tests/client/test_client_jobdrift.py"), _failed_test),
+    "jobdrift": Check(_pytest("tests/job/test_job_compare.py"), _failed_test),
     "cleanups": Check(
         _pytest(
             "tests/hooks/test_hooks_debts.py",
-            "tests/client/test_client_jobstop.py",
-            "tests/cluster/test_cluster_oldservices.py",
+            "tests/job/test_job_stop_rules.py",
+            "tests/job/test_job_oldservices.py",
         ),
         _failed_test,
     ),
-    "pairs": Check(_pytest("tests/cluster/test_cluster_pairs.py", "-k", "crash"), _failed_test),
+    "pairs": Check(_pytest("tests/job/test_job_pairs.py", "-k", "crash"), _failed_test),
     "forks": Check(_pytest("tests/replica/membership/test_replica_forks.py"), _failed_test),
-    "paused-job": Check(_pytest("tests/client/test_client_paused_job.py"), _failed_test),
+    "paused-job": Check(_pytest("tests/job/test_job_paused.py"), _failed_test),
     "guesses": Check(_pytest("tests/cli/test_cli_guesses.py"), _failed_test),
-    "edit": Check(_pytest("tests/config/test_config_hooklist.py"), _failed_test),
+    "edit": Check(_pytest("tests/job/test_job_hooklist.py"), _failed_test),
     "keys": Check(_pytest("tests/replica/requests/test_replica_access.py"), _failed_test),
     "eventfile": Check(_pytest("tests/node/reporting/test_node_eventfile.py"), _failed_test),
     "export": Check(_pytest("tests/node/disk/test_node_exportchild.py"), _failed_test),

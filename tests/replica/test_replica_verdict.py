@@ -11,8 +11,6 @@ from tests.replica.virtual_cluster import VirtualCluster, VirtualNode
 from tests.replica.virtual_members import at, pretend_older
 from tests.replica.virtual_state import levels
 from zraft.client.observe.verdict import Level, Verdict, judge
-from zraft.client.observe.votercount import voter_count
-from zraft.client.transport.voters import why_no_writes
 from zraft.discovery.lookup import Lookup
 from zraft.gateway.metrics import Reading, text_of
 from zraft.monitor.noderow import Cluster, Seen, node_row
@@ -30,6 +28,8 @@ from zraft.wire.requests import (
     Status,
     VerifyRequest,
 )
+from zraft.wire.votercount import voter_count
+from zraft.wire.voters import why_no_writes
 
 SEEDS = max(100, int(os.environ.get("ZRAFT_SEEDS", "0")))
 NOTICED_MS = 3_500

@@ -3,7 +3,7 @@
 import pytest
 from msgspec.structs import replace
 
-from zraft.client.observe.removal import overlap_warning, unbounded_lease
+from zraft.client.job.removal import overlap_warning, unbounded_lease
 from zraft.replica.requests.successors import pause_refusal
 from zraft.simulation.jobs import commands
 from zraft.simulation.jobs.commands import CommandTrial

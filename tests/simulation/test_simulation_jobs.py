@@ -6,7 +6,7 @@ import pytest
 from msgspec.structs import replace
 
 from tests.simulation.job_trials import levels, started
-from zraft.client.observe.readywait import awaited_run
+from zraft.client.job.readywait import awaited_run
 from zraft.client.observe.verdict import Level, Verdict, judge
 from zraft.simulation.jobs.model import MISSING, Version
 from zraft.simulation.jobs.trial import JobTrial

@@ -6,7 +6,7 @@ import pytest
 
 from tests.sandbox import ROOT
 from zraft import config
-from zraft.hooks.checking.startcheck import with_bundled
+from zraft.job.checking.startcheck import with_bundled
 from zraft.supervisor import passedconfig
 
 

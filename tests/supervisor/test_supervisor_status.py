@@ -7,12 +7,13 @@ import msgspec
 import pytest
 
 from tests.cluster.statuses import status
-from zraft.client.transport.status import elected, leading
+from zraft.client.transport.status import elected
 from zraft.raft.types import Endpoints
 from zraft.supervisor.gateways import Gateways
 from zraft.supervisor.nodestate import Backoff, ManagedNode
 from zraft.supervisor.status import describe, ready_line
 from zraft.wire.requests import Status
+from zraft.wire.sides import leading
 
 
 def by_name(*statuses: Status) -> dict[str, Status]:

@@ -1,7 +1,7 @@
 """The terminal of a cluster shows how it is when that has changed for more than a moment."""
 
-from zraft.client.observe.jobstate import Cause
 from zraft.client.observe.verdict import Level, Verdict
+from zraft.job.state.jobstate import Cause
 from zraft.supervisor.verdictlines import LASTING_MS, VerdictLines
 
 OK, BAD = Verdict(Level.OK, "n1 leads."), Verdict(Level.FAILING, "the leader script fails.", "mount: no such device")

@@ -25,12 +25,12 @@ from zraft import Client, config
 from zraft.cli import commands
 from zraft.cluster import launch
 from zraft.cluster.rundirectory import RunDirectory, record_control
-from zraft.cluster.scriptflags import parse_flags
 from zraft.config.job.edit import JobEdit
 from zraft.config.socketplace import with_usable_sockets
 from zraft.errors import ConfigError, StorageError
 from zraft.files import Lock
 from zraft.hooks.guard.lock import HookLock
+from zraft.job.flags import parse_flags
 from zraft.node.bootstrap import open_storage
 from zraft.storage.filesystem import OsFileSystem
 from zraft.supervisor.control import listens

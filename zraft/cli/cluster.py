@@ -34,7 +34,7 @@ from zraft.config.machinelist import Choice
 from zraft.config.places import CHECKOUT, run_directory
 from zraft.config.projectpaths import typed_directory
 from zraft.errors import ConfigError, InvalidRequest, KeyRefused, Unavailable
-from zraft.hooks.checking import summary
+from zraft.job.checking import summary
 from zraft.namedfiles import standard_input
 from zraft.supervisor import output
 from zraft.supervisor.control import ControlClient, listens

@@ -2,7 +2,7 @@
 
 from zraft.cli.common.streams import print_note
 from zraft.client.client import Client
-from zraft.client.observe.readywait import default_timeout_s
+from zraft.client.job.readywait import default_timeout_s
 from zraft.client.transport.status import ask_all
 from zraft.config import Config
 from zraft.errors import InvalidRequest

@@ -12,7 +12,7 @@ import typer
 from zraft.cli import commands
 from zraft.cli.common import aliases
 from zraft.errors import ConfigError
-from zraft.hooks import bundled
+from zraft.job import bundled
 from zraft.text import wants_colour
 
 app = typer.Typer(add_completion=False)

@@ -18,9 +18,9 @@ from zraft.cli.common.streams import print_note
 from zraft.cli.common.target import client_config, find_config, load_config
 from zraft.cli.common.terminal import Line, text_or_dash
 from zraft.cli.job.restart import restart
-from zraft.client.admin.reread import reread_everywhere
 from zraft.client.client import Client
 from zraft.client.history import HookRun, hook_runs
+from zraft.client.job.reread import reread_everywhere
 from zraft.client.observe import drift
 from zraft.client.observe.leader import Leader, find_leader
 from zraft.client.observe.roles import resolve_role
@@ -28,15 +28,15 @@ from zraft.client.transport.status import refreshed
 from zraft.cluster.localrecords import LocalRecords
 from zraft.config import Config
 from zraft.config.job.definition import Job, Mode, settings_in
-from zraft.config.jobrecord import JobRecord
+from zraft.config.job.jobrecord import JobRecord
 from zraft.config.schema import HOOK_EVENTS
 from zraft.errors import ConfigError, Unavailable
-from zraft.hooks.checking.shellcheck import check_commands
-from zraft.hooks.checking.startcheck import check_hooks, with_bundled
 from zraft.hooks.deciding.handover import parts, sentence, waits_ms
 from zraft.hooks.deciding.restartpolicy import OnFailure
 from zraft.hooks.deciding.startstop import describe_bound
 from zraft.hooks.programs import HookSettings, Program, RunContext, hook_settings, run_order
+from zraft.job.checking.shellcheck import check_commands
+from zraft.job.checking.startcheck import check_hooks, with_bundled
 from zraft.system import family
 from zraft.text import iso, one_line
 from zraft.wire.names import present

@@ -14,11 +14,11 @@ from zraft.cli.common.tokentext import invitation, token_keys
 from zraft.cli.common.usage import JobCommand, job_of
 from zraft.cluster import firstnode, scriptnotes
 from zraft.cluster.host import Machine
-from zraft.cluster.scriptflags import as_words
 from zraft.config.endpoints import is_private
 from zraft.config.machinelist import Choice
 from zraft.config.places import run_directory
 from zraft.errors import ZraftError
+from zraft.job.flags import as_words
 from zraft.system.clock import process_start_ms
 
 app = typer.Typer(add_completion=False)

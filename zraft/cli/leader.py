@@ -14,9 +14,9 @@ from zraft.cli.common.target import client_config, find_config
 from zraft.cli.leaderwatch import watch
 from zraft.client.observe.leader import Leader, find_leader, transfer
 from zraft.client.observe.roles import resolve_role
-from zraft.client.observe.standbys import failback_warning
 from zraft.client.transport.status import ask_all
 from zraft.errors import ConfigError, NotFound
+from zraft.job.state.standbys import failback_warning
 
 app = typer.Typer(add_completion=False)
 

@@ -10,7 +10,7 @@ from zraft.cli.common import streams
 from zraft.cli.common.requirements import check_file_limit, check_system
 from zraft.cli.common.target import listed_node, load_config, places
 from zraft.config.effective import Report, settings_of
-from zraft.config.jobrecord import saved_checksum
+from zraft.config.job.jobrecord import saved_checksum
 from zraft.config.machinelist import as_supervised
 from zraft.config.socketplace import with_usable_sockets
 from zraft.errors import TRY_AGAIN, UNFIT_MACHINE, ConfigError, TemporaryStorageError, UnfitMachine

@@ -18,11 +18,11 @@ from zraft.client.observe import drift
 from zraft.config import Config
 from zraft.config.endpoints import host_of, is_loopback
 from zraft.config.environment import VARIABLES
-from zraft.config.jobrecord import JobRecord
+from zraft.config.job.jobrecord import JobRecord
 from zraft.config.schema import scripts_of
 from zraft.config.validation import is_name
 from zraft.errors import ConfigError
-from zraft.hooks.checking.jobshell import lost_variables_warning
+from zraft.job.checking.jobshell import lost_variables_warning
 from zraft.namedfiles import is_special
 from zraft.raft.types import NodeId
 

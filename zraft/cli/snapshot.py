@@ -21,7 +21,6 @@ from zraft.cli.common.streams import print_note
 from zraft.cli.common.target import config_here, find_config, load_config, suggesting_stale, unanswered
 from zraft.client.admin.backup import fetch_state
 from zraft.client.observe.roles import resolve_role
-from zraft.client.transport.sides import main_side
 from zraft.client.transport.status import ask_all, ask_statuses
 from zraft.cluster.backup import write_pieces
 from zraft.cluster.othersides import refuse_restore_if_served
@@ -43,6 +42,7 @@ from zraft.storage.snapshots import NewFile
 from zraft.storage.writequeue import Draft
 from zraft.text import ascii_json
 from zraft.wire.requests import BackupPiece
+from zraft.wire.sides import main_side
 
 app = typer.Typer(help="Back up a cluster, and restore it.", add_completion=False, no_args_is_help=True)
 

@@ -18,8 +18,6 @@ from zraft.cli.survey import ask_patiently, processes_behind
 from zraft.client.observe import drift
 from zraft.client.observe.findings import Level, Verdict
 from zraft.client.observe.roles import resolve_role
-from zraft.client.observe.runs import run_of
-from zraft.client.observe.standbys import conditions_of
 from zraft.client.observe.verdict import judge
 from zraft.client.transport.status import (
     ask_statuses,
@@ -28,6 +26,8 @@ from zraft.client.transport.status import (
 from zraft.config import Config
 from zraft.discovery.hostnames import hosts_of
 from zraft.errors import ConfigError, Unavailable, ZraftError
+from zraft.job.state.runs import run_of
+from zraft.job.state.standbys import conditions_of
 from zraft.text import ascii_json, one_line, wants_colour
 from zraft.wire import splitbrain
 from zraft.wire.fitness import rank_of, rank_word, why_not_fit

@@ -13,8 +13,8 @@ import zmq
 from zraft.cli.common.target import find_coming, places
 from zraft.cli.common.watchcommand import CommandRunner, Occasion, now_ms
 from zraft.cli.survey import ask_patiently, processes_behind
+from zraft.client.job.jobhistory import JobRun, read_job_runs
 from zraft.client.observe.findings import Level, Verdict
-from zraft.client.observe.jobhistory import JobRun, read_job_runs
 from zraft.client.observe.notices import Notices, Sight, Stage, sight_of
 from zraft.client.observe.noticewords import Messages
 from zraft.client.transport.keptchannels import Kept

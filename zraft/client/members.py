@@ -117,7 +117,7 @@ class MembersClient:
         if not wait:
             self._send(DrainRequest(0, node, True))
             return self.list()
-        from zraft.client.observe import readywait  # noqa: PLC0415 - other programs start faster without it
+        from zraft.client.job import readywait  # noqa: PLC0415 - other programs start faster without it
 
         if not (isinstance(timeout_s, int | float) and timeout_s > 0):
             raise InvalidRequest(f"timeout_s must be a number above 0, not {timeout_s!r}; nothing was drained")

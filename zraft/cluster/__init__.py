@@ -1,9 +1,9 @@
 """What commands do to the cluster of one host: create it, start its `zraft.supervisor`, change it and recover it.
 
 * `launch`, `rundirectory`: from the options of ``zraft cluster up`` to a configuration, a lock and a supervisor.
-* `scriptflags`, `scriptnotes`, `floatingip`, `ownmachines`: the user's scripts, addresses and classes at a start.
+* `scriptnotes`, `floatingip`, `ownmachines`: the user's scripts, addresses and classes at a start.
   `fileflags` saves them in the configuration.
-* `jobrules`, `savedjob`, `jobchange`: the rules of ``zraft job set``, the values that it compares, and its steps.
+* `jobchange`: the steps of ``zraft job set``, which restarts nodes. `oldservices`: what that leaves behind.
 * `resize`, `restart`, `rolling`, `faults`: ``zraft cluster add``, ``remove``, ``restart`` and ``partition``.
 * `host`, `firstnode`, `joining`, `moving`: a run directory with one node of a cluster on several hosts.
 * `backup`, `recovery`, `othersides`: a new cluster from a backup, or from one surviving data directory.

@@ -9,13 +9,12 @@ from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from pathlib import Path
 
-from zraft.cluster import saving
 from zraft.cluster.rundirectory import RunDirectory
-from zraft.config import jobrecord
 from zraft.config.edit import rewrite
 from zraft.config.environment import read_text
+from zraft.config.job import jobrecord
 from zraft.config.job.edit import JobEdit
-from zraft.config.jobrecord import JobRecord
+from zraft.config.job.jobrecord import JobRecord
 from zraft.config.loading import load_file_alone
 from zraft.config.machinelist import Choice
 from zraft.config.nodelist import with_gateways
@@ -23,6 +22,7 @@ from zraft.config.projectpaths import FileBase
 from zraft.config.schema import scripts_of
 from zraft.errors import ConfigError
 from zraft.files import replace_text
+from zraft.job import saving
 from zraft.supervisor.reload import load_supervised
 
 

@@ -8,9 +8,9 @@ from msgspec.structs import replace
 
 from zraft.config import Config
 from zraft.config.edit import UnusualLayout, with_value
-from zraft.config.hooklist import SHORT_LIMITS, with_scripts
 from zraft.config.job.definition import Job
 from zraft.config.job.edit import NONE, JobEdit
+from zraft.config.job.hooklist import SHORT_LIMITS, with_scripts
 from zraft.config.schema import Election, Heartbeat
 from zraft.errors import ConfigError, ZraftError
 from zraft.floatingip.address import FloatingIp, own_macs, parse_all, read_interfaces

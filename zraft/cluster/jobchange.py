@@ -9,27 +9,30 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from zraft.client.observe import addresses, drift
-from zraft.client.observe.jobstate import job_state
-from zraft.client.observe.readywait import POLL_S
-from zraft.cluster import fileflags, floatingip, launch, savedjob
+from zraft.client.job.readywait import POLL_S
+from zraft.client.observe import drift
+from zraft.cluster import fileflags, floatingip, launch
 from zraft.cluster.oldservices import Fate, OldService, left_behind
 from zraft.cluster.restart import NothingRestarted, restart
-from zraft.cluster.savedjob import Difference, Values
-from zraft.config import Config, effective, jobrecord
+from zraft.config import Config, effective
 from zraft.config.edit import UnusualLayout
 from zraft.config.environment import read_text
-from zraft.config.hooklist import with_scripts
+from zraft.config.job import jobrecord
 from zraft.config.job.definition import Job
 from zraft.config.job.edit import NONE, JobEdit, Rules
-from zraft.config.jobrecord import JobRecord
+from zraft.config.job.hooklist import with_scripts
+from zraft.config.job.jobrecord import JobRecord
 from zraft.config.loading import load_file_alone
 from zraft.config.projectpaths import typed_directory
 from zraft.config.schema import PROGRAMS
 from zraft.config.upoptions import Additions, steps_of
 from zraft.errors import ConfigError, ZraftError
 from zraft.hooks.checking import preflight
-from zraft.hooks.checking.jobshell import record_of, unset_variables
+from zraft.job import savedjob
+from zraft.job.checking.jobshell import record_of, unset_variables
+from zraft.job.savedjob import Difference, Values
+from zraft.job.state import addresses
+from zraft.job.state.jobstate import job_state
 from zraft.raft.types import NodeId
 from zraft.supervisor.reload import check_scripts, load_supervised
 from zraft.system import filelock

@@ -2,11 +2,11 @@
 
 from collections.abc import Callable
 
-from zraft.client.observe.jobstate import job_state
 from zraft.client.transport.status import ask_all
 from zraft.config import Config
 from zraft.config.members import with_members
 from zraft.errors import ZraftError
+from zraft.job.state.jobstate import job_state
 from zraft.raft.types import NodeId
 from zraft.system.clock import monotonic
 from zraft.wire.scriptlease import RunState

@@ -10,9 +10,8 @@ from collections.abc import Callable, Mapping
 from zraft import config
 from zraft.client.admin.tokens import Token, ask_to_join
 from zraft.client.client import Client
-from zraft.client.observe import addresses
 from zraft.client.transport.status import ask_all, ask_statuses
-from zraft.cluster import fileflags, launch, ownmachines, resize, saving, startnotes
+from zraft.cluster import fileflags, launch, ownmachines, resize
 from zraft.cluster.host import Machine
 from zraft.cluster.rundirectory import RUNNING, SECRET
 from zraft.config import Config, nodelist
@@ -22,7 +21,9 @@ from zraft.config.job.edit import JobEdit
 from zraft.config.schema import SHARED_SECTIONS
 from zraft.config.secret import read_secret
 from zraft.errors import ConfigError, InvalidRequest, Unavailable, ZraftError
-from zraft.hooks.checking.jobshell import record_of
+from zraft.job import saving, startnotes
+from zraft.job.checking.jobshell import record_of
+from zraft.job.state import addresses
 from zraft.keys import pair_of
 from zraft.raft.types import NodeId
 from zraft.supervisor.control import ControlClient, listens

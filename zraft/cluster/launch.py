@@ -14,7 +14,7 @@ from typing import NamedTuple, NoReturn
 
 from zraft import config
 from zraft.client.transport.status import Elected, ask_all
-from zraft.cluster import fileflags, freshlosses, saving, startnotes
+from zraft.cluster import fileflags, freshlosses
 from zraft.cluster.ownmachines import check_machines, describe_forgotten, pass_on
 from zraft.cluster.rundirectory import (
     NODES_DEFAULT,
@@ -38,10 +38,12 @@ from zraft.config.socketplace import mode_warnings, with_usable_sockets
 from zraft.config.upoptions import Additions, steps_of
 from zraft.errors import ConfigError, StorageError, Unavailable, ZraftError
 from zraft.files import Lock, LockWatch, Release
-from zraft.hooks.checking import hostloss, jobshell, summary
-from zraft.hooks.checking.jobshell import record_of
-from zraft.hooks.checking.processsearch import search_warnings
+from zraft.hooks.checking import hostloss
 from zraft.hooks.running import echo
+from zraft.job import saving, startnotes
+from zraft.job.checking import jobshell, summary
+from zraft.job.checking.jobshell import record_of
+from zraft.job.checking.processsearch import search_warnings
 from zraft.logwriter import RotatingFile
 from zraft.namedfiles import is_special
 from zraft.supervisor.control import ControlClient, Reply, error_of, listens
@@ -342,7 +344,7 @@ def await_script(settings: Config, began: float, timeout_s: float, where: str) -
 
     `where` is what commands need to find this cluster.
     """
-    from zraft.client.observe.readywait import await_run  # noqa: PLC0415 - other starts are faster without it
+    from zraft.client.job.readywait import await_run  # noqa: PLC0415 - other starts are faster without it
 
     run, _ = await_run(lambda: ask_all(settings)[1], began, began + timeout_s)
     if run.readiness == Readiness.READY:

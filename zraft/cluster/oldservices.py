@@ -13,9 +13,9 @@ from typing import NamedTuple
 
 from zraft.config.effective import Report, Setting
 from zraft.config.job.definition import Arguments, Command, Script
-from zraft.hooks import bundled
 from zraft.hooks.deciding.debts import Debt
 from zraft.hooks.guard.scriptlease import CLEANERS
+from zraft.job import bundled
 from zraft.raft.types import NodeId
 from zraft.system.links import as_it_stood, left_releases
 from zraft.wire.decoding import convert

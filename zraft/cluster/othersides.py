@@ -4,7 +4,6 @@ import time
 from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
-from zraft.client.transport.sides import side_of
 from zraft.client.transport.status import TIMEOUT_S, ask, elected, read_status
 from zraft.config import Config
 from zraft.config.members import read_members, with_recorded_id
@@ -13,6 +12,7 @@ from zraft.errors import ConfigError, InvalidRequest, KeyRefused
 from zraft.raft.types import NodeId
 from zraft.wire.generations import MemberHost
 from zraft.wire.requests import Status, StatusRequest
+from zraft.wire.sides import side_of
 
 AGAIN_S = 0.1
 PATIENCE_TIMEOUTS = 2

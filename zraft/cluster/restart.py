@@ -6,7 +6,6 @@ from functools import partial
 import msgspec
 
 from zraft.client.observe import drift
-from zraft.client.transport.sides import main_side
 from zraft.client.transport.status import ask_statuses
 from zraft.cluster import rolling
 from zraft.config import Config
@@ -16,6 +15,7 @@ from zraft.raft.types import NodeId
 from zraft.supervisor.control import ControlClient
 from zraft.supervisor.gateways import OPEN_MS, GatewayState, addresses, wait_until_open
 from zraft.wire import decoding
+from zraft.wire.sides import main_side
 
 _NO_RELOAD = "reload: no such "
 """How the refusal of a supervisor before version 0.12 begins. Its answer has no code for that."""

@@ -5,12 +5,12 @@ from collections.abc import Callable, Iterator
 
 from zraft.client.admin.verification import verify
 from zraft.client.transport.status import ask_all, ask_statuses, is_removed
-from zraft.client.transport.voters import voters_of
 from zraft.config import Config
 from zraft.config.members import with_members
 from zraft.errors import Unavailable, ZraftError
 from zraft.raft.types import NodeId, Role
 from zraft.supervisor.control import ControlClient
+from zraft.wire.voters import voters_of
 
 _ANSWER_S = 5.0
 _LOOK_EVERY_S = 0.05

@@ -18,14 +18,15 @@ from pathlib import Path
 from msgspec.structs import replace
 
 from zraft import config
-from zraft.config import Config, Hooks, jobrecord
+from zraft.config import Config, Hooks
 from zraft.config.edit import in_one_line
 from zraft.config.endpoints import endpoint
 from zraft.config.environment import read_text
-from zraft.config.hooklist import as_written
+from zraft.config.job import jobrecord
 from zraft.config.job.definition import Job
 from zraft.config.job.edit import JobEdit
-from zraft.config.jobrecord import JOB_RECORD
+from zraft.config.job.hooklist import as_written
+from zraft.config.job.jobrecord import JOB_RECORD
 from zraft.config.machinelist import Choice
 from zraft.config.nodelist import NUMBERED, read_node_names
 from zraft.config.places import LOCK
@@ -33,7 +34,7 @@ from zraft.config.projectpaths import FileBase
 from zraft.config.projectrecord import RECORD
 from zraft.errors import ConfigError
 from zraft.files import Lock, make_directory, replace_text
-from zraft.hooks import bundled
+from zraft.job import bundled
 from zraft.raft.types import NodeId
 from zraft.storage.datadirectory import RECOVERING, RESTORING
 from zraft.supervisor.control import listens

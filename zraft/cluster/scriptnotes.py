@@ -7,10 +7,10 @@ from shlex import quote
 from zraft.config import Config
 from zraft.config.environment import PREFIX
 from zraft.config.job.definition import Check, Hook, Job
-from zraft.hooks import bundled
 from zraft.hooks.programs import VARIABLES, base_environment
-from zraft.hooks.scriptenv import ScriptEnvironment
-from zraft.hooks.shellwords import simple_commands, variables_read
+from zraft.job import bundled
+from zraft.job.scriptenv import ScriptEnvironment
+from zraft.job.shellwords import simple_commands, variables_read
 
 _SET_ANYWAY = ("PATH", "PWD", "OLDPWD", "PPID", "IFS", "LINENO", "OPTIND", "OPTARG", "ZRAFT_FLOATING_IPS")
 _WITH_OUTPUT = ("TRACE", "DEBUG", "INFO")

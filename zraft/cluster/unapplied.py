@@ -6,7 +6,7 @@ from zraft.client.observe import drift
 from zraft.config import Config
 from zraft.config.effective import Report
 from zraft.config.job.definition import Script
-from zraft.hooks import bundled
+from zraft.job import bundled
 from zraft.text import one_line
 from zraft.wire.requests import Status
 

@@ -18,6 +18,7 @@ Read the modules in this order:
 * `validation`: checks values against each other.
 * `nodelist`: adds nodes to a configuration file and removes them.
 * `machinelist`: reads ``--machine``, and adds state machines to a configuration file.
+* `job`: the job as a type, and its edits.
 * `members`: the members that a node has recorded, where the configuration lists only that node.
 * `secret`: the secret file, and the keys that a configuration gives to a process.
 * `clientfile`: gives the file of a client other keys of its cluster.

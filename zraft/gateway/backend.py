@@ -15,13 +15,13 @@ import msgspec
 from zraft.client.asynchronous import AsyncClient
 from zraft.client.client import Client
 from zraft.client.transport.keptchannels import Kept
-from zraft.client.transport.sides import split_brain
-from zraft.client.transport.status import ask_all, ask_statuses, elected, leading
+from zraft.client.transport.status import ask_all, ask_statuses, elected
 from zraft.config import Config
 from zraft.errors import Unavailable
 from zraft.gateway.shared import Shared
 from zraft.raft.types import NodeId
 from zraft.wire.requests import Status
+from zraft.wire.sides import leading, split_brain
 
 THREADS = 8
 """How many requests to nodes that need a thread can be in flight."""

@@ -19,23 +19,23 @@ from prometheus_client import CollectorRegistry, generate_latest
 from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, HistogramMetricFamily, Metric
 from prometheus_client.registry import Collector
 
-from zraft.client.observe.jobstate import Cause, Severity, job_among
-from zraft.client.observe.jobwords import explain
-from zraft.client.observe.standbys import conditions_of, troubles_of
-from zraft.client.observe.votercount import VoterCount, voter_count
-from zraft.client.transport.sides import split_brain
 from zraft.client.transport.status import TIMEOUT_S, StoreUse, ask_nodes
 from zraft.client.transport.status import differences as known_differences
 from zraft.errors import AccessDenied, Unavailable
 from zraft.gateway.backend import FRESH_S, Backend, Statuses
 from zraft.gateway.shared import Shared
 from zraft.gateway.tls import Tls
+from zraft.job.state.jobstate import Cause, Severity, job_among
+from zraft.job.state.jobwords import explain
+from zraft.job.state.standbys import conditions_of, troubles_of
 from zraft.raft.types import Role
 from zraft.wire.comparison import Difference
 from zraft.wire.counters import WATCH, Counters, Histogram
 from zraft.wire.decoding import convert
 from zraft.wire.requests import CountersRequest, Reply, Status
 from zraft.wire.scriptlease import RunState
+from zraft.wire.sides import split_brain
+from zraft.wire.votercount import VoterCount, voter_count
 
 CONTENT_TYPE = "text/plain; version=0.0.4; charset=utf-8"
 """The version of the format that every Prometheus reads. The library names the newest one that it knows."""

@@ -14,9 +14,10 @@ This package has three jobs, and each has a package with a guide of its own:
 2. `deciding`: when a script runs, and what follows its end. Start here to see why two never run at once.
 3. `running`: the node's side of running a script safely. `guard` has the programs of guard and keeper.
 
-All three build on what a script *is*. `programs` has its settings, and the order that runs it. `scriptenv` finds its
-user, directory and variables, and `shellwords` takes a command line apart. `bundled` knows the default scripts.
+`zraft.job` says what a script *is*. Here, `programs` has its settings on this node, and the order that runs it.
+`cleanup` says which script undoes a run, and where.
 
 Processes of released versions may still run when this one is installed over them, and they find files by their paths.
-So `guard`, `bin` and `shellwords` must stay where they are, as must ``guard.py`` and ``keeper.py``, for version 0.1.0.
+So `guard`, `bin`, `shellwords` and `checking.preflight` must stay where they are, as must ``guard.py`` and
+``keeper.py``, for version 0.1.0.
 """

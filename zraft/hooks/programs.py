@@ -17,13 +17,13 @@ from zraft.config.job.definition import Command, Hook, Job, Mode, Script, mode_o
 from zraft.config.schema import RETRIED_EVENTS
 from zraft.errors import ConfigError
 from zraft.floatingip.commandline import Call
-from zraft.hooks import bundled
 from zraft.hooks.deciding.debts import Debt
 from zraft.hooks.deciding.restartpolicy import OnFailure, RestartPolicy
 from zraft.hooks.guard.protocol import RunOrder
 from zraft.hooks.guard.scriptlease import CLEANERS
 from zraft.hooks.running.addressorder import for_addresses
-from zraft.hooks.scriptenv import ScriptEnvironment, inherited, with_all_variables
+from zraft.job import bundled
+from zraft.job.scriptenv import ScriptEnvironment, inherited, with_all_variables
 from zraft.raft.types import NodeId, Term
 
 HOOK_API = 1
@@ -119,7 +119,7 @@ class Program(msgspec.Struct, frozen=True):
     @property
     def is_pipeline(self) -> bool:
         """Whether the script is a command line with a pipeline, which has the exit code of its last program."""
-        from zraft.hooks.shellwords import has_pipeline  # noqa: PLC0415 - nodes start faster without it
+        from zraft.job.shellwords import has_pipeline  # noqa: PLC0415 - nodes start faster without it
 
         command = self.own_command
         if command is None or not command.program.endswith("sh"):
@@ -270,7 +270,7 @@ def _program(config: Config, event: str, found: Hook) -> Program:
 
 
 def _file_of(command: Command) -> str:
-    from zraft.hooks.shellwords import code_files  # noqa: PLC0415 - nodes start faster without it
+    from zraft.job.shellwords import code_files  # noqa: PLC0415 - nodes start faster without it
 
     files = code_files(command)
     is_on_path = len(files) == 1 and "/" not in files[0]

@@ -8,7 +8,6 @@ from math import inf
 
 import msgspec
 
-from zraft.client.transport.sides import split_brain
 from zraft.client.transport.status import elected, read_status
 from zraft.monitor.timeline import (
     CLUSTER,
@@ -24,6 +23,7 @@ from zraft.supervisor.status import ready_line
 from zraft.wire import splitbrain
 from zraft.wire.events import Event, happened_ms
 from zraft.wire.requests import Status
+from zraft.wire.sides import split_brain
 
 SETTLE_MS = 200.0
 """How long a line waits for the events of other nodes."""

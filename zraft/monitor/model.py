@@ -14,7 +14,6 @@ from zraft.client.observe.elections import ElectionRecord, merged_elections
 from zraft.client.observe.findings import Level, Verdict
 from zraft.client.observe.leaderperiods import leader_periods
 from zraft.client.observe.verdict import ProcessState, groups_of, judge
-from zraft.client.observe.votercount import voter_count
 from zraft.client.transport.status import newest, read_status
 from zraft.monitor.clusterview import ClusterView, Row
 from zraft.monitor.logs import LOGS, LogGrid, LogTable
@@ -26,6 +25,7 @@ from zraft.supervisor.processlog import LOST
 from zraft.wire.events import Event
 from zraft.wire.requests import Status
 from zraft.wire.scriptlease import ScriptRun
+from zraft.wire.votercount import voter_count
 
 EVENTS_MAX = 3_000
 """How many events are kept for what happened, and how many votes."""

@@ -3,19 +3,19 @@
 from collections.abc import Collection, Mapping, Sequence
 from typing import NamedTuple
 
-from zraft.client.observe.jobstate import Cause, JobState, Phase, job_among
 from zraft.client.observe.roles import role_word
-from zraft.client.observe.runs import Run, run_of
-from zraft.client.observe.standbys import conditions_of, priorities_differ, troubles_of
 from zraft.client.observe.verdict import ProcessState, brief
-from zraft.client.observe.votercount import OTHER_GENERATION, STAYS_OUT, VoterCount
-from zraft.client.transport.sides import main_side, split_brain
 from zraft.discovery.hostnames import hosts_of, with_hosts
+from zraft.job.state.jobstate import Cause, JobState, Phase, job_among
+from zraft.job.state.runs import Run, run_of
+from zraft.job.state.standbys import conditions_of, priorities_differ, troubles_of
 from zraft.raft.types import NodeId, Role
 from zraft.text import spoken
 from zraft.wire.requests import Status
 from zraft.wire.scriptlease import RunState
+from zraft.wire.sides import main_side, split_brain
 from zraft.wire.splitbrain import SPLIT_BRAIN
+from zraft.wire.votercount import OTHER_GENERATION, STAYS_OUT, VoterCount
 
 _FAILED_FOR_MS = 300_000
 """How long a failure of the leader script is shown beside a node that no longer leads."""

@@ -13,10 +13,10 @@ from zraft.config import Config
 from zraft.config import Node as NodeConfig
 from zraft.config.effective import Report
 from zraft.hooks.checking import hostloss
-from zraft.hooks.checking.startcheck import with_bundled
 from zraft.hooks.deciding.previousruns import LOCK
 from zraft.hooks.running.foreignprocesses import ForeignProcessWatch
 from zraft.hooks.running.guardprocess import GuardProcess
+from zraft.job.checking.startcheck import with_bundled
 from zraft.machines.machine import StateMachine
 from zraft.machines.registry import mount, size_describers
 from zraft.node import bootstrap

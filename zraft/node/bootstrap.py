@@ -20,11 +20,12 @@ from zraft.config.secret import exposure, node_secret
 from zraft.discovery.lookup import Lookup
 from zraft.discovery.members import endpoints_of
 from zraft.errors import ConfigError, StorageError, Unavailable
-from zraft.hooks import bundled
-from zraft.hooks.checking import hostloss, jobshell, summary
-from zraft.hooks.checking.startcheck import check_hooks
+from zraft.hooks.checking import hostloss
 from zraft.hooks.deciding.healthcheck import CheckSettings, HealthCheck
-from zraft.hooks.scriptenv import ScriptEnvironment, env_files
+from zraft.job import bundled
+from zraft.job.checking import jobshell, summary
+from zraft.job.checking.startcheck import check_hooks
+from zraft.job.scriptenv import ScriptEnvironment, env_files
 from zraft.keys import KeyPair
 from zraft.machines.machine import StateMachine
 from zraft.machines.state import Machines

@@ -4,7 +4,7 @@ import threading
 from collections.abc import Sequence
 
 from zraft.hooks.checking.preflight import Needs, why_cannot_run
-from zraft.hooks.scriptenv import env_file_error
+from zraft.job.scriptenv import env_file_error
 from zraft.text import one_line
 
 EVERY_S = 3.0

@@ -24,7 +24,7 @@ def release_name(script: Hook, config_path: str) -> str | None:
 
     A link that keeps its name, as ``/bin`` does, or whose target holds the configuration, leads to no release.
     """
-    from zraft.hooks.shellwords import code_files  # noqa: PLC0415 - nodes start faster without it
+    from zraft.job.shellwords import code_files  # noqa: PLC0415 - nodes start faster without it
 
     config_file = Path(os.path.realpath(config_path))
     cwd = Path(script.cwd or config_file.parent)

@@ -16,9 +16,9 @@ from msgspec.structs import replace
 from zraft.config import Config
 from zraft.config.effective import Report, Setting, settings_of
 from zraft.config.schema import scripts_of
-from zraft.hooks.checking.jobshell import node_warnings
 from zraft.hooks.deciding.scheduler import HookScheduler
-from zraft.hooks.scriptenv import ScriptEnvironment
+from zraft.job.checking.jobshell import node_warnings
+from zraft.job.scriptenv import ScriptEnvironment
 from zraft.node.scripts import HostChecks
 from zraft.replica.scripts.placement import Placement
 from zraft.system.descriptors import Bell

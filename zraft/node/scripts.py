@@ -13,7 +13,6 @@ from msgspec.structs import replace
 from zraft.config import Config
 from zraft.config.job.definition import Job
 from zraft.errors import StorageError
-from zraft.hooks.checking.jobshell import node_warnings
 from zraft.hooks.cleanup import new_debt
 from zraft.hooks.deciding.healthcheck import CheckResult
 from zraft.hooks.deciding.previousruns import (
@@ -27,6 +26,7 @@ from zraft.hooks.deciding.previousruns import (
 from zraft.hooks.deciding.scheduler import HookScheduler
 from zraft.hooks.guard.scriptlease import CLEANERS
 from zraft.hooks.programs import HookSettings, hook_settings
+from zraft.job.checking.jobshell import node_warnings
 from zraft.node import bootstrap
 from zraft.node.reporting import logsinks
 from zraft.node.reporting.eventfile import EventFile

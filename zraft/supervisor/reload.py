@@ -12,9 +12,9 @@ from zraft.config.loading import refuse_discovery
 from zraft.config.secret import node_keyring
 from zraft.config.upoptions import Additions
 from zraft.errors import ConfigError
-from zraft.hooks.checking.jobshell import substitute_warning
-from zraft.hooks.checking.shellcheck import check_commands
-from zraft.hooks.checking.startcheck import check_hooks, with_bundled
+from zraft.job.checking.jobshell import substitute_warning
+from zraft.job.checking.shellcheck import check_commands
+from zraft.job.checking.startcheck import check_hooks, with_bundled
 from zraft.supervisor.gateways import check_gateways, describe_unsupervised
 
 _AGAIN = "zraft cluster down, then zraft cluster up"

@@ -4,7 +4,7 @@ from collections.abc import Iterable, Iterator, Mapping
 
 import zmq
 
-from zraft.client.transport.status import Elected, elected, is_removed, leading, read_status
+from zraft.client.transport.status import Elected, elected, is_removed, read_status
 from zraft.config import Config, listening
 from zraft.config.endpoints import on_this_host
 from zraft.raft.types import NodeId
@@ -12,6 +12,7 @@ from zraft.supervisor.gateways import Gateways
 from zraft.supervisor.nodestate import ManagedNode, State
 from zraft.wire.link import Channel, Connector
 from zraft.wire.requests import Outcome, Status, StatusRequest
+from zraft.wire.sides import leading
 
 STALE_MS = 3_000
 """An older answer says nothing about the present."""

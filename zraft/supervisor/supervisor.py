@@ -13,13 +13,13 @@ from random import Random
 import zmq
 
 from zraft.client.observe.findings import Verdict
-from zraft.client.observe.jobstate import Cause, job_state
 from zraft.client.observe.verdict import ProcessState, judge
-from zraft.client.transport.status import Elected, leading
+from zraft.client.transport.status import Elected
 from zraft.config import Config
 from zraft.config.secret import keyring_of
 from zraft.errors import ConfigError, ZraftError
 from zraft.hooks.running.foreignprocesses import describe_process
+from zraft.job.state.jobstate import Cause, job_state
 from zraft.raft.types import NodeId
 from zraft.signals import Wakeup
 from zraft.supervisor import passedconfig, status
@@ -42,6 +42,7 @@ from zraft.system import family
 from zraft.system.clock import boot_ms
 from zraft.wire.link import Connector
 from zraft.wire.requests import Status
+from zraft.wire.sides import leading
 
 FAST_MS, SLOW_MS = 25, 2_000
 """Time between two status requests to a node: until it answers and the cluster is ready, and at most afterwards."""

@@ -3,7 +3,7 @@
 from collections.abc import Callable
 
 from zraft.client.observe.findings import Level, Verdict
-from zraft.client.observe.jobstate import Cause
+from zraft.job.state.jobstate import Cause
 
 LASTING_MS = 3_000
 """Elections and restarts take less time, and have lines of their own."""

@@ -22,7 +22,8 @@ Reading order:
 
 Four modules hold rules or words, and no messages of their own. They are here because nodes and clients must agree on
 them, and neither may import the other. `fitness` decides which node may run the leader script, and `readiness` when a
-run of it is ready. `splitbrain` and `slowness` have what both tell the operator.
+run of it is ready. `splitbrain` and `slowness` have what both tell the operator. `sides`, `voters` and `votercount`
+interpret the statuses of several nodes.
 
 Field names and the order of fields are part of the protocol. Nodes, clients and guards of different versions can talk
 to each other, so new fields are only appended, with defaults.

@@ -7,8 +7,8 @@ from msgspec.structs import replace
 
 from tests.replica import job_situations as situations
 from tests.replica.virtual_service import FAILS, Service
+from zraft.client.job.jobhistory import Ending, JobRun
 from zraft.client.observe.findings import Level, Verdict
-from zraft.client.observe.jobhistory import Ending, JobRun
 from zraft.client.observe.notices import BURST, HANDOVER_MS, Faulty, Notices, Sight, Stage, sight_of
 from zraft.client.observe.noticewords import Messages
 from zraft.client.observe.verdict import ProcessState, judge

@@ -9,10 +9,8 @@ from msgspec.structs import replace
 
 from tests.replica.virtual_environment import ListGuard, ended
 from tests.replica.virtual_service import FAILS, Service, pair
-from zraft.client.observe import addresses
-from zraft.client.observe.readywait import await_run, awaited_run, drain_notes, is_standby
+from zraft.client.job.readywait import await_run, awaited_run, drain_notes, is_standby
 from zraft.client.observe.verdict import Level, judge
-from zraft.client.observe.votercount import voter_count
 from zraft.config.job.definition import Mode
 from zraft.errors import ZraftError
 from zraft.floatingip.commandline import Call
@@ -21,12 +19,14 @@ from zraft.gateway.ui.scene import script_state
 from zraft.hooks.deciding.healthcheck import CheckContext, CheckSettings, CheckState
 from zraft.hooks.deciding.runhistory import RunHistory
 from zraft.hooks.programs import Program
+from zraft.job.state import addresses
 from zraft.monitor.model import MonitorModel
 from zraft.raft.policy import Policy, can_replace
 from zraft.wire.events import Event
 from zraft.wire.fitness import Condition, with_condition
 from zraft.wire.readiness import Course, Crashes, Readiness, RunSummary
 from zraft.wire.requests import FloatingIpView
+from zraft.wire.votercount import voter_count
 
 pytestmark = pytest.mark.medium
 

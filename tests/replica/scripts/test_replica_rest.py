@@ -4,12 +4,12 @@ import pytest
 
 from tests.replica.virtual_leases import runs
 from tests.replica.virtual_service import FAILS, Service, pair
-from zraft.client.observe.standbys import failback_warning
 from zraft.client.observe.verdict import Level
 from zraft.config.job.definition import Mode
 from zraft.hooks.deciding.healthcheck import Recovery
 from zraft.hooks.deciding.probation import Probation
 from zraft.hooks.programs import Program
+from zraft.job.state.standbys import failback_warning
 from zraft.wire.requests import OpenSession, Outcome, TransferRequest
 
 pytestmark = pytest.mark.medium

@@ -9,7 +9,7 @@ from tests.hooks.scheduler_rig import following, scheduler
 from tests.replica.virtual_environment import ended
 from tests.replica.virtual_service import REQUIRED, Service, pair
 from zraft import config
-from zraft.client.admin.scriptrestart import why_not_restarted
+from zraft.client.job.scriptrestart import why_not_restarted
 from zraft.client.observe.verdict import Level
 from zraft.config.job.definition import Mode
 from zraft.errors import ZraftError

@@ -6,14 +6,14 @@ import pytest
 
 from tests.replica.virtual_leases import runs
 from tests.replica.virtual_service import FAILS, REQUIRED, Service, pair
-from zraft.client.observe.standbys import failback_warning
 from zraft.client.observe.verdict import Level
-from zraft.client.observe.votercount import voter_count
 from zraft.gateway.metrics import Reading, text_of
 from zraft.hooks.deciding.healthcheck import CheckResult
 from zraft.hooks.deciding.restartpolicy import OnFailure
+from zraft.job.state.standbys import failback_warning
 from zraft.monitor.noderow import Cluster, Seen, node_row
 from zraft.wire.requests import HooksPause, MembershipChange, Outcome, TransferRequest
+from zraft.wire.votercount import voter_count
 
 pytestmark = pytest.mark.medium
 

@@ -9,7 +9,6 @@ import typer
 
 from zraft.cli.common import durations
 from zraft.cli.common.streams import print_note
-from zraft.cluster import startnotes
 from zraft.cluster.scriptnotes import unread_variables
 from zraft.config import Config
 from zraft.config.effective import differences, settings_of
@@ -17,7 +16,9 @@ from zraft.config.job.edit import JobEdit
 from zraft.config.loading import load_file_alone
 from zraft.config.schema import PRIORITY_MAX
 from zraft.config.socketplace import mode_warnings
-from zraft.hooks.checking import hostloss, summary
+from zraft.hooks.checking import hostloss
+from zraft.job import startnotes
+from zraft.job.checking import summary
 from zraft.supervisor.reload import check_scripts
 
 Listen = Annotated[

@@ -100,7 +100,7 @@ class JobFlags(NamedTuple):
 
     def edit(self, job: Sequence[str] | None, run_directory: Path | None) -> JobEdit:
         """Return what they define together with the words of ``-- CMD``; raise `ConfigError` if they are invalid."""
-        from zraft.cluster.scriptflags import parse_flags  # noqa: PLC0415 - `job status` starts faster without it
+        from zraft.job.flags import parse_flags  # noqa: PLC0415 - `job status` starts faster without it
 
         return parse_flags(
             leader=self.leader_script,

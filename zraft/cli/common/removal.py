@@ -6,8 +6,8 @@ from functools import partial
 
 from zraft.cli.common.options import confirm_host_is_off, confirm_removal
 from zraft.cli.common.streams import print_note
-from zraft.client.observe.readywait import POLL_S
-from zraft.client.observe.removal import has_ended_script, overlap_warning, unbounded_lease
+from zraft.client.job.readywait import POLL_S
+from zraft.client.job.removal import has_ended_script, overlap_warning, unbounded_lease
 from zraft.client.transport.status import ask_all, ask_statuses
 from zraft.config import Config
 from zraft.raft.types import NodeId

@@ -5,11 +5,8 @@ from collections.abc import Iterable, Mapping
 import msgspec
 
 from zraft.cli.common.terminal import Line, duration, grid, text_or_dash
-from zraft.client.observe import addresses, drift
+from zraft.client.observe import drift
 from zraft.client.observe.roles import role_word
-from zraft.client.observe.standbys import conditions_of, priorities_differ
-from zraft.client.observe.votercount import STAYS_OUT
-from zraft.client.transport.sides import main_side, split_brain
 from zraft.client.transport.status import (
     StoreUse,
     is_removed,
@@ -18,13 +15,18 @@ from zraft.client.transport.status import (
 from zraft.config import Config
 from zraft.config.job.definition import Script
 from zraft.discovery.hostnames import hosts_of, with_hosts
-from zraft.hooks.checking import hostlossline, summary
+from zraft.hooks.checking import hostlossline
+from zraft.job.checking import summary
+from zraft.job.state import addresses
+from zraft.job.state.standbys import conditions_of, priorities_differ
 from zraft.raft.policy import Rank
 from zraft.text import one_line
 from zraft.wire.fitness import Condition, rank_of, rank_word, why_not_fit
 from zraft.wire.names import present
 from zraft.wire.requests import Status, lost_data_warning
 from zraft.wire.scriptlease import LeaseView, ScriptRun
+from zraft.wire.sides import main_side, split_brain
+from zraft.wire.votercount import STAYS_OUT
 
 _HEADERS = (
     "NODE",

@@ -13,20 +13,20 @@ from zraft.cli.common.streams import print_note
 from zraft.cli.common.units import job_fields, unit_of
 from zraft.cli.job.place import own_file_refusal
 from zraft.client.observe import drift
-from zraft.client.observe.jobstate import job_state
-from zraft.client.observe.standbys import conditions_of
-from zraft.client.observe.stopwords import since_text
 from zraft.cluster import jobchange, launch
 from zraft.cluster.jobchange import Change
 from zraft.cluster.oldservices import Fate, OldService, replaces_pair
 from zraft.cluster.restart import NothingRestarted
 from zraft.cluster.rundirectory import with_recorded_control
-from zraft.cluster.savedjob import Values, shown
 from zraft.config.effective import Report, settings_of
 from zraft.config.endpoints import is_private
 from zraft.config.job.edit import JobEdit
 from zraft.config.members import with_members
 from zraft.errors import ZraftError
+from zraft.job.savedjob import Values, shown
+from zraft.job.state.jobstate import job_state
+from zraft.job.state.standbys import conditions_of
+from zraft.job.state.stopwords import since_text
 from zraft.raft.types import NodeId
 from zraft.supervisor.control import listens
 from zraft.system.clock import monotonic

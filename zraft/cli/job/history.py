@@ -10,12 +10,12 @@ from zraft.cli.common.options import AsJson, ConfigFile, Timeout
 from zraft.cli.common.streams import print_note
 from zraft.cli.common.target import find_config
 from zraft.cli.common.terminal import Line
-from zraft.client.observe.jobhistory import JobRun, read_job_runs, why_ended
-from zraft.client.observe.jobstate import job_state
-from zraft.client.observe.stopwords import since_text
+from zraft.client.job.jobhistory import JobRun, read_job_runs, why_ended
 from zraft.client.transport.status import ask_all
 from zraft.cluster.localrecords import LocalRecords
 from zraft.errors import Unavailable
+from zraft.job.state.jobstate import job_state
+from zraft.job.state.stopwords import since_text
 from zraft.text import iso, spoken
 from zraft.wire.requests import NO_EVENT_FILE, Status
 

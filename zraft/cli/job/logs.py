@@ -11,10 +11,10 @@ import typer
 from zraft.cli.common.options import AsJson, ConfigFile, Timeout
 from zraft.cli.common.streams import print_note
 from zraft.cli.common.target import client_config, unanswered
-from zraft.client.observe.joboutput import Change, Notice, Output, follow_output, read_output
-from zraft.client.observe.jobstate import Phase, job_state
+from zraft.client.job.joboutput import Change, Notice, Output, follow_output, read_output
 from zraft.client.transport.status import ask_all
 from zraft.config import Config
+from zraft.job.state.jobstate import Phase, job_state
 from zraft.supervisor.output import LogLine, short_time
 from zraft.text import iso, one_line
 from zraft.wire.events import Event, happened_ms

@@ -2,8 +2,8 @@
 
 from zraft.cli.common.options import AsJson
 from zraft.cli.job.place import Directory, DryRun, OwnFile, file_to_change
-from zraft.client.observe.runs import has_job
 from zraft.config.job.edit import NONE, JobEdit
+from zraft.job.state.runs import has_job
 
 
 def remove(

@@ -10,16 +10,17 @@ from zraft.cli.common.statustext import job_of
 from zraft.cli.common.streams import print_note
 from zraft.cli.common.target import client_config, unanswered
 from zraft.cli.job.logs import line_keys, line_text, notes
-from zraft.client.observe import drift, jobdrift
-from zraft.client.observe.jobhistory import JobRun, last_move, read_job_runs, why_ended
-from zraft.client.observe.joboutput import read_output
-from zraft.client.observe.jobstate import JobState, Phase, job_state
-from zraft.client.observe.jobwords import explain
-from zraft.client.observe.standbys import Standby, Takeover, standbys_of
+from zraft.client.job.jobhistory import JobRun, last_move, read_job_runs, why_ended
+from zraft.client.job.joboutput import read_output
+from zraft.client.observe import drift
 from zraft.client.transport.status import ask_all
 from zraft.cluster.localrecords import LocalRecords
 from zraft.config import Config
 from zraft.errors import AccessDenied, ZraftError
+from zraft.job import compare
+from zraft.job.state.jobstate import JobState, Phase, job_state
+from zraft.job.state.jobwords import explain
+from zraft.job.state.standbys import Standby, Takeover, standbys_of
 from zraft.raft.types import NodeId
 from zraft.text import iso, one_line, spoken
 from zraft.wire.events import Event
@@ -177,7 +178,7 @@ def as_keys(report: Report) -> dict[str, Any]:
     job = report.job
     command, pid = job_of(report.status)
     move = last_move(report.runs)
-    differences = jobdrift.differences(drift.job_reports(job.facts.nodes.known))
+    differences = compare.differences(drift.job_reports(job.facts.nodes.known))
     return {
         "phase": job.phase,
         "node": job.node,

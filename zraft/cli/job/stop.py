@@ -11,10 +11,10 @@ from zraft.cli.common.options import AsJson, ConfigFile
 from zraft.cli.common.streams import print_note
 from zraft.cli.common.target import client_config
 from zraft.cli.job.restart import Watch
-from zraft.client.admin.jobstart import start_job
-from zraft.client.admin.jobstop import stop_job
-from zraft.client.observe.jobstate import Cause, Phase
+from zraft.client.job.jobstart import start_job
+from zraft.client.job.jobstop import stop_job
 from zraft.errors import ZraftError
+from zraft.job.state.jobstate import Cause, Phase
 from zraft.text import iso
 
 Timeout = Annotated[

@@ -4,7 +4,6 @@ import msgspec
 
 from zraft.client.observe.leader import find_leader
 from zraft.client.transport.leaderrequest import LeaderClient, read_result
-from zraft.client.transport.sides import main_side, split_brain
 from zraft.client.transport.status import ask_all
 from zraft.client.transport.topology import Topology
 from zraft.config import Config
@@ -13,6 +12,7 @@ from zraft.system.clock import monotonic
 from zraft.wire import splitbrain
 from zraft.wire.comparison import Verification
 from zraft.wire.requests import Outcome, VerifyRequest
+from zraft.wire.sides import main_side, split_brain
 
 ELECTION_S = 5.0
 """How long to wait for a leader."""

@@ -6,7 +6,6 @@ from collections.abc import Iterator, Mapping
 
 import msgspec
 
-from zraft.client.observe import addresses, jobdrift
 from zraft.client.transport.status import ask_all, is_removed
 from zraft.config import Config
 from zraft.config.effective import MUST_AGREE, Report, Setting, differences, settings_of
@@ -14,6 +13,8 @@ from zraft.config.loading import load_file_alone
 from zraft.config.members import with_members
 from zraft.config.upoptions import DEFAULT_OF_UP
 from zraft.errors import ConfigError, ZraftError
+from zraft.job import compare
+from zraft.job.state import addresses
 from zraft.raft.types import NodeId
 from zraft.wire.decoding import convert
 from zraft.wire.requests import Status
@@ -128,7 +129,7 @@ def job_reports(answers: Answers) -> dict[NodeId, Report]:
 
 def job_warning(answers: Answers) -> str:
     """Return in one line how the job differs between the nodes that may run it; empty if it does not."""
-    return jobdrift.warning(job_reports(answers))
+    return compare.warning(job_reports(answers))
 
 
 def _has_script(report: Report, event: str) -> bool:

@@ -5,7 +5,6 @@ from collections.abc import Callable
 from functools import partial
 
 from zraft.client.transport.status import TIMEOUT_S, ask, read_status
-from zraft.client.transport.voters import why_no_writes
 from zraft.config import Config, Node, listening
 from zraft.config.endpoints import on_this_host
 from zraft.config.secret import keyring_of
@@ -15,6 +14,7 @@ from zraft.system.clock import monotonic
 from zraft.wire import names, sockets
 from zraft.wire.requests import From, Hello, Outcome, Queries, Reply, Request, Status, StatusRequest
 from zraft.wire.splitbrain import SPLIT_BRAIN
+from zraft.wire.voters import why_no_writes
 
 AGAIN_S = 0.1
 """The pause before a failed probe is retried."""

@@ -12,10 +12,10 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from zraft.client.observe.findings import Level, Verdict
-from zraft.client.observe.jobstate import Cause, JobState, Phase, job_state
-from zraft.client.observe.standbys import troubles_of
 from zraft.client.observe.verdict import Processes, ProcessState, judge
 from zraft.discovery.hostnames import Hosts, hosts_of
+from zraft.job.state.jobstate import Cause, JobState, Phase, job_state
+from zraft.job.state.standbys import troubles_of
 from zraft.raft.types import NodeId, Term
 from zraft.wire.requests import Status
 

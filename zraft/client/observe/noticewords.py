@@ -2,8 +2,8 @@
 
 from collections.abc import Callable, Sequence
 
+from zraft.client.job.jobhistory import Ending, JobRun, why_ended
 from zraft.client.observe.findings import Level
-from zraft.client.observe.jobhistory import Ending, JobRun, why_ended
 from zraft.client.observe.notices import Sight, Stage
 from zraft.discovery.hostnames import with_hosts
 from zraft.text import one_line

@@ -3,12 +3,13 @@
 import time
 from collections.abc import Iterator, Mapping, Sequence
 
-from zraft.client.transport.status import ask_all, leading
+from zraft.client.transport.status import ask_all
 from zraft.config import Config
 from zraft.errors import NotFound, Unavailable
 from zraft.raft.types import NodeId, Role
 from zraft.system.clock import monotonic
 from zraft.wire.requests import Status
+from zraft.wire.sides import leading
 
 ROLES = (Role.LEADER, Role.FOLLOWER)
 _ELECTIONS = 3

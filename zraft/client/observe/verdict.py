@@ -8,22 +8,22 @@ import re
 from collections.abc import Iterable, Iterator, Mapping
 from typing import NamedTuple
 
-from zraft.client.observe import addresses
 from zraft.client.observe.causes import about_links, about_slow_nodes, connected_spare, witnesses
 from zraft.client.observe.findings import Finding, Kind, Level, Verdict, verdict_of
-from zraft.client.observe.jobstate import JobState, Phase, Severity, job_among
-from zraft.client.observe.jobwords import explain, joined
-from zraft.client.observe.standbys import held_back, unfit_nodes
-from zraft.client.observe.votercount import ARRIVING, CUT_OFF, VoterCount, voter_count
-from zraft.client.transport.sides import split_brain
 from zraft.client.transport.status import differences, elected, is_removed
-from zraft.client.transport.voters import Voters
 from zraft.discovery.hostnames import hosts_of, telling, with_hosts
+from zraft.job.state import addresses
+from zraft.job.state.jobstate import JobState, Phase, Severity, job_among
+from zraft.job.state.jobwords import explain, joined
+from zraft.job.state.standbys import held_back, unfit_nodes
 from zraft.raft.types import NodeId
 from zraft.text import spoken
 from zraft.wire import splitbrain
 from zraft.wire.requests import LAST_RESORT, LAST_RESORT_OF_REPLICAS, StallReason, Status
 from zraft.wire.scriptlease import RunState
+from zraft.wire.sides import split_brain
+from zraft.wire.votercount import ARRIVING, CUT_OFF, VoterCount, voter_count
+from zraft.wire.voters import Voters
 
 _DIRECTORIES = re.compile(r"(?<![\w/])/(?:[^\s/:;]+/)+")
 

@@ -5,6 +5,5 @@
 2. `route` chooses the node to ask. `topology` and `ownnodes` know the nodes and their endpoints.
 3. `eventloop` has the sockets, and `connection` chooses the thread that serves them. `keepalive` renews leases.
 
-Outside the session, `leaderrequest` asks the leader, and `status` asks all nodes, over `keptchannels`. `voters` and
-`sides` interpret the statuses.
+Outside the session, `leaderrequest` asks the leader, and `status` asks all nodes, over `keptchannels`.
 """

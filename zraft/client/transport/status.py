@@ -11,8 +11,6 @@ import msgspec
 
 from zraft.client.transport.keptchannels import channels_for
 from zraft.client.transport.ownnodes import use_own_nodes
-from zraft.client.transport.sides import main_side, split_brain
-from zraft.client.transport.voters import voters_of
 from zraft.config import Config, Node
 from zraft.config.secret import keyring_of
 from zraft.errors import ProtocolError
@@ -27,6 +25,8 @@ from zraft.wire.decoding import convert
 from zraft.wire.handshakes import RENEW_S
 from zraft.wire.link import FIRST_ANSWER_MAX_S, check_cluster, check_keys, may_be_refused
 from zraft.wire.requests import STORE_WARNED_FROM, MachineView, Status, StatusRequest
+from zraft.wire.sides import leading, main_side, split_brain
+from zraft.wire.voters import voters_of
 from zraft.wire.waiting import readable
 
 TIMEOUT_S = 0.5
@@ -156,12 +156,6 @@ def elected(statuses: Mapping[NodeId, Status], total: int) -> Elected | None:
     if leader.commit_index == 0 or not is_followed:
         return None
     return Elected(leader.node, leader.term, agreeing)
-
-
-def leading(statuses: Mapping[NodeId, Status]) -> Status | None:
-    """Return the status of the node that reports to be leader; with several, of the one in the newest term."""
-    leaders = (status for status in statuses.values() if status.role == Role.LEADER)
-    return max(leaders, key=lambda status: status.term, default=None)
 
 
 def differences(statuses: Iterable[Status | None]) -> list[Difference]:

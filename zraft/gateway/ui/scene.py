@@ -11,15 +11,15 @@ from typing import Any
 
 import msgspec
 
-from zraft.client.observe import jobstate
 from zraft.client.observe.elections import WON, Candidacy, ElectionRecord
-from zraft.client.observe.jobstate import JobState, Phase, job_state
-from zraft.client.observe.jobwords import explain
 from zraft.client.observe.leaderperiods import LeaderPeriod, leader_periods
-from zraft.client.observe.runs import Run
 from zraft.client.transport.status import StoreUse, machine_texts
 from zraft.cluster import faults
 from zraft.config import Config
+from zraft.job.state import jobstate
+from zraft.job.state.jobstate import JobState, Phase, job_state
+from zraft.job.state.jobwords import explain
+from zraft.job.state.runs import Run
 from zraft.monitor.drill import offers
 from zraft.monitor.feed import Arrival
 from zraft.monitor.logs import Box, LogGrid

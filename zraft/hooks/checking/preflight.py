@@ -17,12 +17,12 @@ from typing import NamedTuple
 
 from zraft.config import Config, HookProgram
 from zraft.config.job.definition import SHELL, Script
-from zraft.hooks.checking import jobshell
-from zraft.hooks.checking.jobshell import programs_named
-from zraft.hooks.checking.startcheck import start_error
 from zraft.hooks.guard.spawn import KEEPER
-from zraft.hooks.scriptenv import Account, ScriptEnvironment, account_of
-from zraft.hooks.shellwords import chain_of, is_interpreter, script_operand, wrapped_command
+from zraft.job.checking import jobshell
+from zraft.job.checking.jobshell import programs_named
+from zraft.job.checking.startcheck import start_error
+from zraft.job.scriptenv import Account, ScriptEnvironment, account_of
+from zraft.job.shellwords import chain_of, is_interpreter, script_operand, wrapped_command
 from zraft.system.disk import has_acl
 
 _OF_THE_SHELL = frozenset(

@@ -29,7 +29,7 @@ leadership moves within milliseconds, but a script needs seconds to end. Why the
      lies unseen before that second entry.
    * The removal of the holder, and then the handover time. **This is an assumption, and no proof**: the holder has
      learned of its removal, or its host is off. So only an operator removes, replaces or renews such a member, and the
-     commands ask first (`zraft.client.observe.removal`). No pause begins while its holder is being replaced.
+     commands ask first (`zraft.client.job.removal`). No pause begins while its holder is being replaced.
 8. A stop of the job takes no deadline away, and shortens no wait. From its proof until a start is committed, no
    `leader` script runs:
 

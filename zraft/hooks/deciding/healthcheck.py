@@ -15,7 +15,7 @@ from zraft.hooks.guard.protocol import EndReport, RunOrder, as_end_report
 from zraft.hooks.guard.reports import CHECK
 from zraft.hooks.programs import base_environment
 from zraft.hooks.running.guardprocess import GuardProcess
-from zraft.hooks.scriptenv import with_all_variables
+from zraft.job.scriptenv import with_all_variables
 from zraft.raft.types import NodeId
 from zraft.text import one_line, without_colours
 from zraft.wire.confidential import Confidential

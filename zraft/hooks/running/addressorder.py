@@ -4,9 +4,9 @@ import json
 import os
 
 from zraft.floatingip.commandline import ON_PATH, PROGRAM, Call, setting_variables
-from zraft.hooks.bundled import SHELL
 from zraft.hooks.guard.protocol import HOLDER_CHANNEL, RunOrder
-from zraft.hooks.scriptenv import SHIM_DIRECTORY
+from zraft.job.bundled import SHELL
+from zraft.job.scriptenv import SHIM_DIRECTORY
 
 _PYTHON = "_ZRAFT_PYTHON"
 

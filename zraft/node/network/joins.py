@@ -17,7 +17,7 @@ from zraft.config.job.definition import Job
 from zraft.config.secret import read_secret
 from zraft.config.validation import is_name
 from zraft.errors import ConfigError
-from zraft.hooks.bundled import is_default
+from zraft.job.bundled import is_default
 from zraft.raft.core import Raft
 from zraft.raft.membership import Change, NotYet, Refused
 from zraft.raft.types import Endpoints, NodeId

@@ -6,7 +6,7 @@ The operator heeds what the real commands say: after a warning, the host is turn
 from collections.abc import Callable
 from functools import partial
 
-from zraft.client.observe.removal import has_ended_script, overlap_warning, unbounded_lease
+from zraft.client.job.removal import has_ended_script, overlap_warning, unbounded_lease
 from zraft.raft.leader import Leader
 from zraft.raft.membership import Change, Refused
 from zraft.raft.types import NodeId

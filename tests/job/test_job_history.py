@@ -1,0 +1,130 @@
+"""The runs of the job, and why they have ended, from events alone."""
+
+import pytest
+
+from zraft.client.job.jobhistory import Ending, job_runs, last_move, why_ended
+from zraft.wire.events import Event, Publisher
+
+FAILED_CHECK = {"check_failure": "exit code 22", "check_output": "HTTP 503"}
+
+
+def event(node, second, kind, term=1, **data):
+    return Event(1, "c", node, "boot", second, second * 1_000, term, None, kind, {"term": term, **data})
+
+
+def script(second, state, node="a", term=1, **data):
+    return event(node, second, "hook", term, **{"event": "leader", "seq": 1, "state": state, **data})
+
+
+def takeover(cause="transfer"):
+    return [event("b", 20, "candidacy", 2, outcome="won", cause=cause), script(25, "started", "b", 2)]
+
+
+def transfer(why, **data):
+    return event("a", 20, "transfer", done=True, target="b", why=why, **data)
+
+
+START = [event("a", 1, "candidacy", outcome="won", cause="timeout"), script(2, "started")]
+KILLED = script(21, "killed", reason="end", exit_code=0)
+DONE = script(3, "ended", reason="exit", exit_code=0)
+FOLLOWS = event("b", 1, "role", role="follower", leader="a")
+
+
+@pytest.mark.parametrize(
+    ("why", "ending"),
+    [
+        ("transferred by command", Ending.TRANSFER),
+        ("drained", Ending.DRAIN),
+        ("stopping", Ending.SHUTDOWN),
+        ("b has a higher priority", Ending.FAILBACK),
+        ("health check fails", Ending.CHECK_FAILED),
+        ("disk has stalled", Ending.UNFIT),
+    ],
+)
+def test_transfer_explains_the_end(why, ending):
+    first, second = job_runs([*START, transfer(why), KILLED, *takeover()])
+    assert (first.ending, first.duration_ms(99_000), first.gap_ms) == (ending, 19_000, 4_000)
+    assert (second.ending, second.duration_ms(99_000), second.gap_ms) == (None, 74_000, None)
+
+
+@pytest.mark.parametrize(
+    ("end", "ending"),
+    [
+        (script(9, "ended", reason="exit", exit_code=3), Ending.CRASH),
+        (script(9, "ended", reason="exit", exit_code=0, starts_again=False), Ending.CRASH),
+        (script(9, "ended", reason="exit", exit_code=0, starts_again=True), Ending.RECYCLED),
+        (script(9, "killed", reason="timeout"), Ending.CRASH),
+        (script(9, "killed", reason="deadline"), Ending.CUT_OFF),
+        (script(9, "killed", reason="node_died"), Ending.NODE_DIED),
+        (script(9, "failed", reason="not found"), Ending.CANNOT_START),
+        (DONE, None),
+    ],
+)
+def test_own_record_explains_the_end(end, ending):
+    assert [run.ending for run in job_runs([*START, end])] == [ending]
+
+
+@pytest.mark.parametrize("is_oneshot", [False, True])
+def test_failed_check_is_the_reason_although_the_script_exits_with_0(is_oneshot):
+    """A kill for a failed check was missing from the failures in d2iq-archive/marathon#3423."""
+    told = transfer("health check fails", **FAILED_CHECK)
+    run = job_runs([*START, *([DONE, told] if is_oneshot else [told, KILLED]), *takeover()])[0]
+    assert run.ended_ms >= told.wall_ms
+    assert why_ended(run, with_output=True) == "health check failed (exit code 22): HTTP 503"
+    assert why_ended(run, with_output=False) == "health check failed (exit code 22)"
+
+
+def test_failing_check_is_not_blamed_for_another_end():
+    """HubSpot/Singularity#934 showed a message on the check for tasks that had ended otherwise."""
+    run = job_runs([*START, transfer("drained", **FAILED_CHECK), KILLED, *takeover()])[0]
+    assert why_ended(run, with_output=True) == "a was drained"
+
+
+@pytest.mark.parametrize(("cause", "ending"), [("timeout", Ending.HOST_LOST), ("notice", Ending.NODE_DIED)])
+@pytest.mark.parametrize("known", [START, [FOLLOWS]])
+def test_others_tell_of_a_lost_node(known, cause, ending):
+    run = last_move(job_runs([*known, *takeover(cause)]))
+    assert (run.node, run.ending, run.is_estimated) == ("a", ending, True)
+
+
+def test_successor_tells_of_a_crash_on_a_silent_node():
+    told = event("b", 20, "transfer", done=True, leader="a", why="leader script failed (exit code 3)")
+    assert why_ended(job_runs([FOLLOWS, told, *takeover()])[0], with_output=True) == "crashed (exit code 3)"
+
+
+def test_run_of_a_host_stays_when_another_joins_under_its_name():
+    follows = event("a", 21, "role", 2, role="follower", leader="b")
+    returns = [event("a", 40, "candidacy", 3, outcome="won", cause="timeout"), script(45, "started", term=3, seq=2)]
+    joins = event("b", 60, "role", 3, role="follower", leader="a")
+    run = last_move(job_runs([*START, transfer("drained"), KILLED, follows, *returns, joins]))
+    assert (run.node, run.ending, run.is_estimated) == ("b", Ending.HOST_LOST, True)
+
+
+def test_forgotten_leadership_before_the_first_run_is_no_run():
+    joins = event("a", 60, "role", 2, role="follower", leader="b")
+    assert [run.node for run in job_runs([FOLLOWS, *takeover(), joins])] == ["b"]
+
+
+def test_cluster_without_a_job_has_no_runs():
+    assert job_runs([FOLLOWS, takeover()[0], script(25, "started", "b", 2, is_bundled=True)]) == []
+    assert [run.node for run in job_runs([FOLLOWS], has_job=True)] == ["a"]
+
+
+def test_restart_is_no_move():
+    runs = job_runs([*START, script(5, "killed", reason="replaced"), script(6, "started", seq=2)])
+    assert [run.ending for run in runs] == [Ending.RESTART, None]
+    assert last_move(runs) is None
+
+
+def test_run_outlasts_a_leadership_in_a_pause():
+    assert [run.ending for run in job_runs([*START, transfer("drained"), takeover()[0]])] == [None]
+
+
+def test_line_of_a_check_is_recorded_but_not_published():
+    published = []
+    recorded = []
+    publisher = Publisher("c", "a", 1, lambda: 0, published.append, record=recorded.append)
+    publisher.publish("hook", **FAILED_CHECK)
+    assert [each.data for each in recorded] == [FAILED_CHECK]
+    seen = [*published, *publisher.recent(9), *publisher.recent(9, only_hooks=True)]
+    assert [each.data for each in seen] == [{"check_failure": "exit code 22"}] * 3

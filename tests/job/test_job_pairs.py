@@ -1,0 +1,221 @@
+"""What a start script has started on a real node is stopped, or a command says that it is not."""
+
+import json
+import os
+import shutil
+import signal
+import subprocess
+
+import pytest
+
+from tests.awaiting import alive, eventually
+from tests.cluster.cluster_rig import temporary_cluster
+from tests.compatibility.released_versions import NEW, V0_17, install_over, unpack
+from tests.job.job_trials import job
+from zraft.config.edit import with_value
+
+pytestmark = pytest.mark.processes
+START = ("--cwd", "current", "--grace", "0.3", "--leader-mode", "oneshot", "--leader-script", "sh start.sh")
+PAIR = (*START, "--follower-script", "sh stop.sh")
+OTHER = ("--leader-mode", "oneshot", "--leader-script", "true", "--follower-script", "true")
+COPY = "../up/$ZRAFT_NODE-${PWD##*/}"
+
+
+@pytest.fixture
+def cluster():
+    """Name the service after its directory, as Compose does it in docker/docs#14592."""
+    with temporary_cluster("zp") as made:
+        (made.place / "up").mkdir()
+        made.environment["ZRAFT_HOOKS_TIMEOUT_MS"] = "4000"  # The lease of a dead guard lasts that much longer.
+        deploy(made, "1")
+        yield made
+
+
+def deploy(cluster, name):
+    release = cluster.place / name
+    release.mkdir()
+    (release / "start.sh").write_text(f"cd $(dirname $0); touch {COPY}\n")
+    (release / "stop.sh").write_text(f"cd $(dirname $0); test ! -e ../busy-$ZRAFT_NODE && rm -f {COPY}\n")
+    (cluster.place / "next").symlink_to(name)
+    (cluster.place / "next").replace(cluster.place / "current")
+
+
+def copies(cluster):
+    return sorted(os.listdir(cluster.place / "up"))
+
+
+def break_stop(cluster, node="n1"):
+    busy = cluster.place / f"busy-{node}"
+    busy.touch()
+    return busy
+
+
+def add_stop_hook(cluster):
+    cluster.file.write_text(with_value(cluster.file.read_text(), ("hooks", "stop"), "/bin/true"))
+
+
+def without_supervisor(cluster, *before):
+    cluster.control("down")
+    cluster.in_foreground([*before, *cluster.command, "node", "run", "--id", "n1", "--config", str(cluster.file)])
+    eventually("the job runs", lambda: cluster.run("job", "status", code=None).returncode == 0)
+
+
+@pytest.mark.parametrize(
+    "flags",
+    [PAIR, (*OTHER[:2], "--leader-script", "sh current/start.sh web", "--follower-script", "sh 'current/stop.sh' web")],
+)
+def test_deployment_leaves_only_the_new_release(cluster, flags):
+    cluster.up("--wait", *flags, nodes=1)
+    deploy(cluster, "2")
+    assert job(cluster, "stop", "--strict")["doubts"] == copies(cluster) == []
+    job(cluster, "start")
+    assert copies(cluster) == ["n1-2"]
+
+
+@pytest.mark.parametrize("victims", [["pid"], ["guard_pid"], ["pid", "guard_pid"]])
+def test_cleanup_after_a_crash_runs_in_the_old_release(cluster, victims):
+    cluster.up("--wait", *PAIR, nodes=1)
+    deploy(cluster, "2")
+    row = cluster.status()["n1"]
+    for number in (signal.SIGSTOP, signal.SIGKILL):
+        for each in victims:
+            os.kill(row[each], number)
+    eventually("the new release is up", lambda: "n1-2" in copies(cluster))
+    assert copies(cluster) == ["n1-2"]
+
+
+def test_failed_cleanup_names_its_file_and_stays_in_its_release(cluster):
+    cluster.up("--wait", *PAIR, nodes=1)
+    busy = break_stop(cluster)
+    deploy(cluster, "2")
+    assert f"{cluster.place}/1/stop.sh" in cluster.run("job", "stop", code=1).stderr
+    cluster.control("restart")
+    job(cluster, "start")
+    assert cluster.run("status").stdout.startswith("FAILING")
+    busy.unlink()
+    job(cluster, "stop", "--strict")
+    assert copies(cluster) == []
+
+
+def test_cleanup_follows_the_link_if_its_release_is_gone(cluster):
+    cluster.up("--wait", *PAIR, nodes=1)
+    deploy(cluster, "2")
+    shutil.rmtree(cluster.place / "1")
+    job(cluster, "stop")
+    assert f"{cluster.place}/1 is gone" in cluster.run("job", "logs").stdout
+
+
+@pytest.mark.parametrize("change", [("set", *OTHER), ("remove",)])
+def test_change_prints_a_command_that_stops_what_it_gives_up(cluster, change):
+    cluster.up("--wait", *PAIR, nodes=1)
+    busy = break_stop(cluster)
+    deploy(cluster, "2")
+    done = cluster.run("job", *change, "--json", code=1)
+    assert json.loads(done.stdout)["given_up"] == [
+        {"node": "n1", "command": "sh stop.sh", "directory": f"{cluster.place}/1"}
+    ]
+    busy.unlink()
+    subprocess.run(["sh", "-c", done.stderr.rpartition("To stop it: ")[2]], check=True)
+    assert copies(cluster) == []
+    assert job(cluster, "set", *PAIR)["given_up"] == []
+
+
+@pytest.mark.parametrize("is_switched", [False, True])
+def test_repair_of_the_follower_script_succeeds_and_names_what_it_cannot_reach(cluster, is_switched):
+    cluster.up("--wait", *PAIR, nodes=1)
+    break_stop(cluster)
+    cluster.run("job", "stop", "--timeout", "2", code=1)
+    if is_switched:
+        deploy(cluster, "2")
+    given_up = job(cluster, "set", "--cwd", "current", "--follower-script", f"rm -f {COPY}")["given_up"]
+    job(cluster, "stop")
+    assert len(given_up) == len(copies(cluster)) == is_switched
+    assert bool(cluster.reports()["n1"]["warnings"]) == is_switched
+
+
+def test_repaired_script_stays_in_the_release_when_the_link_is_switched_later(cluster):
+    cluster.up("--wait", *PAIR, nodes=1)
+    busy = break_stop(cluster)
+    cluster.run("job", "stop", "--timeout", "2", code=1)
+    job(cluster, "set", "--cwd", "current", "--follower-script", "sh stop.sh again")
+    deploy(cluster, "2")
+    busy.unlink()
+    job(cluster, "stop")
+    assert copies(cluster) == []
+
+
+def test_node_warns_of_a_service_whose_job_was_removed_while_it_was_down(cluster):
+    cluster.up("--wait", *PAIR, nodes=1)
+    break_stop(cluster)
+    cluster.control("down")
+    job(cluster, "remove")
+    cluster.up(nodes=1)
+    assert "old service may still be up" in cluster.reports()["n1"]["warnings"][0]
+
+
+def test_hook_stop_goes_with_its_job(cluster):
+    cluster.up("--wait", *PAIR, nodes=1)
+    add_stop_hook(cluster)
+    assert "hook stop runs in place" in cluster.run("job", "set", "--dry-run", *OTHER).stderr
+    job(cluster, "remove")
+    assert cluster.config.hooks.stop is None
+
+
+@pytest.mark.parametrize("has_stop_hook", [False, True])
+def test_start_script_without_a_follower_script_is_a_doubt_each_time(cluster, has_stop_hook):
+    cluster.up("--wait", *START, nodes=1)
+    if has_stop_hook:
+        add_stop_hook(cluster)
+        cluster.control("restart")
+        job(cluster, "start")
+    assert [each["kind"] for each in job(cluster, "stop")["doubts"]] == ["no_follower_script"]
+    assert "n1" in cluster.run("job", "stop", "--strict", code=1).stderr
+
+
+def test_earlier_holder_is_a_doubt_while_away_and_a_failure_once_back(cluster):
+    cluster.up("--wait", *PAIR, nodes=3)
+    first = job(cluster, "status")["node"]
+    break_stop(cluster, first)
+    cluster.control("stop", first)
+    eventually("the job has moved", lambda: len(copies(cluster)) == 2)
+    assert [(each["node"], each["kind"]) for each in job(cluster, "stop")["doubts"]] == [(first, "silent")]
+    cluster.run("job", "stop", "--strict", code=1)
+    cluster.control("start", first)
+    assert f"may still run on {first}" in cluster.run("job", "stop", code=1).stderr
+    assert cluster.run("status").stdout.startswith("FAILING")
+
+
+def test_change_without_a_supervisor_advises_a_stop_while_the_pair_runs(cluster):
+    cluster.up(*PAIR, nodes=1)
+    without_supervisor(cluster)
+    assert "zraft job stop" in cluster.run("job", "set", *OTHER).stdout
+    job(cluster, "stop")
+    assert "zraft job stop" not in cluster.run("job", "remove").stdout
+
+
+@pytest.mark.skipif(os.geteuid() != 0 or not shutil.which("setpriv"), reason="needs root and setpriv")
+def test_stop_fails_beside_a_process_that_the_node_cannot_kill(cluster):
+    cluster.up("--grace", "0.3", "--", "setpriv", "--reuid=65534", "sleep", "120", nodes=1)
+    without_supervisor(cluster, "setpriv", "--bounding-set=-kill", "--inh-caps=-kill")
+    cluster.remember()
+    pid = job(cluster, "status")["pid"]
+    assert "has not ended on n1" in cluster.run("job", "stop", code=1).stderr
+    assert alive(pid)
+    os.kill(pid, signal.SIGKILL)
+    job(cluster, "stop", "--strict")
+
+
+def test_nodes_of_two_versions_stop_and_start_a_pair(cluster):
+    code = unpack(V0_17, cluster.place / "code")
+    cluster.environment["PYTHONPATH"] = str(code)
+    cluster.up("--wait", *PAIR, nodes=3)
+    install_over(code)
+    cluster.control("restart", "n1")
+    for node in ("n1", "n2"):
+        cluster.whole(3)
+        cluster.run("leader", "--transfer", node)
+        eventually(f"the service is on {node}", lambda node=node: copies(cluster) == [f"{node}-1"])
+        job(cluster, "stop", "--strict", **NEW)
+        assert copies(cluster) == []
+        started = job(cluster, "start", **NEW)["node"]
+        assert copies(cluster) == [f"{started}-1"]

@@ -1,0 +1,280 @@
+"""``job set``, ``job show`` and ``job remove`` on a run directory whose nodes are stopped."""
+
+import json
+import os
+import random
+from pathlib import Path
+
+import pytest
+
+from tests.executables import write_script
+from zraft.cli import commands
+from zraft.cluster import jobchange
+from zraft.cluster.launch import UpOptions, prepare
+from zraft.config.edit import with_value
+from zraft.errors import ConfigError
+from zraft.files import Lock
+from zraft.job.flags import parse_flags
+from zraft.storage.segments import LOCK_NAME
+
+RUN = Path(".zraft")
+FILE = RUN / "cluster.yaml"
+
+
+@pytest.fixture(autouse=True)
+def here(place, monkeypatch):
+    shop = place / "shop"
+    for directory in (shop, shop / "one", shop / "two"):
+        directory.mkdir()
+        write_script(directory / "a")
+        write_script(directory / "b")
+    (shop / "job.env").write_text("PASSWORD=hunter2\n")
+    monkeypatch.chdir(shop)
+    up()
+    return shop
+
+
+@pytest.fixture
+def job(capsys):
+    def run(verb, *words):
+        capsys.readouterr()
+        assert commands.run(["job", verb, "--json", *words]) == 0
+        return json.loads(capsys.readouterr().out)
+
+    return run
+
+
+def up(*command, **flags):
+    scripts = parse_flags(None, None, None, None, job=command or None, run_directory=RUN, **flags)
+    prepare(UpOptions(edit=scripts, directory=RUN), {"PATH": os.environ["PATH"]}, lambda _: True).lock.release()
+
+
+def edit(**keys):
+    for key, value in keys.items():
+        FILE.write_text(with_value(FILE.read_text(), ("hooks", "leader", key), value))
+
+
+def files():
+    return {each.name: each.read_text() for each in RUN.iterdir() if each.is_file()}
+
+
+def test_hook_in_place_of_a_job_starts_afresh(job, here):
+    """In Unitech/pm2#1893, a second start kept the way in which the first program was run."""
+    up("./a", stop_signal="QUIT", on_success="restart")
+    edit(timeout_ms=9_000, on_failure="retry", env={"TOKEN": "hunter2"})
+    assert job("set", "--", "./b")["kept"]["leader.timeout_ms"] == 9_000
+    job("set", "--leader-script", "./b")
+    assert job("show")["leader"] == {"command": f"{here}/b", "cwd": str(here), "env": ["TOKEN"]}
+    assert "job.json" not in files()
+
+
+def test_variables_of_the_earlier_shell_are_named_before_they_are_forgotten(capsys):
+    scripts = parse_flags(None, None, None, None, job=["./a"], run_directory=RUN)
+    shell = {"PATH": os.environ["PATH"], "DATABASE": "shop", "PASSWORD": "hunter2"}
+    prepare(UpOptions(edit=scripts, directory=RUN), shell, lambda _: True).lock.release()
+    words = ["job", "set", "--script-env-file", "job.env", "--", "./b"]
+    assert commands.run(words) == 0
+    assert "was given with DATABASE. " in capsys.readouterr().err
+    assert commands.run(words) == 0
+    assert "DATABASE" not in capsys.readouterr().err
+
+
+def test_file_that_is_given_again_loses_its_arguments(job, here):
+    edit(run=[f"{here}/a", "--old"])
+    job("set", "--leader-script", "./a")
+    assert job("show")["leader"]["command"] == f"{here}/a"
+
+
+@pytest.mark.parametrize("is_start", [True, False])
+def test_cwd_keeps_its_link_also_in_the_path(job, here, monkeypatch, is_start):
+    """In Unitech/pm2#1663, the saved directory was the target of the link."""
+    Path("current").symlink_to("one")
+    monkeypatch.setenv("PATH", f"{here}/one:{os.defpath}")
+    if is_start:
+        up("a", cwd="current")
+    else:
+        job("set", "--cwd", "current", "--", "a")
+    assert job("show")["leader"]["cwd"] == f"{here}/current"
+    assert job("show")["program"] == f"{here}/current/a"
+    assert not job("set", "--cwd", "current", "--", "a")["changed"]
+
+
+@pytest.mark.parametrize(
+    ("cwd", "active", "program", "warns"),
+    [
+        ("current", "one", "a", True),
+        ("current", "two", "a", False),
+        ("current", "one", "sleep", False),
+        ("two", "one", "a", False),
+    ],
+)
+def test_program_of_an_older_release_is_named(here, monkeypatch, capsys, *, cwd, active, program, warns):
+    (here / "current").symlink_to("two")
+    monkeypatch.setenv("PATH", f"{here / active}:{os.environ['PATH']}")
+    assert commands.run(["job", "set", "--cwd", cwd, "--", program]) == 0
+    assert ("does not follow the link" in capsys.readouterr().err) is warns
+
+
+def test_program_that_is_found_elsewhere_is_a_difference(job, here, monkeypatch):
+    monkeypatch.setenv("COLOUR", "blue")
+    for name in ("one", "two"):
+        monkeypatch.setenv("PATH", f"{here}/{name}:{os.defpath}")
+        found = job("set", "--", "a")["differences"]
+    assert {"key": "program", "old": f"{here}/one/a", "new": f"{here}/two/a"} in found
+    assert "COLOUR" not in files()["job.json"]
+
+
+def test_floating_ips_stay_until_the_job_is_removed(job):
+    edit(run=["/usr/bin/env", "zraft-floating-ip", "127.0.0.9/8@lo"], mode="service")
+    assert job("set", "--leader-script", "./a")["kept"]["floating_ips"] == ["127.0.0.9/8@lo"]
+    assert job("show")["leader"]["mode"] == "service"
+    assert job("remove")["rewrite_unit"]
+    assert job("show")["floating_ips"] == []
+
+
+def test_unit_is_written_again_only_for_other_time_limits(job):
+    assert not job("set", "--", "./a")["rewrite_unit"]
+    assert job("set", "--grace", "30")["rewrite_unit"]
+
+
+@pytest.mark.parametrize(
+    ("words", "why"),
+    [
+        ("", "nothing to set"),
+        ("-- ./missing", "missing"),
+        ("--start-period 0", "there is no check"),
+        ("--cwd nowhere", "is not a directory"),
+        ("--script-env-file lost.env", "lost.env"),
+        ("--config .zraft/cluster.yaml -- ./b", "--dir"),
+        ("--dir other -- ./b", "no cluster here"),
+        ("--floating-ip 127.0.0.9/8", "several hosts"),
+    ],
+)
+def test_refused_command_saves_nothing(job, words, why):
+    up("./a")
+    before = files()
+    with pytest.raises(ConfigError, match=why):
+        job("set", *words.split())
+    assert files() == before
+    assert not Path("other").exists()
+
+
+def test_command_needs_its_interpreter_on_the_path_of_this_shell(job, here, monkeypatch):
+    up("./a")
+    (here / "b").write_text("#!/usr/bin/env shop-runtime\n")
+    write_script(here / "one" / "shop-runtime")
+    before = files()
+    with pytest.raises(ConfigError, match="its interpreter shop-runtime"):
+        job("set", "--", "./b")
+    assert files() == before
+    monkeypatch.setenv("PATH", str(here / "one"), prepend=os.pathsep)
+    assert job("set", "--", "./b")["changed"]
+
+
+def test_job_whose_environment_is_gone_can_be_given_again(job, here, monkeypatch):
+    monkeypatch.setenv("PATH", f"{here}/one:{here}/two", prepend=os.pathsep)
+    job("set", "--", "a")
+    (here / "one" / "a").unlink()
+    job("set", "--", "a")
+    assert job("show")["program"] == f"{here}/two/a"
+
+
+def test_layout_that_cannot_be_edited_is_refused(job):
+    FILE.write_text(FILE.read_text() + "hooks:\n  ? leader\n  : ../a\n")
+    with pytest.raises(ConfigError, match="by hand"):
+        job("set", "--", "./b")
+
+
+def test_second_change_at_the_same_time_is_refused(job):
+    with jobchange.exclusively(RUN), pytest.raises(ConfigError, match="another command"):
+        job("set", "--", "./a")
+
+
+def test_record_that_cannot_be_written_leaves_the_old_job(job):
+    before = files()
+    (RUN / "job.json.draft").mkdir()
+    with pytest.raises(ConfigError, match="cannot be written"):
+        job("set", "--", "./a")
+    assert files() == before
+
+
+def test_start_beside_a_running_node_saves_nothing():
+    up("./a")
+    before = files()
+    (RUN / "data/n2").mkdir()
+    lock = Lock(RUN / "data/n2" / LOCK_NAME)
+    with pytest.raises(ConfigError, match="n2 is already running"):
+        up("./b")
+    lock.release()
+    assert files() == before
+
+
+CHOICES = {
+    "--follower-script": ["./a", "./b x", "none"],
+    "--check": ["./b", "none"],
+    "--leader-mode": ["oneshot", "service", "any"],
+    "--stop-signal": ["QUIT", "INT"],
+    "--script-env-file": ["job.env", "none"],
+    "--grace": ["2", "7"],
+    "--cwd": ["one", "two"],
+}
+PROGRAMS = [{}, {"--": "./a"}, {"--": "./b"}, {"--leader-script": "./a"}, {"--leader-script": "./b x"}]
+EVENTS = {"--": "leader", "--leader-script": "leader", "--follower-script": "follower", "--check": "check"}
+
+
+def modelled(saved, flags, here):
+    """Return the scripts after ``job set`` as the manual describes it; None for a refusal."""
+    given = {EVENTS[flag]: flags[flag] for flag in EVENTS if flag in flags}
+    if "leader" in given and saved.get("leader", {}).get("mode") == "oneshot" and "--leader-mode" not in flags:
+        return None
+    cwd = here / flags.get("--cwd", "")
+    scripts = {event: dict(keys) for event, keys in saved.items() if given.get(event) != "none"}
+    variables = {key: value for keys in saved.values() for key, value in keys.items() if key.startswith("env_file")}
+    for event in (each for each in given if given[each] != "none"):
+        if event == "leader" or event not in scripts:
+            inherits = event != "leader" and scripts.get("leader", {}).get("inherit_env")
+            scripts[event] = variables | {"inherit_env": inherits}
+        scripts[event] |= {"command": given[event] if " " in given[event] else str(cwd / given[event]), "cwd": str(cwd)}
+        scripts[event] |= {"inherit_env": True} if "--" in flags else {}
+    of_leader = {"command": f"exec {flags['--']}", "mode": "service", "sigterm": "group"} if "--" in flags else {}
+    of_leader |= {"mode": flags["--leader-mode"]} if "--leader-mode" in flags else {}
+    of_leader |= {"stop_signal": flags["--stop-signal"]} if "--stop-signal" in flags else {}
+    of_all = {"cwd": str(cwd)} if "--cwd" in flags else {}
+    if flags.get("--script-env-file") == "none":
+        of_all |= dict.fromkeys(variables)
+    elif "--script-env-file" in flags:
+        of_all |= {"env_file": f"{here}/job.env", "env_file_variables": ["PASSWORD"]}
+    if not flags or (of_leader and "leader" not in scripts) or (any(of_all.values()) and not scripts):
+        return None
+    scripts.get("leader", {}).update(of_leader)
+    return {event: {key: value for key, value in (keys | of_all).items() if value} for event, keys in scripts.items()}
+
+
+@pytest.mark.parametrize("seed", range(2))
+def test_random_commands_agree_with_a_model(job, here, seed):
+    chance = random.Random(seed)
+    scripts = {}
+    grace_ms = 5_000
+    for _ in range(25):
+        flags = {flag: chance.choice(values) for flag, values in CHOICES.items() if chance.random() < 0.3}
+        flags |= chance.choice(PROGRAMS)
+        words = [word for pair in flags.items() for word in pair]
+        wanted = modelled(scripts, flags, here)
+        wanted_ms = int(flags["--grace"]) * 1_000 if "--grace" in flags else grace_ms
+        is_change = (wanted, wanted_ms) != (scripts, grace_ms)
+        if chance.random() < 0.1:
+            assert job("remove")["changed"] is bool(scripts)
+            scripts = {}
+        elif wanted is None:
+            with pytest.raises(ConfigError):
+                job("set", *words)
+        elif chance.random() < 0.15:
+            assert job("set", "--dry-run", *words)["changed"] is is_change, words
+            up()
+        else:
+            assert job("set", *words)["changed"] is is_change, words
+            scripts = wanted
+            grace_ms = wanted_ms
+        shown = job("show")
+        assert {event: shown[event] for event in EVENTS.values() if shown[event]} == scripts, words
+        assert shown["grace_ms"] == grace_ms

@@ -1,0 +1,123 @@
+"""Waits until the leader script has a ready run, for ``member drain`` and ``cluster up --wait``."""
+
+import time
+from collections.abc import Callable, Iterator, Mapping
+from typing import NamedTuple
+
+from zraft.config import Config
+from zraft.errors import ZraftError
+from zraft.job.state.jobstate import Phase, job_state
+from zraft.job.state.jobwords import explain
+from zraft.job.state.runs import Run, is_holder, newest_summary
+from zraft.raft.types import NodeId
+from zraft.system.clock import monotonic
+from zraft.text import one_line
+from zraft.wire.fitness import fault_of
+from zraft.wire.readiness import Readiness
+from zraft.wire.requests import Status
+from zraft.wire.scriptlease import RunState
+from zraft.wire.sides import leading
+
+POLL_S = 0.1
+TIMEOUT_S = 60
+Statuses = Mapping[NodeId, Status | None]
+
+
+class Awaited(NamedTuple):
+    """The run that a command waits for."""
+
+    readiness: Readiness | None
+    """None while there is no such run."""
+    text: str
+    node: NodeId = ""
+    is_stopped: bool = False
+    """Whether the job is stopped, so that no run will come."""
+
+
+def default_timeout_s(config: Config, statuses: Statuses) -> float:
+    """Return how long to wait for a job to end and start again. The nodes' grace period may differ from `config`."""
+    graces_ms = [each.script.grace_ms for each in statuses.values() if each is not None and each.script is not None]
+    return TIMEOUT_S + max([config.hooks.grace_ms, *graces_ms]) / 1_000
+
+
+def awaited_run(statuses: Statuses, waited_ms: float, but: NodeId = "") -> Awaited:
+    """Return the first run that has failed during the wait, or else the run of a holder other than `but`."""
+    job = job_state(statuses)
+    if job.phase is Phase.STOPPED and (words := explain(job)):
+        return Awaited(None, words.line, is_stopped=job.facts.leader is not None)  # Others may have missed a start.
+    if job.phase is Phase.NONE:
+        holders = [name for name, each in job.facts.nodes.known.items() if name != but and is_holder(each)]
+        if holders:
+            return Awaited(Readiness.READY, "", holders[0])
+    for run in sorted(job.facts.runs.values(), key=lambda run: run.told.term):
+        if run.node != but and _has_failed_within(run, waited_ms):
+            return Awaited(Readiness.FAILED, _failure_text(run), run.node)
+    if job.run is None or job.node == but or not job.run.is_current:
+        waits = f": it waits for {job.facts.lease.waits_for}" if job.facts.lease.waits_for else ""
+        return Awaited(None, f"the leader script has not started{waits}")
+    return _progress(job.run)
+
+
+def _progress(run: Run) -> Awaited:
+    """Return how far the current run has come."""
+    if run.readiness is not Readiness.READY:
+        text = f"the leader script is still starting on {run.node}: {run.why_not_ready}"
+        return Awaited(Readiness.STARTING, text, run.node)
+    if run.told.is_in_daemon_loop:
+        return Awaited(Readiness.FAILED, f"the leader script is not ready on {run.node}: {run.why_not_ready}", run.node)
+    return Awaited(Readiness.READY, f"the leader script is ready on {run.node}", run.node)
+
+
+def _has_failed_within(run: Run, waited_ms: float) -> bool:
+    is_news = run.is_current or run.told.ago_ms <= waited_ms
+    return run.readiness is Readiness.FAILED and is_news and not run.asks_again and not run.told.is_bundled
+
+
+def _failure_text(run: Run) -> str:
+    last_line = f"; the job's last line: {one_line(run.told.output)}" if run.told.output else ""
+    hint = "" if run.state is RunState.FAILED else " (a slow service needs a --start-period)"
+    if run.told.is_in_daemon_loop:
+        hint = " (its runs keep leaving processes, which zraft ends: run the program in the foreground)"
+    return f"the leader script has failed on {run.node}: {run.why_not_ready}{hint}{last_line}"
+
+
+def await_run(ask: Callable[[], Statuses], began: float, until: float, but: NodeId = "") -> tuple[Awaited, Statuses]:
+    """Ask until a run has failed, or a run is ready and `but` has cleaned up, or the `monotonic` time is up."""
+    while True:
+        statuses = ask()
+        run = awaited_run(statuses, (monotonic() - began) * 1_000, but)
+        is_done = run.readiness == Readiness.READY and not is_involved(statuses.get(but))
+        is_done &= not (but and newest_summary(statuses.values()).crashes.is_loop)  # Each of those runs was ready, too.
+        if is_done or run.is_stopped or run.readiness == Readiness.FAILED or monotonic() >= until:
+            return run, statuses
+        time.sleep(POLL_S)
+
+
+def is_standby(node: NodeId, statuses: Statuses) -> bool:
+    """Return whether a drain of `node` needs no wait. A repeated drain does: the first may have failed."""
+    leader = leading({name: each for name, each in statuses.items() if each is not None})
+    return leader is not None and node not in (leader.node, *leader.drained)
+
+
+def is_involved(status: Status | None) -> bool:
+    """Return whether a node has the leader script, or still cleans up."""
+    return status is not None and (status.is_cleaning or bool(status.condition and status.condition.is_holder))
+
+
+def drain_notes(node: NodeId, run: Awaited, statuses: Statuses) -> Iterator[str]:
+    """Yield what the operator should know after the wait of a drain; raise `ZraftError` if the drain has not worked."""
+    if run.is_stopped:
+        return
+    own, holder = statuses.get(node), statuses.get(run.node)
+    if run.readiness == Readiness.FAILED:
+        raise ZraftError(f"{node} is drained, but {run.text}; to let {node} run it again: zraft member undrain {node}")
+    if not run.readiness or is_involved(own):
+        raise ZraftError(f"{node} is drained, but the leader script has not moved yet; see zraft status")
+    if run.readiness == Readiness.STARTING:
+        yield f"{run.text}; see zraft status before you stop {node}"
+    if newest_summary(statuses.values()).crashes.is_loop:
+        yield "the leader script is in a crash loop, which this run has not outlasted yet: zraft status"
+    if holder and holder.condition and (fault := fault_of(holder.condition)):
+        yield f"{run.node} has taken over as the last resort: {fault}"
+    if own and own.condition and own.condition.follower_failure:
+        yield f"the follower script has failed on {node}, so the service may still run there: zraft hooks history"

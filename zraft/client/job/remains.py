@@ -1,0 +1,94 @@
+"""Judges what may remain of a stopped job, by what the nodes report now. No I/O.
+
+The proof of a stop is about the script lease and its last holder, and is recorded once. A node that was away then may
+report a failed cleanup later. So each ``zraft job stop`` also looks here.
+"""
+
+from collections.abc import Iterator
+from enum import StrEnum, auto
+from typing import NamedTuple
+
+from zraft.client.observe import drift
+from zraft.config.effective import Setting
+from zraft.job.state.jobstate import Facts
+from zraft.job.state.standbys import conditions_of
+from zraft.raft.types import NodeId
+from zraft.wire.fitness import Condition
+from zraft.wire.jobstop import Cleanup
+from zraft.wire.scriptlease import RunState
+
+
+class Kind(StrEnum):
+    """Why a copy may remain. The values are those of ``zraft job stop --json``."""
+
+    UNFINISHED_RUN = auto()
+    OWED_CLEANUP = auto()
+    SILENT = auto()
+    FOLLOWER_FAILED = auto()
+    NO_FOLLOWER_SCRIPT = auto()
+
+
+class Remnant(NamedTuple):
+    """A node on which a copy of the job may be up."""
+
+    node: NodeId
+    kind: Kind
+    text: str
+
+    @property
+    def is_doubt(self) -> bool:
+        """Whether zraft cannot tell. Otherwise the node itself reports that its part of the stop is not done."""
+        return self.kind not in (Kind.UNFINISHED_RUN, Kind.OWED_CLEANUP)
+
+
+def remains(facts: Facts) -> Iterator[Remnant]:
+    """Yield the strongest reason for each node that has any."""
+    conditions = conditions_of(facts.nodes.known.values())
+    for name, own in conditions.items():
+        if found := _reported(name, own, facts) or _doubted(name, own, facts):
+            yield found
+    if any(each.cleanup or each.lacks_cleanup or (each.runs and each.runs.has_cleanup) for each in conditions.values()):
+        for name in facts.nodes.down:
+            text = f"{name} did not answer, so if the job ran there, nothing shows that its service is down"
+            yield Remnant(name, Kind.SILENT, text)
+
+
+def _reported(name: NodeId, own: Condition, facts: Facts) -> Remnant | None:
+    run = facts.runs.get(name)
+    runs = run is not None and run.state is RunState.RUNS and not run.told.is_bundled
+    if runs or own.has_unfinished_run or (own.is_holder and own.has_script):
+        text = f"the job has not ended on {name}: end the processes that zraft status names"
+        return Remnant(name, Kind.UNFINISHED_RUN, text)
+    if own.is_cleanup_stuck or (own.cleanup == Cleanup.FAILED and own.owes_cleanup):
+        return Remnant(name, Kind.OWED_CLEANUP, f"the service may still run on {name}: {repair_text(own)}")
+    if own.cleanup == Cleanup.OWED:
+        why = repair_text(own) if own.follower_failure else "its follower script has not ended yet"
+        return Remnant(name, Kind.OWED_CLEANUP, f"the service may still run on {name}: {why}")
+    return None
+
+
+def repair_text(own: Condition | None) -> str:
+    """Return what to do about the failed follower script of a node."""
+    where = f" in {own.to_repair}" if own is not None and own.to_repair else ""
+    is_ignored = own is not None and own.cleanup == Cleanup.FAILED and not own.follower_failure
+    retry = "restart the node to run it again" if is_ignored else "wait for the node to retry it"
+    return f"its follower script has failed (zraft job logs). Repair that script{where}, {retry}"
+
+
+def _doubted(name: NodeId, own: Condition, facts: Facts) -> Remnant | None:
+    if own.cleanup == Cleanup.FAILED:
+        text = f"the follower script has failed on {name}, so nothing shows that no service is up there"
+        return Remnant(name, Kind.FOLLOWER_FAILED, text)
+    if _has_run_start_script(name, own, facts) and not own.cleanup:
+        text = f"the leader script has exited, and no follower script stops what it has started on {name}"
+        return Remnant(name, Kind.NO_FOLLOWER_SCRIPT, text)
+    return None
+
+
+def _has_run_start_script(name: NodeId, own: Condition, facts: Facts) -> bool:
+    if own.lacks_cleanup is not None:
+        return own.lacks_cleanup and own.owes_cleanup
+    run = facts.runs.get(name)  # A node of 0.17 tells only of its last run.
+    report = drift.reports(facts.nodes.known).get(name)
+    mode = None if report is None else report.settings.get("hooks.leader.mode", Setting()).value
+    return own.has_script and run is not None and run.state is RunState.DONE and mode in (None, "oneshot")

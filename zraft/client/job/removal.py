@@ -1,0 +1,50 @@
+"""When the removal of a member could let two leader scripts run. No I/O.
+
+See step 7 in `zraft.hooks.deciding.handover`.
+"""
+
+from collections.abc import Collection
+
+from zraft.client.job.readywait import Statuses, is_involved
+from zraft.job.state.runs import newest_summary
+from zraft.raft.types import NodeId
+from zraft.wire.requests import Status
+from zraft.wire.scriptlease import LeaseView, RunState
+from zraft.wire.sides import main_side
+
+
+def unbounded_lease(statuses: Statuses, removed: Collection[NodeId]) -> LeaseView | None:
+    """Return the lease of one of these members, if the user's script may run under it without a deadline."""
+    known = main_side(statuses.values())
+    newest = max(known, key=lambda each: (each.last_applied, each.leader == each.node), default=None)
+    if newest is None or (lease := newest.office) is None or lease.node not in removed:
+        return None
+    holder = statuses.get(lease.node or "")
+    if holder is not None and holder.has_script is False and newest_summary(known).node != lease.node:
+        return None
+    if lease.unbounded is None:  # An older node tells only what it waits for.
+        return lease if lease.paused or "no deadline" in lease.waits_for else None
+    return lease if lease.unbounded else None
+
+
+def overlap_warning(lease: LeaseView | None, *, answers: bool, is_later: bool = False) -> str:
+    """Return what the operator must confirm before the holder of an unbounded lease goes; empty if nothing.
+
+    A holder that `answers` the leader during a pause learns of its removal before any other script starts. That may no
+    longer hold if it goes `is_later`, when its replacement has caught up.
+    """
+    if lease is None or (answers and not is_later and (lease.paused or lease.held)):
+        return ""
+    what = "has the leader script" if answers else "does not answer, and its leader script may still run"
+    return (
+        f"{lease.node} {what}:"
+        " that script has no deadline, because scripts were paused. Unless its host is off,"
+        f" or {lease.node} learns of its removal, two leader scripts will run at once"
+    )
+
+
+def has_ended_script(status: Status | None) -> bool:
+    """Return whether a removed node shows that nothing is left of its leader script."""
+    return (
+        status is not None and not is_involved(status) and not (status.script and status.script.state == RunState.RUNS)
+    )

@@ -1,0 +1,112 @@
+"""The work of ``zraft job restart``: asks the leader, waits for a ready run, and then tells the standbys."""
+
+import time
+from collections.abc import Callable, Iterator
+from functools import partial
+from math import inf
+
+from zraft.client.job.readywait import POLL_S, Statuses, awaited_run, default_timeout_s
+from zraft.client.job.reread import reread_on
+from zraft.client.observe import drift
+from zraft.client.observe.leader import find_leader
+from zraft.client.transport.status import ask_all, ask_nodes, ask_statuses
+from zraft.config import Config
+from zraft.errors import AccessDenied, InvalidRequest, OutcomeUnknown, Unavailable, ZraftError
+from zraft.job.state.runs import newest_summary
+from zraft.system.clock import monotonic
+from zraft.text import one_line
+from zraft.wire.readiness import Readiness
+from zraft.wire.requests import HooksRestart, Outcome, Status
+
+_ANSWER_S = 5.0
+WATCH_S = 5.0
+"""Without a health check, a run is ready after a second. But a release with a missing import may load for longer."""
+
+
+def restart_script(
+    config: Config, timeout_s: float | None, note: Callable[[str], None], watch_s: float | None = None
+) -> Status:
+    """Restart the leader script on its node; return that node's status once the run is ready, and has been watched.
+
+    `watch_s` is how long the new run must last: by default `WATCH_S` without a health check, and else 0.
+
+    Raises `InvalidRequest` if nothing was restarted, and `ZraftError` if the run fails or is not ready in time.
+    """
+    began, patience_s = monotonic(), min(timeout_s or _ANSWER_S, _ANSWER_S)
+    if (found := find_leader(config, patience_s)) is None:
+        raise Unavailable("no node leads, so nothing was restarted; see zraft status")
+    name = found.node
+    config, statuses = ask_all(config)
+    timeout_s = timeout_s or default_timeout_s(config, statuses)
+    until = began + timeout_s
+    if (leader := statuses.get(name) or ask_statuses(config, [name], timeout_s=patience_s)[name]) is None:
+        raise Unavailable(f"the leader {name} does not answer; nothing was restarted")
+    if leader.outage is None:  # An older node would not answer at all.
+        raise InvalidRequest(f"this needs zraft 0.15 or later on the leader; upgrade {name}, or restart its node")
+    reply = ask_nodes(config, partial(HooksRestart, term=leader.term), nodes=[name], timeout_s=patience_s)[name]
+    if reply is None:
+        raise OutcomeUnknown(f"{name} has not answered, and may have restarted the script; see zraft job history")
+    if reply.outcome == Outcome.DENIED:
+        raise AccessDenied(reply.message)
+    if reply.outcome != Outcome.DONE:
+        raise InvalidRequest(f"nothing was restarted on {name}: {reply.message}")
+    started_at = inf
+    while True:
+        now = ask_statuses(config, [name], settings=True)[name]
+        lack = f"{name} does not answer" if now is None else why_not_restarted(leader, reply.result, now, note)
+        if now is not None and now.script is not None and now.script.seq >= reply.result:
+            started_at = min(started_at, monotonic())
+            watch_s = default_watch_s(now, note) if watch_s is None else watch_s
+        is_watching = watch_s is not None and monotonic() < started_at + watch_s < inf
+        if not is_watching and (not lack or monotonic() >= until):
+            break
+        time.sleep(POLL_S)  # Readiness is part of the status, and no event tells of it.
+    for line in reread_on(config, {node: each for node, each in statuses.items() if node != name}):
+        note(line)
+    _note_other_jobs(config, statuses, note)
+    if now is None or lack:
+        raise ZraftError(f"after the --timeout of {timeout_s:g} s, {lack}; see zraft status")
+    for line in _notes_after(leader, now):
+        note(line)
+    return now
+
+
+def _note_other_jobs(config: Config, statuses: Statuses, note: Callable[[str], None]) -> None:
+    """Say if the jobs of the nodes differ, now that all have read their files."""
+    answering = [node for node, each in statuses.items() if each is not None]
+    if answering and (difference := drift.job_warning(ask_statuses(config, answering, settings=True))):
+        note(one_line(difference))
+
+
+def _notes_after(before: Status, now: Status) -> Iterator[str]:
+    """Yield what is still wrong on a node whose new run is ready."""
+    for warning in now.warnings:
+        if warning not in before.warnings:  # The new release has caused it.
+            yield f"{now.node}: {one_line(warning)}"
+    if newest_summary([now]).crashes.is_loop:
+        yield "the verdict stays FAILING until this run has outlasted the crash loop before it: zraft status"
+
+
+def default_watch_s(leader: Status, note: Callable[[str], None]) -> float:
+    """Return how long to watch a new run on this node, and say so."""
+    if leader.outage is not None and leader.outage.has_check:
+        return 0.0
+    note(f"the job has no health check, so this command watches the new run for {WATCH_S:g} s; --watch changes that")
+    return WATCH_S
+
+
+def why_not_restarted(before: Status, seq: int, now: Status, note: Callable[[str], None]) -> str:
+    """Return why no run from number `seq` on is ready yet; raise `ZraftError` if that run has failed or moved.
+
+    `note` gets the last lines of a failed run.
+    """
+    run = now.script if now.pid == before.pid and now.script is not None and now.script.seq >= seq else None
+    found = awaited_run({now.node: now} if run else {}, inf)
+    if run is not None and found.readiness == Readiness.FAILED:
+        report = drift.reports({now.node: now}).get(now.node)
+        for line in report.script_lines if report else ():
+            note(f"{now.node} | {one_line(line)}")
+        raise ZraftError(f"the restarted script has failed on {now.node}: {run.why_not_ready}")
+    if (now.pid, now.term, now.leader) != (before.pid, before.term, before.node):
+        raise ZraftError(f"{now.node} has stopped leading during the restart; see zraft status")
+    return "" if found.readiness == Readiness.READY else found.text

@@ -1,0 +1,33 @@
+"""Checks the hooks for floating IPs, which people edit to change an address."""
+
+from collections.abc import Iterator
+
+from zraft.config import Config
+from zraft.config.job.definition import Job
+from zraft.errors import ConfigError
+from zraft.job.scriptenv import ScriptEnvironment
+
+
+def address_warnings(config: Config) -> Iterator[str]:
+    """Yield the mistakes in the calls of ``zraft-floating-ip``, for a configuration whose users and files are valid."""
+    scripts = Job.of(config.hooks).scripts
+    calls = {
+        event: call for event in ("leader", "follower") if event in scripts and (call := scripts[event].floating_ips)
+    }
+    if not calls:
+        return
+    from shutil import which  # noqa: PLC0415 - other clusters start faster without these
+
+    from zraft.floatingip.address import parse_all  # noqa: PLC0415
+
+    for event, call in calls.items():
+        try:
+            parse_all(call.addresses)
+        except ConfigError as error:
+            yield f"hooks.{event}: {error}"
+        path = ScriptEnvironment.of(scripts[event], config).path_env["PATH"]
+        command = scripts[event].command
+        if command and "/" not in command.program and not which(command.program, path=path):
+            yield f"hooks.{event}: {command.program}: no such program is on the PATH; correct the name, or install it"
+    if len({frozenset(call.ips) for call in calls.values()}) > 1:
+        yield "hooks.follower: has other floating IPs than hooks.leader; write the same in both lines"

@@ -1,0 +1,151 @@
+"""Compares the environment of a start with the shell in which the job was given, which `JobRecord` remembers."""
+
+import os
+import re
+from collections.abc import Mapping
+
+from zraft.config import Config
+from zraft.config.job.definition import Job
+from zraft.config.job.edit import JobEdit
+from zraft.config.job.jobrecord import JobRecord, project_entries
+from zraft.job.scriptenv import ScriptEnvironment, inherited
+from zraft.system.links import is_below
+
+_OF_A_SESSION = re.compile(
+    r"""PATH|HOME|USER|LOGNAME|SHELL|HOSTNAME|MAIL|MOTD_SHOWN|LANG|LANGUAGE|LC_\w+|TMPDIR|SUDO_\w+
+    |SSH_(TTY|CLIENT|CONNECTION|AUTH_SOCK|AGENT_PID|ASKPASS)|GPG_(TTY|AGENT_INFO)
+    |_|PWD|OLDPWD|SHLVL|PS[0-4]|PROMPT_COMMAND|HIST(SIZE|FILE|FILESIZE|CONTROL|TIMEFORMAT)|BASH_FUNC_.*|ZSH|ZDOTDIR
+    |TERM|TERM_\w+|TERMCAP|TERMINFO(_DIRS)?|COLORTERM|COLORFGBG|CLICOLOR|COLUMNS|LINES|TMUX(_\w+)?|STY|WINDOW(ID)?
+    |LS_?COLORS|LESS(OPEN|CLOSE)?|PAGER|EDITOR|VISUAL|MANPATH|INFOPATH|GIT_ASKPASS
+    |(VSCODE|ITERM|KITTY|ALACRITTY|WEZTERM|KONSOLE|VTE|WT|WSL|GNOME|KDE|GDM|GTK|XDG|XPC)_\w+
+    |DISPLAY|WAYLAND_DISPLAY|XAUTHORITY|XMODIFIERS|DBUS_SESSION_BUS_ADDRESS|DESKTOP_SESSION|GDMSESSION|SESSION_MANAGER
+    |__CF\w+|COMMAND_MODE|SECURITYSESSIONID|INVOCATION_ID|JOURNAL_STREAM|SYSTEMD_EXEC_PID|HONCHO_PROCESS_NAME
+    |VIRTUAL_ENV(_PROMPT)?|_OLD_VIRTUAL_\w+|CONDA_(SHLVL|PROMPT_MODIFIER)|PYTHONUNBUFFERED""",
+    re.VERBOSE,
+)
+"""The variables of a login, a shell, a terminal or a desktop. A virtual environment needs only its part of the PATH."""
+
+
+def record_of(environment: Mapping[str, str], edit: JobEdit) -> JobRecord | None:
+    """Return what to remember of the environment in which ``-- CMD`` is given; None without that."""
+    if (job := edit.job_line) is None:
+        return None
+    names = tuple(name for name in inherited(environment) if not _OF_A_SESSION.fullmatch(name))
+    path = environment.get("PATH")
+    name = _searched_program(job.line)
+    directories = path.split(os.pathsep) if path and name else []
+    found = next((each for each in directories if programs_named(name, each, job.cwd)), None)
+    return JobRecord(path, names, found, None if found is None else name)
+
+
+def _searched_program(line: str) -> str:
+    """Return the first program of a command line if the shell searches it on the PATH; else an empty text."""
+    from zraft.job.shellwords import simple_commands  # noqa: PLC0415 - nodes start faster without it
+
+    name = next(iter(next(simple_commands(line)).words), None)
+    return "" if not name or "/" in name else name
+
+
+def lost_variables(config: Config, environment: Mapping[str, str]) -> list[str]:
+    """Return the variables with which the job was given, and which it does not get from a start in `environment`."""
+    job = Job.of(config.hooks).leader
+    if job is None or not job.inherit_env:
+        return []
+    return [name for name in unset_variables(config, JobRecord.of(config)) if name not in environment]
+
+
+def unset_variables(config: Config, record: JobRecord) -> list[str]:
+    """Return the variables of `record` that neither `env` nor `env_file` gives to the job."""
+    job = Job.of(config.hooks).leader
+    if job is None or not record.variables:
+        return []
+    configured = ScriptEnvironment.of(job, config).env
+    return [name for name in record.variables if name not in configured]
+
+
+def lost_variables_warning(config: Config, environment: Mapping[str, str], start: str = "this start") -> str:
+    """Return which variables the job lacks after a start in `environment`, and what to do; empty if it has all."""
+    if not (names := lost_variables(config, environment)):
+        return ""
+    job = Job.of(config.hooks).leader
+    if job is not None and job.env_file:
+        fix = f"add lines such as {names[0]}=... to {job.env_file}, and run zraft job restart"
+    else:
+        fix = (
+            f"put lines such as {names[0]}=... into a file, and name it with --script-env-file FILE, or as env_file of"
+            f" hooks.leader in {config.path}"
+        )
+    return (
+        f"the job was given with {', '.join(names)}, which {start} lacks. If the job needs any of these, {fix}. If not,"
+        " give the job again from a shell without them"
+    )
+
+
+def other_program_warning(config: Config, environment: Mapping[str, str]) -> str:
+    """Return which program runs, if the PATH of `environment` would find another one than the job's; else empty."""
+    job = Job.of(config.hooks).leader
+    if job is None or not job.inherit_env or (saved := JobRecord.of(config).path) is None:
+        return ""
+    if (path := environment.get("PATH", os.defpath)) == saved or "PATH" in ScriptEnvironment.of(job, config).env:
+        return ""
+    if not (name := _searched_program(job.line or "")):
+        return ""
+    runs, other = (programs_named(name, each, job.cwd or os.path.dirname(config.path))[:1] for each in (saved, path))
+    # The directories count, since the python of each virtual environment is a link to the same program.
+    if not other or (runs and os.path.samefile(os.path.dirname(runs[0]), os.path.dirname(other[0]))):
+        return ""
+    what = f"the job runs {runs[0]}, from" if runs else f"{name} is not on"
+    return (
+        f"{what} the PATH with which the job was given, although this start would find {other[0]}. To change that, give"
+        " the job again with zraft job set -- CMD, or set PATH in its env_file"
+    )
+
+
+def project_program(config: Config) -> str | None:
+    """Return the file in the project as which the saved PATH found the job's program, unless the user sets PATH."""
+    job = Job.of(config.hooks).leader
+    if job is None or not job.inherit_env or (record := JobRecord.of(config)).program_directory is None:
+        return None
+    name = _searched_program(job.line or "")
+    is_edited = record.program not in (None, name)
+    if not name or is_edited or "PATH" in ScriptEnvironment.of(job, config).env:
+        return None
+    cwd = job.cwd or os.path.dirname(config.path)
+    file = os.path.join(cwd, record.program_directory, name)
+    return file if is_below(file, [cwd, *project_entries(config)]) else None
+
+
+def substitute_warning(config: Config) -> str:
+    """Return which program runs in place of the job's own, as when a release lacks its virtual environment."""
+    job = Job.of(config.hooks).leader
+    if job is None or not job.inherit_env or (record := JobRecord.of(config)).program_directory is None:
+        return ""
+    name = _searched_program(job.line or "")
+    cwd = job.cwd or os.path.dirname(config.path)
+    if not name or programs_named(name, record.program_directory, cwd):
+        return ""
+    others = [] if "PATH" in ScriptEnvironment.of(job, config).env else programs_named(name, record.path or "", cwd)
+    if not others:  # The preflight check reports a program that is nowhere.
+        return ""
+    return (
+        f"the job was given with the {name} of {record.program_directory}, which has none now, so it runs {others[0]}."
+        " Bring that directory back, or give the job again"
+    )
+
+
+def node_warnings(config: Config, environment: Mapping[str, str]) -> list[str]:
+    """Return what a job lacks on a node with this environment, although it may start."""
+    substitute = "" if project_program(config) else substitute_warning(config)  # The preflight check has that one.
+    return [*filter(None, (substitute, lost_variables_warning(config, environment)))]
+
+
+def start_warnings(config: Config, environment: Mapping[str, str]) -> list[str]:
+    """Return how a start in `environment` differs from the shell in which the job was given."""
+    other = other_program_warning(config, environment)
+    return [*filter(None, (other, substitute_warning(config), lost_variables_warning(config, environment)))]
+
+
+def programs_named(name: str, path: str, cwd: str) -> list[str]:
+    """Return the executable files of this name on a PATH, in its order. Relative entries start at `cwd`."""
+    files = [os.path.join(cwd, directory, name) for directory in path.split(os.pathsep)]
+    return [each for each in files if os.path.isfile(each) and os.access(each, os.X_OK)]

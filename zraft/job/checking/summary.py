@@ -1,0 +1,35 @@
+"""The line that says what runs as the user's script: command, directory, variables and mode."""
+
+import os
+
+from zraft.config import Config
+from zraft.config.job.definition import Job, Script, mode_of
+from zraft.config.job.jobrecord import JobRecord
+from zraft.job import bundled
+from zraft.job.scriptenv import ScriptEnvironment
+from zraft.text import one_line
+
+
+def command_text(script: Script) -> str:
+    """Return the command of a script as one would type it. It may hold secrets."""
+    return one_line(str(script).removeprefix("exec "))
+
+
+def start_lines(config: Config, *, is_for_log: bool = False) -> list[str]:
+    """Return the line for the leader script, or else for the follower script; a log does not get the command."""
+    job = Job.of(config.hooks)
+    for event, script in (("leader", job.leader), ("follower", job.follower)):
+        if script is None or script.command is None or bundled.is_default(script):
+            continue
+        what = script.command.program if is_for_log else command_text(script)
+        what += "" if script.line else ", with four more arguments (event, role, node, term)"
+        directory = ScriptEnvironment.of(script, config).cwd or os.path.dirname(config.path) or "/"
+        first = "inherited from this environment" if script.inherit_env else "PATH, HOME and a few more"
+        if script.inherit_env and JobRecord.of(config).path is not None:
+            first += ", with the saved PATH"
+        sources = ", then ".join(filter(None, (first, script.env_file, "env" * bool(script.env))))
+        mode = f"; mode: {mode_of(script) or 'not given'}" if event == "leader" else ""
+        if script.stop_signal != "TERM":
+            mode += f"; stop signal: {script.stop_signal}"
+        return [one_line(f"{event} script: {what}; in {directory}; variables: {sources}{mode}")]
+    return []

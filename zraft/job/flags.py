@@ -1,0 +1,137 @@
+"""Makes a `JobEdit` of the flags as they were typed: looks for their files, and checks their values."""
+
+import json
+import os
+import shlex
+from collections.abc import Sequence
+from pathlib import Path
+from shutil import which
+
+from zraft.config.job.edit import JOB, NONE, Given, JobEdit, TypedLine
+from zraft.config.projectpaths import typed_directory, typed_path
+from zraft.config.schema import OnSuccess, StopSignal
+from zraft.config.settings import convert, signal_name
+from zraft.config.upoptions import Step
+from zraft.errors import ConfigError
+from zraft.job.checking.shellcheck import with_exec
+from zraft.job.shellwords import exec_line, is_plain_word
+
+_DAY_S = 86_400
+_JOB_BYTES_MAX = 1 << 16
+"""The shell gets the line as one argument, and Linux limits that to 128 KiB."""
+
+
+def parse_flags(
+    leader: str | None,
+    follower: str | None,
+    mode: str | None,
+    env_file: str | None,
+    check: str | None = None,
+    *,
+    leader_check: str | None = None,
+    start_period_s: float | None = None,
+    grace_s: float | None = None,
+    on_success: str | None = None,
+    stop_signal: str | None = None,
+    cwd: str | None = None,
+    job: Sequence[str] | None = None,
+    run_directory: Path | None = None,
+) -> JobEdit:
+    """Return what the texts of the flags mean in the working directory; raise `ConfigError` if nothing."""
+    if job is not None and leader is not None:
+        raise ConfigError(f"{JOB} and --leader-script exclude each other: a cluster has one leader script")
+    if check is not None and leader_check is not None:
+        raise ConfigError("--check and --leader-check exclude each other: a node has one health check")
+    has_paths = any((job, leader, follower, check, leader_check, env_file, cwd))
+    shell = typed_directory(run_directory) if has_paths else ""
+    here = shell if cwd is None else _directory(cwd, shell)
+    if cwd is not None and os.path.realpath(here) == os.path.realpath(shell):
+        shell = here  # Under sudo and Ansible, only the flag knows the link.
+    script = None if leader is None else _script(leader, "--leader-script", here)
+    return JobEdit(
+        leader=script if job is None else _job(job, here),
+        follower=None if follower is None else _script(follower, "--follower-script", here),
+        mode=mode,
+        check=None if check is None else _check(check, "--check", here),
+        leader_check=None if leader_check is None else _check(leader_check, "--leader-check", here),
+        env_file=None if env_file is None else NONE if _is_none(env_file) else typed_path(env_file, shell),
+        start_period_s=None if start_period_s is None else _seconds(start_period_s, "--start-period", 0),
+        grace_s=None if grace_s is None else _seconds(grace_s, "--grace", 0.001),
+        on_success=None if on_success is None else _keyword(on_success, OnSuccess, "--on-success"),
+        stop_signal=None if stop_signal is None else _stop_signal(stop_signal),
+        cwd=None if cwd is None else Path(here),
+    ).with_implied()
+
+
+def as_words(edit: JobEdit) -> str:
+    """Return the flags of an edit for a command line, each after a blank."""
+    flags = {edit.flag_of(field): Step(field, value).text for field, value in edit.flags.items()}
+    job = f" -- {flags.pop(JOB)}" if JOB in flags else ""
+    return "".join(f" {flag} {shlex.quote(value)}" for flag, value in flags.items()) + job
+
+
+def _script(text: str, flag: str, here: str) -> Given:
+    """Return what a flag names. A file comes first, then a path that lacks its file; all else is for the shell."""
+    if _is_none(text):
+        return NONE
+    if not text.strip():
+        raise ConfigError(f"{flag}: is empty; give a file, a command, or {NONE} to remove the script")
+    is_word = is_plain_word(text)
+    path = os.path.join(here, text)
+    hides_program = is_word and os.path.isdir(path) and which(text)
+    if (os.path.lexists(path) and not hides_program) or (is_word and "/" in text):
+        return typed_path(text, here)
+    return _checked(TypedLine(text, here), flag)
+
+
+def _directory(text: str, shell: str) -> str:
+    if not text:
+        raise ConfigError("--cwd: is empty; give the directory of the scripts")
+    directory = str(typed_path(text, shell))
+    if not os.path.isdir(directory):
+        raise ConfigError(f"--cwd: {directory} is not a directory; create it first, or give another")
+    return directory
+
+
+def _check(text: str, flag: str, here: str) -> Given:
+    script = _script(text, flag, here)
+    return script._replace(line=with_exec(script.line)) if isinstance(script, TypedLine) else script
+
+
+def _job(words: Sequence[str], here: str) -> TypedLine:
+    if not (line := exec_line(words)):
+        raise ConfigError(f"{JOB}: there is no command after --; name one, such as: -- python3 job.py")
+    if " " in words[0] and not words[1:] and not which(words[0]):
+        raise ConfigError(
+            f"{JOB}: there is no such program; leave out the quotes, or for a shell write: -- sh -c '...'"
+        )
+    return _checked(TypedLine(line, here, is_job=True), JOB)
+
+
+def _checked(command: TypedLine, flag: str) -> TypedLine:
+    if any("\ud800" <= each <= "\udfff" for each in command.line + command.cwd):
+        raise ConfigError(f"{flag}: the command or this directory's name is not UTF-8; put the command into a file")
+    if command.is_job and len(json.dumps(command.line)) > _JOB_BYTES_MAX:
+        raise ConfigError(f"{flag}: has over {_JOB_BYTES_MAX >> 10} KiB; pass the name of a file instead")
+    return command
+
+
+def _seconds(seconds: float, flag: str, least: float) -> float:
+    if not least <= seconds <= _DAY_S:
+        raise ConfigError(f"{flag}: must be from {least} to {_DAY_S} seconds")
+    return seconds
+
+
+def _keyword(text: str, kind: object, flag: str) -> str:
+    try:
+        return str(convert(text, kind, strict=False))
+    except ValueError as error:
+        raise ConfigError(f"{flag}: {error}") from None
+
+
+def _stop_signal(text: str) -> str:
+    return _keyword(signal_name(text), StopSignal, "--stop-signal")
+
+
+def _is_none(text: str) -> bool:
+    return text == NONE and not os.path.isfile(text)

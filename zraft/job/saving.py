@@ -1,0 +1,94 @@
+"""Puts the flags of ``cluster up`` and ``join`` into the text of a file, and says what that replaces or cannot keep."""
+
+from collections.abc import Iterator, Mapping
+from pathlib import Path
+
+from zraft import config
+from zraft.config.edit import UnusualLayout
+from zraft.config.job.definition import Job
+from zraft.config.job.edit import NONE, JobEdit
+from zraft.config.job.hooklist import with_scripts
+from zraft.config.loading import load_file_alone
+from zraft.config.projectpaths import LOST
+from zraft.config.upoptions import Additions, Step, steps_of
+
+_NAMES = {
+    "grace_s": "grace period in seconds",
+    "start_period_s": "start period in seconds",
+    "mode": "leader mode",
+    "env_file": "env_file of the scripts",
+    "cwd": "cwd of the scripts",
+    "on_success": "on_success of the leader script",
+    "stop_signal": "stop_signal of the leader script",
+}
+
+
+def written_in(file: Path, text: str, edit: JobEdit) -> tuple[str, tuple[str, ...]]:
+    """Return the text of `file` with an edit, if its format allows that, and notes on what the edit replaces."""
+    if not edit.flags:
+        return text, ()
+    before = Job.of(load_file_alone(str(file), text).hooks)
+    after = edit.apply(before)
+    try:
+        text = with_scripts(text, before, after, file)
+    except UnusualLayout:
+        return text, ()  # `unkept` then says that the flags count for this start only.
+    notes = (*(f"{each} in {file}" for each in _losses(before, after)), *_without_variables(before, after))
+    return text, tuple(f"note: {each}" for each in notes)
+
+
+def unkept(file: Path, text: str, edit: JobEdit, environment: Mapping[str, str]) -> dict[str, str]:
+    """Return a note, by key, for each flag that a start without flags would not follow; empty for implied keys."""
+    if not edit.flags:
+        return {}
+    plain = config.load(file, text=text, env=Additions().added_to(environment))
+    notes = {}
+    job = Job.of(plain.hooks)
+    for key, step in steps_of(edit).items():
+        before = job
+        job = step.edit.apply(before)
+        changed = [name for name in Job.__struct_fields__ if getattr(before, name) != getattr(job, name)]
+        if changed and step.field in edit.flags:
+            what, other = _setting(key, step, Job.of(plain.hooks), changed[0])
+            why = f"for this start only; {file}"
+            if variable := plain.origins.get(f"hooks.{changed[0]}"):
+                why = f"but without the flag, {variable} beats the file, and"
+            notes[key] = f"note: {what}: {step.text}, {why} names {other or NONE}"
+        elif changed:
+            notes[key] = ""
+    return notes
+
+
+def _setting(key: str, step: Step, job: Job, part: str) -> tuple[str, str | None]:
+    """Return the name of what a step sets in a part of `job`, and the value that is there."""
+    script = job.scripts.get(part)
+    if step.field not in _NAMES:
+        return f"{part} script", None if script is None else str(script)
+    value = job.grace_ms if part == "grace_ms" else getattr(script, key.rpartition(".")[2], None)
+    return _NAMES[step.field], f"{value / 1_000:.8g}" if isinstance(value, int) else value
+
+
+def _losses(before: Job, after: Job) -> Iterator[str]:
+    """Yield what flags take from the saved scripts, apart from a plain path that another script replaces."""
+    for event, old in before.scripts.items():
+        new = after.scripts.get(event)
+        if new is None:
+            variables = f", with env_file {old.env_file}," if old.env_file else ""
+            yield f"{event} script: {old}{variables} is no longer"
+            continue
+        if old.command and (old.command.arguments or old.floating_ips) and new.argv != old.argv:
+            yield f"{event} script: {new} replaces {old}"
+        for name, verb in (("cwd", "runs in"), ("env_file", "reads")):
+            was, now = getattr(old, name), getattr(new, name)
+            if was not in (None, now) and not was.startswith(LOST):
+                change = f"now {verb} {now} instead of {was}" if now else f"no longer {verb} {was}"
+                yield f"the {event} script {change}; that is saved"
+
+
+def _without_variables(before: Job, after: Job) -> Iterator[str]:
+    """Yield a line for each added script that lacks the `env_file` of an earlier one."""
+    scripts = after.scripts
+    shared = next((each.env_file for each in scripts.values() if each.env_file), None)
+    for event, script in scripts.items():
+        if shared and script.env_file is None and event not in before.scripts:
+            yield f"the {event} script does not get the variables of {shared}; for that, repeat --script-env-file"

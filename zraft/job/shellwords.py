@@ -1,0 +1,189 @@
+"""Splits a command line for the shell into its simple commands, as far as that is possible without running it.
+
+`shlex` cannot do this: it drops the quotes, and so takes ``";"`` for ``;``, and ``'$A'`` for ``$A``.
+"""
+
+import os
+import re
+import shlex
+from collections.abc import Iterator, Sequence
+from contextlib import suppress
+from itertools import dropwhile, takewhile
+from typing import NamedTuple
+
+from zraft.config.job.definition import Command, ShellLine
+
+_TOKEN = re.compile(
+    r"""(?:[ \t]|\\\n)*+
+    (?: (?P<comment>\#.*)
+      | (?P<redirection>[0-9]*+(?:>>|>[&|]?|<[&>]?))
+      | (?P<operator>&&|\|\||[;&|()\n])
+      | (?P<word>(?:'[^']*+'?|"(?:\\[\s\S]|[^"\\])*+"?|\\[\s\S]|[^ \t\n;&|<>()'"\\])++)
+      | \Z )""",
+    re.VERBOSE,
+)
+_NESTED = re.compile(r"\$\(|`|\$\{(?!\w+\})|<<")
+"""Where substitutions and here-documents begin, which have a grammar of their own."""
+_EXPANDED = re.compile(r"[$*?\\\r]|\[.*\]")
+"""What makes the value of a word unknown, also within quotes. `shlex` would split at a carriage return."""
+_ASSIGNMENT = re.compile(r"[A-Za-z_]\w*=")
+_PREFIXES = ("!", "{", "}", "if", "then", "elif", "else", "fi", "while", "until", "do", "done", "exec", "env", "nohup")
+"""Words that may stand before a program, and are left out."""
+_VARIABLE = re.compile(r"\$\{?([A-Za-z_]\w*)")
+_LITERAL = re.compile(r"""\\.|'[^']*+'|(?P<double>"(?:\\.|[^"\\])*+")""")
+_SETTING = re.compile(r"(?<![\w-])(?:(\w++)=(?![^ ]*\$\{?\1\b)|for (\w+)|read ([\w -]+))")
+_INNER_LINE = re.compile(r"""\bsh -[a-z]*c '((?:[^']|'"'"')*+)'""")
+_PLAIN = re.compile(r"""[^\s;&|<>()'"\\$`*?\[#~=]+""")
+_INTERPRETER = re.compile(r"(python|pypy|ruby|perl|php)[0-9.]*|(ba|da|z)?sh|node")
+_SWITCH = re.compile(r"-[uBOvwx]+")
+"""Options that take no value in any interpreter, and leave its first operand a file."""
+_WRAPPERS = {
+    "stdbuf": re.compile(r"(-[ioe] ?\w+ )+"),
+    "timeout": re.compile(r"[0-9.]+[smhd]? "),
+    "nice": re.compile(r"(-n ?-?[0-9]+ )?"),
+}
+"""Programs that run another one, with the usual forms of the words before that one."""
+
+
+class SimpleCommand(NamedTuple):
+    """A program with its arguments, without redirections."""
+
+    assignments: list[str]
+    """The words before the program that set variables, as typed."""
+    words: list[str | None]
+    """The other words without their quotes; None for one whose value only the running shell knows."""
+    end: str
+    """The operator after it, such as ``|``; empty for the last one."""
+
+
+def is_plain_word(text: str) -> bool:
+    """Return whether the shell would take a text for one word, and leave it as it is."""
+    return bool(_PLAIN.fullmatch(text))
+
+
+def exec_line(words: Sequence[str]) -> str:
+    """Return a line by which the shell becomes a program with exactly these words; empty if they name no program.
+
+    As in a Procfile, assignments and ``exec`` may come first.
+    """
+    settings = [word.partition("=") for word in takewhile(_ASSIGNMENT.match, words)]
+    command = [*dropwhile(lambda word: word == "exec", words[len(settings) :])]
+    env = ["env", *(f"{name}={shlex.quote(value)}" for name, _, value in settings)] if settings else []
+    return " ".join(["exec", *env, shlex.join(command)]) if command and command[0] else ""
+
+
+def words_of_exec_line(line: str) -> list[str]:
+    """Return the program and the arguments of a result of `exec_line`; empty for any other line."""
+    try:
+        words = shlex.split(line)[1:]
+    except ValueError:  # An open quote.
+        return []
+    typed = [words, words[1:]] if words[:1] == ["env"] else [words]
+    return words if line in map(exec_line, typed) else []
+
+
+def only_program(line: str) -> tuple[int, str] | None:
+    """Return position and name of the program if a line is one simple command, and that name is known."""
+    tokens = [*_TOKEN.finditer(line.rstrip())]
+    first = next(each for each in tokens if not _ASSIGNMENT.match(each["word"] or ""))
+    if any(each["operator"] for each in tokens) or not first["word"] or _NESTED.search(line[: first.end()]):
+        return None
+    with suppress(ValueError):  # An open quote, which the check of the syntax reports.
+        return first.start("word"), _value(first["word"]) or ""
+    return None
+
+
+def has_bash_redirection(line: str) -> bool:
+    """Return whether a line has ``&>`` outside quotes, or so in the text of its ``sh -c '...'``."""
+    lines = [line, *(each.replace("""'"'"'""", "'") for each in _INNER_LINE.findall(line))]
+    return any(
+        token["operator"] == "&" and each.startswith(">", token.end())
+        for each in lines
+        for token in _TOKEN.finditer(each)
+    )
+
+
+def variables_read(line: str) -> dict[str, bool]:
+    """Return the variables that a line reads and does not set, each with whether this shell itself expands it."""
+    words = " ".join(token["word"] or ";" for token in _TOKEN.finditer(line))
+    expanded = {*_VARIABLE.findall(_LITERAL.sub(lambda found: re.sub(r"\\.", "", found["double"] or " "), words))}
+    own = {name for found in _SETTING.findall(words) for name in "".join(found).split()}
+    return {name: name in expanded for name in _VARIABLE.findall(words) if name not in own}
+
+
+def has_pipeline(line: str) -> bool:
+    """Return whether a line has the operator ``|`` outside quotes and comments."""
+    return any(token["operator"] == "|" for token in _TOKEN.finditer(line))
+
+
+def simple_commands(line: str) -> Iterator[SimpleCommand]:
+    """Yield the simple commands of a valid line, up to its first substitution or here-document."""
+    nested = _NESTED.search(line)
+    line = line if nested is None else f"{line[: nested.start()]}$"  # So the word that it begins in is unknown.
+    command, is_target, at = SimpleCommand([], [], ""), False, 0
+    while (token := _TOKEN.match(line, at)) and token.lastgroup:
+        at = token.end()
+        if token["operator"]:
+            yield command._replace(end=token["operator"])
+            command = SimpleCommand([], [], "")
+        elif token["word"] and not is_target and (command.words or token["word"] not in _PREFIXES):
+            if not command.words and _ASSIGNMENT.match(token["word"]):
+                command.assignments.append(token["word"])
+            else:
+                command.words.append(_value(token["word"]))
+        is_target = bool(token["redirection"])
+    yield command
+
+
+def wrapped_command(program: str, arguments: Sequence[str | None]) -> list[str | None]:
+    """Return the command that a wrapper such as ``timeout 60`` runs; empty for other programs, or unusual options."""
+    words = "".join(f"{each} " if each and " " not in each else "$ " for each in arguments)
+    found = _WRAPPERS[program].match(words) if program in _WRAPPERS else None
+    inner = [*arguments[found[0].count(" ") :]] if found else []
+    return [] if inner and (inner[0] or "").startswith("-") else inner
+
+
+def is_interpreter(program: str) -> bool:
+    """Return whether a program, such as ``python3``, runs the file that its first operand names."""
+    return bool(_INTERPRETER.fullmatch(os.path.basename(program)))
+
+
+def script_operand(arguments: Sequence[str | None]) -> str:
+    """Return the file that an interpreter with these arguments runs; empty if there is none, or it is not known."""
+    operand = next((each for each in arguments if each is None or not _SWITCH.fullmatch(each)), None)
+    return "" if not operand or operand[0] in "-+" else operand
+
+
+def code_files(command: Command) -> list[str]:
+    """Return the program of a command, preceded by the file that it runs if it is an interpreter."""
+    words: list[str | None] = [command.program, *command.arguments]
+    try:
+        if isinstance(command, ShellLine):
+            words = next(simple_commands(command.line)).words
+    except ValueError:  # An open quote.
+        return []
+    if not words or not (program := words[0]):
+        return []
+    operand = script_operand(words[1:]) if is_interpreter(program) else ""
+    return [operand, program] if operand else [program]
+
+
+def chain_of(line: str) -> list[SimpleCommand]:
+    """Return the commands of a line that fails if any of them does, as ``cd app && ./run``; empty for other lines."""
+    if words := words_of_exec_line(line):  # Its arguments are quoted, whatever they look like.
+        settings = [*takewhile(_ASSIGNMENT.match, words[1:])] if words[0] == "env" else []
+        return [SimpleCommand(settings, [*words[len(settings) + 1 if settings else 0 :]], "")]
+    tokens = [*_TOKEN.finditer(line.strip())]
+    if _NESTED.search(line) or any(each["word"] == "!" or each["operator"] not in (None, "&&") for each in tokens):
+        return []
+    try:
+        return [*simple_commands(line.strip())]
+    except ValueError:  # An open quote.
+        return []
+
+
+def _value(word: str) -> str | None:
+    if _EXPANDED.search(word.replace("\\ ", "")):
+        return None
+    (value,) = shlex.split(word)
+    return os.path.expanduser(value) if word.startswith("~") else value

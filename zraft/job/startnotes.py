@@ -1,0 +1,116 @@
+"""What ``cluster up``, ``init`` and ``join`` say if the job that will run may not be the one that the user means."""
+
+import os
+from collections.abc import Iterator, Mapping
+from pathlib import Path
+
+from zraft.config import Config
+from zraft.config.job.definition import Check, Hook, Job, settings_in
+from zraft.config.job.edit import JobEdit
+from zraft.config.job.jobrecord import JobRecord
+from zraft.config.loading import load_file_alone
+from zraft.config.projectrecord import find_home
+from zraft.config.upoptions import steps_of
+from zraft.job import bundled
+from zraft.job.checking.jobshell import programs_named
+from zraft.job.scriptenv import ScriptEnvironment
+from zraft.job.shellwords import simple_commands
+
+_Script = Hook | Check
+
+
+def replacements(file: Path, text: str, after: Config, edit: JobEdit, shell: Mapping[str, str]) -> list[str]:
+    """Return what the flags keep of the job in `text`, and what they change unseen. Call it before they are saved."""
+    if not edit.flags:
+        return []
+    before = load_file_alone(str(file), text)
+    return [*_kept_settings(before, edit), *_moved_program(before, after, edit, shell)]
+
+
+def _kept_settings(before: Config, edit: JobEdit) -> Iterator[str]:
+    saved = Job.of(before.hooks)
+    for event, new in edit.apply(saved).scripts.items():
+        old = saved.scripts.get(event)
+        if old is None or old.argv == new.argv or not bundled.is_own(new):
+            continue
+        kept = [_setting_text(new, name) for name in _kept_fields(event, old, new, edit)]
+        if not kept:
+            continue
+        if event == "leader":
+            advice = "zraft job set gives a new program without the old one's mode and signals"
+        else:
+            flag = "--check" if event == "check" else "--follower-script"
+            advice = f"to start afresh, first run zraft job set {flag} none"
+        yield f"the {event} script keeps {', '.join(kept)} from {before.path}; {advice}"
+
+
+def _kept_fields(event: str, old: _Script, new: _Script, edit: JobEdit) -> Iterator[str]:
+    """Yield the fields of a new script that come neither from a flag nor from a default."""
+    default = type(new)()
+    for name in settings_in(new):
+        is_implied = name == "only_leader" or (name == "cwd" and new.line is not None)
+        is_given = is_implied or f"hooks.{event}.{name}" in steps_of(edit) or f"hooks.*.{name}" in steps_of(edit)
+        value = getattr(new, name)
+        if not is_given and value == getattr(old, name) and value != getattr(default, name):
+            yield name
+
+
+def _setting_text(script: _Script, name: str) -> str:
+    if name == "env":  # Its values may be secrets.
+        return f"env: {' '.join(script.env)}"
+    value = getattr(script, name)
+    return f"{name}: {'true' if value is True else value}"
+
+
+def _moved_program(before: Config, after: Config, edit: JobEdit, shell: Mapping[str, str]) -> Iterator[str]:
+    """Yield a note if the PATH that ``-- CMD`` saves leads to another program than the PATH that it replaces."""
+    job = edit.job_line
+    leader = after.hooks.program("leader")
+    if job is None or leader is None:
+        return
+    try:
+        saved_path = JobRecord.of(before).path
+    except ValueError:  # The record is damaged, and this very command replaces it.
+        return
+    name = next(iter(next(simple_commands(job.line)).words), None)
+    if saved_path is None or not name or "/" in name or "PATH" in ScriptEnvironment.of(leader, after).env:
+        return
+    old = programs_named(name, saved_path, job.cwd)
+    new = programs_named(name, shell.get("PATH", os.defpath), job.cwd)
+    # The directories count, since the python of each virtual environment is a link to the same program.
+    if old and new and not os.path.samefile(os.path.dirname(old[0]), os.path.dirname(new[0])):
+        yield (
+            f"the job now runs {new[0]} instead of {old[0]}, since this shell's PATH replaces the saved one; to go"
+            " back, activate that environment, and run zraft job set -- CMD"
+        )
+
+
+def different_directories(settings: Config) -> list[str]:
+    """Return a note if the user's hooks do not share a directory, so that one misses the files of another."""
+    directories = {
+        event: ScriptEnvironment.of(script, settings).cwd or os.path.dirname(settings.path)
+        for event, script in Job.of(settings.hooks).scripts.items()
+        if event != "check" and bundled.is_own(script)
+    }
+    if len({*map(os.path.realpath, directories.values())}) <= 1:
+        return []
+    places = ", ".join(f"the {event} script in {directory}" for event, directory in directories.items())
+    return [f"the scripts run in different directories: {places}; if they share files, give them one with --cwd DIR"]
+
+
+def old_project(file: Path, settings: Config) -> list[str]:
+    """Return a note if the run directory of `file` has left its project without a link, and the job stays there."""
+    job = Job.of(settings.hooks).leader
+    if job is None or job.command is None or bundled.is_default(job):
+        return []
+    real = Path(os.path.realpath(file.parent))
+    home, record = find_home(real, file.parent if file.parent.is_symlink() else real)
+    if home is None or record is None or Path(os.path.realpath(home)) == real:
+        return []
+    if not Path(job.cwd or job.command.program).is_relative_to(record.project):
+        return []
+    note = (
+        f"the run directory has moved to {real}, but the job still runs the code in {record.project}; to run other"
+        " code, go to its directory, and give the job again with zraft job set"
+    )
+    return [note]

@@ -1,0 +1,191 @@
+"""Which nodes could take the job over, and why the others could not, by `zraft.wire.fitness`."""
+
+from collections.abc import Iterable, Iterator, Mapping
+from enum import StrEnum, auto
+from typing import NamedTuple
+
+import msgspec
+
+from zraft.job.state.runs import run_of
+from zraft.raft.policy import Rank
+from zraft.raft.types import NodeId
+from zraft.wire.fitness import Condition, rank_of, trouble_of, why_no_failback, why_not_fit
+from zraft.wire.readiness import START_WITHIN_MS
+from zraft.wire.requests import Status
+from zraft.wire.votercount import VoterCount
+
+
+def conditions_of(statuses: Iterable[Status | None]) -> dict[NodeId, Condition]:
+    """Return the condition of each node that reports one, with the drains as the most advanced node knows them."""
+    known = [each for each in statuses if each is not None and each.condition is not None]
+    drained = max(known, key=lambda each: each.last_applied).drained if known else ()
+    return {
+        each.node: msgspec.structs.replace(each.condition, is_drained=each.node in drained)
+        for each in known
+        if each.condition is not None
+    }
+
+
+def priorities_differ(conditions: Mapping[NodeId, Condition]) -> bool:
+    """Return whether the priorities of the nodes are worth showing."""
+    return len({each.priority for each in conditions.values()}) > 1
+
+
+def held_back(nodes: VoterCount, leader: Status) -> str:
+    """Return which preferred node gets no failback, since it is on probation; empty if there is none."""
+    voters = conditions_of(nodes.known[name] for name in nodes.answering)
+    own = voters.get(leader.node)
+    for name, each in voters.items() if leader.fails_back else ():
+        if own is not None and each.priority > own.priority and not each.is_drained and (why := why_no_failback(each)):
+            return f"{name} gets no failback: {why}; after a repair: zraft leader --transfer {name}"
+    return ""
+
+
+def lacks_job_of(node: Status, other: Status) -> bool:
+    """Return whether `other` has a job, and `node` has none, or only floating IPs."""
+    lacks_service = other.has_service and bool(node.floating_ips) and not node.has_service
+    return lacks_service or (node.has_script is False and bool(other.has_script))
+
+
+def troubles_of(statuses: Iterable[Status | None]) -> dict[NodeId, str]:
+    """Return the fault that keeps each node from serving; empty for a node without one."""
+    known = {each.node: each for each in statuses if each is not None}
+    conditions = conditions_of(known.values())
+    found = {}
+    for name, status in known.items():
+        own = conditions.get(name, Condition())
+        run = run_of(status)
+        found[name] = trouble_of(own)
+        if found[name] or run is None or own.is_holder or rank_of(own) is Rank.NEVER:
+            continue
+        if run.is_broken:
+            found[name] = "its leader script cannot be run; repair it, then restart the node"
+        elif (run.told.retry_ms or 0) > START_WITHIN_MS:
+            found[name] = f"its leader script has failed ({run.told.ending}), and its backoff lasts"
+    return found
+
+
+def unfit_nodes(nodes: VoterCount, leader: Status) -> str:
+    """Return which voters make the verdict DEGRADED, and why; empty if none does. A tie-breaker is no standby."""
+    voters = conditions_of(nodes.known[name] for name in nodes.answering)
+    names_by_fault: dict[str, list[NodeId]] = {}
+    for name, fault in troubles_of(nodes.known[name] for name in nodes.answering).items():
+        if fault:
+            names_by_fault.setdefault(fault, []).append(name)
+    found = [
+        f"{names[0]} is unfit: {fault}" + (f" (also {' '.join(names[1:])})" if names[1:] else "")
+        for fault, names in names_by_fault.items()
+    ]
+    own = voters.get(leader.node)
+    if own is not None and _fails_only_on_standbys(own, voters.values()):
+        found.append("if the check can pass only beside the job, give it with --leader-check")
+    if own is not None and rank_of(own) is Rank.NEVER and any(each.has_script for each in voters.values()):
+        found.append(f"{leader.node} leads only until another node can: {why_not_fit(own)}")
+    return "; ".join(found)
+
+
+def _fails_only_on_standbys(leader: Condition, voters: Iterable[Condition]) -> bool:
+    """Return whether the health check passes beside the job, and fails on a standby. A `required` one is meant to."""
+    standbys = [each for each in voters if not each.is_holder and rank_of(each) is not Rank.NEVER]
+    passes = leader.is_holder and not (leader.check_failure or leader.is_unproven or leader.is_check_required)
+    # A node that has just lost the job by its check has failed that beside the job.
+    others = [each for each in standbys if not (each.probation or each.check_failed_term)]
+    return passes and any(each.check_failure and not each.is_check_only_one for each in others)
+
+
+def failback_warning(statuses: Mapping[NodeId, Status | None], leader: NodeId) -> str:
+    """Return a warning if a script or a priority will take leadership away from `leader` again; else an empty text."""
+    status = statuses.get(leader)
+    conditions = conditions_of(statuses.values())
+    if status is None or leader not in conditions:
+        return ""
+    own = conditions[leader]
+    if any(each.has_script > own.has_script and rank_of(each) > Rank.BARRED for each in conditions.values()):
+        return f"{leader} has no leader script, so leadership returns to a node that has one"
+    if own.has_addresses is False and any(
+        each.has_addresses and rank_of(each) > Rank.BARRED for each in conditions.values()
+    ):
+        return f"{leader} has no floating IP, so leadership returns to a node that has one"
+    if not status.fails_back:
+        return ""
+    able = [
+        name
+        for name, each in conditions.items()
+        if name in status.voters and each.has_script >= own.has_script and not (each.is_drained or each.probation)
+    ]
+    best = max(able, key=lambda name: conditions[name].priority, default=leader)
+    if conditions[best].priority <= own.priority:
+        return ""
+    return (
+        f"{best} has a higher priority, and takes leadership back when it is fit;"
+        f" to keep the leader script off {best}: zraft member drain {best}"
+    )
+
+
+class Takeover(StrEnum):
+    """Whether a node could take the job over, or why not. The values are those of ``zraft job status --json``."""
+
+    HOLDER = auto()
+    ABLE = auto()
+    NEEDS_HOLDER = auto()
+    """It could if the job fails, but the loss of the job's node would leave no majority."""
+    SILENT = auto()
+    LEARNER = auto()
+    TIE_BREAKER = auto()
+    DRAINED = auto()
+    LACKS_JOB = auto()
+    STALLED = auto()
+    UNFIT = auto()
+    NO_MAJORITY = auto()
+    PAUSED = auto()
+
+
+class Standby(NamedTuple):
+    """A member, as a place for the job."""
+
+    node: NodeId
+    takeover: Takeover
+    detail: str = ""
+    """Why the node is stalled or unfit."""
+
+    @property
+    def can_take_over(self) -> bool:
+        """Whether the job could move to this node now."""
+        return self.takeover in (Takeover.ABLE, Takeover.NEEDS_HOLDER)
+
+
+def standbys_of(nodes: VoterCount, holder: NodeId | None, *, is_paused: bool) -> list[Standby]:
+    """Return for each member whether it could take the job over from `holder`."""
+    if nodes.spare < 0:
+        if_fit = Takeover.NO_MAJORITY
+    elif is_paused:
+        if_fit = Takeover.PAUSED
+    elif nodes.voters.spare([name for name in nodes.up if name != holder]) < 0:
+        if_fit = Takeover.NEEDS_HOLDER
+    else:
+        if_fit = Takeover.ABLE
+    return [
+        Standby(name, Takeover.HOLDER) if name == holder else next(_obstacles(name, nodes), Standby(name, if_fit))
+        for name in (*nodes.voters.names, *nodes.voters.learners)
+    ]
+
+
+def _obstacles(name: NodeId, nodes: VoterCount) -> Iterator[Standby]:
+    """Yield what keeps the job from a node, the most lasting reason first."""
+    status = nodes.known.get(name)
+    if status is None:
+        yield Standby(name, Takeover.SILENT)
+        return
+    own = conditions_of(nodes.known.values()).get(name, Condition())
+    if not own.priority:
+        yield Standby(name, Takeover.TIE_BREAKER)
+    if name not in nodes.voters.names:
+        yield Standby(name, Takeover.LEARNER)
+    if own.is_drained:
+        yield Standby(name, Takeover.DRAINED)
+    if status.has_script is False or any(lacks_job_of(status, other) for other in nodes.known.values()):
+        yield Standby(name, Takeover.LACKS_JOB)
+    if name in nodes.stalled:
+        yield Standby(name, Takeover.STALLED, nodes.stalled[name])
+    if why := troubles_of(nodes.known.values())[name] or why_not_fit(own):
+        yield Standby(name, Takeover.UNFIT, why)

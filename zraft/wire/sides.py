@@ -1,0 +1,79 @@
+"""Groups the statuses of nodes by cluster generation, to detect a split brain.
+
+The nodes of one generation form a side. Terms, indexes and members of two sides must not be compared.
+"""
+
+from collections.abc import Iterable, Mapping
+
+from msgspec.structs import replace
+
+from zraft.raft.types import NodeId, Role
+from zraft.wire.generations import LEAP_MIN, ORIGINAL, Side
+from zraft.wire.requests import Status
+
+
+def side_of(status: Status) -> Side:
+    """Return a node's view of its generation's leader and members; derive it for versions up to 0.11."""
+    if status.side is not None:
+        return status.side
+    is_heard = status.role == Role.LEADER or status.election_timer_ms < status.election_timeout_ms
+    return Side(ORIGINAL, status.leader if is_heard else None, tuple(status.members), commit_index=status.commit_index)
+
+
+def leading(statuses: Mapping[NodeId, Status]) -> Status | None:
+    """Return the status of the node that reports to be leader; with several, of the one in the newest term."""
+    leaders = (status for status in statuses.values() if status.role == Role.LEADER)
+    return max(leaders, key=lambda status: status.term, default=None)
+
+
+def main_side(statuses: Iterable[Status | None]) -> list[Status]:
+    """Return the statuses of the cluster's main generation: the newest with a leader, or else that could have one."""
+    known = [status for status in statuses if status is not None]
+    if len({status.generation for status in known}) <= 1:
+        return known
+    best = max(known, key=lambda each: (bool(side_of(each).leader), not each.stays_out, each.generation))
+    return [status for status in known if status.generation == best.generation]
+
+
+def split_brain(statuses: Mapping[NodeId, Status | None]) -> list[Side]:
+    """Return the related sides that each have a leader, newest first; empty unless there are several."""
+    known = [status for status in statuses.values() if status is not None]
+    # A leader knows its side best, so it comes last.
+    serving = sorted((each for each in known if side_of(each).leader), key=lambda each: each.role == Role.LEADER)
+    sides = {rival.generation: rival for each in known for rival in each.rivals}
+    for each in serving:
+        if each.rivals or each.generation in sides or any(_are_rivals(each, other) for other in serving):
+            sides[each.generation] = side_of(each)
+    if len(sides) > 1:
+        return [sides[generation] for generation in sorted(sides, reverse=True)]
+    unmarked = ([side_of(new), side_of(old)] for new in serving for old in serving if _is_unmarked(new, old))
+    return next(unmarked, []) or _forks(serving)
+
+
+def _forks(serving: list[Status]) -> list[Side]:
+    """Return two sides with different leaders in one term, first one that does not know the other's leader."""
+    sides = {side_of(each).leader: replace(side_of(each), term=each.term) for each in serving}
+    pairs = [(one, other) for one in sides.values() for other in sides.values() if one.is_related(other.disk_ids)]
+    pairs += [(side_of(each), rival) for each in serving for rival in each.rivals]
+    forks = [[one, other] for one, other in pairs if one.is_fork_of(other)]
+    return min(forks, key=lambda pair: pair[1].leader in pair[0].members, default=[])
+
+
+def _are_rivals(one: Status, other: Status) -> bool:
+    """Return whether two nodes are of different but related generations.
+
+    Version 0.11 reports no disk ids, so there a shared secret decides.
+    """
+    if one.generation == other.generation:
+        return False
+    if one.side is None or other.side is None:
+        return not {*one.secrets}.isdisjoint(other.secrets)
+    return one.side.is_related(other.side.disk_ids)
+
+
+def _is_unmarked(new: Status, old: Status) -> bool:
+    """Return whether `new` was recovered by version 0.11, which does not mark a new generation.
+
+    To the old leader, such a node has lost its data, and its term has leapt.
+    """
+    return new.node in old.lost_data and new.term > old.term + LEAP_MIN // 2
