@@ -12,7 +12,7 @@ from tests.cluster.statuses import status
 from zraft.client.observe import drift
 from zraft.cluster.unapplied import unapplied_edits
 from zraft.config.effective import Report, settings_of
-from zraft.config.job.definition import Hook, Mode, ShellLine
+from zraft.config.job.definition import Hook, Mode, ShellLine, settings_in
 from zraft.config.loading import load_file_alone
 from zraft.hooks.deciding.restartpolicy import RestartPolicy
 from zraft.job import bundled, compare
@@ -51,6 +51,8 @@ def answer(name, config, *, release="r1", priority=1, has_script=True):
         ("env_file", {"variables": "A=1\nB=hunter2\n"}),
         ("env_file", {"leader": {"env_file": None}}),
         ("check", {"check": {"run": ["/bin/true"]}}),
+        ("mode", {"leader": {"mode": "oneshot"}}),
+        ("follower.command", {"follower": {"run": ["/stop"], "timeout_ms": 5}}),
         ("grace", {"grace_ms": 900}),
     ],
 )
@@ -151,3 +153,45 @@ def test_same_check_with_other_rules_differs(tmp_path):
     everywhere = saved(tmp_path / "a", check={"run": ["/bin/true"]})
     beside_job = saved(tmp_path / "b", check={"run": ["/bin/true"], "only_leader": True})
     assert "check (n1 vs n2)" in drift.job_warning({"n1": answer("n1", everywhere), "n2": answer("n2", beside_job)})
+
+
+def pair_of(tmp_path, one, other):
+    return {name: answer(name, saved(tmp_path / name, **job)) for name, job in (("n1", one), ("n2", other))}
+
+
+@pytest.mark.parametrize("field", sorted({*settings_in(Hook())} - {"cwd", "env", "env_file", "mode"}))
+def test_each_setting_of_a_hook_is_compared_unless_a_node_lacks_it(tmp_path, field):
+    """A comparison left one setting out, and reported no change, in supercheck-io/supercheck#298."""
+    service = {"leader": {"mode": "service"}}
+    answers = pair_of(tmp_path, service, service)
+    answers["n1"].settings["settings"][f"hooks.leader.{field}"] = ["other", "default", ""]
+    assert f": {field} (n1 vs n2);" in drift.job_warning(answers)
+    del answers["n2"].settings["settings"][f"hooks.leader.{field}"]
+    assert drift.job_warning(answers) == ""
+
+
+def test_outdated_stop_script_is_named(tmp_path):
+    answers = pair_of(tmp_path, {"follower": {"run": ["/stop", "old"]}}, {"follower": {"run": ["/stop", "new"]}})
+    assert "follower.command (n1 vs n2)" in drift.job_warning(answers)
+
+
+def test_variable_of_the_same_name_is_compared_but_not_shown(tmp_path):
+    """Only names were compared in Systemorph/MeshWeaver#3214, and a secret was printed in go-to-k/cdkd#2952."""
+    answers = pair_of(tmp_path, *({"follower": {"run": ["/stop"], "env": {"A": f"hunter{each}"}}} for each in "12"))
+    assert "follower.env (" in drift.job_warning(answers)
+    assert "hunter" not in repr(answers)
+
+
+def test_default_equals_the_same_value_written_out(tmp_path):
+    """A setting that was left out was not shown as its default in supabase/cli#6295."""
+    implied = {"leader": {"on_success": "restart"}, "follower": "/stop"}
+    written = {
+        "leader": {"on_success": "restart", "mode": "service"},
+        "follower": {"run": ["/stop"], "timeout_ms": 60_000},
+    }
+    assert drift.job_warning(pair_of(tmp_path, implied, written)) == ""
+
+
+def test_settings_of_the_host_may_differ(tmp_path):
+    """What was meant to differ was reported as drift for ever before zeroclaw-labs/zeroclaw#8704."""
+    assert drift.job_warning(pair_of(tmp_path, {"kill_margin_ms": 900, "check_permissions": False}, {})) == ""

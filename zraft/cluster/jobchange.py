@@ -30,7 +30,8 @@ from zraft.errors import ConfigError, ZraftError
 from zraft.hooks.checking import preflight
 from zraft.job import savedjob
 from zraft.job.checking.jobshell import record_of, unset_variables
-from zraft.job.savedjob import Difference, Values
+from zraft.job.compare import Values, differing_keys, reported_values
+from zraft.job.savedjob import Difference
 from zraft.job.state import addresses
 from zraft.job.state.jobstate import job_state
 from zraft.raft.types import NodeId
@@ -175,7 +176,7 @@ def _with_addresses(file: Path, text: str, edit: JobEdit, texts: Sequence[str], 
 
 
 def _part(key: str) -> str:
-    return key.split(".")[1]
+    return key.removeprefix("hooks.").partition(".")[0]
 
 
 def outdated(change: Change, reports: Mapping[NodeId, effective.Report]) -> dict[NodeId, list[str]]:
@@ -183,10 +184,10 @@ def outdated(change: Change, reports: Mapping[NodeId, effective.Report]) -> dict
 
     Raises `ConfigError` if a flag or variable of a node would beat the change.
     """
-    wanted = effective.settings_of(change.after)
+    wanted = reported_values(effective.report_of(change.after))
     found = {}
     for name, report in reports.items():
-        keys = [key for key, _, _ in effective.differences(report.settings, wanted) if key.startswith("hooks.")]
+        keys = differing_keys(reported_values(report), wanted)
         overrides = {
             _part(key): each.origin
             for key, each in report.settings.items()
@@ -195,7 +196,7 @@ def outdated(change: Change, reports: Mapping[NodeId, effective.Report]) -> dict
         for part in map(_part, keys):
             if part in overrides and part in change.parts:
                 raise _beaten(name, part, overrides[part], report)
-        keys = [key.removeprefix("hooks.") for key in keys if _part(key) not in overrides]
+        keys = [key for key in keys if _part(key) not in overrides]
         if "path" in change.new and report.path_checksum not in (None, jobrecord.checksum(change.new["path"])):
             keys.append("path")
         if keys:

@@ -11,11 +11,12 @@ from collections.abc import Iterator, Mapping
 from enum import Enum, auto
 from typing import NamedTuple
 
-from zraft.config.effective import Report, Setting
-from zraft.config.job.definition import Arguments, Command, Script
+from zraft.config.effective import Report
+from zraft.config.job.definition import Arguments, Command, Mode, mode_of
 from zraft.hooks.deciding.debts import Debt
 from zraft.hooks.guard.scriptlease import CLEANERS
 from zraft.job import bundled
+from zraft.job.compare import reported_job
 from zraft.raft.types import NodeId
 from zraft.system.links import as_it_stood, left_releases
 from zraft.wire.decoding import convert
@@ -107,8 +108,10 @@ def _old_service(node: NodeId, fate: Fate, cleaner: _Script, links: str) -> OldS
 
 
 def _may_be_pair(report: Report) -> bool:
-    mode = report.settings.get("hooks.leader.mode", Setting()).value
-    return mode in (None, "oneshot") and _script(report, "leader") is not None and _cleaner(report) is not None
+    leader = reported_job(report).leader
+    if leader is None or not bundled.is_own(leader):
+        return False
+    return mode_of(leader) in (None, Mode.ONESHOT) and _cleaner(report) is not None
 
 
 def _cleaner(report: Report) -> _Script | None:
@@ -117,9 +120,7 @@ def _cleaner(report: Report) -> _Script | None:
 
 def _script(report: Report, event: str) -> _Script | None:
     """Return the user's own script for an event."""
-    script = Script.parse(report.settings.get(f"hooks.{event}.run", Setting()).value or ())
-    if script.command is None or bundled.is_default(script):
+    script = reported_job(report).scripts.get(event)
+    if script is None or script.command is None or bundled.is_default(script):
         return None
-    cwd = report.settings.get(f"hooks.{event}.cwd", Setting()).value
-    env_file = report.settings.get(f"hooks.{event}.env_file", Setting()).value
-    return _Script(event, script.command, cwd or os.path.dirname(report.file), env_file)
+    return _Script(event, script.command, script.cwd or os.path.dirname(report.file), script.env_file)

@@ -89,6 +89,11 @@ def settings_of(config: Config, node: NodeId | None = None) -> dict[str, Setting
     return found
 
 
+def report_of(config: Config) -> Report:
+    """Return what a node would report of these settings."""
+    return Report(config.path, settings_of(config))
+
+
 def differences(before: Mapping[str, Setting], after: Mapping[str, Setting]) -> Iterator[tuple[str, Setting, Setting]]:
     """Yield each key whose values differ, with both. A key that only one side has counts unless it is a default."""
     for key in {**before, **after}:

@@ -1,56 +1,138 @@
-"""Compares the jobs of the nodes that may run one. No I/O.
+"""Compares jobs: the saved one with an edit, a node's with its file, and those of several hosts. No I/O.
 
-Variables are compared by their checksums. What a node cannot tell, such as the release in 0.16, is no difference.
+All three go over every field of `Job`, so a new field is compared without further code. Nodes report variables only as
+checksums. What a node cannot tell, such as a field that its version lacks, is no difference.
 """
 
 import os
 import re
 import shlex
-from collections.abc import Iterator, Mapping, Sequence
-from enum import StrEnum
-from typing import NamedTuple
+from collections.abc import Collection, Iterator, Mapping, Sequence
+from contextlib import suppress
+from typing import Any, NamedTuple
 
+from msgspec.structs import asdict
+
+from zraft.config import HookCheck, HookProgram, Hooks
 from zraft.config.effective import Report, Setting
-from zraft.config.job.definition import Script
+from zraft.config.job.definition import Command, Job, ShellLine, mode_of, settings_in
 from zraft.config.places import RUN_DIRECTORY
+from zraft.config.schema import PROGRAMS
+from zraft.config.upoptions import DEFAULT_OF_UP
 from zraft.raft.types import NodeId
 
+Values = dict[str, Any]
+"""The fields of a job, by keys such as ``leader.mode``."""
+UNKNOWN = object()
+"""The value of a field that a node does not report."""
+MAY_DIFFER_BETWEEN_HOSTS = (
+    # Each host has its own paths. The content of that file is compared.
+    "cwd",
+    "env_file",
+    # They may name the host's interface, so `zraft.job.state.addresses` compares them.
+    "floating_ips",
+    # These describe the host, and not the job.
+    "yield_after_ms",
+    "kill_margin_ms",
+    "clock_drift_max",
+    "check_permissions",
+)
+_IN_FILE = "env_file_variables"
 
-class Aspect(StrEnum):
-    """What may differ between two jobs."""
 
-    COMMAND = "command"
-    ENV = "env"
-    ENV_FILE = "env_file"
-    CHECK = "check"
-    GRACE = "grace"
-    RELEASE = "release"
+def differing_keys(one: Values, other: Values, *, but: Collection[str] = ()) -> list[str]:
+    """Return the keys in which two jobs differ, apart from the fields that `but` names."""
+    return [
+        key
+        for key in one | other
+        if key.rpartition(".")[2] not in but
+        if one.get(key) is not UNKNOWN and other.get(key) is not UNKNOWN and one.get(key) != other.get(key)
+    ]
+
+
+def values_of(job: Job) -> Values:
+    """Return all fields of a job, without those of its scripts that have their defaults."""
+    values = {}
+    for event, script in job.scripts.items():
+        default = asdict(type(script)()) | {"as_written": script.as_written}
+        values |= {f"{event}.{name}": value for name, value in asdict(script).items() if value != default[name]}
+    return values | {name: value for name, value in asdict(job).items() if name not in PROGRAMS}
+
+
+# -- the job with which a node runs ------------------------------------------------------------------------------------
+
+
+def reported_job(report: Report) -> Job:
+    """Return the job of a node, without the values of variables, and without the samples of ``cluster up``."""
+    fields = _reported_fields(report, "hooks", Hooks)
+    for event in PROGRAMS:
+        run = _setting(report, f"{event}.run")
+        if run.value and run.origin != DEFAULT_OF_UP:
+            kind = HookCheck if event == "check" else HookProgram
+            fields[event] = kind(**_reported_fields(report, f"hooks.{event}", kind) | {"run": tuple(run.value)})
+    return Job.of(Hooks(**fields))
+
+
+def reported_values(report: Report) -> Values:
+    """Return the same as values, with the mode and the timeouts that count, and checksums for the variables."""
+    job = reported_job(report)
+    values = values_of(job)
+    names = [name for name in Job.__struct_fields__ if name not in PROGRAMS]
+    for event, script in job.scripts.items():
+        file = _setting(report, f"{event}.env_file")
+        values[f"{event}.env"] = _setting(report, f"{event}.env").checksum or None
+        values[f"{event}.{_IN_FILE}"] = UNKNOWN if file.is_unread_file else file.checksum or None
+        if event != "leader":
+            values[f"{event}.timeout_ms"] = script.timeout_ms or job.timeout_ms
+        names += [f"{event}.{name}" for name in settings_in(script)]
+    if job.leader is not None:
+        values["leader.mode"] = mode_of(job.leader)
+    return values | {name: UNKNOWN for name in names if f"hooks.{name}" not in report.settings}
+
+
+def _reported_fields(report: Report, prefix: str, kind: type[Hooks | HookProgram | HookCheck]) -> dict[str, Any]:
+    found = {name: report.settings.get(f"{prefix}.{name}", Setting()).value for name in kind.__struct_fields__}
+    return {name: value for name, value in found.items() if value is not None}
+
+
+def _setting(report: Report, key: str) -> Setting:
+    return report.settings.get(f"hooks.{key}", Setting())
+
+
+# -- several hosts -----------------------------------------------------------------------------------------------------
 
 
 class Difference(NamedTuple):
     """An aspect in which nodes differ."""
 
-    aspect: Aspect
+    aspect: str
+    """Such as ``mode`` or ``follower.command``. The values are those of ``zraft job status --json``."""
     groups: list[list[NodeId]]
     """The nodes of each group agree."""
 
 
-_CHECK_FIELDS = ("only_leader", "only_one", "required", "interval_ms", "timeout_ms", "start_period_ms", "rise", "fall")
+class _Host(NamedTuple):
+    values: Values
+    file: str
+
+    @classmethod
+    def of(cls, report: Report) -> "_Host":
+        return cls(reported_values(report) | {"release": report.release or UNKNOWN}, report.file)
 
 
 def differences(reports: Mapping[NodeId, Report]) -> Iterator[Difference]:
     """Yield each aspect in which the jobs of these nodes differ."""
-    for aspect in Aspect:
+    hosts = {name: _Host.of(reports[name]) for name in sorted(reports)}
+    apart = {(one, other): _aspects(hosts[one], hosts[other]) for one in hosts for other in hosts if one < other}
+    for aspect in dict.fromkeys(aspect for each in apart.values() for aspect in each):
         groups: list[list[NodeId]] = []
-        for name in sorted(name for name in reports if _is_known(aspect, reports[name])):
-            for group in groups:
-                if any(_agree(aspect, reports[name], reports[other]) for other in group):
-                    group.append(name)
-                    break
-            else:
-                groups.append([name])
-        if len(groups) > 1:
-            yield Difference(aspect, groups)
+        # A node that differs from none of the others cannot tell.
+        for name in sorted({name for pair, aspects in apart.items() if aspect in aspects for name in pair}):
+            group = next((each for each in groups if all(aspect not in apart[other, name] for other in each)), [])
+            if not group:
+                groups.append(group)
+            group.append(name)
+        yield Difference(aspect, groups)
 
 
 def warning(reports: Mapping[NodeId, Report]) -> str:
@@ -66,68 +148,59 @@ def warning(reports: Mapping[NodeId, Report]) -> str:
     )
 
 
-def _group_text(aspect: Aspect, group: Sequence[NodeId], report: Report) -> str:
+def _group_text(aspect: str, group: Sequence[NodeId], report: Report) -> str:
+    job = reported_job(report)
+    shown = {"release": report.release, "grace": f"{job.grace_ms / 1_000:g} s"}
+    if job.leader is not None:
+        shown["mode"] = mode_of(job.leader) or "none"
     names = " ".join(group)
-    if aspect is Aspect.RELEASE:
-        return f"{report.release} on {names}"
-    if aspect is Aspect.GRACE:
-        return f"{_setting(report, 'grace_ms').value / 1_000:g} s on {names}"
-    return names
+    return f"{shown[aspect]} on {names}" if aspect in shown else names
 
 
-def _setting(report: Report, key: str) -> Setting:
-    return report.settings.get(f"hooks.{key}", Setting())
+def _aspects(one: _Host, other: _Host) -> list[str]:
+    """Return in what two hosts differ. Of a script that only one has, that is only the command."""
+    found = []
+    for key in differing_keys(one.values, other.values, but=MAY_DIFFER_BETWEEN_HOSTS):
+        event, _, name = key.rpartition(".")
+        if name == "command":
+            differs = not _is_same_command(event, one, other)
+        else:
+            differs = (f"{event}.command" in one.values) == (f"{event}.command" in other.values)
+        if differs:
+            found.append(_aspect_of(key))
+    return found
 
 
-def _is_known(aspect: Aspect, report: Report) -> bool:
-    if aspect is Aspect.RELEASE:
-        return report.release is not None
-    return aspect is not Aspect.ENV_FILE or not _setting(report, "leader.env_file").is_unread_file
+def _aspect_of(key: str) -> str:
+    if key.startswith("check."):
+        return "check"
+    return "grace" if key == "grace_ms" else key.removeprefix("leader.").replace(_IN_FILE, "env_file")
 
 
-def _agree(aspect: Aspect, one: Report, other: Report) -> bool:
-    match aspect:
-        case Aspect.COMMAND:
-            return _is_same_command("leader", one, other)
-        case Aspect.ENV | Aspect.ENV_FILE:
-            return _setting(one, f"leader.{aspect}").checksum == _setting(other, f"leader.{aspect}").checksum
-        case Aspect.CHECK:
-            keys = {f"hooks.check.{name}" for name in _CHECK_FIELDS} & one.settings.keys() & other.settings.keys()
-            has_same_rules = all(one.settings[key].value == other.settings[key].value for key in keys)
-            return has_same_rules and _is_same_command("check", one, other)
-        case Aspect.GRACE:
-            return _setting(one, "grace_ms").equals(_setting(other, "grace_ms"))
-        case Aspect.RELEASE:
-            return one.release == other.release
-
-
-def _is_same_command(event: str, one: Report, other: Report) -> bool:
+def _is_same_command(event: str, one: _Host, other: _Host) -> bool:
     """Return whether two scripts have the same words, apart from the directories in which they are installed."""
-    words = _words(one, event)
-    others = _words(other, event)
+    words = _words(one.values.get(f"{event}.command"))
+    others = _words(other.values.get(f"{event}.command"))
     return len(words) == len(others) and all(
         _forms(word, one, event) & _forms(counterpart, other, event)
         for word, counterpart in zip(words, others, strict=True)
     )
 
 
-def _words(report: Report, event: str) -> list[str]:
-    """Return the user's command, without floating IPs, and with only the name of a program that has a full path."""
-    script = Script.parse(_setting(report, f"{event}.run").value or ())
-    run = script.words
-    line = script.line
-    try:
-        words = [*run] if line is None else [*shlex.split(line.removeprefix("exec ")), *run[3:]]
-    except ValueError:  # A comment or a here-document has an open quote.
-        words = [*run]
+def _words(command: Command | None) -> list[str]:
+    """Return the words of a command, with only the name of a program that has a full path."""
+    words = [] if command is None else [command.program, *command.arguments]
+    if isinstance(command, ShellLine):
+        with suppress(ValueError):  # A comment or a here-document has an open quote.
+            words = [*shlex.split(command.line.removeprefix("exec ")), *command.parameters]
     if words and os.path.isabs(words[0]):
         words[0] = os.path.basename(words[0])
     return words
 
 
-def _forms(word: str, report: Report, event: str) -> set[str]:
+def _forms(word: str, host: _Host, event: str) -> set[str]:
     """Return a word as it is, and with its paths made relative to the script's directory and to the project."""
-    home = os.path.dirname(report.file)
+    home = os.path.dirname(host.file)
     project = os.path.dirname(home) if os.path.basename(home) == RUN_DIRECTORY else home
-    roots = filter(None, (_setting(report, f"{event}.cwd").value, project))
+    roots = filter(None, (host.values.get(f"{event}.cwd"), project))
     return {word, *(re.sub(rf"(?<![\w./-]){re.escape(root)}(?![\w.-])", ".", word) for root in roots)}

@@ -4,15 +4,14 @@ import os
 from typing import Any, NamedTuple
 
 from zraft.config import Config, read_env_file
-from zraft.config.job.definition import Check, Hook, Job, settings_in
+from zraft.config.job.definition import Check, Hook, Job
 from zraft.config.job.edit import NONE
 from zraft.config.job.jobrecord import JobRecord
 from zraft.errors import ConfigError
+from zraft.job import compare
 from zraft.job.checking.jobshell import programs_named
+from zraft.job.compare import Values
 from zraft.job.shellwords import simple_commands
-
-Values = dict[str, Any]
-"""By keys such as ``leader.mode``. Of variables, they have only the names."""
 
 
 class Difference(NamedTuple):
@@ -27,16 +26,20 @@ class Difference(NamedTuple):
 
 
 def values_of(settings: Config, record: JobRecord) -> Values:
-    """Return the job of a configuration, without the keys of scripts that have their defaults."""
+    """Return the job of a configuration for people and JSON. Of variables, that has only the names."""
     values: Values = {}
     job = Job.of(settings.hooks)
-    scripts = job.scripts
-    for event, script in scripts.items():
-        values |= {f"{event}.{name}": value for name, value in _keys_of(script, settings).items()}
+    for key, value in compare.values_of(job).items():
+        event, _, name = key.partition(".")
+        if name == "command":
+            values[key] = str(value)
+            values[f"{event}.cwd"] = os.path.dirname(settings.path)
+        elif name and name != "floating_ips":
+            values[key] = sorted(value) if name == "env" else value
     if call := job.floating_ips:
         values["floating_ips"] = [*call.addresses]
     values["grace_ms"] = settings.hooks.grace_ms
-    if record.path is not None and any(each.inherit_env for each in scripts.values()):
+    if record.path is not None and any(each.inherit_env for each in job.scripts.values()):
         values["path"] = record.path
         if program := _program(settings, record.path):
             values["program"] = program
@@ -45,8 +48,7 @@ def values_of(settings: Config, record: JobRecord) -> Values:
 
 def differences(old: Values, new: Values) -> list[Difference]:
     """Return the keys whose values differ. In a script that both have, a missing key counts as its default."""
-    keys = [key for key in new | old if old.get(key) != new.get(key)]
-    return [Difference(key, _value(old, key), _value(new, key)) for key in keys]
+    return [Difference(key, _value(old, key), _value(new, key)) for key in compare.differing_keys(new, old)]
 
 
 def shown(value: Any) -> str:
@@ -63,18 +65,6 @@ def _value(values: Values, key: str) -> Any:
     if key in values or f"{event}.command" not in values:
         return values.get(key)
     return getattr(Check() if event == "check" else Hook(), name, None)
-
-
-def _keys_of(script: Hook | Check, settings: Config) -> Values:
-    keys: Values = {}
-    if script.command is not None:
-        keys["command"] = str(script)
-        keys["cwd"] = os.path.dirname(settings.path)
-    default = type(script)()
-    for name, value in settings_in(script).items():
-        if value != getattr(default, name):
-            keys[name] = sorted(value) if name == "env" else value
-    return keys
 
 
 def _program(settings: Config, path: str) -> str | None:

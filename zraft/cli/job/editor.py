@@ -18,12 +18,13 @@ from zraft.cluster.jobchange import Change
 from zraft.cluster.oldservices import Fate, OldService, replaces_pair
 from zraft.cluster.restart import NothingRestarted
 from zraft.cluster.rundirectory import with_recorded_control
-from zraft.config.effective import Report, settings_of
+from zraft.config.effective import Report, report_of
 from zraft.config.endpoints import is_private
 from zraft.config.job.edit import JobEdit
 from zraft.config.members import with_members
 from zraft.errors import ZraftError
-from zraft.job.savedjob import Values, shown
+from zraft.job.compare import Values
+from zraft.job.savedjob import shown
 from zraft.job.state.jobstate import job_state
 from zraft.job.state.standbys import conditions_of
 from zraft.job.state.stopwords import since_text
@@ -110,9 +111,9 @@ class Editor:
         return outcome._replace(is_restarted=True, old_services=self._old_services(outcome))
 
     def _old_services(self, outcome: Outcome) -> list[OldService]:
-        saved_before = _report_of(outcome.change.before)
+        saved_before = report_of(outcome.change.before)
         before = {each.id: outcome.reports.get(each.id, saved_before) for each in self._settings.nodes}
-        return jobchange.old_services(self._settings, before, _report_of(outcome.change.after))
+        return jobchange.old_services(self._settings, before, report_of(outcome.change.after))
 
     def _plan(self, edit: JobEdit, floating_ips: Sequence[str]) -> Outcome:
         settings = self._settings
@@ -137,7 +138,7 @@ class Editor:
         needs_new_unit = job_fields(change.before) != job_fields(change.after)
         conditions = conditions_of(answers[name] for name in reports).values()
         may_be_up = job_state(answers).stop is None or any(each.owes_cleanup for each in conditions)
-        ends_pair = may_be_up and any(replaces_pair(each, _report_of(change.after)) for each in reports.values())
+        ends_pair = may_be_up and any(replaces_pair(each, report_of(change.after)) for each in reports.values())
         return outcome._replace(next_command=command, needs_new_unit=needs_new_unit, ends_running_pair=ends_pair)
 
     @property
@@ -196,11 +197,6 @@ class Editor:
             raise ZraftError("; ".join(each.text for each in services))
         for each in services:
             print_note(each.text)
-
-
-def _report_of(settings: config.Config) -> Report:
-    """Return what a node would report of these settings."""
-    return Report(settings.path, settings_of(settings))
 
 
 def _difference_lines(outcome: Outcome) -> Iterator[str]:

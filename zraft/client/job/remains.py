@@ -9,7 +9,7 @@ from enum import StrEnum, auto
 from typing import NamedTuple
 
 from zraft.client.observe import drift
-from zraft.config.effective import Setting
+from zraft.job.compare import reported_values
 from zraft.job.state.jobstate import Facts
 from zraft.job.state.standbys import conditions_of
 from zraft.raft.types import NodeId
@@ -90,5 +90,5 @@ def _has_run_start_script(name: NodeId, own: Condition, facts: Facts) -> bool:
         return own.lacks_cleanup and own.owes_cleanup
     run = facts.runs.get(name)  # A node of 0.17 tells only of its last run.
     report = drift.reports(facts.nodes.known).get(name)
-    mode = None if report is None else report.settings.get("hooks.leader.mode", Setting()).value
+    mode = None if report is None else reported_values(report).get("leader.mode")
     return own.has_script and run is not None and run.state is RunState.DONE and mode in (None, "oneshot")
