@@ -278,3 +278,12 @@ def test_random_commands_agree_with_a_model(job, here, seed):
         shown = job("show")
         assert {event: shown[event] for event in EVENTS.values() if shown[event]} == scripts, words
         assert shown["grace_ms"] == grace_ms
+
+
+def test_follower_timeout_is_saved_and_needs_a_follower_script(job):
+    job("set", "--leader-mode", "oneshot", "--leader-script", "./a")
+    with pytest.raises(ConfigError, match="add --follower-script"):
+        job("set", "--follower-timeout", "12")
+    job("set", "--follower-script", "./b", "--follower-timeout", "0.5")
+    job("set", "--follower-script", "./a")
+    assert job("show")["follower"]["timeout_ms"] == 500

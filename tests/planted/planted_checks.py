@@ -330,6 +330,7 @@ CHECKS = {
     ),
     "pairs": Check(_pytest("tests/job/test_job_pairs.py", "-k", "crash"), _failed_test),
     "forks": Check(_pytest("tests/replica/membership/test_replica_forks.py"), _failed_test),
+    "job-type": Check(_pytest("tests/job/test_job_definition.py", "tests/job/test_job_set_rules.py"), _failed_test),
     "paused-job": Check(_pytest("tests/job/test_job_paused.py"), _failed_test),
     "guesses": Check(_pytest("tests/cli/test_cli_guesses.py"), _failed_test),
     "edit": Check(_pytest("tests/job/test_job_hooklist.py"), _failed_test),

@@ -172,7 +172,9 @@ def _with_addresses(file: Path, text: str, edit: JobEdit, texts: Sequence[str], 
     of_cluster = {*Job.of(settings.hooks).ips}.union(*others.values()) if others else None
     if why := floatingip.why_taken(wanted, of_cluster):
         raise ConfigError(why)
-    return floatingip.with_hooks(text, settings, wanted, JobEdit(grace_s=edit.grace_s))
+    return floatingip.with_hooks(
+        text, settings, wanted, JobEdit(grace_s=edit.grace_s, follower_timeout_s=edit.follower_timeout_s)
+    )
 
 
 def _part(key: str) -> str:

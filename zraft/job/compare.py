@@ -52,7 +52,7 @@ def differing_keys(one: Values, other: Values, *, but: Collection[str] = ()) -> 
 
 def values_of(job: Job) -> Values:
     """Return all fields of a job, without those of its scripts that have their defaults."""
-    values = {}
+    values: Values = {}
     for event, script in job.scripts.items():
         default = asdict(type(script)()) | {"as_written": script.as_written}
         values |= {f"{event}.{name}": value for name, value in asdict(script).items() if value != default[name]}

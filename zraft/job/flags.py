@@ -31,6 +31,7 @@ def parse_flags(
     leader_check: str | None = None,
     start_period_s: float | None = None,
     grace_s: float | None = None,
+    follower_timeout_s: float | None = None,
     on_success: str | None = None,
     stop_signal: str | None = None,
     cwd: str | None = None,
@@ -55,8 +56,9 @@ def parse_flags(
         check=None if check is None else _check(check, "--check", here),
         leader_check=None if leader_check is None else _check(leader_check, "--leader-check", here),
         env_file=None if env_file is None else NONE if _is_none(env_file) else typed_path(env_file, shell),
-        start_period_s=None if start_period_s is None else _seconds(start_period_s, "--start-period", 0),
-        grace_s=None if grace_s is None else _seconds(grace_s, "--grace", 0.001),
+        start_period_s=_seconds(start_period_s, "--start-period", 0),
+        grace_s=_seconds(grace_s, "--grace", 0.001),
+        follower_timeout_s=_seconds(follower_timeout_s, "--follower-timeout", 0.001),
         on_success=None if on_success is None else _keyword(on_success, OnSuccess, "--on-success"),
         stop_signal=None if stop_signal is None else _stop_signal(stop_signal),
         cwd=None if cwd is None else Path(here),
@@ -116,8 +118,8 @@ def _checked(command: TypedLine, flag: str) -> TypedLine:
     return command
 
 
-def _seconds(seconds: float, flag: str, least: float) -> float:
-    if not least <= seconds <= _DAY_S:
+def _seconds(seconds: float | None, flag: str, least: float) -> float | None:
+    if seconds is not None and not least <= seconds <= _DAY_S:
         raise ConfigError(f"{flag}: must be from {least} to {_DAY_S} seconds")
     return seconds
 

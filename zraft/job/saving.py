@@ -15,6 +15,7 @@ from zraft.config.upoptions import Additions, Step, steps_of
 _NAMES = {
     "grace_s": "grace period in seconds",
     "start_period_s": "start period in seconds",
+    "follower_timeout_s": "timeout of the follower script in seconds",
     "mode": "leader mode",
     "env_file": "env_file of the scripts",
     "cwd": "cwd of the scripts",

@@ -60,6 +60,14 @@ Grace = Annotated[
         metavar="SECONDS", parser=durations.seconds(), help="Time of a script from SIGTERM to SIGKILL; default: 5."
     ),
 ]
+FollowerTimeout = Annotated[
+    float | None,
+    typer.Option(
+        metavar="SECONDS",
+        parser=durations.seconds(),
+        help="Time limit of the follower script; a oneshot waits so long for a lost host. Default: 60.",
+    ),
+]
 OnSuccess = Annotated[
     str | None,
     typer.Option(
@@ -88,6 +96,7 @@ class JobFlags(NamedTuple):
 
     leader_script: LeaderScript = None
     follower_script: FollowerScript = None
+    follower_timeout: FollowerTimeout = None
     leader_mode: LeaderMode = None
     check: Check = None
     leader_check: LeaderCheck = None
@@ -111,6 +120,7 @@ class JobFlags(NamedTuple):
             leader_check=self.leader_check,
             start_period_s=self.start_period,
             grace_s=self.grace,
+            follower_timeout_s=self.follower_timeout,
             on_success=self.on_success,
             stop_signal=self.stop_signal,
             cwd=self.cwd,

@@ -62,6 +62,7 @@ FLAGS = {
     "env_file": Flag("--script-env-file", "hooks.*.env_file"),
     "start_period_s": Flag("--start-period", "hooks.check.start_period_ms"),
     "grace_s": Flag("--grace", "hooks.grace_ms"),
+    "follower_timeout_s": Flag("--follower-timeout", "hooks.follower.timeout_ms"),
     "on_success": Flag("--on-success", "hooks.leader.on_success"),
     "stop_signal": Flag("--stop-signal", "hooks.leader.stop_signal"),
     "cwd": Flag("--cwd", "hooks.*.cwd"),
@@ -79,6 +80,7 @@ class JobEdit(msgspec.Struct, frozen=True):
     env_file: Path | Literal["none"] | None = None
     start_period_s: float | None = None
     grace_s: float | None = None
+    follower_timeout_s: float | None = None
     on_success: str | None = None
     stop_signal: str | None = None
     cwd: Path | None = None
@@ -167,7 +169,7 @@ class JobEdit(msgspec.Struct, frozen=True):
         new = _hook(job.follower, self.follower, rules, directory)
         if new is not None and rules is Rules.AFRESH and "follower" in self.new_scripts:
             new = _like_the_job(new, job.follower, job, leader)
-        return new
+        return new and replace(new, **_given(timeout_ms=_ms(self.follower_timeout_s)))
 
     def _check(self, job: Job, leader: Hook | None, rules: Rules, directory: str | None) -> Check | None:
         given = self.check or self.leader_check

@@ -2,6 +2,7 @@
 
 from zraft.config import Config
 from zraft.config.endpoints import host_of, is_private
+from zraft.config.job.edit import FLAGS
 from zraft.wire.scriptlease import HostLoss
 
 LONG_MS = 15_000
@@ -10,7 +11,9 @@ LONG_MS = 15_000
 
 def describe(loss: HostLoss) -> str:
     """Return the line for the start and for ``zraft status``."""
-    advice = f"; {loss.setting} counts most: zraft help failover" if loss.pause_ms > LONG_MS else ""
+    flag = FLAGS["follower_timeout_s"]
+    way = f"shorten it with {flag.name}" if loss.setting == flag.key else "zraft help failover"
+    advice = f"; {loss.setting} counts most: {way}" if loss.pause_ms > LONG_MS else ""
     return f"failover: the leader script pauses about {loss.pause_ms / 1_000:.1f} s after the loss of its host{advice}"
 
 
