@@ -195,3 +195,16 @@ def test_default_equals_the_same_value_written_out(tmp_path):
 def test_settings_of_the_host_may_differ(tmp_path):
     """What was meant to differ was reported as drift for ever before zeroclaw-labs/zeroclaw#8704."""
     assert drift.job_warning(pair_of(tmp_path, {"kill_margin_ms": 900, "check_permissions": False}, {})) == ""
+
+
+def test_shared_env_file_is_one_difference(tmp_path):
+    scripts = dict.fromkeys(("follower", "check"), {"run": ["/a"], "env_file": "../job.env"})
+    answers = pair_of(tmp_path, scripts, scripts | {"variables": "A=3"})
+    assert [each.aspect for each in compare.differences(drift.job_reports(answers))] == ["env_file"]
+
+
+def test_general_timeout_is_one_key_beside_the_file(tmp_path):
+    """A variable may set it, and ``job set`` excuses only that key."""
+    configs = (saved(tmp_path, follower="/stop", timeout_ms=each) for each in (7_000, 8_000))
+    values = [compare.reported_values(Report("", settings_of(each))) for each in configs]
+    assert compare.differing_keys(*values) == ["timeout_ms"]

@@ -108,6 +108,11 @@ def draft(
             "the saved hook stop runs in place of the new follower script when a node shuts down; if it does not stop"
             f" this service, change or remove hooks.stop in {file}, and restart the nodes"
         )
+    stop_ms = after.hooks.timeout_of("stop") if after.hooks.stop else None
+    if edit.follower_timeout_s and stop_ms and stop_ms > edit.follower_timeout_s * 1_000:
+        warnings.append(
+            f"a failover still allows for the longer timeout of the hook stop; set its timeout_ms in {file}"
+        )
     old_record = _saved_record(before)
     new_record = old_record
     if (record := record_of(shell, edit)) is not None:

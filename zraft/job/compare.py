@@ -37,7 +37,7 @@ MAY_DIFFER_BETWEEN_HOSTS = (
     "clock_drift_max",
     "check_permissions",
 )
-_IN_FILE = "env_file_variables"
+_IN_FILE = "env_file_content"
 
 
 def differing_keys(one: Values, other: Values, *, but: Collection[str] = ()) -> list[str]:
@@ -74,7 +74,7 @@ def reported_job(report: Report) -> Job:
 
 
 def reported_values(report: Report) -> Values:
-    """Return the same as values, with the mode and the timeouts that count, and checksums for the variables."""
+    """Return the same as values, with the mode that counts, and checksums for the variables."""
     job = reported_job(report)
     values = values_of(job)
     names = [name for name in Job.__struct_fields__ if name not in PROGRAMS]
@@ -82,8 +82,6 @@ def reported_values(report: Report) -> Values:
         file = _setting(report, f"{event}.env_file")
         values[f"{event}.env"] = _setting(report, f"{event}.env").checksum or None
         values[f"{event}.{_IN_FILE}"] = UNKNOWN if file.is_unread_file else file.checksum or None
-        if event != "leader":
-            values[f"{event}.timeout_ms"] = script.timeout_ms or job.timeout_ms
         names += [f"{event}.{name}" for name in settings_in(script)]
     if job.leader is not None:
         values["leader.mode"] = mode_of(job.leader)
@@ -117,7 +115,9 @@ class _Host(NamedTuple):
 
     @classmethod
     def of(cls, report: Report) -> "_Host":
-        return cls(reported_values(report) | {"release": report.release or UNKNOWN}, report.file)
+        job = reported_job(report)
+        timeouts = {f"{event}.timeout_ms": job.timeout_ms for event in job.scripts if event not in ("leader", "check")}
+        return cls(timeouts | reported_values(report) | {"release": report.release or UNKNOWN}, report.file)
 
 
 def differences(reports: Mapping[NodeId, Report]) -> Iterator[Difference]:
@@ -172,9 +172,11 @@ def _aspects(one: _Host, other: _Host) -> list[str]:
 
 
 def _aspect_of(key: str) -> str:
-    if key.startswith("check."):
+    if key.endswith(_IN_FILE):  # The scripts usually share one file.
+        return "env_file"
+    if key.startswith("check.") and key != "check.env":
         return "check"
-    return "grace" if key == "grace_ms" else key.removeprefix("leader.").replace(_IN_FILE, "env_file")
+    return "grace" if key == "grace_ms" else key.removeprefix("leader.")
 
 
 def _is_same_command(event: str, one: _Host, other: _Host) -> bool:
