@@ -4,6 +4,7 @@ import pytest
 
 from zraft.client.job.jobhistory import Ending, job_runs, last_move, why_ended
 from zraft.wire.events import Event, Publisher
+from zraft.wire.jobstop import StopView
 
 FAILED_CHECK = {"check_failure": "exit code 22", "check_output": "HTTP 503"}
 
@@ -128,3 +129,32 @@ def test_line_of_a_check_is_recorded_but_not_published():
     assert [each.data for each in recorded] == [FAILED_CHECK]
     seen = [*published, *publisher.recent(9), *publisher.recent(9, only_hooks=True)]
     assert [each.data for each in seen] == [{"check_failure": "exit code 22"}] * 3
+
+
+LEADS_AGAIN = event("b", 10, "role", 2, role="follower", leader="a")
+NEXT_LEADER = event("b", 20, "candidacy", 3, outcome="won", cause="transfer")
+
+
+@pytest.mark.parametrize("at_ms", [9_990, 10_300])
+def test_silent_leader_has_no_run_during_the_standing_stop(at_ms):
+    (run,) = job_runs([FOLLOWS, LEADS_AGAIN, NEXT_LEADER], has_job=True, stop=StopView(1, at_ms, 0, "migration"))
+    assert why_ended(run, with_output=False) == "stopped by command (migration)"
+
+
+def test_start_tells_of_the_stop_that_a_silent_leader_has_recorded():
+    start = event("b", 30, "job", 3, what="started", stopped_ms=9_990, stop_reason="")
+    runs = job_runs([FOLLOWS, LEADS_AGAIN, NEXT_LEADER, start, script(31, "started", "b", 3)])
+    assert [(run.term, run.ending) for run in runs] == [(1, Ending.STOPPED), (3, None)]
+
+
+def test_estimated_run_begins_after_the_stop_also_if_clocks_differ():
+    start = event("b", 12, "job", what="started", stopped_ms=5_000, stop_reason="")
+    (run,) = job_runs([start, LEADS_AGAIN], has_job=True)
+    assert run.started_ms == 12_000
+
+
+def test_stop_of_older_nodes_counts_only_if_its_end_is_known():
+    stop = event("b", 5, "job", what="stopped", reason="", ends_term=True)
+    events = [stop, LEADS_AGAIN, NEXT_LEADER]
+    assert [run.node for run in job_runs(events, has_job=True)] == ["a"]
+    assert job_runs([*events, event("b", 30, "job", 3, what="started")], has_job=True) == []

@@ -67,4 +67,4 @@ def test_busy_store_displaces_no_line_and_an_older_node_gets_a_note():
         node.publish("entry", index=index)
     assert len(Output({"a": list(node.recent(RECENT_MAX, only_hooks=True))}, []).lines) == 1
     (note,) = notes(Output({"a": list(node.recent(RECENT_MAX))}, []), [], wants_more=False)
-    assert "newest events of a" in note and "zraft cluster logs --scripts" in note
+    assert "older lines of a" in note and "zraft cluster logs --scripts" in note

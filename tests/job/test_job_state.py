@@ -49,7 +49,7 @@ def test_every_display_tells_the_same_phase(case):
     keys = as_keys(Report(job))
     assert (keys["phase"], keys["node"]) == (phase, node)
     headline, *rest = as_lines(Report(job))
-    assert headline.startswith(f"{phase} on {node}" if node else phase) and (in_verdict in rest[0] or not is_bad)
+    assert headline.startswith(f"{phase} on {node}" if node else phase) and (not is_bad or in_verdict in rest[0])
 
     verdict = judge(statuses)
     assert verdict.level == level and in_verdict in " ".join(verdict.lines())

@@ -173,7 +173,10 @@ def up(
     began = monotonic()
     ready = launch.detach(prepared, timeout_s=timeout, process_start_ms=began_ms, progress=say if steps else None)
     print(ready, *scriptnotes.output_lines(prepared.settings, where), *steps, sep="\n", flush=True)
-    if wait and (line := launch.await_script(prepared.settings, began, timeout, where)):
+    if not wait:
+        for note in launch.stop_notes(prepared.settings, where):
+            print_note(note)
+    elif line := launch.await_script(prepared.settings, began, timeout, where):
         print(line)
 
 

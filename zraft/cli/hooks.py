@@ -26,8 +26,9 @@ from zraft.client.observe.leader import Leader, find_leader
 from zraft.client.observe.roles import resolve_role
 from zraft.client.transport.status import refreshed
 from zraft.cluster.localrecords import LocalRecords
+from zraft.cluster.unapplied import edited_samples
 from zraft.config import Config
-from zraft.config.job.definition import Job, Mode, settings_in
+from zraft.config.job.definition import Job, Mode, Script, settings_in
 from zraft.config.job.jobrecord import JobRecord
 from zraft.config.schema import HOOK_EVENTS
 from zraft.errors import ConfigError, Unavailable
@@ -35,6 +36,7 @@ from zraft.hooks.deciding.handover import parts, sentence, waits_ms
 from zraft.hooks.deciding.restartpolicy import OnFailure
 from zraft.hooks.deciding.startstop import describe_bound
 from zraft.hooks.programs import HookSettings, Program, RunContext, hook_settings, run_order
+from zraft.job import bundled
 from zraft.job.checking.shellcheck import check_commands
 from zraft.job.checking.startcheck import check_hooks, with_bundled
 from zraft.system import family
@@ -105,6 +107,7 @@ def _of_running_nodes(config: Config, settings: HookSettings) -> list[str]:
     reports = drift.reports(answers)
     advice = drift.by_text({name: [each.advice] for name, each in reports.items() if each.advice})
     lines = [one_line(f"{names}: {text}") for text, names in (differing | advice).items()]
+    lines += edited_samples(config, answers)
     return lines if reports else [*filter(None, [describe_bound(settings)])]
 
 
@@ -121,7 +124,7 @@ def _as_text(config: Config, settings: HookSettings) -> Iterator[str]:
         if program is not None:
             yield f"{event}: {'; '.join(_properties(config, event, program))}"
         elif event in ("leader", "follower"):
-            yield f"{event}: no program (zraft cluster up uses a script that comes with zraft)"
+            yield f"{event}: no program (zraft cluster up uses {_sample_text(event)})"
     found = Job.of(config.hooks).check
     if found is not None:
         given = "required; " if found.required else ""
@@ -136,6 +139,12 @@ def _as_text(config: Config, settings: HookSettings) -> Iterator[str]:
             f"check: {shlex.join(found.argv)}; every {found.interval_ms:,} ms, timeout {found.timeout_ms:,} ms; unfit"
             f" after {found.fall} failures in a row, fit after {found.rise} successes; {given}{_owner(found.program)}"
         )
+
+
+def _sample_text(event: str) -> str:
+    sample = bundled.DIRECTORY / f"{event}.sh"
+    is_edited = sample.is_file() and not bundled.is_default(Script.parse([str(sample)]))
+    return f"the edited sample {sample}" if is_edited else "a script that comes with zraft"
 
 
 def _properties(config: Config, event: str, program: Program) -> Iterator[str]:

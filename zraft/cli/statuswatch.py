@@ -20,8 +20,10 @@ from zraft.client.observe.noticewords import Messages
 from zraft.client.transport.keptchannels import Kept
 from zraft.config import Config
 from zraft.errors import AccessDenied, ClusterReplaced, ConfigError, ZraftError
+from zraft.job.state.jobstate import job_state
 from zraft.text import one_line
 from zraft.wire import splitbrain
+from zraft.wire.jobstop import StopView
 
 LOOK_EVERY_MS = 500
 COMMAND_LIMIT_MS = 20_000
@@ -62,6 +64,7 @@ class WatchedCluster:
         self._config: Config | None = None
         """With the members that the nodes have named since."""
         self._last: Sight | None = None
+        self._stop: StopView | None = None
 
     def look(self) -> Sight:
         """Return how the cluster is. A wrong configuration or key is an error at first, and later a thing to report."""
@@ -81,7 +84,7 @@ class WatchedCluster:
         """Return the runs of the job; none if they cannot be read, since the message matters more than its cause."""
         assert self._config is not None, "a node has answered"
         try:
-            return read_job_runs(self._config, timeout_s=self._timeout_s, has_job=True).runs
+            return read_job_runs(self._config, timeout_s=self._timeout_s, has_job=True, stop=self._stop).runs
         except ZraftError as error:
             _warn(f"cannot read why the job has moved: {error}")
             return []
@@ -96,6 +99,7 @@ class WatchedCluster:
         if self._config is None:
             return _out_of_reach(f"there is no {places(self._config_file)[0]} yet")
         self._config, answers = ask_patiently(self._config, 0, self._timeout_s)
+        self._stop = job_state(answers).stop
         splitbrain.forget()
         return sight_of(answers, processes_behind(self._config, answers))
 

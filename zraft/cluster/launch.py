@@ -30,6 +30,7 @@ from zraft.cluster.scriptnotes import logs_output, unread_variables
 from zraft.config import Config
 from zraft.config.edit import keep_copy
 from zraft.config.environment import read_text
+from zraft.config.job.definition import Job
 from zraft.config.job.edit import JobEdit
 from zraft.config.machinelist import Choice
 from zraft.config.nodelist import has_own_gateway
@@ -40,10 +41,12 @@ from zraft.errors import ConfigError, StorageError, Unavailable, ZraftError
 from zraft.files import Lock, LockWatch, Release
 from zraft.hooks.checking import hostloss
 from zraft.hooks.running import echo
-from zraft.job import saving, startnotes
+from zraft.job import bundled, saving, startnotes
 from zraft.job.checking import jobshell, summary
 from zraft.job.checking.jobshell import record_of
 from zraft.job.checking.processsearch import search_warnings
+from zraft.job.state.jobstate import job_state
+from zraft.job.state.stopwords import since_text
 from zraft.logwriter import RotatingFile
 from zraft.namedfiles import is_special
 from zraft.supervisor.control import ControlClient, Reply, error_of, listens
@@ -337,6 +340,20 @@ def detach(
     seconds = (boot_ms() - process_start_ms) / 1_000
     lines = [reply.message if found is None else ready_text(settings, found, seconds), *gateways]
     return "\n".join(lines)
+
+
+def stop_notes(settings: Config, where: str) -> list[str]:
+    """Return a note if the cluster has started, but a stop keeps its job from running."""
+    leader = Job.of(settings.hooks).leader
+    if leader is None or bundled.is_default(leader):
+        return []
+    try:
+        stop = job_state(ask_all(settings)[1]).stop
+    except ZraftError as error:
+        return [f"cannot ask whether the job is stopped: {error}"]
+    if stop is None:
+        return []
+    return [f"the job is stopped {since_text(stop)}, and no job runs until: zraft job start {where}".rstrip()]
 
 
 def await_script(settings: Config, began: float, timeout_s: float, where: str) -> str:

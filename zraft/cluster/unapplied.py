@@ -7,6 +7,7 @@ from zraft.config import Config
 from zraft.config.effective import Report
 from zraft.config.job.definition import Script
 from zraft.job import bundled
+from zraft.raft.types import NodeId
 from zraft.text import one_line
 from zraft.wire.requests import Status
 
@@ -14,10 +15,20 @@ from zraft.wire.requests import Status
 def unapplied_edits(config: Config, answers: drift.Answers) -> list[str]:
     """Return a note for each such edit, with the nodes that lack it."""
     found = drift.file_warnings(config, answers, is_job_restart=True)
+    return _notes(found) + edited_samples(config, answers)
+
+
+def edited_samples(config: Config, answers: drift.Answers) -> list[str]:
+    """Return a note on the nodes that take the leader script for the sample, although it has been edited."""
+    found = {}
     for name, report in drift.local_reports(config, answers).items():
         if file := _edited_sample(answers[name], report):
             fix = drift.restart_advice(report)
-            found[name].append(f"the sample script {file} was edited after the start; to make it the job: {fix}")
+            found[name] = [f"the sample script {file} was edited after the start; to make it the job: {fix}"]
+    return _notes(found)
+
+
+def _notes(found: dict[NodeId, list[str]]) -> list[str]:
     return [f"{names}: {one_line(text)}" for text, names in drift.by_text(found).items()]
 
 

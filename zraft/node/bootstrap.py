@@ -156,7 +156,8 @@ def every_second(log: Callable[[str], None], now_s: Callable[[], float] = time.m
 
 def event_file(config: Config, node_id: NodeId) -> EventFile:
     """Open the node's event file. Problems with it are logged, and do not stop the node."""
-    return EventFile(OsFileSystem(config.data_directory(node_id) / "events"), lambda line: logger.warning("{}", line))
+    fs = OsFileSystem(config.data_directory(node_id) / "events")
+    return EventFile(fs, lambda line: logger.warning("{}", line), logsinks.earlier_output)
 
 
 def python_version() -> str:

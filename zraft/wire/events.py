@@ -28,6 +28,8 @@ PERIODIC = frozenset(("status", "heartbeat"))
 """Frequent kinds: only the newest event of each is kept in memory."""
 CHECK_OUTPUT = "check_output"
 """The key of `data` with the last line of a failed health check. It is confidential, so only the event file has it."""
+EARLIER_OUTPUT = ("earlier_output",)
+"""As the kinds of `requests.PastEvents`, this asks for an `EarlierOutput` in place of a page."""
 RECENT_MAX = 1_000
 """Events that a node keeps in memory for late subscribers, not counting the periodic kinds."""
 
@@ -56,6 +58,25 @@ class Event(msgspec.Struct, frozen=True):
     def topic(self) -> bytes:
         """The value that subscribers filter by: ``node/kind``."""
         return f"{self.node}/{self.kind}".encode()
+
+
+class EarlierLine(msgspec.Struct, frozen=True, array_like=True):
+    """A line that the script of a hook `event` has printed."""
+
+    at_ms: int
+    event: str
+    text: str
+
+
+class EarlierOutput(msgspec.Struct, frozen=True):
+    """The last lines that the user's scripts have printed before the node's process started, oldest first.
+
+    Nodes up to 0.17 answer with an empty page of events, which reads as the defaults.
+    """
+
+    lines: list[EarlierLine] = []
+    is_whole: bool = False
+    """Whether no earlier line is missing."""
 
 
 def is_recorded(event: Event) -> bool:

@@ -22,6 +22,15 @@ def other_cluster(settings: Config) -> list[Config]:
     """Return the configuration of the clone, unless it is missing, invalid, or that of `settings`."""
     if not (settings.path and CHECKOUT.exists()) or CHECKOUT.samefile(settings.path):
         return []
+    return _checkout()
+
+
+def checkout_runs() -> bool:
+    """Return whether the cluster of the clone runs, as under the Procfile."""
+    return CHECKOUT.exists() and any(map(_runs_here, _checkout()))
+
+
+def _checkout() -> list[Config]:
     try:
         return [config.load(CHECKOUT, on_unknown=lambda _: None)]
     except ConfigError:  # It may be the file of another program.

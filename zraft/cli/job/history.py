@@ -7,7 +7,7 @@ from typing import Any
 
 from zraft.cli.common.historytable import Columns, print_history
 from zraft.cli.common.options import AsJson, ConfigFile, Timeout
-from zraft.cli.common.streams import print_note
+from zraft.cli.common.streams import print_note, print_wrapped
 from zraft.cli.common.target import find_config
 from zraft.cli.common.terminal import Line
 from zraft.client.job.jobhistory import JobRun, read_job_runs, why_ended
@@ -29,16 +29,17 @@ def history(config_file: ConfigFile = None, timeout: Timeout = 2.0, as_json: AsJ
     reason has the last line that the script or the check printed. A start script's run lasts while it is in effect.
 
     A time with ~ is an estimate. If a node does not answer, the others still know when it led, and each such period is
-    listed as one run. zraft hooks history lists the runs of all scripts.
+    listed as one run, unless the job was stopped. zraft hooks history lists the runs of all scripts.
 
     Exit code 3: no node answers, and the list has only what this host has recorded.
     """
     config, statuses = ask_all(find_config(config_file))
     has_job = any(map(_knows_of_job, statuses.values()))
-    found = read_job_runs(config, timeout_s=timeout, records=LocalRecords(config), has_job=has_job)
+    stop = job_state(statuses).stop
+    found = read_job_runs(config, timeout_s=timeout, records=LocalRecords(config), has_job=has_job, stop=stop)
     for note in (*found.notes, *found.holes, *_about_event_files(statuses.values())):
         print_note(note)
-    if stop := job_state(statuses).stop:
+    if stop is not None:
         print_note(f"the job is stopped, {since_text(stop)}; to run it again: zraft job start")
     now_ms = time.time_ns() // 1_000_000
     if as_json:
@@ -46,7 +47,7 @@ def history(config_file: ConfigFile = None, timeout: Timeout = 2.0, as_json: AsJ
     elif found.runs:
         print_history(_COLUMNS, [_line(run, now_ms, has_answer=found.has_answer) for run in found.runs])
     elif found.has_answer:
-        print("no run of a job is recorded")
+        print_wrapped("no run of a job is recorded")
     if not found.has_answer:
         raise Unavailable(f"none of {', '.join(statuses)} answers; is the cluster running? zraft cluster up")
 

@@ -11,6 +11,7 @@ import typer
 from zraft.cli.common.options import AsJson, ConfigFile, Timeout
 from zraft.cli.common.streams import print_note
 from zraft.cli.common.target import client_config, unanswered
+from zraft.cli.job.place import how_to_give
 from zraft.client.job.joboutput import Change, Notice, Output, follow_output, read_output
 from zraft.client.transport.status import ask_all
 from zraft.config import Config
@@ -43,8 +44,8 @@ def logs(
 
     The lines are merged by time, in UTC. With --follow, the command follows the job from node to node.
 
-    Each node remembers about 1,000 lines, until it restarts. For older lines, run zraft cluster logs --scripts on the
-    node's host.
+    Each node has about its last 1,000 lines, also after a restart. For older lines, run zraft cluster logs --scripts
+    on the node's host.
 
     --json prints one array; with -f, one object per line. Exit code 3: no node answers; -f waits for them.
     """
@@ -57,7 +58,7 @@ def logs(
         count = _FOLLOW_TAIL
     lines = past.lines
     if not lines and job_state(statuses).phase is Phase.NONE:
-        print_note("no node has a job; give one with: zraft job set -- CMD")
+        print_note(f"no node has a job; {how_to_give(config.path)}")
     if count is not None:
         lines = lines[max(0, len(lines) - count) :]
     for note in notes(past, lines, wants_more=count is None or count > len(lines)):
@@ -78,12 +79,9 @@ def notes(past: Output, shown: list[Event], *, wants_more: bool) -> Iterator[str
     """Yield which lines are missing, and where they are."""
     for node in past.missing:
         yield f"{node} {_NOTICES[Change.MISSING]}"
-    where = f"older lines are in the log file on each node's host: {_IN_FILES}"
     since_ms = happened_ms(shown[0]) if shown and not wants_more else 0
     if forgetful := past.forgetful(since_ms):
-        yield f"only the newest events of {' '.join(forgetful)} are in memory; {where}"
-    elif wants_more:
-        yield f"a node remembers only the lines since its start; {where}"
+        yield f"older lines of {' '.join(forgetful)} may be missing; on each node's host: {_IN_FILES}"
 
 
 def _show(item: Event | Notice, config: Config, *, as_json: bool) -> None:

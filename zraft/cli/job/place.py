@@ -1,14 +1,19 @@
-"""The run directory on which ``job set``, ``job show`` and ``job remove`` act. They never create one."""
+"""The run directory on which ``job set``, ``job show`` and ``job remove`` act. They never create one.
+
+A cluster without one, such as that of the Procfile, gets its job in other ways, which the advice here names.
+"""
 
 import os
 from pathlib import Path
+from shlex import quote
 from typing import Annotated
 
 import typer
 
-from zraft.cli.common.nearby import cluster_above
+from zraft.cli.common.nearby import checkout_runs, cluster_above, is_named
 from zraft.cli.common.options import TWO_CLUSTERS
-from zraft.config.places import FILE, run_directory
+from zraft.cli.common.target import client_config
+from zraft.config.places import CHECKOUT, FILE, run_directory
 from zraft.config.projectrecord import is_run_directory
 from zraft.errors import ConfigError
 
@@ -18,6 +23,8 @@ Directory = Annotated[
 OwnFile = Annotated[Path | None, typer.Option("--config", metavar="FILE", hidden=True)]
 DryRun = Annotated[bool, typer.Option("--dry-run", help="Only print what would change.")]
 
+_SAMPLE = Path("scripts/leader.sh")
+
 
 def file_to_read(directory: Path | None, config_file: Path | None) -> Path:
     """Return the configuration that the options name; raise `ConfigError` if there is none."""
@@ -26,6 +33,8 @@ def file_to_read(directory: Path | None, config_file: Path | None) -> Path:
     place = directory or run_directory()
     if os.path.isdir(place) and not os.access(place, os.R_OK | os.X_OK):
         raise ConfigError(f"{place}: is closed to this user; run the command as its owner")
+    if not is_named(directory) and _means_checkout():
+        return CHECKOUT.absolute()
     if not (place / FILE).exists():
         advice = cluster_above() or (
             "name its run directory with --dir, or create one with zraft cluster up. Under --config, the job is in the"
@@ -45,10 +54,34 @@ def file_to_change(directory: Path | None, config_file: Path | None) -> Path:
 
 def own_file_refusal(file: Path) -> ConfigError:
     """Return the error for a cluster under ``--config``."""
+    if _is_checkout(file):
+        return ConfigError(f"this command does not change the cluster of {CHECKOUT}; {how_to_give(file)}")
     return ConfigError(
         f"{file}: this command does not change a file of --config or ZRAFT_CONFIG; edit hooks in it, and run zraft"
         " cluster restart, or name a run directory with --dir"
     )
+
+
+def how_to_give(file: str | Path) -> str:
+    """Return the advice on how the cluster of this configuration gets a job. `file` is empty if there is none."""
+    place = Path(file).parent
+    if Path(file).name == FILE and is_run_directory(place):
+        is_default = place.resolve() == run_directory().resolve() and not os.environ.get("ZRAFT_CONFIG")
+        where = "" if is_default else f" --dir {quote(str(place))}"
+        return f"give one with: zraft job set{where} -- CMD"
+    if not (_is_checkout(file) and os.path.exists("Procfile")):
+        return "to set the job, edit hooks.leader in the configuration of the nodes, and restart them"
+    script = _SAMPLE if _SAMPLE.exists() else f"hooks.leader in {CHECKOUT}"
+    return f"to set the job, edit {script}, or end the cluster's line in the Procfile with -- CMD; then restart honcho"
+
+
+def _is_checkout(file: str | Path) -> bool:
+    return Path(file).resolve() == CHECKOUT.resolve()
+
+
+def _means_checkout() -> bool:
+    """Return whether the cluster of the clone runs, and is the one that ``job status`` asks."""
+    return checkout_runs() and _is_checkout(client_config(None).path)
 
 
 def _own_file(directory: Path | None, config_file: Path | None) -> Path | None:

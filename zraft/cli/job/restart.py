@@ -8,7 +8,7 @@ import typer
 from zraft.cli.common import durations
 from zraft.cli.common.nearby import note_which
 from zraft.cli.common.options import AsJson, ConfigFile, JobTimeout
-from zraft.cli.common.streams import print_note
+from zraft.cli.common.streams import print_note, print_wrapped
 from zraft.cli.common.target import client_config
 from zraft.client.job.scriptrestart import restart_script
 from zraft.client.observe import drift
@@ -43,5 +43,7 @@ def restart(
     for line in unapplied_edits(config, drift.running(config)):
         print_note(line)
     status = restart_script(config, timeout, print_note, watch)
-    text = f"the leader script is restarted, and ready on {status.node} in term {status.term}"
-    print(json.dumps({"node": status.node, "term": status.term}) if as_json else text)
+    if as_json:
+        print(json.dumps({"node": status.node, "term": status.term}))
+    else:
+        print_wrapped(f"the job is restarted, and ready on {status.node} in term {status.term}")

@@ -4,13 +4,15 @@ import json
 from typing import Any
 
 from zraft.cli.common.options import AsJson
-from zraft.cli.common.streams import print_note
-from zraft.cli.job.place import Directory, OwnFile, file_to_read
+from zraft.cli.common.streams import print_note, print_wrapped
+from zraft.cli.job.place import Directory, OwnFile, file_to_read, how_to_give
 from zraft.config import Config, read_env_file
+from zraft.config.job.definition import Job
 from zraft.config.job.jobrecord import JobRecord
 from zraft.config.loading import load_file_alone
 from zraft.config.schema import scripts_of
 from zraft.errors import ConfigError
+from zraft.job import bundled
 
 _ALWAYS = {"leader": None, "follower": None, "check": None, "floating_ips": (), "path": None, "program": None}
 
@@ -34,10 +36,11 @@ def show(*, directory: Directory = None, config_file: OwnFile = None, as_json: A
     if as_json:
         print(json.dumps({"file": settings.path} | _ALWAYS | _nested(values), indent=2))
         return
-    if settings.hooks.leader is None:
-        print(f"no job is saved in {settings.path}; give one with: zraft job set -- CMD")
+    leader = Job.of(settings.hooks).leader
+    if leader is None or bundled.is_default(leader):
+        print_wrapped(f"no job is saved in {settings.path}; {how_to_give(settings.path)}")
     else:
-        print(f"saved in {settings.path}")
+        print_wrapped(f"saved in {settings.path}")
     for key, value in values.items():
         print(f"{key}: {shown(value)}")
 

@@ -7,18 +7,20 @@ from typing import Any, NamedTuple
 
 from zraft.cli.common.options import AsJson, ConfigFile, Timeout
 from zraft.cli.common.statustext import job_of
-from zraft.cli.common.streams import print_note
+from zraft.cli.common.streams import print_note, print_wrapped
 from zraft.cli.common.target import client_config, unanswered
-from zraft.cli.job.logs import line_keys, line_text, notes
-from zraft.client.job.jobhistory import JobRun, last_move, read_job_runs, why_ended
+from zraft.cli.job.logs import line_keys, line_text
+from zraft.cli.job.place import how_to_give
+from zraft.client.job.jobhistory import Ending, JobRun, last_move, read_job_runs, why_ended
 from zraft.client.job.joboutput import read_output
 from zraft.client.observe import drift
 from zraft.client.transport.status import ask_all
 from zraft.cluster.localrecords import LocalRecords
+from zraft.cluster.unapplied import edited_samples
 from zraft.config import Config
 from zraft.errors import AccessDenied, ZraftError
 from zraft.job import compare
-from zraft.job.state.jobstate import JobState, Phase, job_state
+from zraft.job.state.jobstate import Cause, JobState, Phase, job_state
 from zraft.job.state.jobwords import explain
 from zraft.job.state.standbys import Standby, Takeover, standbys_of
 from zraft.raft.types import NodeId
@@ -29,6 +31,7 @@ from zraft.wire.requests import Status
 from zraft.wire.scriptlease import RunState
 
 LAST_LINES = 5
+HOUR_MS = 3_600_000
 TAKEOVER_WORDS = {
     Takeover.HOLDER: "has the job",
     Takeover.ABLE: "could take over",
@@ -43,10 +46,6 @@ TAKEOVER_WORDS = {
     Takeover.NO_MAJORITY: "cannot take over: too few voters are up for a majority",
     Takeover.PAUSED: "cannot take over: scripts are paused until zraft hooks resume",
 }
-_WITHOUT_FAULT = {
-    Phase.NONE: "no node has a job; give one with: zraft job set -- CMD",
-    Phase.UNKNOWN: "the job runs on no node that answers; see zraft status",
-}
 
 
 class Report(NamedTuple):
@@ -55,6 +54,16 @@ class Report(NamedTuple):
     job: JobState
     runs: Sequence[JobRun] = ()
     output: Sequence[Event] = ()
+    file: str = ""
+    """The configuration, on which the advice depends."""
+    edits: Sequence[str] = ()
+    """Notes on a sample script that was edited while its nodes ran."""
+
+    @property
+    def crashes(self) -> int:
+        """How many runs have crashed in the last hour, on any node."""
+        since_ms = time.time() * 1_000 - HOUR_MS
+        return sum(run.ending is Ending.CRASH and (run.ended_ms or 0) >= since_ms for run in self.runs)
 
     @property
     def status(self) -> Status | None:
@@ -87,81 +96,103 @@ def status(config_file: ConfigFile = None, timeout: Timeout = 1.0, as_json: AsJs
     Exit code 1: the job is not ready. Exit code 3: no node answers.
     """
     config, statuses = ask_all(client_config(config_file), settings=True, timeout_s=timeout)
-    report = Report(job_state(statuses))
+    report = Report(job_state(statuses), file=config.path, edits=edited_samples(config, statuses))
     if not any(statuses.values()):
         if as_json:
             print(json.dumps(as_keys(report)))
         raise unanswered(config)
     if report.job.phase is not Phase.NONE:
-        report = _with_past(report.job, config, statuses)
-    print(json.dumps(as_keys(report)) if as_json else "\n".join(map(one_line, as_lines(report))), flush=True)
+        report = _with_past(report, config, statuses)
+    if as_json:
+        print(json.dumps(as_keys(report)), flush=True)
+    else:
+        for line in as_lines(report):
+            print_wrapped(one_line(line))
+        for line in _lists(report):
+            print(one_line(line), flush=True)
     if report.job.phase is not Phase.RUNNING:
-        raise ZraftError("there is no job" if report.job.phase is Phase.NONE else "the job is not ready")
+        raise ZraftError(_message(report) if report.job.phase is Phase.NONE else "the job is not ready")
 
 
-def _with_past(job: JobState, config: Config, statuses: Mapping[NodeId, Status | None]) -> Report:
+def _with_past(report: Report, config: Config, statuses: Mapping[NodeId, Status | None]) -> Report:
+    job = report.job
     try:
         output = read_output(config, statuses)
-        history = read_job_runs(config, records=LocalRecords(config), has_job=job.facts.has_job)
+        history = read_job_runs(config, records=LocalRecords(config), has_job=job.facts.has_job, stop=job.stop)
     except AccessDenied as error:
-        print_note(f"the last move and the output are left out: {error}")
-        return Report(job)
-    for note in history.notes:
-        print_note(note)
+        print_note(f"the crashes, the last move and the output are left out: {error}")
+        return report
+    if all(statuses.values()):  # Otherwise, the list of nodes says who does not answer.
+        for note in history.notes:
+            print_note(note)
     lines = [line for line in output.lines if line.data.get("event") == "leader"][-LAST_LINES:]
-    for note in notes(output, lines, wants_more=False):
-        print_note(note)
-    return Report(job, history.runs, lines)
+    return report._replace(runs=history.runs, output=lines)
 
 
 def as_lines(report: Report) -> Iterator[str]:
-    """Yield the report as text."""
-    yield _headline(report)
-    if message := _message(report.job):
-        yield f"  {message}"
-    if report.job.phase is Phase.NONE:
+    """Yield the prose of the report, which stands above its lists."""
+    job = report.job
+    yield ", ".join(_headline(report))
+    if job.phase is Phase.NONE:
         return
+    is_counted = job.cause is Cause.CRASH_LOOP and report.crashes >= job.facts.crashes.count
+    if message := _message(report, with_details=not is_counted):
+        yield f"  {message}"
     if command := job_of(report.status)[0]:
         yield f"command: {command}"
     if move := last_move(report.runs):
         yield f"last move: {_move_text(move, report.runs[-1].node)}"
     elif report.runs:
         yield "last move: none is recorded"
+    for edit in report.edits:
+        yield f"warning: {edit}"
+    if not report.edits and (difference := drift.job_warning(job.facts.nodes.known)):
+        yield f"warning: {difference}"
+
+
+def _lists(report: Report) -> Iterator[str]:
+    if report.job.phase is Phase.NONE:
+        return
     standbys = report.standbys
     width = max((len(each.node) for each in standbys), default=0)
     yield "nodes:" if report.job.stop is None else "nodes, after zraft job start:"
     for each in standbys:
         yield f"  {each.node:<{width}}  {_takeover_text(each)}"
-    if difference := drift.job_warning(report.job.facts.nodes.known):
-        yield f"warning: {difference}"
     if report.output:
         yield "last output (more: zraft job logs):"
     for line in report.output:
         yield f"  {line_text(line, width)}"
 
 
-def _headline(report: Report) -> str:
+def _headline(report: Report) -> Iterator[str]:
+    """Yield the parts of the first line."""
     job = report.job
     age = spoken((job.since_ms or 0) / 1_000)
     if job.run is None or report.status is None:
-        return f"{job.phase} for {age}" if job.since_ms else str(job.phase)
-    parts = [f"{job.phase} on {job.node}"]
-    if report.status.host:
-        parts.append(f"host {report.status.host}")
-    if pid := job_of(report.status)[1]:
-        parts.append(f"pid {pid}")
-    parts.append(f"started {age} ago" if job.run.state is RunState.RUNS else f"script ended {age} ago")
-    parts.append("1 restart" if report.restarts == 1 else f"{report.restarts} restarts")
-    return ", ".join(parts)
+        yield f"{job.phase} for {age}" if job.since_ms else str(job.phase)
+    else:
+        yield f"{job.phase} on {job.node}"
+        if report.status.host:
+            yield f"host {report.status.host}"
+        if pid := job_of(report.status)[1]:
+            yield f"pid {pid}"
+        yield f"started {age} ago" if job.run.state is RunState.RUNS else f"script ended {age} ago"
+    if crashes := report.crashes:
+        yield f"{crashes:,} {'crash' if crashes == 1 else 'crashes'} in the last hour"
 
 
-def _message(job: JobState) -> str:
+def _message(report: Report, *, with_details: bool = True) -> str:
     """Return what is wrong with the job, or what it waits for."""
+    job = report.job
     if words := explain(job):
-        return f"{words.line}.{words.details}" if words.details else words.line
+        return f"{words.line}.{words.details}" if words.details and with_details else words.line
     if job.run is not None:
         return job.run.why_not_ready
-    return _WITHOUT_FAULT.get(job.phase, f"it waits for {job.facts.lease.waits_for or 'its start'}")
+    if job.phase is Phase.NONE:
+        return "; ".join(report.edits) or f"no node has a job; {how_to_give(report.file)}"
+    if job.phase is Phase.UNKNOWN:
+        return "the job runs on no node that answers; see zraft status"
+    return f"it waits for {job.facts.lease.waits_for or 'its start'}"
 
 
 def _move_text(move: JobRun, to: NodeId) -> str:
@@ -183,7 +214,7 @@ def as_keys(report: Report) -> dict[str, Any]:
         "phase": job.phase,
         "node": job.node,
         "cause": job.cause,
-        "message": _message(job),
+        "message": _message(report),
         "command": command,
         "pid": pid,
         "age_ms": job.since_ms,

@@ -8,7 +8,7 @@ import typer
 from zraft.cli.common import durations
 from zraft.cli.common.nearby import note_which
 from zraft.cli.common.options import AsJson, ConfigFile
-from zraft.cli.common.streams import print_note
+from zraft.cli.common.streams import print_note, print_wrapped
 from zraft.cli.common.target import client_config
 from zraft.cli.job.restart import Watch
 from zraft.client.job.jobstart import start_job
@@ -56,7 +56,7 @@ def stop(
     for each in doubts:
         print_note(f"{each.text}; check that yourself")
     if not as_json:
-        print("the job is stopped; to run it again: zraft job start")
+        print_wrapped("the job is stopped; to run it again: zraft job start")
 
 
 def start(
@@ -75,4 +75,7 @@ def start(
     if job.cause is Cause.CRASH_LOOP:
         print_note("the verdict stays FAILING until this run has outlasted the crash loop before it: zraft status")
     text = "nothing is stopped now, but no node has a job" if job.node is None else f"the job is ready on {job.node}"
-    print(json.dumps({"phase": job.phase, "node": job.node}) if as_json else text)
+    if as_json:
+        print(json.dumps({"phase": job.phase, "node": job.node}))
+    else:
+        print_wrapped(text)

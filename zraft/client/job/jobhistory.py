@@ -1,11 +1,12 @@
 """The runs of the job, and why each has ended, from the recorded events.
 
 A node records when its script starts and ends. Why it gave the script up follows from the end of its leadership. If
-the events of a node are missing, the others still know when it led, and that period stands for its run.
+the events of a node are missing, the others still know when it led, and that period stands for its run,
+without the times in which the job was stopped.
 """
 
 from collections import defaultdict
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from itertools import zip_longest
 from math import inf
 from typing import NamedTuple
@@ -20,6 +21,7 @@ from zraft.config import Config
 from zraft.raft.types import NodeId, Term
 from zraft.text import one_line
 from zraft.wire.events import Event, happened_ms
+from zraft.wire.jobstop import StopView
 
 __all__ = ["Ending", "JobHistory", "JobRun", "job_runs", "last_move", "read_job_runs", "why_ended"]
 
@@ -98,12 +100,25 @@ class JobHistory(NamedTuple):
     """A line about each node that could not write some of its events."""
 
 
+class _Stop(NamedTuple):
+    """A time in which the job was stopped; `to_ms` is None while it is."""
+
+    from_ms: int
+    to_ms: int | None
+    reason: str
+
+
 def read_job_runs(
-    config: Config, *, timeout_s: float = 2.0, records: Records | None = None, has_job: bool = False
+    config: Config,
+    *,
+    timeout_s: float = 2.0,
+    records: Records | None = None,
+    has_job: bool = False,
+    stop: StopView | None = None,
 ) -> JobHistory:
     """Ask all nodes of `config` for their events, which needs no leader; raise `AccessDenied` if the key may not.
 
-    A node that is down costs `eventlog.CONNECT_S`, and `records` may stand in for it. `has_job` is for `job_runs`.
+    A node that is down costs `eventlog.CONNECT_S`, and `records` may stand in for it. The rest is for `job_runs`.
     """
     topology = Topology.of(refreshed(config))
     nodes = topology.endpoints
@@ -111,7 +126,7 @@ def read_job_runs(
     if records is not None:
         past = completed(past, records, nodes, _KINDS, 0)
     events = merged(past.streams)
-    runs = job_runs((event for event in events if event.kind != "log"), has_job=has_job)
+    runs = job_runs((event for event in events if event.kind != "log"), has_job=has_job, stop=stop)
     return JobHistory(runs, past.notes(), len(past.unanswered) < len(nodes), _about_holes(events))
 
 
@@ -128,10 +143,11 @@ def _about_holes(events: Iterable[Event]) -> list[str]:
     return notes
 
 
-def job_runs(events: Iterable[Event], *, has_job: bool = False) -> list[JobRun]:
+def job_runs(events: Iterable[Event], *, has_job: bool = False, stop: StopView | None = None) -> list[JobRun]:
     """Return the runs of the job, oldest first. The events of each node must be in their order.
 
     `has_job` says that there is a job even if no event shows a run, as when its first host has just been lost.
+    `stop` is the one that stands now. Only the leader records a stop, so its event may be missing.
     """
     events = list(events)
     periods = {each.period.term: each for each in judged_periods([], events)}
@@ -141,11 +157,12 @@ def job_runs(events: Iterable[Event], *, has_job: bool = False) -> list[JobRun]:
         _run(script, following, periods.get(script.term), aftermath[script.term, script.seq])
         for script, following in zip_longest(scripts, scripts[1:])
     ]
-    if runs or has_job:
-        unheard = _unheard(periods.values(), events, runs)
-        runs += [_unrecorded(each) for each in unheard if not _is_interim(each)]
     reasons = {each.term: each.data["reason"] for each in events if each.kind == "job" and each.data.get("ends_term")}
     runs = [run._replace(detail=reasons[run.term]) if run.ending is Ending.STOPPED else run for run in runs]
+    if runs or has_job:
+        stops = list(_stops(events, stop))
+        unheard = [each for each in _unheard(periods.values(), events, runs) if not _is_interim(each)]
+        runs += [part for each in unheard for part in _outside(_unrecorded(each), stops)]
     runs.sort(key=lambda run: run.term)  # Terms are in order even if the clocks of the hosts differ.
     return [_with_gap(run, following) for run, following in zip_longest(runs, runs[1:])]
 
@@ -282,6 +299,35 @@ def _unrecorded(led: JudgedPeriod) -> JobRun:
     period = led.period
     run = JobRun(period.node, period.term, period.from_ms, period.to_ms, led.ending, _detail(led))
     return run._replace(is_recorded=False, is_end_estimated=period.to_ms is not None)
+
+
+def _stops(events: Iterable[Event], standing: StopView | None) -> Iterator[_Stop]:
+    """Yield the stops that are known from beginning to end, oldest first. Up to 0.17, a start names no stop."""
+    previous = None
+    for event in sorted((each for each in events if each.kind == "job"), key=lambda each: each.term):
+        data = event.data
+        if "stopped_ms" in data:
+            yield _Stop(data["stopped_ms"], event.wall_ms, data["stop_reason"])
+        elif data["what"] == "started" and previous is not None and previous.data["what"] == "stopped":
+            yield _Stop(previous.wall_ms, event.wall_ms, previous.data["reason"])
+        previous = event
+    if standing is not None:
+        yield _Stop(standing.at_ms, None, standing.reason)
+
+
+def _outside(run: JobRun, stops: Iterable[_Stop]) -> Iterator[JobRun]:
+    """Yield the parts of an estimated run that lie in no stop. A stop ends a term, and clocks differ by `SLACK_MS`."""
+    end_ms = run.ended_ms or inf
+    latest_ms = end_ms + SLACK_MS if run.ending is Ending.UNKNOWN else end_ms
+    for stop in stops:
+        if stop.from_ms > latest_ms or (stop.to_ms or inf) <= run.started_ms:
+            continue
+        if stop.from_ms - run.started_ms > SLACK_MS:
+            yield run._replace(ended_ms=stop.from_ms, ending=Ending.STOPPED, detail=stop.reason, is_end_estimated=True)
+        if stop.to_ms is None or end_ms - stop.to_ms <= SLACK_MS:
+            return
+        run = run._replace(started_ms=stop.to_ms)
+    yield run
 
 
 def _with_gap(run: JobRun, following: JobRun | None) -> JobRun:

@@ -1,14 +1,15 @@
 """What the user's scripts print, on all nodes: the lines so far (`read_output`), and later ones (`follow_output`).
 
-The lines are the `hook` events that the monitor shows. A node keeps the newest in memory, and all others in its log.
+The lines are the `hook` events that the monitor shows. A node keeps the newest in memory, and all others in its log,
+from which it reads the last lines before its start.
 """
 
 from collections import Counter
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping
 from contextlib import closing
 from enum import Enum, auto
 from functools import partial
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 from zraft.client.observe.eventlog import merged
 from zraft.client.observe.subscriptions import Feed, News, Sources
@@ -17,8 +18,16 @@ from zraft.config import Config
 from zraft.raft.types import NodeId
 from zraft.system.clock import monotonic
 from zraft.wire.decoding import convert
-from zraft.wire.events import RECENT_MAX, Event, in_order_of_time, is_user_output
-from zraft.wire.requests import Outcome, RecentEvents, Status
+from zraft.wire.events import (
+    EARLIER_OUTPUT,
+    RECENT_MAX,
+    EarlierLine,
+    EarlierOutput,
+    Event,
+    in_order_of_time,
+    is_user_output,
+)
+from zraft.wire.requests import Outcome, PastEvents, RecentEvents, Status
 from zraft.wire.subscription import QUEUE_MAX
 
 SILENT_MS = 3_500
@@ -27,6 +36,7 @@ BACKLOG_MAX = QUEUE_MAX // 2
 """A queue that gives this many events without running empty may have been full. ZeroMQ frees it in halves."""
 _TURN_MS = 500
 _ANSWER_S = 5.0
+_DISK_S = 2.0
 _QUESTION = RecentEvents(0, RECENT_MAX, only_hooks=True)
 
 
@@ -36,6 +46,8 @@ class Output(NamedTuple):
     events: Mapping[NodeId, list[Event]]
     """Of each node that has answered. Nodes up to 0.16 send events of all kinds."""
     missing: list[NodeId]
+    partial: Collection[NodeId] = ()
+    """The nodes that may have printed more before their first event here."""
 
     @property
     def lines(self) -> list[Event]:
@@ -43,21 +55,41 @@ class Output(NamedTuple):
         return _lines_in(self.events.values())
 
     def forgetful(self, since_ms: int) -> list[NodeId]:
-        """Return the nodes whose memory is full and begins after this time, so that they may have dropped lines."""
-        full = {node: events for node, events in self.events.items() if len(events) >= RECENT_MAX}
-        return [node for node, events in full.items() if events[0].wall_ms > since_ms]
+        """Return the nodes that may have printed lines after this time which they no longer have."""
+        cut = {
+            node: events for node, events in self.events.items() if len(events) >= RECENT_MAX or node in self.partial
+        }
+        return [node for node, events in cut.items() if not events or events[0].wall_ms > since_ms]
 
 
 def read_output(config: Config, statuses: Mapping[NodeId, Status | None]) -> Output:
     """Ask the nodes that have given a status for their lines. Raises `AccessDenied` for a key with a prefix."""
     answering = [node for node, status in statuses.items() if status is not None]
-    replies = ask_nodes(config, lambda _: _QUESTION, nodes=answering, timeout_s=_ANSWER_S)
-    events = {
-        node: convert(reply.result, list[Event])
-        for node, reply in replies.items()
-        if reply is not None and reply.outcome == Outcome.DONE
-    }
-    return Output(events, [node for node in statuses if node not in events])
+    # In this order, a node that restarts between the questions tells no line twice.
+    logged = _results(config, answering, PastEvents(0, kinds=EARLIER_OUTPUT), _DISK_S)
+    recent = _results(config, answering, _QUESTION, _ANSWER_S)
+    events = {}
+    cut = []
+    for node, result in recent.items():
+        earlier = convert(logged.get(node, {}), EarlierOutput)
+        older = [_as_event(config, node, line) for line in earlier.lines]
+        events[node] = (older + convert(result, list[Event]))[-RECENT_MAX:]
+        if not earlier.is_whole:
+            cut.append(node)
+    return Output(events, [node for node in statuses if node not in events], cut)
+
+
+def _results(
+    config: Config, nodes: list[NodeId], question: PastEvents | RecentEvents, timeout_s: float
+) -> dict[NodeId, Any]:
+    replies = ask_nodes(config, lambda _: question, nodes=nodes, timeout_s=timeout_s)
+    return {node: each.result for node, each in replies.items() if each is not None and each.outcome == Outcome.DONE}
+
+
+def _as_event(config: Config, node: NodeId, line: EarlierLine) -> Event:
+    """Return a line of the log as an event. The log has neither its stream nor its number."""
+    data = {"event": line.event, "state": "output", "line": line.text}
+    return Event(1, config.cluster.name, node, "", 0, line.at_ms, 0, None, "hook", data)
 
 
 def _lines_in(streams: Iterable[list[Event]]) -> list[Event]:

@@ -20,7 +20,7 @@ from zraft.system.descriptors import Bell
 from zraft.text import iso, one_line
 from zraft.wire import events
 from zraft.wire.comparison import Difference
-from zraft.wire.events import Event
+from zraft.wire.events import EARLIER_OUTPUT, EarlierOutput, Event
 from zraft.wire.requests import NO_EVENT_FILE, EventsPage, Outcome, PastEvents, Reply
 
 QUEUE_MAX = 10_000
@@ -82,10 +82,14 @@ _decode_filtered = msgspec.json.Decoder(_Filtered).decode
 class EventFile:
     """Records the events of a node in the directory `fs`, and answers queries about them.
 
-    `warn` is called in the thread: once when events cannot be recorded, and once when they can be again.
+    `warn` is called in the thread: once when events cannot be recorded, and once when they can be again. So is
+    `earlier_output`, for a client that asks for it.
     """
 
-    def __init__(self, fs: FileSystem, warn: Callable[[str], None]) -> None:
+    def __init__(
+        self, fs: FileSystem, warn: Callable[[str], None], earlier_output: Callable[[], EarlierOutput] = EarlierOutput
+    ) -> None:
+        self._earlier_output = earlier_output
         self._fs = fs
         self._warn = warn
         self._rings = {
@@ -259,7 +263,17 @@ class EventFile:
             except OSError as error:
                 self._failed(ring, error)
 
+    def _read_output(self, request: PastEvents) -> Reply:
+        if all(event.data.get("is_bundled") or event.data.get("state") == "skipped" for event in self.hooks):
+            return Reply(request.id, Outcome.DONE, EarlierOutput(is_whole=True))  # No script of the user has run.
+        try:
+            return Reply(request.id, Outcome.DONE, self._earlier_output())
+        except (OSError, MemoryError) as error:
+            return Reply(request.id, Outcome.INVALID, message=f"the log file can't be read: {_reason(error)}")
+
     def _read_page(self, request: PastEvents, *, with_values: bool) -> Reply:
+        if request.kinds == EARLIER_OUTPUT:
+            return self._read_output(request)
         try:
             found = self._rings["heartbeats" if request.heartbeats else "events"].read(
                 Cursor(request.serial, request.offset), SCAN_BYTES_MAX

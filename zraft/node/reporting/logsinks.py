@@ -27,11 +27,12 @@ from zraft.errors import ConfigError
 from zraft.hooks.running import echo
 from zraft.logwriter import LogWriter, RotatingFile
 from zraft.namedfiles import is_standard_output, is_stream
+from zraft.node.reporting.logtail import LogTail
 from zraft.storage.failures import lacks_memory, out_of_memory
 from zraft.system import journal
 from zraft.text import iso, one_line, several_lines
 from zraft.wire.confidential import shown
-from zraft.wire.events import Event, late_ms
+from zraft.wire.events import EarlierOutput, Event, late_ms
 
 if TYPE_CHECKING:
     from loguru import Message, Record
@@ -87,6 +88,7 @@ def configure(
     is_output = bool(file and is_stream(file) and is_standard_output(file))
     to_file = LogWriter(_opened(path, make_directory=file is None), partial(_live.say_failure, path))
     _live.file = (path, to_file)
+    _live.tail = LogTail(node_id, path, has_output=shows("INFO"))
     writers = [(for_output if is_output else render, to_file)]
     if sys.stdout is not None and not quiet and not is_output:
         writers.insert(0, (for_output, LogWriter(sys.stdout.fileno())))
@@ -118,6 +120,11 @@ def failure() -> str:
     path, writer = _live.file
     error = writer.error
     return "" if error is None else one_line(f"cannot write its text log {path}: {_reason(error)}")
+
+
+def earlier_output() -> EarlierOutput:
+    """Return what `LogTail.read` finds in the log file."""
+    return EarlierOutput() if _live is None or _live.tail is None else _live.tail.read()
 
 
 def _reason(error: OSError) -> str:
@@ -228,6 +235,7 @@ class _Live:
         self.writers: list[LogWriter] = []
         self.file: tuple[Path, LogWriter] | None = None
         """The log file, and its writer."""
+        self.tail: LogTail | None = None
         self.echo: LogWriter | None = None
         """Standard output, if the supervisor wants the output of scripts there."""
         self.echo_form = echo.Form.TEXT

@@ -11,7 +11,7 @@ from zraft.raft.types import Entry, EntryKind
 from zraft.replica.environment import Environment
 from zraft.replica.scripts.stopproof import StopProof
 from zraft.replica.upgrades.featurelevel import LevelRaiser
-from zraft.wire.jobstop import Start, Stop
+from zraft.wire.jobstop import StandingStop, Start, Stop
 from zraft.wire.requests import JobStopQuery, JobStopRequest, Outcome, Reply
 from zraft.wire.scriptlease import read_entry
 
@@ -36,8 +36,8 @@ class JobStops:
         self._reads: dict[int, tuple[bytes, int]] = {}
         """Client and id of the queries that wait for a heartbeat round, by context."""
         self._context = CONTEXTS.start
-        self._was_stopped = False
-        """Whether the job was stopped when this leader let the newest stop or start into its log."""
+        self._stood: StandingStop | None = None
+        """The stop that stood when this leader let the newest stop or start into its log."""
 
     def entry_for(self, request: JobStopRequest, now: float) -> Stop | Start | Result:
         """Return the entry to propose, or the refusal. A repeated request gets an entry too, which changes nothing."""
@@ -49,7 +49,7 @@ class JobStops:
             return self._levels.too_early(featurelevel.STOPS, "0.17", now)
         if self._raft.log.has_unapplied(EntryKind.SCRIPT_LEASE) or self._proof.lease.must_end_term:
             return Result(Outcome.REFUSED, message=_BUSY)
-        self._was_stopped = state.is_stopped
+        self._stood = state.standing_stop
         if not request.is_stopped:
             return Start()
         if state.paused:
@@ -60,12 +60,13 @@ class JobStops:
     def applied(self, entry: Entry) -> None:
         """Publish a stop or a start that this leader has proposed, unless it has changed nothing."""
         change = read_entry(entry.data)
-        if isinstance(change, Stop) and not self._was_stopped:
+        if isinstance(change, Stop) and self._stood is None:
             ends_term = self._proof.lease.must_end_term
             self._environment.publisher.publish("job", what="stopped", reason=change.reason, ends_term=ends_term)
             self._environment.log("INFO", "job stopped by command")
-        elif isinstance(change, Start) and self._was_stopped:
-            self._environment.publisher.publish("job", what="started")
+        elif isinstance(change, Start) and self._stood is not None:
+            stop = self._stood.order
+            self._environment.publisher.publish("job", what="started", stopped_ms=stop.at_ms, stop_reason=stop.reason)
             self._environment.log("INFO", "job started by command")
 
     def read(self, client: bytes, request: JobStopQuery, now: float) -> None:
