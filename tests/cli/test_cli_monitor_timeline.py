@@ -63,6 +63,7 @@ def test_nodes_that_start_together_are_one_line() -> None:
         ({"state": "ended", "exit_code": 0}, ["n1 leader script succeeded"]),
         ({"state": "ended", "exit_code": 0, "is_bundled": True}, []),
         ({"state": "ended", "exit_code": 2, "is_bundled": True}, ["n1 leader script FAILED: exit code 2 (./lead)"]),
+        ({"state": "ended", "exit_code": 1, "hook": "/bin/sh"}, ["n1 leader script FAILED: exit code 1"]),
         ({"state": "ended", "exit_code": 32}, ["n1 leader script FAILED: exit code 32 (./lead)"]),
         ({"state": "ended", "exit_code": None, "signal": 11}, ["n1 leader script FAILED: signal 11 (./lead)"]),
         ({"state": "killed", "reason": "timeout", "exit_code": None}, ["n1 leader script FAILED: timeout (./lead)"]),

@@ -1,6 +1,9 @@
 """The page in a real browser: what a person sees of a new leader, a cut network, and a script that fails."""
 
+import re
+import shlex
 from collections.abc import Iterator
+from pathlib import Path
 
 import pytest
 
@@ -75,6 +78,35 @@ def test_page_shows_new_leader_and_cut_network(browser: Browser, harmed: Cluster
     tab.until("#level", "OK")
     assert again.end() == 0
     harmed.end_whole(3)
+
+
+def test_card_shows_the_job_as_text_without_scrolling(browser: Browser, harmed: Cluster, tmp_path: Path) -> None:
+    """The job has printed before the page opens. A dashboard made an element of the last line (Shippable/support#162)."""
+    last = "<class 'bytes'>"
+    write_script(harmed.place / "job.sh", f'seq 40; echo "$1"; echo "  $2"; echo "{last}"; exec sleep 3600')
+    command = ["sh", "job.sh", MARKUP, "long" * 50]
+    harmed.run("cluster", "up", "--nodes", "5", "--detach", "--", *command)
+    harmed.remember()
+    eventually("the job has printed", lambda: last in harmed.run("job", "logs").stdout)
+    gateway = Gateway(harmed)
+    tab = browser.open(gateway.url, width=1366, height=768)
+    tab.until("#phase", "running on n")
+    assert tab.until("#command", "<img") == shlex.join(command)
+    assert MARKUP in tab.until("#output", last)
+    tab.until("#logs", "n5")
+    tab.photograph(tmp_path / "card.png", whole=False)
+    assert re.search(r"\d\d:\d\d:\d\d", tab.text("#output li:last-child time"))
+    for part in ("#phase", "#command", "#output li:last-child", ".picture"):
+        assert 0 < tab.run(f"document.querySelector('{part}').getBoundingClientRect().bottom") <= 768, part
+    assert tab.run("document.documentElement.scrollWidth") <= 1366
+    assert tab.run("document.querySelectorAll('img, class').length") == 0
+    assert "/bin/sh" not in tab.text()
+    assert gateway.end() == 0
+
+    public = Gateway(harmed, "--insecure", "--listen", f"{gateway.host}:{gateway.port}")
+    tab.until("#command", "sh (arguments not shown)")
+    assert public.end() == 0
+    harmed.say("down")
 
 
 def test_failed_script_is_shown_as_text(browser: Browser, harmed: Cluster) -> None:

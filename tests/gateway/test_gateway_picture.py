@@ -77,8 +77,8 @@ def test_old_votes_do_not_travel_again() -> None:
 
 def output(picture: Picture, node: str, term: int, line: str, *, is_past: bool = False) -> list[str]:
     told = event("hook", node, event="leader", state="output", line=line, term=term, hook="lead")
-    picture.add(Arrival(0.0, told.wall_ms, told, is_past))
-    return [*picture._output]
+    picture.add(Arrival(0.0, told.wall_ms, msgspec.structs.replace(told, seq=ord(line[0])), is_past))
+    return [each.text for name in ("n1", "n2") for each in picture._run.lines_on(name)]
 
 
 def test_output_is_that_of_the_newest_run() -> None:

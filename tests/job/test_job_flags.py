@@ -152,7 +152,7 @@ def test_start_says_what_runs_and_a_log_gets_no_arguments(here):
     settings = up("./job", "--password=x").settings
     line = f"leader script: ./job --password=x; in {here}; variables: inherited from this environment; mode: service"
     assert summary.start_lines(settings) == [line]
-    assert "password" not in summary.start_lines(settings, is_for_log=True)[0]
+    assert summary.start_lines(settings, is_for_log=True) == [line.replace(" --password=x", "")]
 
 
 def test_copy_of_a_project_runs_its_own_job(here, monkeypatch):

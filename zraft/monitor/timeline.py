@@ -10,6 +10,7 @@ from typing import Any, NamedTuple
 
 from zraft.client.observe.leaderperiods import LeaderPeriod, leader_periods
 from zraft.client.observe.verdict import brief, groups_of
+from zraft.config.job.definition import SHELL
 from zraft.raft.types import NodeId, Role, Term
 from zraft.text import one_line, spoken
 from zraft.wire.events import Event
@@ -146,17 +147,19 @@ def _of_stop(event: Event) -> Happening:
 
 def _script_end(data: dict[str, Any]) -> str | None:
     """Return how a script ended; None if it was ended because the node no longer leads."""
-    program, script = data.get("hook", ""), f"{data.get('event')} script"
+    script = f"{data.get('event')} script"
+    file = data.get("hook")
+    program = f" ({file})" if file and file != SHELL[0] else ""
     match data.get("state"):
         case "ended" if data.get("exit_code") == 0:
             return f"{script} succeeded"
         case "ended":
             how = f"signal {data['signal']}" if data.get("signal") else f"exit code {data.get('exit_code')}"
-            return f"{script} FAILED: {how} ({program})"
+            return f"{script} FAILED: {how}{program}"
         case "failed":
             return f"{script} FAILED: cannot be run: {data.get('reason')}"
         case "killed" if data.get("reason") in ("timeout", "keeper_died", "guard_died"):
-            return f"{script} FAILED: {str(data['reason']).replace('_', ' ')} ({program})"
+            return f"{script} FAILED: {str(data['reason']).replace('_', ' ')}{program}"
     return None
 
 

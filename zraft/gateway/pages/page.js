@@ -4,7 +4,7 @@
 
 import {drawControls} from './controls.js';
 import {drawSize, openData, tellData} from './data.js';
-import {byId, make, shape, short, still} from './elements.js';
+import {byId, fill, make, say, shape, short, still} from './elements.js';
 import {isBusy, logs} from './logs.js';
 
 const SILENCE_MS = 12000; // The gateway says something every 5 s.
@@ -189,12 +189,18 @@ function drawMachines() {
 }
 
 function drawScript() {
-  const {text, is_bad: isBad, program, output} = scene.script;
+  const {text, is_bad: isBad, phase, run_node: node, program, output, printed_ms: times} = scene.script;
+  say('phase', phase === 'none' ? '' : `${phase}${node ? ` on ${node}` : ''}`);
+  byId('phase').className = phase;
+  say('command', scene.command || (program && `${program} (arguments not shown)`));
   byId('script').textContent = isBad ? `✕ ${text}` : text;
   byId('script').classList.toggle('bad', isBad);
-  byId('output').textContent = output.join('\n');
-  byId('output').hidden = output.length === 0;
-  byId('program').textContent = program;
+  const list = byId('output');
+  const isAtEnd = list.scrollHeight - list.scrollTop - list.clientHeight < 8;
+  // Equal lines of one millisecond get numbers, since `fill` needs items that differ.
+  const lines = output.map((line, at) => [times[at], line, at - times.indexOf(times[at])]);
+  fill(list, lines, ([ms, line]) => make('li', {}, ms === null ? make('span') : time(ms), make('span', {}, line)));
+  if (isAtEnd) list.scrollTop = list.scrollHeight;
 }
 
 function drawHappened() {
@@ -239,6 +245,7 @@ function drawView() {
   const isData = view === '#data';
   byId('cluster-view').hidden = isData || !scene.nodes;
   byId('data-view').hidden = !isData;
+  byId('output').scrollTop = byId('output').scrollHeight; // It could not follow while it was hidden.
   byId('to-cluster').ariaCurrent = isData ? null : 'page';
   byId('to-data').ariaCurrent = isData ? 'page' : null;
   logs.run(!byId('cluster-view').hidden && !document.hidden);
@@ -257,7 +264,7 @@ const DRAWN_FROM = [
   [drawRing, ['nodes', 'groups', 'offers']],
   [drawNodes, ['nodes']],
   [drawMachines, ['machines']],
-  [drawScript, ['script']],
+  [drawScript, ['script', 'command']],
   [drawHappened, ['happened']],
   [drawElections, ['elections']],
   [drawLeaderless, ['verdict', 'nodes']],
@@ -306,7 +313,7 @@ function connect() {
     silence = setTimeout(() => { lose(); again(0); }, SILENCE_MS);
     handle(JSON.parse(event.data));
   };
-  source.addEventListener('hello', hear((hello) => { scene.administers = hello.administers; }));
+  source.addEventListener('hello', hear((hello) => Object.assign(scene, {administers: hello.administers, command: ''})));
   source.addEventListener('scene', hear(take));
   source.addEventListener('moves', hear(drawMoves));
   source.addEventListener('error', () => {

@@ -11,6 +11,7 @@ import threading
 import time
 import traceback
 from collections.abc import AsyncIterator, Callable, Mapping
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import asynccontextmanager, closing
 from typing import Any
 
@@ -23,8 +24,10 @@ from zraft.config import Config
 from zraft.config.loading import load_again
 from zraft.errors import AccessDenied
 from zraft.gateway.access import Right
+from zraft.gateway.settings import Settings
 from zraft.gateway.streaming import STREAM_HEADERS
-from zraft.gateway.ui.scene import Picture, refused_parts
+from zraft.gateway.ui.jobcard import JobReader
+from zraft.gateway.ui.scene import COMMAND, Picture, refused_parts
 from zraft.gateway.users import ANYBODY, User
 from zraft.monitor.feed import LiveFeed
 from zraft.monitor.logs import LOGS, LogGrid
@@ -64,8 +67,9 @@ def message(kind: str, data: bytes) -> bytes:
 class Page:
     """The messages that wait for one page of a user."""
 
-    def __init__(self, user: User = ANYBODY) -> None:
+    def __init__(self, user: User = ANYBODY, *, with_command: bool = False) -> None:
         self.user = user
+        self.with_command = with_command
         self._waiting: asyncio.Queue[bytes | None] = asyncio.Queue(BEHIND_MAX)
 
     def put(self, news: bytes) -> bool:
@@ -122,18 +126,21 @@ class Pages:
             return
         self._sent_at = now_ms
         self._parts |= changed
-        news = scene_message(changed) + (message("moves", _encode(moves)) if moves else b"")
-        self._pages = {page for page in self._pages if page.put(news)}
+        moved = message("moves", _encode(moves)) if moves else b""
+        news = {each: scene_message(changed, with_command=each) + moved for each in (False, True)}
+        self._pages = {page for page in self._pages if page.put(news[page.with_command])}
         self._forget_if_empty()
 
-    async def follow(self, greeting: Mapping[str, Any], user: User = ANYBODY) -> AsyncIterator[bytes]:
+    async def follow(
+        self, greeting: Mapping[str, Any], user: User = ANYBODY, *, with_command: bool = False
+    ) -> AsyncIterator[bytes]:
         """Yield what one page gets, beginning with `greeting`."""
-        page = Page(user)
+        page = Page(user, with_command=with_command)
         self._pages.add(page)
         self._open += 1
         try:
             hello = b"retry: %d\n" % RETRY_MS + message("hello", _encode(greeting))
-            yield hello + (scene_message(self._parts) if self._parts else b"")
+            yield hello + (scene_message(self._parts, with_command=with_command) if self._parts else b"")
             while (news := await page.next()) is not None:
                 yield news
         finally:
@@ -153,10 +160,15 @@ class Pages:
                 page.end()
 
 
-def scene_message(parts: Mapping[str, bytes]) -> bytes:
+def sees_arguments(user: User, settings: Settings) -> bool:
+    """Return whether a user may see the job's arguments. With ``--insecure``, a user without a name can be anyone."""
+    return user.right >= Right.ADMINISTER and (bool(user.name) or not settings.insecure)
+
+
+def scene_message(parts: Mapping[str, bytes], *, with_command: bool) -> bytes:
     """Return the message with these parts of the scene, and the time."""
-    whole = {"at_ms": time.time_ns() // 1_000_000} | {name: msgspec.Raw(part) for name, part in parts.items()}
-    return message("scene", _encode(whole))
+    shown = {name: msgspec.Raw(part) for name, part in parts.items() if with_command or name != COMMAND}
+    return message("scene", _encode({"at_ms": time.time_ns() // 1_000_000} | shown))
 
 
 # -- the thread's side -------------------------------------------------------------------------------------------------
@@ -212,12 +224,19 @@ class Watcher:
         """Follow one cluster until another takes its place."""
         picture = Picture(self._config)
         due_ms = sent_ms = 0.0
-        with closing(LiveFeed(self._config, [node.id for node in self._config.nodes], _warn)) as feed:
+        with (
+            closing(LiveFeed(self._config, [node.id for node in self._config.nodes], _warn)) as feed,
+            ThreadPoolExecutor(1, "job of the page") as executor,
+        ):
+            jobs = JobReader(self._config, executor)
             settled_ms = feed.now()[0] + SETTLE_MS
             while not (self._ended.is_set() or feed.is_outdated):
                 arrivals = feed.take(feed.wait(max(0.0, due_ms - feed.now()[0])))
                 for arrival in arrivals:
                     picture.add(arrival)
+                    jobs.add(arrival.event)
+                for answer in jobs.take():
+                    picture.add_job(answer)
                 now_ms, wall_ms = feed.now()
                 if self.wants_logs or any(arrival.event.kind == LOGS for arrival in arrivals):
                     self.logs = picture.logs(now_ms, wall_ms)
@@ -278,7 +297,7 @@ async def follow(request: Request) -> StreamingResponse:
     if live.pages.is_full:
         raise HTTPException(503, f"{PAGES_MAX} pages are open already", {"Retry-After": "10"})
     live.watcher.start()
-    greeting = {"administers": request.state.user.right >= Right.ADMINISTER}
-    return StreamingResponse(
-        live.pages.follow(greeting, request.state.user), media_type="text/event-stream", headers=STREAM_HEADERS
-    )
+    user = request.state.user
+    greeting = {"administers": user.right >= Right.ADMINISTER}
+    stream = live.pages.follow(greeting, user, with_command=sees_arguments(user, request.app.state.settings))
+    return StreamingResponse(stream, media_type="text/event-stream", headers=STREAM_HEADERS)

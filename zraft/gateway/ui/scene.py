@@ -4,7 +4,6 @@ The page keeps what it has been told and gets only the parts that change. So a p
 such as an age, unless the page shows it.
 """
 
-from collections import deque
 from collections.abc import Iterable, Mapping, Sequence
 from itertools import pairwise
 from typing import Any
@@ -16,6 +15,9 @@ from zraft.client.observe.leaderperiods import LeaderPeriod, leader_periods
 from zraft.client.transport.status import StoreUse, machine_texts
 from zraft.cluster import faults
 from zraft.config import Config
+from zraft.config.job.definition import Arguments, Script
+from zraft.gateway.ui.jobcard import OUTPUT_MAX, Line, NewestRun, NodeJob
+from zraft.job.checking.summary import command_text, program_text
 from zraft.job.state import jobstate
 from zraft.job.state.jobstate import JobState, Phase, job_state
 from zraft.job.state.jobwords import explain
@@ -26,7 +28,7 @@ from zraft.monitor.logs import Box, LogGrid
 from zraft.monitor.model import MonitorModel, Scene
 from zraft.monitor.noderow import NodeRow
 from zraft.raft.types import Cause, NodeId, Role, Term
-from zraft.text import one_line, spoken
+from zraft.text import spoken
 from zraft.wire.events import Event
 from zraft.wire.scriptlease import RunState
 
@@ -34,8 +36,8 @@ ELECTIONS_MAX = 60
 """How many elections the page shows."""
 HAPPENED_MAX = 150
 """How many lines it shows of what happened."""
-OUTPUT_MAX = 6
-"""How many lines of the leader script it shows."""
+COMMAND = "command"
+"""The part with the job's arguments, which not every page may get."""
 NO_SCRIPT = "None. To run a job on the leader, start with -- CMD: zraft help leader-scripts."
 MOVES_MAX = 200
 """How many messages between nodes are kept until they are sent."""
@@ -89,12 +91,9 @@ class Picture:
         """The nodes of which anything present is known."""
         self.has_status = False
         """Whether any node has told its status."""
-        self._output: deque[str] = deque(maxlen=OUTPUT_MAX)
-        """The last lines of the user's leader script, on any node."""
-        self._output_of: tuple[NodeId, Term] = "", 0
-        """The run that printed them."""
-        self._program = ""
-        """The leader script, as far as it is known."""
+        self._run = NewestRun()
+        self._scripts: dict[NodeId, Script | None] = {}
+        """The job of each node that was asked."""
         self._moves: dict[tuple[str, NodeId, NodeId], dict[str, Any]] = {}
         self._reasons: dict[Term, str] = {}
         self._leaders: dict[Term, NodeId] = {}
@@ -113,8 +112,7 @@ class Picture:
         if event.node.strip("-"):  # Some events are about the whole cluster.
             self._model.add_node(event.node)
         self._model.add(event, arrival.now_ms, is_past=arrival.is_past)
-        if event.kind == "hook" and event.data.get("event") == "leader":
-            self._add_output(event)
+        self._run.add(event)
         if arrival.is_past:
             return
         self.has_status |= event.kind == "status"
@@ -124,6 +122,13 @@ class Picture:
         move = move_of(event, self._config.heartbeat.interval_ms) if is_news else None
         if move is not None and len(self._moves) < MOVES_MAX:
             self._moves[move["what"], move["from"], move["to"]] = move
+
+    def add_job(self, answer: NodeJob) -> None:
+        """Take in what a node has said of its job. After its first answer, all its lines come as events."""
+        if answer.node not in self._scripts:
+            for event in answer.events:
+                self._run.add(event)
+        self._scripts[answer.node] = answer.script
 
     def take_moves(self) -> list[dict[str, Any]]:
         """Return the messages that have travelled since the last call, each kind once for each link."""
@@ -146,7 +151,7 @@ class Picture:
             "nodes": [node_part(node, wall_ms) for node in scene.nodes],
             "store": store_part(StoreUse.of(node.status for node in scene.nodes)),
             "machines": machine_texts(node.status for node in scene.nodes),
-            "script": self._script(scene),
+            **self._job_parts(scene),
             "elections": [
                 election_part(self._with_leader(each), self._reasons) for each in scene.elections[-ELECTIONS_MAX:]
             ],
@@ -179,24 +184,26 @@ class Picture:
         """Return the logs of the nodes."""
         return self._model.scene(now_ms, wall_ms).logs
 
-    def _add_output(self, event: Event) -> None:
-        """Keep the output of the newest run; an earlier leader may still tell of its own."""
-        run = event.node, int(event.data.get("term") or event.term)
-        if run[1] < self._output_of[1]:
-            return
-        if event.data.get("state") == "started" or run != self._output_of:
-            self._output.clear()
-        self._output_of = run
-        self._program = "" if event.data.get("is_bundled") else str(event.data.get("hook", ""))
-        if event.data.get("state") == "output" and event.data.get("line") and not event.data.get("is_bundled"):
-            self._output.append(one_line(str(event.data["line"])))
-
-    def _script(self, scene: Scene) -> dict[str, Any]:
+    def _job_parts(self, scene: Scene) -> dict[str, Any]:
         node, text, is_bad, last = script_state(scene.nodes)
-        lines = list(self._output) if self._output_of[0] == node else []
-        if last and not any(line.startswith(last.removesuffix("..").removesuffix("…")) for line in lines):
-            lines = [*lines, last][-OUTPUT_MAX:]
-        return {"node": node, "text": text, "is_bad": is_bad, "program": self._program, "output": lines}
+        lines = self._run.lines_on(node)
+        if last and not any(line.text.startswith(last.removesuffix("..").removesuffix("…")) for line in lines):
+            lines = [*lines, Line(None, last)][-OUTPUT_MAX:]
+        job = _present_job(scene.nodes)
+        has_job = text != NO_SCRIPT
+        script = self._scripts.get(node or min(self._scripts, default=""))
+        known = script or Script(Arguments(self._run.file))
+        card = {
+            "node": node,
+            "text": text,
+            "is_bad": is_bad,
+            "phase": job.phase if has_job else Phase.NONE,
+            "run_node": job.node,
+            "program": program_text(known) if has_job else "",
+            "output": [line.text for line in lines],
+            "printed_ms": [line.at_ms for line in lines],
+        }
+        return {"script": card, COMMAND: command_text(script) if script and has_job else ""}
 
 
 def store_part(use: StoreUse | None) -> dict[str, Any]:
@@ -276,9 +283,13 @@ def _box_part(box: Box | None) -> dict[str, Any] | None:
     return {"term": box.short_term, "colour": term, "line": box.line, **marks}
 
 
+def _present_job(nodes: Sequence[NodeRow]) -> JobState:
+    return job_state({node.name: None if node.state in _SILENT else node.status for node in nodes})
+
+
 def script_state(nodes: Sequence[NodeRow]) -> tuple[NodeId, str, bool, str]:
     """Return the job's node, its state in words, whether that is bad, and its last output if it failed."""
-    job = job_state({node.name: None if node.state in _SILENT else node.status for node in nodes})
+    job = _present_job(nodes)
     if job.phase in (Phase.NONE, Phase.UNKNOWN) and job.fault is None:
         last_known = job_state({node.name: node.status for node in nodes})
         if last_known.phase is Phase.NONE and not job.is_paused:

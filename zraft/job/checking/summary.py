@@ -3,10 +3,11 @@
 import os
 
 from zraft.config import Config
-from zraft.config.job.definition import Job, Script, mode_of
+from zraft.config.job.definition import SHELL, Job, Script, mode_of
 from zraft.config.job.jobrecord import JobRecord
 from zraft.job import bundled
 from zraft.job.scriptenv import ScriptEnvironment
+from zraft.job.shellwords import chain_of
 from zraft.text import one_line
 
 
@@ -15,13 +16,24 @@ def command_text(script: Script) -> str:
     return one_line(str(script).removeprefix("exec "))
 
 
+def program_text(script: Script) -> str:
+    """Return what a script runs, for those who may not see its arguments and variables."""
+    program = script.program if script.command is None else script.command.program
+    commands = chain_of(script.line) if script.line else []
+    if len(commands) == 1 and commands[0].words:
+        first = commands[0].words[0]
+        if first and not first.startswith("-") and "=" not in first:  # Those are arguments of env.
+            program = first
+    return "a shell command" if program == SHELL[0] else one_line(program)
+
+
 def start_lines(config: Config, *, is_for_log: bool = False) -> list[str]:
     """Return the line for the leader script, or else for the follower script; a log does not get the command."""
     job = Job.of(config.hooks)
     for event, script in (("leader", job.leader), ("follower", job.follower)):
         if script is None or script.command is None or bundled.is_default(script):
             continue
-        what = script.command.program if is_for_log else command_text(script)
+        what = program_text(script) if is_for_log else command_text(script)
         what += "" if script.line else ", with four more arguments (event, role, node, term)"
         directory = ScriptEnvironment.of(script, config).cwd or os.path.dirname(config.path) or "/"
         first = "inherited from this environment" if script.inherit_env else "PATH, HOME and a few more"

@@ -1,0 +1,128 @@
+"""The job's card on the page, and who sees the job's arguments."""
+
+import asyncio
+import json
+from concurrent.futures import Future
+from typing import Any
+from unittest.mock import Mock
+
+import msgspec
+import pytest
+
+from zraft.config import Config
+from zraft.config.job.definition import Hook, ShellLine
+from zraft.config.schema import Node
+from zraft.gateway.settings import Settings
+from zraft.gateway.ui.jobcard import OUTPUT_MAX, JobReader, NewestRun, NodeJob
+from zraft.gateway.ui.live import Pages, sees_arguments
+from zraft.gateway.ui.scene import COMMAND, Picture
+from zraft.gateway.users import ANYBODY, Right, User
+from zraft.job.checking.summary import program_text
+from zraft.monitor.feed import Arrival
+from zraft.wire.events import Event
+from zraft.wire.requests import Status
+from zraft.wire.scriptlease import ScriptRun
+
+CONFIG = Config((Node("n1", "", "", ""),))
+LEADER = Status("n1", "", "leader", 1, "n1", None, 1, 1, 1, 0, 9, True, 1.0, 1)
+SCRIPT = Hook(ShellLine("exec python3 job.py --password=secret"))
+
+
+def status(boot_id: str = "b", *, has_script: bool = True) -> Event:
+    run = ScriptRun("runs", 1, 9_000) if has_script else None
+    data = msgspec.to_builtins(msgspec.structs.replace(LEADER, script=run, has_script=has_script))
+    return Event(1, "zraft", "n1", boot_id, 1, 0, 1, "leader", "status", data)
+
+
+def printed(number: int, run: int = 1) -> Event:
+    data = {"event": "leader", "hook": "/bin/sh", "seq": run, "state": "output", "line": str(number)}
+    return Event(1, "zraft", "n1", "b", number, number * 10, 1, "leader", "hook", data)
+
+
+def scene_of(script: Hook | None, *, has_script: bool = True) -> dict[str, Any]:
+    picture = Picture(CONFIG)
+    picture.add_job(NodeJob("n0", "b", Hook(ShellLine("exec ./other")), []))
+    picture.add_job(NodeJob("n1", "b", script, [printed(7)]))
+    picture.add(Arrival(0.0, 0, status(has_script=has_script)))
+    return {name: json.loads(part) for name, part in picture.parts(0.0, 0).items()}
+
+
+def test_card_has_the_command_of_the_jobs_node_in_one_part() -> None:
+    scene = scene_of(SCRIPT)
+    assert scene.pop(COMMAND) == "python3 job.py --password=secret"
+    assert "secret" not in json.dumps(scene)
+    card = {"phase": "running", "run_node": "n1", "program": "python3", "output": ["7"], "printed_ms": [70]}
+    assert card.items() <= scene["script"].items()
+
+
+def test_card_names_no_shell_if_the_settings_are_withheld() -> None:
+    scene = scene_of(None)
+    assert (scene[COMMAND], scene["script"]["program"]) == ("", "a shell command")
+
+
+def test_card_forgets_a_removed_job() -> None:
+    scene = scene_of(SCRIPT, has_script=False)
+    assert (scene[COMMAND], scene["script"]["program"], scene["script"]["output"]) == ("", "", [])
+
+
+def test_output_has_the_last_lines_of_the_newest_run_once() -> None:
+    run = NewestRun()
+    for event in (printed(1), printed(4, run=2), printed(2), printed(3, run=2), printed(4, run=2)):
+        run.add(event)
+    assert run.lines_on("n1") == [(30, "3"), (40, "4")]
+    for number in range(99, 4, -1):
+        run.add(printed(number, run=2))
+    assert [int(line.text) for line in run.lines_on("n1")] == [*range(100 - OUTPUT_MAX, 100)]
+
+
+@pytest.mark.parametrize(("answers", "boot_id", "questions"), [(True, "b", 1), (True, "new", 2), (False, "b", 2)])
+def test_node_is_asked_again_only_after_silence_or_a_restart(answers: bool, boot_id: str, questions: int) -> None:
+    future: Future[list[NodeJob]] = Future()
+    executor = Mock(submit=Mock(return_value=future))
+    reader = JobReader(CONFIG, executor)
+    for event in (status(), status(boot_id)):
+        reader.add(event)
+        assert reader.take() == []
+    future.set_result([NodeJob("n1", "b", SCRIPT, [])] if answers else [])
+    assert reader.take() == future.result()
+    assert executor.submit.call_count == questions
+
+
+@pytest.mark.parametrize(
+    ("user", "insecure", "sees"),
+    [
+        (ANYBODY, False, True),
+        (ANYBODY, True, False),
+        (User(Right.ADMINISTER, name="ann"), True, True),
+        (User(Right.WRITE, name="bob"), False, False),
+    ],
+)
+def test_arguments_reach_only_trusted_pages(user: User, insecure: bool, sees: bool) -> None:
+    async def check() -> None:
+        pages = Pages()
+        with_command = sees_arguments(user, Settings(insecure=insecure))
+        early = pages.follow({}, user, with_command=with_command)
+        await anext(early)
+        pages.send({COMMAND: b'"job secret"'}, [])
+        assert (b"secret" in await anext(early)) is sees
+        late = pages.follow({}, user, with_command=with_command)
+        assert (b"secret" in await anext(late)) is sees
+
+    asyncio.run(check())
+
+
+@pytest.mark.parametrize(
+    ("line", "text"),
+    [
+        ("exec python3 job.py secret", "python3"),
+        ("exec env TOKEN=secret ./job", "./job"),
+        ("TOKEN=secret ./job > log", "./job"),
+        ("env db.token=secret ./job", "a shell command"),
+        ("env -Ssecret", "a shell command"),
+        ("cd app && ./job", "a shell command"),
+        ("$JOB", "a shell command"),
+        ("'secret", "a shell command"),
+    ],
+)
+def test_program_is_named_without_arguments_and_variables(line: str, text: str) -> None:
+    assert program_text(Hook(ShellLine(line))) == text
