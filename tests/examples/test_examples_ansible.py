@@ -82,6 +82,28 @@ def test_playbook_sets_up_then_changes_nothing_then_deploys(box):
     assert "differs" not in output
 
 
+def test_playbook_checks_without_a_change_and_fails_only_for_a_dead_job(box: Sandbox) -> None:
+    """Ansible's service module has reported success for a service that died at its start (ansible/ansible#42957)."""
+    alone = "--limit", "a"
+    dying = "-e", json.dumps({"job": "sh -c 'sleep 2; exit 2'", "job_retries": 2})
+    play(box, "1", *alone)
+    first = starts(box)
+    saved = (box.path / "a/.zraft/cluster.yaml").read_text()
+
+    assert play(box, "1", *alone, "--check") == [0]
+    assert play(box, "2", *alone, *dying, "--check") == [3], "the files, the link and the job"
+    assert (box.path / "a/.zraft/cluster.yaml").read_text() == saved
+    assert starts(box) == first
+
+    assert play(box, "1", *alone, *dying, code=2) == [1]
+
+    with box.running("job", "stop", "--dir", "a/.zraft") as process:
+        output, _ = process.communicate()
+    assert process.returncode == 0, output
+    assert play(box, "2", *alone) == [3]
+    assert starts(box) == first
+
+
 def test_playbook_leaves_the_other_hosts_alone_after_a_failed_change(box):
     """With `throttle` in place of `serial`, Ansible would finish the task on all hosts."""
     calls = box.path / "calls"

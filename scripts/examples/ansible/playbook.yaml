@@ -3,6 +3,7 @@
 #   ansible-playbook -i inventory.yaml playbook.yaml -e release=1 -e source=$HOME/my-job
 #
 # A second run changes nothing. Give another release to deploy it, or edit job in the inventory to change the command.
+# The run fails if the job does not come up, unless zraft job stop has stopped it. --check needs hosts that are set up.
 # If a run fails after it has switched the link, repair the cause, and run zraft job restart on one host.
 - name: Set up the hosts
   hosts: zraft
@@ -31,6 +32,7 @@
         src: releases/{{ release }}
         state: link
         follow: false
+        force: "{{ ansible_check_mode }}"  # --check has not copied the release.
       register: link
 
     - name: Create the cluster
@@ -62,6 +64,7 @@
     # While one node is down, the restart of another would cost the cluster its majority.
     - name: Check that the node serves before any is restarted
       ansible.builtin.command: "{{ zraft }} health --ready --timeout 60"
+      check_mode: false
       changed_when: false
 
 # A change restarts the node, so the hosts take turns. If one fails, the playbook ends before it touches the next.
@@ -75,7 +78,10 @@
   tasks:
     # Ansible's chdir would resolve the link, and --cwd keeps it.
     - name: Set the job
-      ansible.builtin.command: "{{ zraft }} job set --json --cwd {{ app | quote }}/current -- {{ job }}"
+      ansible.builtin.command: >-
+        {{ zraft }} job set --json {{ '--dry-run' if ansible_check_mode else '' }}
+        --cwd {{ app | quote }}/current -- {{ job }}
+      check_mode: false
       environment:
         PATH: "{{ job_path }}"
       register: saved
@@ -89,6 +95,7 @@
 
     - name: Check that the node serves
       ansible.builtin.command: "{{ zraft }} health --ready --timeout 60"
+      check_mode: false
       changed_when: false
 
 - name: Deploy the release
@@ -98,7 +105,31 @@
   environment: *environment
 
   tasks:
+    - name: Look whether the job is stopped
+      run_once: true
+      ansible.builtin.command: "{{ zraft }} job status --json --timeout 5"
+      check_mode: false
+      register: before
+      changed_when: false
+      failed_when: before.rc not in [0, 1] or not before.stdout
+
     - name: Restart the job in the new release
-      when: ansible_play_hosts | map("extract", hostvars, "link") | select("changed") | list | length > 0
+      when:
+        - ansible_play_hosts | map("extract", hostvars, "link") | select("changed") | list | length > 0
+        - (before.stdout | from_json).phase != "stopped"
       run_once: true
       ansible.builtin.command: "{{ zraft }} job restart"
+
+    # A program may fail while it loads, so its run must last. After a crash loop, that takes up to a minute.
+    - name: Wait until the job runs, unless it is stopped
+      when: not ansible_check_mode
+      run_once: true
+      ansible.builtin.command: "{{ zraft }} job status --json --timeout 5"
+      register: after
+      vars:
+        state: "{{ after.stdout | default('{}', true) | from_json }}"
+      changed_when: false
+      failed_when: not (state.get("phase") == "stopped" or (after.rc == 0 and state.age_ms >= 5000))
+      until: after is not failed
+      retries: "{{ job_retries | default(45) }}"
+      delay: 2
