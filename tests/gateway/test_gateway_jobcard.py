@@ -17,7 +17,7 @@ from zraft.gateway.ui.jobcard import OUTPUT_MAX, JobReader, NewestRun, NodeJob
 from zraft.gateway.ui.live import Pages, sees_arguments
 from zraft.gateway.ui.scene import COMMAND, Picture
 from zraft.gateway.users import ANYBODY, Right, User
-from zraft.job.checking.summary import program_text
+from zraft.job.state.commandwords import program_text
 from zraft.monitor.feed import Arrival
 from zraft.wire.events import Event
 from zraft.wire.requests import Status

@@ -16,8 +16,8 @@ from zraft.config import Config
 from zraft.config.job.definition import Script
 from zraft.discovery.hostnames import hosts_of, with_hosts
 from zraft.hooks.checking import hostlossline
-from zraft.job.checking import summary
 from zraft.job.state import addresses
+from zraft.job.state.commandwords import command_text
 from zraft.job.state.standbys import conditions_of, priorities_differ
 from zraft.raft.policy import Rank
 from zraft.text import one_line
@@ -91,7 +91,7 @@ def job_of(status: Status | None) -> tuple[str | None, int | None]:
     """Return the command of a node's leader script and its process, if the caller may see the settings."""
     if status is None or not status.has_script or not (report := drift.reports({"": status}).get("")):
         return None, None
-    return summary.command_text(Script.parse(report.settings["hooks.leader.run"].value)), report.script_pid
+    return command_text(Script.parse(report.settings["hooks.leader.run"].value)), report.script_pid
 
 
 def _fitness_lines(conditions: Mapping[str, Condition]) -> list[str]:

@@ -17,8 +17,8 @@ from zraft.cluster import faults
 from zraft.config import Config
 from zraft.config.job.definition import Arguments, Script
 from zraft.gateway.ui.jobcard import OUTPUT_MAX, Line, NewestRun, NodeJob
-from zraft.job.checking.summary import command_text, program_text
 from zraft.job.state import jobstate
+from zraft.job.state.commandwords import command_text, program_text
 from zraft.job.state.jobstate import JobState, Phase, job_state
 from zraft.job.state.jobwords import explain
 from zraft.job.state.runs import Run

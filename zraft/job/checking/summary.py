@@ -3,28 +3,12 @@
 import os
 
 from zraft.config import Config
-from zraft.config.job.definition import SHELL, Job, Script, mode_of
+from zraft.config.job.definition import Job, mode_of
 from zraft.config.job.jobrecord import JobRecord
 from zraft.job import bundled
 from zraft.job.scriptenv import ScriptEnvironment
-from zraft.job.shellwords import chain_of
+from zraft.job.state.commandwords import command_text, program_text
 from zraft.text import one_line
-
-
-def command_text(script: Script) -> str:
-    """Return the command of a script as one would type it. It may hold secrets."""
-    return one_line(str(script).removeprefix("exec "))
-
-
-def program_text(script: Script) -> str:
-    """Return what a script runs, for those who may not see its arguments and variables."""
-    program = script.program if script.command is None else script.command.program
-    commands = chain_of(script.line) if script.line else []
-    if len(commands) == 1 and commands[0].words:
-        first = commands[0].words[0]
-        if first and not first.startswith("-") and "=" not in first:  # Those are arguments of env.
-            program = first
-    return "a shell command" if program == SHELL[0] else one_line(program)
 
 
 def start_lines(config: Config, *, is_for_log: bool = False) -> list[str]:

@@ -1,0 +1,21 @@
+"""What displays call the job: its whole command, or only its program."""
+
+from zraft.config.job.definition import SHELL, Script
+from zraft.job.shellwords import chain_of
+from zraft.text import one_line
+
+
+def command_text(script: Script) -> str:
+    """Return the command of a script as one would type it. It may hold secrets."""
+    return one_line(str(script).removeprefix("exec "))
+
+
+def program_text(script: Script) -> str:
+    """Return what a script runs, for those who may not see its arguments and variables."""
+    program = script.program if script.command is None else script.command.program
+    commands = chain_of(script.line) if script.line else []
+    if len(commands) == 1 and commands[0].words:
+        first = commands[0].words[0]
+        if first and not first.startswith("-") and "=" not in first:  # Those are arguments of env.
+            program = first
+    return "a shell command" if program == SHELL[0] else one_line(program)
