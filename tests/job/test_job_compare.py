@@ -198,7 +198,7 @@ def test_settings_of_the_host_may_differ(tmp_path):
 
 
 def test_shared_env_file_is_one_difference(tmp_path):
-    scripts = dict.fromkeys(("follower", "check"), {"run": ["/a"], "env_file": "../job.env"})
+    scripts = {event: {"run": ["/a"], "env_file": "../job.env"} for event in ("follower", "check")}
     answers = pair_of(tmp_path, scripts, scripts | {"variables": "A=3"})
     assert [each.aspect for each in compare.differences(drift.job_reports(answers))] == ["env_file"]
 

@@ -27,7 +27,7 @@ def test_each_change_is_one_command_and_starts_the_job_once(cluster):
         assert job(cluster, "set", "--wait", "--", "sh", "job.sh", "first")["restarted"]
         assert runs(cluster) == ["first"]
         said = cluster.run("job", "set", "--wait", "--", "sh", "job.sh", "second").stdout
-        assert "leader.command: exec sh job.sh first -> exec sh job.sh second" in said
+        assert "command: sh job.sh second" in said
         assert not job(cluster, "set", "--", "sh", "job.sh", "second")["changed"]
         job(cluster, "set", "--wait", "--leader-script", "echo hook >> runs", "--follower-script", "touch cleaned")
         assert job(cluster, "remove")["still_on"] == {}
@@ -77,3 +77,34 @@ def test_host_without_a_supervisor_is_told_what_is_left_to_do(cluster):
     assert "did not answer" not in cluster.run("job", "set", "--grace", "2").stderr
     cluster.run("cluster", "down", "--dir", "b")
     assert "b did not answer; before the restart" in cluster.run("job", "set", "--grace", "3").stderr
+
+
+def test_drill_is_refused_unless_nothing_changes_and_stopped_nodes_are_started(cluster):
+    cluster.up("--wait", "--", "sleep", "600", nodes=3)
+    saved = cluster.file.read_text()
+    for drill, way_on in ((("isolate", "n2"), ("heal",)), (("pause", "n2"), ("resume", "n2"))):
+        cluster.control(*drill)
+        for words in (("set", "--grace", "2"), ("remove",)):
+            assert f"zraft cluster {' '.join(way_on)}" in cluster.run("job", *words, code=2).stderr
+        cluster.run("job", "set", "--grace", "5")
+        cluster.control(*way_on)
+    assert cluster.file.read_text() == saved
+    cluster.control("stop", "n2")
+    said = cluster.run("job", "set", "--grace", "2").stdout.splitlines()
+    assert said[:3] == ["--grace 2 s (was 5 s)", "starting what was stopped: n2", "restarted n1 n3"]
+
+
+def test_crash_is_the_last_line_and_fails_only_a_wait(cluster):
+    """A deployment counted as a success although its task failed soon after, in hashicorp/nomad#15536."""
+    cluster.up(nodes=1)
+    last = cluster.run("job", "set", "--", "sh", "-c", "echo no ledger; exit 1").stdout.splitlines()[-1]
+    assert last.endswith("no ledger; see zraft job status")
+    assert "exit code 7" in cluster.run("job", "set", "--wait", "--", "sh", "-c", "sleep 3; exit 7", code=1).stderr
+
+
+def test_job_has_the_variables_that_the_note_names(cluster):
+    cluster.run(*cluster.up_words("--detach", nodes=1), COLOUR="first")
+    line = "echo $COLOUR > runs; exec sleep 600"
+    said = cluster.run("job", "set", "--wait", "--watch", "0", "--", "sh", "-c", line, COLOUR="second")
+    assert runs(cluster) == ["first"] and "shell that started the cluster" in said.stderr
+    assert said.stdout.splitlines() == [f"command: sh -c '{line}'", "restarted n1", "running on n1"]

@@ -287,3 +287,17 @@ def test_follower_timeout_is_saved_and_needs_a_follower_script(job):
     job("set", "--follower-script", "./b", "--follower-timeout", "0.5")
     job("set", "--follower-script", "./a")
     assert job("show")["follower"]["timeout_ms"] == 500
+
+
+def test_change_is_told_in_the_terms_of_the_flags_with_its_surprises(job, here, capsys, monkeypatch):
+    monkeypatch.setenv("PATH", f"{here}/one:{os.environ['PATH']}")
+    job("set", "--stop-signal", "QUIT", "--follower-script", "true", "--", "a")
+    monkeypatch.setenv("PATH", f"{here}/two:{os.environ['PATH']}")
+    assert commands.run(["job", "set", "--grace", "0.5", "--", "a", "x"]) == 0
+    assert capsys.readouterr().out.partition("saved in")[0].splitlines() == [
+        "command: a x",
+        "--grace 0.5 s (was 5 s)",
+        f"the program is now {here}/two/a (was {here}/one/a)",
+        "stop_signal is now TERM (was QUIT)",
+        "kept: follower script (true)",
+    ]

@@ -319,6 +319,9 @@ CHECKS = {
     "cleanup": Check(_pytest("tests/hooks/test_hooks_scriptlease.py"), _failed_test),
     "stop": Check(_pytest("tests/node/test_node_run.py", "-k", "clean_stop"), _failed_test),
     "syntax": Check(_pytest("tests/config/test_config_envfile.py", "tests/cli/test_cli_nodeline.py"), _failed_test),
+    "job-past": Check(
+        _pytest("tests/job/test_job_past.py", "tests/job/test_job_history.py", "-m", "not processes"), _failed_test
+    ),
     "jobdrift": Check(_pytest("tests/job/test_job_compare.py"), _failed_test),
     "cleanups": Check(
         _pytest(
@@ -331,6 +334,7 @@ CHECKS = {
     "pairs": Check(_pytest("tests/job/test_job_pairs.py", "-k", "crash"), _failed_test),
     "forks": Check(_pytest("tests/replica/membership/test_replica_forks.py"), _failed_test),
     "job-type": Check(_pytest("tests/job/test_job_definition.py", "tests/job/test_job_set_rules.py"), _failed_test),
+    "restartcheck": Check(_pytest("tests/job/test_job_restartcheck.py"), _failed_test),
     "paused-job": Check(_pytest("tests/job/test_job_paused.py"), _failed_test),
     "guesses": Check(_pytest("tests/cli/test_cli_guesses.py"), _failed_test),
     "edit": Check(_pytest("tests/job/test_job_hooklist.py"), _failed_test),

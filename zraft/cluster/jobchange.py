@@ -2,7 +2,7 @@
 
 import os
 import time
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from pathlib import Path
 from typing import NamedTuple
@@ -232,12 +232,12 @@ def save(file: Path, change: Change) -> None:
     fileflags.save_job(file, change.text, change.edit, change.record)
 
 
-def save_and_restart(file: Path, change: Change, settings: Config) -> Iterator[str]:
+def save_and_restart(file: Path, change: Change, settings: Config, progress: Callable[[NodeId], None]) -> Iterator[str]:
     """Write the change, have the supervisor of `settings` apply it, and yield the lines to print."""
     with fileflags.undone_after(NothingRestarted, file):
         save(file, change)
         try:
-            yield from restart(settings, None, launch.patience_s(settings), tells_hooks=False)
+            yield from restart(settings, None, launch.patience_s(settings), progress=progress)
             left = outdated(change, drift.local_reports(settings, drift.running(settings)))
         except NothingRestarted as error:
             raise NothingRestarted(f"{error}, and nothing was saved") from error

@@ -1,7 +1,6 @@
 """``zraft cluster restart``: has the supervisor read its file again, restarts nodes, and says what that has changed."""
 
 from collections.abc import Callable, Iterator
-from functools import partial
 
 import msgspec
 
@@ -38,11 +37,13 @@ class _Reloaded(msgspec.Struct):
     stop_ms: float = 0.0
 
 
-def restart(settings: Config, node: NodeId | None, timeout_s: float, *, tells_hooks: bool = True) -> Iterator[str]:
+def restart(
+    settings: Config, node: NodeId | None, timeout_s: float, *, progress: Callable[[NodeId], None] | None = None
+) -> Iterator[str]:
     """Restart one node, or all, and yield the lines to print.
 
     No node is stopped if the file cannot be applied, or if the restart would end the leader script during a pause.
-    Without `tells_hooks`, the changes under ``hooks`` get no lines.
+    `progress` is for a change of the job: it gets each restarted node, and neither these nor ``hooks`` get lines.
     """
     with ControlClient.of(settings) as control:
         if holder := _paused_holder(drift.running(settings)):
@@ -52,9 +53,15 @@ def restart(settings: Config, node: NodeId | None, timeout_s: float, *, tells_ho
         reloaded = _reload(control, node, timeout_s)
         node, changes, timeout_s = reloaded.node, reloaded.changes, max(timeout_s, 2 * reloaded.stop_ms / 1_000)
         before = drift.reports(_ask(settings, node))
-        after_each: Callable[[NodeId], None] = partial(_await_gateway, settings) if changes else lambda node: None
+
+        def after_each(name: NodeId) -> None:
+            if progress is not None:
+                progress(name)
+            if changes:
+                _await_gateway(settings, name)
+
         if node is None:
-            yield from rolling.restart_all(settings, timeout_s, after_each)
+            yield from rolling.restart_all(settings, timeout_s, after_each, names_each=progress is None)
         else:
             yield control.ask("restart", node, timeout_s=timeout_s).message
             after_each(node)
@@ -66,7 +73,7 @@ def restart(settings: Config, node: NodeId | None, timeout_s: float, *, tells_ho
         ignored |= {
             new.origin for _, _, new in differences(report.settings, settings_of(settings, name)) if new.beats_file
         }
-    yield from (f"changed {change}" for key, change in changes.items() if tells_hooks or not key.startswith("hooks."))
+    yield from (f"changed {change}" for key, change in changes.items() if not (progress and key.startswith("hooks.")))
     if node is None and any(key.endswith(".http") for key in changes):
         yield from addresses(settings, _waiting_gateways(settings))
     yield from (f"note: {each} of this shell counts only after zraft cluster down and up" for each in sorted(ignored))

@@ -17,14 +17,18 @@ _LOOK_EVERY_S = 0.05
 
 
 def restart_all(
-    settings: Config, timeout_s: float, after_each: Callable[[NodeId], None] = lambda node: None
+    settings: Config,
+    timeout_s: float,
+    after_each: Callable[[NodeId], None] = lambda node: None,
+    *,
+    names_each: bool = True,
 ) -> Iterator[str]:
     """Restart the nodes, and yield a line for each; raise `Unavailable` at the first that does not come back.
 
     Those that are down come first, so that a repetition does not take a second node down. The leader comes last. A node
     whose class makes another state of the log ends this with a `ZraftError`, while the others still have the old state.
     On a joined host, the next node is on another host, so the last node here is awaited and compared too.
-    `after_each` gets each restarted node, before the next one stops.
+    `after_each` gets each restarted node, before the next one stops. Without `names_each`, a node gets no line.
     """
     with ControlClient.of(settings) as control:
         rows = control.ask("status", timeout_s=_ANSWER_S).result["nodes"]
@@ -32,7 +36,9 @@ def restart_all(
         for number, row in enumerate(rows, 1):
             left = rows[number:]
             try:
-                yield control.ask("restart", row["node"], timeout_s=timeout_s).message
+                reply = control.ask("restart", row["node"], timeout_s=timeout_s)
+                if names_each:
+                    yield reply.message
                 after_each(row["node"])
                 if left and left[0]["state"] == "running":
                     _check_node(settings, row["node"], timeout_s)

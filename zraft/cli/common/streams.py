@@ -5,6 +5,7 @@ import os
 import select
 import sys
 from contextlib import suppress
+from typing import TextIO
 
 from zraft.namedfiles import WholeOutput
 from zraft.system import journal
@@ -12,6 +13,9 @@ from zraft.text import several_lines
 
 reader_wait_s: float | None = None
 """How long `say` waits for the reader of standard error; None for no limit."""
+wraps_messages = False
+"""Whether notes and errors are wrapped at words on a terminal."""
+_COLUMNS_MIN = 40
 
 
 class Messages(io.TextIOWrapper):
@@ -54,9 +58,29 @@ def say(text: str) -> None:
         for line in filter(None, text.split("\n")):
             if reader_wait_s is not None and not select.select([], [2], [], reader_wait_s)[1]:
                 return
-            print(level, f"zraft: {line}", sep="", file=sys.stderr)
+            print(level, _message(f"zraft: {line}"), sep="", file=sys.stderr)
 
 
 def print_note(text: str) -> None:
     """Print a note to standard error, for example that a node does not answer."""
-    print(f"zraft: note: {text}", file=sys.stderr)
+    print(_message(f"zraft: note: {text}"), file=sys.stderr)
+
+
+def print_wrapped(line: str) -> None:
+    """Print a line of prose to standard output; on a terminal, wrapped at words."""
+    print(_wrapped(line, sys.stdout), flush=True)
+
+
+def _message(text: str) -> str:
+    return _wrapped(text, sys.stderr) if wraps_messages else text
+
+
+def _wrapped(text: str, stream: TextIO) -> str:
+    """Return a text in lines that fit a terminal. A path or a flag stays whole, and a file gets the text as it is."""
+    columns = os.get_terminal_size(stream.fileno()).columns if stream.isatty() else 0
+    if columns < _COLUMNS_MIN or len(text) <= columns:
+        return text
+    from textwrap import fill  # noqa: PLC0415 - commands start faster without it
+
+    indent = " " * (len(text) - len(text.lstrip(" ")) + 2)
+    return fill(text, columns, subsequent_indent=indent, break_long_words=False, break_on_hyphens=False)

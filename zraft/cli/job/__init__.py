@@ -2,6 +2,7 @@
 
 import typer
 
+from zraft.cli.common import streams
 from zraft.cli.common.usage import JobCommand
 from zraft.cli.job import history, logs, remove, restart, show, status, stop
 from zraft.cli.job.set import set_job
@@ -25,3 +26,4 @@ def _group() -> None:
     The job is your leader script, in any mode. These commands work on the host of any node. Each host saves its
     own job, so set, show and remove act on this host only.
     """
+    streams.wraps_messages = True

@@ -2,18 +2,26 @@
 
 import json
 import os
-from collections.abc import Iterator, Sequence
+import sys
+from collections.abc import Sequence
+from functools import partial
 from pathlib import Path
 from typing import NamedTuple
 
 from zraft import config
+from zraft.cli.common import streams
 from zraft.cli.common.hostoptions import where
 from zraft.cli.common.nearby import is_named, note_which, other_cluster
-from zraft.cli.common.streams import print_note
+from zraft.cli.common.streams import print_note, print_wrapped
 from zraft.cli.common.units import job_fields, unit_of
+from zraft.cli.job import changewords
 from zraft.cli.job.place import own_file_refusal
+from zraft.cli.job.progress import Restarts
+from zraft.client.job.jobstart import StartWait, await_start
+from zraft.client.job.readywait import Awaited, await_run
 from zraft.client.observe import drift
-from zraft.cluster import jobchange, launch
+from zraft.cluster import jobchange, restartcheck
+from zraft.cluster.faults import rows_of
 from zraft.cluster.jobchange import Change
 from zraft.cluster.oldservices import Fate, OldService, replaces_pair
 from zraft.cluster.restart import NothingRestarted
@@ -22,15 +30,19 @@ from zraft.config.effective import Report, report_of
 from zraft.config.endpoints import is_private
 from zraft.config.job.edit import JobEdit
 from zraft.config.members import with_members
-from zraft.errors import ZraftError
-from zraft.job.compare import Values
-from zraft.job.savedjob import shown
-from zraft.job.state.jobstate import job_state
+from zraft.errors import ConfigError, ZraftError
+from zraft.job.state.jobstate import JobState, Phase, job_state
 from zraft.job.state.standbys import conditions_of
 from zraft.job.state.stopwords import since_text
 from zraft.raft.types import NodeId
 from zraft.supervisor.control import listens
 from zraft.system.clock import monotonic
+from zraft.text import one_line
+from zraft.wire.readiness import Readiness
+from zraft.wire.votercount import voter_count
+
+STATE_WITHIN_S = 5.0
+"""How long ``job set`` waits for a new run without ``--wait``. One without a check is ready after a second."""
 
 
 class Outcome(NamedTuple):
@@ -38,6 +50,8 @@ class Outcome(NamedTuple):
 
     change: Change
     outdated: dict[NodeId, list[str]]
+    answers: drift.Answers
+    """The statuses from before the change."""
     others: drift.Answers
     """The nodes of other hosts."""
     reports: dict[NodeId, Report]
@@ -51,6 +65,11 @@ class Outcome(NamedTuple):
     needs_new_unit: bool = False
 
     @property
+    def is_stopped(self) -> bool:
+        """Whether a stop of the job stands."""
+        return job_state(self.answers).stop is not None
+
+    @property
     def is_changed(self) -> bool:
         """Whether the job differs from the file, or from what runs."""
         return bool(self.change.differences or self.outdated)
@@ -59,7 +78,9 @@ class Outcome(NamedTuple):
 class Editor:
     """Changes the job in `file`; `directory` is the value of ``--dir``."""
 
-    def __init__(self, file: Path, directory: Path | None, *, dry_run: bool, as_json: bool) -> None:
+    def __init__(self, file: Path, directory: Path | None, *, dry_run: bool, as_json: bool, force: bool) -> None:
+        self._began = monotonic()
+        self._force = force
         self._file = file
         self._dry_run = dry_run
         self._as_json = as_json
@@ -77,37 +98,72 @@ class Editor:
         if self._as_json:
             print_note(line.removeprefix("note: "))
         else:
-            print(line, flush=True)
+            print_wrapped(one_line(line))
 
     def change(self, edit: JobEdit, floating_ips: Sequence[str]) -> Outcome:
         """Print, save and apply what the flags change."""
         with jobchange.exclusively(self._file.parent):
             outcome = self._plan(edit, floating_ips)
-            if not self._as_json:
-                for line in _difference_lines(outcome):
-                    self.say(line)
-            for note in _notes(outcome.change):
-                print_note(note)
+            restarts = outcome.is_changed and self._is_supervised
+            states = self._look_first(outcome) if restarts else {}
+            self._say_change(outcome)
             if self._dry_run:
                 self.say("dry run: nothing was saved")
-            elif outcome.is_changed and self._is_supervised:
-                return self._apply(outcome)
+            elif restarts:
+                return self._apply(outcome, states)
             else:
                 jobchange.save(self._file, outcome.change)
                 self._say_next_steps(outcome)
         return outcome
 
-    def _apply(self, outcome: Outcome) -> Outcome:
+    def _look_first(self, outcome: Outcome) -> restartcheck.States:
+        """Return the states of this host's nodes; raise `ConfigError` if their restarts would hang or do harm."""
+        states = {name: row["state"] for name, row in rows_of(self._settings).items()}
+        nodes = voter_count(outcome.answers)
+        why = restartcheck.why_stuck(nodes, states, self._where)
+        if not (why or self._force):
+            why = restartcheck.why_needed(nodes, states)
+        if why and not self._dry_run:
+            raise ConfigError(f"nothing was saved: {why}")
+        if why:
+            print_note(f"without --dry-run, this would be refused: {why}")
+        return states
+
+    def _say_change(self, outcome: Outcome) -> None:
+        change = outcome.change
+        if not outcome.is_changed:
+            lines = ["nothing differs, so nothing restarts"]
+        elif not change.differences:
+            texts = drift.by_text({name: [", ".join(keys)] for name, keys in outcome.outdated.items()})
+            lines = [f"what runs on {names} differs from the saved job in {keys}" for keys, names in texts.items()]
+        else:
+            lines = [*changewords.all_lines(change)] if self._dry_run else changewords.short_lines(change)
+        for line in () if self._as_json else lines:
+            self.say(line)
+        notes = changewords.notes(change, is_supervised=self._is_supervised) if outcome.is_changed else ()
+        for note in (*change.warnings, *notes):
+            print_note(note)
+
+    def _restart(self, outcome: Outcome, states: restartcheck.States) -> None:
+        if stopped := restartcheck.stopped_nodes(states):
+            self.say(f"starting what was stopped: {' '.join(stopped)}")
+        restarts = Restarts(len(states), stopped, is_live=sys.stdout.isatty() and not self._as_json)
+        lines: list[str] = []
         try:
-            for line in jobchange.save_and_restart(self._file, outcome.change, self._settings):
+            lines.extend(jobchange.save_and_restart(self._file, outcome.change, self._settings, restarts.add))
+        finally:
+            for line in filter(None, (restarts.finish(), *lines)):
                 self.say(line)
+
+    def _apply(self, outcome: Outcome, states: restartcheck.States) -> Outcome:
+        try:
+            self._restart(outcome, states)
         except NothingRestarted:
             raise
         except (ZraftError, KeyboardInterrupt):
             for each in self._old_services(outcome):  # A repeated command would not know of them.
                 print_note(each.text)
             raise
-        self.say(f"saved in {self._file}, and applied on this host")
         return outcome._replace(is_restarted=True, old_services=self._old_services(outcome))
 
     def _old_services(self, outcome: Outcome) -> list[OldService]:
@@ -126,7 +182,7 @@ class Editor:
         members = [*(each.id for each in with_members(settings).nodes), *answers]
         reports = drift.local_reports(settings, answers)
         others = {name: answers.get(name) for name in members if name not in own}
-        outcome = Outcome(change, jobchange.outdated(change, reports), others, reports)
+        outcome = Outcome(change, jobchange.outdated(change, reports), answers, others, reports)
         if outcome.is_changed:
             jobchange.refuse_in_pause(answers)
         if any(answers.values()) and (stop := job_state(answers).stop):
@@ -137,7 +193,7 @@ class Editor:
         command = f"systemctl restart {' '.join(units)}" if units else self._start_command
         needs_new_unit = job_fields(change.before) != job_fields(change.after)
         conditions = conditions_of(answers[name] for name in reports).values()
-        may_be_up = job_state(answers).stop is None or any(each.owes_cleanup for each in conditions)
+        may_be_up = not outcome.is_stopped or any(each.owes_cleanup for each in conditions)
         ends_pair = may_be_up and any(replaces_pair(each, report_of(change.after)) for each in reports.values())
         return outcome._replace(next_command=command, needs_new_unit=needs_new_unit, ends_running_pair=ends_pair)
 
@@ -165,16 +221,29 @@ class Editor:
             if silent := " ".join(name for name, status in outcome.others.items() if status is None):
                 print_note(f"{silent} did not answer; before the restart, see in zraft status if one more may fail")
 
-    def await_job(self, outcome: Outcome, timeout_s: float) -> None:
-        """Wait until the job is ready; raise `ZraftError` if it fails or is late."""
+    def say_state(self, outcome: Outcome) -> None:
+        """Print what the job does, after a moment in which a new run can become ready, or fail."""
         if outcome.next_command:
-            print_note("--wait: the saved job is not in effect yet, so there is nothing to wait for")
-        elif line := launch.await_script(self._settings, monotonic(), timeout_s, self._where.strip()):
-            self.say(line)
-            if outcome.is_changed and outcome.others:
-                node = job_state(drift.running(self._settings)).node
-                if node in outcome.others:
-                    print_note(f"--wait: {node} runs the job that is saved on its own host, not the one saved here")
+            self.say(f"the saved job does not run here yet; after that step, see zraft job status{self._where}")
+            return
+        until = monotonic() + (STATE_WITHIN_S if outcome.is_restarted else 0)
+        run, answers = await_run(partial(drift.running, self._settings), self._began, until)
+        self._say_state(outcome, job_state(answers), run)
+
+    def await_job(self, outcome: Outcome, timeout_s: float, watch_s: float | None) -> None:
+        """Wait until the job is ready, and has lasted for `watch_s`; raise `ZraftError` if it fails or is late."""
+        if outcome.next_command:
+            self.say_state(outcome)
+            return
+        if outcome.is_stopped:
+            raise ZraftError(f"the job is saved, but stopped; see zraft job status{self._where}")
+        wait = StartWait(monotonic(), timeout_s, watch_s, print_note, done="the job is saved", since=self._began)
+        self._say_state(outcome, await_start(self._settings, wait), Awaited(Readiness.READY, ""))
+
+    def _say_state(self, outcome: Outcome, job: JobState, run: Awaited) -> None:
+        if outcome.is_changed and job.node in outcome.others:
+            print_note(f"{job.node} runs the job that is saved on its own host, not the one saved here")
+        self.say(state_line(job, run, self._where))
 
     def finish(self, outcome: Outcome, **more: object) -> None:
         """Print the result, if ``--json`` is given; raise `ZraftError` if the service of another job may be up."""
@@ -182,7 +251,7 @@ class Editor:
         keys = {
             "changed": outcome.is_changed,
             "differences": [each._asdict() for each in outcome.change.differences],
-            "kept": _kept(outcome.change),
+            "kept": changewords.kept(outcome.change),
             "outdated_nodes": [*outcome.outdated],
             "restarted": outcome.is_restarted,
             "next_command": outcome.next_command,
@@ -193,44 +262,21 @@ class Editor:
         }
         if self._as_json:
             print(json.dumps(keys | more, indent=2), flush=True)
+        if services:
+            streams.wraps_messages = False  # The user must be able to copy the stop command.
         if any(each.fate is not Fate.MISSED for each in services):
             raise ZraftError("; ".join(each.text for each in services))
         for each in services:
             print_note(each.text)
 
 
-def _difference_lines(outcome: Outcome) -> Iterator[str]:
-    if not outcome.is_changed:
-        yield "nothing differs, so nothing restarts"
-    elif differences := outcome.change.differences:
-        yield from map(str, differences)
-        yield from (f"kept {key}: {shown(value)}" for key, value in _kept(outcome.change).items())
-    else:
-        for name, keys in outcome.outdated.items():
-            yield f"what runs on {name} differs from the saved job in {', '.join(keys)}"
-
-
-def _kept(change: Change) -> Values:
-    """Return what a new command takes over from the saved job."""
-    if "leader" not in change.edit.new_scripts:
-        return {}
-    keys = [f"leader.{name}" for name in ("env_file", "user", "env", "timeout_ms", "on_failure")]
-    keys += ["follower.command", "check.command", "stop.command", "floating_ips", "grace_ms"]
-    return {key: change.new[key] for key in keys if key in change.new and change.new[key] == change.old.get(key)}
-
-
-def _notes(change: Change) -> Iterator[str]:
-    yield from change.warnings
-    new = change.new
-    advice = f"put them into {file}" if (file := new.get("leader.env_file")) else "use --script-env-file FILE"
-    if change.edit.job_line:
-        yield f"the job gets this shell's PATH, but its other variables do not reach the job; {advice}"
-    elif "leader" in change.edit.new_scripts:
-        yield f"this shell's variables, including PATH, do not reach the leader script; {advice}"
-    elif "path" in new and change.edit.cwd and new.get("leader.cwd") != change.old.get("leader.cwd"):
-        yield "the saved PATH stays; if it leads into the old directory, give -- CMD again together with --cwd"
-    if "leader.cwd" in new and new.get("follower.cwd") not in (None, new["leader.cwd"]):
-        yield (
-            f"the leader script runs in {new['leader.cwd']}, and the follower script in {new['follower.cwd']};"
-            " --cwd DIR gives both one directory"
-        )
+def state_line(job: JobState, run: Awaited, where: str) -> str:
+    """Return the last line of ``job set``. A crash counts even if the next run is up by now."""
+    state = str(job.phase) if job.node is None else f"{job.phase} on {job.node}"
+    if run.readiness is Readiness.FAILED:
+        state = run.text
+    elif job.phase is Phase.RUNNING:
+        return state
+    elif job.phase is Phase.NONE:
+        state = "no node has a job"
+    return f"{state}; see zraft job status{where}"

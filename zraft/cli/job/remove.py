@@ -2,12 +2,18 @@
 
 from zraft.cli.common.options import AsJson
 from zraft.cli.job.place import Directory, DryRun, OwnFile, file_to_change
+from zraft.cli.job.set import Force
 from zraft.config.job.edit import NONE, JobEdit
 from zraft.job.state.runs import has_job
 
 
 def remove(
-    *, dry_run: DryRun = False, directory: Directory = None, config_file: OwnFile = None, as_json: AsJson = False
+    *,
+    force: Force = False,
+    dry_run: DryRun = False,
+    directory: Directory = None,
+    config_file: OwnFile = None,
+    as_json: AsJson = False,
 ) -> None:
     """Remove the job from this host.
 
@@ -18,7 +24,7 @@ def remove(
     """
     from zraft.cli.job.editor import Editor  # noqa: PLC0415 - the other commands start faster without it
 
-    editor = Editor(file_to_change(directory, config_file), directory, dry_run=dry_run, as_json=as_json)
+    editor = Editor(file_to_change(directory, config_file), directory, dry_run=dry_run, as_json=as_json, force=force)
     outcome = editor.change(JobEdit(leader=NONE, follower=NONE, check=NONE, stop=NONE), [NONE])
     hosts = {name: each.host for name, each in outcome.others.items() if each is not None and has_job(each)}
     silent = [name for name, each in outcome.others.items() if each is None]

@@ -9,7 +9,10 @@ from zraft.cli.common.joboptions import FloatingIp, JobFlags, with_job_flags
 from zraft.cli.common.options import AsJson
 from zraft.cli.common.usage import job_of
 from zraft.cli.job.place import Directory, DryRun, OwnFile, file_to_change
+from zraft.cli.job.restart import Watch
 from zraft.errors import ConfigError
+
+Force = Annotated[bool, typer.Option("--force", help="Restart a voter even if the majority needs it.")]
 
 
 @with_job_flags
@@ -22,6 +25,8 @@ def set_job(
     timeout: Annotated[
         float, typer.Option(metavar="SECONDS", parser=durations.seconds(least=0.1), help="Time limit of --wait.")
     ] = 30,
+    watch: Watch = None,
+    force: Force = False,
     dry_run: DryRun = False,
     directory: Directory = None,
     config_file: OwnFile = None,
@@ -29,23 +34,29 @@ def set_job(
 ) -> None:
     """Give this host a job, or change it.
 
-    The command prints each difference, saves it, and restarts the nodes of this host one by one. If nothing differs,
-    nothing restarts. Without a supervisor, as under systemd, it prints the command that applies the change.
+    The command prints what changes, saves it, restarts the nodes of this host one by one, and ends with the job's
+    state. If nothing differs, nothing restarts. Without a supervisor, as under systemd, it prints the command that
+    applies the change. It refuses if a drill has cut off or frozen a node, or if the majority needs one.
 
     CMD or --leader-script resets what describes the old program, such as its mode and its stop signal. Other flags
-    change only themselves. CMD gets the PATH of this shell, but none of its other variables.
+    change only themselves. CMD gets the PATH of this shell, and the other variables of the shell that has started the
+    cluster.
 
     Exit code 1: the job is saved, but is not applied or not ready, or the old service may still be up. Exit code 2:
     nothing was saved.
     """
     from zraft.cli.job.editor import Editor  # noqa: PLC0415 - the other commands start faster without it
 
+    if watch is not None and not wait:
+        raise ConfigError("--watch needs --wait")
     file = file_to_change(directory, config_file)
     edit = flags.edit(job_of(context), file.parent)
     if not (edit.flags or floating_ip):
         raise ConfigError("there is nothing to set; give a flag or a command, as in: zraft job set -- python3 job.py")
-    editor = Editor(file, directory, dry_run=dry_run, as_json=as_json)
+    editor = Editor(file, directory, dry_run=dry_run, as_json=as_json, force=force)
     outcome = editor.change(edit, floating_ip or ())
     editor.finish(outcome)
     if wait and not dry_run:
-        editor.await_job(outcome, timeout)
+        editor.await_job(outcome, timeout, watch)
+    elif not dry_run:
+        editor.say_state(outcome)

@@ -34,6 +34,11 @@ def start_job(config: Config, timeout_s: float | None, watch_s: float | None, no
     set_stopped(config, statuses, timeout_s, is_stopped=False)
     for line in not_reread:
         note(line)
+    return await_start(config, wait)
+
+
+def await_start(config: Config, wait: "StartWait") -> JobState:
+    """Ask the nodes until `wait` is over."""
     while (job := wait.take(ask_all(config)[1], monotonic())) is None:
         time.sleep(POLL_S)  # Readiness is part of the status, and no event tells of it.
     return job
@@ -50,10 +55,24 @@ def _check_leaders_files(config: Config, job: JobState) -> None:
 
 
 class StartWait:
-    """Judges the statuses after a start, one look after the other. No I/O."""
+    """Judges the statuses after a start, one look after the other. No I/O.
 
-    def __init__(self, began: float, timeout_s: float, watch_s: float | None, note: Note) -> None:
+    `done` begins each error. A run counts as new from `since` on, by default from when the wait `began`.
+    """
+
+    def __init__(
+        self,
+        began: float,
+        timeout_s: float,
+        watch_s: float | None,
+        note: Note,
+        *,
+        done: str = "the stop has ended",
+        since: float | None = None,
+    ) -> None:
         self._began = began
+        self._since = began if since is None else since
+        self._done = done
         self._timeout_s = timeout_s
         self._watch_s = watch_s
         self._note = note
@@ -63,19 +82,21 @@ class StartWait:
     def take(self, statuses: Statuses, now: float) -> JobState | None:
         """Return the job's state if the wait is over, or None to look again; raise `ZraftError` at a failure."""
         job = job_state(statuses)
-        run = awaited_run(statuses, (now - self._began) * 1_000)
+        run = awaited_run(statuses, (now - self._since) * 1_000)
         if job.phase is Phase.NONE:
             return job
         if job.phase is Phase.STOPPED and job.facts.leader is not None:
             raise ZraftError(f"another command has stopped the job again: {run.text}")
         if run.readiness is Readiness.FAILED:
-            raise ZraftError(f"the stop has ended, but {run.text}; see zraft job status")
+            raise ZraftError(f"{self._done}, but {run.text}; see zraft job status")
         if run.readiness is Readiness.READY:
             return job if self._has_lasted(job, now) else None
         words = explain(job) if job.cause in _OBSTACLES else None
         lack = run.text if words is None else words.line
         if now >= self._began + self._timeout_s:
-            raise ZraftError(f"the stop has ended, but after the --timeout of {self._timeout_s:g} s, {lack}")
+            raise ZraftError(
+                f"{self._done}, but after the --timeout of {self._timeout_s:g} s, {lack}; see zraft job status"
+            )
         if words is not None and job.cause not in self._told:
             self._told.add(job.cause)
             self._note(f"waiting, since {lack}")
@@ -85,6 +106,6 @@ class StartWait:
         if job.run is None or job.run.state is RunState.DONE:
             return True
         self._started_at = min(self._started_at, now - job.run.told.ago_ms / 1_000)
-        if self._watch_s is None and self._started_at >= self._began:  # An older run needs no watch by default.
+        if self._watch_s is None and self._started_at >= self._since:  # An older run needs no watch by default.
             self._watch_s = default_watch_s(job.facts.nodes.known[job.run.node], self._note)
         return now >= self._started_at + (self._watch_s or 0)

@@ -1,0 +1,92 @@
+"""Puts a change of the job into words: what the user has asked for, and what they would not expect."""
+
+import os
+from collections.abc import Iterator
+from fnmatch import fnmatch
+from typing import Any
+
+from zraft.cluster.jobchange import Change
+from zraft.config.job.edit import FLAGS
+from zraft.job.compare import Values
+from zraft.job.savedjob import Difference, shown
+
+_PARTS = {
+    "leader.command": "command",
+    "follower.command": "follower script",
+    "check.command": "check",
+    "stop.command": "hook stop",
+    "floating_ips": "floating IPs",
+}
+_IMPLIED = ("sigterm", "inherit_env")
+"""They go with ``-- CMD``, and the note on variables says what matters of them."""
+
+
+def all_lines(change: Change) -> Iterator[str]:
+    """Yield each key that differs, and each that a new command takes over."""
+    yield from map(str, change.differences)
+    yield from (f"kept {key}: {shown(value)}" for key, value in kept(change).items())
+
+
+def short_lines(change: Change) -> list[str]:
+    """Return a line for each change that a flag names, and for each surprise."""
+    lines = [*dict.fromkeys(filter(None, (_line(each, change) for each in change.differences)))]
+    if not lines:
+        lines = ["PATH: that of this shell" if each.key == "path" else str(each) for each in change.differences]
+    rest = [f"{_name(key)} ({_text(key, value)})" for key, value in kept(change).items() if key != "grace_ms"]
+    return [*lines, f"kept: {', '.join(rest)}"] if rest else lines
+
+
+def kept(change: Change) -> Values:
+    """Return what a new command takes over from the saved job."""
+    if "leader" not in change.edit.new_scripts:
+        return {}
+    keys = [f"leader.{name}" for name in ("env_file", "user", "env", "timeout_ms", "on_failure")]
+    keys += ["follower.command", "check.command", "stop.command", "floating_ips", "grace_ms"]
+    return {key: change.new[key] for key in keys if key in change.new and change.new[key] == change.old.get(key)}
+
+
+def notes(change: Change, *, is_supervised: bool) -> Iterator[str]:
+    """Yield which variables and directories the scripts get, where that may surprise."""
+    new = change.new
+    advice = f"put them into {file}" if (file := new.get("leader.env_file")) else "use --script-env-file FILE"
+    if change.edit.job_line:
+        source = "the shell that started the cluster" if is_supervised else "whatever starts its node"
+        yield f"the job inherits the variables of {source}, which are not saved; to keep them, {advice}"
+    elif "leader" in change.edit.new_scripts:
+        yield f"the leader script gets only PATH and a few more variables of its node; for others, {advice}"
+    elif "path" in new and change.edit.cwd and new.get("leader.cwd") != change.old.get("leader.cwd"):
+        yield "the saved PATH stays; if it leads into the old directory, give -- CMD again together with --cwd"
+    if "leader.cwd" in new and new.get("follower.cwd") not in (None, new["leader.cwd"]):
+        yield (
+            f"the leader script runs in {new['leader.cwd']}, and the follower script in {new['follower.cwd']};"
+            " --cwd DIR gives both one directory"
+        )
+
+
+def _line(difference: Difference, change: Change) -> str:
+    key, old, new = difference
+    if key in _PARTS:
+        return f"removed the {_PARTS[key]}: {_text(key, old)}" if new is None else f"{_PARTS[key]}: {_text(key, new)}"
+    if key == "program":
+        is_moved = old and new and os.path.basename(old) == os.path.basename(new)
+        return f"the program is now {new} (was {old})" if is_moved else ""
+    event, _, setting = key.partition(".")
+    command = f"{event}.command"
+    if key == "path" or setting in _IMPLIED or (setting and command not in change.new):
+        return ""
+    was = "" if old is None else f" (was {_text(key, old)})"
+    for field in change.edit.flags.keys() - {"leader_check"}:
+        if fnmatch(f"hooks.{key}", FLAGS[field].key):
+            return f"{FLAGS[field].name} {_text(key, new)}{was}"
+    return f"{_name(key)} is now {_text(key, new)}{was}" if command in change.old or not setting else ""
+
+
+def _name(key: str) -> str:
+    name = key.removeprefix("leader.").removesuffix("_ms").replace("cwd", "directory")
+    return _PARTS.get(key, name.replace(".", "'s "))
+
+
+def _text(key: str, value: Any) -> str:
+    if key.endswith("_ms") and value is not None:
+        return f"{value / 1_000:g} s"
+    return shown(value).removeprefix("exec ")

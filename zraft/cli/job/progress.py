@@ -1,0 +1,38 @@
+"""The one line on the restarts of a change of the job."""
+
+import sys
+from collections.abc import Sequence
+
+from zraft.raft.types import NodeId
+
+
+class Restarts:
+    """Collects the restarted nodes. If it `is_live`, it rewrites one line of the terminal meanwhile."""
+
+    def __init__(self, count: int, stopped: Sequence[NodeId], *, is_live: bool) -> None:
+        self._count = count
+        self._stopped = stopped
+        self._is_live = is_live
+        self._done: list[NodeId] = []
+        self._shown = ""
+        self._show_count()
+
+    def add(self, node: NodeId) -> None:
+        """Record that a node is back."""
+        self._done.append(node)
+        self._show_count()
+
+    def finish(self) -> str:
+        """Erase the progress, and return the line that stays; empty if no running node was restarted."""
+        self._show("")
+        restarted = " ".join(name for name in sorted(self._done) if name not in self._stopped)
+        return restarted and f"restarted {restarted}"
+
+    def _show_count(self) -> None:
+        self._show(f"restarting: {len(self._done)} of {self._count} ...")
+
+    def _show(self, text: str) -> None:
+        if self._is_live:
+            sys.stdout.write(f"\r{'':{len(self._shown)}}\r{text}")
+            sys.stdout.flush()
+            self._shown = text
