@@ -1,5 +1,8 @@
 """What ``job set`` refuses before it saves, and the line with which it ends."""
 
+import os
+import termios
+from contextlib import redirect_stdout
 from itertools import product
 
 import pytest
@@ -7,6 +10,7 @@ from msgspec.structs import replace
 
 from tests.replica import job_situations as situations
 from tests.replica.virtual_cluster import VirtualCluster
+from zraft.cli.common.streams import print_wrapped
 from zraft.cli.job.editor import state_line
 from zraft.client.job.jobstart import StartWait
 from zraft.client.job.readywait import awaited_run
@@ -51,3 +55,12 @@ def test_last_line_names_job_status_unless_the_job_runs(situation, said):
 
 def test_run_that_began_during_the_restarts_is_watched():
     assert StartWait(10, 60, None, print, since=0).take(situations.running(), 10) is None
+
+
+def test_terminal_gets_lines_that_are_wrapped_at_words():
+    reader, terminal = os.openpty()
+    termios.tcsetwinsize(terminal, (24, 40))
+    with open(reader, "rb", buffering=0) as screen, open(terminal, "w") as stream, redirect_stdout(stream):
+        print_wrapped("to keep these variables, use --script-env-file FILE")
+        assert screen.readline() == b"to keep these variables, use\r\n"
+        assert screen.readline() == b"  --script-env-file FILE\r\n"
