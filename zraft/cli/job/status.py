@@ -106,9 +106,9 @@ def status(config_file: ConfigFile = None, timeout: Timeout = 1.0, as_json: AsJs
     if as_json:
         print(json.dumps(as_keys(report)), flush=True)
     else:
-        for line in as_lines(report):
+        for line in (*as_lines(report), *_node_lines(report)):
             print_wrapped(one_line(line))
-        for line in _lists(report):
+        for line in _output_lines(report):
             print(one_line(line), flush=True)
     if report.job.phase is not Phase.RUNNING:
         raise ZraftError(_message(report) if report.job.phase is Phase.NONE else "the job is not ready")
@@ -150,7 +150,7 @@ def as_lines(report: Report) -> Iterator[str]:
         yield f"warning: {difference}"
 
 
-def _lists(report: Report) -> Iterator[str]:
+def _node_lines(report: Report) -> Iterator[str]:
     if report.job.phase is Phase.NONE:
         return
     standbys = report.standbys
@@ -158,6 +158,10 @@ def _lists(report: Report) -> Iterator[str]:
     yield "nodes:" if report.job.stop is None else "nodes, after zraft job start:"
     for each in standbys:
         yield f"  {each.node:<{width}}  {_takeover_text(each)}"
+
+
+def _output_lines(report: Report) -> Iterator[str]:
+    width = max((len(each.node) for each in report.standbys), default=0)
     if report.output:
         yield "last output (more: zraft job logs):"
     for line in report.output:
