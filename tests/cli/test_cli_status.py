@@ -73,6 +73,7 @@ def test_status_json_has_documented_keys_and_all_nodes(start, cluster_file):
         0,
         [],
         None,
+        [],
         None,
         False,
         *[None] * 9,
