@@ -46,6 +46,8 @@ class Browser:
         os.close(their_answers)
         self._read = b""
         self._count = 0
+        self.events: list[dict[str, Any]] = []
+        """What the browser has reported unasked, up to its last answer."""
 
     def ask(self, method: str, session: str | None = None, **parameters: Any) -> dict[str, Any]:
         """Send a command; return its result."""
@@ -53,7 +55,7 @@ class Browser:
         command = {"id": self._count, "method": method, "params": parameters}
         os.write(self._commands, json.dumps(command | ({"sessionId": session} if session else {})).encode() + b"\0")
         while (answer := self._next()).get("id") != self._count:
-            pass
+            self.events.append(answer)
         assert "error" not in answer, (method, answer)
         return answer["result"]
 
@@ -89,6 +91,12 @@ class Tab:
 
     def ask(self, method: str, **parameters: Any) -> dict[str, Any]:
         return self._browser.ask(method, self._session, **parameters)
+
+    def events(self, method: str) -> list[dict[str, Any]]:
+        """Return the parameters of this tab's events of one kind. Their domain must be enabled."""
+        self.run("0")
+        own = [each for each in self._browser.events if each.get("sessionId") == self._session]
+        return [each["params"] for each in own if each.get("method") == method]
 
     def look(self, width: int = 1400, height: int = 900, scheme: str = "light", *, still: bool = False) -> None:
         """Set the size of the window, and what its user prefers."""

@@ -20,6 +20,7 @@ from zraft.client.calls.onbehalf import on_behalf_of
 from zraft.config import Config
 from zraft.config.endpoints import is_loopback
 from zraft.errors import ConfigError, Unavailable
+from zraft.gateway import documentation
 from zraft.gateway.logins import Logins
 from zraft.gateway.rest import raft
 from zraft.gateway.settings import Settings
@@ -112,7 +113,9 @@ class AccessControl:
         The nodes check each use of the store.
         """
         variables = self._settings.variables
-        others = (f"{variables.prefix}/v1/raft", variables.documentation_path, variables.schema_path)
+        if path.startswith(f"{variables.root_path}/"):  # The router drops it too, if no proxy has done so.
+            path = path.removeprefix(variables.root_path)
+        others = (f"{variables.prefix}/v1/raft", *documentation.paths(variables))
         return path.startswith((*ETCD_PREFIXES, "/kv/")) or path.removesuffix("/") in (*_WITHOUT_DATA, *others)
 
     def _refusal(self, scope: Scope, code: int, reason: str, headers: Mapping[str, str] | None = None) -> JSONResponse:

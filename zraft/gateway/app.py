@@ -24,21 +24,21 @@ def create_app(settings: Settings, backend: Backend, credentials: Credentials) -
         contact=variables.contact,
         version=__version__,
         openapi_url=variables.schema_path,
-        docs_url=None,  # Its page loads programs from elsewhere.
+        docs_url=None,  # FastAPI's page loads Swagger UI from another host.
         redoc_url=None,
         root_path=variables.root_path,
         dependencies=[Depends(require_body_within_limits)],
     )
     app.state.backend, app.state.settings, app.state.logins = backend, settings, credentials.logins
     app.add_exception_handler(ZraftError, answer_error)
-    app.include_router(page.router)
+    app.include_router(page.create_router(variables.documentation_path))
     app.include_router(live.router)
     app.include_router(dataview.router)
     app.include_router(kv.router)
     app.include_router(faults.router)
     app.include_router(probes.routes(backend, settings.timeout_s))
     app.include_router(metrics.routes(backend, credentials.tls))
-    app.include_router(documentation.create_router(variables.documentation_path, variables.schema_path))
+    app.include_router(documentation.create_router(variables))
     app.include_router(raft.router, prefix=f"{variables.prefix}/v1/raft")
     app.include_router(escort.router)
     app.include_router(catalog.router)

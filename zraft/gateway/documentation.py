@@ -1,49 +1,72 @@
-"""The documentation page: all operations of the API, from its OpenAPI schema.
+"""``/docs``: Swagger UI for the gateway's OpenAPI schema.
 
-The page is one file. It loads the schema from this gateway and nothing else, and its content security policy
-forbids anything more.
+Swagger UI's files come from the package fastapi-swagger, so the page loads nothing from another host. They are read for
+each request: a gateway starts without that package, and does not hold 2 MB that few people ask for.
 """
 
-import base64
-import hashlib
 import html
-import re
-from pathlib import Path
+from importlib.resources import files
+from importlib.util import find_spec
 
-from fastapi import APIRouter, Request
-from fastapi.responses import HTMLResponse
+from fastapi import APIRouter, Request, Response
+from fastapi.responses import HTMLResponse, PlainTextResponse
 
-from zraft.gateway.ui.page import HEADERS
+from zraft.gateway.ui import page
+from zraft.gateway.variables import ApiVariables
+from zraft.supervisor.gateways import how_to_install
 
-PAGE = Path(__file__).parent / "pages" / "documentation.html"
-_PLACE = "{schema}"
-"""Where the page has the address of the schema."""
-_RULES = (
-    "default-src 'none'; connect-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'; "
-    "require-trusted-types-for 'script'; trusted-types 'none'"
+_PACKAGE = "fastapi_swagger"
+_FILES = {
+    "swagger-ui-bundle.js": (_PACKAGE, "resources", "text/javascript; charset=utf-8"),
+    "swagger-ui.css": (_PACKAGE, "resources", "text/css; charset=utf-8"),
+    "favicon-32x32.png": (_PACKAGE, "resources", "image/png"),
+    "swagger.js": ("zraft.gateway", "pages", "text/javascript; charset=utf-8"),
+}
+"""The package, the folder and the type of each file that the page loads."""
+_POLICY = (
+    "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self' data:; connect-src 'self'; "
+    "base-uri 'none'; form-action 'none'; frame-ancestors 'none'"
 )
-_INLINE = re.compile(r"<(script|style)>(.*?)</\1>", re.DOTALL)
+"""Unlike the live page, Swagger UI has pictures in its style sheet, and does not work under Trusted Types."""
+_HEADERS = page.HEADERS | {"Content-Security-Policy": _POLICY}
+del _HEADERS["Cross-Origin-Opener-Policy"]  # Over plain HTTP to another host, browsers report it as an error.
 
 
-def create_router(path: str, schema_path: str) -> APIRouter:
-    """Return the router of the API's documentation page at `path`, for the OpenAPI schema at `schema_path`."""
-    text = PAGE.read_text()
-    headers = HEADERS | {"Content-Security-Policy": _policy(text)}
-    router = APIRouter()
+def paths(variables: ApiVariables) -> list[str]:
+    """Return the paths of the page, and of all that it loads."""
+    path = variables.documentation_path
+    return [path, variables.schema_path, *(f"{path}/{name}" for name in _FILES)]
 
-    @router.get(path, include_in_schema=False)
-    async def show_documentation(request: Request) -> HTMLResponse:
-        address = request.scope.get("root_path", "") + schema_path
-        return HTMLResponse(text.replace(_PLACE, html.escape(address)), headers=headers)
 
+def create_router(variables: ApiVariables) -> APIRouter:
+    """Return the router of the page and its files."""
+    template = page.read("swagger.html").decode()
+    text = template.format(
+        title=html.escape(variables.title),
+        files=variables.root_path + variables.documentation_path,
+        schema=variables.root_path + variables.schema_path,
+    )
+
+    def show_page() -> Response:
+        if find_spec(_PACKAGE) is None:
+            return PlainTextResponse(_advice(), headers=page.HEADERS)  # 200, since probes may ask for this path.
+        return HTMLResponse(text, headers=_HEADERS)
+
+    router = APIRouter(include_in_schema=False)
+    router.add_api_route(variables.documentation_path, show_page)
+    for name in _FILES:
+        router.add_api_route(f"{variables.documentation_path}/{name}", _send_file)
     return router
 
 
-def _policy(text: str) -> str:
-    """Return a policy that allows the script and the style in the page, and requests to this gateway."""
-    allowed = {kind: f"'sha256-{_digest(content)}'" for kind, content in _INLINE.findall(text)}
-    return "; ".join([_RULES, *(f"{kind}-src {source}" for kind, source in allowed.items())])
+def _send_file(request: Request) -> Response:
+    name = request.scope["path"].rpartition("/")[2]
+    package, folder, media_type = _FILES[name]
+    if find_spec(package) is None:
+        return PlainTextResponse(_advice(), 404, page.HEADERS)
+    content = files(package).joinpath(folder, name).read_bytes()
+    return page.file_response(request, content, media_type)
 
 
-def _digest(text: str) -> str:
-    return base64.b64encode(hashlib.sha256(text.encode()).digest()).decode()
+def _advice() -> str:
+    return f"This page needs the package fastapi-swagger. To install it, {how_to_install()}\n"

@@ -42,7 +42,7 @@ PACKAGES = (
     "google",
     "google.protobuf",
 )
-"""What the extra ``gateway`` installs."""
+"""The packages of the extra ``gateway`` without which a gateway cannot start."""
 SERVING = "gateway: "
 """How the line begins that a gateway prints once it serves."""
 OPEN_EVERY_S = 0.1

@@ -98,8 +98,15 @@ class _Fields(BaseModel):
     model_config = ConfigDict(use_attribute_docstrings=True)
 
 
+def _example(**fields: Any) -> ConfigDict:
+    """Give Swagger UI a request to offer. Without one, it fills the fields with random text."""
+    return ConfigDict(json_schema_extra={"examples": [fields]})
+
+
 class BrokerRequest(_Fields):
     """A broker to register."""
+
+    model_config = _example(brokerId=1, brokerHost="localhost", brokerPort=9092)
 
     brokerId: Id
     brokerHost: Host
@@ -112,6 +119,8 @@ class BrokerRequest(_Fields):
 class BrokerChangeRequest(_Fields):
     """What changes of a broker; what is missing or empty stays as it is."""
 
+    model_config = _example(brokerId=1, brokerPort=9093)
+
     brokerId: Id
     brokerHost: Annotated[str, _documented(HOST_CHARS_MAX, "^[!-~]*$")] = ""
     brokerPort: Annotated[Port | None, BeforeValidator(_unless_empty)] = None
@@ -123,11 +132,15 @@ class BrokerChangeRequest(_Fields):
 class TopicRequest(_Fields):
     """A topic to register, with any name."""
 
+    model_config = _example(name="orders")
+
     name: Annotated[str, Field(min_length=1, max_length=NAME_CHARS_MAX)]
 
 
 class PartitionRequest(_Fields):
     """A partition to register. Brokers are named by number, by number as text, or by uuid."""
+
+    model_config = _example(partitionId=0, topicUUID="orders", replicas=[1])
 
     partitionId: Id
     topicUUID: Text = ""
@@ -146,6 +159,8 @@ class PartitionRequest(_Fields):
 class ProducerRequest(_Fields):
     """A producer to register."""
 
+    model_config = _example(brokerId=1, producerId=7)
+
     brokerId: BrokerName
     producerId: ProducerId
     brokerEpoch: Id = 0
@@ -155,6 +170,8 @@ class ProducerRequest(_Fields):
 class ProducerSearch(_Fields):
     """Names one producer."""
 
+    model_config = _example(brokerId=1, producerId=7)
+
     brokerId: BrokerName
     producerId: ProducerId | None = None
     partitionId: ProducerId | None = None
@@ -163,6 +180,8 @@ class ProducerSearch(_Fields):
 
 class Offset(_Fields):
     """Up to where a client knows the catalog. Without any field it knows nothing."""
+
+    model_config = _example(revision=0)
 
     timestamp: str | Seconds | None = None
     """The ``timestamp`` of an earlier answer; or another time, as text in UTC or in seconds since 1970."""

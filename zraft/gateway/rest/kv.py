@@ -24,7 +24,10 @@ HEADERS = page.HEADERS | {
     "Content-Security-Policy": "default-src 'none'; frame-ancestors 'none'; sandbox",
 }
 _PATH = "/kv/{key:anything}"
-_BYTES = {"application/octet-stream": {"schema": {"type": "string", "format": "binary"}}}
+_VALUE = {
+    "text/plain": {"schema": {"type": "string"}, "example": "blue"},  # Swagger UI offers a text field for this type.
+    "application/octet-stream": {"schema": {"type": "string", "format": "binary"}},
+}
 _PARAMETERS = [
     {"name": name, "in": place, "required": place == "path", "description": about, "schema": {"type": "string"}}
     for name, place, about in (
@@ -91,7 +94,7 @@ async def read_key(backend: Cluster, request: Request) -> Response:
 @router.put(
     _PATH,
     dependencies=[needs(Right.WRITE)],
-    **_documented(204, 201, 403, 413, 414, 507, requestBody={"content": _BYTES}),
+    **_documented(204, 201, 403, 413, 414, 507, requestBody={"content": _VALUE}),
 )
 async def put_key(backend: Cluster, request: Request) -> Response:
     """Set a key to the body, whatever its type is."""

@@ -34,19 +34,32 @@ HEADERS = {
 }
 
 
-def serving(name: str, media_type: str) -> Callable[[Request], Awaitable[Response]]:
-    """Return the function that answers with a file."""
-    content = files("zraft.gateway").joinpath("pages", name).read_bytes()
-    headers = HEADERS | {"ETag": f'"{sha256(content).hexdigest()[:32]}"'}
+def create_router(documentation_path: str) -> APIRouter:
+    """Return the router of the page, with a link to the API's documentation at that path."""
+    router = APIRouter(include_in_schema=False)
+    for path, (name, media_type) in FILES.items():
+        content = read(name)
+        if path == "/":  # The link is relative, so that it also holds behind a proxy.
+            content = content.replace(b"{documentation}", documentation_path.removeprefix("/").encode())
+        router.add_api_route(path, _serving(content, media_type), methods=["GET", "HEAD"])
+    return router
 
+
+def read(name: str) -> bytes:
+    """Return a file of the folder ``pages``."""
+    return files("zraft.gateway").joinpath("pages", name).read_bytes()
+
+
+def file_response(request: Request, content: bytes, media_type: str) -> Response:
+    """Answer with a file, or with 304 if the browser has it already."""
+    headers = HEADERS | {"ETag": f'"{sha256(content).hexdigest()[:32]}"'}
+    if headers["ETag"] in request.headers.get("if-none-match", ""):
+        return Response(status_code=304, headers=headers)
+    return Response(content, headers=headers, media_type=media_type)
+
+
+def _serving(content: bytes, media_type: str) -> Callable[[Request], Awaitable[Response]]:
     async def serve(request: Request) -> Response:
-        if headers["ETag"] in request.headers.get("if-none-match", ""):
-            return Response(status_code=304, headers=headers)
-        return Response(content, headers=headers, media_type=media_type)
+        return file_response(request, content, media_type)
 
     return serve
-
-
-router = APIRouter(include_in_schema=False)
-for _path, (_name, _type) in FILES.items():
-    router.add_api_route(_path, serving(_name, _type), methods=["GET", "HEAD"])
