@@ -53,7 +53,7 @@ SECTIONS = {
         "fence": "Run CMD unless NAME has seen a higher fencing token.",
     },
     "Learning": {
-        "help": "Print a page of the manual, or a command's help.",
+        "help": "Print a page of the manual, or search the manual.",
         "simulate": "Test zraft in simulated clusters with faults.",
         "escort": "A demo of replicated state: move points on a map.",
     },

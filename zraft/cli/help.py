@@ -10,7 +10,8 @@ from typing import Annotated, NamedTuple
 import typer
 
 from zraft.cli import commands
-from zraft.cli.common import aliases
+from zraft.cli.common import aliases, manualsearch
+from zraft.config.environment import nearest
 from zraft.errors import ConfigError
 from zraft.job import bundled
 from zraft.text import wants_colour
@@ -48,11 +49,14 @@ TOPICS = {entry.topic: entry for entries in PARTS.values() for entry in entries}
 
 @app.command()
 def show(
-    words: Annotated[list[str] | None, typer.Argument(metavar="[TOPIC]", help="A page, or a command.")] = None,
+    words: Annotated[
+        list[str] | None, typer.Argument(metavar="[TOPIC]", help="A page, a command, or words to search for.")
+    ] = None,
 ) -> None:
-    """Print a page of the manual, or a command's help.
+    """Print a page of the manual, or search the manual.
 
-    Without TOPIC, list all pages.
+    Without TOPIC, list all pages. For a command, print its help. For other words, such as nginx, list the sections
+    that treat them, best first.
     """
     if not words:
         _show_index()
@@ -64,7 +68,19 @@ def show(
     words = aliases.expanded(words)
     if words[0] in commands.NAMES:
         raise typer.Exit(commands.run([*words, "--help"]))
-    raise ConfigError(f"TOPIC: no page {' '.join(words)!r}; the pages are {', '.join(TOPICS)}; see also zraft --help")
+    _show_matches(" ".join(words))
+
+
+def _show_matches(query: str) -> None:
+    manual = (section for topic in TOPICS for section in manualsearch.sections(topic, _markdown(topic)))
+    found = manualsearch.search(query.split(), manual)
+    if not found:
+        advice = "zraft help lists the pages, and zraft --help the commands"
+        raise ConfigError(f"TOPIC: the manual has nothing on {query!r}{nearest(query, TOPICS)}; {advice}")
+    width = max(len(section.topic) for section in found)
+    print(f"Sections on {query!r}, best first:")
+    for section in found:
+        print(f"  zraft help {section.topic:<{width}}  # {section.heading}")
 
 
 def _show_index() -> None:
@@ -74,19 +90,23 @@ def _show_index() -> None:
         for entry in entries:
             print(f"  {entry.topic:<{width}}  {entry.summary}")
         print()
-    print("zraft help TOPIC prints a page; zraft --help lists the commands.")
+    print("zraft help TOPIC prints a page, and zraft help WORD searches all pages.")
+    print("zraft --help lists the commands.")
 
 
 def _show_page(topic: str) -> None:
-    text = _text(topic)
     if not sys.stdout.isatty():
-        print(text, end="")
+        print(_text(topic), end="")
         return
     from zraft.cli.common import manualpage, pager  # noqa: PLC0415 - rich is slow to load
 
-    markdown = f"````yaml\n{text}````" if topic == _CONFIGURATION else text
     colour = wants_colour(sys.stdout.fileno(), os.environ)
-    pager.page(manualpage.render(markdown, shutil.get_terminal_size().columns, colour=colour))
+    pager.page(manualpage.render(_markdown(topic), shutil.get_terminal_size().columns, colour=colour))
+
+
+def _markdown(topic: str) -> str:
+    text = _text(topic)
+    return f"````yaml\n{text}````" if topic == _CONFIGURATION else text
 
 
 def _text(topic: str) -> str:
