@@ -106,6 +106,10 @@ def test_short_help_option_works_everywhere(line: str, capsys: pytest.CaptureFix
         ("kv set a b", "zraft kv put"),
         ("kv rm a", "zraft kv delete"),
         ("kv gte a", "zraft kv get"),
+        ("cluster unpause n1", "zraft cluster resume"),
+        ("hooks unpause", "zraft hooks resume"),
+        ("cluster unisolate n1", "zraft cluster heal"),
+        ("cluster scale 5", "zraft cluster add"),
         ("cluster ps", "zraft cluster status"),
         ("cluster stat", "zraft cluster status"),
         ("history", "zraft leaders"),
@@ -123,7 +127,9 @@ def test_unknown_command_without_similar_one_names_help(says: Says) -> None:
     assert says("xyzzy") == "No such command 'xyzzy'; see zraft --help"
 
 
-@pytest.mark.parametrize("typed", ["demo", "move", "fill", "restore", "cluster demo", "cluster up --force"])
+@pytest.mark.parametrize(
+    "typed", ["demo", "move", "fill", "restore", "cluster demo", "catalog topic unregister", "cluster up --force"]
+)
 def test_other_word_gets_no_guess(says: Says, typed: str) -> None:
     assert "did you mean" not in says(typed)
 

@@ -80,6 +80,28 @@ HOOK_VARIABLES = (
     *("ZRAFT_COMMIT_INDEX", "ZRAFT_HOOK_SEQ", "ZRAFT_TIMEOUT_MS", "ZRAFT_GRACE_MS"),
 )
 """Variables that zraft sets for hook scripts. zraft commands in a script must not read them as configuration."""
+_UNMISTAKABLE = (
+    "ELECTION_TIMEOUT_",
+    "ELECTION_FAILBACK_",
+    "HEARTBEAT_REPEAT_",
+    "REFRESH_RATE_",
+    "SCRIPT_",
+    "HOOKS_LEADER",
+    "HOOKS_FOLLOWER",
+    "HOOKS_CANDIDATE",
+    "HOOKS_GRACE_",
+    "HOOKS_YIELD_",
+    "HOOKS_KILL_",
+    "HOOKS_CLOCK_",
+    "LIMITS_",
+    "STORAGE_SNAPSHOT_",
+    "SUPERVISOR_HUNG_",
+    "SUPERVISOR_BACKOFF_",
+    "DISCOVERY_REMOVE_",
+    "COMPARISON_",
+)
+"""How those of our variables begin that are ours even without the prefix. A name such as LOG_LEVEL, or Kafka's
+HEARTBEAT_INTERVAL_MS, may be meant for the job."""
 
 
 class Given(NamedTuple):
@@ -106,7 +128,7 @@ def options(env: Mapping[str, str], mistakes: list[str], warnings: list[str]) ->
             first = given.setdefault(key, Given(key, value, name))
             if str(first.value) != str(value):
                 warnings.append(f"{name}: ignored for {key}, because {first.variable} is set too; unset one of them")
-    warnings.extend(_unknown(env))
+    warnings.extend(misspelt(env))
     yield from given.values()
 
 
@@ -212,9 +234,12 @@ def _in_unit(name: str, text: str, factor: int, mistakes: list[str]) -> str | in
     return None
 
 
-def _unknown(env: Mapping[str, str]) -> Iterator[str]:
+def misspelt(env: Mapping[str, str]) -> Iterator[str]:
+    """Yield a warning for each variable that is meant for zraft, but that zraft does not read."""
     known = frozenset((*VARIABLES, *OTHER_VARIABLES, *CHANGE_VARIABLES, *HOOK_VARIABLES, *GATEWAY_VARIABLES))
     for name in sorted(env):
         if name.startswith(PREFIX) and name not in known:
             similar = nearest(name, (*VARIABLES, *GATEWAY_VARIABLES), PREFIX)
             yield f"{name}: zraft has no such variable{similar}; it is ignored"
+        elif name.startswith(_UNMISTAKABLE) and PREFIX + name in known and env[name] and not env.get(PREFIX + name):
+            yield f"{name}: it is ignored, since it lacks the prefix; write {PREFIX}{name}"

@@ -12,6 +12,7 @@ from zraft.cli.common.streams import print_note
 from zraft.cluster.scriptnotes import unread_variables
 from zraft.config import Config
 from zraft.config.effective import differences, settings_of
+from zraft.config.environment import misspelt
 from zraft.config.job.edit import JobEdit
 from zraft.config.loading import load_file_alone
 from zraft.config.schema import PRIORITY_MAX
@@ -66,9 +67,9 @@ def note_unsaved(settings: Config) -> None:
 
 
 def note_scripts(settings: Config, edit: JobEdit) -> None:
-    """Print the warnings about the file system and the scripts, as ``zraft cluster up`` does."""
+    """Print the warnings about the variables, the file system and the scripts, as ``zraft cluster up`` does."""
     unread = unread_variables(settings, edit.flags_with_lines, os.environ)
-    for line in (*mode_warnings(settings), *check_scripts(settings), *unread):
+    for line in (*misspelt(os.environ), *mode_warnings(settings), *check_scripts(settings), *unread):
         print_note(line)
     for line in (*startnotes.different_directories(settings), *startnotes.old_project(Path(settings.path), settings)):
         print_note(line)

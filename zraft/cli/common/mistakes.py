@@ -26,8 +26,12 @@ _SYNONYMS = {
     "remove": ("delete",),
     "rm": ("delete", "remove"),
     "run": ("up",),
+    "scale": ("add",),
     "set": ("put", "change"),
     "show": ("get", "list"),
+    "unisolate": ("heal",),
+    "unpartition": ("heal",),
+    "unpause": ("resume",),
     "write": ("put",),
 }
 """Verbs of other tools, with those of zraft for the same thing."""
@@ -95,6 +99,8 @@ def _closest(word: str, names: Sequence[str]) -> str | None:
 
 def _is_typo(word: str, name: str) -> bool:
     """Return whether `word` is `name` with one letter missing, added, wrong or swapped, or else is very much alike."""
+    if word == f"un{name}":  # The user wants the opposite.
+        return False
     same = len(common_prefix(word, name))
     typed, right = word[same:], name[same:]
     is_slip = right in (typed[1:], typed[:2][::-1] + typed[2:]) or right[1:] in (typed, typed[1:])
