@@ -6,18 +6,21 @@ import re
 import shutil
 import signal
 import subprocess
+import sys
 import tempfile
 import threading
 from collections.abc import Iterator
+from contextlib import suppress
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
+from urllib.request import urlopen
 
 import pytest
 
 from tests.awaiting import PATIENCE_S, eventually
-from tests.cluster.cluster_rig import Cluster
+from tests.cluster.cluster_rig import Cluster, temporary_cluster
 from tests.executables import write_script
-from tests.ports import free_port
+from tests.ports import free_port, free_ports_in_a_row
 from tests.sandbox import ZRAFT
 
 EXAMPLE = Path(__file__).parents[2] / "scripts" / "examples" / "nginx"
@@ -199,9 +202,9 @@ def test_interrupted_script_restores_old_file(site: Site):
     assert site.upstream.read_bytes() == before
 
 
-def test_default_services_match_cluster_of_three():
+def test_default_services_match_the_largest_cluster():
     lines = (EXAMPLE / "services").read_text().splitlines()
-    assert [line.split()[0] for line in lines if not line.startswith("#")] == list(NODES)
+    assert [line.split()[0] for line in lines if not line.startswith("#")] == [f"n{n}" for n in range(1, 10)]
 
 
 def test_nginx_follows_leader_of_real_cluster(site: Site):
@@ -245,3 +248,34 @@ def test_nginx_follows_leader_of_real_cluster(site: Site):
 def led_by(clusters: Cluster) -> str | None:
     done = clusters.run("leader", code=None)
     return done.stdout.split()[0] if done.returncode == 0 else None
+
+
+def test_nginx_does_not_get_the_variable_that_names_it(site: Site) -> None:
+    """It would read the value as a list of inherited sockets, and log an emergency."""
+    assert "could not be reloaded" in site.follow("n1", 1, code=1)
+    assert "NGINX" not in (site.place / "error.log").read_text()
+
+
+def test_demo_follows_the_leader_and_cleans_up() -> None:
+    first = free_ports_in_a_row(10)
+    with temporary_cluster("zn") as cluster:
+        copy = shutil.copytree(EXAMPLE, cluster.place / "my copy")
+        for file in (copy / "services", copy / "site.conf"):
+            file.write_text(re.sub(r":808(\d)", lambda found: f":{first + int(found[1])}", file.read_text()))
+
+        def answer() -> str | None:
+            with suppress(OSError), urlopen(f"http://127.0.0.1:{first}", timeout=PATIENCE_S) as answered:
+                return answered.read().decode()
+            return None
+
+        cluster.say("up", "--nodes", "3", "--detach")
+        variables = cluster.environment | {"PATH": f"{Path(sys.executable).parent}:{os.defpath}"}
+        with subprocess.Popen([copy / "demo"], cwd=cluster.place, env=variables, process_group=0) as demo:
+            try:
+                for leader in ("n2", "n3"):
+                    cluster.run("leader", "--transfer", leader)
+                    eventually("the leader answers", lambda: answer() == f"the service of {cluster.leader()}\n")
+            finally:
+                os.killpg(demo.pid, signal.SIGINT)
+        eventually("nginx has ended", lambda: answer() is None)
+        cluster.say("down")
