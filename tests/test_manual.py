@@ -64,6 +64,20 @@ def test_readme_works_from_a_wheel(installed: Path) -> None:
 
 
 @pytest.mark.processes
+def test_readme_table_works_from_top_to_bottom() -> None:
+    """honcho, Swagger UI and the demo of nginx have tests of their own."""
+    table = README.read_text().partition("## More to try")[2].partition("\n## ")[0]
+    lines = re.findall(r"\| `(.*zraft .*)` \|$", table, re.MULTILINE)
+    assert len(lines) == 7
+    with reading(Path(sys.executable), from_checkout=True) as reader:
+        reader.type("zraft cluster up --nodes 5 --detach -- sleep 3600", [])
+        for line in lines:
+            reader.type(line.replace("--logs", "--detach"), [])
+        reader.type("zraft config show n1 --dir debug | grep -c 'log.level *DEBUG'", ["1"])
+        reader.type("zraft cluster down --dir debug", [])
+
+
+@pytest.mark.processes
 def test_tutorial_works_from_a_wheel(installed: Path) -> None:
     """A gateway of the README's cluster is still up."""
     with reading(installed, from_checkout=False) as reader:
