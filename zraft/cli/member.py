@@ -214,8 +214,8 @@ def promote(nodes: Names, config_file: ConfigFile = None, timeout: Timeout = 5.0
 
 @app.command()
 def replace(
-    old: Annotated[str, typer.Argument(metavar="OLD", show_default=False)],
-    new: Annotated[str | None, typer.Argument(metavar="[NEW]", show_default=False)] = None,
+    old: Annotated[str, typer.Argument(metavar="OLD", help="The member to replace.", show_default=False)],
+    new: Annotated[str | None, typer.Argument(metavar="[NEW]", help="Its successor.", show_default=False)] = None,
     *,
     peer: Peer = None,
     for_clients: ForClients = None,
@@ -229,15 +229,15 @@ def replace(
 ) -> None:
     """Replace a member by a new node.
 
-    NEW must be running: zraft node run --join. In a cluster that zraft cluster up has started, NEW is created and
-    started. OLD is removed in the same change that makes NEW a voter.
+    Start NEW first, with zraft node run --join. If zraft cluster up runs your nodes, skip that step: this command then
+    creates and starts NEW. OLD is removed in the same change that makes NEW a voter.
 
-    Without NEW, a member that has lost its data joins again under its own name. A member that still has its data is not
-    changed. A node of zraft cluster up whose data is damaged, or whose state has diverged from the majority, is started
-    without its data; that is kept in another directory.
+    Leave out NEW if OLD has lost its data. OLD then joins again under its own name; if it still has its data, nothing
+    changes. Under zraft cluster up, this also repairs a node whose data is damaged or has diverged from the majority:
+    the data is moved to another directory, and the node gets a fresh copy.
 
-    An OLD whose leader script has no deadline, after zraft hooks pause, needs a typed yes or --yes. That
-    means: its host is off.
+    After zraft hooks pause, the job can run on OLD without a time limit, so replacing OLD could start a second copy.
+    In that case, the command asks you to confirm that OLD's host is off. Give --yes only if you have made sure of that.
     """
     config = config_to_change(config_file, strict=True)  # It may start a node.
     old = resolve_role(config, old)

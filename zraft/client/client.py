@@ -405,12 +405,13 @@ class Client:
     def pause_hooks(self) -> None:
         """Pause the failover: until `resume_hooks`, a change of leader neither starts nor stops a script.
 
-        Both calls may be repeated. If the nodes keep refusing, they may take up to 1 s longer than `timeout_s`.
+        It is safe to call this while the failover is paused already. If no leader accepts the request, the call
+        fails up to 1 s later than `timeout_s`.
         """
         self._set_paused(True)
 
     def resume_hooks(self) -> None:
-        """Resume the failover of scripts."""
+        """Resume the failover of scripts. Like `pause_hooks`, it is safe to repeat, and has the same time limit."""
         self._set_paused(False)
 
     def _set_paused(self, paused: bool) -> None:
