@@ -62,7 +62,7 @@ def test_page_says_what_to_install_until_it_is_there(monkeypatch: pytest.MonkeyP
     with monkeypatch.context() as without:
         without.setitem(sys.modules, "fastapi_swagger", None)
         app = application()
-        assert re.search(rb"fastapi-swagger.*pip install '\.\[gateway\]'", ask(app, path="/docs").body)
+        assert re.search(rb"fastapi-swagger.*pip install --editable '\.\[gateway\]'", ask(app, path="/docs").body)
         assert ask(app, path="/docs/swagger-ui.css").code == 404
     assert b"swagger-ui-bundle.js" in ask(app, path="/docs").body
 
@@ -90,6 +90,8 @@ def test_page_finds_schema_behind_a_proxy(gateway: Gateway) -> None:
     try:
         assert 'data-schema="/raft/openapi.json"' in proxied.get("/docs").text
         assert proxied.get("/raft/docs/swagger.js").code == 200, "also without the proxy (fastapi/fastapi#11622)"
+        assert proxied.get("/docs/").code == 200, "a redirect would lose the root path"
+        assert proxied.lines == [f"gateway: {proxied.url}"]
         assert proxied.get("/openapi.json").json["servers"] == [{"url": "/raft"}]
     finally:
         assert proxied.end() == 0

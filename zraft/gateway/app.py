@@ -2,6 +2,7 @@
 
 from fastapi import Depends, FastAPI, Request
 from fastapi.responses import JSONResponse
+from starlette.types import ASGIApp, Receive, Scope, Send
 
 from zraft import __version__
 from zraft.errors import ZraftError
@@ -26,10 +27,11 @@ def create_app(settings: Settings, backend: Backend, credentials: Credentials) -
         openapi_url=variables.schema_path,
         docs_url=None,  # FastAPI's page loads Swagger UI from another host.
         redoc_url=None,
-        root_path=variables.root_path,
         dependencies=[Depends(require_body_within_limits)],
     )
     app.state.backend, app.state.settings, app.state.logins = backend, settings, credentials.logins
+    if variables.root_path:
+        app.add_middleware(_under_root_path, root_path=variables.root_path)
     app.add_exception_handler(ZraftError, answer_error)
     app.include_router(page.create_router(variables.documentation_path))
     app.include_router(live.router)
@@ -43,6 +45,19 @@ def create_app(settings: Settings, backend: Backend, credentials: Credentials) -
     app.include_router(escort.router)
     app.include_router(catalog.router)
     return app
+
+
+def _under_root_path(app: ASGIApp, root_path: str) -> ASGIApp:
+    """Tell the routes under which path a proxy serves them.
+
+    FastAPI's parameter for this is deprecated, and uvicorn's would double the path if the proxy has left it in.
+    """
+
+    async def serve(scope: Scope, receive: Receive, send: Send) -> None:
+        scope["root_path"] = root_path
+        await app(scope, receive, send)
+
+    return serve
 
 
 async def answer_error(request: Request, error: Exception) -> JSONResponse:

@@ -54,6 +54,7 @@ def create_router(variables: ApiVariables) -> APIRouter:
 
     router = APIRouter(include_in_schema=False)
     router.add_api_route(variables.documentation_path, show_page)
+    router.add_api_route(f"{variables.documentation_path}/", show_page)  # A redirect would lose the root path.
     for name in _FILES:
         router.add_api_route(f"{variables.documentation_path}/{name}", _send_file)
     return router

@@ -348,6 +348,8 @@ def how_to_install() -> str:
         install = "uv tool install --force"
     else:
         install = f"{shlex.quote(sys.executable)} -m pip install"
+        if os.path.exists(os.path.join(os.path.dirname(__file__), "../../pyproject.toml")):
+            install += " --editable"  # This zraft runs from the clone, and must not become a copy.
     return f"in the clone of zraft, run: {install} '.[gateway]' (other ways: zraft help systems)"
 
 
