@@ -1,12 +1,12 @@
 """The page on events: its programs run as written, without zraft, and its names are those of the code."""
 
+import os
 import re
 import sys
 
 import pytest
 import yaml
 
-from tests.awaiting import eventually
 from tests.cluster.cluster_rig import temporary_cluster
 from tests.ports import free_port
 from tests.sandbox import ROOT
@@ -34,7 +34,8 @@ def start_encrypted(cluster):
     keys = yaml.safe_load((cluster.place / "eye.yaml").read_text())["security"]
     given = f"key, cluster_key = {keys['key']!r}, {keys['cluster_keys']!r}\n"
     events = {node["id"]: node["events"] for node in nodes}
-    return re.sub('f"ipc:.*"', f"{events}[node]", FOLLOW.replace("for node", f"{given}{CURVE}for node"))
+    program = FOLLOW.replace("socket.recv_multipart()", "receive()")
+    return re.sub('f"ipc:.*"', f"{events}[node]", program.replace("for node", f"{given}{CURVE}for node"))
 
 
 @pytest.mark.processes
@@ -43,10 +44,25 @@ def test_example_follows_role_changes(is_encrypted):
     with temporary_cluster("ze") as cluster:
         program = start_encrypted(cluster) if is_encrypted else cluster.up(nodes=3) or FOLLOW
         with cluster.sandbox.running_command([sys.executable, "-c", program], cluster.place) as subscriber:
-            output = subscriber.stdout
-            eventually(
-                "a line", lambda: is_readable(output.fileno(), 0.5), step=lambda: cluster.control("restart", "leader")
-            )
+            hear_each_node_lead(cluster, subscriber)
             cluster.control("kill", "leader")
-            led = cluster.whole(3)
-            assert f"{led.node} leader {led.term}\n" in output
+            cluster.whole(3)
+            hear_each_node_lead(cluster, subscriber)
+
+
+def hear_each_node_lead(cluster, subscriber):
+    """Pass leadership round. A subscriber misses what happens while it connects, so one round may not be enough."""
+    output = subscriber.stdout.fileno()
+    since = cluster.whole(3).term
+    printed = bytearray()
+
+    def leaders():
+        while is_readable(output, 0) and (more := os.read(output, 4096)):
+            printed.extend(more)
+        return {node for node, term in re.findall(r"(n\d) leader (\d+)\n", printed.decode()) if int(term) > since}
+
+    for node in ("n1", "n2", "n3") * 4:
+        cluster.run("leader", "--transfer", node)
+        if len(leaders()) == 3:
+            break
+    assert leaders() == {"n1", "n2", "n3"}
