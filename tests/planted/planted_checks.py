@@ -21,8 +21,8 @@ TEST_S = 60
 """Limit for one test. It finds bugs that make a test hang."""
 HISTORIES = 100
 """Number of random histories of Raft cores."""
-_FAILED = re.compile(r"^(?:FAILED|ERROR) (tests/\S+\.py::.*?)(?: - (.*))?$", re.MULTILINE)
-"""A file that cannot be collected does not match, since none of its tests has run."""
+_FAILED = re.compile(r"^(?:FAILED|ERROR) (tests/\S+\.py(?:::\w+)*::test.*?)(?: - (.*))?$", re.MULTILINE)
+"""A file or class that cannot be collected does not match, since none of its tests has run."""
 _HISTORY = re.compile(r"test_random_history\[(\d+)\]")
 _SEED = re.compile(r"^seed (\d+) fails, the (\d+)th: (.*)\n(.*)$", re.MULTILINE)
 
@@ -336,6 +336,16 @@ CHECKS = {
     "job-type": Check(_pytest("tests/job/test_job_definition.py", "tests/job/test_job_set_rules.py"), _failed_test),
     "restartcheck": Check(_pytest("tests/job/test_job_restartcheck.py"), _failed_test),
     "paused-job": Check(_pytest("tests/job/test_job_paused.py"), _failed_test),
+    "finding": Check(
+        _pytest(
+            "tests/cli/test_cli_manualsearch.py",
+            "tests/config/test_config_prefix.py",
+            "tests/gateway/test_gateway_documentation.py",
+            "-m",
+            "not processes",
+        ),
+        _failed_test,
+    ),
     "guesses": Check(_pytest("tests/cli/test_cli_guesses.py"), _failed_test),
     "edit": Check(_pytest("tests/job/test_job_hooklist.py"), _failed_test),
     "keys": Check(_pytest("tests/replica/requests/test_replica_access.py"), _failed_test),

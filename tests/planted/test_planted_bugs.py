@@ -7,7 +7,7 @@ import pytest
 
 from tests.planted.__main__ import sample_of
 from tests.planted.planted_bug import ROOT, Misplaced, all_bugs
-from tests.planted.planted_checks import CHECKS
+from tests.planted.planted_checks import CHECKS, run
 
 BUGS = all_bugs()
 CHANGED_MAX = 4
@@ -64,8 +64,23 @@ def test_finding_of_a_test_has_its_name() -> None:
     assert CHECKS["replica"].read("243 passed in 13.87s\n") is None
 
 
-def test_file_that_cannot_be_collected_finds_nothing() -> None:
-    assert CHECKS["replica"].read("ERROR tests/replica/test_replica_order.py - FileNotFoundError\n") is None
+@pytest.mark.parametrize(
+    ("source", "is_found"),
+    [
+        ("import missing", False),
+        ("import pytest\nclass TestA:\n @pytest.mark.parametrize('b', [1])\n def test_a(self): pass", False),
+        ("class TestA:\n def test_a(self): assert False", True),
+    ],
+    ids=["file", "class", "failure"],
+)
+@pytest.mark.processes
+def test_only_a_test_that_has_run_finds_a_bug(tmp_path, source: str, is_found: bool) -> None:
+    (tmp_path / "tests").mkdir()
+    (tmp_path / "tests/test_setup.py").write_text(source)
+    (tmp_path / "conftest.py").write_text("import hypothesis\nhypothesis.settings.register_profile('planted')")
+    verdict = run("setup", tmp_path)
+    assert (verdict.finding is not None) == is_found
+    assert is_found or "1 error" in verdict.trouble
 
 
 def test_sample_follows_from_the_commit() -> None:
