@@ -111,6 +111,10 @@ def old_cluster(place: str, commit: str = V0_1, nodes: int = 3) -> Iterator[tupl
 
 
 def install_over(code: Path) -> None:
-    """Replace the package as pip does: the old files go, and those of this checkout come."""
+    """Replace the package as pip does: the old files go, and those of this checkout come.
+
+    The copy is made first. On a busy host it takes seconds, in which the keeper of a check would find half a package.
+    """
+    new = shutil.copytree(ROOT / "zraft", code / "new", ignore=shutil.ignore_patterns("__pycache__"))
     (code / "zraft").rename(code / "before")  # Not removed, since a keeper that starts may write compiled files there.
-    shutil.copytree(ROOT / "zraft", code / "zraft", ignore=shutil.ignore_patterns("__pycache__"), dirs_exist_ok=True)
+    new.rename(code / "zraft")
