@@ -3,6 +3,7 @@
 import json
 import os
 import random
+import shutil
 from pathlib import Path
 
 import pytest
@@ -14,6 +15,7 @@ from zraft.cluster.launch import UpOptions, prepare
 from zraft.config.edit import with_value
 from zraft.errors import ConfigError
 from zraft.files import Lock
+from zraft.job import bundled
 from zraft.job.flags import parse_flags
 from zraft.storage.segments import LOCK_NAME
 
@@ -301,3 +303,11 @@ def test_change_is_told_in_the_terms_of_the_flags_with_its_surprises(job, here, 
         "stop_signal is now TERM (was QUIT)",
         "kept: follower script (true)",
     ]
+
+
+def test_unchanged_sample_is_said_to_be_no_job(capsys):
+    shutil.copy(bundled.DIRECTORY / "leader.sh", ".")
+    os.chmod("leader.sh", 0o755)
+    for script, is_said in (("leader.sh", True), ("./a", False)):
+        assert commands.run(["job", "set", "--leader-script", script]) == 0
+        assert ("does not count as a job" in capsys.readouterr().err) == is_said

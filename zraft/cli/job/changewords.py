@@ -6,7 +6,9 @@ from fnmatch import fnmatch
 from typing import Any
 
 from zraft.cluster.jobchange import Change
+from zraft.config.job.definition import Job
 from zraft.config.job.edit import FLAGS
+from zraft.job import bundled
 from zraft.job.compare import Values
 from zraft.job.savedjob import Difference, shown
 
@@ -52,6 +54,8 @@ def notes(change: Change, *, is_supervised: bool) -> Iterator[str]:
     if change.edit.job_line:
         source = "the shell that started the cluster" if is_supervised else "whatever starts its node"
         yield f"the job inherits the variables of {source}, which are not saved; to keep them, {advice}"
+    elif "leader" in change.edit.new_scripts and not bundled.is_own(Job.of(change.after.hooks).leader):
+        yield "an unchanged sample runs, but does not count as a job; its lines are in zraft cluster logs"
     elif "leader" in change.edit.new_scripts:
         yield f"the leader script gets only PATH and a few more variables of its node; for others, {advice}"
     elif "path" in new and change.edit.cwd and new.get("leader.cwd") != change.old.get("leader.cwd"):
