@@ -276,7 +276,7 @@ def logs(
         typer.Argument(metavar="[NODE]", help="Only this node, leader or follower; or supervisor for its own log."),
     ] = None,
     follow: Annotated[bool, typer.Option("--follow", "-f", help="Also print new lines, until Ctrl-C.")] = False,
-    edit: Annotated[bool, typer.Option("--scripts", help="Only the output of your scripts.")] = False,
+    scripts: Annotated[bool, typer.Option("--scripts", help="Only the output of your scripts.")] = False,
     tail: Annotated[
         int | None, typer.Option(metavar="N", min=0, help="Last N lines of each node; default: all, with -f 20.")
     ] = None,
@@ -290,23 +290,25 @@ def logs(
     settings = _load(directory, config_file)
     settings = _supervised(settings, is_named(directory, config_file)) or settings
     names, node = [member.id for member in settings.nodes], node and resolve_role(settings, node)
-    look_for_job = JobPlace(settings, print_note).look if edit and settings.spans_hosts else lambda: None
+    look_for_job = JobPlace(settings, print_note).look if scripts and settings.spans_hosts else lambda: None
     look_for_job()
     if node is not None and node not in (*names, "supervisor"):
         if settings.spans_hosts:
             raise InvalidRequest(f"{node}: this host has only the logs of {', '.join(names)} and supervisor")
         raise InvalidRequest(f"{node}: no such node; there are {', '.join(names)}, and supervisor")
     shown = names if node is None else [node]
-    kind = output.ScriptLog if edit else output.LogFile
+    kind = output.ScriptLog if scripts else output.LogFile
     files = [kind(name, Path(settings.log.directory) / f"{name}.log") for name in shown]
     colour = wants_colour(sys.stdout.fileno(), os.environ)
     prefixer = output.Prefixer(names, colour=colour)
-    if edit and not scriptnotes.logs_output(settings):
+    if scripts and not scriptnotes.logs_output(settings):
         print_note(f"log.level {settings.log.level} drops the output of your scripts; INFO keeps it")
 
     def text_of(line: output.LogLine) -> str:
-        head = prefixer.head(line.node) if edit or node is None else ""
-        return f"{output.short_time(line, datetime.now(UTC).date())} " * edit + head + line.text
+        head = prefixer.head(line.node) if scripts or node is None else ""
+        if scripts:
+            head = f"{output.short_time(line, datetime.now(UTC).date())} {head}"
+        return head + line.text
 
     for line in output.recorded(files, _FOLLOW_TAIL if follow and tail is None else tail):
         print(text_of(line), flush=follow)

@@ -55,8 +55,8 @@ def show(
 ) -> None:
     """Print a page of the manual, or search the manual.
 
-    Without TOPIC, list all pages. For a command, print its help. For other words, such as nginx, list the sections
-    that treat them, best first.
+    Without TOPIC, list all pages. For a command, print its help. For other words, list the sections that treat them,
+    best first.
     """
     if not words:
         _show_index()

@@ -118,7 +118,8 @@ def _keep_flags(machine: Machine, settings: Config, note: Callable[[str], None])
         note(line.removeprefix("note: "))
     if text != before and ask_statuses(settings, [own.id])[own.id] is not None:
         note(f"the new flags are saved in {file}; {own.id} runs without them until its restart: zraft cluster restart")
-    old, settings = Job.of(settings.hooks).ips, config.load(file, env=machine.environment)
+    old = Job.of(settings.hooks).ips
+    settings = config.load(file, env=machine.environment)
     if dropped := [each for each in old if each not in Job.of(settings.hooks).ips]:
         note(f"the floating IP {' '.join(dropped)} is no longer in {file}")
     _compare_addresses(machine, settings, others, note)

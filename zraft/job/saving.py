@@ -80,7 +80,8 @@ def _losses(before: Job, after: Job) -> Iterator[str]:
         if old.command and (old.command.arguments or old.floating_ips) and new.argv != old.argv:
             yield f"{event} script: {new} replaces {old}"
         for name, verb in (("cwd", "runs in"), ("env_file", "reads")):
-            was, now = getattr(old, name), getattr(new, name)
+            was = getattr(old, name)
+            now = getattr(new, name)
             if was not in (None, now) and not was.startswith(LOST):
                 change = f"now {verb} {now} instead of {was}" if now else f"no longer {verb} {was}"
                 yield f"the {event} script {change}; that is saved"

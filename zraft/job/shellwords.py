@@ -120,7 +120,9 @@ def simple_commands(line: str) -> Iterator[SimpleCommand]:
     """Yield the simple commands of a valid line, up to its first substitution or here-document."""
     nested = _NESTED.search(line)
     line = line if nested is None else f"{line[: nested.start()]}$"  # So the word that it begins in is unknown.
-    command, is_target, at = SimpleCommand([], [], ""), False, 0
+    command = SimpleCommand([], [], "")
+    is_target = False
+    at = 0
     while (token := _TOKEN.match(line, at)) and token.lastgroup:
         at = token.end()
         if token["operator"]:

@@ -90,7 +90,7 @@ def await_run(ask: Callable[[], Statuses], began: float, until: float, but: Node
         is_done &= not (but and newest_summary(statuses.values()).crashes.is_loop)  # Each of those runs was ready, too.
         if is_done or run.is_stopped or run.readiness == Readiness.FAILED or monotonic() >= until:
             return run, statuses
-        time.sleep(POLL_S)
+        time.sleep(POLL_S)  # Readiness is part of the status, and no event tells of it.
 
 
 def is_standby(node: NodeId, statuses: Statuses) -> bool:
@@ -108,7 +108,8 @@ def drain_notes(node: NodeId, run: Awaited, statuses: Statuses) -> Iterator[str]
     """Yield what the operator should know after the wait of a drain; raise `ZraftError` if the drain has not worked."""
     if run.is_stopped:
         return
-    own, holder = statuses.get(node), statuses.get(run.node)
+    own = statuses.get(node)
+    holder = statuses.get(run.node)
     if run.readiness == Readiness.FAILED:
         raise ZraftError(f"{node} is drained, but {run.text}; to let {node} run it again: zraft member undrain {node}")
     if not run.readiness or is_involved(own):

@@ -23,7 +23,7 @@ def start_lines(config: Config, *, is_for_log: bool = False) -> list[str]:
         first = "inherited from this environment" if script.inherit_env else "PATH, HOME and a few more"
         if script.inherit_env and JobRecord.of(config).path is not None:
             first += ", with the saved PATH"
-        sources = ", then ".join(filter(None, (first, script.env_file, "env" * bool(script.env))))
+        sources = ", then ".join(filter(None, (first, script.env_file, "env" if script.env else None)))
         mode = f"; mode: {mode_of(script) or 'not given'}" if event == "leader" else ""
         if script.stop_signal != "TERM":
             mode += f"; stop signal: {script.stop_signal}"
