@@ -29,12 +29,12 @@ STYLES = {"1": "font-weight: bold", "2": "opacity: 0.6", "7": "background: #e6ea
 
 
 def start(clusters: Cluster) -> str:
-    """Start five nodes with a leader script and a class; return the URL of a gateway."""
-    script, port = clusters.place / "on-leader.sh", free_ports_in_a_row(5)
+    """Start five nodes with a job and a class; return the URL of a gateway."""
+    script, port = clusters.place / "job.sh", free_ports_in_a_row(5)
     script.write_text(SCRIPT)
     script.chmod(0o755)
     jobs = f"{ROOT}/scripts/examples/jobs/jobs.py:Jobs"
-    clusters.ready("--nodes", "5", "--http", str(port), "--leader-script", str(script), "--machine", jobs)
+    clusters.ready("--nodes", "5", "--http", str(port), "--machine", jobs, "--", "./job.sh")
     clusters.printed(f"http://127.0.0.1:{port}")
     return f"http://127.0.0.1:{port}/"
 
@@ -81,7 +81,7 @@ def main(directory: Path | None) -> None:
     with temporary_cluster("demo") as clusters, browsing() as browser:
         url, file = start(clusters), clusters.directory / "cluster.yaml"
         tab = browser.open(url, still=True)
-        tab.until("#script", "Runs on")
+        tab.until("#phase", "running on")
         with Client(file) as client:
             store_examples(client)
             tab.run("location.hash = '#data'")
