@@ -237,7 +237,11 @@ class Replica:
         """Return why this node must not answer a read or begin a backup; empty if it may, and for other requests."""
         if isinstance(request, Queries):
             return self.comparison.refusal(request.machine)
-        return self.comparison.refusal() if isinstance(request, BackupRequest) and not request.offset else ""
+        if not isinstance(request, BackupRequest) or request.offset:
+            return ""
+        if request.is_stale and self.generations.forks.is_seen(self._turn.now):
+            return ""  # The repair of a fork begins with this backup: what differs is what no other node has.
+        return self.comparison.refusal()
 
     def disk_done(self) -> None:
         """Handle completed writes and snapshots.

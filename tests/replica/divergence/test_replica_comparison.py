@@ -17,9 +17,11 @@ from zraft.machines.kv.commands import CHANGES, LEASE_TIMES, Get, KeepAlive, Put
 from zraft.machines.machine import Applied
 from zraft.machines.state import Result
 from zraft.raft.messages import HeartbeatResponse
+from zraft.raft.ready import Note
 from zraft.raft.types import FEATURE_LEVEL, Endpoints, EntryKind
 from zraft.replica.divergence import checksums
 from zraft.replica.divergence.checksums import Checksums
+from zraft.replica.membership import forks
 from zraft.wire.comparison import ANSWERS, STATE, Difference, Inquiry, Report, Verification
 from zraft.wire.requests import (
     BackupRequest,
@@ -155,6 +157,20 @@ def test_outvoted_node_answers_no_reads_of_that_machine(cluster: VirtualCluster,
         "has diverged from the majority in the state machine own",
     )
     assert all(read(cluster, node, "own") == Outcome.DONE for node in cluster.running if node is not follower)
+
+
+@pytest.mark.parametrize("sign", forks.NOTES)
+def test_outvoted_node_saves_its_own_state_only_while_its_log_is_known_to_have_forked(cluster, follower, sign):
+    def backup(copy, *, is_stale):
+        return cluster.call(follower, BackupRequest(0, copy, 0, From.ANY, is_stale)).outcome
+
+    outvoted(cluster, follower)
+    assert backup(1, is_stale=True) == Outcome.REFUSED
+    follower.replica.generations.forks.noted(Note(sign, {"source": cluster.led().id}), cluster.now)
+    assert backup(2, is_stale=False) == Outcome.REFUSED
+    assert backup(3, is_stale=True) == Outcome.DONE
+    cluster.run(10_000)
+    assert backup(4, is_stale=True) == Outcome.REFUSED
 
 
 def test_node_with_another_store_sends_watches_away(cluster: VirtualCluster, follower: VirtualNode) -> None:

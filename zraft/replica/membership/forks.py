@@ -38,6 +38,10 @@ class Forks:
         """Record one of the `NOTES`."""
         self._signs[note.kind] = _Sign(str(note.data["source"]), self._raft.term, now + self._lasting_ms)
 
+    def is_seen(self, now: float) -> bool:
+        """Return whether a sign of a fork still stands."""
+        return any(now < sign.until for sign in self._signs.values())
+
     def other_side(self, generation: Generation, now: float) -> Side | None:
         """Return what is known of the side of a second leader. It has this node as a member, since it calls here."""
         raft = self._raft
