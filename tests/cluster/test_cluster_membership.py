@@ -150,9 +150,11 @@ def test_replaced_node_without_data_votes_again(three: Cluster, load: Load) -> N
 def test_printed_repair_of_damaged_data_works(three: Cluster, load: Load) -> None:
     """The command is typed as the node prints it."""
     damaged = next(name for name in ("n1", "n2", "n3") if name != three.leader())
-    load.goes_on()
-    three.say("stop", damaged)
     log = three.directory / "data" / damaged / "0000000000000001.wal"
+    eventually("it has written the first key", lambda: b"key/000000" in log.read_bytes())
+    later = f"key/{load.written + 1:06}".encode()  # Damage to the last write needs no repair: the leader resends that.
+    eventually("another write follows", lambda: later in log.read_bytes())
+    three.say("stop", damaged)
     content = log.read_bytes()
     at = content.index(b"key/000000")
     log.write_bytes(content[:at] + b"?" + content[at + 1 :])
