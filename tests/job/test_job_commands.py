@@ -22,7 +22,12 @@ from zraft.wire.events import RECENT_MAX
 pytestmark = pytest.mark.processes
 JOB = 'echo "$ZRAFT_NODE works"; until rm crash 2>/dev/null; do sleep 0.1; done; echo no database; exit 3'
 CHECK = "if test -e sick-$ZRAFT_NODE; then echo answers 503; exit 1; fi"
-COUNTER = 'n=0; while :; do n=$((n+1)); echo "run $ZRAFT_TERM line $n"; sleep 0.05; done'
+COUNTER = """
+say() { n=$((n+1)); echo "run $ZRAFT_TERM line $n"; }
+trap 'say; exit' TERM
+n=0; while :; do [ $n = 40 ] && [ ! -e killed ] || say; sleep 0.05; done
+"""
+"""Rests at line 40 until the file ``killed`` exists, since a killed node loses the lines that it has yet to read."""
 GREETER = ["/bin/sh", "-c", "echo hello $((6*7)); exec sleep 1000"]
 
 
@@ -129,6 +134,7 @@ def test_followed_output_has_each_line_once_across_a_failover(release):
         with following(cluster, "job", "logs", "-n", "1000") as followed:
             eventually("lines arrive", lambda: "line 40\n" in followed())
             cluster.control("kill", first)
+            (cluster.place / "killed").touch()
             job = running(cluster, but=first)
             assert job["pid"] and job["last_move"]["from"] == first and job["output"][-1]["node"] == job["node"]
             cluster.run("cluster", "start", first, code=None)
