@@ -38,6 +38,7 @@ class Hosts:
 
     def replace(self, host):
         self.on(host, "cluster", "up", "--detach")
+        eventually(lambda: self.verdict(host), lambda: "cluster recover" not in self.verdict(host))
         self.on("b", "member", "replace", host)
         eventually(lambda: self.verdict(host), lambda: re.match("OK.*3 of 3", self.verdict(host)))
         assert self.on(host, "kv", "get", "late").stdout.strip() == "write"
@@ -86,6 +87,9 @@ def test_first_host_from_its_first_image_is_reported_on_both_sides_and_repaired(
     for host in "ab":
         eventually(lambda host=host: hosts.verdict(host), lambda host=host: said in hosts.verdict(host))
         assert "zraft member replace a" in hosts.verdict(host)
+    if said == "SPLIT BRAIN":
+        for host in "abc":
+            assert said in hosts.on(host, "verify", "--timeout", "1", code=5).stderr
     hosts.on("a", "snapshot", "save", "a.snap", "--node", "a", "--stale")
     assert b"here" in (hosts.place / "a.snap").read_bytes()
     hosts.on("a", "cluster", "down")

@@ -40,6 +40,16 @@ def test_contradicted_node_names_its_replacement():
     assert "on n2, zraft member replace n1" in judge({"n1": node.replica.status()}).advice
 
 
+def test_emptied_node_that_hears_a_leader_advises_no_recovery():
+    cluster, _ = lone_leader()
+    empty = cluster.nodes["n2"]
+    empty.hear("n1", Heartbeat(term=5, round=1, commit_index=0))
+    cluster.run(10)
+    assert judge({"n2": empty.replica.status()}).advice.endswith("run zraft status on the host of n1")
+    cluster.run(10_000)
+    assert "hears" not in judge({"n2": empty.replica.status()}).advice
+
+
 def test_statuses_of_any_two_moments_of_handovers_show_no_split_brain():
     cluster = VirtualCluster(3).start()
     seen = []

@@ -28,16 +28,16 @@ def verify(config: Config, timeout_s: float) -> Verification:
     Unavailable
         There is no leader, it does not answer in time, or its version cannot compare.
     StorageError
-        Two generations of the cluster serve.
+        Two sides of the cluster serve, each with its own leader.
     """
     until = monotonic() + timeout_s
     leader = find_leader(config, min(timeout_s, ELECTION_S))
-    if leader is None:
-        raise Unavailable("cannot compare: there is no leader; is a majority of the nodes up? zraft status")
     config, answers = ask_all(config)
     if sides := split_brain(answers):
         splitbrain.forget()
         raise StorageError(f"{splitbrain.warning(sides)} See zraft status")
+    if leader is None:
+        raise Unavailable("cannot compare: there is no leader; is a majority of the nodes up? zraft status")
     known = main_side(answers.values())
     older = [status.node for status in known if status.differences is None]
     if leader.node in older:

@@ -21,7 +21,7 @@ from zraft.text import spoken
 from zraft.wire import splitbrain
 from zraft.wire.requests import LAST_RESORT, LAST_RESORT_OF_REPLICAS, StallReason, Status
 from zraft.wire.scriptlease import RunState
-from zraft.wire.sides import split_brain
+from zraft.wire.sides import side_of, split_brain
 from zraft.wire.votercount import ARRIVING, CUT_OFF, VoterCount, voter_count
 from zraft.wire.voters import Voters
 
@@ -250,7 +250,8 @@ def _without_leader(nodes: VoterCount, processes: Processes, leaderless_s: float
     voters, answering = nodes.voters, nodes.answering
     groups = groups_of({name: frozenset({*answering} & {*nodes.known[name].cut_off_from}) for name in answering})
     if not answering:
-        text, advice = "No node answers." if not nodes.known else "No voter answers.", _to_start(nodes, processes)
+        text = "No voter answers." if nodes.known else "No node answers."
+        advice = _about_heard_leader(nodes) or _to_start(nodes, processes)
     elif voters.has_majority(answering) and not any(map(voters.has_majority, groups)):
         text = f"Network cut: {' | '.join(map(' '.join, groups))}.  No side has {voters.majority} nodes."
         advice = "the network is cut for a test: zraft cluster heal"
@@ -261,6 +262,14 @@ def _without_leader(nodes: VoterCount, processes: Processes, leaderless_s: float
         if nodes.spare < 0 and not _is_deposed_soon(nodes):
             advice = joined(_about_stalled(nodes, answering), _to_start(nodes, processes))
     return Finding(Kind.NO_LEADER, Level.NO_LEADER, f"{since}Nothing can be written.  {text}", advice)
+
+
+def _about_heard_leader(nodes: VoterCount) -> str:
+    """Return where to ask if a node hears a leader. One that has lost its data cannot tell the voters' addresses."""
+    for status in nodes.known.values():
+        if leader := side_of(status).leader:
+            return f"{status.node} hears a leader, so the cluster may serve: run zraft status on the host of {leader}"
+    return ""
 
 
 def _is_deposed_soon(nodes: VoterCount) -> bool:
