@@ -71,8 +71,10 @@ def test_readme_table_works_from_top_to_bottom() -> None:
     assert len(lines) == 7
     with reading(Path(sys.executable), from_checkout=True) as reader:
         reader.type("zraft cluster up --nodes 5 --detach -- sleep 3600", [])
+        reader.type("zraft leader --transfer n2", [])  # As after the README's failover.
         for line in lines:
             reader.type(line.replace("--logs", "--detach"), [])
+        reader.type("zraft config show n1", [])  # The address of Swagger UI is that of n1's gateway.
         reader.type("zraft config show n1 --dir debug | grep -c 'log.level *DEBUG'", ["1"])
         reader.type("zraft cluster down --dir debug", [])
 
