@@ -25,6 +25,7 @@ def found(query, **pages):
         ("env", "commands"),
         ("scale", "clusters"),
         ("partition", "clusters"),
+        ("Rolling Upgrade", "upgrading"),
         ("ELECTION_TIMEOUT_LOWER_MILLIS", "configuration"),
     ],
 )
@@ -38,10 +39,22 @@ def test_best_page_comes_first_and_each_line_can_be_typed(word, page, capsys):
         assert word.lower() in capsys.readouterr().out.lower()
 
 
-@pytest.mark.parametrize("word", ["xyzzy", "", " ", "(?x", "nginx xyzzy"])
+@pytest.mark.parametrize("word", ["xyzzy", "", " ", "?", "(?x", "nginx xyzzy"])
 def test_word_without_a_section_is_a_mistake(word):
     with pytest.raises(ConfigError, match="the manual has nothing on"):
         commands.run(["help", word])
+
+
+@pytest.mark.parametrize(
+    ("typo", "meant"), [("DOKCER", "docker"), ("kubernets", "kubernetes"), ("tutoral", "tutorial")]
+)
+def test_misspelt_word_gets_its_spelling(typo, meant):
+    with pytest.raises(ConfigError, match=f"did you mean {meant}"):
+        commands.run(["help", typo])
+
+
+def test_punctuation_after_a_word_is_ignored():
+    assert found("fox?", a="# A fox", b="# Why a hen?") == ["A fox"]
 
 
 def test_heading_beats_text_and_guides_beat_the_changelog():

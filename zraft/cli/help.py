@@ -72,11 +72,12 @@ def show(
 
 
 def _show_matches(query: str) -> None:
-    manual = (section for topic in TOPICS for section in manualsearch.sections(topic, _markdown(topic)))
+    manual = [section for topic in TOPICS for section in manualsearch.sections(topic, _markdown(topic))]
     found = manualsearch.search(query.split(), manual)
     if not found:
+        similar = nearest(query.lower(), {*TOPICS, *manualsearch.heading_words(manual)})
         advice = "zraft help lists the pages, and zraft --help the commands"
-        raise ConfigError(f"TOPIC: the manual has nothing on {query!r}{nearest(query, TOPICS)}; {advice}")
+        raise ConfigError(f"the manual has nothing on {query!r}{similar}; {advice}")
     width = max(len(section.topic) for section in found)
     print(f"Sections on {query!r}, best first:")
     for section in found:

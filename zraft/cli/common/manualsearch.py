@@ -51,9 +51,10 @@ def search(words: Sequence[str], manual: Iterable[Section]) -> list[Section]:
     """Return a few sections that have all the words: the best first, and only the best of each page.
 
     A word matches the beginning of a word in any case, so ``env`` finds ``--env-file`` and "Environment". Equally good
-    sections stay in the manual's order.
+    sections stay in the manual's order. Punctuation after a word is ignored.
     """
-    patterns = [re.compile(rf"(?<![a-z0-9]){re.escape(word)}", re.IGNORECASE) for word in words]
+    beginnings = filter(None, (word.rstrip(".,:;?!") for word in words))
+    patterns = [re.compile(rf"(?<![a-z0-9]){re.escape(each)}", re.IGNORECASE) for each in beginnings]
     if not patterns:
         return []
     found = [section for section in manual if all(pattern.search(section.text) for pattern in patterns)]
@@ -61,6 +62,11 @@ def search(words: Sequence[str], manual: Iterable[Section]) -> list[Section]:
     for section in sorted(found, key=lambda section: _score(section, patterns), reverse=True):
         best.setdefault(section.topic, section)
     return list(best.values())[:RESULTS_MAX]
+
+
+def heading_words(manual: Iterable[Section]) -> set[str]:
+    """Return the words of all headings in lower case. One of them may be what a misspelt word has meant."""
+    return {word for section in manual for word in re.findall(r"\w+", section.heading.lower())}
 
 
 def _score(section: Section, patterns: Sequence[re.Pattern[str]]) -> _Score:
