@@ -399,7 +399,9 @@ CHECKS = {
     "stop-proof": Check(_pytest("tests/replica/scripts/test_replica_jobstop.py"), _failed_test),
     "simulated-stops": Check(_pytest("tests/simulation/test_simulation_stops.py"), _failed_test),
     "simulated-rest": Check(_pytest("tests/simulation/test_simulation_rest.py"), _failed_test),
-    "explorer": Check(_pytest("tests/simulation/test_simulation_explorer.py", "-k", "not shortest"), _failed_test),
+    "explorer": Check(  # On a slow host, a search outlasts TEST_S, and that must not count as finding a bug.
+        _pytest("tests/simulation/test_simulation_explorer.py", "-k", "not shortest", "--timeout=0"), _failed_test
+    ),
     "simulator": Check([sys.executable, "tests/planted/planted_simulator.py", str(BUDGET_S)], _failed_seed),
 }
 """By name, the cheapest first."""
