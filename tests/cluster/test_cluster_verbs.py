@@ -183,7 +183,7 @@ def test_logs_show_one_node_or_all(shared: Cluster):
 
 def test_logs_follow_until_ctrl_c(shared: Cluster):
     following = subprocess.Popen(
-        [*ZRAFT, "cluster", "logs", "n3", "-f", "--tail", "0"],
+        [*ZRAFT, "cluster", "logs", "n3", "-f", "--tail", "1"],
         cwd=shared.place,
         env=shared.environment,
         stdout=subprocess.PIPE,
@@ -191,9 +191,10 @@ def test_logs_follow_until_ctrl_c(shared: Cluster):
     )
     try:
         assert following.stdout is not None
+        last = following.stdout.readline()  # From now on, it follows. The test's own time limit bounds the waits.
         shared.say("restart", "n3")
-        line = following.stdout.readline()  # Bounded by the test's own time limit.
-        assert " n3 " in line
+        line = following.stdout.readline()
+        assert " n3 " in line and line != last
         following.send_signal(2)
         assert following.wait(10) == 130
     finally:

@@ -129,9 +129,13 @@ def test_log_shows_puts_deletes_and_noops(app: Cluster) -> None:
     app.run("kv", "put", "op", "1")
     assert app.run("kv", "get", "op").stdout == "1"
     app.run("kv", "delete", "op")
-    logged = app.run("status", "n1", "--log", "1000").stdout
+
+    def logged() -> str:
+        return app.run("status", "n1", "--log", "1000").stdout
+
+    eventually("n1, which need not be in the majority, has the writes", lambda: "kv delete op" in logged())
     for line in (r"command +kv put op=\.\.\(1 B\)", r"command +kv delete op", r"noop +n\d leads term \d+"):
-        assert re.search(line, logged), line
+        assert re.search(line, logged()), line
 
 
 def test_state_is_recovered_at_the_start() -> None:
