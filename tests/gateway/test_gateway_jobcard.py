@@ -10,14 +10,16 @@ import msgspec
 import pytest
 
 from zraft.config import Config
-from zraft.config.job.definition import Hook, ShellLine
-from zraft.config.schema import Node
+from zraft.config.job.definition import Arguments, Hook, ShellLine
+from zraft.config.schema import Cluster, Node
+from zraft.floatingip.commandline import Call
 from zraft.gateway.settings import Settings
 from zraft.gateway.ui.jobcard import OUTPUT_MAX, JobReader, NewestRun, NodeJob
 from zraft.gateway.ui.live import Pages, sees_arguments
 from zraft.gateway.ui.scene import COMMAND, Picture
 from zraft.gateway.users import ANYBODY, Right, User
-from zraft.job.state.commandwords import program_text
+from zraft.job.shellwords import exec_line
+from zraft.job.state.commandwords import arguments_text, program_text
 from zraft.monitor.feed import Arrival
 from zraft.wire.events import Event
 from zraft.wire.requests import Status
@@ -89,18 +91,22 @@ def test_node_is_asked_again_only_after_silence_or_a_restart(answers: bool, boot
 
 
 @pytest.mark.parametrize(
-    ("user", "insecure", "sees"),
+    ("user", "insecure", "faults", "sees"),
     [
-        (ANYBODY, False, True),
-        (ANYBODY, True, False),
-        (User(Right.ADMINISTER, name="ann"), True, True),
-        (User(Right.WRITE, name="bob"), False, False),
+        (ANYBODY, False, "enabled", True),
+        (ANYBODY, False, "disabled", False),
+        (ANYBODY, False, None, False),
+        (ANYBODY, True, "enabled", False),
+        (User(Right.ADMINISTER, name="ann"), True, "disabled", True),
+        (User(Right.WRITE, name="bob"), False, "enabled", False),
     ],
 )
-def test_arguments_reach_only_trusted_pages(user: User, insecure: bool, sees: bool) -> None:
+def test_arguments_reach_only_trusted_pages(user: User, insecure: bool, faults: Any, sees: bool) -> None:
+    config = msgspec.structs.replace(CONFIG, cluster=Cluster(faults=faults))
+
     async def check() -> None:
         pages = Pages()
-        with_command = sees_arguments(user, Settings(insecure=insecure))
+        with_command = sees_arguments(user, Settings(insecure=insecure), config)
         early = pages.follow({}, user, with_command=with_command)
         await anext(early)
         pages.send({COMMAND: b'"job secret"'}, [])
@@ -126,3 +132,47 @@ def test_arguments_reach_only_trusted_pages(user: User, insecure: bool, sees: bo
 )
 def test_program_is_named_without_arguments_and_variables(line: str, text: str) -> None:
     assert program_text(Hook(ShellLine(line))) == text
+
+
+@pytest.mark.parametrize(
+    ("line", "text"),
+    [
+        ("exec ./job --port=80 'two words'", "./job --port=80 'two words'"),
+        ('cd "$(dirname x)" && ./job', 'cd "$(dirname x)" && ./job'),
+        ("A=secret B='a secret' ./job -v >log", "A=*** B=*** ./job -v >log"),
+        ('A="a; secret"; export B=secret&&./job', "A=***; export B=***&&./job"),
+        ("A='a\nsecret' ./job", "A=*** ./job"),
+        ("A=--b=secret ./job", "A=*** ./job"),
+        ("env -i A=secret ./job", "env -i A=*** ./job"),
+        ("sudo -u app A=secret ./job", "sudo -u app A=*** ./job"),
+        ("env 'A=a secret' db.token=secret ./job", "env *** *** ./job"),
+        ("env -S'A=secret ./job'", "env ***"),
+        ("docker run -e A=secret -eB=secret --env=C=secret app", "docker run -e A=*** *** *** app"),
+        ("sh -c 'cd app; A=secret ./job'", "sh -c ***"),
+        ("./job # A=secret", "./job ***"),
+        ("A='open secret", "A=***"),
+        ("A=$(echo secret) ./job", ""),
+        ("A=`echo secret` ./job", ""),
+        (": ${A:=a secret}; ./job", ""),
+        ("A=(a secret); ./job", ""),
+        (r"eval A=\"a secret\" ./job", ""),
+        ("./job <<END\nA=a secret\nEND", ""),
+        (exec_line(["A=`a\\ 'secret", "./job", "$(date)"]), "env A=*** ./job '$(date)'"),
+        (exec_line(["sudo", "A=a secret", "./job"]), "sudo *** ./job"),
+    ],
+)
+def test_values_of_assignments_reach_no_part_of_the_scene(line: str, text: str) -> None:
+    """A dashboard showed the passwords in the command that had started a job (ray-project/ray#61995)."""
+    for addresses in (None, Call(("10.0.0.9/24",), ())):
+        scene = scene_of(Hook(ShellLine(line), addresses))
+        assert scene[COMMAND] == text
+        assert "secret" not in json.dumps(scene)
+
+
+def test_values_are_hidden_in_a_command_without_a_shell() -> None:
+    script = Hook(Arguments("/usr/bin/env", ("A=secret", "/bin/bash", "-c", "B=secret ./job")))
+    assert arguments_text(script) == "/usr/bin/env A=*** /bin/bash -c ***"
+
+
+def test_shell_line_in_place_of_a_program_is_not_named() -> None:
+    assert program_text(Hook(Arguments("/srv/A=secret ./job"))) == "a shell command"

@@ -43,6 +43,11 @@ _WRAPPERS = {
     "nice": re.compile(r"(-n ?-?[0-9]+ )?"),
 }
 """Programs that run another one, with the usual forms of the words before that one."""
+_LONG_OPTION = re.compile(r"""(?<![^\s'"])--\w[\w.-]*=""")
+"""The start of ``--port=80``. Any other equals sign may belong to an assignment."""
+_UNCLEAR_END = re.compile(rf"{_NESTED.pattern}|\\|=\(")
+"""What lets a value go on beyond its word: a substitution, a here-document, an escaped quote or an array."""
+HIDDEN = "***"
 
 
 class SimpleCommand(NamedTuple):
@@ -116,6 +121,17 @@ def has_pipeline(line: str) -> bool:
     return any(token["operator"] == "|" for token in _TOKEN.finditer(line))
 
 
+def without_values(line: str) -> str | None:
+    """Return a line with `HIDDEN` for the values of its assignments; None if it is unclear where one of them ends.
+
+    Programs such as ``sudo`` and ``docker run -e`` take assignments as arguments, so their position does not matter.
+    A word that may have an assignment inside it, such as the text of ``sh -c``, is hidden as a whole.
+    """
+    if _may_assign(line) and _UNCLEAR_END.search(line) and not words_of_exec_line(line):
+        return None
+    return _TOKEN.sub(_without_value, line)
+
+
 def simple_commands(line: str) -> Iterator[SimpleCommand]:
     """Yield the simple commands of a valid line, up to its first substitution or here-document."""
     nested = _NESTED.search(line)
@@ -182,6 +198,20 @@ def chain_of(line: str) -> list[SimpleCommand]:
         return [*simple_commands(line.strip())]
     except ValueError:  # An open quote.
         return []
+
+
+def _may_assign(text: str) -> bool:
+    return "=" in _LONG_OPTION.sub("", text)
+
+
+def _without_value(token: re.Match[str]) -> str:
+    text = token["word"] or token["comment"] or ""
+    if not _may_assign(text):
+        return token[0]
+    space = token[0].removesuffix(text)
+    assignment = _ASSIGNMENT.match(text)
+    name = assignment[0] if assignment else ""
+    return f"{space}{name}{HIDDEN}"
 
 
 def _value(word: str) -> str | None:

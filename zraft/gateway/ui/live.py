@@ -160,9 +160,16 @@ class Pages:
                 page.end()
 
 
-def sees_arguments(user: User, settings: Settings) -> bool:
-    """Return whether a user may see the job's arguments. With ``--insecure``, a user without a name can be anyone."""
-    return user.right >= Right.ADMINISTER and (bool(user.name) or not settings.insecure)
+def sees_arguments(user: User, settings: Settings, config: Config) -> bool:
+    """Return whether a user may see the job's arguments.
+
+    Without a login, that is safe only in a cluster for experiments, which fault injection marks. With ``--insecure``,
+    a user without a name can be on any host.
+    """
+    if user.name:
+        return user.right >= Right.ADMINISTER
+    allows_faults = config.cluster.faults == "enabled"
+    return user.right >= Right.ADMINISTER and allows_faults and not settings.insecure
 
 
 def scene_message(parts: Mapping[str, bytes], *, with_command: bool) -> bytes:
@@ -178,11 +185,16 @@ class Watcher:
     """Follows the cluster in a thread of its own.
 
     The thread calls `send` with each scene, while `has_audience` returns True. If the configuration file comes to
-    describe another cluster, that is followed.
+    describe another cluster, that is followed. If that changes who may see the job's arguments, the thread first calls
+    `end_pages`, so that each page comes back and is judged again.
     """
 
-    def __init__(self, config: Config, has_audience: Callable[[], bool], send: Send) -> None:
-        self._config = config
+    def __init__(
+        self, config: Config, has_audience: Callable[[], bool], send: Send, end_pages: Callable[[], None]
+    ) -> None:
+        self.config = config
+        """The configuration of the cluster that is followed."""
+        self._end_pages = end_pages
         self._has_audience = has_audience
         self._send = send
         self._is_refused = False
@@ -209,26 +221,32 @@ class Watcher:
             try:
                 self._follow()
                 if not self._ended.is_set():
-                    self._config = refreshed(load_again(self._config.path or None))
+                    self._reload()
             except AccessDenied as error:  # Its file may get a new key.
                 if not self._is_refused:
                     _warn(f"the live page is not updated: {error}")
                 self._is_refused = True
-                self._send(refused_parts(self._config, str(error)), [])
+                self._send(refused_parts(self.config, str(error)), [])
                 self._ended.wait(_AGAIN_S)
             except Exception:  # noqa: BLE001 - the pages are to go on once this is repaired
                 traceback.print_exc()
                 self._ended.wait(_AGAIN_S)
 
+    def _reload(self) -> None:
+        before = self.config
+        self.config = refreshed(load_again(before.path or None))
+        if self.config.cluster.faults != before.cluster.faults:
+            self._end_pages()
+
     def _follow(self) -> None:
         """Follow one cluster until another takes its place."""
-        picture = Picture(self._config)
+        picture = Picture(self.config)
         due_ms = sent_ms = 0.0
         with (
-            closing(LiveFeed(self._config, [node.id for node in self._config.nodes], _warn)) as feed,
+            closing(LiveFeed(self.config, [node.id for node in self.config.nodes], _warn)) as feed,
             ThreadPoolExecutor(1, "job of the page") as executor,
         ):
-            jobs = JobReader(self._config, executor)
+            jobs = JobReader(self.config, executor)
             settled_ms = feed.now()[0] + SETTLE_MS
             while not (self._ended.is_set() or feed.is_outdated):
                 arrivals = feed.take(feed.wait(max(0.0, due_ms - feed.now()[0])))
@@ -269,11 +287,15 @@ class Live:
     def __init__(self, config: Config) -> None:
         self._loop = asyncio.get_running_loop()
         self.pages = Pages()
-        self.watcher = Watcher(config, lambda: not self.pages.is_empty, self._hand_over)
+        self.watcher = Watcher(config, lambda: not self.pages.is_empty, self._hand_over, self._end_pages)
 
     def _hand_over(self, parts: Mapping[str, bytes], moves: list[dict[str, Any]]) -> None:
         """Have the event loop send a scene."""
         self._loop.call_soon_threadsafe(self.pages.send, parts, moves)
+
+    def _end_pages(self) -> None:
+        """Have the event loop end all streams."""
+        self._loop.call_soon_threadsafe(self.pages.end)
 
 
 @asynccontextmanager
@@ -299,5 +321,6 @@ async def follow(request: Request) -> StreamingResponse:
     live.watcher.start()
     user = request.state.user
     greeting = {"administers": user.right >= Right.ADMINISTER}
-    stream = live.pages.follow(greeting, user, with_command=sees_arguments(user, request.app.state.settings))
+    with_command = sees_arguments(user, request.app.state.settings, live.watcher.config)
+    stream = live.pages.follow(greeting, user, with_command=with_command)
     return StreamingResponse(stream, media_type="text/event-stream", headers=STREAM_HEADERS)

@@ -18,7 +18,7 @@ from zraft.config import Config
 from zraft.config.job.definition import Arguments, Script
 from zraft.gateway.ui.jobcard import OUTPUT_MAX, Line, NewestRun, NodeJob
 from zraft.job.state import jobstate
-from zraft.job.state.commandwords import command_text, program_text
+from zraft.job.state.commandwords import arguments_text, program_text
 from zraft.job.state.jobstate import JobState, Phase, job_state
 from zraft.job.state.jobwords import explain
 from zraft.job.state.runs import Run
@@ -203,7 +203,7 @@ class Picture:
             "output": [line.text for line in lines],
             "printed_ms": [line.at_ms for line in lines],
         }
-        return {"script": card, COMMAND: command_text(script) if script and has_job else ""}
+        return {"script": card, COMMAND: arguments_text(script) if script and has_job else ""}
 
 
 def store_part(use: StoreUse | None) -> dict[str, Any]:

@@ -1,13 +1,19 @@
-"""What displays call the job: its whole command, or only its program."""
+"""What displays call the job: its whole command, the command without its variables' values, or its program."""
 
 from zraft.config.job.definition import SHELL, Script
-from zraft.job.shellwords import chain_of
+from zraft.job.shellwords import chain_of, without_values
 from zraft.text import one_line
 
 
 def command_text(script: Script) -> str:
     """Return the command of a script as one would type it. It may hold secrets."""
     return one_line(str(script).removeprefix("exec "))
+
+
+def arguments_text(script: Script) -> str:
+    """Return the command of a script without the values of its assignments; empty if they cannot be told apart."""
+    line = without_values(str(script)) or ""
+    return one_line(line.removeprefix("exec "))
 
 
 def program_text(script: Script) -> str:
@@ -18,4 +24,5 @@ def program_text(script: Script) -> str:
         first = commands[0].words[0]
         if first and not first.startswith("-") and "=" not in first:  # Those are arguments of env.
             program = first
-    return "a shell command" if program == SHELL[0] else one_line(program)
+    is_shell_text = program == SHELL[0] or "=" in program
+    return "a shell command" if is_shell_text else one_line(program)
