@@ -20,6 +20,7 @@ from zraft.raft.policy import Rank
 from zraft.raft.ready import Note
 from zraft.raft.types import NodeId, Report, Term
 from zraft.replica.environment import Environment
+from zraft.replica.scripts.paused_check import PausedCheck
 from zraft.replica.scripts.scriptlease import LeaseHolder
 from zraft.replica.scripts.stopproof import StopProof
 from zraft.wire.fitness import BY_COMMAND, Condition, condition_in, rank_of, why_not_fit, with_condition
@@ -70,6 +71,7 @@ class Placement:
         self.start_stop = StartStopWatch(scheduler.settings, past)
         self.stop_proof = StopProof(raft, machines, lease, environment.clock)
         self._history = RunHistory(raft.id, has_script=scheduler.has_script)
+        self._paused_check = PausedCheck()
         self._handover: tuple[Term, str] = (0, "")
         """The term that the newest transfer from this node begins, and the reason that its scripts get for that."""
         self.may_start = False
@@ -231,7 +233,7 @@ class Placement:
         has_proposed = self.stop_proof.record(now)
         if scheduler.awaits_restart or self.stop_proof.is_sought:  # No event tells of a failed transfer, or a report.
             self.deadline = min(self.deadline, now + raft.settings.heartbeat_interval_ms)
-        self.deadline = min(self.deadline, lease.deadline, self._run_changes_at(now))
+        self.deadline = min(self.deadline, lease.deadline, self._run_changes_at(now), self._paused_check.deadline)
         is_paused = self._machines.lease_state.paused
         self._history.observe(raft.term, now, has_leader=raft.leader is not None, is_paused=is_paused)
         return is_leaving or has_proposed or lease.has_called_core
@@ -247,7 +249,7 @@ class Placement:
     def _may_restart(self) -> bool:
         """Return whether a service that has exited with 0 may start again here. A pause keeps it on its node."""
         if self._machines.lease_state.paused:
-            return self._raft.standing.rank > Rank.BARRED
+            return rank_of(self.condition) > Rank.BARRED
         role = self._raft.role
         return self.may_start and isinstance(role, Leader) and role.transfer.current is None
 
@@ -278,8 +280,17 @@ class Placement:
         is_backing_off = self._is_reluctant and not (self.differs or self._scheduler.is_stopping)
         condition = replace(found, declines=self._is_reluctant or self.differs, is_backing_off=is_backing_off)
         policy = replace(raft.policy, is_unproven=self._scheduler.is_unproven(raft.term))
-        raft.set_policy(with_condition(policy, condition, drained, differs=self.differs))
+        raft.set_policy(with_condition(policy, self._for_leadership(condition), drained, differs=self.differs))
         self.condition = condition
+
+    def _for_leadership(self, condition: Condition) -> Condition:
+        """Return the condition that decides whether this node keeps leadership, which a pause may excuse."""
+        leads_with_job = condition.is_holder and isinstance(self._raft.role, Leader)
+        is_paused = self._machines.lease_state.paused
+        self._paused_check.observe(self._check(), self._clock.now_ms(), is_paused=is_paused)
+        if leads_with_job and self._paused_check.is_excused:
+            return replace(condition, check_failure="")
+        return condition
 
     def _judge_fitness(self, now: float) -> None:
         """Decide whether this node may start the `leader` script."""
@@ -288,7 +299,7 @@ class Placement:
             return
         if self._machines.lease_state.is_stopped:
             return
-        rank = raft.standing.rank
+        rank = rank_of(self.condition)
         if rank > Rank.BARRED and not self._scheduler.is_cleaning:  # The cleanup may still fail.
             self.may_start = rank is Rank.FIT or role.transfer.is_last_resort()
         if Rank.BARRED < rank < Rank.FIT:  # The answers to each heartbeat may change the decision.
