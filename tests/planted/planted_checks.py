@@ -265,6 +265,8 @@ CHECKS = {
     ),
     "proof": Check(_pytest("tests/patterns/test_patterns_proof.py"), _failed_test),
     "jobstate": Check(_pytest("tests/job/test_job_state.py"), _failed_test),
+    "paused-check": Check(_pytest("tests/replica/scripts/test_replica_pause.py"), _failed_test),
+    "page-secrets": Check(_pytest("tests/gateway/test_gateway_secrets.py", "-m", "not processes"), _failed_test),
     "notices": Check(_pytest("tests/replica/scripts/test_replica_notices.py"), _failed_test),
     "failover": Check(_pytest("tests/client/test_client_probes.py"), _failed_test),
     "jobstores": Check(_pytest("tests/patterns/test_patterns_jobstores.py"), _failed_test),
