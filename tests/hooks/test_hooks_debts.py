@@ -11,11 +11,12 @@ from tests.hooks.scheduler_rig import cleaned, established, following, scheduler
 from zraft.config.job.definition import Mode
 from zraft.hooks.deciding.debts import Debt, Debts
 from zraft.hooks.deciding.healthcheck import CheckResult
+from zraft.hooks.cleanup import place_to_repair
 from zraft.hooks.programs import Program
 from zraft.system.links import SNAPSHOT, TAKE_SNAPSHOT, pinned, take_snapshot, without_gone
 
 START = Program(("/srv/current/start",), mode=Mode.ONESHOT)
-STOP = Program(("/srv/current/stop",), file="/srv/current/stop")
+STOP = Program(("/srv/current/stop",), cwd="/srv/current", file="/srv/current/stop")
 PAIR = {"leader": START, "follower": STOP}
 
 
@@ -147,10 +148,24 @@ def test_snapshot_keeps_directory_program_and_path_until_the_release_is_gone(tmp
     assert snapshot.isascii()
     link.unlink()
     link.symlink_to("2")
-    for cwd, real in ((link, old), ("/", "/")):
-        start = pinned(str(cwd), [f"{link}/stop"], {"PATH": f"{link}/bin:/bin"}, snapshot)
-        assert start == (str(real), [f"{old}/stop"], {"PATH": f"{old}/bin:/bin"})
-    assert pinned("/", [f"{link}/job"], {}, snapshot, is_service=True).argv == [f"{link}/job"]
+    words, variables = [f"{link}/stop"], {"PATH": f"{link}/bin:/bin"}
+    assert pinned(str(link), words, variables, snapshot) == (str(old), [f"{old}/stop"], {"PATH": f"{old}/bin:/bin"})
+    assert pinned("/", words, variables, snapshot) == ("/", words, variables), "the directory decides"
     assert without_gone(snapshot) == (snapshot, {})
     shutil.rmtree(old)
     assert without_gone(snapshot) == ("", {str(link): str(old)})
+
+
+@pytest.mark.parametrize(
+    ("cwd", "argv", "file", "place"),
+    [
+        ("/app/current", ("/bin/sh", "stop.sh"), "stop.sh", "/app/1/stop.sh"),
+        ("/app/current", ("/app/current/stop.sh",), "/app/current/stop.sh", "/app/1/stop.sh"),
+        ("/app/current", ("/bin/sh", "/app/current/stop.sh"), "/app/current/stop.sh", "/app/current/stop.sh"),
+        ("/app", ("/app/current/stop.sh",), "/app/current/stop.sh", "/app/current/stop.sh"),
+        ("/app", ("/bin/sh", "current/stop.sh"), "current/stop.sh", "/app/current/stop.sh"),
+    ],
+)
+def test_place_to_repair_is_the_file_that_the_cleanup_runs(cwd, argv, file, place):
+    settings = scheduler({"follower": Program(argv, cwd=cwd, file=file)}).settings
+    assert place_to_repair(settings, '{"/app/current": "/app/1"}') == place

@@ -60,16 +60,30 @@ def without_supervisor(cluster, *before):
     eventually("the job runs", lambda: cluster.run("job", "status", code=None).returncode == 0)
 
 
-@pytest.mark.parametrize(
-    "flags",
-    [PAIR, (*OTHER[:2], "--leader-script", "sh current/start.sh web", "--follower-script", "sh 'current/stop.sh' web")],
-)
-def test_deployment_leaves_only_the_new_release(cluster, flags):
-    cluster.up("--wait", *flags, nodes=1)
+def test_deployment_leaves_only_the_new_release(cluster):
+    cluster.up("--wait", *PAIR, nodes=1)
     deploy(cluster, "2")
     assert job(cluster, "stop", "--strict")["doubts"] == copies(cluster) == []
     job(cluster, "start")
     assert copies(cluster) == ["n1-2"]
+
+
+@pytest.mark.parametrize(
+    "start",
+    [
+        ("--leader-mode", "oneshot", "--leader-script", "sh current/start.sh"),
+        ("--leader-mode", "oneshot", "--leader-script", "cd current && sh ./start.sh"),
+        ("--", "sh", "-c", "sh current/start.sh; exec sleep 600"),
+    ],
+)
+def test_scripts_behind_a_link_agree_on_their_path(cluster, start):
+    """Each script names the service after the directory of $0. The job is ready only if its check finds that name."""
+    (cluster.place / "1/check.sh").write_text(f"cd $(dirname $0); test -e {COPY}\n")
+    others = ("--follower-script", "sh current/stop.sh", "--leader-check", "sh current/check.sh")
+    cluster.run("cluster", "up", "--nodes", "1", "--detach", "--wait", *others, *start)
+    assert copies(cluster) == ["n1-current"]
+    job(cluster, "stop", "--strict")
+    assert copies(cluster) == []
 
 
 @pytest.mark.parametrize("victims", [["pid"], ["guard_pid"], ["pid", "guard_pid"]])

@@ -17,7 +17,7 @@ from zraft.floatingip.reports import Sender
 from zraft.system import family
 from zraft.system.clock import boot_ms
 from zraft.system.execute import NOT_RUNNABLE, become, become_user, inherited_environment
-from zraft.system.links import CODE_FILE, SNAPSHOT, pinned
+from zraft.system.links import SNAPSHOT, pinned
 from zraft.system.parent import die_with_parent
 from zraft.system.processtree import LEFT_AFTER_MS, Exit, ProcessTree
 from zraft.system.procfs import status_fields
@@ -98,11 +98,7 @@ class Service:
             command = self._command
             env = self._setting.get("env")
             if "cwd" in self._setting:
-                snapshot = os.environ.get(SNAPSHOT, "")
-                if CODE_FILE in os.environ:
-                    env[CODE_FILE] = os.environ[CODE_FILE]
-                is_service = self._daemon_within_ms is not None
-                cwd, command, env = pinned(self._setting["cwd"], command, env, snapshot, is_service=is_service)
+                cwd, command, env = pinned(self._setting["cwd"], command, env, os.environ.get(SNAPSHOT, ""))
                 os.chdir(cwd)
             signal.pthread_sigmask(signal.SIG_SETMASK, ())
             code, why = become(command, self._environment(env))

@@ -8,7 +8,7 @@ from zraft.config.job.definition import Mode
 from zraft.hooks.deciding.debts import Debt
 from zraft.hooks.guard.scriptlease import CLEANERS
 from zraft.hooks.programs import HookSettings, Program
-from zraft.system.links import CODE_FILE, SNAPSHOT, TAKE_SNAPSHOT, as_it_stood
+from zraft.system.links import SNAPSHOT, TAKE_SNAPSHOT, as_it_stood, on_the_way_to
 
 _CHECKSUMS = 1 << 20
 """Enough to notice an edit, and too few to identify a password among the arguments."""
@@ -32,20 +32,15 @@ def new_debt(settings: HookSettings) -> Debt:
 
 def link_variables(settings: HookSettings, event: str, owed_links: str) -> dict[str, str]:
     """Return the variables by which a `leader` run takes a snapshot of its cleanup's links, or a cleanup gets that."""
-    file = settings.programs[event].file
-    own = {CODE_FILE: file} if "/" in file else {}
     if event in CLEANERS and owed_links:
-        return own | {SNAPSHOT: owed_links}
+        return {SNAPSHOT: owed_links}
     cleaners = cleaners_of(settings).values()
     if event != "leader" or not cleaners:
         return {}
     directories = []
     for each in cleaners:
-        cwd = each.cwd or settings.cwd
-        program = each.own_command.program if each.own_command else ""
-        directories += [cwd, os.path.dirname(program), os.path.join(cwd, os.path.dirname(each.file))]
-        directories += each.path_env.get("PATH", "").split(os.pathsep)
-    return own | {TAKE_SNAPSHOT: json.dumps([*dict.fromkeys(directories)])}
+        directories += [each.cwd or settings.cwd, *each.path_env.get("PATH", "").split(os.pathsep)]
+    return {TAKE_SNAPSHOT: json.dumps([*dict.fromkeys(directories)])}
 
 
 def place_to_repair(settings: HookSettings, links: str) -> str:
@@ -53,7 +48,11 @@ def place_to_repair(settings: HookSettings, links: str) -> str:
     script = next(iter(cleaners_of(settings).values()), None)
     if script is None:
         return ""
-    path = as_it_stood(os.path.join(script.cwd or settings.cwd, script.file), links)
+    cwd = script.cwd or settings.cwd
+    is_program = script.own_command is not None and script.file == script.own_command.program
+    path = os.path.normpath(os.path.join(as_it_stood(cwd, links), script.file))
+    if is_program:  # An absolute path among the arguments is passed on as it is written.
+        path = as_it_stood(path, on_the_way_to(cwd, links))
     return path.encode(errors="backslashreplace").decode()
 
 

@@ -98,7 +98,7 @@ class Program(msgspec.Struct, frozen=True):
     stop_signal: int = signal.SIGTERM.value
     restarts_on_success: bool = False
     file: str = ""
-    """For a start or stop script: the file with its code, as the command names it; empty if that names none."""
+    """For a cleanup: the file with its code, as the command names it; empty if that names none."""
 
     @property
     def own_command(self) -> Command | None:
@@ -264,7 +264,7 @@ def _program(config: Config, event: str, found: Hook) -> Program:
         stop_signal=signal.Signals[f"SIG{found.stop_signal}"].value,
         restarts_on_success=found.on_success == "restart",
     )
-    if event in ("leader", *CLEANERS) and program.own_command and program.mode is not Mode.SERVICE:
+    if event in CLEANERS and program.own_command:
         return msgspec.structs.replace(program, file=_file_of(program.own_command))
     return program
 

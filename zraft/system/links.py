@@ -10,7 +10,6 @@ UTF-8. Without links, it is empty.
 
 import json
 import os
-import re
 from collections.abc import Iterable, Mapping, Sequence
 from typing import NamedTuple
 
@@ -20,8 +19,6 @@ SNAPSHOT = "_ZRAFT_LINKS"
 """The variable with the snapshot that a run follows."""
 TAKE_SNAPSHOT = "_ZRAFT_LINKS_OF"
 """The variable in which a node asks for a snapshot, of a JSON list of directories. The script does not get it."""
-CODE_FILE = "_ZRAFT_FILE"
-"""The variable with the word by which a start or stop script's command names its file."""
 _MERGED_INTO_USR = ("/bin", "/sbin")
 
 
@@ -33,17 +30,15 @@ class Start(NamedTuple):
     env: dict[str, str]
 
 
-def pinned(
-    cwd: str, argv: Sequence[str], env: Mapping[str, str], snapshot: str = "", *, is_service: bool = False
-) -> Start:
+def pinned(cwd: str, argv: Sequence[str], env: Mapping[str, str], snapshot: str = "") -> Start:
     """Return a start without the links in its directory, and in the project's entries of PATH. This may block.
 
-    The links of a `snapshot` also count for a program or an entry of PATH elsewhere, so that a start script and its
-    stop script see the same paths. A service keeps those paths as they are written: others may find it by them.
+    The working directory decides which links are resolved, so all scripts with the same directory see the same paths.
+    A `snapshot` only says where those links pointed.
     """
     links = _Links(snapshot)
     start = Start(links.resolve(cwd), [*argv], dict(env))
-    passed = [*links.found()] if is_service else [*links.found(), *_targets(snapshot)]
+    passed = [*links.found()]
     roots = [cwd, *passed, *start.env.pop(PROJECT_PATH, "").split(os.pathsep)]
     if "PATH" in env:
         entries = env["PATH"].split(os.pathsep)
@@ -53,21 +48,7 @@ def pinned(
     directory, name = os.path.split(argv[0])
     if is_below(directory, passed):  # The file itself may be a link that must stay, as the python of a venv is.
         start.argv[0] = os.path.join(links.resolve(directory), name)
-    file = env.get(CODE_FILE, "")
-    written = os.path.normpath(os.path.join(start.cwd, file))
-    if file and (real := as_it_stood(written, snapshot)) != written:
-        start.argv[1:] = _with_file(start.argv[1:], file, real)
     return start
-
-
-def _with_file(arguments: list[str], file: str, real: str) -> list[str]:
-    """Return the arguments of an interpreter, or those of a shell with its line, with another path for their file."""
-    if arguments[:1] != ["-c"] or not arguments[1:]:
-        return [real if each == file else each for each in arguments]
-    from shlex import quote  # noqa: PLC0415 - keepers start faster without it
-
-    word = rf"""(?<!\S)(['"]?){re.escape(file)}\1(?![^\s;&|<>])"""
-    return ["-c", re.sub(word, lambda _: quote(real), arguments[1], count=1), *arguments[2:]]
 
 
 def take_snapshot(directories: Iterable[str]) -> str:
@@ -99,6 +80,19 @@ def as_it_stood(path: str, snapshot: str) -> str:
         real = os.path.normpath(os.path.join(real, name))
         real = targets.get(real, real)
     return real
+
+
+def on_the_way_to(directory: str, snapshot: str) -> str:
+    """Return the part of a snapshot that has the links on the way to an absolute directory. No I/O."""
+    targets = _targets(snapshot)
+    passed = {}
+    real = "/"
+    for name in filter(None, directory.split("/")):
+        real = os.path.normpath(os.path.join(real, name))
+        if real in targets:
+            passed[real] = targets[real]
+            real = targets[real]
+    return _as_snapshot(passed)
 
 
 def is_switched(one: str, other: str) -> bool:

@@ -143,7 +143,7 @@ def _become_script(order: dict[str, Any], keeper: int, pipes: dict[str, int]) ->
             order["env"][protocol.HOLDER_CHANNEL] = str(pipes["channel"])
         what = order["cwd"]
         snapshot = _snapshot_for(order["env"], failure)
-        start = links.pinned(what, order["argv"], order["env"], snapshot, is_service=order.get("is_service", False))
+        start = links.pinned(what, order["argv"], order["env"], snapshot)
         os.chdir(start.cwd)
         what = order["argv"][0]
         signal.pthread_sigmask(signal.SIG_SETMASK, ())
