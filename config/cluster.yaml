@@ -239,7 +239,8 @@ hooks:
   grace_ms: 5000
   # The longest pause before a node runs its failed leader program again. Null: 10000 for a service, else 300000.
   backoff_max_ms: null
-  # Time limit of each program without its own `timeout_ms`. A leader program has no limit, except in mode `oneshot`.
+  # Time limit of each program without its own `timeout_ms`. A leader program has no limit, except in mode `oneshot`,
+  # where it gets at least the check's `start_period_ms`. If it exits with 0, the processes that it leaves have no limit.
   timeout_ms: 60000
   # zraft stops the leader program if no majority has answered the node for this long. Null: election.timeout_upper_ms.
   # It must be longer than two heartbeats, or one late heartbeat stops the program. It should be at least

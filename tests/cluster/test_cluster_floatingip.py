@@ -13,6 +13,7 @@ from tests.manual import PAGE_OF
 from zraft import config
 from zraft.cli.service import unit_text
 from zraft.cluster import floatingip
+from zraft.config.job.definition import Mode
 from zraft.config.job.edit import JobEdit
 from zraft.config.schema import scripts_of
 from zraft.errors import ConfigError
@@ -20,7 +21,7 @@ from zraft.floatingip.address import Assigned, FloatingIp, Interface, parse_all
 from zraft.floatingip.commandline import Call
 from zraft.floatingip.watch import LinkJudge
 from zraft.hooks.deciding.leftovers import Leftovers
-from zraft.hooks.programs import RunContext, hook_settings, run_order
+from zraft.hooks.programs import Program, RunContext, hook_settings, run_order
 from zraft.job.checking.startcheck import check_hooks
 from zraft.job.flags import parse_flags
 
@@ -174,15 +175,14 @@ def test_typo_in_the_file_gets_a_warning(tmp_path, run, warning):
     assert warning in check_hooks(config.load(tmp_path / "c.yaml", text=text, env={}))[1][0]
 
 
-def test_processes_that_outlive_the_command_get_a_warning():
+def test_processes_that_outlive_a_service_get_a_warning():
     leftovers = Leftovers()
-    printed = {"kind": "output", "line": "floating-ip: the command has exited, but left process 7"}
-    for of_holder, warns in (
-        (None, False),
+    for report, warns in (
+        ({"kind": "output", "line": "floating-ip: the command has exited, but left process 7"}, False),
         ({"kind": "left", "pids": [7]}, True),
         ({"kind": "gone", "were_killed": False}, False),
     ):
-        leftovers.reported("leader", printed, has_timeout=False, of_holder=of_holder)
+        leftovers.reported("leader", Program(("/job",), mode=Mode.SERVICE), report, is_past_timeout=False)
         assert ("left process 7," in leftovers.warning) is warns
 
 

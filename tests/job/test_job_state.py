@@ -31,7 +31,7 @@ DISPLAYS = [
     (situations.slow_start, "starting", "n1", "DEGRADED", "is not ready", "is not ready", "is not ready", "starting"),
     (situations.crashed, "failing", "n1", "FAILING", "fails on n1", "script failed", "Failed on n1", "failed"),
     (situations.failing_check, "failing", "n1", "FAILING", "check fails", "check fails", "check fails", "failed"),
-    (situations.lost_processes, "degraded", "n1", "DEGRADED", "has killed", "has lost", "has killed", "ready"),
+    (situations.lost_processes, "degraded", "n1", "DEGRADED", "are gone", "has lost", "are gone", "ready"),
     (situations.cut, "waiting", None, "DEGRADED", "runs nowhere", "waits for", "runs nowhere", None),
     (situations.stopped, "stopped", None, "DEGRADED", "(migration)", "is stopped", "zraft job start", None),
     (situations.lost_in_pause, "unknown", None, "FAILING", "not answer", "n1 does not answer", "not answer", None),

@@ -79,10 +79,10 @@ def test_run_on_an_unfit_node_is_starting_until_its_own_check_decides():
 
 
 @pytest.mark.parametrize("has_address", [False, True])
-def test_killed_daemon_of_a_start_script_is_degraded_and_nothing_moves(has_address):
+def test_crashed_daemon_of_a_start_script_is_degraded_and_nothing_moves(has_address):
     trial = started(Version(forks=True), mode="oneshot", has_address=has_address)
-    assert trial.watch(8_000)[-1].level is Level.OK
-    assert "zraft has killed" in trial.watch(8_000)[-1].advice
+    assert trial.watch(12_000)[-1].level is Level.OK
+    assert "are gone" in trial.watch(8_000)[-1].advice
     assert levels(trial.watch(5_000)) == {Level.DEGRADED} and len(trial.service.runs) == 1
 
 

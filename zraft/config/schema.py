@@ -257,7 +257,11 @@ class Hooks(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
         program = self.program(event)
         if program is not None and program.timeout_ms is not None:
             return program.timeout_ms
-        return None if event == "leader" and (program is None or program.mode != "oneshot") else self.timeout_ms
+        if event != "leader":
+            return self.timeout_ms
+        if program is None or program.mode != "oneshot":
+            return None
+        return max(self.timeout_ms, 0 if self.check is None else self.check.start_period_ms)
 
     @property
     def stopping_ms(self) -> int:

@@ -103,7 +103,10 @@ class Additions(NamedTuple):
             parts = [event for event in job.scripts if part in (event, "*")] if setting else [part]
             if not parts and step.value != NONE:
                 lack = {"*": "script", "check": "check"}.get(part, f"{part} script")
-                settings.mistakes.append(f"{flag}: there is no {lack}; add {FLAGS.get(part, FLAGS['leader']).name}")
+                fix = f"add {FLAGS.get(part, FLAGS['leader']).name}"
+                if step.field == "start_period_s":
+                    fix += ". To give a oneshot more time without a check, set hooks.leader.timeout_ms"
+                settings.mistakes.append(f"{flag}: there is no {lack}; {fix}")
             for each in parts:
                 settings.values[f"hooks.{each}"] = getattr(hooks, each)
                 settings.origins[place.replace("*", each)] = flag

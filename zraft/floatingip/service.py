@@ -26,6 +26,7 @@ GRACE_MS = 5_000
 """The time from SIGTERM to SIGKILL outside a hook."""
 TIMED_OUT = 124
 """The exit code after the time limit, as that of timeout(1)."""
+_TIMEOUT_LINE = "floating-ip: the command timed out; if it needs more time, raise hooks.leader.timeout_ms"
 
 
 class Service:
@@ -138,13 +139,15 @@ class Service:
         if (ended := self._tree.reap()) is not None and self.code is None:
             self.code = ended.code if ended.code >= 0 else 128 - ended.code
             self._report_at = now + LEFT_AFTER_MS
+        if self.code == 0:  # The command may have started a daemon.
+            self._timeout_at = inf
         self._tree.act(now)
         if self.has_processes and now >= self._timeout_at and not self._is_ending:
             if self.code is None:
-                print("floating-ip: the command has exceeded its time limit", file=sys.stderr, flush=True)
+                print(_TIMEOUT_LINE, file=sys.stderr, flush=True)
                 self.code = TIMED_OUT
                 self._report_at = now + LEFT_AFTER_MS
-            self._terminate()  # As in any hook, a script that has exited keeps its result.
+            self._terminate()  # As in any hook, a script that has failed keeps its result.
         is_ignored = self._setting.get("may_fail") and self.code not in (RUN_AGAIN, *CANNOT_RUN)
         if self._is_ending or (self.code and not is_ignored):
             return self.code

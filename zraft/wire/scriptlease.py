@@ -144,7 +144,7 @@ class ScriptRun(msgspec.Struct, frozen=True):
     """A `Readiness`; empty once a run that had not failed is over. None from a version up to 0.14."""
     why_not_ready: str = ""
     has_lost_processes: bool = False
-    """Whether zraft has ended leftovers of the script at its time limit, and no check has passed since."""
+    """Whether the daemon of the script is gone, and no check has passed since. Up to 0.18, zraft itself ended it."""
     seq: int = 0
     """The number of the run in its node's process."""
     restarts: int = 0

@@ -303,16 +303,21 @@ def test_status_has_the_last_line_of_a_failed_check():
     assert "its health check has printed: replication is 9 s behind" in service.status(service["n2"]).warnings
 
 
-def test_status_warns_at_once_of_processes_that_outlive_their_script():
-    """As in repmgr#668."""
-    service = pair()
+@pytest.mark.parametrize(("mode", "warns"), [(Mode.SERVICE, True), (Mode.ONESHOT, False), (Mode.ANY, False)])
+def test_status_warns_at_once_of_processes_that_outlive_a_service(mode, warns):
+    """As in repmgr#668. A hook in another mode may start a daemon."""
+    service = Service(10, 1, 0)
+    service.programs["leader"] = Program(("/start",), mode=mode)
     node = service["n1"]
+    node.kill()
+    service.boot("n1")
+    service.served_by("n1")
     node.guard.reports.append(
         {"kind": "exited", "seq": runs_of(node)[-1], "exit_code": 0, "signal": None, "left": [77]}
     )
     node.turn()
-    (warning,) = service.status(node).warnings
-    assert "the leader script has exited, but left process 77" in warning
+    warnings = service.status(node).warnings
+    assert ["the leader script has exited, but left process 77" in each for each in warnings] == [True] * warns
     transfer(service, "n2")
     service.served_by("n2")
     assert not service.status(node).warnings

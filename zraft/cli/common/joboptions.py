@@ -51,7 +51,7 @@ StartPeriod = Annotated[
     typer.Option(
         metavar="SECONDS",
         parser=durations.seconds(),
-        help="Time for the leader script to come up, in which a failed check does not count.",
+        help="Time for the job to start, in which a failed check does not count. A oneshot may run at least this long.",
     ),
 ]
 Grace = Annotated[

@@ -75,7 +75,8 @@ def _has_failed_within(run: Run, waited_ms: float) -> bool:
 
 def _failure_text(run: Run) -> str:
     last_line = f"; the job's last line: {one_line(run.told.output)}" if run.told.output else ""
-    hint = "" if run.state is RunState.FAILED else " (a slow service needs a --start-period)"
+    advice = f" ({run.told.advice})" if run.told.advice else ""
+    hint = advice if run.state is RunState.FAILED else " (a slow service needs a --start-period)"
     if run.told.is_in_daemon_loop:
         hint = " (its runs keep leaving processes, which zraft ends: run the program in the foreground)"
     return f"the leader script has failed on {run.node}: {run.why_not_ready}{hint}{last_line}"

@@ -81,8 +81,8 @@ class CheckContext(NamedTuple):
     leader_host: str = ""
     too_short_ms: float = 0
     """How long the last run of the leader script has had, if it was ended because the check never passed."""
-    killed_run: int = 0
-    """See `Leftovers.killed_run`."""
+    lost_run: int = 0
+    """See `Leftovers.lost_run`."""
     is_restarting: bool = False
     """Whether the leader script is being ended for a restart. No run of the check counts then."""
     leader_run_at: float = 0
@@ -130,8 +130,8 @@ class CheckResult(NamedTuple):
     """Why the host could not start the leader script, by `zraft.hooks.checking.preflight`."""
     is_failure_old: bool = False
     """Whether the check failed before the leader script started, and has not failed `fall` times under it."""
-    passed_after_kill: int = 0
-    """The `CheckContext.killed_run` of the newest run that has passed."""
+    passed_after_loss: int = 0
+    """The `CheckContext.lost_run` of the newest run that has passed."""
     round_ms: int = 0
     """One interval and one timeout."""
 
@@ -246,7 +246,7 @@ class CheckState:
         self._recoveries = 0
         self._proven_run = 0
         """The `CheckContext.leader_run` of the newest run that has passed."""
-        self._passed_after_kill = 0
+        self._passed_after_loss = 0
         self._failures_left = 0
         """How many more failures show that the leader script has failed, if it has started on an unfit node."""
 
@@ -270,7 +270,7 @@ class CheckState:
             output="" if self.fit else self._failed_output,
             is_only_one=self._settings.is_only_one,
             is_failure_old=self._failures_left > 0,
-            passed_after_kill=self._passed_after_kill,
+            passed_after_loss=self._passed_after_loss,
             round_ms=self._settings.interval_ms + self._settings.timeout_ms,
         )
 
@@ -363,7 +363,7 @@ class CheckState:
         self._recoveries += good and (changes or self._confirmed_run < 0)
         self._confirmed_run, self._start_period_until = self._run_context.role_run if good else -1, -inf
         if good:
-            self._proven_run, self._passed_after_kill = self._context.leader_run, self._run_context.killed_run
+            self._proven_run, self._passed_after_loss = self._context.leader_run, self._run_context.lost_run
         else:
             self._failures_left -= 1
             self._last_failure, self._failed_output = _failure_text(end), self._output

@@ -23,6 +23,7 @@ NOT_FAILURES = ("end", "replaced", "stop", "deadline", "node_died")
 RESTART_WITHIN_MS = 500
 """A service stays ready for so long between an exit with 0 and its automatic restart."""
 _IN_DAEMON_LOOP = "it keeps exiting with 0 and leaving processes, which zraft ends; run the program in the foreground"
+_MORE_TIME = "if the leader hook needs more time, raise hooks.leader.timeout_ms"
 LONG_RUN_MS = 10_000
 """A script without a mode that exits with 0 after this time is more likely a stopped worker than a start script."""
 
@@ -148,6 +149,7 @@ class LastRun:
         if is_own_exit and (code != 0 or not (may_exit or kind == "exited")):
             self._set("failed", report, now_ms)
             self.course = self.course._replace(is_excused=code == RUN_AGAIN)
+            self._advice = _MORE_TIME if report.get("reason") == "timeout" else ""
             return
         if kind != "exited":
             self._set("done" if code == 0 else "ended", report, now_ms)

@@ -273,7 +273,7 @@ class HookScheduler:
     @property
     def has_nothing_to_restart(self) -> bool:
         """Whether the `leader` script has done its work and left no process, as a start script does."""
-        has_left_processes = bool(self.leftovers.warning) or self.has_lost_processes
+        has_left_processes = self.leftovers.has_processes or self.has_lost_processes
         return self._life.state is State.SERVING and self.last.has_done_its_work and not has_left_processes
 
     @property
@@ -330,7 +330,7 @@ class HookScheduler:
     @property
     def has_lost_processes(self) -> bool:
         """See `ScriptRun.has_lost_processes`."""
-        return self.last.course.seq == self.leftovers.killed_run != self._check.passed_after_kill
+        return self.last.course.seq == self.leftovers.lost_run != self._check.passed_after_loss
 
     @property
     def has_script(self) -> bool:
@@ -465,12 +465,9 @@ class HookScheduler:
         output = self.last.reported(seq, run.event, run.term, report, now_ms, is_held=is_held)
         program = self.settings.programs[run.event]
         if not (kind == "exited" and program.mode is Mode.SERVICE and not self.last.is_daemon):  # Those are ended.
-            of_holder = self.last.of_holder(report) if run.event == "leader" else None
-            self.leftovers.reported(run.event, report, has_timeout=program.timeout_ms is not None, of_holder=of_holder)
+            self._follow_leftovers(run.event, report, now_ms, is_held=is_held)
         is_restarting = self.check_context.is_restarting and not is_held
-        self.check_context = self.check_context._replace(
-            killed_run=self.leftovers.killed_run, is_restarting=is_restarting
-        )
+        self.check_context = self.check_context._replace(lost_run=self.leftovers.lost_run, is_restarting=is_restarting)
         if kind in ("ended", "skipped", "failed"):
             self._active.pop(seq, None)
         data = _event_data(run, program, report, output)
@@ -480,6 +477,15 @@ class HookScheduler:
         elif end is not None and run.event in RETRIED_EVENTS:
             self._handle_role_script_end(run, end, now_ms)
         return data | self._why_job_ends(run, report, is_held=is_held)
+
+    def _follow_leftovers(self, event: str, report: Mapping[str, Any], now_ms: float, *, is_held: bool) -> None:
+        """Pass a report on to `leftovers`. Behind floating IPs, only their holder sees the command's processes."""
+        program = self.settings.programs[event]
+        of_holder = self.last.of_holder(report) if event == "leader" else None
+        if of_holder is not None:
+            report = {**of_holder, "seq": report["seq"]}
+        timeout_at = self.last.started_at + (program.timeout_ms or math.inf)
+        self.leftovers.reported(event, program, report, is_past_timeout=is_held and now_ms >= timeout_at)
 
     def _follow_debts(self, event: Mapping[str, Any]) -> dict[str, Any]:
         """Bring the debts up to date, and return what the `hook` event must record of them."""

@@ -2,9 +2,10 @@
 
 The script leads its own session and process group. The keeper is a subreaper: all processes that the script leaves
 behind, in any group or session, stay descendants of the keeper. So the run has ended when the keeper has no children,
-and the processes to kill are its descendants. If a hook has exited but descendants are left, the run continues, with
-the same time limits. A service is its main process, so its descendants are ended when it exits. The exception is a
-daemon that puts itself into the background; see `zraft.hooks.deciding.restartpolicy`.
+and the processes to kill are its descendants. If a hook has exited but descendants are left, the run continues. Its
+timeout still applies, unless it is the leader hook and has exited with 0, since that hook may start a daemon. A service
+is its main process, so its descendants are ended when it exits. The exception is a daemon that puts itself into the
+background; see `zraft.hooks.deciding.restartpolicy`.
 
 Where the keeper cannot be a subreaper, the process group stands for the descendants. A process that has left the group
 cannot be ended. The keeper reports that one is left if it still holds the tether, a pipe that the script has inherited.
@@ -54,6 +55,7 @@ class Run:
         self._grace_ms: int = order["grace_ms"]
         self._is_service: bool = order.get("is_service", False)
         self._daemon_within_ms: float = order.get("daemon_within_ms", inf)  # A node of version 0.15 sets no limit.
+        self._is_leader_hook: bool = order["env"].get("ZRAFT_EVENT") == "leader"
         self._writer = writer
         self._poll = poll
         spawned = spawn(order)
@@ -165,6 +167,8 @@ class Run:
 
     def _exited(self, ended: Exit) -> None:
         self._left_at = boot_ms() + LEFT_AFTER_MS
+        if self._is_leader_hook and ended.code == 0:
+            self._timeout_at = None
         if self._is_service and not ended.allows_daemon(self._daemon_within_ms) and self.reason is None:
             if ended.code == 0 and not self._tree.is_gone:  # The node must know of them, however fast they end.
                 self._report_leftovers()

@@ -90,8 +90,8 @@ def _explain(fault: Fault, facts: Facts) -> Words:  # noqa: PLR0911, PLR0912 - a
         case Cause.SLOW_HANDOVER:
             return Words("the leader script runs nowhere", f"it waits for {facts.lease.waits_for or 'its start'}")
         case Cause.LOST_PROCESSES:
-            text = f"zraft has killed what the leader script left on {node}, at the script's timeout"
-            return Words(text, "run a daemon in the foreground with --leader-mode service, or by a service manager")
+            text = f"the job may be down, since all processes that the leader hook started on {node} are gone"
+            return Words(text, "a health check would fail over in this case. Run: zraft job restart")
         case Cause.UNWATCHED_DAEMON:
             text = f"the leader script has put itself into the background on {node}, so zraft cannot watch it"
             return Words(text, "run the program in the foreground, or add a health check")

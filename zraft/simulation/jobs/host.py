@@ -22,6 +22,8 @@ from zraft.wire.requests import FloatingIpView
 
 ADDRESS = "10.0.0.100"
 HELPER_ENDS_MS = 20.0
+DAEMON_LASTS_MS = 1.3 * ONESHOT_TIMEOUT_MS
+"""Past the timeout of its hook, also by a slow clock."""
 _NEVER_IGNORED, _TIMED_OUT = (75, 126, 127), 124
 
 
@@ -98,16 +100,16 @@ class JobGuard(SimulatedGuard):
         else:
             self._ended(order, "exit", 0)
         if run.version.forks:
-            self._after(ONESHOT_TIMEOUT_MS - run.version.start_ms, lambda: self._kill_daemon(order))
+            self._after(DAEMON_LASTS_MS - run.version.start_ms, lambda: self._lose_daemon(order))
 
-    def _kill_daemon(self, order: RunOrder) -> None:
+    def _lose_daemon(self, order: RunOrder) -> None:
         if not self._runs(order):
             return
         self._stop_service()
         if self.holds_address:
-            self._say(order, {"kind": "gone", "were_killed": True})
+            self._say(order, {"kind": "gone", "were_killed": False})
         else:
-            self._ended(order, "timeout", 0)
+            self._ended(order, "exit", 0)
 
     def _say(self, order: RunOrder, report: Report) -> None:
         line = sentence(report)
@@ -168,6 +170,7 @@ class JobProcess(Process):
             programs.pop("leader"),
             on_failure=OnFailure(self._setup.on_failure),
             restarts_on_success=self._setup.on_success == "restart",
+            timeout_ms=ONESHOT_TIMEOUT_MS if self._setup.mode == "oneshot" else None,
         )
         if self.id not in self._setup.without_script:
             programs["leader"] = replace(leader, addresses=call if self._holds_address else None)

@@ -43,7 +43,7 @@ class Version(NamedTuple):
     hang_ms: float = inf
     """When the service stops answering, without an exit."""
     forks: bool = False
-    """Whether a oneshot leaves its daemon as a child, which zraft kills at the timeout."""
+    """Whether a oneshot leaves its daemon as a child, which crashes some time after the timeout."""
     gets_address: bool = True
     leaves_helper: bool = False
     """Whether a process that serves no client outlives an exit with 0."""

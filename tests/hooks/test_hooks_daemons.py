@@ -1,0 +1,100 @@
+"""A leader hook may start a daemon, which runs until the node stops leading."""
+
+import os
+
+import pytest
+
+from tests.awaiting import alive
+from tests.hooks.holder_rig import HOLDER
+from tests.hooks.hooks_rig import await_gone, run_order
+from tests.hooks.scheduler_rig import BOTH, cleaned, established, following, scheduler
+from zraft import config
+from zraft.config.job.definition import Mode
+from zraft.floatingip.commandline import Call
+from zraft.hooks.deciding.healthcheck import CheckResult
+from zraft.hooks.programs import Program
+from zraft.hooks.running.addressorder import for_addresses
+
+TIMEOUT_MS = 2_000
+LAUNCH = "sleep 600 >/dev/null 2>&1 & echo $!"
+NODES = 'nodes: [{id: a, peer: "tcp://127.0.0.1:1", client: "tcp://127.0.0.1:2", events: "tcp://127.0.0.1:3"}]\n'
+
+
+def order(event, line, seq=1, *, has_address=False):
+    env = {"PATH": os.environ["PATH"], "ZRAFT_EVENT": event, "ZRAFT_TIMEOUT_MS": str(TIMEOUT_MS)}
+    words = ("/bin/sh", "-c", line)
+    if not has_address:
+        return run_order(seq, event, *words, env=env, timeout_ms=TIMEOUT_MS)
+    plain = run_order(seq, event, *HOLDER, *words, env=env, timeout_ms=TIMEOUT_MS)
+    return for_addresses(plain, Call(("10.0.0.9/24",), words, program=HOLDER), {}, may_exit=True, may_fail=False)
+
+
+@pytest.mark.processes
+@pytest.mark.parametrize("has_address", [False, True])
+def test_daemon_outlives_the_timeout_and_is_gone_before_the_follower_hook(guard, has_address):
+    """A script that ran pg_ctl took the database with it in EnterpriseDB/repmgr#278."""
+    guard.process.tell(order("leader", LAUNCH, has_address=has_address))
+    pid = int(guard.until_lines(1, 1 + has_address)[has_address])
+    guard.never("ended", TIMEOUT_MS / 1_000 + 1)
+    assert alive(pid)
+    guard.process.tell(order("follower", f"kill -0 {pid}", 2))
+    assert guard.until("ended", seq=2)["exit_code"] == 1
+
+
+@pytest.mark.processes
+@pytest.mark.parametrize(("event", "code"), [("leader", 3), ("follower", 0), ("leader_changed", 0)])
+def test_other_leftovers_are_ended_at_the_timeout(guard, event, code):
+    guard.process.tell(order(event, f"{LAUNCH}; exit {code}"))
+    assert guard.until("ended", seq=1)["reason"] == "timeout"
+    await_gone(int(guard.lines(1)[0]))
+
+
+def launched():
+    hooks = cleaned(scheduler(BOTH | {"leader": Program(("/start",), TIMEOUT_MS, Mode.ONESHOT)}))
+    hooks.see(established(1))
+    hooks.hear(kind="started", seq=2, pid=1)
+    return hooks
+
+
+@pytest.mark.parametrize(("lasts_ms", "is_lost"), [(TIMEOUT_MS - 1, False), (TIMEOUT_MS, True)])
+def test_processes_count_as_lost_only_if_they_outlived_the_timeout(lasts_ms, is_lost):
+    hooks = launched()
+    hooks.hear(kind="exited", seq=2, exit_code=0, signal=None, left=[7])
+    assert not hooks.leftovers.warning
+    hooks.now_ms += lasts_ms
+    hooks.ended(2)
+    assert hooks.has_lost_processes is is_lost
+    hooks.check_changed(CheckResult(passed_after_loss=2))
+    assert not hooks.has_lost_processes
+
+
+def test_daemon_that_a_handover_ends_is_not_lost():
+    hooks = launched()
+    hooks.hear(kind="exited", seq=2, exit_code=0, signal=None, left=[7])
+    hooks.now_ms += 10 * TIMEOUT_MS
+    hooks.see(following(2))
+    hooks.ended(2, 0, "replaced")
+    assert not hooks.has_lost_processes
+
+
+def test_timeout_of_the_leader_hook_names_its_key():
+    hooks = launched()
+    hooks.ended(2, None, "timeout")
+    assert "hooks.leader.timeout_ms" in hooks.last_run(0).advice
+
+
+@pytest.mark.parametrize(
+    ("leader", "start_period_ms", "timeout_ms"),
+    [
+        ("mode: oneshot", 90_000, 90_000),
+        ("mode: oneshot", 5_000, 60_000),
+        ("mode: oneshot, timeout_ms: 4000", 90_000, 4_000),
+        ("mode: service", 90_000, None),
+    ],
+)
+def test_oneshot_gets_at_least_its_start_period(tmp_path, leader, start_period_ms, timeout_ms):
+    """A database needed longer to recover than its start was given in omniosorg/omnios-extra#1510."""
+    check = f"{{run: /c, start_period_ms: {start_period_ms}}}"
+    text = f"{NODES}hooks: {{leader: {{run: /a, {leader}}}, follower: /b, check: {check}}}"
+    hooks = config.load(tmp_path / "cluster.yaml", text=text, env={}).hooks
+    assert (hooks.timeout_of("leader"), hooks.timeout_of("follower")) == (timeout_ms, 60_000)
