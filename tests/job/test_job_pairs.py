@@ -86,6 +86,55 @@ def test_scripts_behind_a_link_agree_on_their_path(cluster, start):
     assert copies(cluster) == []
 
 
+def test_restart_deploys_a_release_while_a_standby_is_down(cluster):
+    cluster.up("--wait", *PAIR, nodes=3)
+    node = job(cluster, "status")["node"]
+    cluster.control("stop", "follower")
+    deploy(cluster, "2")
+    assert job(cluster, "restart")["node"] == node
+    assert copies(cluster) == [f"{node}-2"]
+    assert "restarted by command" in cluster.run("job", "history").stdout
+
+
+@pytest.mark.parametrize("nodes", [1, 3])
+def test_restart_rolls_a_broken_release_back(cluster, nodes):
+    cluster.up("--wait", *PAIR, nodes=nodes)
+    deploy(cluster, "2")
+    for name in ("start.sh", "stop.sh"):
+        (cluster.place / "2" / name).write_text("a typo (\n")
+    assert "exit code 2" in cluster.run("job", "restart", code=1).stderr
+    where = "every node" if nodes > 1 else "n1"
+    eventually("the hook has failed everywhere", lambda: f"fails on {where}" in cluster.run("status").stdout)
+    deploy(cluster, "3")
+    done = cluster.run("job", "restart")
+    assert [each.partition("-")[2] for each in copies(cluster)] == ["3"]
+    assert "may still be up" in done.stderr
+    deploy(cluster, "4")
+    cluster.run("job", "restart")
+    assert [each.partition("-")[2] for each in copies(cluster)] == ["4"]
+
+
+def test_restart_with_a_failed_follower_hook_exits_with_1_and_leaves_no_stop(cluster):
+    cluster.up("--wait", *PAIR, nodes=1)
+    break_stop(cluster)
+    deploy(cluster, "2")
+    assert "follower hook failed on n1" in cluster.run("job", "restart", code=1).stderr
+    assert copies(cluster) == ["n1-1", "n1-2"]
+    assert cluster.run("status").stdout.startswith("FAILING")
+
+
+def test_warning_of_a_cleanup_that_timed_out_outlasts_its_retry_and_the_node(cluster):
+    (cluster.place / "1/stop.sh").write_text("! rm ../slow || exec sleep 600\n")
+    cluster.up("--wait", *PAIR, "--follower-timeout", "2", nodes=1)
+    (cluster.place / "slow").touch()
+    job(cluster, "stop")
+    cluster.control("restart")
+    job(cluster, "start")
+    assert "--follower-timeout" in cluster.run("status").stdout
+    job(cluster, "restart")
+    assert "--follower-timeout" not in cluster.run("status").stdout
+
+
 @pytest.mark.parametrize("victims", [["pid"], ["guard_pid"], ["pid", "guard_pid"]])
 def test_cleanup_after_a_crash_runs_in_the_old_release(cluster, victims):
     cluster.up("--wait", *PAIR, nodes=1)
@@ -102,7 +151,8 @@ def test_failed_cleanup_names_its_file_and_stays_in_its_release(cluster):
     cluster.up("--wait", *PAIR, nodes=1)
     busy = break_stop(cluster)
     deploy(cluster, "2")
-    assert f"{cluster.place}/1/stop.sh" in cluster.run("job", "stop", code=1).stderr
+    said = cluster.run("job", "stop", code=1).stderr
+    assert f"{cluster.place}/1/stop.sh" in said and "stays stopped until you run: zraft job start" in said
     cluster.control("restart")
     job(cluster, "start")
     assert cluster.run("status").stdout.startswith("FAILING")
@@ -183,7 +233,8 @@ def test_start_script_without_a_follower_script_is_a_doubt_each_time(cluster, ha
         cluster.control("restart")
         job(cluster, "start")
     assert [each["kind"] for each in job(cluster, "stop")["doubts"]] == ["no_follower_script"]
-    assert "n1" in cluster.run("job", "stop", "--strict", code=1).stderr
+    said = cluster.run("job", "stop", "--strict", code=1).stderr
+    assert "n1" in said and said.endswith("stays stopped until you run: zraft job start\n")
 
 
 def test_earlier_holder_is_a_doubt_while_away_and_a_failure_once_back(cluster):

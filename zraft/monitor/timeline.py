@@ -140,7 +140,7 @@ def _of_scripts(events: Iterable[Event]) -> Iterator[Happening]:
 
 def _of_stop(event: Event) -> Happening:
     if event.data.get("what") != "stopped":
-        return Happening(event.wall_ms, CLUSTER, "job started by command")
+        return Happening(event.wall_ms, CLUSTER, f"job {event.data.get('what', 'started')} by command")
     reason = f": {event.data['reason']}" if event.data.get("reason") else ""
     return Happening(event.wall_ms, CLUSTER, one_line(f"JOB STOPPED by command{reason}"))
 

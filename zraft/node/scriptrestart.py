@@ -11,6 +11,7 @@ from math import inf
 from typing import TYPE_CHECKING, NamedTuple
 
 from loguru import logger
+from msgspec import to_builtins
 from msgspec.structs import replace
 
 from zraft.config import Config
@@ -84,11 +85,13 @@ class Releases(NamedTuple):
         if request.term and not why:
             cannot_start = release.job_failure and f"the job could not start again: {release.job_failure}"
             why = self.placement.why_no_restart(request.term) or cannot_start
+            if not why and self.scheduler.is_start_script and not request.allows_new_term:
+                why = "restarting a service that hooks start and stop needs the command of zraft 0.19 or later"
         if why:
             return Reply(request.id, Outcome.INVALID, message=why)
         self._accept(release)
         self.placement.asked_to_lead()
-        return Reply(request.id, Outcome.DONE, self.placement.restart_script() if request.term else None)
+        return Reply(request.id, Outcome.DONE, to_builtins(self.placement.restart_script()) if request.term else None)
 
     def start_run(self, release: Release) -> None:
         """Let the run start that has waited for this release."""

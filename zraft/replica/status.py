@@ -114,6 +114,7 @@ class StatusReporter(msgspec.Struct):
             drained=raft.policy.excluded,
             is_cleaning=scheduler.is_cleaning,
             outage=self.scripts.placement.outage(clock.now_ms()),
+            last_cleanup=self.scripts.placement.last_cleanup.result,
             shows_data=with_values,
             fails_back=raft.settings.failback_after_ms != inf,
             **host.health(),

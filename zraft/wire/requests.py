@@ -17,7 +17,7 @@ from zraft.wire.fitness import Condition
 from zraft.wire.generations import ORIGINAL, Generation, Side
 from zraft.wire.jobstop import REASON_MAX
 from zraft.wire.readiness import Outage
-from zraft.wire.scriptlease import HostLoss, LeaseView, ScriptRun
+from zraft.wire.scriptlease import CleanupResult, HostLoss, LeaseView, ScriptRun
 from zraft.wire.slowness import describe_slowness
 
 BATCH_BYTES_MAX = 12 << 20
@@ -251,11 +251,13 @@ class JobStopQuery(msgspec.Struct, frozen=True, array_like=True):
 class HooksRestart(msgspec.Struct, frozen=True, array_like=True):
     """Asks a node to read each `env_file` again. With a term, the leader of that term also restarts its script.
 
-    The result is then the lowest number that the new run can have.
+    The result is then the lowest number that the new run can have, or a `PairRestart`.
     """
 
     id: int
     term: Index = 0
+    allows_new_term: bool = False
+    """Whether the caller can follow a `PairRestart`. A command up to version 0.18 cannot."""
 
 
 class RecentEvents(msgspec.Struct, frozen=True, array_like=True):
@@ -622,6 +624,8 @@ class Status(msgspec.Struct, frozen=True):
     """How long no node has had a ready leader script, as far as this node knows; None from a version up to 0.14."""
     unrecorded: list[str] = []
     """Why it cannot write its text log or its event file at present; empty from a version up to 0.17."""
+    last_cleanup: CleanupResult | None = None
+    """None if no hook of the user has cleaned up after a run there, and from a version up to 0.18."""
 
     @property
     def slowness(self) -> str:

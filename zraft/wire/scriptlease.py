@@ -111,6 +111,27 @@ class HostLoss(msgspec.Struct, frozen=True):
     """The configuration key with the largest share of that time."""
 
 
+class CleanupResult(msgspec.Struct, frozen=True):
+    """How the newest cleanup on a node has ended. A retry replaces the result of the try before it."""
+
+    term: Term
+    """The term of the run that it undoes."""
+    has_succeeded: bool
+
+
+class PairRestart(msgspec.Struct, frozen=True):
+    """The answer of a leader that restarts a service which hooks start and stop."""
+
+    first_term: Term
+    """The lowest term that the new run can have."""
+    ended_term: Term
+    """The term whose run the follower hook now undoes; 0 if the leader had no run."""
+    had_failed: bool
+    """Whether the leader hook of that run had failed, so that the follower hook may well fail too."""
+    limit_ms: int
+    """How long both hooks may take together, by the leader's settings."""
+
+
 class RunState(StrEnum):
     """What the process of a leader script does."""
 

@@ -81,7 +81,7 @@ def test_restart_starts_a_failed_script_at_once(ask):
         why_not_restarted(before, seq, service.status(service["n1"]), print)
 
 
-@pytest.mark.parametrize("why", ["oneshot", "paused", "health check fails", "no leader script"])
+@pytest.mark.parametrize("why", ["0.19 or later", "paused", "health check fails", "no leader script"])
 def test_restart_says_why_not(ask, why):
     service = Service(1)
     service.served_by("n1")
@@ -91,7 +91,7 @@ def test_restart_says_why_not(ask, why):
     elif why == "health check fails":
         node.set_check(**REQUIRED)
     else:
-        service.programs["leader"] = Program(("/a",), mode=Mode.ONESHOT, is_bundled=why != "oneshot")
+        service.programs["leader"] = Program(("/a",), mode=Mode.ONESHOT, is_bundled=why != "0.19 or later")
     reply = ask(node)
     assert reply.outcome == Outcome.INVALID and why in reply.message and node.guard.told.count("leader") == 1
 
@@ -145,9 +145,9 @@ def test_start_script_without_a_process_has_nothing_to_restart(left, is_refused)
     hooks = scheduler({"leader": Program(("/start",))})
     (order,) = hooks.see(LEADS)
     hooks.hear(kind="started", seq=order["seq"], pid=1)
-    assert not hooks.has_nothing_to_restart
+    assert not hooks.is_start_script
     hooks.hear(kind="exited" if left else "ended", seq=order["seq"], exit_code=0, reason="exit", left=left)
-    assert hooks.has_nothing_to_restart is is_refused
+    assert hooks.is_start_script is is_refused
 
 
 def test_file_system_that_hangs_refuses_the_restart_and_blocks_nothing(monkeypatch):

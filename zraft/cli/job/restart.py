@@ -33,10 +33,13 @@ def restart(
     """Restart the job on its node.
 
     The new run has today's code. Of the configuration, only each env_file is read again. If that file or the job's
-    program is broken, the old run goes on. There is no election, and no follower script runs. The command waits until
-    the new run is ready, and has lasted for --watch.
+    program is broken, the old run goes on. The command waits until the new run is ready, and has lasted for --watch.
 
-    Exit code 1: the run has failed, or is not ready in time. Exit code 2: nothing was restarted.
+    If hooks start and stop your service, the follower hook stops it, and the leader hook starts it in a new term,
+    usually on the same node. For other jobs, there is no election, and the follower hook does not run.
+
+    Exit code 1: the new run or the follower hook failed, or the run is not ready in time. Exit code 2: nothing was
+    restarted.
     """
     config = client_config(config_file)
     note_which(config, config_file)

@@ -12,7 +12,7 @@ from zraft.cli.common.streams import print_note, print_wrapped
 from zraft.cli.common.target import client_config
 from zraft.cli.job.restart import Watch
 from zraft.client.job.jobstart import start_job
-from zraft.client.job.jobstop import stop_job
+from zraft.client.job.jobstop import STAYS_STOPPED, stop_job
 from zraft.errors import ZraftError
 from zraft.job.state.jobstate import Cause, Phase
 from zraft.text import iso
@@ -52,7 +52,7 @@ def stop(
         print(json.dumps(keys | {"doubts": [each._asdict() for each in doubts]}), flush=True)
     if doubts and strict:
         texts = "; ".join(each.text for each in doubts)
-        raise ZraftError(f"the stop is recorded, but {texts}; check that yourself, and then go on without --strict")
+        raise ZraftError(f"the stop is recorded, but {texts}; check that yourself. {STAYS_STOPPED}")
     for each in doubts:
         print_note(f"{each.text}; check that yourself")
     if not as_json:

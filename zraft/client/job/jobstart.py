@@ -6,7 +6,6 @@ from math import inf
 from zraft.client.job.jobstop import Note, set_stopped
 from zraft.client.job.readywait import POLL_S, Statuses, awaited_run, default_timeout_s
 from zraft.client.job.reread import ANSWER_S, reread_everywhere
-from zraft.client.job.scriptrestart import default_watch_s
 from zraft.client.transport.status import ask_all, ask_nodes
 from zraft.config import Config
 from zraft.errors import InvalidRequest, ZraftError
@@ -14,10 +13,12 @@ from zraft.job.state.jobstate import Cause, JobState, Phase, job_state
 from zraft.job.state.jobwords import explain
 from zraft.system.clock import monotonic
 from zraft.wire.readiness import Readiness
-from zraft.wire.requests import HooksRestart, Outcome
+from zraft.wire.requests import HooksRestart, Outcome, Status
 from zraft.wire.scriptlease import RunState
 
 _OBSTACLES = (Cause.NO_FIT_NODE, Cause.SLOW_HANDOVER, Cause.UNBOUNDED_LEASE)
+WATCH_S = 5.0
+"""Without a health check, a run is ready after a second. But a release with a missing import may load for longer."""
 
 
 def start_job(config: Config, timeout_s: float | None, watch_s: float | None, note: Note) -> JobState:
@@ -52,6 +53,14 @@ def _check_leaders_files(config: Config, job: JobState) -> None:
     reply = ask_nodes(config, HooksRestart, nodes=[name], timeout_s=ANSWER_S)[name]
     if reply is not None and reply.outcome == Outcome.INVALID:
         raise InvalidRequest(f"the job stays stopped, since {name} cannot read its files: {reply.message}")
+
+
+def default_watch_s(leader: Status, note: Note) -> float:
+    """Return how long to watch a new run on this node, and say so."""
+    if leader.outage is not None and leader.outage.has_check:
+        return 0.0
+    note(f"the job has no health check, so this command watches the new run for {WATCH_S:g} s; --watch changes that")
+    return WATCH_S
 
 
 class StartWait:

@@ -30,6 +30,12 @@ CLEANUP_PATIENCE_S = 5.0
 """How long a failed follower script may take to succeed at a retry, and a silent node to come back."""
 _ANSWER_S = 1.0
 _ROUTINE = (Awaits.LEADER, Awaits.COMMIT)
+STAYS_STOPPED = "The job stays stopped until you run: zraft job start"
+"""Ends each error that comes after the stop was recorded."""
+
+
+class StopEnded(ZraftError):
+    """Another command has started the job while this one waited."""
 
 
 class Stopped(NamedTuple):
@@ -56,6 +62,15 @@ def stop_job(config: Config, reason: str, timeout_s: float | None, note: Note) -
         note(line)
     look = partial(_present_facts, config)
     wait = ProofWait(began + patience_s, note, look, covers_lease=timeout_s is None)
+    try:
+        return _await_proof(config, wait)
+    except (StopEnded, ClusterReplaced):
+        raise
+    except ZraftError as error:
+        raise ZraftError(f"{error}. {STAYS_STOPPED}") from error
+
+
+def _await_proof(config: Config, wait: "ProofWait") -> Stopped:
     with closing(LeaderClient(Topology.of(config), _ANSWER_S)) as leader:
         while True:
             try:
@@ -108,7 +123,7 @@ class ProofWait:
     def take(self, stop: StopView | None, now: float) -> Stopped | None:
         """Return the stop if it is complete, or None to read again; raise `ZraftError` if waiting does not help."""
         if stop is None or self._number not in (None, stop.number):
-            raise ZraftError("zraft job start has ended this stop meanwhile, so the job may run; see zraft job status")
+            raise StopEnded("zraft job start has ended this stop meanwhile, so the job may run; see zraft job status")
         self._number = stop.number
         if stop.awaits is None:
             return self._judge_reports(stop, now)
@@ -161,6 +176,6 @@ def _uncleaned(stop: StopView, facts: Facts) -> ZraftError:
     others = "".join(f". Also, {each.text}" for each in remains(facts) if each.node != stop.node)
     return ZraftError(
         f"the stop is recorded, but the service may still run on {stop.node}: {why}, and repeat this command;"
-        " or make sure yourself that the service is down on that host, and go on: zraft job start needs no proof"
+        " or make sure yourself that the service is down on that host, and go on"
         f"{others}"
     )

@@ -5,10 +5,13 @@ from collections.abc import Callable, Iterator
 from functools import partial
 from math import inf
 
+from zraft.client.job.jobstart import default_watch_s
+from zraft.client.job.pair_restart import PairWait
 from zraft.client.job.readywait import POLL_S, Statuses, awaited_run, default_timeout_s
 from zraft.client.job.reread import reread_on
 from zraft.client.observe import drift
 from zraft.client.observe.leader import find_leader
+from zraft.client.transport.leaderrequest import read_result
 from zraft.client.transport.status import ask_all, ask_nodes, ask_statuses
 from zraft.config import Config
 from zraft.errors import AccessDenied, InvalidRequest, OutcomeUnknown, Unavailable, ZraftError
@@ -17,58 +20,96 @@ from zraft.system.clock import monotonic
 from zraft.text import one_line
 from zraft.wire.readiness import Readiness
 from zraft.wire.requests import HooksRestart, Outcome, Status
+from zraft.wire.scriptlease import PairRestart
 
 _ANSWER_S = 5.0
-WATCH_S = 5.0
-"""Without a health check, a run is ready after a second. But a release with a missing import may load for longer."""
+_OLD_REFUSAL = "use the service manager"
+"""How a node up to version 0.18 ends its refusal to restart a service that hooks start."""
 
 
 def restart_script(
     config: Config, timeout_s: float | None, note: Callable[[str], None], watch_s: float | None = None
 ) -> Status:
-    """Restart the leader script on its node; return that node's status once the run is ready, and has been watched.
+    """Restart the job; return the status of its node once the new run is ready, and has been watched.
 
-    `watch_s` is how long the new run must last: by default `WATCH_S` without a health check, and else 0.
+    `watch_s` is how long the new run must last: by default 5 s without a health check, and else 0.
 
-    Raises `InvalidRequest` if nothing was restarted, and `ZraftError` if the run fails or is not ready in time.
+    Raises `InvalidRequest` if nothing was restarted. Raises `ZraftError` if the run fails or is not ready in time, or
+    if the follower hook fails to stop the old one.
     """
     began, patience_s = monotonic(), min(timeout_s or _ANSWER_S, _ANSWER_S)
     if (found := find_leader(config, patience_s)) is None:
         raise Unavailable("no node leads, so nothing was restarted; see zraft status")
     name = found.node
     config, statuses = ask_all(config)
-    timeout_s = timeout_s or default_timeout_s(config, statuses)
-    until = began + timeout_s
     if (leader := statuses.get(name) or ask_statuses(config, [name], timeout_s=patience_s)[name]) is None:
         raise Unavailable(f"the leader {name} does not answer; nothing was restarted")
+    answer = _ask_for_restart(config, leader, patience_s)
+    standbys = {node: each for node, each in statuses.items() if node != name}
+    if isinstance(answer, PairRestart):
+        for line in reread_on(config, standbys):  # The job may move, so they need the new variables at once.
+            note(line)
+        timeout_s = timeout_s or default_timeout_s(config, statuses) + answer.limit_ms / 1_000
+        now = _await_pair(config, PairWait(name, answer, began, timeout_s, watch_s=watch_s, note=note))
+        _note_other_jobs(config, statuses, note)
+    else:
+        timeout_s = timeout_s or default_timeout_s(config, statuses)
+        last, lack = _await_run(config, leader, answer, began + timeout_s, watch_s=watch_s, note=note)
+        for line in reread_on(config, standbys):
+            note(line)
+        _note_other_jobs(config, statuses, note)
+        if last is None or lack:
+            raise ZraftError(f"after the --timeout of {timeout_s:g} s, {lack}; see zraft status")
+        now = last
+    for line in _notes_after(statuses.get(now.node) or leader, now):
+        note(line)
+    return now
+
+
+def _ask_for_restart(config: Config, leader: Status, patience_s: float) -> int | PairRestart:
+    """Have the leader restart the job; return the result of its `HooksRestart`."""
+    name = leader.node
     if leader.outage is None:  # An older node would not answer at all.
         raise InvalidRequest(f"this needs zraft 0.15 or later on the leader; upgrade {name}, or restart its node")
-    reply = ask_nodes(config, partial(HooksRestart, term=leader.term), nodes=[name], timeout_s=patience_s)[name]
+    request = partial(HooksRestart, term=leader.term, allows_new_term=True)
+    reply = ask_nodes(config, request, nodes=[name], timeout_s=patience_s)[name]
     if reply is None:
         raise OutcomeUnknown(f"{name} has not answered, and may have restarted the script; see zraft job history")
     if reply.outcome == Outcome.DENIED:
         raise AccessDenied(reply.message)
-    if reply.outcome != Outcome.DONE:
-        raise InvalidRequest(f"nothing was restarted on {name}: {reply.message}")
+    if reply.outcome == Outcome.DONE:
+        return reply.result if isinstance(reply.result, int) else read_result(reply, PairRestart)
+    has_follower_hook = leader.condition is not None and bool(leader.condition.cleanup)
+    if has_follower_hook and reply.message.endswith(_OLD_REFUSAL):
+        raise InvalidRequest(
+            f"nothing was restarted, because {name} needs zraft 0.19 or later to restart a service that hooks start"
+            " and stop. Upgrade and restart that node, or run: zraft job stop && zraft job start"
+        )
+    raise InvalidRequest(f"nothing was restarted on {name}: {reply.message}")
+
+
+def _await_run(
+    config: Config, leader: Status, seq: int, until: float, *, watch_s: float | None, note: Callable[[str], None]
+) -> tuple[Status | None, str]:
+    """Wait for a restart under the same lease; return the node's last status, and what the new run still lacks."""
+    name = leader.node
     started_at = inf
     while True:
         now = ask_statuses(config, [name], settings=True)[name]
-        lack = f"{name} does not answer" if now is None else why_not_restarted(leader, reply.result, now, note)
-        if now is not None and now.script is not None and now.script.seq >= reply.result:
+        lack = f"{name} does not answer" if now is None else why_not_restarted(leader, seq, now, note)
+        if now is not None and now.script is not None and now.script.seq >= seq:
             started_at = min(started_at, monotonic())
             watch_s = default_watch_s(now, note) if watch_s is None else watch_s
         is_watching = watch_s is not None and monotonic() < started_at + watch_s < inf
         if not is_watching and (not lack or monotonic() >= until):
-            break
+            return now, lack
         time.sleep(POLL_S)  # Readiness is part of the status, and no event tells of it.
-    for line in reread_on(config, {node: each for node, each in statuses.items() if node != name}):
-        note(line)
-    _note_other_jobs(config, statuses, note)
-    if now is None or lack:
-        raise ZraftError(f"after the --timeout of {timeout_s:g} s, {lack}; see zraft status")
-    for line in _notes_after(leader, now):
-        note(line)
-    return now
+
+
+def _await_pair(config: Config, wait: PairWait) -> Status:
+    while (holder := wait.take(ask_all(config)[1], monotonic())) is None:
+        time.sleep(POLL_S)  # As above.
+    return holder
 
 
 def _note_other_jobs(config: Config, statuses: Statuses, note: Callable[[str], None]) -> None:
@@ -85,14 +126,6 @@ def _notes_after(before: Status, now: Status) -> Iterator[str]:
             yield f"{now.node}: {one_line(warning)}"
     if newest_summary([now]).crashes.is_loop:
         yield "the verdict stays FAILING until this run has outlasted the crash loop before it: zraft status"
-
-
-def default_watch_s(leader: Status, note: Callable[[str], None]) -> float:
-    """Return how long to watch a new run on this node, and say so."""
-    if leader.outage is not None and leader.outage.has_check:
-        return 0.0
-    note(f"the job has no health check, so this command watches the new run for {WATCH_S:g} s; --watch changes that")
-    return WATCH_S
 
 
 def why_not_restarted(before: Status, seq: int, now: Status, note: Callable[[str], None]) -> str:

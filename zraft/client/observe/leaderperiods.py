@@ -171,6 +171,8 @@ def _own_clue(event: Event) -> _Clue | None:
             clue = _Clue("script", at_ms, "" if code == 0 else f"leader script failed ({_ending(data)})")
         case "job" if data.get("ends_term"):
             clue = _Clue("gave up", at_ms, "job stopped", Ending.STOPPED)
+        case "job" if data.get("what") == "restarted":
+            clue = _Clue("gave up", at_ms, "job restarted", Ending.RESTART)
         case "stopping":
             clue = _Clue("stops", at_ms, f"stopped: {reason}", Ending.SHUTDOWN)
         case "started":

@@ -271,8 +271,10 @@ class HookScheduler:
         return any(run.event in ("follower", "stop") for run in self._active.values())
 
     @property
-    def has_nothing_to_restart(self) -> bool:
-        """Whether the `leader` script has done its work and left no process, as a start script does."""
+    def is_start_script(self) -> bool:
+        """Whether the `leader` script only starts a service: it is a oneshot, or has exited with 0 and left nothing."""
+        if self.settings.programs["leader"].mode is Mode.ONESHOT:
+            return True
         has_left_processes = self.leftovers.has_processes or self.has_lost_processes
         return self._life.state is State.SERVING and self.last.has_done_its_work and not has_left_processes
 

@@ -3,13 +3,14 @@
 `zraft.wire.fitness` has the rule. The safety of the script does not depend on this module, only on `scriptlease`.
 """
 
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from math import inf
 from typing import Any
 
 from msgspec.structs import replace
 
-from zraft.config.job.definition import Mode
+from zraft.hooks.deciding.handover import waits_ms
+from zraft.hooks.deciding.last_cleanup import LastCleanup
 from zraft.hooks.deciding.runhistory import RunHistory
 from zraft.hooks.deciding.scheduler import HookScheduler
 from zraft.hooks.deciding.startstop import StartStopWatch
@@ -25,6 +26,7 @@ from zraft.replica.scripts.scriptlease import LeaseHolder
 from zraft.replica.scripts.stopproof import StopProof
 from zraft.wire.fitness import BY_COMMAND, Condition, condition_in, rank_of, why_not_fit, with_condition
 from zraft.wire.readiness import START_WITHIN_MS, Outage, RunSummary
+from zraft.wire.scriptlease import PairRestart
 
 REASONS = {"disk_stalled": "check_failed", "membership": "election"}
 """Maps reasons of the core to values of ZRAFT_REASON, where they differ."""
@@ -50,6 +52,8 @@ class Placement:
     """Since when a successor without a cleanup has been there, while this leader's own cleanup runs."""
     _was_stopped = False
     """Whether the job was stopped at the last update."""
+    _is_restarting_pair = False
+    """Whether the cleanup that is due or running belongs to a restart, which keeps the job on this node."""
     cleanup_until = inf
     """When the running `follower` script reaches its time limit."""
 
@@ -61,7 +65,7 @@ class Placement:
         lease: LeaseHolder,
         environment: Environment,
         *,
-        past: Iterable[Mapping[str, Any]],
+        past: Sequence[Mapping[str, Any]],
         differs: bool,
     ) -> None:
         self._raft, self._machines, self._scheduler, self._lease = raft, machines, scheduler, lease
@@ -69,6 +73,8 @@ class Placement:
         self.differs = differs
         """Whether this node's state differs from the majority's. Other nodes should lead then."""
         self.start_stop = StartStopWatch(scheduler.settings, past)
+        self.last_cleanup = LastCleanup(scheduler.settings, past)
+        self._publisher = environment.publisher
         self.stop_proof = StopProof(raft, machines, lease, environment.clock)
         self._history = RunHistory(raft.id, has_script=scheduler.has_script)
         self._paused_check = PausedCheck()
@@ -137,7 +143,7 @@ class Placement:
         self._scheduler.end_backoff()
         self.is_stale = True
 
-    def why_no_restart(self, term: Term) -> str:  # noqa: PLR0911 - a return for each reason
+    def why_no_restart(self, term: Term) -> str:
         """Return why the `leader` script cannot be restarted here; empty if it can. A backoff is no obstacle."""
         raft, scheduler, role = self._raft, self._scheduler, self._raft.role
         if self._machines.lease_state.is_stopped:
@@ -146,25 +152,42 @@ class Placement:
             return "leadership is moving; try again"
         if not scheduler.has_script:
             return "it has no leader script of yours"
-        if scheduler.settings.programs["leader"].mode is Mode.ONESHOT:
-            return "the script is a oneshot, so zraft does not hold its service; use the service manager"
-        if scheduler.has_nothing_to_restart:
+        if scheduler.is_start_script and not scheduler.has_cleanup:
             return (
-                "the script has exited with 0 and has left no process, so zraft does not hold its service; use the"
-                " service manager"
+                "the leader hook only starts the service, and no follower hook stops it; add one with --follower-script"
             )
         if self._machines.lease_state.paused:
             return "scripts are paused, so none is started or ended; first run: zraft hooks resume"
         own = replace(self.condition, declines=False, is_drained=raft.id in (self._machines.lease_state.drained or ()))
         return "" if rank_of(own) > Rank.BARRED else f"it may not start the script: {why_not_fit(own)}"
 
-    def restart_script(self) -> int:
-        """Restart the script, unless its start is still to come; return the lowest number that the new run can have."""
+    def restart_script(self) -> int | PairRestart:
+        """Restart the job, unless its start is still to come.
+
+        For a restart under the same lease, return the lowest number that the new run can have.
+        """
         seq, self.is_stale = self._scheduler.next_seq, True
         self._log("INFO", "restarting the leader script by command")
         self._report_condition()  # So that a run which has just failed still counts.
+        if self._scheduler.is_start_script:
+            return self._restart_pair()
         self._lease.restart()
         return seq
+
+    def _restart_pair(self) -> PairRestart:
+        """End the term, so that the follower hook stops the service, and the leader hook runs under a new lease."""
+        scheduler = self._scheduler
+        settings = scheduler.settings
+        term = self._raft.term
+        stop_ms = waits_ms(settings) + (settings.programs["follower"].timeout_ms or 0)
+        start_ms = (settings.programs["leader"].timeout_ms or 0) + settings.start_period_ms
+        if scheduler.lease_term != term:
+            return PairRestart(first_term=term, ended_term=0, had_failed=False, limit_ms=stop_ms + start_ms)
+        had_failed = scheduler.last.has_crashed and scheduler.last.course.term == term
+        self._publisher.publish("job", what="restarted")
+        self._is_restarting_pair = True
+        self._lease.end_term(self._clock.now_ms())
+        return PairRestart(first_term=term + 1, ended_term=term, had_failed=had_failed, limit_ms=stop_ms + start_ms)
 
     def written(self) -> None:
         """Handle a completed write, which may show that a stalled disk has recovered."""
@@ -187,6 +210,8 @@ class Placement:
         """Handle a report of the guard; return the data of the event that it describes, if any."""
         self.is_stale = True
         event = self._lease.reported(report)
+        if event:
+            self.last_cleanup.observe(event)
         if event and (line := self.start_stop.observe(event, self._clock.now_ms(), leads=self._lease.holds_lease)):
             self._log("WARNING", line)
         if event and event["event"] == "follower" and event["state"] != "output":
@@ -261,7 +286,10 @@ class Placement:
 
     def _cleanup_slow_from(self, now: float) -> float:
         """Return from when on another node should lead, because this node's cleanup takes long."""
-        self._cleanup_since = since = min(self._cleanup_since, now) if self._scheduler.is_cleaning else inf
+        if not (self._scheduler.is_cleaning or self._scheduler.lease_term):
+            self._is_restarting_pair = False
+        counts = self._scheduler.is_cleaning and not self._is_restarting_pair
+        self._cleanup_since = since = min(self._cleanup_since, now) if counts else inf
         if isinstance(self._raft.role, Leader):
             since = max(since, self._lease.elected[1])
         return since + self._raft.settings.election_timeout_upper_ms

@@ -126,6 +126,12 @@ class LeaseHolder:
         for order in self._scheduler.restart(self._node_role(may_start=True)):
             self._send_order(order)
 
+    def end_term(self, now: float) -> None:
+        """Give up this term, and stand for the next. `advance` then ends the lease, as at any handover."""
+        self._raft.begin_next_term(now)
+        self._reason = "transfer"
+        self.has_called_core = True
+
     def stop(self) -> None:
         """Order the scripts of a clean stop."""
         for order in self._scheduler.stop(self._node_role(may_start=False)._replace(reason="shutdown")):
@@ -152,9 +158,7 @@ class LeaseHolder:
             may_start = False
             may_restart = False
         if self.must_end_term:
-            self._raft.begin_next_term(now)
-            self._reason = "transfer"
-            self.has_called_core = True
+            self.end_term(now)
         if self._leads and self._guard_has_lease:
             self._keep_lease(now)
         role = self._node_role(may_start=may_start)._replace(may_restart=may_restart)

@@ -93,5 +93,5 @@ class ScriptStatus(msgspec.Struct):
         if is_fault and (line := check_output):
             found.append(Confidential(f"its health check has printed: {line}", "its health check has printed a line"))
         found += [scheduler.leftovers.warning, scheduler.following.warning, self.placement.start_stop.warning(now)]
-        found += [scheduler.last.warning, scheduler.lost_service]
+        found += [scheduler.last.warning, scheduler.lost_service, self.placement.last_cleanup.warning]
         return [each for each in found if each]

@@ -220,9 +220,12 @@ class Host:
             self.reached |= {Situation.QUIET_RENEWAL} if self.deadline_ms > before else set()
 
     def restart_script(self) -> None:
-        """Let the operator restart the `leader` script."""
+        """Let the operator restart the `leader` script, as `Placement` does it."""
         assert self.node is not None, "the node is down"
-        self.node.lease.restart()
+        if self.node.scheduler.is_start_script:
+            self.node.lease.end_term(self._now_ms)
+        else:
+            self.node.lease.restart()
 
     def receive(self, notice: Notice) -> None:
         """Deliver a notice of the other host."""

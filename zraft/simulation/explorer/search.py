@@ -258,7 +258,7 @@ def _faults(view: View, bounds: Bounds) -> Iterator[tuple[str, Event]]:
         yield f"its {view.script} script fails", ("end_script", 1)
     if view.script == "leader" and not view.is_terminated and bounds.restarts:
         yield "its leader script exits with 0", ("end_script", 0)
-    if view.leads and view.is_holder and not view.is_frozen and bounds.mode is not Mode.ONESHOT:
+    if view.leads and view.is_holder and not view.is_frozen:
         yield "the operator restarts the script", ("restart_script",)
     if view.is_up and (view.leads or view.is_holder or view.script):
         yield "the node crashes", ("crash",)

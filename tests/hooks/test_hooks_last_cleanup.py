@@ -1,0 +1,45 @@
+"""The warning after a cleanup that has timed out."""
+
+import pytest
+
+from tests.hooks.scheduler_rig import BOTH, scheduler
+from zraft.hooks.deciding.last_cleanup import LastCleanup
+from zraft.hooks.programs import Program
+from zraft.wire.scriptlease import CleanupResult
+
+RUN = {"event": "leader", "state": "started", "term": 3}
+OK = {"event": "follower", "state": "ended", "exit_code": 0, "reason": "exit"}
+FAILS = OK | {"exit_code": 1}
+TIMEOUT = {"event": "follower", "state": "killed", "signal": 15, "reason": "timeout"}
+
+
+@pytest.mark.parametrize(
+    ("events", "warns"),
+    [
+        ([RUN, TIMEOUT], True),
+        ([RUN, TIMEOUT, OK], True),
+        ([RUN, TIMEOUT, OK, OK], True),
+        ([RUN, TIMEOUT, OK, RUN], True),
+        ([RUN, TIMEOUT, OK, RUN, FAILS, OK], True),
+        ([RUN, TIMEOUT, OK, RUN, OK], False),
+        ([RUN, FAILS, TIMEOUT, OK], True),
+        ([RUN, FAILS, OK], False),
+        ([TIMEOUT], False),
+    ],
+)
+def test_warning_lasts_until_a_later_run_is_cleaned_up_at_the_first_try(events, warns):
+    """A program that was still stopping counted as "not running" in Supervisor/supervisor#734."""
+    assert ("--follower-timeout" in LastCleanup(scheduler().settings, events).warning) is warns
+
+
+def test_warning_names_the_key_of_the_hook_stop():
+    settings = scheduler(BOTH | {"stop": Program(("/stop",))}).settings
+    assert "hooks.stop.timeout_ms" in LastCleanup(settings, [RUN, TIMEOUT | {"event": "stop"}]).warning
+
+
+def test_result_is_that_of_the_newest_try_to_undo_the_run():
+    watch = LastCleanup(scheduler().settings, [OK, RUN, FAILS])
+    assert watch.result == CleanupResult(3, has_succeeded=False)
+    for event in (OK, FAILS):
+        watch.observe(event)
+        assert watch.result == CleanupResult(3, has_succeeded=True)

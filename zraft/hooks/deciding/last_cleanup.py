@@ -1,0 +1,64 @@
+"""Follows the cleanups after the newest run of the leader hook: how the last one ended, and whether one timed out.
+
+A retry after a timeout proves little. A service that is still shutting down may already count as "not running", so the
+retry succeeds at once, and the next leader starts too early. Only a first try that succeeds shows that the timeout is
+long enough. No I/O.
+"""
+
+from collections.abc import Iterable, Mapping
+from typing import Any
+
+from zraft.hooks.cleanup import cleaners_of
+from zraft.hooks.deciding.previousruns import OVER
+from zraft.hooks.programs import HookSettings
+from zraft.raft.types import Term
+from zraft.wire.scriptlease import CleanupResult
+
+_SETTINGS = {"follower": "--follower-timeout", "stop": "hooks.stop.timeout_ms"}
+
+
+class LastCleanup:
+    """Watches a node's `hook` events, beginning with the `past` ones of its earlier processes."""
+
+    def __init__(self, settings: HookSettings, past: Iterable[Mapping[str, Any]] = ()) -> None:
+        self._cleaners = cleaners_of(settings)
+        self.result: CleanupResult | None = None
+        """How the newest cleanup that had a run to undo has ended."""
+        self._uncleaned_term: Term = 0
+        """The term of the newest run of the leader hook; 0 once a cleanup has undone it."""
+        self._is_first_try = False
+        self._timed_out = ""
+        """The event of the hook that has timed out; empty once the cleanup of a later run succeeds at its first try."""
+        for event in past:
+            self.observe(event)
+
+    def observe(self, event: Mapping[str, Any]) -> None:
+        """Handle the data of a `hook` event."""
+        name = event.get("event")
+        state = event.get("state")
+        if name == "leader" and state in ("started", "failed"):
+            self._uncleaned_term = event.get("term", 0)
+            self._is_first_try = True
+        elif name in self._cleaners and state in OVER and self._uncleaned_term:
+            self._cleanup_ended(event)
+
+    def _cleanup_ended(self, event: Mapping[str, Any]) -> None:
+        has_succeeded = event["state"] == "ended" and event.get("exit_code") == 0
+        self.result = CleanupResult(self._uncleaned_term, has_succeeded)
+        if event.get("reason") == "timeout":
+            self._timed_out = event["event"]
+        elif has_succeeded and self._is_first_try:
+            self._timed_out = ""
+        if has_succeeded:
+            self._uncleaned_term = 0
+        self._is_first_try = False
+
+    @property
+    def warning(self) -> str:
+        """For ``zraft status``; empty unless a cleanup has timed out."""
+        if not self._timed_out:
+            return ""
+        return (
+            f"the {self._timed_out} hook timed out, so the job may have run on two nodes at once."
+            f" If the service needs more time to stop, raise {_SETTINGS[self._timed_out]}"
+        )
