@@ -77,17 +77,28 @@ def read_previous_runs(recorded: Iterable[Event], directory: Path, *, has_cleanu
     """
     late = take_orphan_reports(directory)
     alone = [report.data for report in late if report.data["state"] != "output"]
-    runs = [(str(event.data.get("life", event.boot_id)), event.data) for event in recorded if event.kind == "hook"]
-    # A process without recorded events is older than all processes with some, even if its guard has written recently.
-    known = {boot for boot, _ in runs}
-    runs = [*((data["life"], data) for data in alone if data["life"] not in known), *runs]
-    runs += [(data["life"], data) for data in alone if data["life"] in known]
+    runs = _in_order(recorded, alone)
     released, unbounded = (_notice(_read(directory / name)) for name in (RELEASED, UNBOUNDED))
     if unbounded is not None and released is not None and released.term >= unbounded.term:
         unbounded = None  # It would replace the newer proof.
     elif unbounded is not None and not has_cleanup and _is_idle(directory):
         released, unbounded = unbounded, None
     return PreviousRuns(_is_interrupted(runs), alone, released, unbounded, _debts(runs), tuple(late))
+
+
+def read_debts(recorded: Iterable[Event], directory: Path) -> tuple[Debt, ...]:
+    """Return the `PreviousRuns.debts` of a node that is down, and change no file. May raise `StorageError`."""
+    events = map(_event, filter(None, map(_report, _read(directory / ORPHAN).splitlines())))
+    return _debts(_in_order(recorded, [data for data in events if data["state"] != "output"]))
+
+
+def _in_order(recorded: Iterable[Event], alone: list[dict[str, Any]]) -> list[tuple[str, dict[str, Any]]]:
+    """Return the data of the recorded `hook` events and of a guard's own reports, each with its node's process."""
+    runs = [(str(event.data.get("life", event.boot_id)), event.data) for event in recorded if event.kind == "hook"]
+    # A process without recorded events is older than all processes with some, even if its guard has written recently.
+    known = {boot for boot, _ in runs}
+    runs = [*((data["life"], data) for data in alone if data["life"] not in known), *runs]
+    return runs + [(data["life"], data) for data in alone if data["life"] in known]
 
 
 def take_orphan_reports(directory: Path) -> list[LateReport]:
