@@ -104,6 +104,15 @@ CHECKS = {
         _failed_test,
     ),
     "job": Check(_pytest("tests/job/test_job_flags.py", "tests/replica/scripts/test_replica_restart.py"), _failed_test),
+    "pair-restart": Check(
+        _pytest(
+            "tests/replica/scripts/test_replica_pair_restart.py",
+            *(f"tests/hooks/test_hooks_{each}.py" for each in ("daemons", "last_cleanup")),
+            "-m",
+            "not processes",
+        ),
+        _failed_test,
+    ),
     "removal": Check(
         _pytest(
             "tests/simulation/test_simulation_commands.py",

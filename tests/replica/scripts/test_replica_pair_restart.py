@@ -86,6 +86,12 @@ def test_restart_needs_no_word_from_a_standby_and_records_no_stop():
     assert not any(pair.status(node).office.stop for node in pair.running)
 
 
+def test_old_run_does_not_count_while_the_node_still_reports_it():
+    pair = Pair()
+    before = pair.statuses()
+    assert pair.begin().take(before, pair.now / 1_000) is None
+
+
 def test_slow_follower_hook_keeps_the_job_on_its_node():
     """Without a mode, another node would start the service after 8 s, beside the old one."""
     pair = Pair(leader=WITHOUT_MODE)
@@ -128,8 +134,10 @@ def test_failed_leader_hook_fails_the_command():
 
 def test_node_that_is_lost_before_its_follower_hook_ends_fails_the_command():
     pair = Pair()
+    pair.finish(pair.begin())  # The success of this cleanup says nothing about the next.
     pair.first.guard.cleaning = True
     wait = pair.begin()
+    assert wait.take(pair.statuses(), pair.now / 1_000) is None
     pair.first.kill()
     with pytest.raises(ZraftError, match=f"{pair.first.id} became unreachable"):
         pair.finish(wait)
