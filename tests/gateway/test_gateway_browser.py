@@ -83,8 +83,8 @@ def test_page_shows_new_leader_and_cut_network(browser: Browser, harmed: Cluster
 def test_card_shows_the_job_as_text_without_scrolling(browser: Browser, harmed: Cluster, tmp_path: Path) -> None:
     """The job has printed before the page opens. A dashboard made an element of the last line (Shippable/support#162)."""
     last = "<class 'bytes'>"
-    write_script(harmed.place / "job.sh", f'seq 40; echo "$1"; echo "  $2"; echo "{last}"; exec sleep 3600')
-    command = ["sh", "job.sh", MARKUP, "long" * 50]
+    write_script(harmed.place / "job.sh", f'seq 40; echo "{MARKUP}"; echo "  $2"; echo "{last}"; exec sleep 3600')
+    command = ["sh", "job.sh", "<img>", "long" * 50]  # The card would hide an argument with an equals sign.
     harmed.run("cluster", "up", "--nodes", "5", "--detach", "--", *command)
     harmed.remember()
     eventually("the job has printed", lambda: last in harmed.run("job", "logs").stdout)
