@@ -153,7 +153,7 @@ def test_failed_cleanup_names_its_file_and_stays_in_its_release(cluster):
     deploy(cluster, "2")
     said = cluster.run("job", "stop", code=1).stderr
     assert f"{cluster.place}/1/stop.sh" in said and "stays stopped until you run: zraft job start" in said
-    cluster.control("restart")
+    cluster.run("cluster", "restart", code=1)
     job(cluster, "start")
     assert cluster.run("status").stdout.startswith("FAILING")
     busy.unlink()
@@ -211,7 +211,7 @@ def test_repaired_script_stays_in_the_release_when_the_link_is_switched_later(cl
 def test_node_warns_of_a_service_whose_job_was_removed_while_it_was_down(cluster):
     cluster.up("--wait", *PAIR, nodes=1)
     break_stop(cluster)
-    cluster.control("down")
+    cluster.run("cluster", "down", code=1)
     job(cluster, "remove")
     cluster.up(nodes=1)
     assert "old service may still be up" in cluster.reports()["n1"]["warnings"][0]
@@ -241,7 +241,7 @@ def test_earlier_holder_is_a_doubt_while_away_and_a_failure_once_back(cluster):
     cluster.up("--wait", *PAIR, nodes=3)
     first = job(cluster, "status")["node"]
     break_stop(cluster, first)
-    cluster.control("stop", first)
+    cluster.run("cluster", "stop", first, code=1)
     eventually("the job has moved", lambda: len(copies(cluster)) == 2)
     assert [(each["node"], each["kind"]) for each in job(cluster, "stop")["doubts"]] == [(first, "silent")]
     cluster.run("job", "stop", "--strict", code=1)

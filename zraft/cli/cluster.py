@@ -7,6 +7,8 @@ import json
 import os
 import shlex
 import sys
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from datetime import UTC, datetime
 from functools import partial
 from pathlib import Path
@@ -15,7 +17,7 @@ from typing import Annotated, Any
 import typer
 
 from zraft import config
-from zraft.cli.common import durations
+from zraft.cli.common import durations, streams
 from zraft.cli.common.joboptions import JobFlags, with_job_flags
 from zraft.cli.common.nearby import cluster_above, is_named, note_checkout, note_which, other_cluster
 from zraft.cli.common.options import TWO_CLUSTERS, AsJson, Machines, Yes
@@ -33,7 +35,7 @@ from zraft.config.loading import refuse_discovery
 from zraft.config.machinelist import Choice
 from zraft.config.places import CHECKOUT, run_directory
 from zraft.config.projectpaths import typed_directory
-from zraft.errors import ConfigError, InvalidRequest, KeyRefused, Unavailable
+from zraft.errors import ConfigError, InvalidRequest, KeyRefused, Unavailable, ZraftError
 from zraft.job.checking import summary
 from zraft.namedfiles import standard_input
 from zraft.supervisor import output
@@ -220,8 +222,34 @@ def down(directory: Directory = None, config_file: ConfigFile = None) -> None:
     """Stop the cluster.
 
     The command returns when all of its processes have exited.
+
+    Exit code 1: a follower hook failed or did not finish, so your service may still be up.
     """
-    print(launch.stop(_load_running(directory, config_file)))
+    settings = _load_running(directory, config_file)
+    from zraft.cluster.pending_cleanups import CleanupCheck  # noqa: PLC0415 - a start does not need it
+
+    check = CleanupCheck(settings)
+    with _reporting_services(check.after_stop):
+        print(launch.stop(settings), flush=True)
+
+
+@contextmanager
+def _reporting_services(left_up: Callable[[], list[str]]) -> Iterator[None]:
+    """Raise `ZraftError` after the block if a service may still be up. If the block fails, print notes instead."""
+    try:
+        yield
+    except ZraftError:
+        try:
+            texts = left_up()
+        except ZraftError as error:
+            texts = [f"cannot tell whether the follower hooks succeeded: {error}"]
+        for text in texts:
+            streams.wraps_messages = False  # The user must be able to copy the stop command.
+            print_note(text)
+        raise
+    if texts := left_up():
+        streams.wraps_messages = False
+        raise ZraftError("; ".join(texts))
 
 
 @app.command()
@@ -333,8 +361,19 @@ def stop(node: OwnNodes = None, directory: Directory = None, config_file: Config
     """Stop a node cleanly.
 
     It stays stopped until zraft cluster start.
+
+    Exit code 1: its follower hook failed or did not finish, so your service may still be up there.
     """
-    _request("stop", node, directory, config_file)
+    settings = _load_running(directory, config_file)
+    from zraft.cluster.pending_cleanups import CleanupCheck  # noqa: PLC0415 - as in `down`
+
+    check = CleanupCheck(settings)
+    stopped: list[str] = []
+    with _reporting_services(partial(check.after_stop, stopped)), ControlClient.of(settings) as control:
+        for name in _names_of(control, settings, node):
+            reply = control.ask("stop", name, timeout_s=launch.patience_s(settings))
+            stopped.append(name)
+            print(reply.message, flush=True)
 
 
 @app.command()
@@ -351,12 +390,17 @@ def restart(
     The file is read again: the command prints what has changed, and what needs zraft cluster down and up.
 
     During zraft hooks pause, it refuses to restart the holder of the script lease.
+
+    Exit code 1: a follower hook failed, also when its node retried it at startup, so your service may still be up.
     """
     settings = _load_running(directory, config_file, strict=True)
+    from zraft.cluster.pending_cleanups import CleanupCheck  # noqa: PLC0415 - as in `down`
     from zraft.cluster.restart import restart as restart_nodes  # noqa: PLC0415 - as in `add`
 
-    for line in restart_nodes(settings, node, launch.patience_s(settings)):
-        print(line, flush=True)
+    check = CleanupCheck(settings)
+    with _reporting_services(check.after_restart):
+        for line in restart_nodes(settings, node, launch.patience_s(settings)):
+            print(line, flush=True)
 
 
 @app.command()
@@ -386,11 +430,18 @@ def _request(
     """Send the supervisor a request for each node, and print its answers."""
     settings = _load_running(directory, config_file, strict=strict)
     with ControlClient.of(settings) as control:
-        ask = partial(control.ask, timeout_s=launch.patience_s(settings))
-        if names and names[1:]:  # Roles change as nodes stop, and a mistyped name must harm no other node.
-            names = [ask("which", name).result["node"] for name in dict.fromkeys(resolve_roles(settings, names))]
+        if names and names[1:]:
+            names = _names_of(control, settings, names)
         for name in names or [""]:
-            print(ask(verb, name or None).message, flush=True)
+            print(control.ask(verb, name or None, timeout_s=launch.patience_s(settings)).message, flush=True)
+
+
+def _names_of(control: ControlClient, settings: Config, words: list[str] | None) -> list[str]:
+    """Return the nodes that `words` mean. Roles change as nodes stop, and a mistyped name must harm no other node."""
+    if words and words[1:]:
+        words = [*dict.fromkeys(resolve_roles(settings, words))]
+    ask = partial(control.ask, "which", timeout_s=launch.patience_s(settings))
+    return [ask(word or None).result["node"] for word in words or [""]]
 
 
 # -- network faults ----------------------------------------------------------------------------------------------------
@@ -476,19 +527,28 @@ def remove(
 
     A silent member whose leader script has no deadline, after zraft hooks pause, needs a typed yes or --yes. That
     means: its host is off.
+
+    Exit code 1: the node is removed, but its follower hook failed or did not finish, so your service may still be up.
     """
     settings = _load_running(directory, config_file, strict=True)
     said: list[str] = []
     from zraft.cli.common import removal  # noqa: PLC0415 - as in `add`
     from zraft.cluster import resize  # noqa: PLC0415
+    from zraft.cluster.pending_cleanups import CleanupCheck  # noqa: PLC0415
+
+    check = CleanupCheck(settings)
+    removed: list[str] = []
 
     def confirm(members: Members, name: str) -> None:
         warning = resize.failures_after_removal(members, [name])
         said.append(removal.confirm(settings, members, [name], warning, yes=yes)[0])
+        removed.append(name)
 
-    print(resize.remove(settings, node, timeout, confirm))
-    for line in filter(None, said):
-        print(line, file=sys.stderr)
+    message = resize.remove(settings, node, timeout, confirm)
+    with _reporting_services(partial(check.after_stop, removed)):
+        print(message, flush=True)
+        for line in filter(None, said):
+            print(line, file=sys.stderr)
 
 
 @app.command()

@@ -15,7 +15,7 @@ import zmq
 
 from zraft import config as configuration
 from zraft.cli.common.options import AsJson, ConfigFile, JobTimeout, Timeout, Yes
-from zraft.cli.common.removal import confirm
+from zraft.cli.common.removal import MemberCleanups, confirm
 from zraft.cli.common.streams import print_note
 from zraft.cli.common.target import client_config, config_to_change, find_config, load_config
 from zraft.cli.common.terminal import Line, grid, text_or_dash
@@ -180,6 +180,9 @@ def remove(
     A silent member whose leader script has no deadline, after zraft hooks pause, needs a typed yes or --yes. That
     means: its host is off.
 
+    The command also asks first if a member's follower hook failed or did not finish, because your service may still be
+    up there. With --yes or without a terminal, it prints a warning and continues.
+
     Exit code 2: one of the nodes is not a member; none is removed.
     """
     config = config_to_change(config_file)
@@ -187,9 +190,12 @@ def remove(
     with _client(config, timeout) as client:
         members = _check_members(client, nodes)
         warning = resize.failures_after_removal(members, nodes)
-        said, await_script = confirm(config, members, nodes, warning, yes=yes)
+        cleanups = MemberCleanups(config, nodes)
+        question = ". ".join(filter(None, (cleanups.warn_before(yes=yes), warning)))
+        said, await_script = confirm(config, members, nodes, question, yes=yes)
         show(client.members.remove(*nodes), as_json=as_json)
     await_script()
+    cleanups.warn_after()
     if said:
         print(said, file=sys.stderr)
     _note_secret(config, nodes)

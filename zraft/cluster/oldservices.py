@@ -43,10 +43,15 @@ class OldService(NamedTuple):
     directory: str
 
     @property
+    def stop_line(self) -> str:
+        """The shell line that stops it."""
+        return f"cd {shlex.quote(self.directory)} && export ZRAFT_NODE={self.node} && {self.command}"
+
+    @property
     def text(self) -> str:
         """What has happened, and what to do."""
-        stop = f"cd {shlex.quote(self.directory)} && export ZRAFT_NODE={self.node} && {self.command}"
-        return f"the old service may still be up on {self.node}, since {_WHY[self.fate]}. To stop it: ({stop})"
+        why = _WHY[self.fate]
+        return f"the old service may still be up on {self.node}, since {why}. To stop it: ({self.stop_line})"
 
 
 _FORGOTTEN = "zraft will not try again, and later commands will not know of it"
@@ -86,6 +91,12 @@ def left_behind(before: Mapping[NodeId, Report], after: Mapping[NodeId, Report],
         for debt in convert(after[name].debts_at_start, list[Debt]):
             if (debt.is_lasting or not debt.job) and (fate := _fate(debt, old, after[name])):
                 yield _old_service(name, fate, cleaner, debt.links)
+
+
+def stop_line(node: NodeId, report: Report, links: str) -> str:
+    """Return the shell line that runs a node's cleanup in the release of these `links`; empty without a cleanup."""
+    cleaner = _cleaner(report)
+    return "" if cleaner is None else _old_service(node, Fate.RETRIED, cleaner, links).stop_line
 
 
 def _fate(debt: Debt, old: Report, new: Report) -> Fate | None:

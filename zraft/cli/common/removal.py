@@ -1,14 +1,18 @@
-"""What the commands that remove or replace a member ask and check, so that no two leader scripts run in silence."""
+"""What the commands that remove or replace a member ask and check, so that the job never runs twice in silence."""
 
+import os
+import sys
 import time
 from collections.abc import Callable, Collection
 from functools import partial
 
 from zraft.cli.common.options import confirm_host_is_off, confirm_removal
 from zraft.cli.common.streams import print_note
-from zraft.client.job.readywait import POLL_S
+from zraft.client.job.readywait import POLL_S, is_involved
 from zraft.client.job.removal import has_ended_script, overlap_warning, unbounded_lease
 from zraft.client.transport.status import ask_all, ask_statuses
+from zraft.cluster import pending_cleanups
+from zraft.cluster.pending_cleanups import PendingCleanup, Progress
 from zraft.config import Config
 from zraft.raft.types import NodeId
 from zraft.system.clock import monotonic
@@ -53,3 +57,45 @@ def _await_end(config: Config, holder: Status | None) -> None:
             print_note(f"the leader script of {node} may still run; stop that node before zraft hooks resume")
             return
         time.sleep(POLL_S)
+
+
+class MemberCleanups:
+    """Warns of the services that members may leave up. After their removal, no status reports these."""
+
+    def __init__(self, config: Config, nodes: Collection[NodeId]) -> None:
+        self._config, self._statuses = ask_all(config, settings=True)
+        self._reports = pending_cleanups.settings_by_node(self._config, self._statuses, nodes)
+        self._warned: set[NodeId] = set()
+
+    def warn_before(self, *, yes: bool) -> str:
+        """Warn of each pending cleanup; return what to add to the question, if the user can be asked."""
+        for node in self._reports:
+            for each in self._pending(node):
+                if each.progress is Progress.UNREACHABLE:  # Nothing shows that the job ever ran there.
+                    print_note(f"{node} is unreachable. If the job ran there, make sure that its service is down")
+                else:
+                    self._warn(each)
+        is_asked = not yes and sys.stdin is not None and sys.stdin.isatty()
+        return "After the removal, zraft no longer reports that service" if self._warned and is_asked else ""
+
+    def _pending(self, node: NodeId) -> list[PendingCleanup]:
+        report = self._reports[node]
+        status = self._statuses.get(node)
+        if status is None and os.path.isdir(pending_cleanups.data_directory(node, report)):
+            return pending_cleanups.of_stopped_node(node, report)
+        return pending_cleanups.of_running_node(node, report, status)
+
+    def warn_after(self) -> None:
+        """Wait until a removed member that had the job has run its cleanup, and warn if that has not succeeded."""
+        for node, report in self._reports.items():
+            had_job = is_involved(self._statuses.get(node)) and node not in self._warned
+            if not had_job or not pending_cleanups.cleanup_hook(report):
+                continue
+            within_s = _LEARNS_WITHIN_S + pending_cleanups.cleanup_s(report)
+            status = pending_cleanups.status_after(self._config, node, pending_cleanups.is_giving_job_up, within_s)
+            for each in pending_cleanups.of_removed_node(node, report, status):
+                self._warn(each)
+
+    def _warn(self, cleanup: PendingCleanup) -> None:
+        self._warned.add(cleanup.node)
+        print(f"zraft: warning: {cleanup.text}", file=sys.stderr, flush=True)

@@ -1,0 +1,276 @@
+"""Finds the services that a stop, a restart or a removal of nodes may leave up.
+
+A node reports its pending cleanups only while it runs and is a member, so the command that ends this must tell the
+user. For a node that has exited, the command reads the recorded runs of its hooks, as the node does at its next start.
+That needs nothing from the supervisor, which may run an older version.
+"""
+
+import os
+import time
+from collections.abc import Callable, Collection, Iterator, Mapping
+from enum import Enum, auto
+from pathlib import Path
+from typing import NamedTuple
+
+from msgspec.structs import replace
+
+from zraft.client.job.readywait import POLL_S, is_involved
+from zraft.client.observe import drift
+from zraft.client.transport.status import ask_statuses
+from zraft.cluster import oldservices
+from zraft.cluster.faults import rows_of
+from zraft.cluster.oldservices import Fate, OldService
+from zraft.config import Config
+from zraft.config.effective import Report, settings_of
+from zraft.errors import StorageError, ZraftError
+from zraft.files import Release
+from zraft.hooks.deciding.debts import Debt
+from zraft.hooks.deciding.previousruns import LOCK, OVER, read_debts
+from zraft.hooks.guard.scriptlease import CLEANERS
+from zraft.job import bundled
+from zraft.job.compare import reported_job
+from zraft.raft.types import NodeId
+from zraft.supervisor.nodestate import State
+from zraft.system.clock import monotonic
+from zraft.wire import events
+from zraft.wire.decoding import convert
+from zraft.wire.events import Event
+from zraft.wire.requests import Status
+
+_ANSWER_S = 5.0
+"""How long a running node may fail to answer, as on a busy host."""
+
+
+class Progress(Enum):
+    """How far the cleanup of a run of the leader hook has come."""
+
+    FAILED = auto()
+    UNFINISHED = auto()
+    UNREACHABLE = auto()
+    """Unknown, because the node does not answer."""
+    UNREADABLE = auto()
+    """Unknown, because the node's files cannot be read."""
+
+
+_WHY = {
+    Progress.FAILED: "its {hook} hook failed",
+    Progress.UNFINISHED: "its {hook} hook did not finish",
+    Progress.UNREACHABLE: "that node is unreachable, and cannot report on its {hook} hook",
+    Progress.UNREADABLE: "the result of its {hook} hook cannot be read",
+}
+
+
+class PendingCleanup(NamedTuple):
+    """A node on which the user's service may still be up."""
+
+    node: NodeId
+    progress: Progress
+    hook: str
+    """The user's hooks that stop the service, such as ``follower``."""
+    stop_line: str = ""
+    """The shell line that stops the service; empty if its release is unknown."""
+    error: str = ""
+    """Why the node's files cannot be read."""
+
+    @property
+    def text(self) -> str:
+        """What has happened, and what to do."""
+        why = _WHY[self.progress].format(hook=self.hook)
+        error = f" ({self.error})" if self.error else ""
+        advice = f"To stop it: ({self.stop_line})" if self.stop_line else "Check that host, and stop the service there"
+        return f"the service may still be up on {self.node}, because {why}{error}. {advice}"
+
+
+def cleanup_hook(report: Report) -> str:
+    """Return which of the user's own hooks undo the user's own leader hook; empty if none does."""
+    job = reported_job(report)
+    if not bundled.is_own(job.leader):
+        return ""
+    return " or ".join(event for event in CLEANERS if bundled.is_own(job.scripts.get(event)))
+
+
+def settings_by_node(settings: Config, answers: drift.Answers, nodes: Collection[NodeId]) -> dict[NodeId, Report]:
+    """Return the settings of each node. One that is down gets those of another, since flags may override the file."""
+    reports = drift.reports(answers)
+    default = next(iter(reports.values()), None)
+    if default is None:
+        default = Report(settings.path, settings_of(replace(settings, path="")))
+    return {node: reports.get(node, default) for node in nodes}
+
+
+# -- nodes that have exited --------------------------------------------------------------------------------------------
+
+
+def of_stopped_node(node: NodeId, report: Report, within_s: float = 0) -> list[PendingCleanup]:
+    """Return what a node of this host has left. The guard of a killed node gets `within_s` to finish its cleanup."""
+    hook = cleanup_hook(report)
+    if not hook:
+        return []
+    directory = data_directory(node, report)
+    try:
+        debts = read_debts(_recorded_runs(directory), directory)
+        if debts and within_s:
+            Release(directory / LOCK).wait(within_s)
+            debts = read_debts(_recorded_runs(directory), directory)
+    except (OSError, StorageError) as error:
+        return [PendingCleanup(node, Progress.UNREADABLE, hook, error=str(error))]
+    return _of_debts(node, report, debts)
+
+
+def data_directory(node: NodeId, report: Report) -> Path:
+    """Return the data directory of a node with these settings."""
+    return Path(report.settings["storage.directory"].value, node)
+
+
+def _recorded_runs(directory: Path) -> list[Event]:
+    folder = directory / "events"
+    try:
+        names = sorted(name for name in os.listdir(folder) if name.startswith("hooks-"))
+    except FileNotFoundError:
+        return []  # The node has never run.
+    return [event for name in names for event in events.read_lines((folder / name).read_bytes().splitlines())]
+
+
+def _of_debts(node: NodeId, report: Report, debts: Collection[Debt]) -> list[PendingCleanup]:
+    return [
+        PendingCleanup(
+            node=node,
+            progress=Progress.FAILED if debt.has_failed else Progress.UNFINISHED,
+            hook=cleanup_hook(report),
+            stop_line=oldservices.stop_line(node, report, debt.links),
+        )
+        for debt in debts
+    ]
+
+
+# -- nodes that run ----------------------------------------------------------------------------------------------------
+
+
+def of_running_node(node: NodeId, report: Report, status: Status | None) -> list[PendingCleanup]:
+    """Return the pending cleanup that a node reports. The run of a node that has the job is not pending."""
+    hook = cleanup_hook(report)
+    if not hook:
+        return []
+    if status is None:
+        return [PendingCleanup(node, Progress.UNREACHABLE, hook)]
+    own = status.condition
+    if own is None or not own.owes_cleanup:
+        return []
+    has_failed = bool(own.to_repair or own.follower_failure)
+    return [PendingCleanup(node, Progress.FAILED if has_failed else Progress.UNFINISHED, hook)]
+
+
+def of_removed_node(node: NodeId, report: Report, status: Status | None) -> list[PendingCleanup]:
+    """Return the same for a node that is no member any more, and so must not have the job."""
+    hook = cleanup_hook(report)
+    if hook and status is not None and status.condition is not None and status.condition.is_holder:
+        return [PendingCleanup(node, Progress.UNFINISHED, hook)]
+    return of_running_node(node, report, status)
+
+
+def of_restarted_node(node: NodeId, before: Report, status: Status | None) -> list[PendingCleanup | OldService]:
+    """Return what remains of the runs from before a restart, once the node has retried their cleanup."""
+    if status is None or not cleanup_hook(before):
+        return [*of_running_node(node, before, None)]
+    debts = _debts_at_start(status)
+    if not debts:
+        return []
+    after = convert(status.settings, Report)
+    left = oldservices.left_behind({node: before}, {node: after}, after)
+    if given_up := [each for each in left if each.fate is not Fate.RETRIED]:
+        return [*given_up]
+    if pending := of_running_node(node, before, status):
+        has_failed = pending[0].progress is Progress.FAILED
+        return [*_of_debts(node, before, [replace(each, has_failed=each.has_failed or has_failed) for each in debts])]
+    has_job_again = status.condition is not None and status.condition.is_holder
+    if has_job_again and _has_last_cleanup_failed(data_directory(node, after)):
+        return [PendingCleanup(node, Progress.FAILED, cleanup_hook(before))]
+    return []
+
+
+def _has_last_cleanup_failed(directory: Path) -> bool:
+    """Return whether the last cleanup has left a run behind. A new run takes that over, so the status hides it."""
+    runs = [event.data for event in _recorded_runs(directory)]
+    cleanups = [run for run in runs if run.get("event") in CLEANERS and run.get("state") in OVER]
+    return bool(cleanups and cleanups[-1].get("owed"))
+
+
+def is_retrying_at_startup(status: Status) -> bool:
+    """Return whether a restarted node is still at its first try to undo the runs of its earlier processes."""
+    own = status.condition
+    is_first_try = own is not None and own.owes_cleanup and own.is_cleaning and not own.follower_failure
+    return is_first_try and bool(_debts_at_start(status))
+
+
+def _debts_at_start(status: Status) -> list[Debt]:
+    return convert(convert(status.settings, Report).debts_at_start, list[Debt]) if status.settings else []
+
+
+def is_giving_job_up(status: Status) -> bool:
+    """Return whether a node still has the job, or is at its first try of the cleanup."""
+    own = status.condition
+    return is_involved(status) and own is not None and (own.is_holder or not own.follower_failure)
+
+
+def status_after(settings: Config, node: NodeId, is_busy: Callable[[Status], bool], within_s: float) -> Status | None:
+    """Return the status of a node once it is no longer busy, or after `within_s`; None if it does not answer."""
+    began = answered = monotonic()
+    while True:
+        status = ask_statuses(settings, [node], settings=True)[node]
+        now = monotonic()
+        if status is None and now >= answered + _ANSWER_S:
+            return None
+        if status is not None and (not is_busy(status) or now >= began + within_s):
+            return status
+        answered = answered if status is None else now
+        time.sleep(POLL_S)  # The pending cleanups are part of the status, and no event tells of them.
+
+
+def cleanup_s(report: Report) -> float:
+    """Return how long a node with these settings may take to end its leader hook, and to run its cleanup."""
+    return reported_job(report).hooks().stopping_ms / 1_000 + _ANSWER_S
+
+
+# -- the nodes of a supervisor -----------------------------------------------------------------------------------------
+
+
+class CleanupCheck:
+    """Notes the hooks of a supervisor's nodes before a command, and says afterwards what these nodes have left."""
+
+    def __init__(self, settings: Config) -> None:
+        self._settings = settings
+        self._rows = rows_of(settings)
+        reports = settings_by_node(settings, self._ask_running_nodes(), self._rows)
+        self._reports: Mapping[NodeId, Report] = {node: each for node, each in reports.items() if cleanup_hook(each)}
+
+    def _ask_running_nodes(self) -> drift.Answers:
+        listed = [node.id for node in self._settings.nodes]
+        running = [node for node, row in self._rows.items() if row["state"] == State.RUNNING and node in listed]
+        try:
+            return ask_statuses(self._settings, running, settings=True)
+        except ZraftError:  # Nodes that refuse this command's key must still be stopped, so the file counts for them.
+            return {}
+
+    def after_stop(self, nodes: Collection[NodeId] | None = None) -> list[str]:
+        """Return a text for each service that these stopped nodes may have left; by default, all nodes count."""
+        return [
+            each.text
+            for node, report in self._reports.items()
+            if nodes is None or node in nodes
+            for each in of_stopped_node(node, report, cleanup_s(report))
+        ]
+
+    def after_restart(self) -> list[str]:
+        """Return the same for the nodes that have restarted since, or have exited and not come back."""
+        return [each.text for each in self._of_restarted_nodes()] if self._reports else []
+
+    def _of_restarted_nodes(self) -> Iterator[PendingCleanup | OldService]:
+        for node, row in rows_of(self._settings).items():
+            report = self._reports.get(node)
+            if report is None or row["pid"] == self._rows[node]["pid"]:
+                continue
+            if row["pid"] is None:
+                yield from of_stopped_node(node, report, cleanup_s(report))
+            else:
+                status = status_after(self._settings, node, is_retrying_at_startup, cleanup_s(report))
+                yield from of_restarted_node(node, report, status)
