@@ -28,7 +28,7 @@ from zraft.config.schema import PROGRAMS
 from zraft.config.upoptions import Additions, steps_of
 from zraft.errors import ConfigError, ZraftError
 from zraft.hooks.checking import preflight
-from zraft.job import savedjob
+from zraft.job import savedjob, startnotes
 from zraft.job.checking.jobshell import record_of, unset_variables
 from zraft.job.compare import Values, differing_keys, reported_values
 from zraft.job.savedjob import Difference
@@ -113,6 +113,7 @@ def draft(
         warnings.append(
             f"a failover still allows for the longer timeout of the hook stop; set its timeout_ms in {file}"
         )
+    warnings += startnotes.scripts_behind_link(after)
     old_record = _saved_record(before)
     new_record = old_record
     if (record := record_of(shell, edit)) is not None:

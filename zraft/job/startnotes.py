@@ -1,11 +1,12 @@
 """What ``cluster up``, ``init`` and ``join`` say if the job that will run may not be the one that the user means."""
 
 import os
+import shlex
 from collections.abc import Iterator, Mapping
 from pathlib import Path
 
 from zraft.config import Config
-from zraft.config.job.definition import Check, Hook, Job, settings_in
+from zraft.config.job.definition import Check, Hook, Job, Mode, mode_of, settings_in
 from zraft.config.job.edit import JobEdit
 from zraft.config.job.jobrecord import JobRecord
 from zraft.config.loading import load_file_alone
@@ -14,9 +15,14 @@ from zraft.config.upoptions import steps_of
 from zraft.job import bundled
 from zraft.job.checking.jobshell import programs_named
 from zraft.job.scriptenv import ScriptEnvironment
-from zraft.job.shellwords import simple_commands
+from zraft.job.shellwords import code_files, simple_commands
+from zraft.system.links import is_below
 
 _Script = Hook | Check
+_SYSTEM_LINKS = ("/bin", "/sbin", "/lib", "/lib64", "/etc", "/home", "/opt", "/srv", "/tmp", "/var", "/var/run")  # noqa: S108
+"""Directories that are links on some systems. No deployment switches them."""
+_SYSTEM_TREES = ("/usr/bin", "/usr/sbin", "/usr/lib", "/usr/local/opt", "/opt/homebrew", "/snap", "/run/current-system")
+"""Directories whose links belong to a package manager."""
 
 
 def replacements(file: Path, text: str, after: Config, edit: JobEdit, shell: Mapping[str, str]) -> list[str]:
@@ -96,6 +102,48 @@ def different_directories(settings: Config) -> list[str]:
         return []
     places = ", ".join(f"the {event} script in {directory}" for event, directory in directories.items())
     return [f"the scripts run in different directories: {places}; if they share files, give them one with --cwd DIR"]
+
+
+def scripts_behind_link(settings: Config) -> list[str]:
+    """Return a warning if a script of a pair is behind a link, such as ``current``, and its directory is not.
+
+    Only the links of the working directory keep a cleanup in the release of its run.
+    """
+    job = Job.of(settings.hooks)
+    cleaners = [each for each in (job.follower, job.stop) if each is not None and bundled.is_own(each)]
+    if job.leader is None or not bundled.is_own(job.leader) or not cleaners:
+        return []
+    if mode_of(job.leader) not in (None, Mode.ONESHOT):
+        return []
+    links = (_link_outside_of_directory(each, settings) for each in (*cleaners, job.leader))
+    link = next(filter(None, links), None)
+    if link is None:
+        return []
+    warning = (
+        f"a hook is behind the link {link}, but its working directory is not. After a switch of that link, the new"
+        f" release's follower hook would have to stop the old service. To prevent that, add --cwd {shlex.quote(link)}"
+    )
+    return [warning]
+
+
+def _link_outside_of_directory(hook: Hook, settings: Config) -> str | None:
+    """Return the last link on the way to a hook's script that is not on the way to its working directory."""
+    files = [] if hook.command is None else code_files(hook.command)
+    if not files:
+        return None
+    directory = Path(hook.cwd or os.path.dirname(settings.path))
+    followed = {*map(os.path.realpath, _links_on_way_to(directory))}
+    links = _links_on_way_to((directory / files[0]).parent)
+    return next((os.path.normpath(each) for each in links if os.path.realpath(each) not in followed), None)
+
+
+def _links_on_way_to(directory: Path) -> list[Path]:
+    """Return the links in a path, the last one first, without those of the system."""
+    return [
+        each
+        for each in (directory, *directory.parents)
+        if os.path.islink(each) and str(each) not in _SYSTEM_LINKS and not is_below(str(each), _SYSTEM_TREES)
+    ]
 
 
 def old_project(file: Path, settings: Config) -> list[str]:
