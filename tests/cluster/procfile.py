@@ -4,6 +4,7 @@ import json
 import shutil
 import subprocess
 import sys
+from collections.abc import Callable
 from pathlib import Path
 
 from tests.cluster.cluster_rig import Cluster
@@ -14,10 +15,11 @@ PROCFILE = ROOT / "Procfile"
 ENDS = ("peer", "client", "events")
 
 
-def start_honcho(cluster: Cluster) -> None:
-    """Run ``honcho start`` in the foreground of `cluster`."""
+def start_honcho(cluster: Cluster, edit: Callable[[Path], None] = lambda place: None) -> None:
+    """Run ``honcho start`` in the foreground of `cluster`, after `edit` has changed the example in its directory."""
     cluster.file = cluster.place / "config/cluster.yaml"
     _example(cluster.place)
+    edit(cluster.place)
     path = f"{cluster.place}/bin:{cluster.environment['PATH']}"
     cluster.in_foreground([sys.executable, "-m", "honcho", "start"], PATH=path)
 

@@ -8,7 +8,7 @@ import os
 import shlex
 import sys
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from datetime import UTC, datetime
 from functools import partial
 from pathlib import Path
@@ -159,6 +159,10 @@ def up(
     prepared = launch.prepare(options, dict(os.environ), lambda question: yes or _confirm(question))
     if env_file is not None:
         _note_env_file(env_file, prepared.settings)
+    notes = scriptnotes.hook_notes(prepared.settings)
+    with suppress(OSError):  # An output that cannot be written does not stop the cluster.
+        for note in notes:
+            print_note(note)
     began_ms = boot_ms() if fresh and not yes else process_start_ms()  # A question takes as long as a person takes.
     named = ("--config", file) if file else ("--dir", directory)
     where = f"{named[0]} {shlex.quote(str(named[1]))}" if named[1] else ""

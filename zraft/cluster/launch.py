@@ -26,7 +26,7 @@ from zraft.cluster.rundirectory import (
     packaged_scripts,
     record_control,
 )
-from zraft.cluster.scriptnotes import logs_output, unread_variables
+from zraft.cluster.scriptnotes import has_failover_note, logs_output, unread_variables
 from zraft.config import Config
 from zraft.config.edit import keep_copy
 from zraft.config.environment import read_text
@@ -520,7 +520,8 @@ def _notes(settings: Config, options: UpOptions, environment: dict[str, str], wa
         found += [
             f"--http leaves {each.http} of {each.id} as it is" for each in settings.nodes if has_own_gateway(each)
         ]
-    return (*(f"note: {each}" for each in found), *describe_unsupervised(settings), *hostloss.start_lines(settings))
+    failover = [] if has_failover_note(settings) else hostloss.start_lines(settings)
+    return (*(f"note: {each}" for each in found), *describe_unsupervised(settings), *failover)
 
 
 def _reuse_note(directory: RunDirectory, settings: Config) -> str:

@@ -1,4 +1,4 @@
-"""What a start says about the user's scripts: where their output is, and which variables they lack."""
+"""What a start says about the user's hooks: their risks, where their output is, and which variables they lack."""
 
 from collections.abc import Iterator, Mapping
 from pathlib import Path
@@ -6,14 +6,57 @@ from shlex import quote
 
 from zraft.config import Config
 from zraft.config.environment import PREFIX
-from zraft.config.job.definition import Check, Hook, Job
-from zraft.hooks.programs import VARIABLES, base_environment
+from zraft.config.job.definition import Check, Hook, Job, Mode, mode_of
+from zraft.config.job.edit import FLAGS
+from zraft.hooks.checking.hostloss import host_loss
+from zraft.hooks.programs import VARIABLES, base_environment, hook_settings
 from zraft.job import bundled
 from zraft.job.scriptenv import ScriptEnvironment
 from zraft.job.shellwords import simple_commands, variables_read
 
 _SET_ANYWAY = ("PATH", "PWD", "OLDPWD", "PPID", "IFS", "LINENO", "OPTIND", "OPTARG", "ZRAFT_FLOATING_IPS")
 _WITH_OUTPUT = ("TRACE", "DEBUG", "INFO")
+
+
+def hook_notes(settings: Config) -> list[str]:
+    """Return what the user must know of their own hooks. The configuration decides, and never the text of a script."""
+    job = Job.of(settings.hooks)
+    if job.leader is None or not bundled.is_own(job.leader):
+        return []
+    mode = mode_of(job.leader)
+    has_follower = bundled.is_own(job.follower)
+    notes = []
+    if mode is None and (has_follower or bundled.is_own(job.stop)):
+        notes.append(
+            "no mode is set, so a slow stop can overlap with the next start. If the leader hook exits after starting"
+            " the service, set --leader-mode (hooks.leader.mode) to oneshot. If it keeps running, set it to service."
+        )
+    if has_follower and mode in (None, Mode.ONESHOT) and len(settings.nodes) > 1:
+        notes.append(
+            f"{len(settings.nodes)} nodes run on this machine, and each runs the follower hook when it starts. So each"
+            " needs its own service, for example named after $ZRAFT_NODE."
+        )
+    if has_failover_note(settings):
+        notes.append(_failover_note(settings))
+    return notes
+
+
+def has_failover_note(settings: Config) -> bool:
+    """Return whether `hook_notes` says how long a failover takes."""
+    leader = Job.of(settings.hooks).leader
+    return leader is not None and mode_of(leader) is Mode.ONESHOT and bundled.is_own(leader)
+
+
+def _failover_note(settings: Config) -> str:
+    loss = host_loss(hook_settings(settings, "", {}), settings.election.timeout_upper_ms)
+    assert loss is not None, "the leader hook is the user's own"
+    setting = next((flag.name for flag in FLAGS.values() if flag.key == loss.setting), loss.setting)
+    follower = Job.of(settings.hooks).follower
+    is_sample = follower is not None and bundled.is_default(follower) and follower.timeout_ms is None
+    if is_sample and loss.setting == FLAGS["follower_timeout_s"].key:
+        setting = "hooks.timeout_ms"  # The flag is refused if only the supervisor has added that hook.
+    seconds = loss.pause_ms / 1_000
+    return f"if the leader's host is lost, a failover takes about {seconds:.0f} s. To shorten that, lower {setting}."
 
 
 def logs_output(settings: Config) -> bool:

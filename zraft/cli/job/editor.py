@@ -20,16 +20,17 @@ from zraft.cli.job.progress import Restarts
 from zraft.client.job.jobstart import StartWait, await_start
 from zraft.client.job.readywait import Awaited, await_run
 from zraft.client.observe import drift
-from zraft.cluster import jobchange, restartcheck
+from zraft.cluster import jobchange, restartcheck, scriptnotes
 from zraft.cluster.faults import rows_of
 from zraft.cluster.jobchange import Change
 from zraft.cluster.oldservices import Fate, OldService, replaces_pair
 from zraft.cluster.restart import NothingRestarted
-from zraft.cluster.rundirectory import with_recorded_control
+from zraft.cluster.rundirectory import packaged_scripts, with_recorded_control
 from zraft.config.effective import Report, report_of
 from zraft.config.endpoints import is_private
 from zraft.config.job.edit import JobEdit
 from zraft.config.members import with_members
+from zraft.config.upoptions import Additions
 from zraft.errors import ConfigError, ZraftError
 from zraft.job.state.jobstate import JobState, Phase, job_state
 from zraft.job.state.standbys import conditions_of
@@ -141,8 +142,16 @@ class Editor:
         for line in () if self._as_json else lines:
             self.say(line)
         notes = changewords.notes(change, is_supervised=self._is_supervised) if outcome.is_changed else ()
-        for note in (*change.warnings, *notes):
+        for note in (*change.warnings, *notes, *self._hook_notes(outcome)):
             print_note(note)
+
+    def _hook_notes(self, outcome: Outcome) -> list[str]:
+        if not outcome.is_changed:
+            return []
+        # A supervisor adds the sample hooks to the file's, and their timeout counts for a failover.
+        has_samples = all(report.is_supervised for report in outcome.reports.values())
+        variables = Additions({}, packaged_scripts() if has_samples else {}).added_to({})
+        return scriptnotes.hook_notes(config.load(self._file, text=outcome.change.text, env=variables))
 
     def _restart(self, outcome: Outcome, states: restartcheck.States) -> None:
         if stopped := restartcheck.stopped_nodes(states):

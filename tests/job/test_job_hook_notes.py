@@ -1,0 +1,138 @@
+"""What ``cluster up`` and ``job set`` say about the user's own hooks."""
+
+import json
+import subprocess
+
+import pytest
+
+from tests.cluster.cluster_rig import temporary_cluster
+from tests.cluster.procfile import start_honcho
+from tests.executables import write_script
+from tests.sandbox import ROOT
+from zraft.cluster.scriptnotes import hook_notes
+from zraft.config.job.definition import Script
+from zraft.config.loading import load_file_alone
+from zraft.floatingip.commandline import Call
+from zraft.job import bundled
+from zraft.job.startnotes import scripts_behind_link
+
+MODE, OWN_SERVICE, FAILOVER = "no mode is set", "$ZRAFT_NODE", "a failover takes"
+ONESHOT = {"run": "/start", "mode": "oneshot"}
+SAMPLES = {event: str(bundled.DIRECTORY / f"{event}.sh") for event in ("leader", "follower")}
+
+
+def load(hooks, count=1):
+    nodes = [
+        {"id": f"n{number}", **{end: f"ipc://{number}.{end}" for end in ("peer", "client", "events")}}
+        for number in range(count)
+    ]
+    return load_file_alone("/srv/cluster.yaml", json.dumps({"nodes": nodes, "hooks": hooks}))
+
+
+def topics(text):
+    return [each for each in (MODE, OWN_SERVICE, FAILOVER) if each in text]
+
+
+@pytest.mark.parametrize(
+    ("hooks", "count", "expected"),
+    [
+        ({"leader": "/start", "follower": "/stop"}, 1, [MODE]),
+        ({"leader": "/start", "follower": "/stop"}, 2, [MODE, OWN_SERVICE]),
+        ({"leader": "/start", "stop": "/stop"}, 2, [MODE]),
+        ({"leader": ONESHOT, "follower": "/stop"}, 2, [OWN_SERVICE, FAILOVER]),
+        ({"leader": ONESHOT}, 2, [FAILOVER]),
+        ({"leader": ONESHOT | {"mode": "service"}, "follower": "/stop"}, 2, []),
+        ({"leader": ONESHOT | {"mode": "any"}, "follower": "/stop"}, 2, []),
+        (SAMPLES, 2, []),
+        (SAMPLES | {"leader": "/start"}, 2, []),
+        (SAMPLES | {"follower": "/stop"}, 2, []),
+        ({"leader": {"run": Call(("192.0.2.1",)).run}, "follower": "/stop"}, 2, []),
+    ],
+)
+def test_notes_follow_from_the_configuration(hooks, count, expected):
+    notes = hook_notes(load(hooks, count))
+    assert [topics(note) for note in notes] == [[each] for each in expected]
+
+
+@pytest.mark.parametrize(
+    ("hooks", "seconds", "setting"),
+    [
+        ({"follower": "/stop"}, 89, "--follower-timeout"),
+        ({"follower": {"run": "/stop", "timeout_ms": 2_000}}, 18, "--grace"),
+        ({"follower": SAMPLES["follower"]}, 89, "hooks.timeout_ms"),
+        ({"stop": "/stop"}, 89, "hooks.stop.timeout_ms"),
+    ],
+)
+def test_failover_note_names_the_setting_that_counts_most(hooks, seconds, setting):
+    (note,) = hook_notes(load({"leader": ONESHOT} | hooks))
+    assert f" {seconds} s." in note
+    assert note.endswith(f" {setting}.")
+
+
+@pytest.mark.parametrize("name", ["leader.sh", "follower.sh"])
+def test_sample_names_both_modes_and_is_a_sample_with_any_comments(tmp_path, name):
+    lines = (ROOT / "scripts" / name).read_text().splitlines()
+    assert {"oneshot", "service"} <= {*" ".join(lines).split()}
+    copy = tmp_path / name
+    copy.write_text("\n".join(["# As an earlier release said.", *(each for each in lines if each[:1] != "#")]))
+    assert bundled.is_default(Script.parse([str(copy)]))
+
+
+@pytest.mark.parametrize(
+    ("script", "cwd", "mode", "warns"),
+    [
+        (["{app}/current/stop"], "{app}", "oneshot", True),
+        (["/bin/sh", "-c", "sh current/bin/stop web"], "{app}", None, True),
+        (["{app}/current/stop"], "{app}/1", "oneshot", True),
+        (["{app}/current/stop"], "{app}/current", "oneshot", False),
+        (["/bin/sh", "-c", "sh bin/stop"], "{app}/current", "oneshot", False),
+        (["{app}/current/stop"], "{app}", "service", False),
+        (["{app}/1/stop"], "{app}", "oneshot", False),
+        (["/bin/true"], "{app}", "oneshot", False),
+    ],
+)
+def test_script_behind_a_link_needs_its_directory_there(tmp_path, script, cwd, mode, warns):
+    (tmp_path / "1").mkdir()
+    (tmp_path / "current").symlink_to("1")
+    hook = {"run": [each.format(app=tmp_path) for each in script], "cwd": cwd.format(app=tmp_path)}
+    found = scripts_behind_link(load({"leader": hook | {"mode": mode}, "follower": hook}))
+    assert [each.endswith(f"--cwd {tmp_path}/current") for each in found] == [True] * warns
+
+
+@pytest.mark.processes
+def test_start_and_change_print_their_notes_on_standard_error():
+    with temporary_cluster("zn") as cluster:
+        started = cluster.run(*cluster.up_words("-d", "--leader-script", "true", "--follower-script", "true", nodes=2))
+        assert (topics(started.stderr), topics(started.stdout)) == ([MODE, OWN_SERVICE], [])
+        (cluster.place / "1").mkdir()
+        (cluster.place / "current").symlink_to("1")
+        write_script(cluster.place / "1/hook")
+        pair = ("--leader-mode", "oneshot", "--leader-script", "current/hook", "--follower-script", "current/hook")
+        changed = cluster.run("job", "set", "--force", "--json", *pair)
+        assert topics(changed.stderr) == [OWN_SERVICE, FAILOVER]
+        assert f"--cwd {cluster.place}/current" in changed.stderr
+        assert json.loads(changed.stdout)["restarted"]
+        assert "behind the link" not in cluster.run("job", "set", "--dry-run", "--cwd", "current").stderr
+
+
+@pytest.mark.processes
+def test_change_predicts_the_failover_that_the_node_reports():
+    """The supervisor adds the sample follower hook, whose timeout counts."""
+    with temporary_cluster("zn") as cluster:
+        cluster.up(nodes=1)
+        said = cluster.run("job", "set", "--leader-mode", "oneshot", "--leader-script", "true").stderr
+        assert f"about {cluster.statuses('n1')['n1'].host_loss.pause_ms / 1_000:.0f} s" in said
+
+
+@pytest.mark.processes
+def test_filled_in_samples_get_their_notes_under_honcho():
+    def fill_in(place):
+        for name in ("leader.sh", "follower.sh"):
+            with (place / "scripts" / name).open("a") as sample:
+                sample.write("echo mine\n")
+        subprocess.run(["chmod", "-R", "go-w", place / "scripts"], check=True)
+
+    with temporary_cluster("zn") as cluster:
+        start_honcho(cluster, fill_in)
+        cluster.printed(MODE)
+        cluster.printed(OWN_SERVICE)
