@@ -6,10 +6,11 @@ from typing import Any, NamedTuple
 
 from zraft.raft.types import NodeId
 
-_NODE = re.compile(r"(?<![\w/-])n\d\b(?!/)")
-_HARMLESS = re.compile(r"n\d leads|(?:n\d )+(?:is|are) drained|undrain n\d|(?:leader script|ready|succeeded) on n\d")
+_NODE = re.compile(r"(?<![\w/-])n\d+\b(?!/)")
+_HARMLESS = re.compile(r"n\d+ leads|(?:n\d+ )+(?:is|are) drained|undrain n\d+|(?:leader script|ready|succeeded) on n\d+")
 """Words about a node that send nobody to look for a service there."""
-_ABOUT_CLEANUP = re.compile(r"follower script|cleanup|service may still")
+_LEFT_UP = re.compile(r"may still be up on (n\d+)")
+_ABOUT_CLEANUP = re.compile(r"follower (?:script|hook)|cleanup|service may still")
 
 
 class Copy(NamedTuple):
@@ -32,6 +33,11 @@ def unnamed(copies: Iterable[Copy], allowed: Copy | None, error: str, status: Ma
     """
     named = _named_by_error(error) | _named_by_verdict(status)
     return sorted(copy for copy in copies if copy != allowed and copy.node not in named)
+
+
+def reported_as_up(said: str) -> set[NodeId]:
+    """Return the nodes on which a command that stops or removes nodes says that the service may be up."""
+    return {*_LEFT_UP.findall(said)}
 
 
 def _named_by_error(error: str) -> set[NodeId]:

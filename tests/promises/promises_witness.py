@@ -8,6 +8,9 @@ after the node, the resolved directory and the pair. Once a step has settled, th
 named by the step's failure or by the verdict (`promises_copies`). Only the copy that was started last is allowed, and
 none after ``job stop --strict`` or ``job remove``. Exit code 1 if that does not hold, or if a step does not settle.
 
+A command that stops, restarts or removes nodes must itself name each of them that keeps a copy, and no other. It must
+exit with 1 then, apart from ``member remove``. A ``job restart`` that succeeds must have run the start script again.
+
 The seed fixes the steps. They choose nodes by role, since the winner of an election differs between runs.
 """
 
@@ -20,7 +23,7 @@ import shutil
 import sys
 import tempfile
 import time
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 from enum import StrEnum, auto
 from pathlib import Path
 from subprocess import CompletedProcess
@@ -29,7 +32,7 @@ from typing import NamedTuple
 from tests.awaiting import eventually
 from tests.cluster.cluster_rig import Cluster
 from tests.executables import write_script
-from tests.promises.promises_copies import Copy, unnamed
+from tests.promises.promises_copies import Copy, reported_as_up, unnamed
 from tests.sandbox import Sandbox
 from zraft.raft.types import NodeId
 from zraft.wire.jobstop import Cleanup
@@ -68,6 +71,12 @@ class Action(StrEnum):
     KILL_NODE = auto()
     STOP_NODE = auto()
     START_NODE = auto()
+    RESTART_NODE = auto()
+    RESTART_NODES = auto()
+    DOWN_AND_UP = auto()
+    REMOVE_NODE = auto()
+    REMOVE_MEMBER = auto()
+    """After either removal, a new node takes the place of the old one."""
 
 
 UNDONE_BY = {
@@ -111,7 +120,9 @@ def _weight(action: Action, due: set[Action]) -> int:
             return 0 if UNDONE_BY[action] in due else 2
         case Action.SET_FOLLOWER | Action.SET_GRACE | Action.REMOVE:
             return 0 if Action.SET_PAIR in due else 1
-        case Action.SWITCH_LINK | Action.BREAK_SCRIPT:
+        case Action.REMOVE_NODE | Action.REMOVE_MEMBER | Action.RESTART_NODE:
+            return 0 if Action.START_NODE in due else 1  # The cluster would lose its quorum.
+        case Action.SWITCH_LINK | Action.BREAK_SCRIPT | Action.RESTART:
             return 3
         case _:
             return 2 if action in (Action.SET_PAIR, Action.STOP_STRICT, Action.KILL_NODE) else 1
@@ -149,8 +160,8 @@ class Witness:
         nodes = sorted(self._running, key=lambda node: node != leader)
         print(f"{self._number:3} {step.action} ({leader} leads)", flush=True)
         done = self._act(step.action, nodes[step.target % len(nodes)])
-        if step.action is Action.STOP_NODE or len(self._running) < len(NODES):  # A change of the job starts nodes too.
-            self._running = [node for node, row in self._cluster.status().items() if row["state"] != "stopped"]
+        if len(self._running) < len(NODES):  # A change of the job starts nodes too.
+            self._find_running()
         if self._settle().office.stop is None:
             self._is_stop_strict = False
         print(f"      up after {time.monotonic() - began:.1f} s: {_listed(self._copies())}", flush=True)
@@ -174,9 +185,64 @@ class Witness:
                     file.unlink()
             case Action.KILL_NODE:
                 self._kill(node)
+            case Action.RESTART:
+                return self._restart_job()
+            case Action.STOP_NODE:
+                self._stopped_node = node
+                done = self._end_nodes([node], "cluster", "stop", node)
+                self._find_running()
+                return done
+            case Action.RESTART_NODE | Action.RESTART_NODES:
+                return self._restart_nodes([node] if action is Action.RESTART_NODE else [])
+            case Action.DOWN_AND_UP:
+                self._end_nodes([*self._cluster.status()], "cluster", "down")
+                self._cluster.up(nodes=len(NODES))
+                self._find_running()
+            case Action.REMOVE_NODE | Action.REMOVE_MEMBER:
+                self._replace(node, as_member=action is Action.REMOVE_MEMBER)
             case _:
                 return self._command(action, node)
         return None
+
+    def _restart_job(self) -> CompletedProcess[str]:
+        before = self._starts()
+        done = self._zraft("job", "restart", "--watch", "0", *TIMEOUT)
+        assert done.returncode or len(self._starts()) > len(before), "the restart has not run the start script"
+        return done
+
+    def _end_nodes(self, nodes: Collection[NodeId], *words: str) -> CompletedProcess[str]:
+        """Run a command that stops or removes these nodes, and compare what it says with their copies."""
+        done = self._zraft(*words)
+        left = {copy.node for copy in self._copies() if copy.node in nodes}
+        assert reported_as_up(done.stderr) == left, f"copies are left on {sorted(left)}, but zraft says: {done.stderr}"
+        code = 1 if left and words[0] == "cluster" else 0
+        assert done.returncode == code, f"the exit code must be {code}: {done.stderr}"
+        return done
+
+    def _restart_nodes(self, nodes: list[NodeId]) -> CompletedProcess[str]:
+        """Restart these nodes, or else all. A copy that outlasts this is left, unless its node has the job again."""
+        before = {copy for copy in self._copies() if copy.node in nodes or not nodes}
+        done = self._zraft("cluster", "restart", *nodes)
+        self._find_running()
+        self._settle()
+        left = {copy.node for copy in (before & self._copies()) - {self._allowed()}}
+        reported = reported_as_up(done.stderr)
+        is_right = left <= reported <= {copy.node for copy in before}
+        assert is_right, f"copies are left on {sorted(left)}, but zraft says: {done.stderr}"
+        assert done.returncode == (1 if reported else 0), f"the exit code is wrong: {done.stderr}"
+        return done
+
+    def _replace(self, node: NodeId, *, as_member: bool) -> None:
+        if as_member:
+            self._end_nodes([node], "member", "remove", node, "--yes")
+        self._end_nodes([node], "cluster", "remove", node, "--yes")
+        for copy in self._copies():
+            if copy.node == node:
+                print(f"      its node is gone, so removed: {copy}")
+                (self._place / "up" / str(copy)).unlink()
+        self._cluster.control("add", "--name", f"n{len(NODES) + self._number}")
+        del self._cluster.config  # The rig reads the file again, with the new node.
+        self._find_running()
 
     def _command(self, action: Action, node: NodeId) -> CompletedProcess[str]:
         match action:
@@ -185,9 +251,6 @@ class Witness:
                 words = ["member", "drain", node, *TIMEOUT]
             case Action.UNDRAIN:
                 words = ["member", "undrain", self._drained_node]
-            case Action.STOP_NODE:
-                self._stopped_node = node
-                words = ["cluster", "stop", node]
             case Action.START_NODE:
                 words = ["cluster", "start", self._stopped_node]
             case Action.STOP_STRICT:
@@ -205,7 +268,6 @@ class Witness:
             Action.REMOVE: ["remove", "--json"],
             Action.STOP: ["stop", *TIMEOUT],
             Action.START: ["start", "--watch", "0", *TIMEOUT],
-            Action.RESTART: ["restart", "--watch", "0", *TIMEOUT],
         }[action]
 
     def _new_pair(self) -> list[str]:
@@ -248,6 +310,12 @@ class Witness:
 
     # -- facts ---------------------------------------------------------------------------------------------------------
 
+    def _find_running(self) -> None:
+        self._running = [node for node, row in self._cluster.status().items() if row["state"] != "stopped"]
+
+    def _starts(self) -> list[str]:
+        return (self._place / "started").read_text().split()
+
     def _saved_pair(self) -> str | None:
         found = re.search(r"\bpair\d+\b", self._cluster.file.read_text())
         return found and found[0]
@@ -258,7 +326,7 @@ class Witness:
     def _allowed(self) -> Copy | None:
         if self._is_stop_strict or self._saved_pair() is None:
             return None
-        return Copy(*(self._place / "started").read_text().split()[-1].split("."))
+        return Copy(*self._starts()[-1].split("."))
 
     def _settle(self) -> Status:
         """Wait until the nodes agree on a leader, and all scripts that are due have run; return the leader's status."""
