@@ -17,6 +17,7 @@ from zraft.job import bundled
 from zraft.wire.events import Event
 from zraft.wire.fitness import Condition
 
+NODE = {"id": "n1", "peer": "tcp://h:1", "client": "tcp://h:2", "events": "tcp://h:3"}
 PAIR = {"leader": {"run": "/start", "mode": "oneshot"}, "follower": "/stop"}
 DEBT = {"job": 1, "cleaner": "follower", "is_lasting": True}
 STARTED = {"event": "leader", "state": "started", "seq": 1, "owed": [DEBT]}
@@ -28,8 +29,7 @@ FAILED_ON_STANDBY = {"event": "follower", "state": "ended", "seq": 1, "exit_code
 @pytest.fixture
 def report(tmp_path):
     def of(hooks=PAIR):
-        node = {"id": "n1", "peer": "tcp://h:1", "client": "tcp://h:2", "events": "tcp://h:3"}
-        text = json.dumps({"nodes": [node], "storage": {"directory": str(tmp_path)}, "hooks": hooks})
+        text = json.dumps({"nodes": [NODE], "storage": {"directory": str(tmp_path)}, "hooks": hooks})
         settings = load_file_alone("/srv/cluster.yaml", text)
         return Report(settings.path, settings_of(settings))
 
@@ -111,9 +111,7 @@ def test_only_own_cleanup_of_an_own_leader_hook_counts(report, record, hooks, ex
 
 def test_node_that_is_down_gets_the_hooks_of_a_running_one(report):
     """Flags for one start are in no file."""
-    file = load_file_alone(
-        "/srv/c.yaml", "nodes: [{id: n1, peer: 'tcp://h:1', client: 'tcp://h:2', events: 'tcp://h:3'}]"
-    )
+    file = load_file_alone("/srv/cluster.yaml", json.dumps({"nodes": [NODE]}))
     found = pending_cleanups.settings_by_node(file, {"n1": answer(report()), "n2": None}, ["n2"])
     assert pending_cleanups.cleanup_hook(found["n2"]) == "follower"
 
@@ -166,3 +164,24 @@ def test_restart_into_another_job_names_the_old_service(report):
 
 def test_restarted_node_that_is_unreachable_is_not_taken_for_clean(report):
     assert progress(pending_cleanups.of_restarted_node("n1", report(), None)) == [Progress.UNREACHABLE]
+
+
+def test_removal_waits_for_the_first_try_of_the_cleanup(report):
+    def waits(*, is_cleaning, **condition):
+        return pending_cleanups.is_giving_job_up(replace(answer(report(), **condition), is_cleaning=is_cleaning))
+
+    assert waits(is_cleaning=False, is_holder=True)
+    assert waits(is_cleaning=True)
+    assert not waits(is_cleaning=True, follower_failure="exit code 1")
+    assert not waits(is_cleaning=False)
+
+
+def test_restart_judges_only_the_nodes_that_have_a_new_process(report, monkeypatch):
+    rows = {node: {"state": "running", "pid": pid} for pid, node in enumerate(("n1", "n2"), 1)}
+    stuck = answer(report(), [DEBT], owes_cleanup=True, follower_failure="exit code 1")
+    monkeypatch.setattr(pending_cleanups, "rows_of", lambda _: {**rows})
+    monkeypatch.setattr(pending_cleanups, "ask_statuses", lambda _, nodes, **__: dict.fromkeys(nodes, stuck))
+    check = pending_cleanups.CleanupCheck(load_file_alone("/srv/cluster.yaml", json.dumps({"nodes": [NODE]})))
+    rows["n2"] = {"state": "running", "pid": 3}
+    (text,) = check.after_restart()
+    assert "up on n2" in text

@@ -339,6 +339,7 @@ CHECKS = {
             "tests/hooks/test_hooks_debts.py",
             "tests/job/test_job_stop_rules.py",
             "tests/job/test_job_oldservices.py",
+            "tests/cluster/test_cluster_pending_cleanups.py",
         ),
         _failed_test,
     ),

@@ -7,7 +7,9 @@ from typing import Any, NamedTuple
 from zraft.raft.types import NodeId
 
 _NODE = re.compile(r"(?<![\w/-])n\d+\b(?!/)")
-_HARMLESS = re.compile(r"n\d+ leads|(?:n\d+ )+(?:is|are) drained|undrain n\d+|(?:leader script|ready|succeeded) on n\d+")
+_HARMLESS = re.compile(
+    r"n\d+ leads|(?:n\d+ )+(?:is|are) drained|undrain n\d+|(?:leader script|ready|succeeded) on n\d+"
+)
 """Words about a node that send nobody to look for a service there."""
 _LEFT_UP = re.compile(r"may still be up on (n\d+)")
 _ABOUT_CLEANUP = re.compile(r"follower (?:script|hook)|cleanup|service may still")
