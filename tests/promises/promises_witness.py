@@ -87,6 +87,15 @@ UNDONE_BY = {
     Action.BREAK_SCRIPT: Action.MEND_SCRIPT,
     Action.STOP_NODE: Action.START_NODE,
 }
+WEIGHTS = {
+    Action.SWITCH_LINK: 3,
+    Action.BREAK_SCRIPT: 3,
+    Action.RESTART: 3,
+    Action.SET_PAIR: 2,
+    Action.STOP_STRICT: 2,
+    Action.KILL_NODE: 2,
+}
+"""How likely the actions are that depend on no other; 1 for those not listed."""
 
 
 class Step(NamedTuple):
@@ -122,10 +131,8 @@ def _weight(action: Action, due: set[Action]) -> int:
             return 0 if Action.SET_PAIR in due else 1
         case Action.REMOVE_NODE | Action.REMOVE_MEMBER | Action.RESTART_NODE:
             return 0 if Action.START_NODE in due else 1  # The cluster would lose its quorum.
-        case Action.SWITCH_LINK | Action.BREAK_SCRIPT | Action.RESTART:
-            return 3
         case _:
-            return 2 if action in (Action.SET_PAIR, Action.STOP_STRICT, Action.KILL_NODE) else 1
+            return WEIGHTS.get(action, 1)
 
 
 class Witness:
