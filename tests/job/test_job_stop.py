@@ -77,7 +77,7 @@ def test_stop_fails_until_the_follower_script_has_succeeded(cluster):
     cluster.up("--wait", *hooks, nodes=3)
     holder = job(cluster, "status")["node"]
     assert f"may still run on {holder}" in cluster.run("job", "stop", code=1).stderr
-    cluster.control("down")
+    assert f"may still be up on {holder}" in cluster.run("cluster", "down", code=1).stderr
     cluster.control("up", "--detach")
     assert f"may still run on {holder}" in cluster.run("job", "stop", code=1).stderr
     start(cluster)
