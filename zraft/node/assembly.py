@@ -167,7 +167,6 @@ def build(
         differences=event_file.differences,
         digests=digestfile.read(directory),
         runs=past,
-        hook_events=[each.data for each in event_file.hooks],
     )
     replica = Replica(options, stored, _environment(clock, health, digester, replay_digester), scheduler)
     bootstrap.check_repairable(replica.raft, storage)

@@ -12,6 +12,7 @@ from zraft.replica.environment import Clock
 from zraft.replica.replica import Replica
 from zraft.signals import StopSignals
 from zraft.system.descriptors import is_readable
+from zraft.wire.event_types import StoppingEvent
 from zraft.wire.events import Publisher
 
 MISSES_MAX = 2
@@ -71,7 +72,7 @@ class CleanStop:
         logger.info("stopping on {}", reason)
         servicemanager.notify(servicemanager.STOPPING)
         self._guard.watch(0)
-        self._publisher.publish("stopping", reason=reason, planned=is_planned)
+        self._publisher.publish(StoppingEvent(reason=reason, planned=is_planned))
         if self._replica.transfer_leadership():
             self.deadline = self._clock.now_ms() + self._patience_ms
             self._replica.turn()

@@ -17,7 +17,6 @@ from zraft.hooks.cleanup import new_debt
 from zraft.hooks.deciding.healthcheck import CheckResult
 from zraft.hooks.deciding.previousruns import (
     GUARD_DIED,
-    OVER,
     LateReport,
     PreviousRuns,
     read_previous_runs,
@@ -34,7 +33,8 @@ from zraft.raft.types import NodeId
 from zraft.replica import logtext
 from zraft.replica.replica import Replica
 from zraft.system.links import left_releases
-from zraft.wire.events import Publisher, late_ms
+from zraft.wire.event_types import HookEvent, HookState
+from zraft.wire.events import Publisher
 from zraft.wire.requests import (
     FloatingIpView,
 )
@@ -45,6 +45,10 @@ def new_scheduler(
 ) -> HookScheduler:
     """Return the scheduler of the scripts, which continues after the runs of earlier processes."""
     settings = hook_settings(config, node_id, endpoints)
+    if past.unreadable:
+        logger.warning(
+            "{} records of earlier hook runs cannot be read; assuming that a cleanup is pending", past.unreadable
+        )
     new = new_debt(settings)
     debts = []
     lost = ""
@@ -75,13 +79,13 @@ def publish_late(reports: Iterable[LateReport], settings: HookSettings, publishe
     """Publish, log and echo what the previous guard did after its node had exited, each with its own time."""
     bundled = {(event, program.argv[0]) for event, program in settings.programs.items() if program.is_bundled}
     for report in reports:
-        is_bundled = (report.data["event"], report.data["hook"]) in bundled
-        data = report.data | {"is_bundled": True} if is_bundled else report.data
-        publisher.publish("hook", **data)
-        known = {name: value for name, value in data.items() if value is not None}
-        level, line = logtext.hook_line(known)
-        logsinks.log_late(level, line, at_ms=late_ms(data), term=data["term"], only_file=report.is_said)
-        logsinks.echo_output(known)
+        event = report.event
+        if (event.event, event.hook) in bundled:
+            event = replace(event, is_bundled=True)
+        publisher.publish(event, nulls=report.nulls)
+        level, line = logtext.hook_line(event)
+        logsinks.log_late(level, line, at_ms=event.late_ms, term=event.term, only_file=report.is_said)
+        logsinks.echo_output(event)
 
 
 class HostChecks:
@@ -160,7 +164,7 @@ class Scripts(msgspec.Struct):
     """When to call `take` next."""
     _previous_guard_may_run: bool = True
     """Whether the guard of an earlier process of this node may still run scripts, and write reports."""
-    _running: dict[int, dict[str, Any]] = msgspec.field(default_factory=dict)
+    _running: dict[int, HookEvent] = msgspec.field(default_factory=dict)
     """The first event of each run that has not ended."""
 
     def take(self, reports: list[dict[str, Any]], now: float) -> None:
@@ -183,19 +187,24 @@ class Scripts(msgspec.Struct):
             self._publish_late_reports()
         if (event := self.replica.guard_reported(report)) is not None:
             logsinks.echo_output(event)
-            if event["state"] == "started":
-                self._running[event["seq"]] = event
-            elif event["state"] in OVER:
-                self._running.pop(event["seq"], None)
+            if event.state == HookState.STARTED:
+                self._running[event.seq] = event
+            elif event.is_over:
+                self._running.pop(event.seq, None)
 
     def guard_died(self, at_ms: int) -> None:
         """Publish the end of the runs whose guard can no longer report it."""
         for event in self._running.values():
-            self.publisher.publish("hook", **event | {"state": "killed", "reason": GUARD_DIED, "at_ms": at_ms})
+            self.publisher.publish(replace(event, state=HookState.KILLED, reason=GUARD_DIED, at_ms=at_ms))
 
     def _publish_late_reports(self) -> None:
         """Publish what the previous guard did after this process had started, such as the end of a slow script."""
         try:
-            publish_late(take_orphan_reports(self.directory), self.scheduler.settings, self.publisher)
+            reports = take_orphan_reports(self.directory)
         except StorageError as error:
             logger.warning("the history of hooks may lack runs: {}", error)
+            return
+        readable = [report for report in reports if report.is_readable]
+        if len(readable) < len(reports):
+            logger.warning("the history of hooks may lack runs: a report of the previous guard cannot be read")
+        publish_late(readable, self.scheduler.settings, self.publisher)

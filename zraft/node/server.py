@@ -24,6 +24,7 @@ from zraft.node.reporting import logsinks, memory, servicemanager
 from zraft.node.volume import ReplicaDirectory
 from zraft.raft.types import NodeId
 from zraft.storage.segments import LOCK_NAME
+from zraft.wire.event_types import LogEvent, StartedEvent, StoppingEvent
 
 GARBAGE_OBJECTS_MAX = 20_000
 """How many objects may accumulate before the garbage collector looks for cycles among them."""
@@ -87,7 +88,7 @@ def run(
     publisher = node.connections.publisher
     logsinks.attach(
         lambda: (publisher.role, publisher.term),
-        lambda level, message: publisher.publish("log", level=level, message=message),
+        lambda level, message: publisher.publish(LogEvent(level=level, message=message)),
     )
     watch = LockWatch(config.data_directory(node_id) / LOCK_NAME, logger.error) if watches_lock else None
     try:
@@ -134,7 +135,7 @@ def _start(node: Node) -> None:
     entries.clear()  # The log has a list of its own; this one would keep them for ever.
     logger.info("node {} started: {} log entries recovered", actor.replica.raft.id, count)
     memory.check(node.config)
-    publisher.publish("started", version=__version__, pid=os.getpid(), entries=count)
+    publisher.publish(StartedEvent(version=__version__, pid=os.getpid(), entries=count))
     actor.peers.connect_new(actor.replica.raft)
     actor.replica.turn()
     servicemanager.notify(servicemanager.READY)
@@ -165,7 +166,7 @@ def _failed(node: Node, error: BaseException) -> None:
     # `RestoreFailed` has the text of a user's exception.
     is_confidential = node.connections.secret and isinstance(error, RestoreFailed)
     text = "a state machine cannot restore its snapshot; see the log of the node" if is_confidential else error
-    node.connections.publisher.publish("stopping", reason=f"{type(error).__name__}: {text}")
+    node.connections.publisher.publish(StoppingEvent(reason=f"{type(error).__name__}: {text}"))
 
 
 def _close(node: Node) -> None:

@@ -158,7 +158,7 @@ def _scripts(
         log=environment.log,
         past=stored.runs,
     )
-    past = [*stored.hook_events, *stored.runs.alone]
+    past = [*stored.runs.recorded, *stored.runs.alone]
     return lease, Placement(
         raft=raft,
         machines=stored.machines,

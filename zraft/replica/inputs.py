@@ -1,7 +1,6 @@
 """What a replica is built from, beside its `Environment`: its options, and what earlier processes have stored."""
 
 from collections.abc import Iterable, Mapping
-from typing import Any
 
 import msgspec
 
@@ -58,5 +57,3 @@ class Stored(msgspec.Struct, frozen=True):
     digests: Digests | None = None
     """What `Replica.digests_to_keep` has returned."""
     runs: PreviousRuns = NO_RUNS
-    hook_events: Iterable[Mapping[str, Any]] = ()
-    """The data of the recorded `hook` events."""

@@ -8,6 +8,16 @@ import msgspec
 from zraft.raft.log import Log
 from zraft.raft.ready import Note
 from zraft.raft.types import Ballot, Entry, EntryKind, Index, Membership, decode_membership
+from zraft.wire.event_types import (
+    Body,
+    CandidacyEvent,
+    DataLostEvent,
+    HookEvent,
+    HookState,
+    MembershipEvent,
+    TransferEvent,
+    VoteEvent,
+)
 from zraft.wire.jobstop import Start, Stop, StopProved
 from zraft.wire.requests import Batch, EntryView, OwnedSessionChange, Status
 from zraft.wire.scriptlease import Drain, LeaseChange, ScriptLease
@@ -82,44 +92,53 @@ def line(note: Note) -> tuple[str, str]:
     return level, form.format(**data)
 
 
-def event(note: Note) -> tuple[str, dict[str, Any]] | None:
-    """Return kind and data of the event for `note`; None if it is only logged."""
-    what = _VOTES.get(note.kind)
-    if what is not None:
-        return "vote", {"what": what, "pre": note.kind == "pre_vote_requested", **note.data}
+def event(note: Note) -> Body | None:
+    """Return the event for `note`; None if it is only logged."""
+    fields: dict[str, Any] = dict(note.data)
+    if note.kind in _VOTES:
+        fields.setdefault("pre", note.kind == "pre_vote_requested")
+        return VoteEvent(what=_VOTES[note.kind], **fields)
     match note.kind:
-        case "majority_won":
-            return "candidacy", {"outcome": "won", **note.data}
-        case "candidacy_lost":
-            return "candidacy", note.data
-        case "transfer" | "data_lost":
-            return note.kind, note.data
-        case "told_to_stand":
-            return "transfer", {"done": True, **note.data}
+        case "majority_won" | "candidacy_lost":
+            fields.setdefault("outcome", "won")
+            return CandidacyEvent(**fields)
+        case "transfer" | "told_to_stand":
+            fields.setdefault("done", True)
+            return TransferEvent(**fields)
+        case "data_lost":
+            return DataLostEvent(**fields)
     return None
 
 
-def membership_data(entry: Entry) -> dict[str, Any]:
-    """Return the data of the event for a committed membership."""
+def membership_event(entry: Entry) -> MembershipEvent:
+    """Return the event for a committed membership."""
     current = decode_membership(entry.data)
-    data = {"voters": current.voters, "outgoing": current.outgoing, "learners": current.learners}
-    return {"index": entry.index, "term": entry.term, **data, "registered": tuple(sorted(current.disk_ids))}
-
-
-def hook_line(event: Mapping[str, Any]) -> tuple[str, str]:
-    """Return log level and text for the data of a `hook` event."""
-    who = f"hook {event['event']} #{event['seq']}"
-    state = event["state"]
-    if state == "output":
-        return "INFO", f"{who} | {event['line']}"
-    about = ", ".join(
-        f"{name.replace('_', ' ')} {event[name]}"
-        for name in ("reason", "exit_code", "signal", "duration_ms", "to_repair")
-        if name in event and not (name == "reason" and event[name] == "exit")
+    return MembershipEvent(
+        index=entry.index,
+        term=entry.term,
+        voters=current.voters,
+        outgoing=current.outgoing,
+        learners=current.learners,
+        registered=tuple(sorted(current.disk_ids)),
     )
-    about = "bundled script" if state == "started" and event.get("is_bundled") else about
-    bad = state == "failed" or event.get("exit_code", 0) != 0
-    return "ERROR" if bad else "INFO", f"{who} {state}" + (f": {about}" if about else "")
+
+
+def hook_line(event: HookEvent) -> tuple[str, str]:
+    """Return log level and text for a `hook` event."""
+    who = f"hook {event.event} #{event.seq}"
+    if event.state == HookState.OUTPUT:
+        return "INFO", f"{who} | {event.line}"
+    facts = {
+        "reason": None if event.reason == "exit" else event.reason,
+        "exit code": event.exit_code,
+        "signal": event.signal,
+        "duration ms": event.duration_ms,
+        "to repair": event.to_repair or None,
+    }
+    about = ", ".join(f"{name} {value}" for name, value in facts.items() if value is not None)
+    about = "bundled script" if event.state == HookState.STARTED and event.is_bundled else about
+    bad = event.state == HookState.FAILED or bool(event.exit_code)
+    return "ERROR" if bad else "INFO", f"{who} {event.state}" + (f": {about}" if about else "")
 
 
 def status_line(status: Status) -> str:

@@ -41,6 +41,7 @@ from zraft.replica.parts import Turn
 from zraft.replica.quiet import QuietTurns
 from zraft.replica.requests.access import sees_private_status, sees_values
 from zraft.wire.comparison import Digests, Inquiry, Report
+from zraft.wire.event_types import EntryEvent, HeartbeatEvent, HookEvent, RoleEvent, TransferEvent
 from zraft.wire.generations import ORIGINAL, Generation, Presence
 from zraft.wire.moves import AddressAnswer, AddressClaim
 from zraft.wire.requests import (
@@ -264,14 +265,14 @@ class Replica:
             if place == 0 and write.touches_disk:  # The later ones may have shared its sync.
                 self.placement.written()
 
-    def guard_reported(self, report: dict[str, Any]) -> dict[str, Any] | None:
+    def guard_reported(self, report: dict[str, Any]) -> HookEvent | None:
         """Handle a report of the guard: publish, log and return the `hook` event that it describes, if any."""
         event = self.placement.reported(report)
         if event is not None:
-            self._publisher.publish("hook", **event)
+            self._publisher.publish(event)
             level, line = logtext.hook_line(event)
-            if self._environment.log_at is not None and "at_ms" in event:
-                self._environment.log_at(level, line, event["at_ms"])
+            if self._environment.log_at is not None and event.at_ms is not None:
+                self._environment.log_at(level, line, event.at_ms)
             else:
                 self._log(level, line)
         return event
@@ -410,7 +411,7 @@ class Replica:
     def _heartbeat(self, what: str, peer: NodeId, number: int) -> None:
         self._parts.compaction.after_heartbeat = True
         if self.heartbeats:
-            self._publisher.publish("heartbeat", what=what, peer=peer, round=number)
+            self._publisher.publish(HeartbeatEvent(what=what, peer=peer, round=number))
 
     def _apply_committed(self, is_late: IsLate) -> Work[None]:
         """Apply committed entries to the state machines until the time budget is spent; a `Job`."""
@@ -453,23 +454,15 @@ class Replica:
         if len(entry.data) > ENTRY_KEPT_BYTES_MAX and self._machines.last_batch is not None:
             entry = logtext.abridged(entry, self._machines.last_batch)
         if len(entry.data) > ENTRY_KEPT_BYTES_MAX:
-            data = self._entry_data(entry)
-            self._publisher.publish_made("entry", lambda: data)
+            self._publisher.publish(self._entry_event(entry))
         else:
-            self._publisher.publish_made("entry", lambda: self._entry_data(entry))
+            self._publisher.publish_made(EntryEvent, lambda: self._entry_event(entry))
         if entry.kind == EntryKind.MEMBERSHIP and entry.index >= self._first_new_index:
-            self._publisher.publish("membership", **logtext.membership_data(entry))
+            self._publisher.publish(logtext.membership_event(entry))
 
-    def _entry_data(self, entry: Entry) -> dict[str, Any]:
-        kind = EntryKind(entry.kind).name.lower()
-        return {
-            "index": entry.index,
-            "term": entry.term,
-            "kind": kind,
-            "text": logtext.entry_text(
-                entry, self._options.describers_for(with_values=self._options.events_have_values)
-            ),
-        }
+    def _entry_event(self, entry: Entry) -> EntryEvent:
+        text = logtext.entry_text(entry, self._options.describers_for(with_values=self._options.events_have_values))
+        return EntryEvent(index=entry.index, term=entry.term, kind=EntryKind(entry.kind).name.lower(), text=text)
 
     def _change_role(self, change: RoleChange) -> None:
         """Tell clients, subscribers and hooks that the role, the term or the leader has changed."""
@@ -483,10 +476,15 @@ class Replica:
         self._quiet.need_parts()
         self._publisher.term = change.term
         self._publisher.role = change.role
-        data = {"role": change.role, "term": change.term, "leader": change.leader, "reason": change.reason}
-        if slowness := self._host.why_slow():
-            data["slow"] = slowness
-        self._publisher.publish("role", **data, prev_role=before)
+        event = RoleEvent(
+            role=change.role,
+            term=change.term,
+            leader=change.leader,
+            reason=change.reason,
+            slow=self._host.why_slow(),
+            prev_role=before,
+        )
+        self._publisher.publish(event)
         if before != change.role:
             self._parts.reporter.role_since = self._turn.now
         if change.leader is not None:
@@ -514,9 +512,10 @@ class Replica:
         if not self._parts.leaderless.replaces(note, self._turn.now):
             self._log(level, text)
         event = logtext.event(note)
+        if note.kind == "transfer" and isinstance(event, TransferEvent):
+            event = self.placement.with_failed_check(event)
         if event is not None:
-            check = self.placement.failed_check() if note.kind == "transfer" else {}
-            self._publisher.publish(event[0], **event[1], **check)
+            self._publisher.publish(event)
 
     def endpoints(self) -> dict[NodeId, Endpoints]:
         """Return the endpoints of all current members."""

@@ -1,7 +1,6 @@
 """Collects the `Status` of a node from the parts of its replica, and publishes it."""
 
 from math import inf
-from typing import Any
 
 import msgspec
 
@@ -54,13 +53,10 @@ class StatusReporter(msgspec.Struct):
 
     def publish(self) -> None:
         """Publish `status` as an event, without log entries. It is made only when a subscriber wants it."""
-        self.environment.publisher.publish_made("status", self._event_data)
+        self.environment.publisher.publish_made(Status, self._for_subscribers)
 
-    def _event_data(self) -> dict[str, Any]:
-        status = self.status(0, 0, with_values=self.options.events_have_values, with_private=True)
-        data: dict[str, Any] = msgspec.to_builtins(status)
-        data.pop("log")
-        return data
+    def _for_subscribers(self) -> Status:
+        return self.status(0, 0, with_values=self.options.events_have_values, with_private=True)
 
     def status(self, log: int, until: Index, *, with_values: bool, with_private: bool) -> Status:
         """Return the status of this node, with up to `log` log entries, ending at index `until` (0: the last one).

@@ -6,8 +6,11 @@ Nothing of this changes a run: a seed behaves the same whether it is watched or 
 from collections.abc import Callable, Mapping
 from typing import Protocol
 
+import msgspec
+
 from zraft.raft.types import NodeId
 from zraft.simulation.timeline import Timeline
+from zraft.wire.event_types import ProcessEvent, ViolationEvent
 from zraft.wire.events import Event
 
 STATUS_EVERY_MS = 1_000.0
@@ -72,7 +75,7 @@ class Observer:
 
     def broken(self, violation: str) -> None:
         """Record that a guarantee was broken."""
-        self._add("--", "violation", text=violation)
+        self._add("--", "violation", ViolationEvent(text=violation))
 
     def _look(self) -> None:
         processes = {name: node.process for name, node in self._nodes.items()}
@@ -82,14 +85,15 @@ class Observer:
             if state != before:
                 self._states[name] = state
                 what = "resumed" if (before, state) == ("paused", "started") else state
-                self._add(name, "process", what=what, reason=f"{what} by a fault" if state != "started" else "")
+                reason = f"{what} by a fault" if state != "started" else ""
+                self._add(name, "process", ProcessEvent(what=what, reason=reason))
         if self._timeline.now >= self._status_at:
             self._status_at = self._timeline.now + STATUS_EVERY_MS
             for process in processes.values():
                 if process is not None and not process.paused and not process.ended:
                     process.publish_status()
 
-    def _add(self, node: NodeId, kind: str, **data: str) -> None:
+    def _add(self, node: NodeId, kind: str, body: ProcessEvent | ViolationEvent) -> None:
         self._count += 1
         now_ms = int(self._timeline.now)
-        self.emit(Event(1, CLUSTER, node, "observer", self._count, now_ms, 0, None, kind, dict(data)))
+        self.emit(Event(1, CLUSTER, node, "observer", self._count, now_ms, 0, None, kind, msgspec.to_builtins(body)))

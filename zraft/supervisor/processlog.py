@@ -21,6 +21,8 @@ from zraft.raft.types import NodeId
 from zraft.supervisor.output import LOG_BYTES_MAX, LogFile
 from zraft.wire import events
 from zraft.wire.codec import new_boot_id
+from zraft.wire.event_reading import decoded
+from zraft.wire.event_types import ProcessEvent, data_of
 from zraft.wire.events import Event
 
 NAME = "supervisor.events"
@@ -73,7 +75,7 @@ class ProcessLog:
         `at_ms` is the time in milliseconds since 1970; by default now.
         """
         self._count += 1
-        data = {"what": what, **({"reason": reason} if reason else {}), **({"planned": True} if is_planned else {})}
+        data = data_of(ProcessEvent(what=what, reason=reason or None, planned=is_planned))
         wall_ms = time.time_ns() // 1_000_000 if at_ms is None else at_ms
         event = Event(1, self._cluster, node, self._boot_id, self._count, wall_ms, 0, None, "process", data)
         self._writer.write(events.as_json(event) + b"\n")
@@ -104,10 +106,11 @@ class ProcessLogReader:
         if not newest:
             return []
         until_ms = int(self._path.stat().st_mtime * 1_000)
+        lost = ProcessEvent(what="ended", reason=LOST)
         return [
-            msgspec.structs.replace(event, wall_ms=max(until_ms, event.wall_ms), data={"what": "ended", "reason": LOST})
-            for event in newest.values()
-            if event.data.get("what") in ("started", "resumed", "paused")
+            msgspec.structs.replace(event, wall_ms=max(until_ms, event.wall_ms), data=data_of(lost))
+            for event, body in decoded(newest.values())
+            if isinstance(body, ProcessEvent) and body.what in ("started", "resumed", "paused")
         ]
 
     def new(self) -> list[Event]:

@@ -315,6 +315,13 @@ class ProcessEvent(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True
     """Whether an operator asked for it."""
 
 
+class ViolationEvent(msgspec.Struct, frozen=True, kw_only=True):
+    """The simulator has found a broken guarantee. Only its recordings have this kind, so it is not among `TYPES`."""
+
+    text: str
+    """What was violated."""
+
+
 Body = (
     RoleEvent
     | Status
@@ -356,7 +363,7 @@ TYPES: Mapping[str, type[Body]] = {
     "job": JobEvent,
 }
 """The struct for each `Event.kind`. A tagged union would not do, since the data of ``entry`` has its own key kind."""
-KIND_OF: Mapping[type[Body], str] = {struct: kind for kind, struct in TYPES.items()}
+KIND_OF: Mapping[type, str] = {struct: kind for kind, struct in TYPES.items()}
 
 
 def data_of(body: Body) -> dict[str, Any]:

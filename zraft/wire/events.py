@@ -1,7 +1,7 @@
 """Events that a node publishes about itself, for the monitor, for programs, and for its event file.
 
 `Publisher` numbers them, and `zraft.node.network.transport` sends them on the PUB socket.
-``zraft/docs/reference/events.md`` has the frames, and the `data` of each kind.
+``zraft/docs/reference/events.md`` has the frames, and `zraft.wire.event_types` the `data` of each kind.
 
 A node keeps its newest events in memory, so that a late subscriber can ask for them (`requests.RecentEvents`). It keeps
 only the newest status and heartbeat, which would otherwise displace all other events. So numbers may be missing in such
@@ -11,17 +11,15 @@ an answer.
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import suppress
-from typing import Any
+from typing import Any, TypeVar
 
 import msgspec
 
 from zraft.errors import ProtocolError
 from zraft.raft.types import NodeId
+from zraft.wire.event_types import KIND_OF, TYPES, Body, HookEvent, HookState, data_of
 
-KINDS = (
-    *("role", "status", "entry", "log", "hook", "vote", "candidacy", "membership", "transfer", "data_lost"),
-    *("heartbeat", "rejected", "fault", "started", "stopping", "process", "difference", "job"),
-)
+KINDS = tuple(TYPES)
 RECORDED = frozenset(KINDS) - {"status", "entry", "log", "rejected"}
 """Kinds in the event file. The others are frequent, or part of the log, or caused by unknown senders."""
 PERIODIC = frozenset(("status", "heartbeat"))
@@ -32,6 +30,7 @@ EARLIER_OUTPUT = ("earlier_output",)
 """As the kinds of `requests.PastEvents`, this asks for an `EarlierOutput` in place of a page."""
 RECENT_MAX = 1_000
 """Events that a node keeps in memory for late subscribers, not counting the periodic kinds."""
+Made = TypeVar("Made", bound=Body)
 
 
 class Event(msgspec.Struct, frozen=True):
@@ -198,13 +197,16 @@ class Publisher:
         self._newest: dict[str, Callable[[], Event]] = {}
         """The newest event of each periodic kind."""
 
-    def publish(self, kind: str, /, **data: Any) -> None:
-        """Create the next event and emit it."""
-        self.publish_made(kind, lambda: data)
+    def publish(self, body: Body, *, nulls: Iterable[str] = ()) -> None:
+        """Create the next event and emit it. Its data also has the keys of `nulls`, with the value None."""
+        is_output = isinstance(body, HookEvent) and body.state == HookState.OUTPUT  # The log has that.
+        self._publish(KIND_OF[type(body)], lambda: data_of(body) | dict.fromkeys(nulls), may_record=not is_output)
 
-    def publish_made(self, kind: str, make: Callable[[], dict[str, Any]]) -> None:
-        """Do the same as `publish`, but create the data only if it is needed, now or later."""
-        assert kind in KINDS, f"unknown event kind: {kind}"
+    def publish_made(self, struct: type[Made], make: Callable[[], Made]) -> None:
+        """Do the same as `publish`, but create the body only if it is needed, now or later."""
+        self._publish(KIND_OF[struct], lambda: data_of(make()), may_record=True)
+
+    def _publish(self, kind: str, make: Callable[[], dict[str, Any]], *, may_record: bool) -> None:
         self._seq += 1
         known = (1, self._cluster, self._node, self._boot_id, self._seq, self._wall_ms(), self.term, self.role, kind)
         has_audience = self._has_audience(kind)
@@ -216,7 +218,7 @@ class Publisher:
         self._keep(kind, lambda: public)
         if kind == "hook":
             self._hooks.append(lambda: public)
-        if is_recorded(event):
+        if may_record and kind in RECORDED:
             self._record(event)
         if has_audience:
             self._emit(public)

@@ -8,8 +8,7 @@ The debts follow from the `hook` events, so the node's next process finds them b
 deleted, and a cleanup may fail for days. So the events of a cleanup also carry the debts that remain, as ``owed``.
 """
 
-from collections.abc import Iterable, Mapping
-from typing import Any
+from collections.abc import Iterable
 
 import msgspec
 from msgspec.structs import replace
@@ -17,6 +16,7 @@ from msgspec.structs import replace
 from zraft.hooks.guard.scriptlease import CLEANERS
 from zraft.system.links import is_switched
 from zraft.wire.decoding import convert
+from zraft.wire.event_types import HookEvent, HookState
 
 DEBTS_MAX = 16
 """They must fit into an event. Beyond this the oldest is dropped, of which the status has long warned."""
@@ -69,35 +69,35 @@ class Debts:
         """The links that the next cleanup must follow."""
         return self.owed[-1].links if self.owed else ""
 
-    def observe(self, event: Mapping[str, Any]) -> None:
-        """Handle the data of a `hook` event, whether it is new or recorded."""
-        state = event.get("state")
-        if "owed" in event:
-            self.owed = convert(event["owed"], list[Debt])
-        elif event.get("event") == "leader":
-            is_unrecorded = state in ("ended", "killed") and not self.owed  # The node died as the script started.
-            if state == "started" or is_unrecorded:
-                self._begin(event.get("links", ""))
-        elif event.get("event") in CLEANERS and state == "started":
-            self._cleanup_links = event.get("links", "")
+    def observe(self, event: HookEvent) -> None:
+        """Handle a `hook` event, whether it is new or recorded."""
+        if event.owed is not None:
+            self.owed = convert(event.owed, list[Debt])
+        elif event.event == "leader":
+            has_ended = event.state in (HookState.ENDED, HookState.KILLED)
+            is_unrecorded = has_ended and not self.owed  # The node died as the script started.
+            if event.state == HookState.STARTED or is_unrecorded:
+                self._begin(event.links)
+        elif event.event in CLEANERS and event.state == HookState.STARTED:
+            self._cleanup_links = event.links
             if self.owed and not self.owed[-1].job:  # Only the guard has recorded that run.
                 self.owed[-1] = replace(self.owed[-1], links=self._cleanup_links)
-        elif event.get("event") in CLEANERS and state in ("ended", "killed", "failed"):
-            self._cleanup_ended(event["event"], has_succeeded=state == "ended" and event.get("exit_code") == 0)
+        elif event.event in CLEANERS and event.is_over:
+            self._cleanup_ended(event.event, has_succeeded=event.state == HookState.ENDED and event.exit_code == 0)
 
     def script_exited(self) -> None:
         """Record that the newest run, of a script without a mode, has exited with 0."""
         if self.owed and self.new.job:
             self.owed[-1] = replace(self.owed[-1], is_lasting=True)
 
-    def for_record(self, event: Mapping[str, Any]) -> dict[str, Any]:
-        """Return what to add to a new event, once it is observed."""
-        is_of_run = event["event"] == "leader" and event["state"] in ("started", "ended")
-        is_of_cleanup = event["event"] in CLEANERS and event["state"] in ("ended", "killed", "failed")
+    def for_record(self, event: HookEvent) -> HookEvent:
+        """Return a new event with the debts that it must record, once it is observed."""
+        is_of_run = event.event == "leader" and event.state in (HookState.STARTED, HookState.ENDED)
+        is_of_cleanup = event.event in CLEANERS and event.is_over
         if not (is_of_run or is_of_cleanup) or not any(each.job for each in (*self._recorded, *self.owed)):
-            return {}
+            return event
         self._recorded = [*self.owed]
-        return {"owed": msgspec.to_builtins(self.owed)}
+        return replace(event, owed=msgspec.to_builtins(self.owed))
 
     def _begin(self, links: str) -> None:
         others = [each for each in self.owed if each.is_lasting and is_switched(each.links, links)]

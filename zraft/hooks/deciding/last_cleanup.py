@@ -5,13 +5,12 @@ retry succeeds at once, and the next leader starts too early. Only a first try t
 long enough. No I/O.
 """
 
-from collections.abc import Iterable, Mapping
-from typing import Any
+from collections.abc import Iterable
 
 from zraft.hooks.cleanup import cleaners_of
-from zraft.hooks.deciding.previousruns import OVER
 from zraft.hooks.programs import HookSettings
 from zraft.raft.types import Term
+from zraft.wire.event_types import HookEvent, HookState
 from zraft.wire.scriptlease import CleanupResult
 
 _SETTINGS = {"follower": "--follower-timeout", "stop": "hooks.stop.timeout_ms"}
@@ -20,7 +19,7 @@ _SETTINGS = {"follower": "--follower-timeout", "stop": "hooks.stop.timeout_ms"}
 class LastCleanup:
     """Watches a node's `hook` events, beginning with the `past` ones of its earlier processes."""
 
-    def __init__(self, settings: HookSettings, past: Iterable[Mapping[str, Any]] = ()) -> None:
+    def __init__(self, settings: HookSettings, past: Iterable[HookEvent] = ()) -> None:
         self._cleaners = cleaners_of(settings)
         self.result: CleanupResult | None = None
         """How the newest cleanup that had a run to undo has ended."""
@@ -32,21 +31,19 @@ class LastCleanup:
         for event in past:
             self.observe(event)
 
-    def observe(self, event: Mapping[str, Any]) -> None:
-        """Handle the data of a `hook` event."""
-        name = event.get("event")
-        state = event.get("state")
-        if name == "leader" and state in ("started", "failed"):
-            self._uncleaned_term = event.get("term", 0)
+    def observe(self, event: HookEvent) -> None:
+        """Handle a `hook` event."""
+        if event.event == "leader" and event.state in (HookState.STARTED, HookState.FAILED):
+            self._uncleaned_term = event.term
             self._is_first_try = True
-        elif name in self._cleaners and state in OVER and self._uncleaned_term:
+        elif event.event in self._cleaners and event.is_over and self._uncleaned_term:
             self._cleanup_ended(event)
 
-    def _cleanup_ended(self, event: Mapping[str, Any]) -> None:
-        has_succeeded = event["state"] == "ended" and event.get("exit_code") == 0
+    def _cleanup_ended(self, event: HookEvent) -> None:
+        has_succeeded = event.state == HookState.ENDED and event.exit_code == 0
         self.result = CleanupResult(self._uncleaned_term, has_succeeded)
-        if event.get("reason") == "timeout":
-            self._timed_out = event["event"]
+        if event.reason == "timeout":
+            self._timed_out = event.event
         elif has_succeeded and self._is_first_try:
             self._timed_out = ""
         if has_succeeded:

@@ -3,6 +3,9 @@
 Sources are the recorded `hook` events and the files that a guard writes without its node. Times are not compared,
 because clocks are set back, and because a guard may outlive its node and still write while the next process runs.
 Processes follow one another and number their runs, so process and number give the order.
+
+A record that cannot be decoded is never skipped, since it may be the only trace of a service that is still up. It
+counts as a run of the `leader` script, so a cleanup is pending unless a later record settles it.
 """
 
 import json
@@ -10,6 +13,8 @@ import os
 from collections.abc import Iterable
 from pathlib import Path
 from typing import Any, NamedTuple
+
+import msgspec
 
 from zraft.errors import StorageError
 from zraft.hooks.deciding.debts import Debt, Debts
@@ -19,6 +24,8 @@ from zraft.hooks.guard.output import dropped_text
 from zraft.hooks.guard.reports import PRINTED, RELEASED, UNBOUNDED
 from zraft.hooks.guard.scriptlease import CLEANERS
 from zraft.text import without_colours
+from zraft.wire.decoding import convert
+from zraft.wire.event_types import HookEvent, HookState
 from zraft.wire.events import Event
 from zraft.wire.scriptlease import Notice
 
@@ -26,11 +33,11 @@ ORPHAN = "hooks.orphan"
 """The file for a guard's reports after its node has died: one JSON object per line, with all facts about the run."""
 LOCK = "hooks.lock"
 """The file that is locked while any process of a script may be left."""
-OVER = ("ended", "killed", "failed")
-"""States of a run that has ended, successfully or not."""
 GUARD_DIED = "guard_died"
 """The reason for the end of a run that its guard could not report. Such a cleanup is still owed."""
-_NEVER_RAN = ("skipped", "failed")
+_NEVER_RAN = (HookState.SKIPPED, HookState.FAILED)
+_UNREADABLE = HookEvent(hook="", seq=0, event="leader", term=0, state=HookState.ENDED)
+"""Stands for a record that cannot be decoded. Unlike a start, it replaces no pending cleanup that is known."""
 _EVENT_FIELDS = ("hook", "seq", "event", "term", "life")
 _RESULT_FIELDS = ("exit_code", "signal", "reason", "duration_ms", "links")
 
@@ -38,10 +45,16 @@ _RESULT_FIELDS = ("exit_code", "signal", "reason", "duration_ms", "links")
 class LateReport(NamedTuple):
     """What a guard has recorded after its node had died."""
 
-    data: dict[str, Any]
-    """The data of the `hook` event."""
+    event: HookEvent
     is_said: bool
     """Whether the guard has written it to systemd's journal itself."""
+    nulls: tuple[str, ...] = ()
+    """The keys that the guard has written as null. They are published that way."""
+
+    @property
+    def is_readable(self) -> bool:
+        """Whether the report could be decoded."""
+        return self.event is not _UNREADABLE
 
 
 class PreviousRuns(NamedTuple):
@@ -49,8 +62,8 @@ class PreviousRuns(NamedTuple):
 
     interrupted: bool
     """A `leader` script has run, and no cleanup script has ended after it."""
-    alone: list[dict[str, Any]]
-    """Data of the `hook` events that the guard recorded after its node had died, without the output."""
+    alone: list[HookEvent]
+    """The `hook` events that the guard recorded after its node had died, without the output."""
     released: Notice | None
     """Proof that this node's last script lease has ended; None if its cleanup was cut short."""
     unbounded: Notice | None
@@ -59,6 +72,17 @@ class PreviousRuns(NamedTuple):
     """The runs of the `leader` script that no cleanup has undone."""
     late: tuple[LateReport, ...] = ()
     """All that the guard recorded after its node had died, for people."""
+    recorded: tuple[HookEvent, ...] = ()
+    """The `hook` events of the event file."""
+    unreadable: int = 0
+    """How many records could not be decoded."""
+
+
+class _Run(NamedTuple):
+    """A `hook` event, with the process of the node that has ordered the run."""
+
+    boot_id: str
+    event: HookEvent
 
 
 NO_RUNS = PreviousRuns(False, [], None, None)
@@ -76,29 +100,62 @@ def read_previous_runs(recorded: Iterable[Event], directory: Path, *, has_cleanu
         A file of the guard cannot be read or removed.
     """
     late = take_orphan_reports(directory)
-    alone = [report.data for report in late if report.data["state"] != "output"]
-    runs = _in_order(recorded, alone)
+    alone = _without_output(late)
+    own = _decoded(recorded)
+    runs = _in_order(own, alone)
     released, unbounded = (_notice(_read(directory / name)) for name in (RELEASED, UNBOUNDED))
     if unbounded is not None and released is not None and released.term >= unbounded.term:
         unbounded = None  # It would replace the newer proof.
     elif unbounded is not None and not has_cleanup and _is_idle(directory):
         released, unbounded = unbounded, None
-    return PreviousRuns(_is_interrupted(runs), alone, released, unbounded, _debts(runs), tuple(late))
+    return PreviousRuns(
+        interrupted=_is_interrupted(runs),
+        alone=[event for event in alone if event is not _UNREADABLE],
+        released=released,
+        unbounded=unbounded,
+        debts=_debts(runs),
+        late=tuple(report for report in late if report.is_readable),
+        recorded=tuple(run.event for run in own if run.event is not _UNREADABLE),
+        unreadable=sum(run.event is _UNREADABLE for run in runs),
+    )
 
 
 def read_debts(recorded: Iterable[Event], directory: Path) -> tuple[Debt, ...]:
     """Return the `PreviousRuns.debts` of a node that is down, and change no file. May raise `StorageError`."""
-    events = map(_event, filter(None, map(_report, _read(directory / ORPHAN).splitlines())))
-    return _debts(_in_order(recorded, [data for data in events if data["state"] != "output"]))
+    late = _late_reports(_read(directory / ORPHAN))
+    return _debts(_in_order(_decoded(recorded), _without_output(late)))
 
 
-def _in_order(recorded: Iterable[Event], alone: list[dict[str, Any]]) -> list[tuple[str, dict[str, Any]]]:
-    """Return the data of the recorded `hook` events and of a guard's own reports, each with its node's process."""
-    runs = [(str(event.data.get("life", event.boot_id)), event.data) for event in recorded if event.kind == "hook"]
+def _decoded(recorded: Iterable[Event]) -> list[_Run]:
+    runs = []
+    for event in recorded:
+        if event.kind == "hook":
+            body = _as_hook_event(event.data)
+            runs.append(_Run(body.life or event.boot_id, body))
+    return runs
+
+
+def _as_hook_event(data: dict[str, Any]) -> HookEvent:
+    try:
+        event = convert(data, HookEvent)
+        convert(event.owed or [], list[Debt])
+    except msgspec.ValidationError:
+        return _UNREADABLE
+    return event
+
+
+def _without_output(late: Iterable[LateReport]) -> list[HookEvent]:
+    return [report.event for report in late if report.event.state != HookState.OUTPUT]
+
+
+def _in_order(recorded: list[_Run], alone: list[HookEvent]) -> list[_Run]:
+    """Merge the recorded runs with those that a guard has reported by itself."""
     # A process without recorded events is older than all processes with some, even if its guard has written recently.
-    known = {boot for boot, _ in runs}
-    runs = [*((data["life"], data) for data in alone if data["life"] not in known), *runs]
-    return runs + [(data["life"], data) for data in alone if data["life"] in known]
+    known = {run.boot_id for run in recorded}
+    late = [_Run(event.life or "", event) for event in alone]
+    older = [run for run in late if run.boot_id not in known and run.event is not _UNREADABLE]
+    newer = [run for run in late if run.boot_id in known or run.event is _UNREADABLE]
+    return [*older, *recorded, *newer]
 
 
 def take_orphan_reports(directory: Path) -> list[LateReport]:
@@ -109,20 +166,26 @@ def take_orphan_reports(directory: Path) -> list[LateReport]:
     StorageError
         The file cannot be read or removed.
     """
-    lines = _read(directory / ORPHAN, deletes=True).splitlines()
+    return _late_reports(_read(directory / ORPHAN, deletes=True))
+
+
+def _late_reports(content: bytes) -> list[LateReport]:
     late: list[LateReport] = []
-    for report in filter(None, map(_report, lines)):
-        data = _event(report)
-        place = _end_of_run(data, late) if data["state"] == "output" else len(late)
-        late.insert(place, LateReport(data, bool(report.get("is_said"))))
+    for report in filter(None, map(_report, content.splitlines())):
+        data = _event_data(report)
+        event = _as_hook_event(data)
+        nulls = tuple(name for name, value in data.items() if value is None)
+        place = _end_of_run(event, late) if event.state == HookState.OUTPUT else len(late)
+        late.insert(place, LateReport(event, bool(report.get("is_said")), nulls))
     return late
 
 
-def _end_of_run(output: dict[str, Any], late: list[LateReport]) -> int:
+def _end_of_run(output: HookEvent, late: list[LateReport]) -> int:
     """Return the place of the end of the run that has printed a line. The retries of a run have the same number."""
-    for place, (data, _) in enumerate(late):
-        is_same_run = data["life"] == output["life"] and data["seq"] == output["seq"]
-        if is_same_run and data["state"] in OVER and data["at_ms"] >= output["printed_ms"]:
+    for place, report in enumerate(late):
+        event = report.event
+        is_same_run = event.life == output.life and event.seq == output.seq
+        if is_same_run and event.is_over and (event.at_ms or 0) >= (output.printed_ms or 0):
             return place
     return len(late)
 
@@ -136,24 +199,28 @@ def _is_idle(directory: Path) -> bool:
         os.close(lock.fd)
 
 
-def _is_interrupted(runs: list[tuple[str, dict[str, Any]]]) -> bool:
-    boot_order = {boot: place for place, boot in enumerate(dict.fromkeys(boot for boot, _ in runs))}
-    led, cleaned = (-1, 0), (-1, 0)
-    for boot, run in runs:
-        place = boot_order[boot], int(run.get("seq", 0))
-        if run.get("event") == "leader" and run.get("state") not in _NEVER_RAN:
+def _is_interrupted(runs: list[_Run]) -> bool:
+    boot_order = _boot_order(runs)
+    led = cleaned = (-1, 0)
+    for boot_id, run in runs:
+        place = boot_order[boot_id], run.seq
+        if run.event == "leader" and run.state not in _NEVER_RAN:
             led = max(led, place)
-        elif run.get("event") in CLEANERS and run.get("state") in OVER and run.get("reason") != GUARD_DIED:
+        elif run.event in CLEANERS and run.is_over and run.reason != GUARD_DIED:
             cleaned = max(cleaned, place)
     return led > cleaned
 
 
-def _debts(runs: list[tuple[str, dict[str, Any]]]) -> tuple[Debt, ...]:
-    boot_order = {boot: place for place, boot in enumerate(dict.fromkeys(boot for boot, _ in runs))}
+def _debts(runs: list[_Run]) -> tuple[Debt, ...]:
+    boot_order = _boot_order(runs)
     debts = Debts(Debt())
-    for _, run in sorted(runs, key=lambda each: boot_order[each[0]]):
-        debts.observe(run)
+    for run in sorted(runs, key=lambda run: boot_order[run.boot_id]):
+        debts.observe(run.event)
     return tuple(debts.owed)
+
+
+def _boot_order(runs: list[_Run]) -> dict[str, int]:
+    return {boot_id: place for place, boot_id in enumerate(dict.fromkeys(run.boot_id for run in runs))}
 
 
 def _read(path: Path, *, deletes: bool = False) -> bytes:
@@ -180,17 +247,19 @@ def _report(line: bytes) -> dict[str, Any] | None:
     return report if report.keys() >= {"kind", time_field, *_EVENT_FIELDS} else None
 
 
-def _event(report: dict[str, Any]) -> dict[str, Any]:
+def _event_data(report: dict[str, Any]) -> dict[str, Any]:
+    """Return a report of the guard as the data of a `hook` event."""
     kind = report["kind"]
-    data = {name: report[name] for name in (*_EVENT_FIELDS, "at_ms", "printed_ms", *_RESULT_FIELDS) if name in report}
-    data["by_guard"] = True
+    kept = {name: report[name] for name in (*_EVENT_FIELDS, "at_ms", "printed_ms", *_RESULT_FIELDS) if name in report}
+    common = {**kept, "by_guard": True}
     if kind == "dropped":
-        return data | {"state": "output", "stream": "guard", "line": dropped_text(report["lines"])}
+        return {**common, "state": "output", "stream": "guard", "line": dropped_text(report["lines"])}
     if kind == "output":
-        return data | {"state": "output", "stream": report["stream"], "line": without_colours(report["line"])}
+        return {**common, "state": "output", "stream": report["stream"], "line": without_colours(report["line"])}
+    state = "killed" if kind == "ended" and report.get("reason") != "exit" else kind
     if report.get("last_line") and report.get("exit_code") != 0:
-        data["output"] = without_colours(report["last_line"])[:OUTPUT_MAX]
-    return data | {"state": "killed" if kind == "ended" and report.get("reason") != "exit" else kind}
+        return {**common, "output": without_colours(report["last_line"])[:OUTPUT_MAX], "state": state}
+    return {**common, "state": state}
 
 
 def _notice(data: bytes) -> Notice | None:

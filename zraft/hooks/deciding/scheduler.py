@@ -11,7 +11,7 @@ A failed `follower` or `leader_changed` script is repeated on followers.
 
 import math
 from collections.abc import Callable, Mapping
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, TypeVar
 
 import msgspec
 
@@ -24,7 +24,6 @@ from zraft.hooks.deciding.healthcheck import CheckContext, CheckResult, Recovery
 from zraft.hooks.deciding.lastrun import NOT_FAILURES, LastRun, ending
 from zraft.hooks.deciding.leftovers import Leftovers
 from zraft.hooks.deciding.lifecycle import HOLDING, Cleared, Ended, Lifecycle, Observed, Restart, State, Stop
-from zraft.hooks.deciding.previousruns import OVER
 from zraft.hooks.deciding.probation import Probation
 from zraft.hooks.deciding.rereading import Rereading
 from zraft.hooks.deciding.restartpolicy import OnFailure, Outcome
@@ -35,7 +34,7 @@ from zraft.hooks.guard.scriptlease import CLEANERS
 from zraft.hooks.programs import HookSettings, Program, RunContext, run_order
 from zraft.raft.types import Index, NodeId, Role, Term
 from zraft.text import without_colours
-from zraft.wire.events import CHECK_OUTPUT
+from zraft.wire.event_types import HookEvent, HookState, TransferEvent
 from zraft.wire.fitness import Condition
 from zraft.wire.jobstop import Cleanup
 from zraft.wire.readiness import Course, Readiness
@@ -44,6 +43,7 @@ from zraft.wire.scriptlease import ScriptRun
 SERVED_AFTER_MS = 30_000
 """A `leader` script that fails sooner has never served, so no node is to blame for failing to follow its leader."""
 _STATES = {"started": "started", "output": "output", "exited": "output", "dropped": "output", "stuck": "output"}
+Explained = TypeVar("Explained", HookEvent, TransferEvent)
 
 
 class NodeRole(NamedTuple):
@@ -241,12 +241,12 @@ class HookScheduler:
             if check.recovery is not Recovery.OTHER_QUESTION:
                 self.end_backoff()
 
-    def failed_check(self, term: Term) -> dict[str, str]:
-        """Return the data for an event on how the check has failed under the script of `term`; empty if it has not."""
+    def with_failed_check(self, event: Explained, term: Term) -> Explained:
+        """Return an event with how the check has failed under the script of `term`, if it has."""
         check = self._check_as_holder
         if term != self._check_failed_term or not check.failure:
-            return {}
-        return {"check_failure": check.failure, CHECK_OUTPUT: check.output}
+            return event
+        return msgspec.structs.replace(event, check_failure=check.failure, check_output=check.output)
 
     def change_variables(self, use: Callable[[], None]) -> None:
         """Call `use`, which gives the scripts new variables, once no run needs the old ones for check and cleanup."""
@@ -448,8 +448,8 @@ class HookScheduler:
         self.last.continue_with(order["seq"])
         return order
 
-    def reported(self, report: Mapping[str, Any], now_ms: float) -> dict[str, Any] | None:
-        """Handle a report of the guard; return the data of the `hook` event for it, or None."""
+    def reported(self, report: Mapping[str, Any], now_ms: float) -> HookEvent | None:
+        """Handle a report of the guard; return the `hook` event for it, or None."""
         seq = report.get("seq", 0)
         if seq in self._automatic_cleanup:
             self._active[seq] = self._automatic_cleanup.pop(seq)
@@ -472,13 +472,12 @@ class HookScheduler:
         self.check_context = self.check_context._replace(lost_run=self.leftovers.lost_run, is_restarting=is_restarting)
         if kind in ("ended", "skipped", "failed"):
             self._active.pop(seq, None)
-        data = _event_data(run, program, report, output)
-        data |= self._follow_debts(data)
+        event = self._follow_debts(_hook_event(run, program, report, output))
         if (end := as_end_report(report)) is not None and is_held:
             self._handle_leader_end(end, now_ms)
         elif end is not None and run.event in RETRIED_EVENTS:
             self._handle_role_script_end(run, end, now_ms)
-        return data | self._why_job_ends(run, report, is_held=is_held)
+        return self._with_why_job_ends(event, is_held=is_held)
 
     def _follow_leftovers(self, event: str, report: Mapping[str, Any], now_ms: float, *, is_held: bool) -> None:
         """Pass a report on to `leftovers`. Behind floating IPs, only their holder sees the command's processes."""
@@ -489,25 +488,27 @@ class HookScheduler:
         timeout_at = self.last.started_at + (program.timeout_ms or math.inf)
         self.leftovers.reported(event, program, report, is_past_timeout=is_held and now_ms >= timeout_at)
 
-    def _follow_debts(self, event: Mapping[str, Any]) -> dict[str, Any]:
-        """Bring the debts up to date, and return what the `hook` event must record of them."""
+    def _follow_debts(self, event: HookEvent) -> HookEvent:
+        """Bring the debts up to date, and return the event with what it must record of them."""
         self._debts.observe(event)
-        lacks_mode = event["event"] == "leader" and not self.settings.programs["leader"].is_mode_given
+        lacks_mode = event.event == "leader" and not self.settings.programs["leader"].is_mode_given
         if lacks_mode and self.last.course.has_succeeded:
             self._debts.script_exited()
-        if event["event"] in CLEANERS and event["state"] in OVER and self.to_repair and event.get("exit_code") != 0:
-            return self._debts.for_record(event) | {"to_repair": self.to_repair}
+        if event.event in CLEANERS and event.is_over and event.exit_code != 0:
+            event = msgspec.structs.replace(event, to_repair=self.to_repair)
         return self._debts.for_record(event)
 
-    def _why_job_ends(self, run: _OrderedRun, report: Mapping[str, Any], *, is_held: bool) -> dict[str, Any]:
-        """Return the data that the `hook` event needs to explain the end of the job, beyond the guard's report."""
-        step = (run.event, _state(report))
-        if step in (("leader", "killed"), ("follower", "started")):
-            return self.failed_check(run.term)
-        is_success = step == ("leader", "ended") and report["exit_code"] == 0
-        if is_success and is_held and self.settings.programs["leader"].is_service:
-            return {"starts_again": self.awaits_restart}
-        return {}
+    def _with_why_job_ends(self, event: HookEvent, *, is_held: bool) -> HookEvent:
+        """Return an event with what explains the end of the job, beyond the guard's report."""
+        match event:
+            case (
+                HookEvent(event="leader", state=HookState.KILLED) | HookEvent(event="follower", state=HookState.STARTED)
+            ):
+                return self.with_failed_check(event, event.term)
+            case HookEvent(event="leader", state=HookState.ENDED, exit_code=0) if is_held:
+                is_service = self.settings.programs["leader"].is_service
+                return msgspec.structs.replace(event, starts_again=self.awaits_restart if is_service else None)
+        return event
 
     # Failures
 
@@ -649,19 +650,26 @@ def _role_in(state: State) -> str | None:
     return None if state is State.NEW else "leader" if state in HOLDING else "follower"
 
 
-def _event_data(run: _OrderedRun, program: Program, report: Mapping[str, Any], output: str) -> dict[str, Any]:
-    """Return the data of the `hook` event for a report. `output` is the last line of a script that has failed."""
-    data = {"hook": run.hook, "seq": report["seq"], "event": run.event, "term": run.term, "state": _state(report)}
-    for name in ("line", "stream", "exit_code", "signal", "reason", "duration_ms", "at_ms", "links"):
-        if report.get(name) is not None:
-            data[name] = report[name]
-    if program.is_bundled:
-        data["is_bundled"] = True
-    if output:
-        data["output"] = output
-    if report["kind"] in ("exited", "dropped", "stuck"):
-        data |= {"stream": "guard", "line": _report_text(report, program.stop_signal)}
-    return data
+def _hook_event(run: _OrderedRun, program: Program, report: Mapping[str, Any], output: str) -> HookEvent:
+    """Return the event for a report. `output` is the last line of a script that has failed."""
+    is_remark = report["kind"] in ("exited", "dropped", "stuck")
+    return HookEvent(
+        hook=run.hook,
+        seq=report["seq"],
+        event=run.event,
+        term=run.term,
+        state=_state(report),
+        line=_report_text(report, program.stop_signal) if is_remark else report.get("line"),
+        stream="guard" if is_remark else report.get("stream"),
+        exit_code=report.get("exit_code"),
+        signal=report.get("signal"),
+        reason=report.get("reason"),
+        duration_ms=report.get("duration_ms"),
+        at_ms=report.get("at_ms"),
+        links=report.get("links", ""),
+        is_bundled=program.is_bundled,
+        output=output,
+    )
 
 
 def _state(report: Mapping[str, Any]) -> str:

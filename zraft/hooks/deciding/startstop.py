@@ -4,14 +4,13 @@ Such a script counts as a start script once it has exited by itself. The guard t
 cleanup has ended. But the script lease has no time for a cleanup, so a slow one overlaps with the next leader's script.
 """
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable
 from math import inf
-from typing import Any
 
 from zraft.hooks.deciding.handover import waits_ms
-from zraft.hooks.deciding.previousruns import OVER
 from zraft.hooks.guard.scriptlease import CLEANERS
 from zraft.hooks.programs import HookSettings
+from zraft.wire.event_types import HookEvent, HookState
 
 _FIX = "set mode: oneshot in hooks.leader (--leader-mode oneshot)"
 _INTERRUPTED = (
@@ -34,7 +33,7 @@ def describe_bound(settings: HookSettings) -> str:
 class StartStopWatch:
     """Watches a node's `hook` events, to warn if a leader script without a mode needs ``mode: oneshot``."""
 
-    def __init__(self, settings: HookSettings, past: Iterable[Mapping[str, Any]] = ()) -> None:
+    def __init__(self, settings: HookSettings, past: Iterable[HookEvent] = ()) -> None:
         self._settings = settings
         self._applies = settings.lasting is None
         self.advice = ""
@@ -49,32 +48,33 @@ class StartStopWatch:
         """The event name of a cleanup script that took longer than the next leader waits."""
         self._take_over(past)
 
-    def _take_over(self, past: Iterable[Mapping[str, Any]]) -> None:
+    def _take_over(self, past: Iterable[HookEvent]) -> None:
         """Replay earlier processes' `hook` events, as a `stop` script ends with its node. The last cleanup counts."""
         for event in past:
             self._slow = "" if self._needs_cleanup else self._slow
             self.observe(event, inf, leads=False)
         self._is_logged = self._was_interrupted = False
 
-    def observe(self, event: Mapping[str, Any], now_ms: float, *, leads: bool) -> str:
-        """Handle the data of a `hook` event; return a warning for the log, or an empty text."""
-        name, state = event.get("event", ""), event.get("state")
+    def observe(self, event: HookEvent, now_ms: float, *, leads: bool) -> str:
+        """Handle a `hook` event; return a warning for the log, or an empty text."""
+        name = event.event
+        state = event.state
         program = self._settings.programs.get(name)
-        if not self._applies or program is None or event.get("hook") != program.argv[0]:
+        if not self._applies or program is None or event.hook != program.argv[0]:
             return ""
-        if name == "leader" and state == "killed" and not self._needs_cleanup:
+        if name == "leader" and state == HookState.KILLED and not self._needs_cleanup:
             self._was_interrupted = True
             return _INTERRUPTED
-        has_left_processes = leads and state == "output" and "duration_ms" in event
-        if name == "leader" and (state == "ended" or has_left_processes):
+        has_left_processes = leads and state == HookState.OUTPUT and event.duration_ms is not None
+        if name == "leader" and (state == HookState.ENDED or has_left_processes):
             self._needs_cleanup, self.advice = True, describe_bound(self._settings)
             was_logged, self._is_logged = self._is_logged, True
             return "" if was_logged else self.advice
-        if name in CLEANERS and self._needs_cleanup and state == "started":
+        if name in CLEANERS and self._needs_cleanup and state == HookState.STARTED:
             self._cleanup = name, now_ms
-        elif name in CLEANERS and self._needs_cleanup and state in OVER:
+        elif name in CLEANERS and self._needs_cleanup and event.is_over:
             self._needs_cleanup, self._cleanup = False, ("", inf)
-            if event.get("duration_ms", 0) > waits_ms(self._settings):
+            if (event.duration_ms or 0) > waits_ms(self._settings):
                 self._slow = name
                 return self.warning(now_ms)
         return ""

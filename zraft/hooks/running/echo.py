@@ -4,13 +4,13 @@ The node writes each line to its standard output, after a character that no line
 """
 
 import re
-from collections.abc import Mapping
 from enum import StrEnum
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
 from zraft.hooks.deciding.lastrun import ending
 from zraft.raft.types import NodeId, Term
 from zraft.text import one_line
+from zraft.wire.event_types import HookEvent, HookState
 
 VARIABLE = "_ZRAFT_ECHO"
 """Set to a `Form` by a supervisor that wants these lines."""
@@ -43,16 +43,16 @@ class Leads(NamedTuple):
     term: Term
 
 
-def text_of(event: Mapping[str, Any]) -> str | None:
-    """Return the text to show for the data of a `hook` event: output of a user's script, or its failure; else None."""
-    if event.get("is_bundled"):
+def text_of(event: HookEvent) -> str | None:
+    """Return the text to show for a `hook` event: output of a user's script, or its failure; else None."""
+    if event.is_bundled:
         return None
-    state = event["state"]
-    # With a signal, the line only says that the shell around a command has ended before the command.
-    if state == "output" and "signal" not in event:
-        return one_line(event["line"])
-    if state == "failed" or (state == "ended" and event.get("exit_code") != 0) or event.get("reason") == "timeout":
-        return f"(the {event['event']} script has failed: {one_line(ending({**event, 'kind': state}))})"
+    if event.is_user_output:
+        return one_line(event.line or "")
+    has_exited_badly = event.state == HookState.ENDED and event.exit_code != 0
+    if event.state == HookState.FAILED or has_exited_badly or event.reason == "timeout":
+        report = {"kind": event.state, "reason": event.reason, "exit_code": event.exit_code, "signal": event.signal}
+        return f"(the {event.event} script has failed: {one_line(ending(report))})"
     return None
 
 

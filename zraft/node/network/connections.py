@@ -23,6 +23,8 @@ from zraft.raft.types import NodeId
 from zraft.replica.environment import Clock
 from zraft.replica.membership.addressee import Addressee
 from zraft.wire.codec import new_boot_id
+from zraft.wire.event_reading import body_of
+from zraft.wire.event_types import RoleEvent
 from zraft.wire.events import Event, Publisher
 from zraft.wire.generations import LEAP_MIN
 
@@ -70,9 +72,12 @@ class Connections:
         self.peers = PeerMembership(config, node, transport.links, logger.log, tell_guard)
 
         def record(event: Event) -> None:
-            counters.record(event)
             event_file.record(event)
-            logsinks.echo_leader(event)
+            body = body_of(event)
+            if body is not None:
+                counters.record(body)
+            if isinstance(body, RoleEvent):
+                logsinks.echo_leader(body)
 
         self.publisher = self.rejected.publisher = Publisher(
             config.cluster.name,

@@ -48,6 +48,7 @@ from zraft.wire import addressing, codec, events, names, sockets
 from zraft.wire.authenticator import CLIENT, Authenticator, Keys, user_of
 from zraft.wire.authenticator import EVENTS as EVENTS_PORT
 from zraft.wire.codec import Codec, Received
+from zraft.wire.event_types import FaultEvent, RejectedEvent
 from zraft.wire.events import Publisher
 from zraft.wire.generations import Generation, Presence
 from zraft.wire.link import ConnectionWatch
@@ -568,7 +569,7 @@ class Rejections:
         count, reason = self.counts[socket], self._unlogged.pop(socket)
         logger.warning("dropped {} messages on the {} socket so far; last reason: {}", count, socket, reason)
         if self.publisher is not None:
-            self.publisher.publish("rejected", socket=socket, count=count, reason=reason)
+            self.publisher.publish(RejectedEvent(socket=socket, count=count, reason=reason))
 
 
 class Links(Protocol):
@@ -602,7 +603,7 @@ class FaultyLinks:
         if (lost_to, deaf_to) != (self._links.lost_to, self._links.deaf_to):
             self._links.lost_to, self._links.deaf_to = lost_to, deaf_to
             self._log("; ".join(self.warnings) or "fault: all links restored")
-            self._publisher.publish("fault", lost_to=sorted(lost_to), deaf_to=sorted(deaf_to))
+            self._publisher.publish(FaultEvent(lost_to=sorted(lost_to), deaf_to=sorted(deaf_to)))
         return Reply(request.id, Outcome.DONE)
 
     @property

@@ -19,7 +19,7 @@ from zraft.system.descriptors import open_descriptors
 from zraft.system.resources import memory_bytes
 from zraft.wire.codec import REQUEST_KINDS
 from zraft.wire.counters import WATCH, Counters, Histogram, ProcessUse, RequestCounts, Traffic
-from zraft.wire.events import Event
+from zraft.wire.event_types import Body, HookEvent, HookState, RoleEvent
 from zraft.wire.requests import (
     QUERY_WATCHES,
     CloseSession,
@@ -260,12 +260,13 @@ class NodeCounters:
         self._turns.add(duration_s)
         self._longest_turn_s = max(self._longest_turn_s, duration_s)
 
-    def record(self, event: Event) -> None:
+    def record(self, body: Body) -> None:
         """Count what an event of the node's event file says: a new leader, or a script that starts or ends."""
-        if event.kind == "role":
-            self.leaders.saw(event.data["leader"], event.data["term"], self.peers.heard_s)
-        elif event.kind == "hook" and not event.data.get("by_guard"):  # The guard's own runs preceded this process.
-            self._scripts.setdefault(event.data["event"], Counter())[_outcome(event.data)] += 1
+        match body:
+            case RoleEvent():
+                self.leaders.saw(body.leader, body.term, self.peers.heard_s)
+            case HookEvent(by_guard=False):  # The guard's own runs preceded this process.
+                self._scripts.setdefault(body.event, Counter())[_outcome(body)] += 1
 
     def view(self, **others: Any) -> Counters:
         """Return all counters; `others` are the fields that other parts of the node know."""
@@ -332,7 +333,7 @@ def _entry(table: dict[NodeId, Value], name: NodeId, make: Callable[[], Value]) 
     return table.setdefault(name if len(table) < PEERS_MAX else "", make())
 
 
-def _outcome(run: Mapping[str, Any]) -> str:
-    if run["state"] != "ended":
-        return str(run["state"])
-    return "failed" if run.get("exit_code") else "done"
+def _outcome(run: HookEvent) -> str:
+    if run.state != HookState.ENDED:
+        return str(run.state)
+    return "failed" if run.exit_code else "done"

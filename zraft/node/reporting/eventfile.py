@@ -20,6 +20,8 @@ from zraft.system.descriptors import Bell
 from zraft.text import iso, one_line
 from zraft.wire import events
 from zraft.wire.comparison import Difference
+from zraft.wire.event_reading import data_as
+from zraft.wire.event_types import DifferenceEvent, HookEvent, HookState, LogEvent, data_of
 from zraft.wire.events import EARLIER_OUTPUT, EarlierOutput, Event
 from zraft.wire.requests import NO_EVENT_FILE, EventsPage, Outcome, PastEvents, Reply
 
@@ -66,7 +68,7 @@ class _Hole(NamedTuple):
     def event(self) -> Event:
         """Return the `log` event that takes their place in the file."""
         message = f"events were lost from {iso(self.first.wall_ms)} to {iso(self.last.wall_ms)}: {self.reason}"
-        return msgspec.structs.replace(self.last, kind="log", data={"level": "WARNING", "message": message})
+        return msgspec.structs.replace(self.last, kind="log", data=data_of(LogEvent(level="WARNING", message=message)))
 
 
 class _Filtered(msgspec.Struct):
@@ -138,7 +140,7 @@ class EventFile:
     # -- called by the event loop --------------------------------------------------------------------------------------
 
     def record(self, event: Event) -> None:
-        """Queue an event for which `events.is_recorded` is true; return at once."""
+        """Queue an event for the file; return at once."""
         if self._queue.qsize() < QUEUE_MAX:
             self._queue.put(event)
         else:
@@ -264,7 +266,7 @@ class EventFile:
                 self._failed(ring, error)
 
     def _read_output(self, request: PastEvents) -> Reply:
-        if all(event.data.get("is_bundled") or event.data.get("state") == "skipped" for event in self.hooks):
+        if not any(map(_may_have_output, self.hooks)):
             return Reply(request.id, Outcome.DONE, EarlierOutput(is_whole=True))  # No script of the user has run.
         try:
             return Reply(request.id, Outcome.DONE, self._earlier_output())
@@ -319,9 +321,16 @@ def _matches(line: bytes, request: PastEvents) -> bool:
 def _standing(changes: list[Event]) -> list[Difference]:
     """Return the differences that the newest readable event lists."""
     for event in reversed(changes):
-        with suppress(msgspec.ValidationError):  # The event is of another version.
-            return msgspec.convert(event.data.get("standing"), list[Difference])
+        if (body := data_as(event, DifferenceEvent)) is not None:
+            with suppress(msgspec.ValidationError):  # The event is of another version.
+                return msgspec.convert(body.standing, list[Difference])
     return []
+
+
+def _may_have_output(event: Event) -> bool:
+    """Return whether a `hook` event may be about a script of the user that has run."""
+    body = data_as(event, HookEvent)
+    return body is None or not (body.is_bundled or body.state == HookState.SKIPPED)
 
 
 # -- files -------------------------------------------------------------------------------------------------------------

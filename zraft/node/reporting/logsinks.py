@@ -12,7 +12,7 @@ import sys
 import threading
 import time
 from collections import deque
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from datetime import UTC
 from functools import cached_property, partial
@@ -32,7 +32,8 @@ from zraft.storage.failures import lacks_memory, out_of_memory
 from zraft.system import journal
 from zraft.text import iso, one_line, several_lines
 from zraft.wire.confidential import shown
-from zraft.wire.events import EarlierOutput, Event, late_ms
+from zraft.wire.event_types import HookEvent, RoleEvent
+from zraft.wire.events import EarlierOutput
 
 if TYPE_CHECKING:
     from loguru import Message, Record
@@ -146,17 +147,17 @@ def log_late(level: str, line: str, *, at_ms: int | None, term: int, only_file: 
     logger.bind(at_ms=at_ms, is_late=True, role=None, term=term, only_file=only_file).log(level, "{}", line)
 
 
-def echo_output(event: Mapping[str, Any]) -> None:
-    """Pass the line in the data of a `hook` event to the supervisor, if that shows the output of scripts."""
+def echo_output(event: HookEvent) -> None:
+    """Pass the line of a `hook` event to the supervisor, if that shows the output of scripts."""
     if _live is not None and _live.echo is not None and (text := echo.text_of(event)) is not None:
-        at_ms = late_ms(event) or event.get("at_ms") or time.time_ns() // 1_000_000
-        _echo(echo.Printed(text, at_ms, is_late=late_ms(event) is not None))
+        at_ms = event.late_ms or event.at_ms or time.time_ns() // 1_000_000
+        _echo(echo.Printed(text, at_ms, is_late=event.late_ms is not None))
 
 
-def echo_leader(event: Event) -> None:
+def echo_leader(event: RoleEvent) -> None:
     """Pass the leader that a `role` event names to the supervisor, if that has a terminal."""
-    if event.kind == "role" and event.data["leader"] is not None:
-        _echo(echo.Leads(event.data["leader"], event.data["term"]))
+    if event.leader is not None:
+        _echo(echo.Leads(event.leader, event.term))
 
 
 def _echo(news: echo.Printed | echo.Leads) -> None:

@@ -10,6 +10,7 @@ from zraft.replica.requests.querywatches import QueryWatches
 from zraft.replica.requests.watches import Watches
 from zraft.replica.scripts.placement import Placement
 from zraft.wire.comparison import Difference
+from zraft.wire.event_types import DifferenceEvent
 from zraft.wire.events import Publisher
 
 
@@ -27,13 +28,13 @@ class Consequences(msgspec.Struct):
         """Handle a change of `differences`."""
         standing, refusal = self.differences.by_machine, self.differences.refusal
         self.placement.set_differs(differs=bool(refusal()))
-        self.publisher.publish(
-            "difference",
+        event = DifferenceEvent(
             what="found" if difference.machine in standing else "ended",
             machine=difference.machine,
             text=difference.text,
             standing=msgspec.to_builtins(list(standing.values())),
         )
+        self.publisher.publish(event)
         self.publish_status()
         if why := refusal(CHANGES):
             self.watches.refuse_all(why)

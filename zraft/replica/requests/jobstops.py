@@ -11,6 +11,7 @@ from zraft.raft.types import Entry, EntryKind
 from zraft.replica.environment import Environment
 from zraft.replica.scripts.stopproof import StopProof
 from zraft.replica.upgrades.featurelevel import LevelRaiser
+from zraft.wire.event_types import JobChange, JobEvent
 from zraft.wire.jobstop import StandingStop, Start, Stop
 from zraft.wire.requests import JobStopQuery, JobStopRequest, Outcome, Reply
 from zraft.wire.scriptlease import read_entry
@@ -61,12 +62,13 @@ class JobStops:
         """Publish a stop or a start that this leader has proposed, unless it has changed nothing."""
         change = read_entry(entry.data)
         if isinstance(change, Stop) and self._stood is None:
-            ends_term = self._proof.lease.must_end_term
-            self._environment.publisher.publish("job", what="stopped", reason=change.reason, ends_term=ends_term)
+            stopped = JobEvent(what=JobChange.STOPPED, reason=change.reason, ends_term=self._proof.lease.must_end_term)
+            self._environment.publisher.publish(stopped)
             self._environment.log("INFO", "job stopped by command")
         elif isinstance(change, Start) and self._stood is not None:
             stop = self._stood.order
-            self._environment.publisher.publish("job", what="started", stopped_ms=stop.at_ms, stop_reason=stop.reason)
+            started = JobEvent(what=JobChange.STARTED, stopped_ms=stop.at_ms, stop_reason=stop.reason)
+            self._environment.publisher.publish(started)
             self._environment.log("INFO", "job started by command")
 
     def read(self, client: bytes, request: JobStopQuery, now: float) -> None:

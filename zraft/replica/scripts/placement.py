@@ -3,7 +3,7 @@
 `zraft.wire.fitness` has the rule. The safety of the script does not depend on this module, only on `scriptlease`.
 """
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Sequence
 from math import inf
 from typing import Any
 
@@ -24,6 +24,7 @@ from zraft.replica.environment import Environment
 from zraft.replica.scripts.paused_check import PausedCheck
 from zraft.replica.scripts.scriptlease import LeaseHolder
 from zraft.replica.scripts.stopproof import StopProof
+from zraft.wire.event_types import HookEvent, HookState, JobChange, JobEvent, TransferEvent
 from zraft.wire.fitness import BY_COMMAND, Condition, condition_in, rank_of, why_not_fit, with_condition
 from zraft.wire.readiness import START_WITHIN_MS, Outage, RunSummary
 from zraft.wire.scriptlease import PairRestart
@@ -39,7 +40,7 @@ FAST_WRITE_SHARE = 0.25
 class Placement:
     """Drives the `LeaseHolder` of a node, and moves leadership away while the node cannot serve.
 
-    `past` has the data of the `hook` events of earlier processes.
+    `past` has the `hook` events of earlier processes.
     """
 
     _is_reluctant = False
@@ -65,7 +66,7 @@ class Placement:
         lease: LeaseHolder,
         environment: Environment,
         *,
-        past: Sequence[Mapping[str, Any]],
+        past: Sequence[HookEvent],
         differs: bool,
     ) -> None:
         self._raft, self._machines, self._scheduler, self._lease = raft, machines, scheduler, lease
@@ -122,9 +123,9 @@ class Placement:
             has_failed = (own.check_failure or own.link_failure) and not own.is_drained
             self._handover = next_term, "check_failed" if has_failed else "transfer"
 
-    def failed_check(self) -> dict[str, str]:
-        """Return `HookScheduler.failed_check` for the term that this node has led last."""
-        return self._scheduler.failed_check(self._lease.elected[0])
+    def with_failed_check(self, event: TransferEvent) -> TransferEvent:
+        """Return `HookScheduler.with_failed_check` for the term that this node has led last."""
+        return self._scheduler.with_failed_check(event, self._lease.elected[0])
 
     def heard(self, report: Report | None, term: Term) -> None:
         """Learn of runs from a heartbeat or its answer. An older leader has no report: its run counts as ready."""
@@ -184,7 +185,7 @@ class Placement:
         if scheduler.lease_term != term:
             return PairRestart(first_term=term, ended_term=0, had_failed=False, limit_ms=stop_ms + start_ms)
         had_failed = scheduler.last.has_crashed and scheduler.last.course.term == term
-        self._publisher.publish("job", what="restarted")
+        self._publisher.publish(JobEvent(what=JobChange.RESTARTED))
         self._is_restarting_pair = True
         self._lease.end_term(self._clock.now_ms())
         return PairRestart(first_term=term + 1, ended_term=term, had_failed=had_failed, limit_ms=stop_ms + start_ms)
@@ -206,16 +207,17 @@ class Placement:
         self.differs = differs
         self._report_condition()
 
-    def reported(self, report: dict[str, Any]) -> dict[str, Any] | None:
-        """Handle a report of the guard; return the data of the event that it describes, if any."""
+    def reported(self, report: dict[str, Any]) -> HookEvent | None:
+        """Handle a report of the guard; return the event that it describes, if any."""
         self.is_stale = True
         event = self._lease.reported(report)
         if event:
             self.last_cleanup.observe(event)
         if event and (line := self.start_stop.observe(event, self._clock.now_ms(), leads=self._lease.holds_lease)):
             self._log("WARNING", line)
-        if event and event["event"] == "follower" and event["state"] != "output":
-            limit_ms = self._scheduler.settings.programs["follower"].timeout_ms if event["state"] == "started" else None
+        if event and event.event == "follower" and event.state != HookState.OUTPUT:
+            has_started = event.state == HookState.STARTED
+            limit_ms = self._scheduler.settings.programs["follower"].timeout_ms if has_started else None
             self.cleanup_until = self._clock.now_ms() + (limit_ms or inf)
         return event
 

@@ -18,7 +18,7 @@ from math import inf
 from typing import Any
 
 from zraft.hooks.deciding.handover import free_from
-from zraft.hooks.deciding.previousruns import NO_RUNS, OVER, PreviousRuns
+from zraft.hooks.deciding.previousruns import NO_RUNS, PreviousRuns
 from zraft.hooks.deciding.scheduler import HookScheduler, NodeRole
 from zraft.hooks.guard.protocol import RunOrder, ScriptOrder
 from zraft.hooks.guard.scriptlease import CLEANERS
@@ -26,6 +26,7 @@ from zraft.raft.types import EntryKind, NodeId, Role, Term
 from zraft.replica.environment import Clock, Guard
 from zraft.replica.scripts.consensus import AppliedLog, Consensus
 from zraft.replica.scripts.leasenotices import LeaseNotices
+from zraft.wire.event_types import HookEvent, HookState
 from zraft.wire.scriptlease import SECRET_BYTES, Claim, Notice
 
 RENEWALS_PER_HEARTBEAT = 2
@@ -98,8 +99,8 @@ class LeaseHolder:
             # since.
             self.elected = (raft.term, self._clock.now_ms())
 
-    def reported(self, report: dict[str, Any]) -> dict[str, Any] | None:
-        """Handle a report of the guard; return the data of the event that it describes, if any."""
+    def reported(self, report: dict[str, Any]) -> HookEvent | None:
+        """Handle a report of the guard; return the event that it describes, if any."""
         if self._is_end_of_lease(report) and self._scheduler.lease_term == self._raft.term:
             # A leader without the lease steps down, so that the next leader can have both. It never gets the lease of
             # this term back.
@@ -108,9 +109,9 @@ class LeaseHolder:
             self.notices.spread(Notice(report["term"], bytes.fromhex(report["secret"])))
             return None
         event = self._scheduler.reported(report, self._clock.now_ms())
-        if self._unbounded is not None and event and event["event"] in CLEANERS and event["state"] in OVER:
+        if self._unbounded is not None and event and event.event in CLEANERS and event.is_over:
             # The cleanup script started when nothing was left of the scripts of earlier guards.
-            self.notices.prove(self._unbounded, is_clean=event["state"] == "ended")
+            self.notices.prove(self._unbounded, is_clean=event.state == HookState.ENDED)
             self._unbounded = None
         return event
 
