@@ -11,6 +11,11 @@ from zraft.config import Config
 from zraft.wire import events, requests
 
 
+def publish_raw(publisher: events.Publisher, kind: str, /, **data: Any) -> None:
+    """Publish any data, also what no struct allows, as a node of another version may."""
+    publisher._publish(kind, lambda: data, may_record=data.get("state") != "output")
+
+
 class FakeNode(NodeSockets):
     """Publishes events on request, and answers `RecentEvents` and `StatusRequest`."""
 
@@ -26,7 +31,7 @@ class FakeNode(NodeSockets):
 
     def publish(self, kind: str, /, **data: Any) -> None:
         """Publish an event."""
-        self.order(lambda: self._publisher.publish(kind, **data))
+        self.order(lambda: publish_raw(self._publisher, kind, **data))
 
     def settle(self) -> None:
         """Wait until all events are published."""

@@ -4,6 +4,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from tests.client.publishing_node import publish_raw
 from zraft.client.observe.subscriptions import ASK_EVERY_MS, PATIENCE_MS, Feed
 from zraft.wire.events import Event, Publisher
 
@@ -178,10 +179,10 @@ def test_each_event_is_delivered_once_or_counted_as_lost(data):
         now += data.draw(st.sampled_from([1, PATIENCE_MS, ASK_EVERY_MS]))
         match data.draw(st.sampled_from(["happens", "dropped", "answer", "expire", "connected"])):
             case "happens":
-                node.publish(data.draw(st.sampled_from(["log", "status"])))
+                publish_raw(node, data.draw(st.sampled_from(["log", "status"])))
                 deliveries = feed.live(happened[-1], now)
             case "dropped":
-                node.publish(data.draw(st.sampled_from(["log", "status"])))
+                publish_raw(node, data.draw(st.sampled_from(["log", "status"])))
                 deliveries = []
             case "answer":
                 deliveries = feed.recent(node.recent(data.draw(st.sampled_from([1, 4, 1_000]))))

@@ -46,7 +46,7 @@ def record(tmp_path):
 
 
 def line_of(run):
-    return msgspec.json.encode(Event(1, "zraft", "n1", "a", 1, 0, 1, None, "hook", run))
+    return msgspec.json.encode(Event(1, "zraft", "n1", "a", 1, 0, 1, None, "hook", {"hook": "/hook", "term": 1} | run))
 
 
 def answer(report, debts=(), **condition):

@@ -6,6 +6,7 @@ from zraft.config.job.definition import Mode
 from zraft.hooks.deciding.scheduler import HookScheduler, NodeRole
 from zraft.hooks.programs import HookSettings, Program
 from zraft.raft.types import Role
+from zraft.wire.event_types import HookEvent
 
 BOTH = {"leader": Program(("/hooks/lead",)), "follower": Program(("/hooks/follow", "-v"), 60_000)}
 BASE_ENV = {
@@ -33,7 +34,7 @@ class Hooks(HookScheduler):
         """Observe, now."""
         return self.observe(standing, self.now_ms)
 
-    def hear(self, **report: Any) -> dict[str, Any] | None:
+    def hear(self, **report: Any) -> HookEvent | None:
         """Take a report, now."""
         return self.reported(report, self.now_ms)
 
@@ -108,3 +109,8 @@ def restart(hooks):
     assert told([order]) == ["leader@1 restart"]
     hooks.hear(kind="started", seq=order["seq"], pid=1)
     return order["seq"]
+
+
+def hook_event(state, event="leader", **fields):
+    """Return a `hook` event about the first run of a script."""
+    return HookEvent(**{"hook": f"/{event}", "seq": 1, "term": 3} | fields, event=event, state=state)

@@ -5,6 +5,7 @@ import os
 import random
 import shutil
 
+import msgspec
 import pytest
 
 from tests.hooks.scheduler_rig import cleaned, established, following, scheduler
@@ -14,6 +15,7 @@ from zraft.hooks.deciding.debts import Debt, Debts
 from zraft.hooks.deciding.healthcheck import CheckResult
 from zraft.hooks.programs import Program
 from zraft.system.links import SNAPSHOT, TAKE_SNAPSHOT, pinned, take_snapshot, without_gone
+from zraft.wire.event_types import HookEvent
 
 START = Program(("/srv/current/start",), mode=Mode.ONESHOT)
 STOP = Program(("/srv/current/stop",), cwd="/srv/current", file="/srv/current/stop")
@@ -52,7 +54,7 @@ class Node:
 
     def restart(self, programs=PAIR):
         recorded = Debts(Debt())
-        for event in json.loads(json.dumps(self.events)):
+        for event in msgspec.json.decode(msgspec.json.encode(self.events), type=list[HookEvent]):
             recorded.observe(event)
         self.hooks = scheduler(programs, debts=tuple(recorded.owed))
 

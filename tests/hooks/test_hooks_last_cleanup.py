@@ -2,15 +2,15 @@
 
 import pytest
 
-from tests.hooks.scheduler_rig import BOTH, scheduler
+from tests.hooks.scheduler_rig import BOTH, hook_event, scheduler
 from zraft.hooks.deciding.last_cleanup import LastCleanup
 from zraft.hooks.programs import Program
 from zraft.wire.scriptlease import CleanupResult
 
-RUN = {"event": "leader", "state": "started", "term": 3}
-OK = {"event": "follower", "state": "ended", "exit_code": 0, "reason": "exit"}
-FAILS = OK | {"exit_code": 1}
-TIMEOUT = {"event": "follower", "state": "killed", "signal": 15, "reason": "timeout"}
+RUN = hook_event("started")
+OK = hook_event("ended", "follower", exit_code=0, reason="exit")
+FAILS = hook_event("ended", "follower", exit_code=1, reason="exit")
+TIMEOUT = hook_event("killed", "follower", signal=15, reason="timeout")
 
 
 @pytest.mark.parametrize(
@@ -34,7 +34,9 @@ def test_warning_lasts_until_a_later_run_is_cleaned_up_at_the_first_try(events, 
 
 def test_warning_names_the_key_of_the_hook_stop():
     settings = scheduler(BOTH | {"stop": Program(("/stop",))}).settings
-    assert "hooks.stop.timeout_ms" in LastCleanup(settings, [RUN, TIMEOUT | {"event": "stop"}]).warning
+    assert (
+        "hooks.stop.timeout_ms" in LastCleanup(settings, [RUN, hook_event("killed", "stop", reason="timeout")]).warning
+    )
 
 
 def test_result_is_that_of_the_newest_try_to_undo_the_run():

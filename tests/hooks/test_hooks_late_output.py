@@ -35,7 +35,7 @@ def run(reporter, seq, event, lines, exit_code=0):
 
 
 def story(directory):
-    return [report.data.get("line", report.data["state"]) for report in take_orphan_reports(directory)]
+    return [report.event.line or report.event.state for report in take_orphan_reports(directory)]
 
 
 def test_lines_come_back_inside_their_runs(reporter, tmp_path):
@@ -59,7 +59,7 @@ def test_line_has_the_time_at_which_it_was_printed(reporter, tmp_path):
     run(reporter, 2, "follower", ["stopped"])
     reporter.write_output()
     _, line, end = take_orphan_reports(tmp_path)
-    assert before_ms <= line.data["printed_ms"] <= end.data["at_ms"]
+    assert before_ms <= line.event.printed_ms <= end.event.at_ms
 
 
 @pytest.mark.parametrize("length", [5, 8_000])
@@ -79,8 +79,8 @@ def test_failed_run_has_its_own_last_line(reporter, tmp_path):
     run(reporter, 1, "leader", ["bye"])
     run(reporter, 2, "follower", ["umount: busy", " "], exit_code=32)
     run(reporter, 2, "follower", [], exit_code=1)
-    ends = [report.data for report in take_orphan_reports(tmp_path) if report.data["state"] == "ended"]
-    assert [end.get("output") for end in ends] == [None, "umount: busy", None]
+    ends = [report.event for report in take_orphan_reports(tmp_path) if report.event.state == "ended"]
+    assert [end.output for end in ends] == ["", "umount: busy", ""]
 
 
 def test_second_crash_keeps_the_lines_of_the_first(reporter, tmp_path):

@@ -7,9 +7,10 @@ from typing import Any
 
 import msgspec
 import pytest
+from msgspec.structs import replace
 
 from zraft.errors import StorageError
-from zraft.hooks.deciding.previousruns import LOCK, ORPHAN, read_previous_runs
+from zraft.hooks.deciding.previousruns import LOCK, ORPHAN, read_debts, read_previous_runs
 from zraft.hooks.guard.lock import HookLock
 from zraft.hooks.guard.reports import RELEASED, UNBOUNDED
 from zraft.wire.events import Event
@@ -64,7 +65,7 @@ def test_runs_of_guard_alone_count_and_are_reported_once(tmp_path: Path) -> None
     )
     past = read_previous_runs([STARTED], tmp_path)
     assert not past.interrupted
-    assert [(each["event"], each["seq"], each["term"], each["state"], each["life"]) for each in past.alone] == [
+    assert [(each.event, each.seq, each.term, each.state, each.life) for each in past.alone] == [
         ("leader", 2, 3, "killed", "a"),
         ("follower", 3, 3, "started", "a"),
         ("follower", 3, 3, "ended", "a"),
@@ -81,8 +82,36 @@ def test_truncated_lines_are_ignored(tmp_path: Path) -> None:
     whole = json.dumps(noted("started", "follower", 3)).encode()
     (tmp_path / ORPHAN).write_bytes(whole + b'\n{"kind": "started", "seq": 3}\n[1]\n{"ki')
     past = read_previous_runs([STARTED], tmp_path)
-    assert [each["seq"] for each in past.alone] == [3]
+    assert [each.seq for each in past.alone] == [3]
     assert past.interrupted
+
+
+@pytest.mark.parametrize("damage", [{"seq": "two"}, {"owed": [{"job": "x"}]}, {"term": None}])
+def test_event_that_cannot_be_decoded_counts_as_a_pending_cleanup(tmp_path: Path, damage) -> None:
+    damaged = replace(STARTED, data=STARTED.data | damage)
+    past = read_previous_runs([damaged], tmp_path)
+    assert (past.unreadable, len(past.debts), past.recorded) == (1, 1, ())
+    assert read_debts([damaged], tmp_path) == past.debts
+    cleanup = seen("follower", "ended", 3)
+    cleanup.data["exit_code"] = 0
+    assert read_previous_runs([damaged, cleanup], tmp_path).debts == ()
+
+
+def test_event_that_cannot_be_decoded_keeps_the_release_of_a_known_cleanup(tmp_path: Path) -> None:
+    known = replace(STARTED, data=STARTED.data | {"links": '{"/current": "/1"}'})
+    (debt,) = read_previous_runs([known, replace(ENDED, data={})], tmp_path).debts
+    assert debt.links == known.data["links"]
+
+
+def test_report_of_a_guard_that_cannot_be_decoded_counts_as_a_pending_cleanup(tmp_path: Path) -> None:
+    alone(tmp_path, noted("ended", "leader", 2, exit_code="zero"))
+    past = read_previous_runs([seen("follower", "started", 1)], tmp_path)
+    assert (past.unreadable, len(past.debts), past.late) == (1, 1, ())
+
+
+def test_nulls_of_a_guard_are_kept_for_publishing(tmp_path: Path) -> None:
+    alone(tmp_path, noted("ended", "leader", 2, exit_code=None, signal=9, reason="node_died"))
+    assert read_previous_runs([], tmp_path).late[0].nulls == ("exit_code",)
 
 
 def test_unreadable_file_is_reported(tmp_path: Path) -> None:

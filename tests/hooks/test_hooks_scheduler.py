@@ -13,6 +13,7 @@ from zraft.hooks.deciding.restartpolicy import BACKOFF_FIRST_MS, OTHER_BACKOFF_M
 from zraft.hooks.deciding.scheduler import NodeRole
 from zraft.hooks.programs import REASONS, VARIABLES, Program
 from zraft.raft.types import Role
+from zraft.wire.event_types import data_of
 from zraft.wire.scriptlease import HeldLease, ScriptLease
 
 
@@ -209,7 +210,8 @@ def ran(report: dict[str, Any]) -> dict[str, Any] | None:
     """Return the event that a report about the first `follower` run makes."""
     hooks = scheduler()
     hooks.see(following(4))
-    return hooks.reported(report, 0)
+    event = hooks.reported(report, 0)
+    return event and data_of(event)
 
 
 SAID = {"hook": "/hooks/follow", "seq": 1, "event": "follower", "term": 4}
@@ -298,7 +300,7 @@ def test_leader_run_contains_its_cleanup_run() -> None:
 def test_automatic_cleanup_is_reported_like_other_runs() -> None:
     hooks = scheduler()
     history(hooks, following(0), established(3))
-    assert hooks.hear(kind="started", seq=3, pid=1) == {
+    assert data_of(hooks.hear(kind="started", seq=3, pid=1)) == {
         "hook": "/hooks/follow", "seq": 3, "event": "follower", "term": 3, "state": "started",
     }  # fmt: skip
     hooks.ended(3)
@@ -568,4 +570,4 @@ def test_failed_follower_script_counts_unless_ignored_or_replaced(
 def test_events_of_a_bundled_script_are_marked() -> None:
     hooks = scheduler({"follower": Program(("/hooks/follow",), is_bundled=True)})
     (order,) = hooks.see(following(0))
-    assert hooks.hear(kind="started", seq=order["seq"], pid=1)["is_bundled"]
+    assert hooks.hear(kind="started", seq=order["seq"], pid=1).is_bundled

@@ -7,6 +7,7 @@ from pathlib import Path
 import pytest
 
 from tests.hooks.hooks_rig import lease
+from tests.hooks.scheduler_rig import hook_event
 from zraft import config
 from zraft.config.job.definition import Script
 from zraft.errors import ConfigError
@@ -83,8 +84,9 @@ def test_guard_does_not_wait_for_a_stop_script_that_is_not_due(guard) -> None:
 )
 def test_slow_stop_script_is_reported_after_the_restart(tmp_path: Path, ending, durations, warns) -> None:
     settings = hook_settings(load(tmp_path, "leader: /a, stop: /b"), "n1", {})
-    start, stop = {"hook": "/a", "event": "leader", "state": ending}, {"hook": "/b", "event": "stop", "state": "ended"}
-    watch = StartStopWatch(settings, [event for each in durations for event in (start, stop | {"duration_ms": each})])
+    start = hook_event(ending, hook="/a")
+    stops = [hook_event("ended", "stop", hook="/b", duration_ms=each) for each in durations]
+    watch = StartStopWatch(settings, [event for stop in stops for event in (start, stop)])
     assert ("7,945 ms" in watch.warning(0)) == warns
 
 
@@ -151,5 +153,5 @@ def test_list_in_place_of_a_script_gets_an_example(tmp_path: Path) -> None:
 )
 def test_interrupted_start_script_is_reported_from_its_first_run(tmp_path: Path, hooks, warns) -> None:
     watch = StartStopWatch(hook_settings(load(tmp_path, hooks), "n1", {}))
-    logged = watch.observe({"hook": "/a", "event": "leader", "state": "killed"}, 0, leads=False)
+    logged = watch.observe(hook_event("killed", hook="/a"), 0, leads=False)
     assert logged == watch.warning(0) and ("mode: oneshot" in logged) == warns

@@ -4,11 +4,13 @@ from typing import Any
 
 import pytest
 
+from tests.client.publishing_node import publish_raw
 from tests.replica.virtual_cluster import VirtualCluster, VirtualNode
 from zraft.machines.kv.commands import Put, encode
 from zraft.raft.messages import RequestVote
 from zraft.raft.types import Role
 from zraft.wire import events
+from zraft.wire.event_types import HookEvent
 from zraft.wire.events import Event, Publisher
 from zraft.wire.requests import Batch, Commands, TransferRequest
 
@@ -100,12 +102,13 @@ def test_events_for_file_are_recorded_without_subscriber() -> None:
         "c", "n1", 1, lambda: 7, emitted.append, has_audience=lambda kind: False, record=recorded.append
     )
     for kind in events.KINDS:
-        publisher.publish(kind, about=kind)
-    publisher.publish("hook", state="output", line="x")
-    publisher.publish("hook", state="ended")
+        publish_raw(publisher, kind, about=kind)
+    run = {"hook": "/a", "seq": 1, "event": "leader", "term": 0}
+    publisher.publish(HookEvent(**run, state="output", line="x"))
+    publisher.publish(HookEvent(**run, state="ended"), nulls=["signal"])
     unrecorded = {"status", "entry", "log", "rejected"}
     assert [event.kind for event in recorded] == [*(kind for kind in events.KINDS if kind not in unrecorded), "hook"]
-    assert recorded[-1].data == {"state": "ended"}
+    assert recorded[-1].data == run | {"state": "ended", "signal": None}
     assert emitted == []
     assert [event.kind for event in publisher.recent(100)][: len(events.KINDS)] == list(events.KINDS)
 

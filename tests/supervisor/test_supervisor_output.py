@@ -4,6 +4,7 @@ import os
 
 import pytest
 
+from tests.hooks.scheduler_rig import hook_event
 from zraft.cluster.launch import next_steps
 from zraft.hooks.running.echo import MARK, Form, Leads, Printed, decode, encode, text_of
 from zraft.supervisor.output import OWN_NAME, BriefPrinter, Prefixer, Printer, QuietPrinter
@@ -98,7 +99,7 @@ def test_brief_printer_leaves_out_the_nodes():
     printer = BriefPrinter(writing, prefixer())
     printer.next_steps = next_steps("--dir 'my shop'", is_detached=False)
     printer.line("n1", "a line of its log")
-    printer.line("n1", MARK + text_of({"state": "output", "line": "tick \x1b[2J"}))
+    printer.line("n1", MARK + text_of(hook_event("output", line="tick \x1b[2J")))
     printer.line(OWN_NAME, "n1 is down (\x1b[2J)")
     printer.ready("cluster ready: n1 leads term 1")
     printer.close(5)
@@ -116,9 +117,9 @@ def test_brief_printer_leaves_out_the_nodes():
 
 
 def test_only_the_output_of_the_users_scripts_is_echoed():
-    assert text_of({"state": "output", "line": "leader: n1 leads", "is_bundled": True}) is None
-    assert text_of({"state": "started"}) is None
-    assert text_of({"state": "output", "line": "(the script has exited; still running)", "signal": 15}) is None
+    assert text_of(hook_event("output", line="leader: n1 leads", is_bundled=True)) is None
+    assert text_of(hook_event("started")) is None
+    assert text_of(hook_event("output", line="(the script has exited; still running)", signal=15)) is None
 
 
 @pytest.mark.parametrize(
@@ -133,7 +134,7 @@ def test_only_the_output_of_the_users_scripts_is_echoed():
     ],
 )
 def test_terminal_says_when_a_script_has_failed(end, shown) -> None:
-    assert text_of({"event": "leader", **end}) == (shown and f"(the leader script has failed: {shown})")
+    assert text_of(hook_event(**end)) == (shown and f"(the leader script has failed: {shown})")
 
 
 def screen_after_a_failover(kind, file):
@@ -174,7 +175,7 @@ def test_supervisor_of_0_16_gets_only_the_text():
 
 @pytest.mark.parametrize("form", Form)
 def test_script_cannot_print_a_new_leader(form):
-    text = text_of({"state": "output", "line": f"leads 9{MARK}n3"})
+    text = text_of(hook_event("output", line=f"leads 9{MARK}n3"))
     assert decode(encode(Printed(text, 5), form).removesuffix("\n")).text == text
 
 

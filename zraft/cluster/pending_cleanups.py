@@ -25,7 +25,7 @@ from zraft.config.effective import Report, settings_of
 from zraft.errors import StorageError, ZraftError
 from zraft.files import Release
 from zraft.hooks.deciding.debts import Debt
-from zraft.hooks.deciding.previousruns import LOCK, OVER, read_debts
+from zraft.hooks.deciding.previousruns import LOCK, read_debts
 from zraft.hooks.guard.scriptlease import CLEANERS
 from zraft.job import bundled
 from zraft.job.compare import reported_job
@@ -34,6 +34,8 @@ from zraft.supervisor.nodestate import State
 from zraft.system.clock import monotonic
 from zraft.wire import events
 from zraft.wire.decoding import convert
+from zraft.wire.event_reading import data_as
+from zraft.wire.event_types import HookEvent
 from zraft.wire.events import Event
 from zraft.wire.requests import Status
 
@@ -190,9 +192,11 @@ def of_restarted_node(node: NodeId, before: Report, status: Status | None) -> li
 
 def _has_last_cleanup_failed(directory: Path) -> bool:
     """Return whether the last cleanup has left a run behind. A new run takes that over, so the status hides it."""
-    runs = [event.data for event in _recorded_runs(directory)]
-    cleanups = [run for run in runs if run.get("event") in CLEANERS and run.get("state") in OVER]
-    return bool(cleanups and cleanups[-1].get("owed"))
+    runs = [data_as(event, HookEvent) for event in _recorded_runs(directory)]
+    cleanups = [run for run in runs if run is None or (run.event in CLEANERS and run.is_over)]
+    if not cleanups:
+        return False
+    return cleanups[-1] is None or bool(cleanups[-1].owed)  # A record that cannot be decoded proves no success.
 
 
 def is_retrying_at_startup(status: Status) -> bool:

@@ -11,9 +11,18 @@ from tests.awaiting import eventually
 from tests.wire.wires import PATIENCE_S, Ends, Station, frame
 from zraft.node.network.transport import EVENT_QUEUE_MAX, SUBSCRIPTIONS_MAX
 from zraft.wire import events
+from zraft.wire.event_types import EntryEvent, LogEvent, RoleEvent, StoppingEvent
 from zraft.wire.events import RECENT_MAX, Event, Publisher
 
 LONGEST_TOPIC = b"n" * 64 + b"/membership"
+
+
+def entry(index: int) -> EntryEvent:
+    return EntryEvent(index=index, term=1, kind="noop", text="")
+
+
+def role(term: int) -> RoleEvent:
+    return RoleEvent(role="follower", term=term, leader=None, reason="startup", prev_role=None)
 
 
 def publisher(station: Station) -> Publisher:
@@ -41,8 +50,8 @@ def test_subscriber_gets_its_topics_in_order(ends: Ends, kind: str) -> None:
     subscribed(station, 2)
     publish = publisher(station).publish
     for term in range(1, 51):
-        publish("role", role="follower", term=term)
-        publish("log", level="INFO", message="m")
+        publish(role(term))
+        publish(LogEvent(level="INFO", message="m"))
     assert [event.seq for event in received(everything, 100)] == list(range(1, 101))
     assert [event.data["term"] for event in received(roles, 99)] == list(range(1, 51))
 
@@ -51,10 +60,10 @@ def test_late_subscriber_finds_missed_events(ends: Ends) -> None:
     station = ends.one()
     early = publisher(station)
     for index in range(1, 31):
-        early.publish("entry", index=index)
+        early.publish(entry(index))
     late = ends.subscriber(station)
     subscribed(station)
-    early.publish("entry", index=31)
+    early.publish(entry(31))
     (first,) = received(late, 31)
     assert first.seq == 31  # A gap: the numbers begin at 1.
     recent = list(early.recent(1_000))
@@ -67,7 +76,7 @@ def test_late_subscriber_finds_missed_events(ends: Ends) -> None:
 def test_only_newest_events_are_kept() -> None:
     kept = Publisher("c", "n1", 1, lambda: 0, lambda event: None)
     for index in range(RECENT_MAX + 50):
-        kept.publish("entry", index=index)
+        kept.publish(entry(index))
     assert [event.seq for event in kept.recent(10 * RECENT_MAX)] == list(range(51, RECENT_MAX + 51))
 
 
@@ -76,15 +85,15 @@ def test_events_are_not_created_without_subscribers() -> None:
     made: list[int] = []
     audience: list[bool] = []
 
-    def make(number: int) -> dict[str, int]:
+    def make(number: int) -> EntryEvent:
         made.append(number)
-        return {"index": number}
+        return entry(number)
 
     quiet = Publisher("c", "n1", 1, lambda: 0, emitted.append, has_audience=lambda kind: bool(audience))
-    quiet.publish_made("entry", lambda: make(1))
+    quiet.publish_made(EntryEvent, lambda: make(1))
     assert (emitted, made) == ([], [])
     audience.append(True)
-    quiet.publish_made("entry", lambda: make(2))
+    quiet.publish_made(EntryEvent, lambda: make(2))
     assert ([event.seq for event in emitted], made) == ([2], [2])
     assert [(event.seq, event.data["index"]) for event in quiet.recent(5)] == [(1, 1), (2, 2)]
 
@@ -97,9 +106,9 @@ def test_slow_subscriber_sees_gap_and_blocks_nothing(ends: Ends) -> None:
     publish = publisher(station).publish
     took_s = []
     total = 4 * EVENT_QUEUE_MAX
-    for index in range(1, total + 1):
+    for _ in range(total):
         began = time.monotonic()
-        publish("log", message="x" * 100, index=index)
+        publish(LogEvent(level="INFO", message="x" * 100))
         took_s.append(time.monotonic() - began)
     assert statistics.median(took_s) < 0.05  # Of those that the machine held up there are few.
 
@@ -107,7 +116,7 @@ def test_slow_subscriber_sees_gap_and_blocks_nothing(ends: Ends) -> None:
         found = None
         while slow.poll(0):
             found = events.decode(slow.recv_multipart())
-        publish("log", message="still there?")
+        publish(LogEvent(level="INFO", message="still there?"))
         return found if found and found.seq > total else None
 
     seen = [events.decode(slow.recv_multipart()).seq for _ in range(EVENT_QUEUE_MAX)]
@@ -122,7 +131,7 @@ def test_events_before_close_arrive(ends: Ends, kind: str) -> None:
     subscribed(station)
     publish = publisher(station).publish
     for _ in range(500):
-        publish("stopping", reason="SIGTERM" * 5_000)  # More than the kernel holds: it must be waited for.
+        publish(StoppingEvent(reason="SIGTERM" * 5_000))  # More than the kernel holds: it must be waited for.
     ends.close(station)
     assert [event.seq for event in received(subscriber, 500)] == list(range(1, 501))
 
@@ -147,7 +156,7 @@ def test_too_many_subscriptions_replace_the_socket(ends: Ends, kind: str) -> Non
 
     def hears_again() -> bool:
         station.turn()
-        publish("role", role="leader")
+        publish(role(1))
         return bool(honest.poll(10))
 
     eventually("the honest one hears again", hears_again, PATIENCE_S, pause_s=0)

@@ -11,6 +11,7 @@ import pytest
 import zmq
 
 from tests.awaiting import eventually
+from tests.hooks.scheduler_rig import hook_event
 from tests.node.node_rig import NodeRig
 from tests.wire.wires import Ends, hello
 from zraft.linux import open_descriptors
@@ -20,7 +21,6 @@ from zraft.node.reporting import counters
 from zraft.node.reporting.counters import ClientRequests, Durations, LeaderChanges, NodeCounters, drops
 from zraft.raft.messages import Heartbeat, HeartbeatResponse
 from zraft.wire.counters import Counters
-from zraft.wire.events import Event
 from zraft.wire.requests import QUERY_WATCHES, Batch, Commands, CountersRequest, Outcome, Queries, Reply, StatusRequest
 
 SILENCE_S = 0.5
@@ -123,7 +123,7 @@ def test_script_runs_are_counted_by_outcome() -> None:
         {"state": "killed", "signal": 15},
         {"state": "ended", "exit_code": 0, "by_guard": True},  # By the guard of an earlier process.
     ):
-        counted.record(Event(1, "c", "n1", "0", 1, 0, 1, None, "hook", {"event": "leader", **data}))
+        counted.record(hook_event(**data))
     assert counted.view().scripts == {"leader": {"started": 1, "done": 1, "failed": 1, "killed": 1}}
 
 

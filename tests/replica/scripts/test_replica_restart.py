@@ -129,7 +129,7 @@ def test_checks_count_again_after_a_handover_during_the_restart():
 
 def test_colours_are_dropped_and_other_escapes_stay():
     event = serving().hear(kind="output", seq=1, stream="stdout", line="\x1b[1;38:5:2mgreen\x1b(B\x1b[m \x1b[2J")
-    assert event["line"] == "green \x1b[2J"
+    assert event.line == "green \x1b[2J"
 
 
 def test_release_that_cannot_start_leaves_the_old_run_alone(ask, tmp_path):
