@@ -304,6 +304,54 @@ def broad_suppression(modules: list[Module]) -> Iterator[str]:
                 yield f"{module.shown}:{node.lineno}: suppress(Exception) hides what nobody expected"
 
 
+def untyped_event_data(modules: list[Module]) -> Iterator[str]:
+    """Only `wire.event_reading` looks into the data of an event; all other code reads the structs."""
+    for module in modules:
+        if module.name == "wire.event_reading" or ".data" not in module.text:
+            continue
+        functions = [node for node in nodes(module) if isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef)]
+        found = [node for node in nodes(module) if _is_event_data(_read_by_literal(node))]
+        for function in functions:
+            aliases = set(_aliases_of_event_data(function))
+            found += [node for node in ast.walk(function) if getattr(_read_by_literal(node), "id", None) in aliases]
+        for node in found:
+            yield f"{module.shown}:{node.lineno} reads an event's data by key; decode it with wire.event_reading"
+
+
+def _is_event_data(node: ast.AST | None) -> bool:
+    """Return whether this is the attribute `data`, unless it belongs to a note of the Raft core."""
+    match node:
+        case ast.Attribute(attr="data", value=owner):
+            return ast.unparse(owner) != "note"
+    return False
+
+
+def _aliases_of_event_data(function: ast.AST) -> Iterator[str]:
+    for node in ast.walk(function):
+        match node:
+            case ast.Assign(targets=[ast.Tuple(elts=targets)], value=ast.Tuple(elts=values)):
+                pairs = list(zip(targets, values, strict=False))
+            case ast.Assign(targets=targets, value=value):
+                pairs = [(target, value) for target in targets]
+            case ast.AnnAssign(target=target, value=value) | ast.NamedExpr(target=target, value=value):
+                pairs = [(target, value)]
+            case _:
+                continue
+        yield from (target.id for target, value in pairs if isinstance(target, ast.Name) and _is_event_data(value))
+
+
+def _read_by_literal(node: ast.AST) -> ast.expr | None:
+    """Return what a node indexes, calls `get` on, or searches with `in`, if the key is a string literal."""
+    match node:
+        case (
+            ast.Subscript(value=mapping, slice=ast.Constant(value=str()))
+            | ast.Call(func=ast.Attribute(value=mapping, attr="get"), args=[ast.Constant(value=str()), *_])
+            | ast.Compare(left=ast.Constant(value=str()), ops=[ast.In() | ast.NotIn()], comparators=[mapping])
+        ):
+            return mapping
+    return None
+
+
 RULES: list[Rule] = [
     import_circles,
     raft_stands_alone,
@@ -312,6 +360,7 @@ RULES: list[Rule] = [
     guard_stands_alone,
     banned_methods,
     decoding_without_the_lock,
+    untyped_event_data,
     only_system_knows_the_system,
     outside_world_in_pure_code,
     swallowed_exceptions,
@@ -340,6 +389,9 @@ def test_tests_share_code_through_modules_without_tests() -> None:
 # -- the rules themselves ----------------------------------------------------------------------------------------------
 
 PLANTED: list[tuple[Rule, str, str]] = [
+    (untyped_event_data, "monitor/model.py", "term = event.data['term']"),
+    (untyped_event_data, "monitor/model.py", "is_late = 'printed_ms' in arrival.event.data"),
+    (untyped_event_data, "monitor/model.py", "def term(event):\n    data = event.data\n    return data.get('term')"),
     (import_circles, "wire/events.py", "from zraft.node import server"),
     (
         import_circles,

@@ -2,6 +2,7 @@
 
 from typing import Any
 
+from tests.wire.whole_events import whole
 from zraft.cli.common.recording import Player
 from zraft.cli.common.screen import Screen
 from zraft.cli.monitor.interactive import MonitorApp
@@ -17,7 +18,7 @@ def leads(at: int, term: int, node: str = "n1") -> Arrival:
 
 
 def other(at: int, kind: str, node: str = "n1", **data: Any) -> Arrival:
-    return Arrival(float(at), at, Event(1, "zraft", node, "b" * 16, at, at, 1, None, kind, data))
+    return Arrival(float(at), at, Event(1, "zraft", node, "b" * 16, at, at, 1, None, kind, whole(kind, data)))
 
 
 def app(arrivals: list[Arrival], *, nodes: list[str] = NODES, **more: Any) -> MonitorApp:

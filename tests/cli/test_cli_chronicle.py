@@ -4,6 +4,7 @@ import msgspec
 import pytest
 
 from tests.cluster.statuses import status
+from tests.wire.whole_events import whole
 from zraft.monitor import chronicle as module
 from zraft.monitor.chronicle import Chronicle
 from zraft.wire.events import Event
@@ -18,7 +19,9 @@ class Reader:
 
     def add(self, node, kind, term=1, /, **data):
         self.now_ms += 1
-        self.chronicle.add(Event(1, "c", node, "b", self.now_ms, self.now_ms, term, None, kind, data), self.now_ms)
+        self.chronicle.add(
+            Event(1, "c", node, "b", self.now_ms, self.now_ms, term, None, kind, whole(kind, data)), self.now_ms
+        )
 
     def after(self, wait_ms):
         """Return the lines of that time; they are asked for as often as the monitor does."""
@@ -83,7 +86,7 @@ def test_start_that_is_heard_late_does_not_count_the_others_again():
     reader.add("n1", "started")
     reader.add("n2", "started")
     assert reader.after(6_000) == ["-- 2 nodes started"]
-    reader.chronicle.add(Event(1, "c", "n3", "b", 1, 4_000, 1, None, "started", {}), reader.now_ms)
+    reader.chronicle.add(Event(1, "c", "n3", "b", 1, 4_000, 1, None, "started", whole("started", {})), reader.now_ms)
     assert reader.after(500) == ["n3 started"]
 
 

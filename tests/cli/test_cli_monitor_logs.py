@@ -19,8 +19,9 @@ from zraft.client.observe.roles import role_word
 from zraft.cluster import faults
 from zraft.monitor.drill import offers
 from zraft.monitor.feed import Arrival
+from zraft.monitor.feed_events import LOGS, LogPart, feed_body
 from zraft.monitor.logfeed import LogFeed
-from zraft.monitor.logs import LOGS, MARKED_MS, LogPart, LogTable
+from zraft.monitor.logs import MARKED_MS, LogTable
 from zraft.monitor.noderow import NodeRow
 from zraft.wire.events import Event
 from zraft.wire.requests import EntryView
@@ -37,18 +38,22 @@ def told(node, term, *entries, text="x"):
     return Event(1, "zraft", node, "", 0, 0, 0, None, LOGS, data)
 
 
+def add(table, event, now_ms):
+    table.add(event, feed_body(event), now_ms)
+
+
 def row(name, state="follower", mark=" ", *, is_up=True):
     return NodeRow(name, mark, state, 0, 0.0, None, "", is_up=is_up)
 
 
 def test_hollow_entry_stays_in_view_until_after_it_is_replaced():
     table, nodes = LogTable(), [row("a"), row("b")]
-    table.add(told("a", 1, (6, 1, 1), (7, 1, 0)), 0)
-    table.add(told("b", 2, (900, 2, 1)), 0)
+    add(table, told("a", 1, (6, 1, 1), (7, 1, 0)), 0)
+    add(table, told("b", 2, (900, 2, 1)), 0)
     assert table.grid(nodes, 0).columns(8) == [6, 7, None, 896, 897, 898, 899, 900]
-    table.add(told("a", 2, (900, 2, 1)), 1)
+    add(table, told("a", 2, (900, 2, 1)), 1)
     assert table.grid(nodes, 1).foci == [7] and not table.happened, "nothing is known of index 7 yet"
-    table.add(told("a", 2, (7, 2, 1), (900, 2, 1)), 2)
+    add(table, told("a", 2, (7, 2, 1), (900, 2, 1)), 2)
     grid = table.grid(nodes, 3)
     assert (grid.foci, grid.rows[0].boxes[7].replaced) == ([7], 1)
     assert [(each.node, each.text[:26]) for each in table.happened] == [("a", "REPLACED entry 7 of term 1")]
@@ -59,14 +64,14 @@ def test_hollow_entry_stays_in_view_until_after_it_is_replaced():
 def test_entries_that_are_committed_later_or_out_of_sight_are_not_replaced():
     table = LogTable()
     for at, entry in enumerate([(7, 1, 0), (7, 1, 1), (500, 1, 0), (900, 1, 0)]):
-        table.add(told("a", 1, entry), at)
+        add(table, told("a", 1, entry), at)
     assert not table.happened and not table.grid([row("a")], 4).foci
 
 
 def test_node_that_is_down_keeps_its_row_and_says_how_far_it_is_behind():
     table, nodes = LogTable(), [row("a", "stopped", is_up=False), row("b"), row("c")]
     for node, index in (("a", 7), ("b", 5_007), ("c", 5_006)):
-        table.add(told(node, 1, (index, 1, 1)), 0)
+        add(table, told(node, 1, (index, 1, 1)), 0)
     grid = table.grid(nodes, 0)
     assert [grid.note(each) for each in grid.rows] == ["5,000 behind", "", ""] and 7 in grid.columns(9)
 

@@ -2,6 +2,7 @@
 
 from typing import Any
 
+from tests.wire.whole_events import whole
 from zraft.client.observe.verdict import Level
 from zraft.monitor.model import MonitorModel, Scene
 from zraft.supervisor.processlog import LOST
@@ -21,7 +22,7 @@ class Past:
 
     def add(self, node: str, kind: str, **data: Any) -> Scene:
         self.now += 1_000
-        event = Event(1, "zraft", node, "b" * 16, self.now, self.now, 1, None, kind, data)
+        event = Event(1, "zraft", node, "b" * 16, self.now, self.now, 1, None, kind, whole(kind, data))
         self.model.add(event, float(self.now))
         return self.model.scene(float(self.now), self.now)
 

@@ -2,6 +2,7 @@
 
 import json
 
+from tests.wire.whole_events import whole
 from zraft.cli.common.eventtext import event_as_json, event_as_text, is_shown
 from zraft.cli.common.terminal import duration
 from zraft.text import fit, one_line
@@ -12,7 +13,7 @@ WALL_MS = 1_700_000_000_123  # 22:13:20.123 UTC
 
 
 def event(kind: str, /, **data) -> Event:
-    return Event(1, "c", "n1", "00", 7, WALL_MS, 3, "leader", kind, data)
+    return Event(1, "c", "n1", "00", 7, WALL_MS, 3, "leader", kind, whole(kind, data))
 
 
 def what(kind: str, /, **data) -> str:

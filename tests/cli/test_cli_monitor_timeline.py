@@ -4,13 +4,19 @@ from typing import Any
 
 import pytest
 
+from tests.wire.whole_events import whole
 from zraft.client.observe.verdict import groups_of
 from zraft.monitor.timeline import CLUSTER, happenings, is_relevant
+from zraft.wire.event_reading import body_of
 from zraft.wire.events import Event
 
 
 def event(at: int, node: str, kind: str, **data: Any) -> Event:
-    return Event(1, "zraft", node, "b" * 16, at, at, data.get("term", 1), None, kind, data)
+    return Event(1, "zraft", node, "b" * 16, at, at, data.get("term", 1), None, kind, whole(kind, data))
+
+
+def matters(told: Event) -> bool:
+    return is_relevant(told, body_of(told))
 
 
 def won(at: int, node: str, term: int, cause: str = "timeout") -> Event:
@@ -157,8 +163,8 @@ def test_node_without_supervisor_tells_of_its_stop() -> None:
 
 def test_other_events_are_not_relevant() -> None:
     assert happenings([event(1, "n1", "entry", index=3), event(2, "n1", "log", message="x")]) == []
-    assert not is_relevant(event(1, "n1", "entry")) and not is_relevant(script(1, "n1", state="output"))
-    assert is_relevant(script(1, "n1", state="ended")) and CLUSTER == "--"
+    assert not matters(event(1, "n1", "entry")) and not matters(script(1, "n1", state="output"))
+    assert matters(script(1, "n1", state="ended")) and CLUSTER == "--"
 
 
 def restart(at: int, node: str) -> list[Event]:

@@ -5,8 +5,10 @@ from typing import Any
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
+from msgspec.structs import replace
 
 from tests.client.recorder import event
+from tests.wire.whole_events import whole
 from zraft.client.observe.eventlog import Reading, merged, readings
 from zraft.wire import events
 from zraft.wire.requests import Outcome, PastEvents, Reply
@@ -63,7 +65,8 @@ def test_reading_selects_published_events() -> None:
     assert not reading.selects(event("n1", 1, "role", wall_ms=9))
     assert not reading.selects(event("n2", 1, "role", wall_ms=10))
     assert not reading.selects(event("n1", 1, "vote", wall_ms=10))
-    assert not reading.selects(event("n1", 1, "hook", wall_ms=10, state="output"))
+    printed = whole("hook", {"state": "output"})
+    assert not reading.selects(replace(event("n1", 1, "hook", wall_ms=10), data=printed))
     assert not Reading("n1", heartbeats=False).selects(event("n1", 1, "status"))
     assert not Reading("n1", heartbeats=False).selects(event("n1", 1, "heartbeat"))
     assert Reading("n1", heartbeats=True).selects(event("n1", 1, "heartbeat"))

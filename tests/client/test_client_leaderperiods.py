@@ -4,6 +4,7 @@ from typing import Any
 
 import pytest
 
+from tests.wire.whole_events import whole
 from zraft.client.observe.leaderperiods import leader_periods
 from zraft.machines.history.commands import Leadership
 from zraft.wire.events import Event
@@ -11,7 +12,7 @@ from zraft.wire.fitness import RELUCTANT
 
 
 def event(at: int, node: str, kind: str, **data: Any) -> Event:
-    return Event(1, "zraft", node, "b" * 16, at, at, data.get("term", 1), None, kind, data)
+    return Event(1, "zraft", node, "b" * 16, at, at, data.get("term", 1), None, kind, whole(kind, data))
 
 
 def role(at: int, node: str, term: int, leader: str | None, name: str = "follower", **more: Any) -> Event:

@@ -12,6 +12,7 @@ from tests.raft.raft_rig import Packet, Rig
 from tests.replica import virtual_environment
 from tests.replica.replies import value_in
 from tests.replica.virtual_cluster import CLIENT, ELECTION_MS, HEARTBEAT_MS, VirtualCluster, VirtualNode
+from tests.wire.whole_events import whole
 from zraft.client.observe.subscriptions import Feed
 from zraft.errors import ProtocolError
 from zraft.hooks.running.guardprocess import GuardProcess
@@ -20,6 +21,7 @@ from zraft.monitor.clusterview import DOWN_AFTER_MS, ClusterView
 from zraft.raft.messages import AppendEntries, PreVote, PreVoteResponse, RequestVote, RequestVoteResponse
 from zraft.raft.types import HardState, Role
 from zraft.wire.codec import PEER_KINDS, REPLY_KINDS, REQUEST_KINDS, Codec
+from zraft.wire.event_reading import body_of
 from zraft.wire.events import Event
 from zraft.wire.requests import Answer, Commands, Outcome
 
@@ -309,7 +311,7 @@ def test_leader_script_starts_once_per_term() -> None:
 
 
 def event(seq: int, kind: str, **data: object) -> Event:
-    return Event(1, "c", "n1", "b", seq, 0, 1, None, kind, data)
+    return Event(1, "c", "n1", "b", seq, 0, 1, None, kind, whole(kind, data))
 
 
 def test_feed_delivers_events_at_once() -> None:
@@ -324,7 +326,8 @@ def test_silent_node_stays_in_the_monitor() -> None:
     """A node that is down keeps its row, with its age."""
     view = ClusterView(["n1", "n2"])
     assert [(row.node, row.state, row.age_ms) for row in view.rows(0)] == [("n1", "down", None), ("n2", "down", None)]
-    view.update(event(1, "role", role="leader", term=1, leader="n1"), 0)
+    elected = event(1, "role", role="leader", term=1, leader="n1")
+    view.update(elected, body_of(elected), 0)
     later = DOWN_AFTER_MS + 500
     assert [(row.node, row.state, row.age_ms) for row in view.rows(later)] == [
         ("n1", "down", later),

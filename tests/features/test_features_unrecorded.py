@@ -9,6 +9,7 @@ from tests.awaiting import eventually
 from tests.cluster.cluster_rig import temporary_cluster
 from tests.executables import write_script
 from tests.networktools import needs_root_and
+from tests.wire.whole_events import whole
 from zraft import logwriter
 from zraft.cli.job.history import _about_event_files
 from zraft.client.job.jobhistory import _about_holes
@@ -47,7 +48,9 @@ def test_history_doubts_only_nodes_without_event_file() -> None:
 
 def test_history_names_the_newest_hole_of_a_node() -> None:
     kinds = {"old": "log", "new": "log", "other": "role"}
-    events = [Event(1, "c", "n1", "0", 1, 0, 1, None, kind, {"message": text}) for text, kind in kinds.items()]
+    events = [
+        Event(1, "c", "n1", "0", 1, 0, 1, None, kind, whole(kind, {"message": text})) for text, kind in kinds.items()
+    ]
     assert _about_holes(events) == ["runs may be missing: on n1, new (1 more: zraft events)"]
 
 

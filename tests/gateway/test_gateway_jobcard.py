@@ -9,6 +9,7 @@ from unittest.mock import Mock
 import msgspec
 import pytest
 
+from tests.wire.whole_events import whole
 from zraft.config import Config
 from zraft.config.job.definition import Arguments, Hook, ShellLine
 from zraft.config.schema import Cluster, Node
@@ -21,6 +22,7 @@ from zraft.gateway.users import ANYBODY, Right, User
 from zraft.job.shellwords import exec_line
 from zraft.job.state.commandwords import arguments_text, program_text
 from zraft.monitor.feed import Arrival
+from zraft.wire.event_reading import body_of
 from zraft.wire.events import Event
 from zraft.wire.requests import Status
 from zraft.wire.scriptlease import ScriptRun
@@ -38,7 +40,7 @@ def status(boot_id: str = "b", *, has_script: bool = True) -> Event:
 
 def printed(number: int, run: int = 1) -> Event:
     data = {"event": "leader", "hook": "/bin/sh", "seq": run, "state": "output", "line": str(number)}
-    return Event(1, "zraft", "n1", "b", number, number * 10, 1, "leader", "hook", data)
+    return Event(1, "zraft", "n1", "b", number, number * 10, 1, "leader", "hook", whole("hook", data))
 
 
 def scene_of(script: Hook | None, *, has_script: bool = True) -> dict[str, Any]:
@@ -70,10 +72,11 @@ def test_card_forgets_a_removed_job() -> None:
 def test_output_has_the_last_lines_of_the_newest_run_once() -> None:
     run = NewestRun()
     for event in (printed(1), printed(4, run=2), printed(2), printed(3, run=2), printed(4, run=2)):
-        run.add(event)
+        run.add(event, body_of(event))
     assert run.lines_on("n1") == [(30, "3"), (40, "4")]
     for number in range(99, 4, -1):
-        run.add(printed(number, run=2))
+        event = printed(number, run=2)
+        run.add(event, body_of(event))
     assert [int(line.text) for line in run.lines_on("n1")] == [*range(100 - OUTPUT_MAX, 100)]
 
 

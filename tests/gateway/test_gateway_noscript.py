@@ -5,6 +5,7 @@ import json
 import msgspec
 import pytest
 
+from tests.wire.whole_events import whole
 from zraft.config import Config
 from zraft.config.schema import Node
 from zraft.gateway.ui.scene import NO_SCRIPT, Picture, script_state
@@ -43,5 +44,5 @@ def test_page_shows_only_the_output_of_a_script_of_the_user(is_bundled: bool, ou
     printed = {"event": "leader", "state": "output", "line": "hello", "is_bundled": is_bundled}
     picture = Picture(Config((Node("n1", "", "", ""),)))
     for seq, (kind, data) in enumerate([("status", msgspec.to_builtins(status)), ("hook", printed)]):
-        picture.add(Arrival(0.0, 0, Event(1, "zraft", "n1", "b", seq, 0, 1, "leader", kind, data)))
+        picture.add(Arrival(0.0, 0, Event(1, "zraft", "n1", "b", seq, 0, 1, "leader", kind, whole(kind, data))))
     assert json.loads(picture.parts(0.0, 0)["script"])["output"] == output

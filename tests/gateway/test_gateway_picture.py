@@ -7,11 +7,13 @@ from typing import Any
 import msgspec
 import pytest
 
+from tests.wire.whole_events import whole
 from zraft.cli.common.recording import read
 from zraft.config import Config
 from zraft.config.schema import Node
 from zraft.gateway.ui.scene import Picture, move_of
 from zraft.monitor.feed import Arrival
+from zraft.wire.event_reading import body_of
 from zraft.wire.events import Event
 
 FRAMES = Path(__file__).parents[1] / "cli" / "frames"
@@ -28,7 +30,7 @@ def picture_of(recording: str, until: int | None = None) -> dict[str, Any]:
 
 
 def event(kind: str, node: str = "n1", **data: Any) -> Event:
-    return Event(1, "zraft", node, "b" * 16, 1, 10_000, 1, None, kind, data)
+    return Event(1, "zraft", node, "b" * 16, 1, 10_000, 1, None, kind, whole(kind, data))
 
 
 def test_failing_script_is_told_with_its_last_words() -> None:
@@ -60,7 +62,7 @@ def test_each_part_is_there_after_each_event() -> None:
     ],
 )
 def test_events_tell_what_travels(told: Event, move: tuple[str, str, str] | None) -> None:
-    found = move_of(told, HEARTBEAT_MS)
+    found = move_of(told, body_of(told), HEARTBEAT_MS)
     assert (found and (found["what"], found["from"], found["to"])) == move
 
 

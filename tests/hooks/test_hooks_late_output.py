@@ -6,12 +6,14 @@ import time
 
 import pytest
 
+from tests.wire.whole_events import whole
 from zraft.client.history import hook_runs
 from zraft.hooks.deciding.previousruns import ORPHAN, read_previous_runs, take_orphan_reports
 from zraft.hooks.guard.heldlines import BYTES_MAX, LINES_MAX
 from zraft.hooks.guard.protocol import REPORTS, Writer, flaw
 from zraft.hooks.guard.reports import Reporter
-from zraft.wire.events import Event, in_order_of_time
+from zraft.wire.event_reading import in_order_of_time
+from zraft.wire.events import Event
 
 
 @pytest.fixture
@@ -108,7 +110,9 @@ def test_lines_decide_nothing(reporter, tmp_path):
 
 
 def started(node, wall_ms, seq, **data):
-    return Event(1, "c", node, "boot", seq, wall_ms, 1, None, "hook", {"seq": seq, "state": "started", **data})
+    return Event(
+        1, "c", node, "boot", seq, wall_ms, 1, None, "hook", whole("hook", {"seq": seq, "state": "started", **data})
+    )
 
 
 @pytest.mark.parametrize(("event", "has_time"), [("follower", True), ("check", False)])

@@ -2,7 +2,11 @@
 
 import pytest
 
+from tests.wire.whole_events import whole
 from zraft.client.job.jobhistory import Ending, job_runs, last_move, why_ended
+from zraft.wire.event_types import (
+    HookEvent,
+)
 from zraft.wire.events import Event, Publisher
 from zraft.wire.jobstop import StopView
 
@@ -10,7 +14,7 @@ FAILED_CHECK = {"check_failure": "exit code 22", "check_output": "HTTP 503"}
 
 
 def event(node, second, kind, term=1, **data):
-    return Event(1, "c", node, "boot", second, second * 1_000, term, None, kind, {"term": term, **data})
+    return Event(1, "c", node, "boot", second, second * 1_000, term, None, kind, whole(kind, {"term": term, **data}))
 
 
 def script(second, state, node="a", term=1, **data):
@@ -125,10 +129,11 @@ def test_line_of_a_check_is_recorded_but_not_published():
     published = []
     recorded = []
     publisher = Publisher("c", "a", 1, lambda: 0, published.append, record=recorded.append)
-    publisher.publish("hook", **FAILED_CHECK)
-    assert [each.data for each in recorded] == [FAILED_CHECK]
+    killed = {"hook": "job", "seq": 1, "event": "leader", "term": 1, "state": "killed"}
+    publisher.publish(HookEvent(**killed, **FAILED_CHECK))
+    assert [each.data for each in recorded] == [killed | FAILED_CHECK]
     seen = [*published, *publisher.recent(9), *publisher.recent(9, only_hooks=True)]
-    assert [each.data for each in seen] == [{"check_failure": "exit code 22"}] * 3
+    assert [each.data for each in seen] == [killed | {"check_failure": "exit code 22"}] * 3
 
 
 LEADS_AGAIN = event("b", 10, "role", 2, role="follower", leader="a")

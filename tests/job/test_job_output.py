@@ -2,14 +2,21 @@
 
 import pytest
 
+from tests.wire.whole_events import whole
 from zraft.cli.job.logs import notes
 from zraft.client.job.joboutput import BACKLOG_MAX, SILENT_MS, Change, Notice, Output, Position
 from zraft.client.observe.subscriptions import Delivery, News
+from zraft.wire.event_types import (
+    EntryEvent,
+    HookEvent,
+)
 from zraft.wire.events import RECENT_MAX, Event, Publisher
 
 
 def line(node, seq, at_ms=0, boot="first", **data):
-    return Event(1, "zraft", node, boot, seq, at_ms, 1, "leader", "hook", {"state": "output", "line": "x", **data})
+    return Event(
+        1, "zraft", node, boot, seq, at_ms, 1, "leader", "hook", whole("hook", {"state": "output", "line": "x", **data})
+    )
 
 
 def advance(position, events, now_ms=0, **options):
@@ -62,9 +69,9 @@ def test_full_memory_needs_no_note_if_it_has_the_wanted_lines():
 
 def test_busy_store_displaces_no_line_and_an_older_node_gets_a_note():
     node = Publisher("zraft", "a", 1, lambda: 1, lambda event: None)
-    node.publish("hook", state="output", line="hello")
+    node.publish(HookEvent(**whole("hook", {"state": "output", "line": "hello"})))
     for index in range(RECENT_MAX):
-        node.publish("entry", index=index)
+        node.publish(EntryEvent(**whole("entry", {"index": index})))
     assert len(Output({"a": list(node.recent(RECENT_MAX, only_hooks=True))}, []).lines) == 1
     (note,) = notes(Output({"a": list(node.recent(RECENT_MAX))}, []), [], wants_more=False)
     assert "older lines of a" in note and "zraft cluster logs --scripts" in note

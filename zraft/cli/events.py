@@ -16,7 +16,8 @@ from zraft.client.transport.status import refreshed
 from zraft.cluster.localrecords import LocalRecords
 from zraft.config.secret import keyring_of
 from zraft.errors import ConfigError, Unavailable
-from zraft.wire.events import RECORDED, Event, in_order_of_time
+from zraft.wire.event_reading import in_order_of_time
+from zraft.wire.events import RECORDED, Event
 
 app = typer.Typer(add_completion=False)
 

@@ -6,10 +6,10 @@ these files have the candidacies that were lost, or whose winner could commit no
 events found, not on the order of the answers.
 """
 
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable
 from concurrent.futures import Future
 from contextlib import suppress
-from typing import Any, TypeVar
+from typing import TypeVar
 
 import msgspec
 
@@ -22,7 +22,9 @@ from zraft.errors import InvalidRequest, Unavailable
 from zraft.machines.history import commands
 from zraft.machines.history.commands import Elections, Leaders, Leadership
 from zraft.raft.types import NodeId, Term
-from zraft.wire.events import CHECK_OUTPUT, RECORDED, Event, in_order_of_time
+from zraft.wire.event_reading import decoded_in_order
+from zraft.wire.event_types import HookEvent, HookState
+from zraft.wire.events import RECORDED, Event
 from zraft.wire.requests import From
 
 Election = ElectionRecord
@@ -221,7 +223,7 @@ def _check_term(term: object) -> None:
 
 # -- runs of hooks -----------------------------------------------------------------------------------------------------
 
-_FINAL_STATES = frozenset(("ended", "killed", "failed", "skipped"))
+_FINAL_STATES = frozenset((HookState.ENDED, HookState.KILLED, HookState.FAILED, HookState.SKIPPED))
 
 
 class HookRun(msgspec.Struct):
@@ -256,16 +258,14 @@ def hook_runs(events: Iterable[Event]) -> list[HookRun]:
     """
     runs: dict[tuple[NodeId, str, int], HookRun] = {}
     newest: dict[NodeId, tuple[str, HookRun]] = {}
-    for event in in_order_of_time(events):
-        data = event.data
-        state, seq = data.get("state"), data.get("seq")
-        if event.kind != "hook" or not isinstance(seq, int) or state not in (*_FINAL_STATES, "started"):
+    for event, body in decoded_in_order(events):
+        if not isinstance(body, HookEvent) or body.state not in (*_FINAL_STATES, HookState.STARTED):
             continue
-        process = str(data.get("life", event.boot_id))
-        fresh = HookRun(event.node, seq, str(data.get("event", "")), int(data.get("term", 0)))
-        run = runs.setdefault((event.node, process, seq), fresh)
-        _update(run, state, data, int(data.get("at_ms", event.wall_ms)))
-        if state == "started":
+        process = body.life or event.boot_id
+        fresh = HookRun(event.node, body.seq, body.event, body.term)
+        run = runs.setdefault((event.node, process, body.seq), fresh)
+        _update(run, body, event.wall_ms if body.at_ms is None else body.at_ms)
+        if body.state == HookState.STARTED:
             earlier_process, earlier = newest.get(event.node, (process, run))
             if earlier_process != process and earlier.ended is None:
                 earlier.reason = "end_unknown"
@@ -273,14 +273,15 @@ def hook_runs(events: Iterable[Event]) -> list[HookRun]:
     return list(runs.values())
 
 
-def _update(run: HookRun, state: str, data: Mapping[str, Any], at_ms: int) -> None:
-    if state == "started":
+def _update(run: HookRun, report: HookEvent, at_ms: int) -> None:
+    if report.state == HookState.STARTED:
         run.started = at_ms
         return
     run.ended = at_ms
-    run.exit_code, run.signal, run.reason = data.get("exit_code"), data.get("signal"), data.get("reason")
-    run.output = str(data.get("output", ""))
-    if data.get(CHECK_OUTPUT):
-        run.output = f"health check: {data[CHECK_OUTPUT]}"
-    if run.started is None and state in ("ended", "killed") and "duration_ms" in data:
-        run.started = at_ms - int(data["duration_ms"])
+    run.exit_code = report.exit_code
+    run.signal = report.signal
+    run.reason = report.reason
+    run.output = f"health check: {report.check_output}" if report.check_output else report.output
+    has_run = report.state in (HookState.ENDED, HookState.KILLED)
+    if run.started is None and has_run and report.duration_ms is not None:
+        run.started = at_ms - report.duration_ms

@@ -8,7 +8,8 @@ from math import inf
 
 import msgspec
 
-from zraft.client.transport.status import elected, read_status
+from zraft.client.transport.status import elected
+from zraft.monitor.feed_events import OwnBody, feed_body
 from zraft.monitor.timeline import (
     CLUSTER,
     LEADERLESS_MS,
@@ -21,7 +22,11 @@ from zraft.monitor.timeline import (
 from zraft.raft.types import NodeId
 from zraft.supervisor.status import ready_line
 from zraft.wire import splitbrain
-from zraft.wire.events import Event, happened_ms
+from zraft.wire.event_reading import Decoded, happened_ms, is_output
+from zraft.wire.event_types import (
+    HookEvent,
+)
+from zraft.wire.events import Event
 from zraft.wire.requests import Status
 from zraft.wire.sides import split_brain
 
@@ -40,7 +45,7 @@ class Chronicle:
     def __init__(self, nodes: Sequence[NodeId], began_ms: float) -> None:
         self._nodes = nodes
         self._began_ms = began_ms
-        self._events: list[Event] = []
+        self._events: list[Decoded] = []
         self._is_stale = False
         self._known: dict[Hashable, tuple[float, Happening]] = {}
         """The lines that `_events` yield, and when each is due; never if it has been returned."""
@@ -61,18 +66,22 @@ class Chronicle:
     def add(self, event: Event, now_ms: float) -> None:
         """Take in an event."""
         self._wait_for_nodes(event, now_ms)
-        if event.kind == "hook" and not event.data.get("by_guard") and event.data.get("state") != "output":
+        body = feed_body(event)
+        if body is None or isinstance(body, OwnBody):
+            return
+        if isinstance(body, HookEvent) and not body.by_guard and not is_output(body):
             # Output from a node of 0.16 has the time at which the node read it. The end must not come before that.
-            event = msgspec.structs.replace(event, data=event.data | {"at_ms": event.wall_ms})
-        if is_relevant(event):
-            self._events.append(event)
-            self._is_stale = True
-        elif event.kind == "hook":
-            self._others.append((now_ms + SETTLE_MS, _output(event)))
-        elif event.kind == "status" and (status := read_status(event.data)) is not None:
-            self._statuses[event.node] = status
-            if not self._look_at_sides(status, event.wall_ms, now_ms) and not self._is_ready:
-                self._look_whether_ready(event.wall_ms, now_ms)
+            body = msgspec.structs.replace(body, at_ms=event.wall_ms)
+        match body:
+            case _ if is_relevant(event, body):
+                self._events.append(Decoded(event, body))
+                self._is_stale = True
+            case HookEvent():
+                self._others.append((now_ms + SETTLE_MS, _output(event, body)))
+            case Status():
+                self._statuses[event.node] = body
+                if not self._look_at_sides(body, event.wall_ms, now_ms) and not self._is_ready:
+                    self._look_whether_ready(event.wall_ms, now_ms)
 
     def take(self, now_ms: float) -> list[Happening]:
         """Return the lines that are due, oldest first."""
@@ -146,9 +155,9 @@ class Chronicle:
             yield (line.kind, line.term) if line.term else line, line
 
 
-def _output(event: Event) -> Happening:
+def _output(event: Event, printed: HookEvent) -> Happening:
     """Return a line of a script. A late one says why it stands below newer lines."""
-    text = str(event.data.get("line"))
-    if "printed_ms" in event.data:
+    text = printed.line or ""
+    if printed.printed_ms is not None:
         text += f"  (while {event.node} was down)"
-    return Happening(happened_ms(event), event.node, text)
+    return Happening(happened_ms(event, printed), event.node, text)

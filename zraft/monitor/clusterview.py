@@ -1,12 +1,16 @@
 """What is known of each node of a cluster, from its events: the rows of ``zraft monitor``."""
 
 from collections.abc import Iterable
-from typing import Any
 
 import msgspec
 
 from zraft.raft.types import NodeId, Role
+from zraft.wire.event_types import (
+    RoleEvent,
+    StoppingEvent,
+)
 from zraft.wire.events import Event
+from zraft.wire.requests import Status
 
 DOWN_AFTER_MS = 3_000
 """A node is shown as down after this long without an event. Nodes publish their status every second."""
@@ -50,28 +54,28 @@ class ClusterView:
         """Add a row for a node."""
         self._nodes.setdefault(node, _NodeView())
 
-    def update(self, event: Event, now_ms: float) -> None:
-        """Process one event, received at `now_ms`."""
+    def update(self, event: Event, body: object, now_ms: float) -> None:
+        """Process one event, received at `now_ms`. Also one without a body shows that its node is up."""
         known = self._nodes.get(event.node)
         if known is None or not known.is_current(event.boot_id):
             return
         known.seen_at = now_ms
-        if event.kind == "stopping":
-            known.stopped = True
-        elif event.kind in ("role", "status"):
-            self._update_role(event.node, known, event.data)
+        match body:
+            case StoppingEvent():
+                known.stopped = True
+            case RoleEvent() | Status():
+                self._update_role(event.node, known, body)
 
     def rows(self, now_ms: float) -> list[Row]:
         """Return the table as of `now_ms`."""
         return [self._row(name, known, now_ms) for name, known in self._nodes.items()]
 
-    def _update_role(self, node: NodeId, known: "_NodeView", data: dict[str, Any]) -> None:
-        term = _number(data, "term")
-        if term is None or (term < known.term and known.has_reported):
+    def _update_role(self, node: NodeId, known: "_NodeView", report: RoleEvent | Status) -> None:
+        if report.term < known.term and known.has_reported:
             return
-        if term < known.term:
+        if report.term < known.term:
             self._emptied.add(node)
-        known.update(term, data)
+        known.update(report)
         if 2 * len(self._emptied) > len(self._nodes):
             self._forget_leader()
         self._update_leader(node, known)
@@ -128,17 +132,9 @@ class _NodeView:
             self.has_reported = self.stopped = False
         return True
 
-    def update(self, term: int, data: dict[str, Any]) -> None:
+    def update(self, report: RoleEvent | Status) -> None:
         """Apply a role or status event."""
-        self.has_reported, self.term = True, term
-        self.role, self.leader = _text(data, "role"), _text(data, "leader")
-
-
-def _number(data: dict[str, Any], key: str) -> int | None:
-    value = data.get(key)
-    return value if isinstance(value, int) and value >= 0 else None
-
-
-def _text(data: dict[str, Any], key: str) -> str | None:
-    value = data.get(key)
-    return value if isinstance(value, str) else None
+        self.has_reported = True
+        self.term = report.term
+        self.role = report.role
+        self.leader = report.leader

@@ -10,6 +10,7 @@ from queue import Empty, SimpleQueue
 from threading import Thread
 from typing import Any, NamedTuple, Protocol
 
+import msgspec
 import zmq
 
 from zraft.client.observe.eventlog import completed, read_past
@@ -19,6 +20,7 @@ from zraft.config import Config
 from zraft.config.secret import keyring_of
 from zraft.errors import ClusterReplaced
 from zraft.monitor.clusterfile import ClusterFile
+from zraft.monitor.feed_events import OWN_KIND_OF, GoneEvent, OwnBody, SupervisorEvent, feed_body
 from zraft.monitor.logfeed import LogFeed
 from zraft.monitor.timeline import KINDS, is_relevant
 from zraft.raft.types import Index, NodeId
@@ -192,14 +194,14 @@ class LiveFeed:
         """Return an event for each node whose connection has broken."""
         before = self._connected
         self._connected = self._sources.connected
-        return [self._own_event("gone", {}, wall_ms, node=node) for node in sorted(before - self._connected)]
+        return [self._own_event(GoneEvent(), wall_ms, node=node) for node in sorted(before - self._connected)]
 
     def _misdirected(self, wall_ms: int) -> list[Event]:
         """Return an event for each node at whose address another one has begun to answer."""
         before = self._reached
         self._reached = self._sources.misdirected
         news = sorted(self._reached.items() - before.items())
-        return [self._own_event("gone", {"reached": other}, wall_ms, node=node) for node, other in news]
+        return [self._own_event(GoneEvent(reached=other), wall_ms, node=node) for node, other in news]
 
     def _supervisor(self, now_ms: float, wall_ms: int) -> list[Event]:
         """Return an event if the supervisor has begun or ended: without it, no node is started again."""
@@ -210,9 +212,9 @@ class LiveFeed:
         self._has_supervisor = listens(self._config.supervisor.control)
         if before is self._has_supervisor:
             return []
-        return [self._own_event("supervisor", {"runs": self._has_supervisor}, wall_ms, seq=wall_ms)]
+        return [self._own_event(SupervisorEvent(runs=self._has_supervisor), wall_ms, seq=wall_ms)]
 
-    def _own_event(self, kind: str, data: dict[str, Any], wall_ms: int, *, node: NodeId = "", seq: int = 0) -> Event:
+    def _own_event(self, body: OwnBody, wall_ms: int, *, node: NodeId = "", seq: int = 0) -> Event:
         """Return an event for something that the monitor has seen itself, since no node can publish it."""
         return Event(
             v=1,
@@ -223,8 +225,8 @@ class LiveFeed:
             wall_ms=wall_ms,
             term=0,
             role=None,
-            kind=kind,
-            data=data,
+            kind=OWN_KIND_OF[type(body)],
+            data=msgspec.to_builtins(body),
         )
 
     def _take_past(self) -> list[Event]:
@@ -261,5 +263,5 @@ class LiveFeed:
         for event in completed(
             past=past, records=LocalRecords(self._config), nodes=endpoints, kinds=PAST_KINDS, since_ms=since_ms
         ).events():
-            if is_relevant(event) or event.kind == "vote":
+            if event.kind == "vote" or is_relevant(event, feed_body(event)):
                 yield redacted(event)  # A gateway may show its page to anybody.

@@ -12,7 +12,8 @@ from zraft.client.transport.keptchannels import Kept
 from zraft.client.transport.status import ask_nodes, grown, read_status
 from zraft.config import Config
 from zraft.errors import ZraftError
-from zraft.monitor.logs import AROUND, LOGS, NEWEST, LogPart
+from zraft.monitor.feed_events import LOGS, LogPart
+from zraft.monitor.logs import AROUND, NEWEST
 from zraft.raft.types import Index, NodeId
 from zraft.wire.events import Event
 from zraft.wire.requests import EntryView, Status, StatusRequest

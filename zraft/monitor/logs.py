@@ -7,18 +7,14 @@ from collections import deque
 from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 
-import msgspec
-
+from zraft.monitor.feed_events import LogPart
 from zraft.monitor.noderow import NodeRow
 from zraft.monitor.timeline import Happening
 from zraft.raft.types import Index, NodeId, Term
 from zraft.text import one_line
-from zraft.wire.decoding import convert
 from zraft.wire.events import Event
 from zraft.wire.requests import EntryView
 
-LOGS = "logs"
-"""The kind of the events; their data is a `LogPart`."""
 NEWEST, AROUND = 24, 2
 """How many entries are read at the end of a log, and how many up to each older index of interest."""
 FOCI_MAX = 4
@@ -26,17 +22,6 @@ FOCI_MAX = 4
 MARKED_MS = 10_000
 """For how long a replaced entry is marked, and stays in view."""
 HAPPENED_MAX = 100
-
-
-class LogPart(msgspec.Struct, frozen=True):
-    """What one node has said of its log."""
-
-    last_index: Index = 0
-    term: Term = 0
-    """The current term of the node."""
-    entries: list[EntryView] = []
-    refusal: str = ""
-    """Why the node does not show its log."""
 
 
 class Box(NamedTuple):
@@ -122,10 +107,10 @@ class LogTable:
         self._logs: dict[NodeId, _Log] = {}
         self.happened: deque[Happening] = deque(maxlen=HAPPENED_MAX)
 
-    def add(self, event: Event, now_ms: float) -> None:
-        """Take in an event of the kind `LOGS`."""
+    def add(self, event: Event, part: LogPart, now_ms: float) -> None:
+        """Take in the answer of the event's node."""
         log = self._logs.setdefault(event.node, _Log())
-        log.part = part = convert(event.data, LogPart)
+        log.part = part
         seen = {entry.index: entry for entry in part.entries}
         lost = {index: term for index, term in log.open.items() if index in seen and seen[index].term != term}
         if lost:

@@ -9,19 +9,30 @@ from typing import NamedTuple
 
 import msgspec
 
-from zraft.client.history import hook_runs
 from zraft.client.observe.elections import ElectionRecord, merged_elections
 from zraft.client.observe.findings import Level, Verdict
-from zraft.client.observe.leaderperiods import leader_periods
+from zraft.client.observe.leaderperiods import LeaderPeriod, judged_periods
 from zraft.client.observe.verdict import ProcessState, groups_of, judge
-from zraft.client.transport.status import newest, read_status
+from zraft.client.transport.status import newest
 from zraft.monitor.clusterview import ClusterView, Row
-from zraft.monitor.logs import LOGS, LogGrid, LogTable
+from zraft.monitor.feed_events import OWN_TYPES, FeedBody, GoneEvent, LogPart, SupervisorEvent, feed_body
+from zraft.monitor.logs import LogGrid, LogTable
 from zraft.monitor.noderow import Cluster, NodeRow, Seen, node_row
 from zraft.monitor.tails import Lines, Tails
 from zraft.monitor.timeline import Happening, happenings, is_relevant
 from zraft.raft.types import NodeId, Role
 from zraft.supervisor.processlog import LOST
+from zraft.wire.event_reading import Decoded
+from zraft.wire.event_types import (
+    CandidacyEvent,
+    FaultEvent,
+    HookEvent,
+    HookState,
+    MembershipEvent,
+    ProcessEvent,
+    RoleEvent,
+    VoteEvent,
+)
 from zraft.wire.events import Event
 from zraft.wire.requests import Status
 from zraft.wire.scriptlease import ScriptRun
@@ -68,21 +79,21 @@ class _Kept:
     """The newest events of a kind, each once."""
 
     def __init__(self) -> None:
-        self._events: dict[tuple[NodeId, str, int], Event] = {}
+        self._events: dict[tuple[NodeId, str, int], Decoded] = {}
 
-    def add(self, event: Event) -> bool:
+    def add(self, each: Decoded) -> bool:
         """Add an event; return False if it is there already."""
-        key = event.node, event.boot_id, event.seq
+        key = each.event.node, each.event.boot_id, each.event.seq
         if key in self._events:
             return False
-        self._events[key] = event
+        self._events[key] = each
         if len(self._events) > EVENTS_MAX:
-            oldest = sorted(self._events.items(), key=lambda item: item[1].wall_ms)[: EVENTS_MAX // 4]
+            oldest = sorted(self._events.items(), key=lambda item: item[1].event.wall_ms)[: EVENTS_MAX // 4]
             for old, _ in oldest:
                 del self._events[old]
         return True
 
-    def all(self) -> list[Event]:
+    def all(self) -> list[Decoded]:
         """Return the events, in any order."""
         return list(self._events.values())
 
@@ -144,54 +155,75 @@ class MonitorModel:
 
         With `is_past` it only tells what happened, and nothing of the present state.
         """
-        if event.kind == "membership" and event.data.get("index", 0) > self._members_index:
-            self._members_index = event.data["index"]
-            self._members = (*event.data.get("voters", ()), *event.data.get("learners", ()))
-        if event.kind == "supervisor":
-            self._is_supervised = self._has_supervisor = event.data.get("runs") is True
-        elif event.kind == LOGS:
-            self._logs.add(event, now_ms)
-        elif event.kind == "gone":
-            self._gone[event.node] = str(event.data.get("reached", self._gone.get(event.node, "")))
-        elif is_past:
-            pass  # It says nothing of the present.
-        elif event.kind == "process":
-            what, before = str(event.data.get("what")), self._processes.get(event.node, ProcessState("running"))
-            reason = before.reason if what == "started" else str(event.data.get("reason", ""))
-            restarts = event.data.get("planned") or (what == "started" and before.state == "restarting")
-            self._processes[event.node] = ProcessState(
-                "restarting" if restarts else _PROCESS_STATES.get(what, what), reason
-            )
-            self._processes_at[event.node] = event.wall_ms
-            if not self._counts_silence:
-                self._follow_recorded_process(event.node, what, reason)
-        else:
-            self._gone.pop(event.node, None)
-            if event.wall_ms > self._processes_at.get(event.node, event.wall_ms):
-                self._processes.pop(event.node, None)  # It was started without the supervisor.
-            self._view.update(event, now_ms)
-            self._update_status(event, now_ms)
-            if not self._counts_silence and (run := _script_run(event)) is not None:
-                self._scripts[event.node] = now_ms, run
-        self._keep(event, is_past=is_past)
+        self.add_decoded(event, feed_body(event), now_ms, is_past=is_past)
 
-    def _keep(self, event: Event, *, is_past: bool) -> None:
+    def add_decoded(self, event: Event, body: FeedBody | None, now_ms: float, *, is_past: bool = False) -> None:
+        """Do the same as `add`, for a caller that has the event's body already."""
+        match body:
+            case SupervisorEvent():
+                self._is_supervised = body.runs
+                self._has_supervisor = body.runs
+            case LogPart():
+                self._logs.add(event, body, now_ms)
+            case GoneEvent():
+                self._gone[event.node] = body.reached or self._gone.get(event.node, "")
+            case ProcessEvent():
+                if not is_past:
+                    self._update_process(event, body)
+                self._keep(Decoded(event, body), is_past=is_past)
+            case None:
+                is_from_node = event.kind != "process" and event.kind not in OWN_TYPES
+                if is_from_node and not is_past:  # Whatever it says, it shows that the node is up.
+                    self._update_node(event, body, now_ms)
+            case _:
+                if not is_past:
+                    self._update_node(event, body, now_ms)
+                self._keep(Decoded(event, body), is_past=is_past)
+
+    def _update_process(self, event: Event, change: ProcessEvent) -> None:
+        before = self._processes.get(event.node, ProcessState("running"))
+        has_started = change.what == "started"
+        reason = before.reason if has_started else change.reason or ""
+        restarts = change.planned or (has_started and before.state == "restarting")
+        state = "restarting" if restarts else _PROCESS_STATES.get(change.what, change.what)
+        self._processes[event.node] = ProcessState(state, reason)
+        self._processes_at[event.node] = event.wall_ms
+        if not self._counts_silence:
+            self._follow_recorded_process(event.node, change.what, reason)
+
+    def _update_node(self, event: Event, body: FeedBody | None, now_ms: float) -> None:
+        self._gone.pop(event.node, None)
+        if event.wall_ms > self._processes_at.get(event.node, event.wall_ms):
+            self._processes.pop(event.node, None)  # It was started without the supervisor.
+        self._view.update(event, body, now_ms)
+        self._update_status(event.node, body, now_ms)
+        if not self._counts_silence and isinstance(body, HookEvent) and (run := _script_run(body)) is not None:
+            self._scripts[event.node] = now_ms, run
+
+    def _keep(self, each: Decoded, *, is_past: bool) -> None:
         """Keep an event for the lists that show it."""
+        event, body = each
+        if isinstance(body, MembershipEvent) and body.index > self._members_index:
+            self._members_index = body.index
+            self._members = (*body.voters, *body.learners)
         if not is_past and (not self._only or event.node in self._only):
-            self._tails.add(event)
-        if event.kind in ("vote", "candidacy"):
-            self._votes.add(event)
-        if is_relevant(event) and self._events.add(event):
+            self._tails.add(each)
+        if isinstance(body, VoteEvent | CandidacyEvent):
+            self._votes.add(each)
+        if is_relevant(event, body) and self._events.add(each):
             self._happened = None
+
+    def leader_periods(self) -> list[LeaderPeriod]:
+        """Return when each leader led, oldest first."""
+        return [each.period for each in judged_periods([], self._events.all())]
 
     def scene(self, now_ms: float, wall_ms: int) -> Scene:
         """Return what to show at `now_ms`."""
         rows = {row.node: row for row in self._view.rows(now_ms)}
         statuses = {name: self._status(name, rows[name], now_ms) for name in self._nodes}
         if self._happened is None:
-            events = self._events.all()
-            self._happened = happenings(events)
-            periods = leader_periods([], events)
+            self._happened = happenings(self._events.all())
+            periods = self.leader_periods()
             self._leader_before = periods[-2].node if len(periods) > 1 else None
             self._last_led_ms = periods[-1].to_ms if periods else None
         verdict = self._judge(statuses, now_ms, wall_ms)
@@ -216,7 +248,7 @@ class MonitorModel:
             verdict,
             nodes,
             sorted([*happened, *self._logs.happened], key=lambda each: each.at_ms) if self._logs.happened else happened,
-            merged_elections([], self._votes.all()),
+            merged_elections([], (each.event for each in self._votes.all())),
             [list(group) for group in cluster.groups],
             chosen,
             cluster.voter_count.voters.majority,
@@ -251,20 +283,21 @@ class MonitorModel:
 
     # -- what the nodes say --------------------------------------------------------------------------------------------
 
-    def _update_status(self, event: Event, now_ms: float) -> None:
+    def _update_status(self, node: NodeId, body: FeedBody | None, now_ms: float) -> None:
         """Keep the newest status. An event about a role changes it, because recordings of the past have no others."""
-        known = self._statuses.get(event.node)
-        if event.kind == "status":
-            known = read_status(event.data) or known
-        elif event.kind == "role":
-            age_s = (now_ms - self._told_at.get(event.node, now_ms)) / 1_000
-            known = _with_role(known or _unknown(event.node), event, age_s)
-        elif event.kind == "fault" and known is not None:
-            cut = {*event.data.get("lost_to", ()), *event.data.get("deaf_to", ())}
-            known = msgspec.structs.replace(known, cut_off_from=sorted(cut))
-        if known is None or event.kind not in ("status", "role", "fault"):
-            return
-        self._statuses[event.node], self._told_at[event.node] = known, now_ms
+        known = self._statuses.get(node)
+        match body:
+            case Status():
+                known = body
+            case RoleEvent():
+                age_s = (now_ms - self._told_at.get(node, now_ms)) / 1_000
+                known = _with_role(known or _unknown(node), body, age_s)
+            case FaultEvent() if known is not None:
+                known = msgspec.structs.replace(known, cut_off_from=sorted({*body.lost_to, *body.deaf_to}))
+            case _:
+                return
+        self._statuses[node] = known
+        self._told_at[node] = now_ms
         if known.role == Role.LEADER:
             self._last_indexes.append((now_ms, known.last_index))
 
@@ -324,24 +357,30 @@ def _unknown(name: NodeId) -> Status:
     return Status(name, "", None, 0, None, None, 1, 0, 0, 0, 0, True, 0.0, 0)
 
 
-def _with_role(status: Status, event: Event, age_s: float) -> Status:
+def _with_role(status: Status, change: RoleEvent, age_s: float) -> Status:
     """Return a status that is so old with the role that an event tells."""
-    role, term, leader = event.data.get("role"), event.data.get("term"), event.data.get("leader")
-    role_s, uptime_s = status.role_s + age_s if role == status.role else 0.0, status.uptime_s + age_s
-    return msgspec.structs.replace(status, role=role, term=term, leader=leader, role_s=role_s, uptime_s=uptime_s)
+    return msgspec.structs.replace(
+        status,
+        role=change.role,
+        term=change.term,
+        leader=change.leader,
+        role_s=status.role_s + age_s if change.role == status.role else 0.0,
+        uptime_s=status.uptime_s + age_s,
+    )
 
 
-def _script_run(event: Event) -> ScriptRun | None:
+def _script_run(run: HookEvent) -> ScriptRun | None:
     """Return what an event says of the leader script; None if it says nothing of it."""
-    run = next(iter(hook_runs([event])), None)
-    if run is None or run.event != "leader":
+    if run.event != "leader":
         return None
-    is_bundled = event.data.get("is_bundled") is True
-    if run.ended is None:
-        return ScriptRun("runs", run.term, 0, is_bundled=is_bundled)
+    if run.state == HookState.STARTED:
+        return ScriptRun("runs", run.term, 0, is_bundled=run.is_bundled)
+    if not run.is_over and run.state != HookState.SKIPPED:
+        return None
     if run.exit_code == 0:
-        return ScriptRun("done", run.term, 0, "exit code 0", is_bundled=is_bundled)
-    has_failed = run.reason == "exit" or event.data.get("state") == "failed"
+        return ScriptRun("done", run.term, 0, "exit code 0", is_bundled=run.is_bundled)
+    has_failed = run.reason == "exit" or run.state == HookState.FAILED
     how = f"killed by signal {run.signal}" if run.signal else f"exit code {run.exit_code}"
     how = "killed, since its guard died" if run.reason == "guard_died" else how
-    return ScriptRun("failed" if has_failed else "ended", run.term, 0, how, run.output)
+    output = f"health check: {run.check_output}" if run.check_output else run.output
+    return ScriptRun("failed" if has_failed else "ended", run.term, 0, how, output)

@@ -4,7 +4,12 @@ from bisect import insort
 from typing import NamedTuple
 
 from zraft.raft.types import NodeId
-from zraft.wire.events import Event, happened_ms, is_user_output
+from zraft.wire.event_reading import Decoded
+from zraft.wire.event_types import (
+    HookEvent,
+    LogEvent,
+)
+from zraft.wire.requests import Status
 
 LINES_MAX = 500
 """How many lines of scripts are kept, and how many of the log."""
@@ -13,8 +18,8 @@ LINES_MAX = 500
 class Lines(NamedTuple):
     """What `Tails` holds at one moment, oldest first."""
 
-    output: tuple[Event, ...] = ()
-    log: tuple[Event, ...] = ()
+    output: tuple[Decoded, ...] = ()
+    log: tuple[Decoded, ...] = ()
     has_scripts: bool = False
     """Whether a node is known to have a script of the user."""
 
@@ -23,36 +28,34 @@ class Tails:
     """Collects the lines from events, which may arrive in any order."""
 
     def __init__(self) -> None:
-        self._output: list[Event] = []
-        self._log: list[Event] = []
+        self._output: list[Decoded] = []
+        self._log: list[Decoded] = []
         self._is_of_user: dict[tuple[NodeId, str], bool] = {}
         """For each script of each node, whether it was the user's when the node last told of it."""
 
-    def add(self, event: Event) -> None:
+    def add(self, each: Decoded) -> None:
         """Take in an event of any kind."""
-        data = event.data
-        if event.kind == "log":
-            _keep(self._log, event)
-        elif event.kind == "status" and data.get("has_script") is not None:
-            self._is_of_user[event.node, "leader"] = data["has_script"]
-        elif event.kind == "hook":
-            self._add_hook(event)
+        match each.body:
+            case LogEvent():
+                _keep(self._log, each)
+            case Status(has_script=bool(has_script)):
+                self._is_of_user[each.event.node, "leader"] = has_script
+            case HookEvent() as run:
+                self._add_hook(each, run)
 
     def lines(self) -> Lines:
         """Return the lines that are kept."""
         return Lines(tuple(self._output), tuple(self._log), any(self._is_of_user.values()))
 
-    def _add_hook(self, event: Event) -> None:
-        data = event.data
-        is_of_user = not data.get("is_bundled")
-        if not data.get("by_guard"):  # An earlier process may have had other scripts.
-            self._is_of_user[event.node, str(data.get("event"))] = is_of_user
-        if "printed_ms" in data:  # The node logs a late line too, but publishes no `log` event for it.
-            _keep(self._log, event)
-        if is_user_output(event):
-            _keep(self._output, event)
+    def _add_hook(self, each: Decoded, run: HookEvent) -> None:
+        if not run.by_guard:  # An earlier process may have had other scripts.
+            self._is_of_user[each.event.node, run.event] = not run.is_bundled
+        if run.printed_ms is not None:  # The node logs a late line too, but publishes no `log` event for it.
+            _keep(self._log, each)
+        if run.is_user_output:
+            _keep(self._output, each)
 
 
-def _keep(events: list[Event], event: Event) -> None:
-    insort(events, event, key=happened_ms)
+def _keep(events: list[Decoded], line: Decoded) -> None:
+    insort(events, line, key=lambda each: each.happened_ms)
     del events[:-LINES_MAX]

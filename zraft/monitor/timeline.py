@@ -6,13 +6,31 @@ leader before. Lines that would repeat themselves are folded into one.
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from itertools import groupby
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
-from zraft.client.observe.leaderperiods import LeaderPeriod, leader_periods
+from zraft.client.observe.leaderperiods import LeaderPeriod, judged_periods
 from zraft.client.observe.verdict import brief, groups_of
 from zraft.config.job.definition import SHELL
+from zraft.monitor.feed_events import OwnBody, feed_body
 from zraft.raft.types import NodeId, Role, Term
 from zraft.text import one_line, spoken
+from zraft.wire.event_reading import Decoded, is_output
+from zraft.wire.event_types import (
+    CandidacyEvent,
+    DataLostEvent,
+    DifferenceEvent,
+    FaultEvent,
+    HookEvent,
+    HookState,
+    JobChange,
+    JobEvent,
+    MembershipEvent,
+    ProcessEvent,
+    RoleEvent,
+    StartedEvent,
+    StoppingEvent,
+    ViolationEvent,
+)
 from zraft.wire.events import Event
 
 CLUSTER = "--"
@@ -51,43 +69,56 @@ class Happening(NamedTuple):
     """With leads and leaderless: the term of the new leader, or of the last one."""
 
 
-def is_relevant(event: Event) -> bool:
-    """Return whether the event can change what `happenings` returns."""
-    return event.kind in KINDS and event.data.get("state") != "output"
+def is_relevant(event: Event, body: object) -> bool:
+    """Return whether an event with this body can change what `happenings` returns."""
+    return event.kind in KINDS and body is not None and not is_output(body)
 
 
-def happenings(events: Iterable[Event], *, folds: bool = True) -> list[Happening]:
+def happenings(events: Iterable[Event | Decoded], *, folds: bool = True) -> list[Happening]:
     """Return what happened, oldest first.
 
-    `events` may be in any order. `folds` merges repeated lines, which is impossible once they are printed.
+    `events` may be in any order; a caller that asks repeatedly keeps them decoded. `folds` merges repeated lines, which
+    is impossible once they are printed.
     """
-    ordered = sorted(events, key=lambda event: event.wall_ms)
-    supervised = {event.node for event in ordered if event.kind == "process"}
+    ordered = sorted(_with_bodies(events), key=lambda each: each.event.wall_ms)
+    supervised = {event.node for event, body in ordered if isinstance(body, ProcessEvent)}
     restarts, others = _split_restarts(ordered, looks_ahead=folds)
-    starts = [Happening(each.wall_ms, each.node, "started", "started") for each in others if each.kind == "started"]
+    starts = [
+        Happening(event.wall_ms, event.node, "started", "started")
+        for event, body in others
+        if isinstance(body, StartedEvent)
+    ]
     found = [
-        *_of_leaders(leader_periods([], ordered), ordered),
+        *_of_leaders([each.period for each in judged_periods([], ordered)], ordered),
         *_of_scripts(ordered),
         *_of_links(ordered),
         *_of_members(ordered),
         *(_fold_restarts(restarts) if folds else restarts),
         *(fold_starts(starts) if folds else starts),
-        *(_of_difference(event) for event in ordered if event.kind == "difference"),
-        *(_of_stop(event) for event in ordered if event.kind == "job"),
-        *(line for event in others if (line := _of_node(event, event.node in supervised)) is not None),
+        *(_of_difference(event, body) for event, body in ordered if isinstance(body, DifferenceEvent)),
+        *(_of_stop(event, body) for event, body in ordered if isinstance(body, JobEvent)),
+        *(line for each in others if (line := _of_node(each, each.event.node in supervised)) is not None),
     ]
     found.sort(key=lambda each: each.at_ms)
     return _fold(found) if folds else found
 
 
+def _with_bodies(events: Iterable[Event | Decoded]) -> Iterator[Decoded]:
+    for each in events:
+        if isinstance(each, Decoded):
+            yield each
+        elif (body := feed_body(each)) is not None and not isinstance(body, OwnBody):
+            yield Decoded(each, body)
+
+
 # -- leaders -----------------------------------------------------------------------------------------------------------
 
 
-def _of_leaders(periods: Sequence[LeaderPeriod], events: Iterable[Event]) -> Iterator[Happening]:
+def _of_leaders(periods: Sequence[LeaderPeriod], events: Iterable[Decoded]) -> Iterator[Happening]:
     votes = {
-        event.data["term"]: " ".join(event.data.get("votes_for", ()))
-        for event in events
-        if event.kind == "candidacy" and event.data.get("outcome") == "won"
+        body.term: " ".join(body.votes_for)
+        for _, body in events
+        if isinstance(body, CandidacyEvent) and body.outcome == "won"
     }
     before: LeaderPeriod | None = None
     for period in periods:
@@ -113,76 +144,74 @@ def _no_leader(after: LeaderPeriod) -> Happening:
 # -- scripts -----------------------------------------------------------------------------------------------------------
 
 
-def _of_scripts(events: Iterable[Event]) -> Iterator[Happening]:
+def _of_scripts(events: Iterable[Decoded]) -> Iterator[Happening]:
     """Yield the ends of users' leader scripts, the starts of those that run for longer, and the failures of others."""
-    running: dict[tuple[NodeId, str, int], Event] = {}
-    for event in events:
-        data = event.data
-        if event.kind != "hook" or data.get("event") not in ("leader", "follower", "stop"):
+    running: dict[tuple[NodeId, str, int], Happening] = {}
+    for event, run in events:
+        if not isinstance(run, HookEvent) or run.event not in ("leader", "follower", "stop"):
             continue
-        if data["event"] != "leader" or data.get("is_bundled"):
-            if data.get("exit_code") != 0 and (text := _script_end(data)) is not None:
-                yield Happening(_at(event), event.node, text, is_bad=True)
+        # The event can be later than what it reports, if a later process of the node publishes it.
+        at_ms = event.wall_ms if run.at_ms is None else run.at_ms
+        is_bad = run.exit_code != 0
+        if run.event != "leader" or run.is_bundled:
+            if is_bad and (text := _script_end(run)) is not None:
+                yield Happening(at_ms, event.node, text, is_bad=True)
             continue
-        key = event.node, str(data.get("life", event.boot_id)), int(data.get("seq", 0))
-        if data.get("state") == "started":
-            running[key] = event
+        key = event.node, run.life or event.boot_id, run.seq
+        if run.state == HookState.STARTED:
+            running[key] = Happening(at_ms, event.node, "leader script runs", "runs")
             continue
         begun = running.pop(key, None)
-        if begun is not None and _at(event) - _at(begun) >= QUICK_MS:
-            yield Happening(_at(begun), event.node, "leader script runs", "runs")
-        if (text := _script_end(data)) is not None:
-            is_bad = data.get("exit_code") != 0
-            yield Happening(_at(event), event.node, text, "failed" if is_bad else "", is_bad)
-    for event in running.values():
-        yield Happening(_at(event), event.node, "leader script runs", "runs")
+        if begun is not None and at_ms - begun.at_ms >= QUICK_MS:
+            yield begun
+        if (text := _script_end(run)) is not None:
+            yield Happening(at_ms, event.node, text, "failed" if is_bad else "", is_bad)
+    yield from running.values()
 
 
-def _of_stop(event: Event) -> Happening:
-    if event.data.get("what") != "stopped":
-        return Happening(event.wall_ms, CLUSTER, f"job {event.data.get('what', 'started')} by command")
-    reason = f": {event.data['reason']}" if event.data.get("reason") else ""
+def _of_stop(event: Event, change: JobEvent) -> Happening:
+    if change.what != JobChange.STOPPED:
+        return Happening(event.wall_ms, CLUSTER, f"job {change.what} by command")
+    reason = f": {change.reason}" if change.reason else ""
     return Happening(event.wall_ms, CLUSTER, one_line(f"JOB STOPPED by command{reason}"))
 
 
-def _script_end(data: dict[str, Any]) -> str | None:
+def _script_end(run: HookEvent) -> str | None:
     """Return how a script ended; None if it was ended because the node no longer leads."""
-    script = f"{data.get('event')} script"
-    file = data.get("hook")
-    program = f" ({file})" if file and file != SHELL[0] else ""
-    match data.get("state"):
-        case "ended" if data.get("exit_code") == 0:
+    script = f"{run.event} script"
+    program = f" ({run.hook})" if run.hook and run.hook != SHELL[0] else ""
+    match run:
+        case HookEvent(state=HookState.ENDED, exit_code=0):
             return f"{script} succeeded"
-        case "ended":
-            how = f"signal {data['signal']}" if data.get("signal") else f"exit code {data.get('exit_code')}"
+        case HookEvent(state=HookState.ENDED):
+            how = f"signal {run.signal}" if run.signal else f"exit code {run.exit_code}"
             return f"{script} FAILED: {how}{program}"
-        case "failed":
-            return f"{script} FAILED: cannot be run: {data.get('reason')}"
-        case "killed" if data.get("reason") in ("timeout", "keeper_died", "guard_died"):
-            return f"{script} FAILED: {str(data['reason']).replace('_', ' ')}{program}"
+        case HookEvent(state=HookState.FAILED):
+            return f"{script} FAILED: cannot be run: {run.reason}"
+        case HookEvent(state=HookState.KILLED, reason="timeout" | "keeper_died" | "guard_died" as reason):
+            return f"{script} FAILED: {reason.replace('_', ' ')}{program}"
     return None
-
-
-def _at(event: Event) -> int:
-    """Return when something happened to a script. The event can be later, if a later process of the node reports it."""
-    return int(event.data.get("at_ms", event.wall_ms))
 
 
 # -- links and members -------------------------------------------------------------------------------------------------
 
 
-def _of_links(events: Iterable[Event]) -> Iterator[Happening]:
+def _of_links(events: Iterable[Decoded]) -> Iterator[Happening]:
     """Yield the cuts that tests make in the network. All nodes report each one within a moment."""
     lost: dict[NodeId, frozenset[NodeId]] = {}
     last: Happening | None = None
-    for event in events:
-        if event.kind == "membership" and not event.data.get("outgoing"):
-            members = {*event.data.get("voters", ()), *event.data.get("learners", ())}
-            lost = {node: others & members for node, others in lost.items() if node in members}
-        if event.kind != "fault" and not (event.kind == "started" and lost.get(event.node)):  # A start heals.
-            continue
-        # A link that is cut in one direction is as useless as one that is cut in both.
-        lost[event.node] = frozenset(event.data.get("lost_to", ())) | frozenset(event.data.get("deaf_to", ()))
+    for event, body in events:
+        match body:
+            case MembershipEvent() if not body.outgoing:
+                members = {*body.voters, *body.learners}
+                lost = {node: others & members for node, others in lost.items() if node in members}
+                continue
+            case FaultEvent():  # A link that is cut in one direction is as useless as one that is cut in both.
+                lost[event.node] = frozenset((*body.lost_to, *body.deaf_to))
+            case StartedEvent() if lost.get(event.node):  # A start heals.
+                lost[event.node] = frozenset()
+            case _:
+                continue
         fresh = Happening(event.wall_ms, CLUSTER, _cut_text(lost), is_bad=any(lost.values()))
         if last is not None and event.wall_ms - last.at_ms >= QUICK_MS:
             yield last
@@ -202,14 +231,15 @@ def _cut_text(lost: Mapping[NodeId, frozenset[NodeId]]) -> str:
     return f"NETWORK CUT for a test: {' | '.join(map(' '.join, groups))} (zraft cluster heal)"
 
 
-def _of_members(events: Iterable[Event]) -> Iterator[Happening]:
+def _of_members(events: Iterable[Decoded]) -> Iterator[Happening]:
     """Yield the changes of the voters. Each node reports each one."""
     voters: tuple[NodeId, ...] = ()
     newest = 0
-    for event in events:
-        if event.kind != "membership" or event.data.get("index", 0) <= newest or event.data.get("outgoing"):
+    for event, body in events:
+        if not isinstance(body, MembershipEvent) or body.index <= newest or body.outgoing:
             continue
-        newest, now = event.data["index"], tuple(event.data.get("voters", ()))
+        newest = body.index
+        now = body.voters
         if voters and set(now) != set(voters):
             changes = [f"{node} joined" for node in now if node not in voters]
             changes += [f"{node} was removed" for node in voters if node not in now]
@@ -224,58 +254,66 @@ def _of_members(events: Iterable[Event]) -> Iterator[Happening]:
 # -- nodes -------------------------------------------------------------------------------------------------------------
 
 
-def _of_node(event: Event, is_supervised: bool) -> Happening | None:
+def _of_node(each: Decoded, is_supervised: bool) -> Happening | None:
     """Return the line for an event that concerns one node alone; None if it needs none."""
-    data = event.data
-    reason = str(data.get("reason", ""))
-    match event.kind:
-        case "stopping" if not is_supervised:
-            return Happening(event.wall_ms, event.node, f"stops: {reason}", is_bad=True)
-        case "role" if data.get("prev_role") == Role.LEADER and reason == "quorum_lost":
+    event, body = each
+    match body:
+        case StoppingEvent() if not is_supervised:
+            return Happening(event.wall_ms, event.node, f"stops: {body.reason}", is_bad=True)
+        case RoleEvent(prev_role=Role.LEADER, reason="quorum_lost"):
             return Happening(event.wall_ms, event.node, "no longer leads: no majority answered", is_bad=True)
-        case "data_lost" if data.get("node") == event.node:
+        case DataLostEvent(node=event.node):
             return Happening(
                 event.wall_ms, event.node, f"HAS LOST ITS DATA: zraft member replace {event.node}", is_bad=True
             )
-        case "violation":
-            return Happening(event.wall_ms, CLUSTER, f"BROKEN GUARANTEE: {data.get('text')}", is_bad=True)
-        case "process":
-            return _of_process(event, str(data.get("what")), reason)
+        case ViolationEvent():
+            return Happening(event.wall_ms, CLUSTER, f"BROKEN GUARANTEE: {body.text}", is_bad=True)
+        case ProcessEvent():
+            return _of_process(event, body.what, body.reason or "")
     return None
 
 
-def _split_restarts(events: Sequence[Event], *, looks_ahead: bool) -> tuple[list[Happening], list[Event]]:
+def _split_restarts(events: Sequence[Decoded], *, looks_ahead: bool) -> tuple[list[Happening], list[Decoded]]:
     """Return one line for each planned restart, and the events that belong to none.
 
     The supervisor marks the restarts that it was asked for. With `looks_ahead`, a clean stop that a start follows is
     a restart too.
     """
-    stops: dict[NodeId, list[Event]] = {}
-    restarts: list[list[Event]] = []
-    for event in events:
+    stops: dict[NodeId, list[Decoded]] = {}
+    restarts: list[list[Decoded]] = []
+    for each in events:
+        event, body = each
         stop = stops.get(event.node)
-        if event.kind == "started" and stop:
-            del stops[event.node]
-            is_stop_order = any(each.data.get("what") == "stopped" for each in stop)
-            if event.wall_ms - stop[0].wall_ms < (TOGETHER_MS if is_stop_order else RESTART_MS):
-                restarts.append([*stop, event])
-        elif event.kind == "process" and event.data.get("what") == "started":
-            continue
-        elif event.data.get("planned") and (looks_ahead or event.kind == "process"):
-            stops.setdefault(event.node, []).append(event)
-        elif event.kind == "process" and stop and event.data.get("what") == "stopped":
-            stop.append(event)
-        elif event.kind == "process" and stop:  # The node has failed on its way.
-            restarts.append(stops.pop(event.node))
+        match body:
+            case StartedEvent() if stop:
+                del stops[event.node]
+                is_stop_order = any(map(_is_stop_order, stop))
+                if event.wall_ms - stop[0].event.wall_ms < (TOGETHER_MS if is_stop_order else RESTART_MS):
+                    restarts.append([*stop, each])
+            case ProcessEvent(what="started"):
+                continue
+            case ProcessEvent(planned=True):
+                stops.setdefault(event.node, []).append(each)
+            case StoppingEvent(planned=True) if looks_ahead:
+                stops.setdefault(event.node, []).append(each)
+            case ProcessEvent(what="stopped") if stop:
+                stop.append(each)
+            case ProcessEvent() if stop:  # The node has failed on its way.
+                restarts.append(stops.pop(event.node))
     restarts += stops.values()
-    restarts = [each for each in restarts if any(one.kind == "started" or _is_restart_order(one) for one in each)]
-    used = {id(event) for each in restarts for event in each}
-    lines = [Happening(each[0].wall_ms, each[0].node, "restarted", "restarted") for each in restarts]
-    return sorted(lines), [event for event in events if id(event) not in used]
+    restarts = [steps for steps in restarts if any(map(_shows_restart, steps))]
+    used = {id(each) for steps in restarts for each in steps}
+    lines = [Happening(first.event.wall_ms, first.event.node, "restarted", "restarted") for first, *_ in restarts]
+    return sorted(lines), [each for each in events if id(each) not in used]
 
 
-def _is_restart_order(event: Event) -> bool:
-    return event.kind == "process" and event.data.get("planned") is True
+def _is_stop_order(each: Decoded) -> bool:
+    return isinstance(each.body, ProcessEvent) and each.body.what == "stopped"
+
+
+def _shows_restart(each: Decoded) -> bool:
+    is_restart_order = isinstance(each.body, ProcessEvent) and each.body.planned
+    return is_restart_order or isinstance(each.body, StartedEvent)
 
 
 def _fold_restarts(lines: Sequence[Happening]) -> Iterator[Happening]:
@@ -295,10 +333,10 @@ def _fold_restarts(lines: Sequence[Happening]) -> Iterator[Happening]:
         yield first._replace(node=CLUSTER, text=f"{nodes} restarted") if more else first
 
 
-def _of_difference(event: Event) -> Happening:
-    if event.data.get("what") == "ended":
-        return Happening(event.wall_ms, event.node, f"agrees again in the state machine {event.data.get('machine')}")
-    return Happening(event.wall_ms, event.node, f"DIVERGED: {event.data.get('text')}", is_bad=True)
+def _of_difference(event: Event, difference: DifferenceEvent) -> Happening:
+    if difference.what == "ended":
+        return Happening(event.wall_ms, event.node, f"agrees again in the state machine {difference.machine}")
+    return Happening(event.wall_ms, event.node, f"DIVERGED: {difference.text}", is_bad=True)
 
 
 def fold_starts(starts: Iterable[Happening]) -> Iterator[Happening]:

@@ -17,8 +17,8 @@ from typing import NamedTuple, TypeVar
 import msgspec
 
 from zraft.wire.decoding import convert
-from zraft.wire.event_types import TYPES, Body, HookEvent
-from zraft.wire.events import Event
+from zraft.wire.event_types import TYPES, Body, HookEvent, HookState, ViolationEvent
+from zraft.wire.events import RECORDED, Event
 
 Wanted = TypeVar("Wanted")
 
@@ -27,7 +27,7 @@ class Decoded(NamedTuple):
     """An event with its body."""
 
     event: Event
-    body: Body
+    body: Body | ViolationEvent
 
     @property
     def happened_ms(self) -> int:
@@ -61,3 +61,34 @@ def happened_ms(event: Event, body: object) -> int:
     if isinstance(body, HookEvent):
         return body.late_ms or body.at_ms or event.wall_ms
     return event.wall_ms
+
+
+def in_order_of_time(events: Iterable[Event]) -> list[Event]:
+    """Return the events, with each late one moved to the time at which it has happened.
+
+    The others keep their order, also if a clock was set back between them.
+    """
+    return [event for event, _ in decoded_in_order(events)]
+
+
+def decoded_in_order(events: Iterable[Event]) -> list[tuple[Event, Body | None]]:
+    """Return all events `in_order_of_time`, each with its body if it has one."""
+    ordered: list[tuple[Event, Body | None]] = []
+    for event in events:
+        body = body_of(event)
+        place = len(ordered)
+        at_ms = happened_ms(event, body)
+        while place and at_ms < happened_ms(*ordered[place - 1]) <= event.wall_ms:
+            place -= 1
+        ordered.insert(place, (event, body))
+    return ordered
+
+
+def is_output(body: object) -> bool:
+    """Return whether a body is a line of a script's output."""
+    return isinstance(body, HookEvent) and body.state == HookState.OUTPUT
+
+
+def is_recorded(event: Event) -> bool:
+    """Return whether the event belongs in the event file. The output of scripts does not, because the log has it."""
+    return event.kind in RECORDED and not is_output(body_of(event))

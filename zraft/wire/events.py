@@ -9,7 +9,7 @@ an answer.
 """
 
 from collections import deque
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
 from typing import Any, TypeVar
 
@@ -78,50 +78,11 @@ class EarlierOutput(msgspec.Struct, frozen=True):
     """Whether no earlier line is missing."""
 
 
-def is_recorded(event: Event) -> bool:
-    """Return whether the event belongs in the event file. The output of scripts does not, because the log has it."""
-    return event.kind in RECORDED and event.data.get("state") != "output"
-
-
-def is_user_output(event: Event) -> bool:
-    """Return whether the event is a line that a script of the user has printed."""
-    data = event.data
-    # With a signal, the line only says that the shell around a command has ended before the command.
-    return event.kind == "hook" and data.get("state") == "output" and not (data.get("is_bundled") or "signal" in data)
-
-
 def redacted(event: Event) -> Event:
     """Return the event as a key below the role ``read`` may see it."""
     if CHECK_OUTPUT not in event.data:
         return event
     return msgspec.structs.replace(event, data={key: each for key, each in event.data.items() if key != CHECK_OUTPUT})
-
-
-def late_ms(data: Mapping[str, Any]) -> int | None:
-    """Return when a `hook` event with this data has happened, if its node was down at that time; else None."""
-    if "printed_ms" in data:
-        return int(data["printed_ms"])
-    return data.get("at_ms") if data.get("by_guard") else None
-
-
-def happened_ms(event: Event) -> int:
-    """Return when the event has happened. What a script does while its node is down or frozen is published later."""
-    return late_ms(event.data) or event.data.get("at_ms") or event.wall_ms
-
-
-def in_order_of_time(events: Iterable[Event]) -> list[Event]:
-    """Return the events, with each late one moved to the time at which it has happened.
-
-    The others keep their order, also if a clock was set back between them.
-    """
-    ordered: list[Event] = []
-    for event in events:
-        place = len(ordered)
-        at_ms = happened_ms(event)
-        while place and at_ms < happened_ms(ordered[place - 1]) <= event.wall_ms:
-            place -= 1
-        ordered.insert(place, event)
-    return ordered
 
 
 _encode = msgspec.msgpack.Encoder().encode

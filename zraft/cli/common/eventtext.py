@@ -1,10 +1,29 @@
 """An event as one line of text or JSON, for ``zraft events`` and ``zraft monitor``."""
 
-from collections.abc import Callable
-from typing import Any
-
+from zraft.raft.types import NodeId
 from zraft.text import ascii_json, iso, one_line
-from zraft.wire.events import Event, as_json, happened_ms
+from zraft.wire.event_reading import body_of, happened_ms
+from zraft.wire.event_types import (
+    Body,
+    CandidacyEvent,
+    DataLostEvent,
+    DifferenceEvent,
+    EntryEvent,
+    HeartbeatEvent,
+    HookEvent,
+    HookState,
+    JobEvent,
+    LogEvent,
+    MembershipEvent,
+    ProcessEvent,
+    RejectedEvent,
+    RoleEvent,
+    StartedEvent,
+    StoppingEvent,
+    TransferEvent,
+    VoteEvent,
+)
+from zraft.wire.events import Event, as_json
 
 _NOT_SHOWN = frozenset(("status", "heartbeat"))
 """Kinds too frequent to print as text: a status each second, and up to hundreds of heartbeats."""
@@ -25,116 +44,116 @@ def event_as_text(event: Event, width: int = 0, *, brief: bool = False, dated: b
 
     `width` is the length of the longest node name. `brief` omits the role, which the monitor's table shows.
     """
-    moment = iso(happened_ms(event))
+    body = body_of(event)
+    moment = iso(happened_ms(event, body))
     clock = moment if dated else moment[moment.index("T") + 1 : -1]
     role = "" if brief else f"{event.role or '-':<13} "
-    term = event.data.get("term", event.term) if event.data.get("by_guard") else event.term
+    term = body.term if isinstance(body, HookEvent) and body.by_guard else event.term
     head = f"{clock} {event.node:<{width}} t{term:<3} {role}{event.kind:<8} "
-    return one_line(head + _description(event.kind, event.data))
+    return one_line(head + _description(event, body))
 
 
 # -- descriptions, by kind ---------------------------------------------------------------------------------------------
 
 
-def _description(kind: str, data: dict[str, Any]) -> str:
-    describe = _DESCRIBERS.get(kind)
-    return describe(data) if describe else " ".join(f"{key}={value}" for key, value in data.items())
-
-
-def _role(data: dict[str, Any]) -> str:
-    role, leader = data.get("role"), data.get("leader")
-    text = f"{role} in term {data.get('term')}"
-    if leader is not None and role != "leader":
-        text += f", follows {leader}"
-    about = [str(data["reason"])] if data.get("reason") else []
-    if data.get("prev_role") not in (None, role):
-        about.append(f"was {data['prev_role']}")
-    return f"{text} ({', '.join(about)})" if about else text
-
-
-def _hook(data: dict[str, Any]) -> str:
-    text = f"{data.get('event')} #{data.get('seq')} {data.get('state')}"
-    if data.get("state") == "output":
-        return f"{text}: {data.get('line')}"
-    about = [
-        f"{key} {data[key]}" for key in ("reason", "exit_code", "signal", "duration_ms") if data.get(key) is not None
-    ]
-    output = f": {data['output']}" if data.get("output") else ""
-    return (f"{text}: {', '.join(about)}" if about else text) + output + _failed_check(data)
-
-
-def _failed_check(data: dict[str, Any]) -> str:
-    if "check_failure" not in data:
-        return ""
-    output = f": {data['check_output']}" if data.get("check_output") else ""
-    return f"; health check failed ({data['check_failure']}){output}"
-
-
-def _vote(data: dict[str, Any]) -> str:
-    text = f"{'pre-vote' if data.get('pre') else 'vote'} {data.get('what')}"
-    for key, word in (("candidate", "for"), ("voter", "by"), ("term", "in term")):
-        if data.get(key) is not None:
-            text += f" {word} {data[key]}"
-    return f"{text}: {data['reason']}" if data.get("reason") else text
-
-
-def _candidacy(data: dict[str, Any]) -> str:
-    text = f"{data.get('outcome')} in term {data.get('term')}, {data.get('duration_ms')} ms after {data.get('cause')}"
-    for key, word in (("votes_for", "for"), ("votes_against", "against"), ("expected", "of")):
-        if data.get(key):
-            text += f"; {word} {_names(data[key])}"
+def _description(event: Event, body: Body | None) -> str:  # noqa: PLR0912 - one case for each kind
+    """Return what an event says. One of an unknown kind, or with invalid data, is shown as its keys and values."""
+    match body:
+        case RoleEvent():
+            text = _role(body)
+        case DifferenceEvent():
+            text = f"{body.what}: {body.text}"
+        case EntryEvent():
+            text = f"{body.index}@{body.term} {body.kind} {body.text}"
+        case LogEvent():
+            text = f"{body.level} {body.message}"
+        case HookEvent():
+            text = _hook(body)
+        case VoteEvent():
+            text = _vote(body)
+        case CandidacyEvent():
+            text = _candidacy(body)
+        case MembershipEvent():
+            text = _membership(body)
+        case TransferEvent():
+            text = _transfer(body)
+        case DataLostEvent():
+            text = f"{body.node} has lost its data"
+        case HeartbeatEvent():
+            way = "to" if body.what == "sent" else "from"
+            text = f"{body.what} {way} {body.peer}, round {body.round}"
+        case StartedEvent():
+            text = f"zraft {body.version} (pid {body.pid}), {body.entries} entries recovered"
+        case RejectedEvent():
+            text = f"{body.count} messages dropped on the {body.socket} socket; the last: {body.reason}"
+        case StoppingEvent():
+            text = body.reason
+        case ProcessEvent() | JobEvent():
+            text = f"{body.what}: {body.reason}" if body.reason else body.what
+        case _:
+            text = " ".join(f"{key}={value}" for key, value in event.data.items())
     return text
 
 
-def _membership(data: dict[str, Any]) -> str:
-    groups = ("voters", "outgoing", "learners", "registered")
-    return "; ".join(f"{group} {_names(data[group])}" for group in groups if data.get(group))
+def _role(change: RoleEvent) -> str:
+    text = f"{change.role} in term {change.term}"
+    if change.leader is not None and change.role != "leader":
+        text += f", follows {change.leader}"
+    about = [change.reason] if change.reason else []
+    if change.prev_role not in (None, change.role):
+        about.append(f"was {change.prev_role}")
+    return f"{text} ({', '.join(about)})" if about else text
 
 
-def _transfer(data: dict[str, Any]) -> str:
-    why = f" ({data['why']})" if data.get("why") else ""
-    why += _failed_check(data)
-    if "target" not in data:
-        return f"told by {data.get('leader')} to start an election{why}"
-    return f"to {data['target']}: {'target told to start an election' if data.get('done') else 'aborted'}{why}"
+def _hook(run: HookEvent) -> str:
+    text = f"{run.event} #{run.seq} {run.state}"
+    if run.state == HookState.OUTPUT:
+        return f"{text}: {run.line}"
+    details = {"reason": run.reason, "exit_code": run.exit_code, "signal": run.signal, "duration_ms": run.duration_ms}
+    about = [f"{name} {value}" for name, value in details.items() if value is not None]
+    output = f": {run.output}" if run.output else ""
+    return (f"{text}: {', '.join(about)}" if about else text) + output + _failed_check(run)
 
 
-def _heartbeat(data: dict[str, Any]) -> str:
-    way = "to" if data.get("what") == "sent" else "from"
-    return f"{data.get('what')} {way} {data.get('peer')}, round {data.get('round')}"
+def _failed_check(body: HookEvent | TransferEvent) -> str:
+    if not body.check_failure:
+        return ""
+    output = f": {body.check_output}" if body.check_output else ""
+    return f"; health check failed ({body.check_failure}){output}"
 
 
-def _started(data: dict[str, Any]) -> str:
-    return f"zraft {data.get('version')} (pid {data.get('pid')}), {data.get('entries')} entries recovered"
+def _vote(vote: VoteEvent) -> str:
+    text = f"{'pre-vote' if vote.pre else 'vote'} {vote.what}"
+    if vote.candidate is not None:
+        text += f" for {vote.candidate}"
+    text += f" in term {vote.term}"
+    return f"{text}: {vote.reason}" if vote.reason else text
 
 
-def _rejected(data: dict[str, Any]) -> str:
-    return f"{data.get('count')} messages dropped on the {data.get('socket')} socket; the last: {data.get('reason')}"
+def _candidacy(ended: CandidacyEvent) -> str:
+    text = f"{ended.outcome} in term {ended.term}, {ended.duration_ms} ms after {ended.cause}"
+    groups = {"for": ended.votes_for, "against": ended.votes_against, "of": ended.expected}
+    return "; ".join([text, *_named(groups)])
 
 
-def _what_and_why(data: dict[str, Any]) -> str:
-    return f"{data.get('what')}: {data['reason']}" if data.get("reason") else str(data.get("what"))
+def _membership(change: MembershipEvent) -> str:
+    groups = {
+        "voters": change.voters,
+        "outgoing": change.outgoing,
+        "learners": change.learners,
+        "registered": change.registered,
+    }
+    return "; ".join(_named(groups))
 
 
-def _names(value: Any) -> str:
-    return " ".join(map(str, value)) if isinstance(value, list | tuple) else str(value)
+def _transfer(transfer: TransferEvent) -> str:
+    why = f" ({transfer.why})" if transfer.why else ""
+    why += _failed_check(transfer)
+    if transfer.target is None:
+        return f"told by {transfer.leader} to start an election{why}"
+    return f"to {transfer.target}: {'target told to start an election' if transfer.done else 'aborted'}{why}"
 
 
-_DESCRIBERS: dict[str, Callable[[dict[str, Any]], str]] = {
-    "role": _role,
-    "difference": lambda data: f"{data.get('what')}: {data.get('text')}",
-    "entry": lambda data: f"{data.get('index')}@{data.get('term')} {data.get('kind')} {data.get('text')}",
-    "log": lambda data: f"{data.get('level')} {data.get('message')}",
-    "hook": _hook,
-    "vote": _vote,
-    "candidacy": _candidacy,
-    "membership": _membership,
-    "transfer": _transfer,
-    "data_lost": lambda data: f"{data.get('node')} has lost its data",
-    "heartbeat": _heartbeat,
-    "started": _started,
-    "rejected": _rejected,
-    "stopping": lambda data: str(data.get("reason", "")),
-    "process": _what_and_why,
-    "job": _what_and_why,
-}
+def _named(groups: dict[str, tuple[NodeId, ...]]) -> list[str]:
+    """Return each group that has nodes, as its name and theirs."""
+    return [f"{name} {' '.join(nodes)}" for name, nodes in groups.items() if nodes]

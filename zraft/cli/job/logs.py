@@ -18,7 +18,11 @@ from zraft.config import Config
 from zraft.job.state.jobstate import Phase, job_state
 from zraft.supervisor.output import LogLine, short_time
 from zraft.text import iso, one_line
-from zraft.wire.events import Event, happened_ms
+from zraft.wire.event_reading import body_of, happened_ms
+from zraft.wire.event_types import (
+    HookEvent,
+)
+from zraft.wire.events import Event
 
 _IN_FILES = "zraft cluster logs --scripts"
 _FOLLOW_TAIL = 20
@@ -79,7 +83,7 @@ def notes(past: Output, shown: list[Event], *, wants_more: bool) -> Iterator[str
     """Yield which lines are missing, and where they are."""
     for node in past.missing:
         yield f"{node} {_NOTICES[Change.MISSING]}"
-    since_ms = happened_ms(shown[0]) if shown and not wants_more else 0
+    since_ms = happened_ms(shown[0], body_of(shown[0])) if shown and not wants_more else 0
     if forgetful := past.forgetful(since_ms):
         yield f"older lines of {' '.join(forgetful)} may be missing; on each node's host: {_IN_FILES}"
 
@@ -95,11 +99,24 @@ def _show(item: Event | Notice, config: Config, *, as_json: bool) -> None:
 
 def line_text(event: Event, width: int) -> str:
     """Return a line of output with its time, and its node in a column of this width."""
-    line = LogLine(iso(happened_ms(event)), event.node, event.data["line"])
+    printed = _printed(event)
+    line = LogLine(iso(happened_ms(event, printed)), event.node, printed.line or "")
     return one_line(f"{short_time(line, datetime.now(UTC).date())} {line.node:<{width}} | {line.text}")
 
 
 def line_keys(event: Event) -> dict[str, Any]:
     """Return a line of output for JSON."""
-    told = {name: event.data.get(name) for name in ("event", "stream", "line")}
-    return {"time": iso(happened_ms(event)), "node": event.node, **told}
+    printed = _printed(event)
+    return {
+        "time": iso(happened_ms(event, printed)),
+        "node": event.node,
+        "event": printed.event,
+        "stream": printed.stream,
+        "line": printed.line,
+    }
+
+
+def _printed(event: Event) -> HookEvent:
+    body = body_of(event)
+    assert isinstance(body, HookEvent), "only such events are selected as lines of output"
+    return body

@@ -25,6 +25,10 @@ from zraft.job.state.jobwords import explain
 from zraft.job.state.standbys import Standby, Takeover, standbys_of
 from zraft.raft.types import NodeId
 from zraft.text import iso, one_line, spoken
+from zraft.wire.event_reading import decoded
+from zraft.wire.event_types import (
+    HookEvent,
+)
 from zraft.wire.events import Event
 from zraft.wire.jobstop import StopView
 from zraft.wire.requests import Status
@@ -125,8 +129,8 @@ def _with_past(report: Report, config: Config, statuses: Mapping[NodeId, Status 
     if all(statuses.values()):  # Otherwise, the list of nodes says who does not answer.
         for note in history.notes:
             print_note(note)
-    lines = [line for line in output.lines if line.data.get("event") == "leader"][-LAST_LINES:]
-    return report._replace(runs=history.runs, output=lines)
+    lines = [line for line, body in decoded(output.lines) if isinstance(body, HookEvent) and body.event == "leader"]
+    return report._replace(runs=history.runs, output=lines[-LAST_LINES:])
 
 
 def as_lines(report: Report) -> Iterator[str]:

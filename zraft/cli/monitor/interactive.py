@@ -14,13 +14,17 @@ from zraft.cli.monitor.controls import Controls
 from zraft.cli.monitor.layout import Look, frame
 from zraft.cli.monitor.logview import shown_columns
 from zraft.monitor.feed import Arrival, ScreenFeed
+from zraft.monitor.feed_events import LOGS, OWN_TYPES
 from zraft.monitor.logfeed import WANTED_S
-from zraft.monitor.logs import LOGS
 from zraft.monitor.model import MonitorModel, Scene
 from zraft.monitor.noderow import NodeRow
 from zraft.raft.types import NodeId
 from zraft.signals import MonitorSignals
-from zraft.wire.events import Event, happened_ms
+from zraft.wire.event_reading import body_of, happened_ms
+from zraft.wire.event_types import (
+    EntryEvent,
+)
+from zraft.wire.events import Event
 
 REDRAW_MIN_MS = 50.0
 """Shortest time between two frames; a change of role is drawn as soon as this allows."""
@@ -69,7 +73,8 @@ class MonitorApp:
         """How many of `_arrivals` the frozen screen shows; None if it is not frozen."""
         self._still: Scene | None = None
         """What the frozen screen shows."""
-        self._raw: deque[Event] = deque(maxlen=TEXTS_MAX)
+        self._raw: deque[tuple[int, Event]] = deque(maxlen=TEXTS_MAX)
+        """The events for the view of all events, each with the time at which it happened."""
         self._entries: deque[int] = deque(maxlen=TEXTS_MAX)
         """Indexes of the log entries in `_raw`. All nodes report each entry, and one line is enough."""
         self._quits = False
@@ -247,18 +252,21 @@ class MonitorApp:
 
     def _add_text(self, event: Event) -> None:
         """Keep an event for the view of all events, each once."""
-        if event.kind == "entry" and event.data.get("index") not in self._entries:
-            self._entries.append(event.data["index"])
-            self._raw.append(event)
-        elif event.kind not in ("log", "entry", "gone", "supervisor", LOGS) and is_shown(event):
-            self._raw.append(event)
+        if event.kind == "log" or event.kind in OWN_TYPES or not is_shown(event):
+            return
+        body = body_of(event)
+        if isinstance(body, EntryEvent):
+            if body.index in self._entries:
+                return
+            self._entries.append(body.index)
+        self._raw.append((happened_ms(event, body), event))
 
     def _texts(self, scene: Scene) -> list[str]:
         events: Sequence[Event] = ()
         if self._look.view == "raw":
-            events = sorted(self._raw, key=happened_ms)
+            events = [event for _, event in sorted(self._raw, key=lambda each: each[0])]
         elif self._look.view == "log" and scene.lines is not None:
-            events = scene.lines.log
+            events = [each.event for each in scene.lines.log]
         width = max(map(len, self._nodes), default=0)
         return [event_as_text(event, width, brief=True) for event in events]
 

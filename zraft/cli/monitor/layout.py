@@ -22,7 +22,11 @@ from zraft.monitor.tails import Lines
 from zraft.monitor.timeline import Happening
 from zraft.raft.types import Role
 from zraft.text import fit, one_line
-from zraft.wire.events import Event, happened_ms
+from zraft.wire.event_reading import Decoded
+from zraft.wire.event_types import (
+    HookEvent,
+    LogEvent,
+)
 
 WIDE, TALL = 100, 32
 """From so many columns and lines on, the screen shows more."""
@@ -261,14 +265,15 @@ def _pane(lines: Lines, count: int) -> list[str]:
     """Return a title and the newest `count` lines of the user's scripts, or of the log if there are no such scripts."""
     title = "OUTPUT OF YOUR SCRIPTS" if lines.has_scripts else "LOG OF THE NODES"
     events = lines.output if lines.has_scripts else lines.log
-    texts = [_pane_line(event) for event in events[-count:]] or ["  no recent lines"]
+    texts = [_pane_line(each) for each in events[-count:]] or ["  no recent lines"]
     return [f"{title} (newest last; l: more)", *texts]
 
 
-def _pane_line(event: Event) -> str:
-    data = event.data
-    text = f"{data.get('level')} {data.get('message')}" if event.kind == "log" else data.get("line")
-    return one_line(f"  {exact_clock(happened_ms(event))}  {event.node:<3} {text}")
+def _pane_line(line: Decoded) -> str:
+    event, body = line
+    assert isinstance(body, LogEvent | HookEvent), "only these kinds have lines"
+    text = f"{body.level} {body.message}" if isinstance(body, LogEvent) else body.line
+    return one_line(f"  {exact_clock(line.happened_ms)}  {event.node:<3} {text}")
 
 
 def _happened(scene: Scene, look: Look, columns: int, room: int, *, extra: Sequence[str], style: _Style) -> list[str]:

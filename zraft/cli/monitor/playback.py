@@ -16,7 +16,7 @@ from zraft.config import Config
 from zraft.config.secret import keyring_of
 from zraft.errors import NotFound
 from zraft.monitor.feed import PAST_KINDS, Arrival, ScreenFeed
-from zraft.monitor.logs import LOGS
+from zraft.monitor.feed_events import LOGS
 from zraft.monitor.model import MonitorModel
 from zraft.raft.types import NodeId
 from zraft.signals import MonitorSignals

@@ -12,7 +12,7 @@ from zraft.client.observe.subscriptions import Feed, Sources
 from zraft.config import Config
 from zraft.monitor.chronicle import Chronicle
 from zraft.monitor.clusterfile import ClusterFile
-from zraft.monitor.timeline import CLUSTER, KINDS, is_relevant
+from zraft.monitor.timeline import CLUSTER, KINDS
 from zraft.raft.types import NodeId
 from zraft.signals import MonitorSignals
 from zraft.supervisor.processlog import ProcessLogReader
@@ -62,7 +62,7 @@ class ChroniclePrinter(EventPrinter):
     kinds = (*sorted(KINDS), "status")
 
     def __init__(self, config: Config, nodes: Sequence[NodeId]) -> None:
-        super().__init__(str, is_relevant)
+        super().__init__(str, is_shown)
         self._chronicle = Chronicle(nodes, process_start_ms())
         self._width = max(len(name) for name in (*nodes, CLUSTER))
         self._processes = ProcessLogReader(config)

@@ -20,7 +20,17 @@ from zraft.client.transport.topology import Topology
 from zraft.config import Config
 from zraft.raft.types import NodeId, Term
 from zraft.text import one_line
-from zraft.wire.events import Event, happened_ms
+from zraft.wire.event_reading import Decoded, decoded
+from zraft.wire.event_types import (
+    HookEvent,
+    HookState,
+    JobChange,
+    JobEvent,
+    LogEvent,
+    ProcessEvent,
+    TransferEvent,
+)
+from zraft.wire.events import Event
 from zraft.wire.jobstop import StopView
 
 __all__ = ["Ending", "JobHistory", "JobRun", "job_runs", "last_move", "read_job_runs", "why_ended"]
@@ -132,14 +142,14 @@ def read_job_runs(
 
 def _about_holes(events: Iterable[Event]) -> list[str]:
     """Return a line about each node that could not write some of its events."""
-    holes: dict[NodeId, list[Event]] = defaultdict(list)
-    for event in events:
-        if event.kind == "log":
-            holes[event.node].append(event)
+    holes: dict[NodeId, list[LogEvent]] = defaultdict(list)
+    for event, body in decoded(each for each in events if each.kind == "log"):
+        if isinstance(body, LogEvent):
+            holes[event.node].append(body)
     notes = []
     for node, found in holes.items():
         more = f" ({len(found) - 1} more: zraft events)" if len(found) > 1 else ""
-        notes.append(one_line(f"runs may be missing: on {node}, {found[-1].data.get('message')}{more}"))
+        notes.append(one_line(f"runs may be missing: on {node}, {found[-1].message}{more}"))
     return notes
 
 
@@ -149,19 +159,20 @@ def job_runs(events: Iterable[Event], *, has_job: bool = False, stop: StopView |
     `has_job` says that there is a job even if no event shows a run, as when its first host has just been lost.
     `stop` is the one that stands now. Only the leader records a stop, so its event may be missing.
     """
-    events = list(events)
-    periods = {each.period.term: each for each in judged_periods([], events)}
-    scripts = sorted(hook_runs(filter(_is_of_job, events)), key=lambda script: (script.term, script.seq))
-    aftermath = _aftermath(events)
+    known = list(decoded(events))
+    periods = {each.period.term: each for each in judged_periods([], known)}
+    of_job = [event for event, body in known if _is_of_job(body)]
+    scripts = sorted(hook_runs(of_job), key=lambda script: (script.term, script.seq))
+    aftermath = _aftermath(known)
     runs = [
         _run(script, following, periods.get(script.term), aftermath[script.term, script.seq])
         for script, following in zip_longest(scripts, scripts[1:])
     ]
-    reasons = {each.term: each.data["reason"] for each in events if each.kind == "job" and each.data.get("ends_term")}
+    reasons = {event.term: body.reason or "" for event, body in known if isinstance(body, JobEvent) and body.ends_term}
     runs = [run._replace(detail=reasons[run.term]) if run.ending is Ending.STOPPED else run for run in runs]
     if runs or has_job:
-        stops = list(_stops(events, stop))
-        unheard = [each for each in _unheard(periods.values(), events, runs) if not _is_interim(each)]
+        stops = list(_stops(known, stop))
+        unheard = [each for each in _unheard(periods.values(), known, runs) if not _is_interim(each)]
         runs += [part for each in unheard for part in _outside(_unrecorded(each), stops)]
     runs.sort(key=lambda run: run.term)  # Terms are in order even if the clocks of the hosts differ.
     return [_with_gap(run, following) for run, following in zip_longest(runs, runs[1:])]
@@ -184,40 +195,41 @@ def why_ended(run: JobRun, *, with_output: bool) -> str:
     return one_line(text)
 
 
-def _is_of_job(event: Event) -> bool:
-    data = event.data
-    is_leader_script = event.kind == "hook" and data.get("event") == "leader"
-    return is_leader_script and not data.get("is_bundled") and data.get("state") != "skipped"
+def _is_of_job(body: object) -> bool:
+    if not isinstance(body, HookEvent):
+        return False
+    return body.event == "leader" and not body.is_bundled and body.state != HookState.SKIPPED
 
 
-def _fails_to_start(event: Event, script: HookRun) -> bool:
-    return event.data.get("state") == "failed" and event.data.get("seq") == script.seq
+def _fails_to_start(body: object, script: HookRun) -> bool:
+    return isinstance(body, HookEvent) and body.state == HookState.FAILED and body.seq == script.seq
 
 
-def _is_cleanup(event: Event) -> bool:
-    data = event.data
-    return event.kind == "hook" and data.get("event") in ("follower", "stop") and data.get("state") == "started"
+def _is_cleanup(body: object) -> bool:
+    return isinstance(body, HookEvent) and body.event in ("follower", "stop") and body.state == HookState.STARTED
 
 
-def _aftermath(events: Iterable[Event]) -> dict[tuple[Term, int], list[Event]]:
+def _aftermath(events: Iterable[Decoded]) -> dict[tuple[Term, int], list[Decoded]]:
     """Return, by term and number of each run, its node's events up to the cleanup, the next run or a new process."""
-    found: dict[tuple[Term, int], list[Event]] = defaultdict(list)
-    current: dict[tuple[NodeId, str], list[Event]] = {}
-    for event in events:
+    found: dict[tuple[Term, int], list[Decoded]] = defaultdict(list)
+    current: dict[tuple[NodeId, str], list[Decoded]] = {}
+    for each in events:
+        event, body = each
         process = (event.node, event.boot_id)
-        if _is_of_job(event) and event.data.get("state") == "started":
-            current[process] = found[event.data.get("term", 0), event.data.get("seq", 0)]
-        elif _is_cleanup(event):
-            current.pop(process, []).append(event)
-        elif process in current:
-            current[process].append(event)
+        match body:
+            case HookEvent(state=HookState.STARTED) if _is_of_job(body):
+                current[process] = found[body.term, body.seq]
+            case HookEvent() if _is_cleanup(body):
+                current.pop(process, []).append(each)
+            case _ if process in current:
+                current[process].append(each)
     return found
 
 
-def _run(script: HookRun, following: HookRun | None, led: JudgedPeriod | None, aftermath: Sequence[Event]) -> JobRun:
+def _run(script: HookRun, following: HookRun | None, led: JudgedPeriod | None, aftermath: Sequence[Decoded]) -> JobRun:
     run = JobRun(script.node, script.term, script.started or script.ended or 0, script.ended)
     is_repeated = following is not None and following.term == script.term
-    if script.started is None or any(_is_of_job(each) and _fails_to_start(each, script) for each in aftermath):
+    if script.started is None or any(_is_of_job(body) and _fails_to_start(body, script) for _, body in aftermath):
         return run._replace(ending=Ending.CANNOT_START, detail=script.reason or "")
     if script.ended is None:
         return _without_end(run, led)
@@ -244,28 +256,29 @@ def _without_end(run: JobRun, led: JudgedPeriod | None) -> JobRun:
     return run._replace(ended_ms=led.period.to_ms, ending=led.ending, is_end_estimated=True)
 
 
-def _after_success(run: JobRun, led: JudgedPeriod | None, aftermath: Sequence[Event], *, is_repeated: bool) -> JobRun:
+def _after_success(run: JobRun, led: JudgedPeriod | None, aftermath: Sequence[Decoded], *, is_repeated: bool) -> JobRun:
     """Judge a script that has exited with 0. Nodes up to 0.16 do not record whether it was a service."""
-    restarts = next((each.data["starts_again"] for each in aftermath if "starts_again" in each.data), None)
+    reports = (body for _, body in aftermath if isinstance(body, HookEvent))
+    restarts = next((each.starts_again for each in reports if each.starts_again is not None), None)
     if restarts or (restarts is None and is_repeated):
         return run._replace(ending=Ending.RECYCLED)
     if restarts is False or (led is not None and led.ending is Ending.CRASH):
         return run._replace(ending=Ending.CRASH, detail="exit code 0")
     run = run._replace(ended_ms=None)
-    if aftermath and _is_cleanup(aftermath[-1]):
-        run = run._replace(ended_ms=happened_ms(aftermath[-1]))
+    if aftermath and _is_cleanup(aftermath[-1].body):
+        run = run._replace(ended_ms=aftermath[-1].happened_ms)
     elif led is not None:
         run = run._replace(ended_ms=led.period.to_ms, is_end_estimated=led.ending in _ABRUPT)
     return run if run.ended_ms is None else _given_up(run, led, aftermath, Ending.UNKNOWN)
 
 
-def _given_up(run: JobRun, led: JudgedPeriod | None, aftermath: Sequence[Event], default: Ending) -> JobRun:
+def _given_up(run: JobRun, led: JudgedPeriod | None, aftermath: Sequence[Decoded], default: Ending) -> JobRun:
     """Say why the node has ended a run that had not failed by itself."""
-    check = next((each.data for each in aftermath if "check_failure" in each.data), None)
+    reports = (body for _, body in aftermath if isinstance(body, HookEvent | TransferEvent))
+    check = next((each for each in reports if each.check_failure), None)
     has_led_on = led is None or (led.period.to_ms or inf) > (run.ended_ms or 0) + SLACK_MS
     if check is not None and (has_led_on or (led is not None and led.ending is Ending.CHECK_FAILED)):
-        output = str(check.get("check_output", ""))
-        return run._replace(ending=Ending.CHECK_FAILED, detail=str(check["check_failure"]), output=output)
+        return run._replace(ending=Ending.CHECK_FAILED, detail=check.check_failure, output=check.check_output or "")
     if led is None or led.ending is None:
         return run._replace(ending=default)
     return run._replace(ending=led.ending, detail=_detail(led))
@@ -277,12 +290,12 @@ def _detail(led: JudgedPeriod) -> str:
     return led.period.why if led.ending in (Ending.UNFIT, Ending.FAILBACK) else ""
 
 
-def _unheard(periods: Iterable[JudgedPeriod], events: Iterable[Event], runs: Sequence[JobRun]) -> list[JudgedPeriod]:
+def _unheard(periods: Iterable[JudgedPeriod], events: Iterable[Decoded], runs: Sequence[JobRun]) -> list[JudgedPeriod]:
     """Return the periods whose leader's events are missing: it is silent, or was replaced under the same name.
 
     In the second case, periods before the first of `runs` are left out, since there may have been no job yet.
     """
-    heard = {(event.node, event.term) for event in events if event.kind != "process"}
+    heard = {(event.node, event.term) for event, body in events if not isinstance(body, ProcessEvent)}
     heard.update((run.node, run.term) for run in runs)
     nodes = {node for node, _ in heard}
     first_term = min((run.term for run in runs), default=inf)
@@ -301,16 +314,16 @@ def _unrecorded(led: JudgedPeriod) -> JobRun:
     return run._replace(is_recorded=False, is_end_estimated=period.to_ms is not None)
 
 
-def _stops(events: Iterable[Event], standing: StopView | None) -> Iterator[_Stop]:
+def _stops(events: Iterable[Decoded], standing: StopView | None) -> Iterator[_Stop]:
     """Yield the stops that are known from beginning to end, oldest first. Up to 0.17, a start names no stop."""
-    previous = None
-    for event in sorted((each for each in events if each.kind == "job"), key=lambda each: each.term):
-        data = event.data
-        if "stopped_ms" in data:
-            yield _Stop(data["stopped_ms"], event.wall_ms, data["stop_reason"])
-        elif data["what"] == "started" and previous is not None and previous.data["what"] == "stopped":
-            yield _Stop(previous.wall_ms, event.wall_ms, previous.data["reason"])
-        previous = event
+    changes = [(event, body) for event, body in events if isinstance(body, JobEvent)]
+    begun: _Stop | None = None
+    for event, change in sorted(changes, key=lambda each: each[0].term):
+        if change.stopped_ms is not None:
+            yield _Stop(change.stopped_ms, event.wall_ms, change.stop_reason or "")
+        elif change.what == JobChange.STARTED and begun is not None:
+            yield begun._replace(to_ms=event.wall_ms)
+        begun = _Stop(event.wall_ms, None, change.reason or "") if change.what == JobChange.STOPPED else None
     if standing is not None:
         yield _Stop(standing.at_ms, None, standing.reason)
 

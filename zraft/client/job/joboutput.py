@@ -18,14 +18,18 @@ from zraft.config import Config
 from zraft.raft.types import NodeId
 from zraft.system.clock import monotonic
 from zraft.wire.decoding import convert
+from zraft.wire.event_reading import decoded, in_order_of_time
+from zraft.wire.event_types import (
+    HookEvent,
+    HookState,
+    data_of,
+)
 from zraft.wire.events import (
     EARLIER_OUTPUT,
     RECENT_MAX,
     EarlierLine,
     EarlierOutput,
     Event,
-    in_order_of_time,
-    is_user_output,
 )
 from zraft.wire.requests import Outcome, PastEvents, RecentEvents, Status
 from zraft.wire.subscription import QUEUE_MAX
@@ -87,13 +91,17 @@ def _results(
 
 
 def _as_event(config: Config, node: NodeId, line: EarlierLine) -> Event:
-    """Return a line of the log as an event. The log has neither its stream nor its number."""
-    data = {"event": line.event, "state": "output", "line": line.text}
+    """Return a line of the log as an event. The log has neither its stream nor anything about its run."""
+    data = data_of(HookEvent(hook="", seq=0, event=line.event, term=0, state=HookState.OUTPUT, line=line.text))
     return Event(1, config.cluster.name, node, "", 0, line.at_ms, 0, None, "hook", data)
 
 
 def _lines_in(streams: Iterable[list[Event]]) -> list[Event]:
-    return in_order_of_time(merged(filter(is_user_output, stream) for stream in streams))
+    return in_order_of_time(merged(map(_user_output, streams)))
+
+
+def _user_output(events: Iterable[Event]) -> list[Event]:
+    return [event for event, body in decoded(events) if isinstance(body, HookEvent) and body.is_user_output]
 
 
 class Change(Enum):

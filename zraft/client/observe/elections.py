@@ -6,13 +6,16 @@ The result depends only on the events found, not on their order.
 """
 
 from collections.abc import Iterable
-from typing import Literal
 
 import msgspec
 
 from zraft.machines.history import commands
 from zraft.raft.types import Cause, NodeId, Term
-from zraft.wire.decoding import convert
+from zraft.wire.event_reading import decoded
+from zraft.wire.event_types import (
+    CandidacyEvent,
+    VoteEvent,
+)
 from zraft.wire.events import Event
 
 ELECTION_KINDS = ["vote", "candidacy"]
@@ -56,18 +59,19 @@ class ElectionRecord(msgspec.Struct, frozen=True):
 def merged_elections(won: Iterable[commands.Election], events: Iterable[Event]) -> list[ElectionRecord]:
     """Merge the elections in the log (`won`) with the nodes' unordered events; return one per term, oldest first."""
     terms: dict[Term, dict[NodeId, Candidacy]] = {}
-    votes: list[tuple[_VoteAnswered, Event]] = []
-    for event in events:
-        report = _read_report(event)
-        if isinstance(report, _VoteAnswered):
-            votes.append((report, event))
-        elif report is not None:
-            term, candidacy = report
-            known = terms.setdefault(term, {})
-            known[event.node] = max(known.get(event.node, candidacy), candidacy, key=_weight)
-    for vote, event in votes:
+    votes: list[tuple[NodeId, VoteEvent, Event]] = []
+    for event, body in decoded(events):
+        match body:
+            case CandidacyEvent() | VoteEvent(what="requested", pre=False):
+                candidacy = _own_report(event, body)
+                known = terms.setdefault(body.term, {})
+                known[event.node] = max(known.get(event.node, candidacy), candidacy, key=_weight)
+            case VoteEvent(what="granted" | "refused", pre=False, candidate=str(candidate)):
+                votes.append((candidate, body, event))
+    for candidate, vote, event in votes:
         known = terms.setdefault(vote.term, {})
-        known[vote.candidate] = _with_vote(known.get(vote.candidate), vote, event)
+        so_far = known.get(candidate, Candidacy(candidate, UNKNOWN, wall_ms=event.wall_ms))
+        known[candidate] = _with_vote(so_far, vote, event)
     for election in won:
         ballot = election.ballot
         terms.setdefault(election.term, {})[ballot.leader] = Candidacy(
@@ -93,64 +97,30 @@ def _weight(candidacy: Candidacy) -> tuple[bool, int, bytes]:
     return candidacy.outcome != UNKNOWN, candidacy.wall_ms, msgspec.json.encode(candidacy)
 
 
-def _with_vote(known: Candidacy | None, vote: "_VoteAnswered", event: Event) -> Candidacy:
+def _with_vote(known: Candidacy, vote: VoteEvent, event: Event) -> Candidacy:
     """Add a voter's report to a candidacy, unless the candidate itself has reported how it ended."""
-    known = known or Candidacy(vote.candidate, UNKNOWN, wall_ms=event.wall_ms)
     if known.outcome != UNKNOWN:
         return known
-    if vote.candidate not in known.votes_for:
+    if known.node not in known.votes_for:
         # A candidate requests votes only after its vote for itself is durable.
-        known = msgspec.structs.replace(known, votes_for=tuple(sorted({*known.votes_for, vote.candidate})))
+        known = msgspec.structs.replace(known, votes_for=tuple(sorted({*known.votes_for, known.node})))
     side = "votes_for" if vote.what == "granted" else "votes_against"
     voters = tuple(sorted({*getattr(known, side), event.node}))
     return msgspec.structs.replace(known, wall_ms=min(known.wall_ms, event.wall_ms), **{side: voters})
 
 
-class _VotesRequested(msgspec.Struct):
-    """The data of a `vote` event of a candidate."""
-
-    what: str
-    term: Term
-    pre: bool
-    transfer: bool = False
-
-
-class _VoteAnswered(msgspec.Struct):
-    """The data of a `vote` event of a voter."""
-
-    what: Literal["granted", "refused"]
-    term: Term
-    pre: bool
-    candidate: NodeId
-
-
-class _CandidacyEnded(msgspec.Struct):
-    """The data of a `candidacy` event."""
-
-    term: Term
-    outcome: str
-    votes_for: tuple[NodeId, ...]
-    votes_against: tuple[NodeId, ...]
-    expected: tuple[NodeId, ...]
-    cause: str
-    duration_ms: int
-
-
-def _read_report(event: Event) -> tuple[Term, Candidacy] | _VoteAnswered | None:
-    """Return the candidacy or the vote that an event reports; None for other events and for pre-votes."""
-    try:
-        if event.kind == "candidacy":
-            ended = convert(event.data, _CandidacyEnded)
-            fields = (ended.votes_for, ended.votes_against, ended.expected, ended.cause, ended.duration_ms)
-            return ended.term, Candidacy(event.node, ended.outcome, *fields, wall_ms=event.wall_ms)
-        if event.kind == "vote" and event.data.get("what") == "requested":
-            requested = convert(event.data, _VotesRequested)
-            cause = Cause.TRANSFER if requested.transfer else Cause.TIMEOUT
-            if not requested.pre:
-                return requested.term, Candidacy(event.node, UNKNOWN, cause=cause, wall_ms=event.wall_ms)
-        elif event.kind == "vote":
-            vote = convert(event.data, _VoteAnswered)
-            return None if vote.pre else vote
-    except msgspec.ValidationError:
-        return None  # Recorded by another version of zraft.
-    return None
+def _own_report(event: Event, body: CandidacyEvent | VoteEvent) -> Candidacy:
+    """Return a candidacy as the candidate reports its end, or its request for votes."""
+    if isinstance(body, VoteEvent):
+        cause = Cause.TRANSFER if body.transfer else Cause.TIMEOUT
+        return Candidacy(event.node, UNKNOWN, cause=cause, wall_ms=event.wall_ms)
+    return Candidacy(
+        event.node,
+        body.outcome,
+        body.votes_for,
+        body.votes_against,
+        body.expected,
+        body.cause,
+        body.duration_ms,
+        event.wall_ms,
+    )

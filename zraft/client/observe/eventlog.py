@@ -23,6 +23,7 @@ from zraft.system.clock import monotonic
 from zraft.wire import events, names
 from zraft.wire.addressing import Misdirected, OtherCluster
 from zraft.wire.decoding import convert
+from zraft.wire.event_reading import is_recorded
 from zraft.wire.events import Event
 from zraft.wire.handshakes import RENEW_S
 from zraft.wire.link import Channel, Connector, check_cluster
@@ -226,11 +227,7 @@ class Reading:
         """Return whether an event belongs in this reading's file, and passes its filters."""
         if event.node != self.node or (event.kind == "heartbeat") is not self.heartbeats:
             return False
-        return (
-            events.is_recorded(event)
-            and event.wall_ms >= self._since_ms
-            and event.kind in (self._kinds or events.KINDS)
-        )
+        return is_recorded(event) and event.wall_ms >= self._since_ms and event.kind in (self._kinds or events.KINDS)
 
     def has(self, event: Event) -> bool:
         """Whether the event was read or marked as read."""

@@ -9,11 +9,25 @@ from collections import defaultdict
 from collections.abc import Iterable, Mapping, Sequence
 from itertools import zip_longest
 from math import inf
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
 from zraft.client.observe.endings import Ending, ending_of_transfer
 from zraft.machines.history.commands import Leadership
 from zraft.raft.types import STOPPING, Cause, NodeId, Role, Term
+from zraft.wire.event_reading import Decoded, decoded
+from zraft.wire.event_types import (
+    CandidacyEvent,
+    FaultEvent,
+    HookEvent,
+    HookState,
+    JobChange,
+    JobEvent,
+    ProcessEvent,
+    RoleEvent,
+    StartedEvent,
+    StoppingEvent,
+    TransferEvent,
+)
 from zraft.wire.events import Event
 from zraft.wire.fitness import RELUCTANT
 
@@ -95,27 +109,27 @@ def leader_periods(leaders: Sequence[Leadership], events: Iterable[Event]) -> li
     `leaders` come from the log, oldest first, and are empty if it cannot be read. `events` are those of nodes and
     supervisor, in any order.
     """
-    return [each.period for each in judged_periods(leaders, events)]
+    return [each.period for each in judged_periods(leaders, decoded(events))]
 
 
-def judged_periods(leaders: Sequence[Leadership], events: Iterable[Event]) -> list[JudgedPeriod]:
+def judged_periods(leaders: Sequence[Leadership], events: Iterable[Decoded]) -> list[JudgedPeriod]:
     """Return the `leader_periods`, each with the kind of its end."""
-    ordered = sorted(events, key=lambda event: event.wall_ms)
+    ordered = sorted(events, key=lambda each: each.event.wall_ms)
     won = _winners(leaders, ordered)
     clues = _clues(won, ordered)
-    slow = [event for event in ordered if event.kind == "role" and event.data.get("slow")]
+    slow = [(event, body) for event, body in ordered if isinstance(body, RoleEvent) and body.slow]
     return [_period(one, following, clues[one.term], slow) for one, following in zip_longest(won, won[1:])]
 
 
-def _winners(leaders: Sequence[Leadership], events: Iterable[Event]) -> list[_Won]:
+def _winners(leaders: Sequence[Leadership], events: Iterable[Decoded]) -> list[_Won]:
     """Return the winner of each term: from the log, from its own records, or as its followers name it."""
     won: dict[Term, _Won] = {}
-    for event in events:
-        data, at_ms = event.data, event.wall_ms
-        if event.kind == "role" and data.get("leader") is not None:
-            won.setdefault(int(data["term"]), _Won(int(data["term"]), str(data["leader"]), at_ms, None))
-        elif event.kind == "candidacy" and data.get("outcome") == "won":
-            won[int(data["term"])] = _Won(int(data["term"]), event.node, at_ms, str(data.get("cause")))
+    for event, body in events:
+        match body:
+            case RoleEvent(leader=str(node)):
+                won.setdefault(body.term, _Won(body.term, node, event.wall_ms, None))
+            case CandidacyEvent(outcome="won"):
+                won[body.term] = _Won(body.term, event.node, event.wall_ms, body.cause)
     cause = None
     for leader in leaders:
         won[leader.term] = _Won(leader.term, leader.node, leader.from_ms, cause, leader)
@@ -123,77 +137,77 @@ def _winners(leaders: Sequence[Leadership], events: Iterable[Event]) -> list[_Wo
     return [won[term] for term in sorted(won)]
 
 
-def _clues(won: Sequence[_Won], events: Iterable[Event]) -> dict[Term, list[_Clue]]:
+def _clues(won: Sequence[_Won], events: Iterable[Decoded]) -> dict[Term, list[_Clue]]:
     """Return for each term what may explain the end of its leadership, the earliest first."""
     by_node: dict[NodeId, list[_Won]] = defaultdict(list)
     for one in won:
         by_node[one.node].append(one)
     leaders = {one.term: one.node for one in won}
     found: dict[Term, list[_Clue]] = defaultdict(list)
-    for event in events:
-        data = event.data
-        if event.kind == "transfer" and data.get("leader") == leaders.get(event.term, ""):
-            found[event.term].append(_transfer_clue(event))
-        elif event.kind == "role" and data.get("role") == Role.PRE_CANDIDATE and event.node != leaders.get(event.term):
-            found[event.term].append(_Clue("unheard", event.wall_ms, event.node))
-        elif (
-            event.kind == "role" and data.get("leader") == leaders.get(event.term, "") and event.node != data["leader"]
-        ):
-            found[event.term].append(_Clue("followed", event.wall_ms, event.node))
-        clue = _own_clue(event)
+    for each in events:
+        event, body = each
+        leader = leaders.get(event.term, "")
+        match body:
+            case TransferEvent() if body.leader == leader:
+                found[event.term].append(_transfer_clue(event, body))
+            case RoleEvent(role=Role.PRE_CANDIDATE) if event.node != leader:
+                found[event.term].append(_Clue("unheard", event.wall_ms, event.node))
+            case RoleEvent() if body.leader == leader and event.node != leader:
+                found[event.term].append(_Clue("followed", event.wall_ms, event.node))
+        clue = _own_clue(each)
         terms = by_node.get(event.node)
         at = bisect_right(terms, event.wall_ms, key=lambda one: one.at_ms) if terms and clue else 0
-        if clue and event.kind == "job":  # The node may win the next term within the same millisecond.
+        if clue and isinstance(body, JobEvent):  # The node may win the next term within the same millisecond.
             found[event.term].append(clue)
         elif terms and clue and at:
             found[terms[at - 1].term].append(clue)
     return found
 
 
-def _transfer_clue(event: Event) -> _Clue:
-    why = str(event.data.get("why", ""))
+def _transfer_clue(event: Event, transfer: TransferEvent) -> _Clue:
+    why = transfer.why or ""
     return _Clue("gave up", event.wall_ms, why, ending_of_transfer(why))
 
 
-def _own_clue(event: Event) -> _Clue | None:
+def _own_clue(each: Decoded) -> _Clue | None:
     """Return what an event says about the end of the leadership of its own node."""
-    data = event.data
+    event, body = each
     at_ms = event.wall_ms
-    reason = str(data.get("reason", ""))
     clue = None
-    match event.kind:
-        case "transfer" if data.get("done") and "target" in data:
-            clue = _transfer_clue(event)
-        case "role" if data.get("prev_role") == Role.LEADER and data.get("reason") in _STEPPED_DOWN:
-            clue = _Clue("stepped down", at_ms, _STEPPED_DOWN[reason], _ENDINGS[reason])
-        case "hook" if data.get("event") == "leader" and data.get("state") in ("ended", "failed"):
-            code = data.get("exit_code")
-            clue = _Clue("script", at_ms, "" if code == 0 else f"leader script failed ({_ending(data)})")
-        case "job" if data.get("ends_term"):
+    match body:
+        case TransferEvent(done=True, target=str()):
+            clue = _transfer_clue(event, body)
+        case RoleEvent(prev_role=Role.LEADER) if body.reason in _STEPPED_DOWN:
+            clue = _Clue("stepped down", at_ms, _STEPPED_DOWN[body.reason], _ENDINGS[body.reason])
+        case HookEvent(event="leader", state=HookState.ENDED | HookState.FAILED):
+            clue = _Clue("script", at_ms, "" if body.exit_code == 0 else f"leader script failed ({_ending(body)})")
+        case JobEvent(ends_term=True):
             clue = _Clue("gave up", at_ms, "job stopped", Ending.STOPPED)
-        case "job" if data.get("what") == "restarted":
+        case JobEvent(what=JobChange.RESTARTED):
             clue = _Clue("gave up", at_ms, "job restarted", Ending.RESTART)
-        case "stopping":
-            clue = _Clue("stops", at_ms, f"stopped: {reason}", Ending.SHUTDOWN)
-        case "started":
+        case StoppingEvent():
+            clue = _Clue("stops", at_ms, f"stopped: {body.reason}", Ending.SHUTDOWN)
+        case StartedEvent():
             clue = _Clue("started", at_ms, "process ended", Ending.NODE_DIED)
-        case "fault":
-            clue = _Clue("cut", at_ms, " ".join(map(str, data.get("lost_to", ()))))
-        case "process" if data.get("what") in ("ended", "stopped", "failed"):
-            clue = _Clue("ended", at_ms, reason, Ending.NODE_DIED)
-        case "process" if data.get("what") in ("paused", "resumed"):
-            clue = _Clue(str(data["what"]), at_ms, reason, Ending.HOST_LOST)
+        case FaultEvent():
+            clue = _Clue("cut", at_ms, " ".join(body.lost_to))
+        case ProcessEvent(what="ended" | "stopped" | "failed"):
+            clue = _Clue("ended", at_ms, body.reason or "", Ending.NODE_DIED)
+        case ProcessEvent(what="paused" | "resumed"):
+            clue = _Clue(body.what, at_ms, body.reason or "", Ending.HOST_LOST)
     return clue
 
 
-def _ending(data: Mapping[str, Any]) -> str:
+def _ending(run: HookEvent) -> str:
     """Return how a script has ended."""
-    if data.get("state") == "failed":
+    if run.state == HookState.FAILED:
         return "cannot be run"
-    return f"signal {data['signal']}" if data.get("signal") else f"exit code {data.get('exit_code')}"
+    return f"signal {run.signal}" if run.signal else f"exit code {run.exit_code}"
 
 
-def _period(won: _Won, following: _Won | None, clues: Sequence[_Clue], slow: Iterable[Event]) -> JudgedPeriod:
+def _period(
+    won: _Won, following: _Won | None, clues: Sequence[_Clue], slow: Iterable[tuple[Event, RoleEvent]]
+) -> JudgedPeriod:
     until = inf if following is None else following.at_ms
     end = _end(clues, until, following)
     if end is None:
@@ -204,22 +218,24 @@ def _period(won: _Won, following: _Won | None, clues: Sequence[_Clue], slow: Ite
     return JudgedPeriod(_with_slow_nodes(period, following, slow), Ending.SHUTDOWN if has_stopped else end.ending)
 
 
-def _with_slow_nodes(period: LeaderPeriod, following: _Won | None, slow: Iterable[Event]) -> LeaderPeriod:
+def _with_slow_nodes(
+    period: LeaderPeriod, following: _Won | None, slow: Iterable[tuple[Event, RoleEvent]]
+) -> LeaderPeriod:
     """Add the slow nodes to a reason that would suggest the network; `slow` has their changes of role."""
     lacked_answers = period.why == _STEPPED_DOWN["quorum_lost"]
     if period.to_ms is None or not (lacked_answers or period.why == _BY_CAUSE[Cause.TIMEOUT]):
         return period
     until_ms = min(period.to_ms + NOTICED_MS, inf if following is None else following.at_ms + SLACK_MS)
     found: dict[NodeId, str] = {}
-    for event in slow:
+    for event, change in slow:
         if event.node == period.node:
             is_timely = period.from_ms < event.wall_ms <= period.to_ms + NOTICED_MS
             has_led_again = following is not None and following.node == event.node and event.wall_ms > following.at_ms
-            counts = is_timely and not has_led_again and event.data.get("prev_role") == Role.LEADER
+            counts = is_timely and not has_led_again and change.prev_role == Role.LEADER
         else:
             counts = lacked_answers and period.to_ms - SLACK_MS <= event.wall_ms <= until_ms
         if counts:
-            found.setdefault(event.node, f"{event.node} {event.data['slow']}")
+            found.setdefault(event.node, f"{event.node} {change.slow}")
     return period._replace(why=f"{period.why} ({', '.join(found.values())})") if found else period
 
 

@@ -12,7 +12,12 @@ from zraft.config.job.definition import Hook
 from zraft.job.compare import reported_job
 from zraft.raft.types import NodeId, Term
 from zraft.text import one_line
-from zraft.wire.events import Event, happened_ms, is_user_output
+from zraft.wire.event_reading import data_as, happened_ms
+from zraft.wire.event_types import (
+    HookEvent,
+)
+from zraft.wire.events import Event
+from zraft.wire.requests import Status
 
 OUTPUT_MAX = 30
 """How many lines of the job the page shows."""
@@ -34,21 +39,20 @@ class NewestRun:
         self.file = ""
         """What the guard has started; empty for a sample script."""
 
-    def add(self, event: Event) -> None:
+    def add(self, event: Event, body: object) -> None:
         """Take in an event of any kind."""
-        data = event.data
-        if event.kind != "hook" or data.get("event") != "leader":
+        if not isinstance(body, HookEvent) or body.event != "leader":
             return
-        run = int(data.get("term") or event.term), int(data.get("seq", 0)), event.node
+        run = body.term or event.term, body.seq, event.node
         if run < self._run:
             return
         if run > self._run:
             self._lines.clear()
         self._run = run
-        self.file = "" if data.get("is_bundled") else str(data.get("hook", ""))
-        if is_user_output(event) and data.get("line"):
-            at_ms = happened_ms(event)
-            self._lines[at_ms, event.seq] = Line(at_ms, one_line(str(data["line"])))
+        self.file = "" if body.is_bundled else body.hook
+        if body.is_user_output and body.line:
+            at_ms = happened_ms(event, body)
+            self._lines[at_ms, event.seq] = Line(at_ms, one_line(body.line))
         if len(self._lines) > OUTPUT_MAX:
             del self._lines[min(self._lines)]
 
@@ -80,7 +84,8 @@ class JobReader:
 
     def add(self, event: Event) -> None:
         """Take in an event of any kind. A node that has not answered is asked again after its next status."""
-        if event.kind == "status" and event.data.get("has_script"):
+        status = data_as(event, Status) if event.kind == "status" else None
+        if status is not None and status.has_script:
             self._wanted[event.node] = event.boot_id
 
     def take(self) -> list[NodeJob]:

@@ -30,7 +30,8 @@ from zraft.gateway.ui.jobcard import JobReader
 from zraft.gateway.ui.scene import COMMAND, Picture, refused_parts
 from zraft.gateway.users import ANYBODY, User
 from zraft.monitor.feed import LiveFeed
-from zraft.monitor.logs import LOGS, LogGrid
+from zraft.monitor.feed_events import LOGS
+from zraft.monitor.logs import LogGrid
 
 PAGES_MAX = 1_000
 """How many pages can be open."""

@@ -11,7 +11,7 @@ from typing import Any
 import msgspec
 
 from zraft.client.observe.elections import WON, Candidacy, ElectionRecord
-from zraft.client.observe.leaderperiods import LeaderPeriod, leader_periods
+from zraft.client.observe.leaderperiods import LeaderPeriod
 from zraft.client.transport.status import StoreUse, machine_texts
 from zraft.cluster import faults
 from zraft.config import Config
@@ -24,12 +24,21 @@ from zraft.job.state.jobwords import explain
 from zraft.job.state.runs import Run
 from zraft.monitor.drill import offers
 from zraft.monitor.feed import Arrival
+from zraft.monitor.feed_events import GoneEvent, feed_body
 from zraft.monitor.logs import Box, LogGrid
 from zraft.monitor.model import MonitorModel, Scene
 from zraft.monitor.noderow import NodeRow
 from zraft.raft.types import Cause, NodeId, Role, Term
 from zraft.text import spoken
+from zraft.wire.event_reading import decoded
+from zraft.wire.event_types import (
+    DifferenceEvent,
+    JobEvent,
+    ProcessEvent,
+    VoteEvent,
+)
 from zraft.wire.events import Event
+from zraft.wire.requests import Status
 from zraft.wire.scriptlease import RunState
 
 ELECTIONS_MAX = 60
@@ -64,14 +73,6 @@ _OUTCOMES = {
 _encode = msgspec.json.Encoder().encode
 
 
-class PictureModel(MonitorModel):
-    """The model of the monitor, which also knows why each leadership ended."""
-
-    def leader_periods(self) -> list[LeaderPeriod]:
-        """Return when each leader led, oldest first."""
-        return leader_periods([], self._events.all())
-
-
 def refused_parts(config: Config, why: str) -> dict[str, bytes]:
     """Return the scene of a gateway that the cluster does not let in.
 
@@ -86,7 +87,7 @@ class Picture:
 
     def __init__(self, config: Config) -> None:
         self._config = config
-        self._model = PictureModel([node.id for node in config.nodes])
+        self._model = MonitorModel([node.id for node in config.nodes])
         self._heard: set[NodeId] = set()
         """The nodes of which anything present is known."""
         self.has_status = False
@@ -111,23 +112,25 @@ class Picture:
         event = arrival.event
         if event.node.strip("-"):  # Some events are about the whole cluster.
             self._model.add_node(event.node)
-        self._model.add(event, arrival.now_ms, is_past=arrival.is_past)
-        self._run.add(event)
+        body = feed_body(event)
+        self._model.add_decoded(event, body, arrival.now_ms, is_past=arrival.is_past)
+        self._run.add(event, body)
         if arrival.is_past:
             return
         self.has_status |= event.kind == "status"
-        if event.kind in ("status", "gone") or event.data.get("what") in _ENDED:
+        has_ended = isinstance(body, ProcessEvent | JobEvent | DifferenceEvent) and body.what in _ENDED
+        if event.kind == "status" or isinstance(body, GoneEvent) or has_ended:
             self._heard.add(event.node)
         is_news = arrival.wall_ms - event.wall_ms < NEWS_MS
-        move = move_of(event, self._config.heartbeat.interval_ms) if is_news else None
+        move = move_of(event, body, self._config.heartbeat.interval_ms) if is_news else None
         if move is not None and len(self._moves) < MOVES_MAX:
             self._moves[move["what"], move["from"], move["to"]] = move
 
     def add_job(self, answer: NodeJob) -> None:
         """Take in what a node has said of its job. After its first answer, all its lines come as events."""
         if answer.node not in self._scripts:
-            for event in answer.events:
-                self._run.add(event)
+            for event, body in decoded(answer.events):
+                self._run.add(event, body)
         self._scripts[answer.node] = answer.script
 
     def take_moves(self) -> list[dict[str, Any]]:
@@ -215,31 +218,22 @@ def store_part(use: StoreUse | None) -> dict[str, Any]:
     return whole | {"figure": use.figure, "advice": use.advice}
 
 
-def move_of(event: Event, heartbeat_ms: int) -> dict[str, Any] | None:
+def move_of(event: Event, body: object, heartbeat_ms: int) -> dict[str, Any] | None:
     """Return the message between two nodes that an event tells of; None if it tells of none.
 
     Each follower says once a second when its election timer was last reset. If that is not longer ago than two
     heartbeats take, the leader's heartbeat has just arrived. Events for each single heartbeat are published only with
     `events.heartbeats`, and would cost more.
     """
-    data = event.data
-    if event.kind == "vote":
-        if data.get("what") == "requested":
-            return {
-                "what": "asks",
-                "from": event.node,
-                "to": "",
-                "term": data.get("term"),
-                "pre": bool(data.get("pre")),
-            }
-        what = "yes" if data.get("what") == "granted" else "no"
-        to = str(data.get("candidate", ""))
-        return {"what": what, "from": event.node, "to": to, "term": data.get("term"), "pre": bool(data.get("pre"))}
-    if event.kind != "status" or data.get("role") not in (Role.FOLLOWER, Role.LEARNER) or not data.get("leader"):
-        return None
-    if data.get("election_timer_ms", heartbeat_ms * 2) >= heartbeat_ms * 2:
-        return None
-    return {"what": "heartbeat", "from": str(data["leader"]), "to": event.node}
+    match body:
+        case VoteEvent(what="requested"):
+            return {"what": "asks", "from": event.node, "to": "", "term": body.term, "pre": body.pre}
+        case VoteEvent():
+            what = "yes" if body.what == "granted" else "no"
+            return {"what": what, "from": event.node, "to": body.candidate or "", "term": body.term, "pre": body.pre}
+        case Status(role=Role.FOLLOWER | Role.LEARNER) if body.leader and body.election_timer_ms < heartbeat_ms * 2:
+            return {"what": "heartbeat", "from": body.leader, "to": event.node}
+    return None
 
 
 def node_part(node: NodeRow, wall_ms: int) -> dict[str, Any]:
