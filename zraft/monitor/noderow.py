@@ -123,8 +123,9 @@ def _with_fitness(name: NodeId, mark: str, about: str, cluster: Cluster) -> tupl
     conditions = conditions_of(cluster.statuses.values())
     if (own := conditions.get(name)) is None:
         return mark, about
-    if mark != "!" and (fault := troubles_of(cluster.statuses.values()).get(name)):
-        mark, about = "!", f"unfit: {fault.removeprefix('its ')}"
+    if mark != "!" and (fault := troubles_of(cluster.statuses.values(), is_terse=True).get(name)):
+        mark = "!"
+        about = f"unfit: {fault}"
     priority = f"priority {own.priority}" if priorities_differ(conditions) else ""
     return mark, "; ".join(filter(None, ("drained" if own.is_drained else priority, about)))
 

@@ -177,23 +177,28 @@ def lack_of(node: Condition) -> str:
     return "it has no floating IP" if node.has_script else "it has no leader script"
 
 
-def fault_of(node: Condition) -> str:
-    """Return which link, checks and role scripts fail on a node, as text; empty if none does."""
+def fault_of(node: Condition, *, is_terse: bool = False) -> str:
+    """Return which link, checks and role scripts fail on a node, as text; empty if none does.
+
+    With `is_terse`, the text does not begin with "its".
+    """
     faults = [f"it cannot hold its floating IP: {node.link_failure}"] if node.link_failure else []
     faults += [f"it cannot start the job: {node.job_failure}"] if node.job_failure else []
-    faults += ["its health check has not passed yet"] if node.is_unchecked else []
-    faults += [f"its health check fails: {node.check_failure}"] if node.check_failure else []
+    of_parts = ["health check has not passed yet"] if node.is_unchecked else []
+    of_parts += [f"health check fails: {node.check_failure}"] if node.check_failure else []
     if not node.is_holder:
         scripts = {"follower": node.follower_failure, "leader_changed": node.leader_changed_failure}
-        faults += [f"its {event} script has failed ({how})" for event, how in scripts.items() if how]
+        of_parts += [f"{event} script has failed ({how})" for event, how in scripts.items() if how]
+    for fault in of_parts:
+        faults.append(fault if is_terse and not faults else f"its {fault}")
     return ", and ".join(faults)
 
 
-def trouble_of(node: Condition) -> str:
+def trouble_of(node: Condition, *, is_terse: bool = False) -> str:
     """Return the faults that need attention: none of a tie-breaker or drained node, nor `only_one` on a standby."""
     if node.is_check_only_one and not node.is_holder:
         node = msgspec.structs.replace(node, is_unchecked=False, check_failure="")
-    return fault_of(node) if rank_of(node) > Rank.NEVER else ""
+    return fault_of(node, is_terse=is_terse) if rank_of(node) > Rank.NEVER else ""
 
 
 def why_no_failback(node: Condition) -> str:

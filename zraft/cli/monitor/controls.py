@@ -19,6 +19,8 @@ class Controls:
         self._config = config
         self.answer = ""
         """What has become of the last key."""
+        self._is_write_error = False
+        """Whether `answer` reports a failed write, so that the next successful one clears it."""
         self._stop_writing: Event | None = None
 
     def close(self) -> None:
@@ -47,14 +49,14 @@ class Controls:
             Thread(target=self._write, args=(self._stop_writing,), daemon=True).start()
         elif node is not None and node.name in own:
             for offer in (each for each in drill.offers(node, scene.groups, len(scene.nodes)) if each.key == key):
-                self.answer = f"{offer.label} {node.name} ..."
+                self._show(f"{offer.label} {node.name} ...")
                 Thread(target=self._harm, args=(offer.verb, node.name), daemon=True).start()
 
     def _harm(self, verb: str, node: str) -> None:
         try:
-            self.answer = faults.carry_out(faults.load(self._config.path), verb, node)
+            self._show(faults.carry_out(faults.load(self._config.path), verb, node))
         except ZraftError as error:
-            self.answer = f"not done: {error}"
+            self._show(f"not done: {error}")
 
     def _write(self, stop: Event) -> None:
         from zraft.client.client import Client  # noqa: PLC0415 - the screen starts faster without it
@@ -64,7 +66,12 @@ class Controls:
                 try:
                     faults.load(self._config.path)
                     client.kv.put(*drill.next_write(), ttl_s=drill.TTL_S)
-                    self.answer = "" if self.answer.startswith("write: ") else self.answer
+                    if self._is_write_error:
+                        self._show("")
                 except ZraftError as error:
-                    self.answer = f"write: {error}"
+                    self._show(f"write: {error}", is_write_error=True)
                 stop.wait(drill.WRITE_EVERY_S)
+
+    def _show(self, answer: str, *, is_write_error: bool = False) -> None:
+        self._is_write_error = is_write_error
+        self.answer = answer

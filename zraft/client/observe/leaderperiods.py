@@ -215,15 +215,16 @@ def _period(
     to_ms = int(max(won.at_ms, min(end.at_ms, until)))
     period = LeaderPeriod(won.term, won.node, won.at_ms, to_ms, end.text, won.log)
     has_stopped = end.kind == "ended" and any(clue.kind == "stops" and clue.at_ms <= end.at_ms for clue in clues)
-    return JudgedPeriod(_with_slow_nodes(period, following, slow), Ending.SHUTDOWN if has_stopped else end.ending)
+    return JudgedPeriod(_with_slow_nodes(period, end, following, slow), Ending.SHUTDOWN if has_stopped else end.ending)
 
 
 def _with_slow_nodes(
-    period: LeaderPeriod, following: _Won | None, slow: Iterable[tuple[Event, RoleEvent]]
+    period: LeaderPeriod, end: _Clue, following: _Won | None, slow: Iterable[tuple[Event, RoleEvent]]
 ) -> LeaderPeriod:
     """Add the slow nodes to a reason that would suggest the network; `slow` has their changes of role."""
-    lacked_answers = period.why == _STEPPED_DOWN["quorum_lost"]
-    if period.to_ms is None or not (lacked_answers or period.why == _BY_CAUSE[Cause.TIMEOUT]):
+    lacked_answers = end.kind == "stepped down" and end.ending is Ending.CUT_OFF
+    was_unheard = end.kind in ("replaced", "unheard") and end.ending is Ending.HOST_LOST
+    if period.to_ms is None or not (lacked_answers or was_unheard):
         return period
     until_ms = min(period.to_ms + NOTICED_MS, inf if following is None else following.at_ms + SLACK_MS)
     found: dict[NodeId, str] = {}
@@ -258,7 +259,8 @@ def _end(clues: Sequence[_Clue], until: float, following: _Won | None) -> _Clue 
     )
     if found is None and following is not None:
         cause = following.cause or ""
-        return _Clue("", following.at_ms, _BY_CAUSE.get(cause, "cause unknown"), _ENDINGS.get(cause, Ending.UNKNOWN))
+        why = _BY_CAUSE.get(cause, "cause unknown")
+        return _Clue("replaced", following.at_ms, why, _ENDINGS.get(cause, Ending.UNKNOWN))
     return found or _unheard(clues)
 
 

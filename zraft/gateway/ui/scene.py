@@ -193,7 +193,7 @@ class Picture:
         if last and not any(line.text.startswith(last.removesuffix("..").removesuffix("…")) for line in lines):
             lines = [*lines, Line(None, last)][-OUTPUT_MAX:]
         job = _present_job(scene.nodes)
-        has_job = text != NO_SCRIPT
+        has_job = not _lacks_job(job, scene.nodes)
         script = self._scripts.get(node or min(self._scripts, default=""))
         known = script or Script(Arguments(self._run.file))
         card = {
@@ -281,13 +281,18 @@ def _present_job(nodes: Sequence[NodeRow]) -> JobState:
     return job_state({node.name: None if node.state in _SILENT else node.status for node in nodes})
 
 
+def _lacks_job(job: JobState, nodes: Sequence[NodeRow]) -> bool:
+    """Return whether there is no job, also by the last statuses of the nodes that do not answer."""
+    if job.phase not in (Phase.NONE, Phase.UNKNOWN) or job.fault is not None or job.is_paused:
+        return False
+    return job_state({node.name: node.status for node in nodes}).phase is Phase.NONE
+
+
 def script_state(nodes: Sequence[NodeRow]) -> tuple[NodeId, str, bool, str]:
     """Return the job's node, its state in words, whether that is bad, and its last output if it failed."""
     job = _present_job(nodes)
-    if job.phase in (Phase.NONE, Phase.UNKNOWN) and job.fault is None:
-        last_known = job_state({node.name: node.status for node in nodes})
-        if last_known.phase is Phase.NONE and not job.is_paused:
-            return "", NO_SCRIPT, False, ""
+    if _lacks_job(job, nodes):
+        return "", NO_SCRIPT, False, ""
     if job.fault is not None and job.cause is jobstate.Cause.RUN_FAILED:
         failed = job.facts.runs[job.fault.node]
         return failed.node, run_text(failed), True, failed.told.output

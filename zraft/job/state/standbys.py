@@ -47,21 +47,26 @@ def lacks_job_of(node: Status, other: Status) -> bool:
     return lacks_service or (node.has_script is False and bool(other.has_script))
 
 
-def troubles_of(statuses: Iterable[Status | None]) -> dict[NodeId, str]:
-    """Return the fault that keeps each node from serving; empty for a node without one."""
+def troubles_of(statuses: Iterable[Status | None], *, is_terse: bool = False) -> dict[NodeId, str]:
+    """Return the fault that keeps each node from serving; empty for a node without one.
+
+    With `is_terse`, no text begins with "its".
+    """
+    script = "leader script" if is_terse else "its leader script"
     known = {each.node: each for each in statuses if each is not None}
     conditions = conditions_of(known.values())
     found = {}
     for name, status in known.items():
         own = conditions.get(name, Condition())
         run = run_of(status)
-        found[name] = trouble_of(own)
+        # A process of 0.18 that imports this module late has a `trouble_of` without the keyword.
+        found[name] = trouble_of(own, is_terse=True) if is_terse else trouble_of(own)
         if found[name] or run is None or own.is_holder or rank_of(own) is Rank.NEVER:
             continue
         if run.is_broken:
-            found[name] = "its leader script cannot be run; repair it, then restart the node"
+            found[name] = f"{script} cannot be run; repair it, then restart the node"
         elif (run.told.retry_ms or 0) > START_WITHIN_MS:
-            found[name] = f"its leader script has failed ({run.told.ending}), and its backoff lasts"
+            found[name] = f"{script} has failed ({run.told.ending}), and its backoff lasts"
     return found
 
 
