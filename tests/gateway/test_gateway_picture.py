@@ -16,7 +16,7 @@ from zraft.monitor.feed import Arrival
 from zraft.wire.event_reading import body_of
 from zraft.wire.events import Event
 
-FRAMES = Path(__file__).parents[1] / "cli" / "frames"
+FRAMES = Path(__file__).parents[1] / "monitor" / "frames"
 HEARTBEAT_MS = 100
 
 

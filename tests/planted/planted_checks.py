@@ -179,7 +179,7 @@ CHECKS = {
         _pytest("tests/patterns/test_patterns_giving_way.py", "tests/patterns/test_patterns_handover.py"), _failed_test
     ),
     "logs-view": Check(
-        _pytest("tests/cli/test_cli_monitor_logs.py", "tests/gateway/test_gateway_logbrowser.py"), _failed_test
+        _pytest("tests/monitor/test_monitor_logs.py", "tests/gateway/test_gateway_logbrowser.py"), _failed_test
     ),
     "slow-disks": Check(_pytest("tests/replica/test_replica_slow_disks.py"), _failed_test),
     "slow-simulation": Check(_pytest("tests/simulation/test_simulation_liveness.py"), _failed_test),
@@ -295,7 +295,7 @@ CHECKS = {
     "prefixes": Check(_pytest("tests/machines/test_machines_kv_users.py"), _failed_test),
     "display": Check(
         _pytest(
-            *(f"tests/cli/test_cli_monitor_{each}.py" for each in ("timeline", "past", "app")),
+            *(f"tests/monitor/test_monitor_{each}.py" for each in ("timeline", "past", "app")),
             "tests/gateway/test_gateway_dataview.py",
         ),
         _failed_test,
@@ -314,7 +314,7 @@ CHECKS = {
     "settings": Check(
         _pytest(
             "tests/supervisor/test_supervisor_nodestate.py",
-            "tests/cli/test_cli_monitor_timeline.py",
+            "tests/monitor/test_monitor_timeline.py",
             "tests/hooks/test_hooks_startstop.py",
             "tests/cluster/test_cluster_rundirectory.py",
             "tests/config/test_config_rewrites.py",

@@ -1,6 +1,6 @@
 """The screen of ``zraft monitor`` in five states, as recorded from real nodes.
 
-To write the frames anew: ``python -m tests.cli.test_cli_monitor_frames``
+To write the frames anew: ``python -m tests.monitor.test_monitor_frames``
 """
 
 from collections.abc import Iterator

@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.cli.monitor_rig import NODES, app, leads, lines, other
+from tests.monitor.monitor_rig import NODES, app, leads, lines, other
 from zraft.cli.common.recording import QUIET_MS, Player, Recorder, read
 from zraft.cli.common.screen import Screen, read_keys
 from zraft.cli.monitor.interactive import MonitorApp

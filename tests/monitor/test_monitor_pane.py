@@ -4,7 +4,7 @@ import gc
 
 import pytest
 
-from tests.cli.monitor_rig import app, leads, lines, other
+from tests.monitor.monitor_rig import app, leads, lines, other
 from zraft.cli.common.screen import read_keys
 from zraft.cli.monitor.interactive import ARRIVALS_MAX
 from zraft.cli.monitor.layout import Look, frame
