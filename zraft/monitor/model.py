@@ -35,6 +35,7 @@ from zraft.wire.event_types import (
 )
 from zraft.wire.events import Event
 from zraft.wire.requests import Status
+from zraft.wire.script_exit import Result, ScriptExit
 from zraft.wire.scriptlease import ScriptRun
 from zraft.wire.votercount import voter_count
 
@@ -375,12 +376,14 @@ def _script_run(run: HookEvent) -> ScriptRun | None:
         return None
     if run.state == HookState.STARTED:
         return ScriptRun("runs", run.term, 0, is_bundled=run.is_bundled)
-    if not run.is_over and run.state != HookState.SKIPPED:
+    if run.state == HookState.SKIPPED:
+        return ScriptRun("ended", run.term, 0)
+    end = ScriptExit.of_event(run)
+    if end is None:
         return None
-    if run.exit_code == 0:
-        return ScriptRun("done", run.term, 0, "exit code 0", is_bundled=run.is_bundled)
-    has_failed = run.reason == "exit" or run.state == HookState.FAILED
-    how = f"killed by signal {run.signal}" if run.signal else f"exit code {run.exit_code}"
-    how = "killed, since its guard died" if run.reason == "guard_died" else how
+    if end.result is not Result.FAILED and end.exit_code == 0:
+        return ScriptRun("done", run.term, 0, end.ending, is_bundled=run.is_bundled)
+    is_lost = end.has_started and end.exit_code is None and end.signal is None  # Its guard or keeper has died.
+    how = f"killed, since its {end.describe()}" if is_lost else end.ending
     output = f"health check: {run.check_output}" if run.check_output else run.output
-    return ScriptRun("failed" if has_failed else "ended", run.term, 0, how, output)
+    return ScriptRun("failed" if end.result is Result.FAILED else "ended", run.term, 0, how, output)

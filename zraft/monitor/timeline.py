@@ -32,6 +32,7 @@ from zraft.wire.event_types import (
     ViolationEvent,
 )
 from zraft.wire.events import Event
+from zraft.wire.script_exit import Result, ScriptExit, result_of
 
 CLUSTER = "--"
 """Stands for all nodes in the place of a name."""
@@ -152,7 +153,7 @@ def _of_scripts(events: Iterable[Decoded]) -> Iterator[Happening]:
             continue
         # The event can be later than what it reports, if a later process of the node publishes it.
         at_ms = event.wall_ms if run.at_ms is None else run.at_ms
-        is_bad = run.exit_code != 0
+        is_bad = result_of(run) is Result.FAILED
         if run.event != "leader" or run.is_bundled:
             if is_bad and (text := _script_end(run)) is not None:
                 yield Happening(at_ms, event.node, text, is_bad=True)
@@ -178,19 +179,15 @@ def _of_stop(event: Event, change: JobEvent) -> Happening:
 
 def _script_end(run: HookEvent) -> str | None:
     """Return how a script ended; None if it was ended because the node no longer leads."""
-    script = f"{run.event} script"
+    end = ScriptExit.of_event(run)
+    if end is None or end.result is Result.STOPPED:
+        return None
+    if end.result is Result.SUCCEEDED:
+        return f"{run.event} script succeeded"
+    if not end.has_started:
+        return f"{run.event} script FAILED: {end.describe()}: {end.reason}"
     program = f" ({run.hook})" if run.hook and run.hook != SHELL[0] else ""
-    match run:
-        case HookEvent(state=HookState.ENDED, exit_code=0):
-            return f"{script} succeeded"
-        case HookEvent(state=HookState.ENDED):
-            how = f"signal {run.signal}" if run.signal else f"exit code {run.exit_code}"
-            return f"{script} FAILED: {how}{program}"
-        case HookEvent(state=HookState.FAILED):
-            return f"{script} FAILED: cannot be run: {run.reason}"
-        case HookEvent(state=HookState.KILLED, reason="timeout" | "keeper_died" | "guard_died" as reason):
-            return f"{script} FAILED: {reason.replace('_', ' ')}{program}"
-    return None
+    return f"{run.event} script FAILED: {end.describe()}{program}"
 
 
 # -- links and members -------------------------------------------------------------------------------------------------

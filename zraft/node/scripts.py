@@ -16,7 +16,6 @@ from zraft.errors import StorageError
 from zraft.hooks.cleanup import new_debt
 from zraft.hooks.deciding.healthcheck import CheckResult
 from zraft.hooks.deciding.previousruns import (
-    GUARD_DIED,
     LateReport,
     PreviousRuns,
     read_previous_runs,
@@ -38,6 +37,7 @@ from zraft.wire.events import Publisher
 from zraft.wire.requests import (
     FloatingIpView,
 )
+from zraft.wire.script_exit import ExitReason
 
 
 def new_scheduler(
@@ -195,7 +195,7 @@ class Scripts(msgspec.Struct):
     def guard_died(self, at_ms: int) -> None:
         """Publish the end of the runs whose guard can no longer report it."""
         for event in self._running.values():
-            self.publisher.publish(replace(event, state=HookState.KILLED, reason=GUARD_DIED, at_ms=at_ms))
+            self.publisher.publish(replace(event, state=HookState.KILLED, reason=ExitReason.GUARD_DIED, at_ms=at_ms))
 
     def _publish_late_reports(self) -> None:
         """Publish what the previous guard did after this process had started, such as the end of a slow script."""

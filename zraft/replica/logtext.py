@@ -20,6 +20,7 @@ from zraft.wire.event_types import (
 )
 from zraft.wire.jobstop import Start, Stop, StopProved
 from zraft.wire.requests import Batch, EntryView, OwnedSessionChange, Status
+from zraft.wire.script_exit import Result, result_of
 from zraft.wire.scriptlease import Drain, LeaseChange, ScriptLease
 from zraft.wire.scriptlease import read_entry as read_lease_entry
 
@@ -137,8 +138,8 @@ def hook_line(event: HookEvent) -> tuple[str, str]:
     }
     about = ", ".join(f"{name} {value}" for name, value in facts.items() if value is not None)
     about = "bundled script" if event.state == HookState.STARTED and event.is_bundled else about
-    bad = event.state == HookState.FAILED or bool(event.exit_code)
-    return "ERROR" if bad else "INFO", f"{who} {event.state}" + (f": {about}" if about else "")
+    level = "ERROR" if result_of(event) is Result.FAILED else "INFO"
+    return level, f"{who} {event.state}" + (f": {about}" if about else "")
 
 
 def status_line(status: Status) -> str:

@@ -32,6 +32,7 @@ from zraft.wire.event_types import (
 )
 from zraft.wire.events import Event
 from zraft.wire.jobstop import StopView
+from zraft.wire.script_exit import ExitReason, Result, ScriptExit
 
 __all__ = ["Ending", "JobHistory", "JobRun", "job_runs", "last_move", "read_job_runs", "why_ended"]
 
@@ -235,18 +236,13 @@ def _run(script: HookRun, following: HookRun | None, led: JudgedPeriod | None, a
         return _without_end(run, led)
     if script.reason in _BY_REASON:
         return run._replace(ending=_BY_REASON[script.reason])
-    if script.reason == "timeout" or (script.reason == "exit" and script.exit_code != 0):
-        return run._replace(ending=Ending.CRASH, detail=_exit_text(script), output=script.output)
-    if script.reason == "exit":
+    end = ScriptExit(script.reason or ExitReason.EXIT, script.exit_code, script.signal)
+    if end.result is Result.FAILED:
+        return run._replace(ending=Ending.CRASH, detail=end.describe(), output=script.output)
+    if end.result is Result.SUCCEEDED:
         return _after_success(run, led, aftermath, is_repeated=is_repeated)
-    default = Ending.CUT_OFF if script.reason == "deadline" else Ending.UNKNOWN
+    default = Ending.CUT_OFF if end.reason == ExitReason.DEADLINE else Ending.UNKNOWN
     return run._replace(ending=Ending.RESTART) if is_repeated else _given_up(run, led, aftermath, default)
-
-
-def _exit_text(script: HookRun) -> str:
-    if script.reason == "timeout":
-        return "timeout"
-    return f"signal {script.signal}" if script.signal else f"exit code {script.exit_code}"
 
 
 def _without_end(run: JobRun, led: JudgedPeriod | None) -> JobRun:

@@ -30,6 +30,7 @@ from zraft.wire.event_types import (
 )
 from zraft.wire.events import Event
 from zraft.wire.fitness import RELUCTANT
+from zraft.wire.script_exit import Result, ScriptExit
 
 PERIOD_KINDS = ["candidacy", "vote", "role", "hook", "transfer", "stopping", "started", "fault", "process", "job"]
 """The kinds of events from which `leader_periods` learns."""
@@ -180,7 +181,7 @@ def _own_clue(each: Decoded) -> _Clue | None:
         case RoleEvent(prev_role=Role.LEADER) if body.reason in _STEPPED_DOWN:
             clue = _Clue("stepped down", at_ms, _STEPPED_DOWN[body.reason], _ENDINGS[body.reason])
         case HookEvent(event="leader", state=HookState.ENDED | HookState.FAILED):
-            clue = _Clue("script", at_ms, "" if body.exit_code == 0 else f"leader script failed ({_ending(body)})")
+            clue = _Clue("script", at_ms, _failure(body))
         case JobEvent(ends_term=True):
             clue = _Clue("gave up", at_ms, "job stopped", Ending.STOPPED)
         case JobEvent(what=JobChange.RESTARTED):
@@ -198,11 +199,10 @@ def _own_clue(each: Decoded) -> _Clue | None:
     return clue
 
 
-def _ending(run: HookEvent) -> str:
-    """Return how a script has ended."""
-    if run.state == HookState.FAILED:
-        return "cannot be run"
-    return f"signal {run.signal}" if run.signal else f"exit code {run.exit_code}"
+def _failure(run: HookEvent) -> str:
+    """Return how a script has failed, in the words of a transfer; empty if it has not."""
+    end = ScriptExit.of_event(run)
+    return f"leader script failed ({end.describe()})" if end is not None and end.result is Result.FAILED else ""
 
 
 def _period(

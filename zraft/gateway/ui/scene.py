@@ -32,8 +32,6 @@ from zraft.raft.types import Cause, NodeId, Role, Term
 from zraft.text import spoken
 from zraft.wire.event_reading import decoded
 from zraft.wire.event_types import (
-    DifferenceEvent,
-    JobEvent,
     ProcessEvent,
     VoteEvent,
 )
@@ -118,7 +116,7 @@ class Picture:
         if arrival.is_past:
             return
         self.has_status |= event.kind == "status"
-        has_ended = isinstance(body, ProcessEvent | JobEvent | DifferenceEvent) and body.what in _ENDED
+        has_ended = isinstance(body, ProcessEvent) and body.what in _ENDED
         if event.kind == "status" or isinstance(body, GoneEvent) or has_ended:
             self._heard.add(event.node)
         is_news = arrival.wall_ms - event.wall_ms < NEWS_MS

@@ -10,5 +10,6 @@ Read in this order:
 5. What the scripts have done: `lastrun` judges the newest run on this node, and `runhistory` the runs on all nodes.
    `probation` remembers a fault, `following` a missed leader, and `leftovers` processes that outlive their script.
    `startstop` notices start and stop scripts that lack a mode, and `last_cleanup` a cleanup that failed or timed out.
+   `zraft.wire.script_exit` says whether a run has failed.
 6. `previousruns`: what earlier processes of the node have left.
 """

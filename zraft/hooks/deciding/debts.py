@@ -17,6 +17,7 @@ from zraft.hooks.guard.scriptlease import CLEANERS
 from zraft.system.links import is_switched
 from zraft.wire.decoding import convert
 from zraft.wire.event_types import HookEvent, HookState
+from zraft.wire.script_exit import Result, result_of
 
 DEBTS_MAX = 16
 """They must fit into an event. Beyond this the oldest is dropped, of which the status has long warned."""
@@ -83,7 +84,7 @@ class Debts:
             if self.owed and not self.owed[-1].job:  # Only the guard has recorded that run.
                 self.owed[-1] = replace(self.owed[-1], links=self._cleanup_links)
         elif event.event in CLEANERS and event.is_over:
-            self._cleanup_ended(event.event, has_succeeded=event.state == HookState.ENDED and event.exit_code == 0)
+            self._cleanup_ended(event.event, has_succeeded=result_of(event) is Result.SUCCEEDED)
 
     def script_exited(self) -> None:
         """Record that the newest run, of a script without a mode, has exited with 0."""

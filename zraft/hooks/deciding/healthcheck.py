@@ -19,6 +19,7 @@ from zraft.job.scriptenv import with_all_variables
 from zraft.raft.types import NodeId
 from zraft.text import one_line, without_colours
 from zraft.wire.confidential import Confidential
+from zraft.wire.script_exit import Result, ScriptExit
 
 OUTPUT_MAX = 200
 """How many characters of the last line of output are kept."""
@@ -350,7 +351,7 @@ class CheckState:
         if end is None or end["seq"] != self._seq:
             return ""
         self._running, before = False, self.result
-        good = end["kind"] == "ended" and end["exit_code"] == 0 and end["reason"] == "exit"
+        good = ScriptExit.of_report(end).result is Result.SUCCEEDED
         is_excused = not good and (before.is_starting or self._is_probe)
         if self._run_context.leader_run != self._context.leader_run or is_excused:
             return ""

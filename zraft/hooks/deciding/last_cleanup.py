@@ -11,6 +11,7 @@ from zraft.hooks.cleanup import cleaners_of
 from zraft.hooks.programs import HookSettings
 from zraft.raft.types import Term
 from zraft.wire.event_types import HookEvent, HookState
+from zraft.wire.script_exit import ExitReason, Result, result_of
 from zraft.wire.scriptlease import CleanupResult
 
 _SETTINGS = {"follower": "--follower-timeout", "stop": "hooks.stop.timeout_ms"}
@@ -40,9 +41,9 @@ class LastCleanup:
             self._cleanup_ended(event)
 
     def _cleanup_ended(self, event: HookEvent) -> None:
-        has_succeeded = event.state == HookState.ENDED and event.exit_code == 0
+        has_succeeded = result_of(event) is Result.SUCCEEDED
         self.result = CleanupResult(self._uncleaned_term, has_succeeded)
-        if event.reason == "timeout":
+        if event.reason == ExitReason.TIMEOUT:
             self._timed_out = event.event
         elif has_succeeded and self._is_first_try:
             self._timed_out = ""

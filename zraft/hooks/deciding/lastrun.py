@@ -16,10 +16,9 @@ from zraft.hooks.guard.output import LAST_LINES
 from zraft.hooks.programs import Program
 from zraft.raft.types import Term
 from zraft.wire.readiness import READY_AFTER_MS, Course, Evidence, Readiness, readiness_of
+from zraft.wire.script_exit import ExitReason, Result, ScriptExit
 from zraft.wire.scriptlease import ScriptRun
 
-NOT_FAILURES = ("end", "replaced", "stop", "deadline", "node_died")
-"""Reasons for ending a script that are not failures of the script."""
 RESTART_WITHIN_MS = 500
 """A service stays ready for so long between an exit with 0 and its automatic restart."""
 _IN_DAEMON_LOOP = "it keeps exiting with 0 and leaving processes, which zraft ends; run the program in the foreground"
@@ -141,18 +140,20 @@ class LastRun:
         if kind not in ("exited", "ended", "failed"):  # After ``exited``, other processes of the script are left.
             return
         self.pid = None
-        code, is_own_exit = report["exit_code"], is_held and report.get("reason") not in NOT_FAILURES
+        end = ScriptExit.of_report(report)
+        is_own_exit = is_held and end.result is not Result.STOPPED
+        is_clean = end.result is Result.SUCCEEDED
         self.is_daemon = False
-        if is_own_exit and code == 0 and self._program.mode is Mode.SERVICE:
+        if is_own_exit and is_clean and self._program.mode is Mode.SERVICE:
             self._service_exited(report, now_ms)
             return
-        if is_own_exit and (code != 0 or not (may_exit or kind == "exited")):
+        if is_own_exit and not (is_clean and (may_exit or kind == "exited")):
             self._set("failed", report, now_ms)
-            self.course = self.course._replace(is_excused=code == RUN_AGAIN)
-            self._advice = _MORE_TIME if report.get("reason") == "timeout" else ""
+            self.course = self.course._replace(is_excused=end.exit_code == RUN_AGAIN)
+            self._advice = _MORE_TIME if end.reason == ExitReason.TIMEOUT else ""
             return
         if kind != "exited":
-            self._set("done" if code == 0 else "ended", report, now_ms)
+            self._set("done" if end.exit_code == 0 else "ended", report, now_ms)
             self._is_in_effect &= is_own_exit
         if is_own_exit and may_exit:
             self.course = self.course._replace(has_succeeded=True)
@@ -172,8 +173,7 @@ class LastRun:
                 self._daemon_loop.exited(lasted_ms, has_left_processes=self._has_left_processes)
         else:
             self._set("failed", report, now_ms)
-            if report.get("reason", "exit") == "exit":
-                self._advice = self._policy.advice(has_left_processes=self._has_left_processes)
+            self._advice = self._policy.advice(has_left_processes=self._has_left_processes)
 
     def _set(self, state: str, report: Mapping[str, Any], now_ms: float) -> None:
         line = "" if state == "done" else self._lines.get(self.course.seq, "")
@@ -275,9 +275,5 @@ def _mode_warning(program: Program, lasted_ms: float) -> str:
 
 
 def ending(report: Mapping[str, Any]) -> str:
-    """Return how a run has ended, such as ``exit code 32`` or ``timeout, killed by signal 9``."""
-    reason = str(report.get("reason") or "")
-    if report["kind"] == "failed":
-        return f"cannot be run: {reason}"[:OUTPUT_MAX]
-    how = f"killed by signal {report['signal']}" if report.get("signal") else f"exit code {report.get('exit_code')}"
-    return how if reason in ("", "exit") else f"{reason.replace('_', ' ')}, {how}"
+    """Return `ScriptExit.ending` for a report, short enough for a status."""
+    return ScriptExit.of_report(report).ending[:OUTPUT_MAX]

@@ -30,8 +30,7 @@ class Leftovers:
                 self.has_processes = True
                 self.warning = _warning(event, program, pids)
             case {"kind": "ended" | "gone"}:
-                was_cut_short = report.get("reason") == "timeout" and report.get("exit_code") == 0
-                if event == "leader" and (was_cut_short or (self.has_processes and is_past_timeout)):
+                if event == "leader" and self.has_processes and is_past_timeout:
                     self.lost_run = report["seq"]
                 self.has_processes = False
                 self.warning = ""

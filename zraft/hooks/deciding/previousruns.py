@@ -27,14 +27,13 @@ from zraft.text import without_colours
 from zraft.wire.decoding import convert
 from zraft.wire.event_types import HookEvent, HookState
 from zraft.wire.events import Event
+from zraft.wire.script_exit import ExitReason
 from zraft.wire.scriptlease import Notice
 
 ORPHAN = "hooks.orphan"
 """The file for a guard's reports after its node has died: one JSON object per line, with all facts about the run."""
 LOCK = "hooks.lock"
 """The file that is locked while any process of a script may be left."""
-GUARD_DIED = "guard_died"
-"""The reason for the end of a run that its guard could not report. Such a cleanup is still owed."""
 _NEVER_RAN = (HookState.SKIPPED, HookState.FAILED)
 _UNREADABLE = HookEvent(hook="", seq=0, event="leader", term=0, state=HookState.ENDED)
 """Stands for a record that cannot be decoded. Unlike a start, it replaces no pending cleanup that is known."""
@@ -206,7 +205,7 @@ def _is_interrupted(runs: list[_Run]) -> bool:
         place = boot_order[boot_id], run.seq
         if run.event == "leader" and run.state not in _NEVER_RAN:
             led = max(led, place)
-        elif run.event in CLEANERS and run.is_over and run.reason != GUARD_DIED:
+        elif run.event in CLEANERS and run.is_over and run.reason != ExitReason.GUARD_DIED:
             cleaned = max(cleaned, place)
     return led > cleaned
 

@@ -21,7 +21,7 @@ from zraft.hooks.cleanup import cleaners_of, link_variables, new_debt, place_to_
 from zraft.hooks.deciding.debts import Debt, Debts
 from zraft.hooks.deciding.following import Following
 from zraft.hooks.deciding.healthcheck import CheckContext, CheckResult, Recovery
-from zraft.hooks.deciding.lastrun import NOT_FAILURES, LastRun, ending
+from zraft.hooks.deciding.lastrun import LastRun, ending
 from zraft.hooks.deciding.leftovers import Leftovers
 from zraft.hooks.deciding.lifecycle import HOLDING, Cleared, Ended, Lifecycle, Observed, Restart, State, Stop
 from zraft.hooks.deciding.probation import Probation
@@ -38,6 +38,7 @@ from zraft.wire.event_types import HookEvent, HookState, TransferEvent
 from zraft.wire.fitness import Condition
 from zraft.wire.jobstop import Cleanup
 from zraft.wire.readiness import Course, Readiness
+from zraft.wire.script_exit import ExitReason, Result, ScriptExit
 from zraft.wire.scriptlease import ScriptRun
 
 SERVED_AFTER_MS = 30_000
@@ -513,9 +514,10 @@ class HookScheduler:
     # Failures
 
     def _handle_role_script_end(self, run: _OrderedRun, report: EndReport, now_ms: float) -> None:
-        if report["reason"] in NOT_FAILURES:
+        result = ScriptExit.of_report(report).result
+        if result is Result.STOPPED:
             return
-        failure = "" if (report["reason"], report["exit_code"]) == ("exit", 0) else ending(report)
+        failure = ending(report) if result is Result.FAILED else ""
         if run.event == "follower":
             self.cleanup_failure = failure
             self._failed_cleanup = {report["seq"]: run} if failure else {}
@@ -544,7 +546,7 @@ class HookScheduler:
         return [self._order(event, self._context(first.previous, now._replace(reason=first.reason)), None)]
 
     def _handle_leader_end(self, report: EndReport, now_ms: float) -> None:
-        if report["reason"] in NOT_FAILURES:
+        if ScriptExit.of_report(report).result is Result.STOPPED:
             return
         outcome = self._outcome(report)
         if outcome not in (Outcome.DONE, Outcome.RESTART):
@@ -562,7 +564,9 @@ class HookScheduler:
             # the command, it exits only when it has lost the addresses.
             on_failure = OnFailure.STEP_DOWN if program.may_fail_behind_addresses else policy.on_failure
             policy = policy._replace(mode=Mode.SERVICE, on_failure=on_failure)
-        return policy.outcome(report["exit_code"], self.last.own_exit_after_ms(report))
+        end = ScriptExit.of_report(report)
+        was_cut_short = end.exit_code == 0 and end.reason != ExitReason.EXIT  # As by a trap, after its timeout.
+        return policy.outcome(None if was_cut_short else end.exit_code, self.last.own_exit_after_ms(report))
 
     def _set_leader_run(self, seq: int) -> None:
         self.check_context = self.check_context._replace(leader_run=seq)

@@ -7,10 +7,10 @@ import re
 from enum import StrEnum
 from typing import NamedTuple
 
-from zraft.hooks.deciding.lastrun import ending
 from zraft.raft.types import NodeId, Term
 from zraft.text import one_line
-from zraft.wire.event_types import HookEvent, HookState
+from zraft.wire.event_types import HookEvent
+from zraft.wire.script_exit import Result, ScriptExit
 
 VARIABLE = "_ZRAFT_ECHO"
 """Set to a `Form` by a supervisor that wants these lines."""
@@ -49,10 +49,9 @@ def text_of(event: HookEvent) -> str | None:
         return None
     if event.is_user_output:
         return one_line(event.line or "")
-    has_exited_badly = event.state == HookState.ENDED and event.exit_code != 0
-    if event.state == HookState.FAILED or has_exited_badly or event.reason == "timeout":
-        report = {"kind": event.state, "reason": event.reason, "exit_code": event.exit_code, "signal": event.signal}
-        return f"(the {event.event} script has failed: {one_line(ending(report))})"
+    end = ScriptExit.of_event(event)
+    if end is not None and end.result is Result.FAILED:
+        return f"(the {event.event} script has failed: {one_line(end.ending)})"
     return None
 
 

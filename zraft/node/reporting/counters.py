@@ -33,6 +33,7 @@ from zraft.wire.requests import (
     Queries,
     Reply,
 )
+from zraft.wire.script_exit import Result, result_of
 from zraft.wire.scriptlease import PeerMessage
 
 SHORT_S = tuple(0.0001 * 2**power for power in range(17))
@@ -336,4 +337,4 @@ def _entry(table: dict[NodeId, Value], name: NodeId, make: Callable[[], Value]) 
 def _outcome(run: HookEvent) -> str:
     if run.state != HookState.ENDED:
         return str(run.state)
-    return "failed" if run.exit_code else "done"
+    return "failed" if result_of(run) is Result.FAILED else "done"

@@ -1,0 +1,108 @@
+"""How a run of a script has ended, and the one answer to whether it has failed. No I/O.
+
+Status, history, log level, monitor, page and metrics all start from `ScriptExit.result`, so they cannot disagree.
+"""
+
+from collections.abc import Mapping
+from enum import Enum, StrEnum, auto
+from typing import Any, NamedTuple
+
+from zraft.wire.event_types import HookEvent, HookState
+
+
+class ExitReason(StrEnum):
+    """Why a run has ended. A later version may send other reasons, which count as failures."""
+
+    EXIT = auto()
+    """The script has exited, or a signal from outside zraft has ended it."""
+    TIMEOUT = auto()
+    KEEPER_DIED = auto()
+    GUARD_DIED = auto()
+    END = auto()
+    """The node has given the job up, and no other script follows."""
+    REPLACED = auto()
+    """Another run had to start."""
+    STOP = auto()
+    """The node is shutting down."""
+    DEADLINE = auto()
+    """The script lease has expired."""
+    NODE_DIED = auto()
+
+
+_REQUESTED = (ExitReason.END, ExitReason.REPLACED, ExitReason.STOP, ExitReason.DEADLINE, ExitReason.NODE_DIED)
+
+
+class Result(Enum):
+    """What the end of a run means."""
+
+    SUCCEEDED = auto()
+    FAILED = auto()
+    STOPPED = auto()
+    """zraft has asked for this end, so the exit code does not matter. A JVM, for one, answers SIGTERM with 143."""
+
+
+class ScriptExit(NamedTuple):
+    """The end of one run."""
+
+    reason: str = ExitReason.EXIT
+    """An `ExitReason`; without `has_started`, why the script could not be started."""
+    exit_code: int | None = None
+    signal: int | None = None
+    has_started: bool = True
+    must_keep_running: bool = False
+    """Whether the script is a service that is not restarted after an exit with 0, so that this is a failure too."""
+
+    @classmethod
+    def of_event(cls, event: HookEvent) -> "ScriptExit | None":
+        """Return the end that an event reports; None if the run is not over."""
+        if not event.is_over:
+            return None
+        return cls(
+            reason=event.reason or ExitReason.EXIT,
+            exit_code=event.exit_code,
+            signal=event.signal,
+            has_started=event.state != HookState.FAILED,
+            must_keep_running=event.starts_again is False,
+        )
+
+    @classmethod
+    def of_report(cls, report: Mapping[str, Any]) -> "ScriptExit":
+        """Return the end in a guard's report ``exited``, ``ended`` or ``failed``. The guard knows of no modes."""
+        return cls(
+            reason=report.get("reason") or ExitReason.EXIT,
+            exit_code=report.get("exit_code"),
+            signal=report.get("signal"),
+            has_started=report["kind"] != "failed",
+        )
+
+    @property
+    def result(self) -> Result:
+        """Whether the run has succeeded, has failed, or was stopped at our request."""
+        if not self.has_started:
+            return Result.FAILED
+        if self.reason in _REQUESTED:
+            return Result.STOPPED
+        is_clean = self.reason == ExitReason.EXIT and self.exit_code == 0
+        return Result.SUCCEEDED if is_clean and not self.must_keep_running else Result.FAILED
+
+    def describe(self) -> str:
+        """Return the cause for a display, such as ``exit code 3``, ``signal 9`` or ``timeout``."""
+        if not self.has_started:
+            return "cannot be run"
+        if self.reason != ExitReason.EXIT:
+            return self.reason.replace("_", " ")
+        return f"signal {self.signal}" if self.signal else f"exit code {self.exit_code}"
+
+    @property
+    def ending(self) -> str:
+        """The text that nodes send, such as ``timeout, killed by signal 9``. Older versions parse it."""
+        if not self.has_started:
+            return f"cannot be run: {self.reason}"
+        how = f"killed by signal {self.signal}" if self.signal else f"exit code {self.exit_code}"
+        return how if self.reason == ExitReason.EXIT else f"{self.describe()}, {how}"
+
+
+def result_of(event: HookEvent) -> Result | None:
+    """Return the result of the run that an event ends; None if the run is not over."""
+    end = ScriptExit.of_event(event)
+    return None if end is None else end.result
