@@ -28,3 +28,13 @@ def test_reload_refuses_a_script_that_cannot_run(tmp_path: Path) -> None:
     file.write_text(nodes("a") + "hooks: {leader: missing.sh}")
     with pytest.raises(ConfigError, match="missing.sh"):
         Reload(running, {}).check(running)
+
+
+def test_reload_tells_a_new_warning_but_not_one_that_has_moved(tmp_path: Path) -> None:
+    file = tmp_path / "cluster.yaml"
+    running = config.load(file, text=nodes("ab"), env={})
+    file.write_text("heartbeat: {interval_ms: 200}\n" + nodes("ab"))
+    reload = Reload(running, {})
+    assert len(reload.config.warnings) == 2
+    (warning,) = reload.check(running)
+    assert warning.startswith(f"{file}: election.timeout_lower_ms: ")

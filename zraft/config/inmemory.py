@@ -12,7 +12,7 @@ from zraft.config.schema import Config
 from zraft.errors import ConfigError
 
 _SHOWN = "the configuration"
-_SET_BY_LOAD = ("path", "warnings", "origins")
+_SET_BY_LOAD = ("path", "warnings", "origins", "_warning_keys")
 
 
 def checked(given: Config | Mapping[str, Any]) -> Config:

@@ -83,9 +83,11 @@ def load(
             on_unknown(line)
     elif settings.mistakes:
         raise ConfigError(*_truncate(settings.mistakes))
-    warnings.extend(validation.warnings(settings))
+    about_values = list(validation.warnings(settings))
+    lines = (*warnings, *(f"{place}: {text}" for place, text in about_values))
+    keys = (*warnings, *(text for _, text in about_values))
     additions.put_defaults(settings)
-    return settings.config("" if path is None else str(base.file), tuple(warnings))
+    return settings.config("" if path is None else str(base.file), lines, keys)
 
 
 def _has_only_typos(settings: Settings) -> bool:

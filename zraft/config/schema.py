@@ -360,6 +360,8 @@ class Config(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     discovery: Discovery = Discovery()
     modules: Modules = Modules()
     comparison: Comparison = Comparison()
+    _warning_keys: tuple[str, ...] = ()
+    """Each of the `warnings` without its place in the file, which any edit may change; set by `load`."""
 
     @property
     def cluster_id(self) -> int:

@@ -166,7 +166,7 @@ class Settings:
         if not document.mistakes:
             (self.put_nodes if key == "nodes" else self.put_machines)(document.value, layer)
 
-    def config(self, path: str, warnings: tuple[str, ...]) -> Config:
+    def config(self, path: str, warnings: tuple[str, ...], warning_keys: tuple[str, ...] = ()) -> Config:
         """Return the configuration; call this only if there are no mistakes but `ignorable` ones."""
         sections = {
             name: kind(**{f.name: self.values[f"{name}.{f.name}"] for f in msgspec.structs.fields(kind)})
@@ -180,6 +180,7 @@ class Settings:
             path=path,
             warnings=warnings,
             origins=self.origins,
+            _warning_keys=warning_keys,
         )
 
     def _note_unknown(self, mistake: str, *, is_ignorable: bool) -> None:

@@ -43,22 +43,23 @@ def conflicts(settings: Settings) -> Iterator[str]:
     yield from _hooks(settings)
 
 
-def warnings(settings: Settings) -> Iterator[str]:
-    """Yield a line for each setting that works but is probably unintended."""
+def warnings(settings: Settings) -> Iterator[tuple[str, str]]:
+    """Yield the place and a text for each setting that works but is probably unintended."""
     value, at = settings.values, settings.sources
     nodes = settings.nodes or []
     heartbeat, lower = value[_HEARTBEAT], value[_LOWER]
     if lower < RATIO_MIN * heartbeat:
         key = _HEARTBEAT if _HEARTBEAT in settings.origins and _LOWER not in settings.origins else _LOWER
-        yield (
-            f"{at[key]}: {_LOWER}: {lower} ms is less than {RATIO_MIN} heartbeats"
+        text = (
+            f"{_LOWER}: {lower} ms is less than {RATIO_MIN} heartbeats"
             f" of {heartbeat} ms; one late heartbeat may start an election: use {RATIO_MIN * heartbeat} or more"
         )
+        yield at[key], text
     yield from _hook_warnings(settings)
     if nodes and len(nodes) % 2 == 0:
         yield (
-            f"{at['nodes']}: nodes: {len(nodes)} nodes survive no more failures than {len(nodes) - 1}; an odd number is"
-            " better"
+            at["nodes"],
+            f"nodes: {len(nodes)} nodes survive no more failures than {len(nodes) - 1}; an odd number is better",
         )
     if value["security.secret_file"] is None and value["security.key"] is None:
         yield from _plain_text(settings)
@@ -69,7 +70,7 @@ def is_name(text: str) -> bool:
     return _NODE_ID.fullmatch(text) is not None and text not in (".", "..")
 
 
-def _plain_text(settings: Settings) -> Iterator[str]:
+def _plain_text(settings: Settings) -> Iterator[tuple[str, str]]:
     exposed = [
         f"{node['id']} {node[name]}"
         for node in settings.nodes or []
@@ -79,11 +80,12 @@ def _plain_text(settings: Settings) -> Iterator[str]:
     key, name = ("nodes" if exposed else "discovery.dns"), settings.values["discovery.dns"]
     if exposed or name:
         more = f" and {len(exposed) - 1} more" if len(exposed) > 1 else ""
-        yield (
-            f"{settings.sources[key]}: {key}: {exposed[0] if exposed else name}{more} can be reached from other hosts,"
+        text = (
+            f"{key}: {exposed[0] if exposed else name}{more} can be reached from other hosts,"
             " and messages are neither encrypted nor authenticated: any process that reaches it can vote,"
             " read and write; use it only in a network that you trust, or set security.secret_file"
         )
+        yield settings.sources[key], text
 
 
 def _keys(value: dict[str, Any], at: dict[str, str]) -> Iterator[str]:
@@ -182,20 +184,22 @@ def _hooks(settings: Settings) -> Iterator[str]:
         )
 
 
-def _hook_warnings(settings: Settings) -> Iterator[str]:
+def _hook_warnings(settings: Settings) -> Iterator[tuple[str, str]]:
     value, at = settings.values, settings.sources
     yield_after, lower = value[_YIELD], value[_LOWER]
     if yield_after is not None and yield_after < lower:
-        yield (
-            f"{at[_YIELD]}: {_YIELD}: {yield_after} ms is less than {_LOWER}, {lower} ms; a leader would stop its"
+        text = (
+            f"{_YIELD}: {yield_after} ms is less than {_LOWER}, {lower} ms; a leader would stop its"
             f" script and step down before another node could start an election: use {lower} or more, or null"
         )
+        yield at[_YIELD], text
     leader = value["hooks.leader"]
     if isinstance(leader, HookProgram) and leader.mode == "oneshot" and value["hooks.follower"] is None:
-        yield (
-            f"{at['hooks.leader']}: hooks.leader: the effects of a oneshot program last until hooks.follower undoes"
+        text = (
+            "hooks.leader: the effects of a oneshot program last until hooks.follower undoes"
             " them, but hooks.follower is not set; set it, or use another mode"
         )
+        yield at["hooks.leader"], text
 
 
 def _nodes(nodes: list[dict[str, Any]], at: dict[str, str]) -> Iterator[str]:

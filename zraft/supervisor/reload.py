@@ -76,8 +76,8 @@ class Reload:
         in_use = {node.http for node in running.nodes}
         moved = replace(new, nodes=tuple(node for node in new.nodes if node.http not in in_use))
         check_gateways(moved)
-        known = {each.partition(": ")[2] for each in running.warnings}
-        warnings = [each for each in new.warnings if each.partition(": ")[2] not in known]
+        keyed = zip(new._warning_keys, new.warnings, strict=True)
+        warnings = [warning for key, warning in keyed if key not in running._warning_keys]
         warnings += check_scripts(new)
         if substitute := substitute_warning(new):
             warnings.append(substitute)
