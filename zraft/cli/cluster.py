@@ -155,6 +155,7 @@ def up(
         machines=Choice.of(machine),
         tries_machines=log is None,
         own_line=() if detach and not wait else tuple(sys.orig_argv),  # noqa: TID251 - as ps shows it; it is not parsed
+        is_quiet=quiet,
     )
     prepared = launch.prepare(options, dict(os.environ), lambda question: yes or _confirm(question))
     if env_file is not None:

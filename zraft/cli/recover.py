@@ -128,11 +128,16 @@ def _start_command(config: Config) -> str:
 
     A plain ``cluster up`` might create a new cluster.
     """
-    of_data, *of_directory = lock_files(config)
+    _, *of_directory = lock_files(config)
     if any(map(Path.exists, of_directory)):
         is_default = of_directory[0].parent == run_directory().resolve()
         return "zraft cluster up" + ("" if is_default else f" --dir {shlex.quote(str(of_directory[0].parent))}")
-    return f"zraft {'cluster up' if of_data.exists() else 'node run'} --config {shlex.quote(config.path)}"
+    return f"zraft {'cluster up' if _was_supervised(config) else 'node run'} --config {shlex.quote(config.path)}"
+
+
+def _was_supervised(config: Config) -> bool:
+    """Return whether ``zraft cluster up`` has run this cluster, since it leaves a lock file."""
+    return any(map(Path.exists, lock_files(config)))
 
 
 def _print_recovered(config: Config, plan: Plan, done: Recovered) -> None:
@@ -141,10 +146,11 @@ def _print_recovered(config: Config, plan: Plan, done: Recovered) -> None:
     last = done.snapshot.last
     if done.old_file is not None:
         print(f"the old list of nodes is in {done.old_file}")
-    starting, adding = _start_command(config), "zraft cluster add 2"
+    starting = _start_command(config)
+    adding = "zraft cluster add 2"
     if config.spans_hosts:
         adding = "zraft token create, and zraft join in new directories"
-    elif "node run" in starting or not all(is_private(node.peer) for node in config.nodes):
+    elif not _was_supervised(config) or not all(is_private(node.peer) for node in config.nodes):
         adding = "on their hosts, set join: true and zraft node run --join without data; then zraft member add"
     print(
         f"{plan.chosen.node} continues after entry {last.index}, in term {last.term + 1}, as the only node in"

@@ -14,6 +14,7 @@ from zraft.config.job.hooklist import SHORT_LIMITS, with_scripts
 from zraft.config.schema import Election, Heartbeat
 from zraft.errors import ConfigError, ZraftError
 from zraft.floatingip.address import FloatingIp, own_macs, parse_all, read_interfaces
+from zraft.floatingip.address_error import AddressError
 from zraft.system.neighbours import in_use
 from zraft.system.procfs import status_fields
 
@@ -36,25 +37,25 @@ def checked(texts: Sequence[str]) -> tuple[FloatingIp, ...]:
     return addresses
 
 
-def why_taken(addresses: Sequence[FloatingIp], of_cluster: Iterable[str] | None) -> str:
-    """Return which address a host has already, as after a typo, or under keepalived; empty if all are free.
+def obstacle(addresses: Sequence[FloatingIp], of_cluster: Iterable[str] | None) -> AddressError | None:
+    """Return the error for an address that a host has already, as after a typo, or under keepalived; else None.
 
     Other hosts may have the addresses `of_cluster`. None stands for any address.
     """
     interfaces = read_interfaces()
     if why := next(filter(None, (each.why_own(interfaces) for each in addresses)), ""):
-        return f"--floating-ip: {why}; choose an address that no host has, or first remove it there"
+        return AddressError(f"--floating-ip: {why}", "choose an address that no host has, or first remove it there")
     known = {text.partition("/")[0] for text in of_cluster or ()}
     new = [each for each in addresses if of_cluster is not None and str(each.address.ip) not in known]
     try:
         taken = in_use({each.address.ip: each.choose(interfaces) for each in new}, own_macs(interfaces))
     except OSError as error:
-        return f"--floating-ip: cannot ask whether the address is free: {error.strerror}; check its link"
-    return (
-        f"--floating-ip: another host answers for {taken[0]}; choose a free address, or remove it there"
-        if taken
-        else ""
-    )
+        problem = f"--floating-ip: cannot ask whether the address is free: {error.strerror}"
+        return AddressError(problem, "check its link")
+    if not taken:
+        return None
+    problem = f"--floating-ip: another host answers for {taken[0]}"
+    return AddressError(problem, "choose a free address, or remove it there")
 
 
 def _check_rights() -> None:

@@ -144,10 +144,12 @@ class Machine(NamedTuple):
 
     def check_free(self, of_cluster: Iterable[str] | None, note: Callable[[str], None] | None = None) -> None:
         """Raise `ConfigError` if a host has a floating IP that is not `of_cluster`; or, with `note`, only say so."""
-        if why := self.floating_ips and floatingip.why_taken(self.floating_ips, of_cluster):
-            if note is None:
-                raise ConfigError(why)
-            note(f"{why.partition('; ')[0]}; start the node only when no host has it")
+        error = floatingip.obstacle(self.floating_ips, of_cluster) if self.floating_ips else None
+        if error is None:
+            return
+        if note is None:
+            raise error
+        note(f"{error.problem}; start the node only when no host has it")
 
     def checked(self, text: str) -> Config:
         """Return the configuration with this text; raise `ConfigError` if its node could not start here."""

@@ -12,6 +12,7 @@ from msgspec.structs import replace
 from zraft.client.job.readywait import POLL_S
 from zraft.client.observe import drift
 from zraft.cluster import fileflags, floatingip, launch
+from zraft.cluster.note import Note
 from zraft.cluster.oldservices import Fate, OldService, left_behind
 from zraft.cluster.restart import NothingRestarted, restart
 from zraft.config import Config, effective
@@ -176,8 +177,8 @@ def _with_addresses(file: Path, text: str, edit: JobEdit, texts: Sequence[str], 
     wanted = floatingip.checked(texts)
     others = addresses.configured(answers.values())
     of_cluster = {*Job.of(settings.hooks).ips}.union(*others.values()) if others else None
-    if why := floatingip.why_taken(wanted, of_cluster):
-        raise ConfigError(why)
+    if (error := floatingip.obstacle(wanted, of_cluster)) is not None:
+        raise error
     return floatingip.with_hooks(
         text, settings, wanted, JobEdit(grace_s=edit.grace_s, follower_timeout_s=edit.follower_timeout_s)
     )
@@ -233,7 +234,9 @@ def save(file: Path, change: Change) -> None:
     fileflags.save_job(file, change.text, change.edit, change.record)
 
 
-def save_and_restart(file: Path, change: Change, settings: Config, progress: Callable[[NodeId], None]) -> Iterator[str]:
+def save_and_restart(
+    file: Path, change: Change, settings: Config, progress: Callable[[NodeId], None]
+) -> Iterator[str | Note]:
     """Write the change, have the supervisor of `settings` apply it, and yield the lines to print."""
     with fileflags.undone_after(NothingRestarted, file):
         save(file, change)

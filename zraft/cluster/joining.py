@@ -115,7 +115,7 @@ def _keep_flags(machine: Machine, settings: Config, note: Callable[[str], None])
     surprises = startnotes.replacements(file, before, checked, machine.edit, machine.environment)
     fileflags.save_job(file, text, machine.edit, record_of(machine.environment, machine.edit))
     for line in (*replaced, *surprises):
-        note(line.removeprefix("note: "))
+        note(line)
     if text != before and ask_statuses(settings, [own.id])[own.id] is not None:
         note(f"the new flags are saved in {file}; {own.id} runs without them until its restart: zraft cluster restart")
     old = Job.of(settings.hooks).ips

@@ -99,6 +99,8 @@ class UpOptions(NamedTuple):
     """False if the classes have just been tried."""
     own_line: tuple[str, ...] = ()
     """The command line of this process, if it goes on running beside the health check."""
+    is_quiet: bool = False
+    """Whether the notes leave out the warnings about the configuration, since the monitor prints them."""
 
 
 class Launch(NamedTuple):
@@ -211,9 +213,8 @@ def _checked_draft(file: Path, text: str, options: UpOptions, environment: dict[
     )
     settings = load_supervised(file, environment, text)
     warnings = check_scripts(settings, options.edit.flags_with_lines) + _check_machines(settings, options, environment)
-    return _Draft(
-        text, options.machines.added_to(settings), _notes(settings, options, environment, warnings) + replaced
-    )
+    notes = (*_notes(settings, options, environment, warnings), *(f"note: {each}" for each in replaced))
+    return _Draft(text, options.machines.added_to(settings), notes)
 
 
 @contextmanager
@@ -266,8 +267,7 @@ def supervise(
     output = RotatingFile(log, LOG_BYTES_MAX, (fd, 2)) if log else fd
     printer = (QuietPrinter if quiet else BriefPrinter if steps else Printer)(output, prefixer)
     for note in (*launch.notes, *summary.start_lines(launch.settings, is_for_log=log is not None)):
-        if not (quiet and note.removeprefix("note: ") in launch.settings.warnings):
-            printer.plain(note)
+        printer.plain(note)
     echoes = bool(steps) or quiet or not (log or logs_output(launch.settings))
     if isinstance(printer, BriefPrinter):
         printer.next_steps = steps
@@ -512,7 +512,8 @@ def _clear(
 
 
 def _notes(settings: Config, options: UpOptions, environment: dict[str, str], warnings: list[str]) -> tuple[str, ...]:
-    found = [*settings.warnings, *warnings, *unread_variables(settings, options.edit.flags_with_lines, os.environ)]
+    found = [] if options.is_quiet else list(settings.warnings)
+    found += [*warnings, *unread_variables(settings, options.edit.flags_with_lines, os.environ)]
     found += jobshell.start_warnings(settings, environment)
     found += startnotes.different_directories(settings)
     found += search_warnings(settings, options.own_line)

@@ -7,6 +7,7 @@ import msgspec
 from zraft.client.observe import drift
 from zraft.client.transport.status import ask_statuses
 from zraft.cluster import rolling
+from zraft.cluster.note import Note
 from zraft.config import Config
 from zraft.config.effective import describe_change, differences, settings_of
 from zraft.errors import ClusterReplaced, InvalidRequest, KeyRefused
@@ -39,7 +40,7 @@ class _Reloaded(msgspec.Struct):
 
 def restart(
     settings: Config, node: NodeId | None, timeout_s: float, *, progress: Callable[[NodeId], None] | None = None
-) -> Iterator[str]:
+) -> Iterator[str | Note]:
     """Restart one node, or all, and yield the lines to print.
 
     No node is stopped if the file cannot be applied, or if the restart would end the leader script during a pause.
@@ -76,8 +77,8 @@ def restart(
     yield from (f"changed {change}" for key, change in changes.items() if not (progress and key.startswith("hooks.")))
     if node is None and any(key.endswith(".http") for key in changes):
         yield from addresses(settings, _waiting_gateways(settings))
-    yield from (f"note: {each} of this shell counts only after zraft cluster down and up" for each in sorted(ignored))
-    yield from (f"note: {each}" for each in (*reloaded.notes, *drift.by_text(drift.file_warnings(settings, after))))
+    yield from (Note(f"{each} of this shell counts only after zraft cluster down and up") for each in sorted(ignored))
+    yield from map(Note, (*reloaded.notes, *drift.by_text(drift.file_warnings(settings, after))))
 
 
 def _await_gateway(settings: Config, node: NodeId) -> None:

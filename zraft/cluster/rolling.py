@@ -5,6 +5,7 @@ from collections.abc import Callable, Iterator
 
 from zraft.client.admin.verification import verify
 from zraft.client.transport.status import ask_all, ask_statuses, is_removed
+from zraft.cluster.note import Note
 from zraft.config import Config
 from zraft.config.members import with_members
 from zraft.errors import Unavailable, ZraftError
@@ -22,7 +23,7 @@ def restart_all(
     after_each: Callable[[NodeId], None] = lambda node: None,
     *,
     names_each: bool = True,
-) -> Iterator[str]:
+) -> Iterator[str | Note]:
     """Restart the nodes, and yield a line for each; raise `Unavailable` at the first that does not come back.
 
     Those that are down come first, so that a repetition does not take a second node down. The leader comes last. A node
@@ -49,14 +50,14 @@ def restart_all(
                 raise type(error)(f"{error}{others}") from error
 
 
-def _check_with_other_hosts(settings: Config, node: NodeId, timeout_s: float) -> Iterator[str]:
+def _check_with_other_hosts(settings: Config, node: NodeId, timeout_s: float) -> Iterator[Note]:
     """Check a restarted node against all members; yield a note instead if too few are up to elect a leader."""
     whole, answers = ask_all(with_members(settings))
     statuses = {name: each for name, each in answers.items() if each is not None}
     if voters_of(statuses).has_majority({node, *statuses}):
         _check_node(whole, node, timeout_s)
     else:
-        yield f"note: no majority answers, so the state of {node} was not compared; later, run zraft verify"
+        yield Note(f"no majority answers, so the state of {node} was not compared; later, run zraft verify")
 
 
 def _check_node(settings: Config, node: NodeId, timeout_s: float) -> None:

@@ -11,6 +11,7 @@ from ipaddress import IPv4Interface, IPv6Interface, ip_interface
 from typing import Any, NamedTuple
 
 from zraft.errors import ConfigError, ZraftError
+from zraft.floatingip.address_error import AddressError
 
 Address = IPv4Interface | IPv6Interface
 LIFETIME_S = 1
@@ -53,19 +54,22 @@ class FloatingIp(NamedTuple):
     def parse(cls, text: str) -> "FloatingIp":
         """Read ``ADDRESS/PREFIX`` or ``ADDRESS/PREFIX@INTERFACE``; raise `ConfigError` if that is invalid."""
         written, at, interface = text.strip().partition("@")
-        form = f"{text!r} is not ADDRESS/PREFIX or ADDRESS/PREFIX@INTERFACE; write it as 10.0.0.100/24"
-        form += ", and give each address separately" if "," in text else ""
+        problem = f"{text!r} is not ADDRESS/PREFIX or ADDRESS/PREFIX@INTERFACE"
+        advice = "write it as 10.0.0.100/24"
+        advice += ", and give each address separately" if "," in text else ""
         try:
             address = ip_interface(written)
         except ValueError:
-            raise ConfigError(form) from None
+            raise AddressError(problem, advice) from None
         if "/" not in written or "%" in written or (at and not _NAME.fullmatch(interface)):
-            raise ConfigError(form)
+            raise AddressError(problem, advice)
         ip, network = address.ip, address.network
         has_ends = network.prefixlen < network.max_prefixlen - 1  # RFC 3021: a /31 has two usable addresses.
         ends = (network[0], network[-1]) if isinstance(address, IPv4Interface) else (network[0],)
         if ip.is_multicast or ip.is_loopback or ip.is_unspecified or (has_ends and ip in ends):
-            raise ConfigError(f"{address} is reserved, and no host can have it; choose a free address of your subnet")
+            raise AddressError(
+                f"{address} is reserved, and no host can have it", "choose a free address of your subnet"
+            )
         return cls(address, interface)
 
     def __str__(self) -> str:
@@ -123,15 +127,20 @@ class FloatingIp(NamedTuple):
         names = ", ".join(each.name for each in interfaces)
         if self.interface:
             found = [each for each in interfaces if each.name == self.interface]
-            why = f"this host has no interface {self.interface}; choose one of {names}"
+            error: ConfigError = AddressError(f"this host has no interface {self.interface}", f"choose one of {names}")
         else:
             longest = max([0, *map(self.prefix_on, interfaces)])  # As the kernel chooses a route.
             found = [each for each in interfaces if self.prefix_on(each) == longest]
             which = f"{' and '.join(each.name for each in found)} are" if found else f"none of {names} is"
-            why = f"{which} in the subnet of {self.address.ip}; name the interface: {self.address}@INTERFACE"
-        if len(found) != 1:
-            raise ConfigError(self.why_own(interfaces) or why)
-        return found[0]
+            # This is no AddressError, because the status of a node must show the advice too.
+            error = ConfigError(
+                f"{which} in the subnet of {self.address.ip}; name the interface: {self.address}@INTERFACE"
+            )
+        if len(found) == 1:
+            return found[0]
+        if why := self.why_own(interfaces):
+            raise ConfigError(why)
+        raise error
 
     def why_own(self, interfaces: list[Interface]) -> str:
         """Return where the host has the address for itself; empty if nowhere. A failover would not take that away."""
@@ -141,7 +150,7 @@ class FloatingIp(NamedTuple):
     def usable_interface(self, interfaces: list[Interface], *, expires: bool) -> Interface:
         """Return the interface for the address; raise `ZraftError` if the host cannot hold the address now."""
         if expires and (why := self.why_own(interfaces)):
-            raise ConfigError(f"{why}; choose an address that no host has, or first remove it there")
+            raise AddressError(why, "choose an address that no host has, or first remove it there")
         interface = self.choose(interfaces)
         if not interface.is_up:
             raise ZraftError(f"{interface.name} is down")
@@ -168,7 +177,7 @@ def parse_all(texts: Sequence[str]) -> tuple[FloatingIp, ...]:
     if not addresses:
         raise ConfigError("no address is given")
     if repeated := [ip for ip, count in Counter(each.address.ip for each in addresses).items() if count > 1]:
-        raise ConfigError(f"{repeated[0]} is given twice; give each address once")
+        raise AddressError(f"{repeated[0]} is given twice", "give each address once")
     return addresses
 
 
@@ -236,11 +245,11 @@ def _ip(*commands: str) -> tuple[str, str]:
     """Run all commands of ``ip``; return a line of JSON for each that shows something, and the first error."""
     program = shutil.which("ip", path=os.environ.get("PATH", "/usr/sbin:/usr/bin:/sbin:/bin"))
     if program is None:
-        raise ConfigError("there is no program ip on PATH; install iproute2, or add its directory to PATH")
+        raise AddressError("there is no program ip on PATH", "install iproute2, or add its directory to PATH")
     words, lines = [program, "-json", "-force", "-batch", "-"], "".join(f"{each}\n" for each in commands)
     done = subprocess.run(words, input=lines, capture_output=True, text=True, errors="replace", check=False)  # noqa: S603
     if "BusyBox" in done.stderr:
-        raise ConfigError("the ip of BusyBox lacks options; install iproute2")
+        raise AddressError("the ip of BusyBox lacks options", "install iproute2")
     failed = re.search(r"^Command failed -:(\d+)", done.stderr, re.MULTILINE)
     what = f"ip {commands[int(failed[1]) - 1 if failed else 0]}"
     return done.stdout, f"{what}: {''.join(done.stderr.splitlines()[:1])}" if done.returncode else ""

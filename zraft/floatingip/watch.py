@@ -10,6 +10,7 @@ from typing import NamedTuple
 
 from zraft.errors import ZraftError
 from zraft.floatingip.address import FloatingIp, Interface, own_macs, parse_all, read_interfaces
+from zraft.floatingip.address_error import AddressError
 from zraft.floatingip.commandline import Call
 from zraft.floatingip.holder import LINK_DOWN_S
 from zraft.system.neighbours import in_use
@@ -54,7 +55,7 @@ class LinkJudge:
             for each in addresses.values():
                 self._check_home(each, each.usable_interface(interfaces, expires=self._call.expires))
         except ZraftError as error:
-            return self.failed(str(error), now_s)
+            return self.failed(error, now_s)
         self.failing_since = inf
         return ""
 
@@ -66,10 +67,10 @@ class LinkJudge:
         elif found < wanted and self._homes.get(floating, chosen.name) != chosen.name:
             raise ZraftError(f"{self._homes[floating]} has lost its own address")
 
-    def failed(self, why: str, now_s: float) -> str:
+    def failed(self, error: Exception, now_s: float) -> str:
         """Record a look that has failed; return the failure that counts, with no advice but to name the interface."""
         self.failing_since = min(self.failing_since, now_s)
-        brief = why if why.endswith("@INTERFACE") else why.partition("; ")[0]
+        brief = error.problem if isinstance(error, AddressError) else str(error)
         return brief if now_s >= self.failing_since + LINK_DOWN_S else ""
 
 
@@ -108,7 +109,7 @@ class LinkWatch:
         try:
             interfaces = read_interfaces()
         except (ZraftError, OSError) as error:
-            self.sight = self.sight._replace(failure=self._judge.failed(str(error), time.monotonic()))
+            self.sight = self.sight._replace(failure=self._judge.failed(error, time.monotonic()))
             return
         failure, held = self._judge.look(interfaces, time.monotonic()), self._judge.held
         self.sight = Sight(failure, tuple(held), tuple(each for each in self.sight.contested if each in held))

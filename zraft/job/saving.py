@@ -35,7 +35,7 @@ def written_in(file: Path, text: str, edit: JobEdit) -> tuple[str, tuple[str, ..
     except UnusualLayout:
         return text, ()  # `unkept` then says that the flags count for this start only.
     notes = (*(f"{each} in {file}" for each in _losses(before, after)), *_without_variables(before, after))
-    return text, tuple(f"note: {each}" for each in notes)
+    return text, notes
 
 
 def unkept(file: Path, text: str, edit: JobEdit, environment: Mapping[str, str]) -> dict[str, str]:

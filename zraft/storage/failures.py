@@ -7,9 +7,8 @@ from contextvars import ContextVar
 
 from zraft.errors import StorageError, TemporaryStorageError
 
-_START_AGAIN = "start the node again"
-_AGAIN = ContextVar("again", default=_START_AGAIN)
-"""What to do after the cause is removed."""
+_is_command = ContextVar("is_command", default=False)
+"""Whether the advice is for a command, and not for a node."""
 _FREE = "free some space, and {again}"
 _OWN = "make the directory and all in it belong to the user of the node (chown, chmod -R u+rwX)"
 _DIRECTORY = "a data directory must be a directory: move what is there away, or configure another storage.directory"
@@ -68,13 +67,14 @@ def advice_for_command(*, elsewhere: bool = False, has_quorum: bool = True) -> I
 
     `elsewhere` says that the command can also write to another place. Without `has_quorum`, no member can be replaced.
     """
-    again, place = _AGAIN.set("run the command again"), _elsewhere.set(elsewhere)
+    command = _is_command.set(True)
+    place = _elsewhere.set(elsewhere)
     quorum = _has_quorum.set(has_quorum)
     try:
         yield
     finally:
         _has_quorum.reset(quorum)
-        _AGAIN.reset(again)
+        _is_command.reset(command)
         _elsewhere.reset(place)
 
 
@@ -86,9 +86,10 @@ def system_error(what: str, error: OSError, directory: str) -> StorageError:
     advice = _ADVICE.get(number, _OTHERWISE)
     if _elsewhere.get():
         advice = _ADVICE_ELSEWHERE.get(number, advice)
-    is_node = _AGAIN.get() == _START_AGAIN
+    is_node = not _is_command.get()
+    again = "start the node again" if is_node else "run the command again"
     kind = TemporaryStorageError if is_node and number in _PASSING else StorageError
-    return kind(f"cannot {what} {where}: {text}; {advice.format(again=_AGAIN.get())}")
+    return kind(f"cannot {what} {where}: {text}; {advice.format(again=again)}")
 
 
 def lacks_memory(error: Exception) -> bool:

@@ -23,6 +23,7 @@ from zraft.client.observe import drift
 from zraft.cluster import jobchange, restartcheck, scriptnotes
 from zraft.cluster.faults import rows_of
 from zraft.cluster.jobchange import Change
+from zraft.cluster.note import Note
 from zraft.cluster.oldservices import Fate, OldService, replaces_pair
 from zraft.cluster.restart import NothingRestarted
 from zraft.cluster.rundirectory import packaged_scripts, with_recorded_control
@@ -94,12 +95,12 @@ class Editor:
                     raise own_file_refusal(Path(other.path))
         note_which(self._settings, directory)
 
-    def say(self, line: str) -> None:
+    def say(self, line: str | Note) -> None:
         """Print a line for people; with ``--json``, to standard error."""
         if self._as_json:
-            print_note(line.removeprefix("note: "))
+            print_note(line.text if isinstance(line, Note) else line)
         else:
-            print_wrapped(one_line(line))
+            print_wrapped(one_line(str(line)))
 
     def change(self, edit: JobEdit, floating_ips: Sequence[str]) -> Outcome:
         """Print, save and apply what the flags change."""
@@ -157,11 +158,13 @@ class Editor:
         if stopped := restartcheck.stopped_nodes(states):
             self.say(f"starting what was stopped: {' '.join(stopped)}")
         restarts = Restarts(len(states), stopped, is_live=sys.stdout.isatty() and not self._as_json)
-        lines: list[str] = []
+        lines: list[str | Note] = []
         try:
             lines.extend(jobchange.save_and_restart(self._file, outcome.change, self._settings, restarts.add))
         finally:
-            for line in filter(None, (restarts.finish(), *lines)):
+            if restarted := restarts.finish():
+                self.say(restarted)
+            for line in lines:
                 self.say(line)
 
     def _apply(self, outcome: Outcome, states: restartcheck.States) -> Outcome:

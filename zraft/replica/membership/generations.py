@@ -82,7 +82,8 @@ class Generations:
         """When a probe was last sent to each node and address."""
         self._last_write = LastWrite(raft.log)
         self.forks = Forks(raft, LASTING_TIMEOUTS * self._timeout_ms)
-        self._reminders = Reminders(self._remind)
+        self._split_reminders = Reminders(self._log_split_brain)
+        self._reminders = Reminders(lambda warning: self._log("WARNING", warning))
         self.deadline = raft.now if self._address else inf
         """When to call `turn` next."""
         if mark.stays_out_for or self._has_never_served:
@@ -122,7 +123,8 @@ class Generations:
     def forked(self, note: Note, now: float) -> None:
         """Handle a note of the core that shows a second side within this generation; see `forks`."""
         self.forks.noted(note, now)
-        self._reminders.log(self.warnings() + self.forks.conflicts(now), now)
+        self._remind(now)
+        self._reminders.log(self.forks.conflicts(now), now)
 
     def called(self, source: NodeId, generation: Generation, message: PeerMessage, address: str, now: float) -> None:
         """Answer a message of another generation, whose sender is at `address`."""
@@ -180,7 +182,7 @@ class Generations:
         self._asked_at = {key: at for key, at in self._asked_at.items() if at > since}
         self._react(now)
         self.deadline = now + self._ask(now)
-        self._reminders.log(self.warnings(), now)
+        self._remind(now)
 
     def _relatives(self) -> list[tuple[NodeId, Presence]]:
         """Return the nodes of related generations that were heard lately, the last heard last."""
@@ -356,10 +358,16 @@ class Generations:
 
     def warnings(self) -> list[str]:
         """Return what the operator must know about other generations."""
-        if self.mark.stays_out_for or not (self._heard or self._callers):
-            return [*filter(None, [self.stays_out() or self.split_brain()])]
-        found = [*filter(None, [self.split_brain()])]
-        found += splitbrain.about_others_out(sorted(node for node, each in self._relatives() if each.stays_out))
+        return self._split_warnings() + self._other_warnings()
+
+    def _split_warnings(self) -> list[str]:
+        warning = "" if self.mark.stays_out_for else self.split_brain()
+        return [warning] if warning else []
+
+    def _other_warnings(self) -> list[str]:
+        if self.mark.stays_out_for:
+            return [self.stays_out()]
+        found = splitbrain.about_others_out(sorted(node for node, each in self._relatives() if each.stays_out))
         found += [
             f"{key[0]} calls from outside this generation, and is ignored: it is an old member with zraft 0.11 or"
             " older, or belongs to another cluster with this id; stop it, or correct its addresses"
@@ -368,11 +376,12 @@ class Generations:
         ]
         return found
 
-    def _remind(self, warning: str) -> None:
-        if warning.startswith(splitbrain.SPLIT_BRAIN) and (sides := self._serving_sides()):
-            self._log("ERROR", f"{warning}  {splitbrain.advice(sides)}")
-        else:
-            self._log("WARNING", warning)
+    def _remind(self, now: float) -> None:
+        self._split_reminders.log(self._split_warnings(), now)
+        self._reminders.log(self._other_warnings(), now)
+
+    def _log_split_brain(self, warning: str) -> None:
+        self._log("ERROR", f"{warning}  {splitbrain.advice(self._serving_sides())}")
 
 
 def _places(hosts: tuple[MemberHost, ...]) -> list[tuple[NodeId, str]]:
