@@ -10,8 +10,8 @@ from pathlib import Path
 import pytest
 from hypothesis import Phase, settings
 
-from tests import short_commands
-from tests.shares import CORE, SHARES, share_of
+from tests.support import short_commands
+from tests.support.shares import CORE, SHARES, share_of
 
 # The same cases in each run, so that a red test is a bug and never an accident; no deadline, since machines differ.
 settings.register_profile("zraft", derandomize=True, deadline=None)
@@ -21,7 +21,7 @@ settings.register_profile("planted", settings.get_profile("zraft"), phases=[Phas
 
 
 HERE = Path(__file__).parent
-FAST = ("raft", "config", "test_paper.py")
+FAST = ("raft", "config", "project/test_paper.py")
 """The tests of the protocol core: virtual time, no port, half a minute for all of them."""
 NOT_QUICK = ("processes", "alone", "long", "medium", "thorough")
 SOAKED = (
@@ -68,7 +68,9 @@ def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool 
     if not collection_path.is_relative_to(HERE) or collection_path == HERE:
         return None
     path = collection_path.relative_to(HERE)
-    if config.option.markexpr == "fast" and path.parts[0] not in FAST:
+    if config.option.markexpr == "fast" and not any(
+        path.is_relative_to(each) or Path(each).is_relative_to(path) for each in FAST
+    ):
         return True
     if not path.match("test_*.py"):
         return None
@@ -92,7 +94,8 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
             item.add_marker(pytest.mark.long)
         if item.get_closest_marker("medium"):
             item.add_marker(pytest.mark.long)
-        if item.path.relative_to(HERE).parts[0] in FAST and item.get_closest_marker("processes") is None:
+        is_fast = any(item.path.is_relative_to(HERE / each) for each in FAST)
+        if is_fast and item.get_closest_marker("processes") is None:
             item.add_marker(pytest.mark.fast)
         if not any(item.get_closest_marker(name) for name in NOT_QUICK):
             item.add_marker(pytest.mark.quick)
@@ -117,7 +120,9 @@ def pytest_addoption(parser: pytest.Parser) -> None:
         help="write what the scenarios of tests/raft print into their files, instead of comparing; then read the diff",
     )
     parser.addoption("--commit", help="let tests/promises run the commands of this commit, to see a test fail there")
-    parser.addoption("--share", choices=(CORE, *SHARES), help="collect only the files of this share of tests/shares.py")
+    parser.addoption(
+        "--share", choices=(CORE, *SHARES), help="collect only the files of this share of tests/support/shares.py"
+    )
     parser.addoption("--real-commands", action="store_true", help="start a process for each short command too")
 
 

@@ -6,7 +6,7 @@ from contextlib import contextmanager
 
 from tests.promises.promises_bridge import Bridge, Machine
 from tests.promises.promises_hosts import this_host
-from tests.sandbox import Sandbox, sandbox
+from tests.support.sandbox import Sandbox, sandbox
 
 
 @contextmanager

@@ -19,8 +19,8 @@ from concurrent.futures import ThreadPoolExecutor
 
 from benchhosts import joined_hosts
 
-from tests.awaiting import SOON_S, eventually
 from tests.promises.promises_bridge import Bridge, Machine
+from tests.support.awaiting import SOON_S, eventually
 from zraft.config.schema import Heartbeat
 
 OURS, DEFAULT, FREQUENT = ADDRESSES = ("10.0.0.100", "10.0.0.101", "10.0.0.102")

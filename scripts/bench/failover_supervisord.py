@@ -28,7 +28,7 @@ from typing import NamedTuple
 
 from benchclusters import run
 
-from tests.awaiting import eventually
+from tests.support.awaiting import eventually
 
 STEADY_S = 3
 OUTAGES_S = (5, 34, 70)

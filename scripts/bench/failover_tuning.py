@@ -15,8 +15,8 @@ from concurrent.futures import ThreadPoolExecutor
 
 from benchhosts import joined_hosts
 
-from tests.awaiting import eventually
 from tests.promises.promises_bridge import Bridge, Machine
+from tests.support.awaiting import eventually
 from zraft import config
 from zraft.config.edit import with_value
 

@@ -14,8 +14,8 @@ import time
 from collections.abc import Callable
 from pathlib import Path
 
-from tests.awaiting import PATIENCE_S, eventually
-from tests.sandbox import ZRAFT, clean_environment
+from tests.support.awaiting import PATIENCE_S, eventually
+from tests.support.sandbox import ZRAFT, clean_environment
 
 WAIT_S = PATIENCE_S
 

@@ -6,7 +6,7 @@ import pytest
 import typer
 
 from tests.cli.transcript import all_commands
-from tests.ports import free_ports_in_a_row
+from tests.support.ports import free_ports_in_a_row
 from zraft import Client, __version__
 from zraft.cli import commands
 from zraft.cli.common.aliases import expanded

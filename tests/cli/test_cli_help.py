@@ -10,7 +10,7 @@ import typer.main
 
 from tests.cli.transcript import all_commands, answer
 from tests.cli.whole_command import run
-from tests.manual import PAGE_OF
+from tests.support.manual import PAGE_OF
 from zraft import cli
 from zraft.cli import commands
 from zraft.errors import ConfigError, ZraftError

@@ -10,10 +10,10 @@ from typing import Any
 
 import pytest
 
-from tests.awaiting import ANSWER_S
 from tests.client.fake_cluster import SERVE, SWALLOW, FakeCluster
 from tests.client.typed_commands import TypedCommands
-from tests.executables import write_script
+from tests.support.awaiting import ANSWER_S
+from tests.support.executables import write_script
 from zraft.client.client import Client
 from zraft.errors import InvalidRequest, OutcomeUnknown, Unavailable
 from zraft.hooks.programs import VARIABLES

@@ -7,8 +7,8 @@ import msgspec
 import pytest
 
 from tests.client.fake_cluster import FakeCluster
-from tests.sandbox import clean_environment
-from tests.short_commands import run_zraft
+from tests.support.sandbox import clean_environment
+from tests.support.short_commands import run_zraft
 from zraft.client.transport.topology import Topology
 from zraft.errors import ConfigError
 

@@ -10,10 +10,10 @@ from pathlib import Path
 
 import pytest
 
-from tests.awaiting import alive, eventually
 from tests.cli.command_process import Process
 from tests.cli.whole_command import run_short
-from tests.executables import write_script
+from tests.support.awaiting import alive, eventually
+from tests.support.executables import write_script
 from zraft.hooks.running.runner import GRACE_MS
 
 pytestmark = pytest.mark.processes

@@ -6,7 +6,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from tests.awaiting import PATIENCE_S
+from tests.support.awaiting import PATIENCE_S
 from zraft.cli.common import lockedrun
 from zraft.client.lockholders import Contender
 from zraft.errors import Unavailable

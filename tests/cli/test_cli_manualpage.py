@@ -7,8 +7,8 @@ from contextlib import closing
 import pytest
 
 from tests.cli.command_process import Process
-from tests.executables import write_script
-from tests.manual import PAGE_OF
+from tests.support.executables import write_script
+from tests.support.manual import PAGE_OF
 from zraft.cli.common.manualpage import render
 from zraft.cli.common.pager import pager_of
 

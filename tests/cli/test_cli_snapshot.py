@@ -14,7 +14,7 @@ from typing import Any
 import msgspec
 import pytest
 
-from tests.linux_only import needs_proc
+from tests.support.linux_only import needs_proc
 from zraft.cli import log, snapshot
 from zraft.client.admin.backup import BackupLost
 from zraft.config import Config

@@ -4,8 +4,8 @@ import subprocess
 import sys
 from pathlib import Path
 
-from tests.sandbox import clean_environment
-from tests.short_commands import as_text, run_zraft
+from tests.support.sandbox import clean_environment
+from tests.support.short_commands import as_text, run_zraft
 
 WAIT_S = 30.0
 

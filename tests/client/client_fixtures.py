@@ -9,7 +9,7 @@ import pytest
 from tests.client.fake_cluster import FakeCluster
 from tests.client.publishing_node import FakeNode
 from tests.client.recorder import Recorder
-from tests.node_sockets import starting, written_cluster_file
+from tests.support.node_sockets import starting, written_cluster_file
 from zraft import config
 from zraft.client.client import Client
 from zraft.config import Config

@@ -6,7 +6,7 @@ from typing import Any
 
 import msgspec
 
-from tests.node_sockets import WAIT_S, NodeSockets
+from tests.support.node_sockets import WAIT_S, NodeSockets
 from zraft.config import Config
 from zraft.wire import events, requests
 

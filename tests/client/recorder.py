@@ -2,7 +2,7 @@
 
 from typing import Any
 
-from tests.node_sockets import NodeSockets
+from tests.support.node_sockets import NodeSockets
 from zraft.config import Config
 from zraft.wire import events
 from zraft.wire.events import Event

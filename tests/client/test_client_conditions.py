@@ -9,8 +9,8 @@ from hypothesis import settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, invariant, rule
 
-from tests.awaiting import ANSWER_S
 from tests.client.fake_cluster import MUTE, SERVE, FakeCluster
+from tests.support.awaiting import ANSWER_S
 from zraft import Client, DistDict
 from zraft.errors import InvalidRequest, OutcomeUnknown, Unavailable
 from zraft.machines.kv.commands import Put, encode

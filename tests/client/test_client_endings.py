@@ -10,9 +10,9 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from tests.awaiting import PATIENCE_S, eventually
 from tests.client.fake_cluster import MUTE, SERVE, SWALLOW
 from tests.client.fake_store import FAILS, FakeStore, fake_store
+from tests.support.awaiting import PATIENCE_S, eventually
 from zraft import AsyncClient, Client
 from zraft.client import leases
 from zraft.client.transactions import Put

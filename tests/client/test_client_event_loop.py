@@ -9,8 +9,8 @@ from typing import Any
 import pytest
 import zmq
 
-from tests.awaiting import eventually
 from tests.client.fake_cluster import SERVE, SWALLOW, FakeCluster
+from tests.support.awaiting import eventually
 from zraft.client.client import Client
 from zraft.errors import OutcomeUnknown, Unavailable, ZraftError
 from zraft.machines.kv import commands

@@ -7,7 +7,7 @@ from contextlib import suppress
 import pytest
 
 from tests.client.recorder import Recorder, event
-from tests.node_sockets import WAIT_S
+from tests.support.node_sockets import WAIT_S
 from zraft.client.observe import eventlog as following
 from zraft.client.observe.eventlog import FollowedFile, Reading, follow
 from zraft.config import Config

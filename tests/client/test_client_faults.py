@@ -10,8 +10,8 @@ from typing import Any
 
 import pytest
 
-from tests.awaiting import ANSWER_S
 from tests.client.fake_cluster import MUTE, SERVE, SWALLOW, FakeCluster
+from tests.support.awaiting import ANSWER_S
 from zraft.client.client import Client
 from zraft.client.kv import KeyValueClient
 from zraft.client.transport.failures import unavailable_error

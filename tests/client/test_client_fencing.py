@@ -11,9 +11,9 @@ from typing import Any
 import msgspec
 import pytest
 
-from tests.awaiting import ANSWER_S
 from tests.client.fake_cluster import MUTE, SERVE, FakeCluster
-from tests.sandbox import clean_environment
+from tests.support.awaiting import ANSWER_S
+from tests.support.sandbox import clean_environment
 from zraft.cli import fence
 from zraft.client.admin.fencing import Fenced, show_token
 from zraft.client.client import Client

@@ -21,7 +21,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from tests.awaiting import eventually
+from tests.support.awaiting import eventually
 from zraft.client.calls.future import QuickFuture, Wakeup
 
 ROUNDS = 2_000

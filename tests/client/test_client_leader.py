@@ -8,7 +8,7 @@ import msgspec
 import pytest
 import zmq
 
-from tests.awaiting import PATIENCE_S, eventually
+from tests.support.awaiting import PATIENCE_S, eventually
 from zraft.client.observe import leader as asking
 from zraft.client.observe import leader as leadership
 from zraft.client.observe.leader import Leader, Leadership

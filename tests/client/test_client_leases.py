@@ -6,9 +6,9 @@ from typing import Any
 
 import pytest
 
-from tests.awaiting import PATIENCE_S, eventually
 from tests.client.fake_cluster import SERVE, SWALLOW
 from tests.client.fake_store import FAILS, FakeStore, done, fake_store
+from tests.support.awaiting import PATIENCE_S, eventually
 from zraft.client.leases import Lease, Renewals
 from zraft.errors import InvalidRequest
 from zraft.linux import boot_ms

@@ -10,9 +10,9 @@ from typing import NamedTuple
 
 import pytest
 
-from tests.awaiting import PATIENCE_S, eventually
 from tests.client.fake_cluster import SERVE
 from tests.client.fake_store import FAILS, FakeStore, fake_store
+from tests.support.awaiting import PATIENCE_S, eventually
 from zraft import Client
 from zraft.client import locks
 from zraft.client.locks import Election

@@ -9,8 +9,8 @@ from typing import Any
 import msgspec
 import pytest
 
-from tests.awaiting import ANSWER_S, PATIENCE_S
 from tests.client.fake_cluster import SERVE, SWALLOW, FakeCluster, FakeNode
+from tests.support.awaiting import ANSWER_S, PATIENCE_S
 from zraft.client.client import Client
 from zraft.client.transport import eventloop as wire
 from zraft.client.transport import leaderrequest

@@ -9,7 +9,7 @@ import pytest
 import zmq
 
 from tests.cli.whole_command import run
-from tests.ports import free_port, free_ports_in_a_row
+from tests.support.ports import free_port, free_ports_in_a_row
 from zraft import Client, config
 from zraft.client.transport.ownnodes import use_own_nodes
 from zraft.wire import names

@@ -7,7 +7,7 @@ import re
 import pytest
 
 from scripts import pythonreference
-from tests.manual import ROOT
+from tests.support.manual import ROOT
 from zraft import Client, client, errors
 from zraft.client.asynchronous import AsyncKeyValueClient
 from zraft.client.history import HistoryClient

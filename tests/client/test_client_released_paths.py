@@ -8,8 +8,8 @@ import sys
 import pytest
 
 from tests.compatibility.released_versions import V0_11, unpack
-from tests.ports import free_ports_in_a_row
-from tests.sandbox import clean_environment
+from tests.support.ports import free_ports_in_a_row
+from tests.support.sandbox import clean_environment
 from zraft import config
 from zraft.client.history import Candidacy, ElectionRecord, LeaderPeriod
 from zraft.machines.machine import ScheduledCommand

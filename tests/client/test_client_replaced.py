@@ -6,8 +6,8 @@ from collections.abc import Callable
 
 import pytest
 
-from tests.awaiting import eventually
 from tests.client.fake_cluster import SWALLOW, FakeCluster, Masked
+from tests.support.awaiting import eventually
 from zraft import Client
 from zraft.errors import ClusterReplaced, OutcomeUnknown, Unavailable
 from zraft.machines.kv.store import KeyValueStore

@@ -4,8 +4,8 @@ import time
 
 import pytest
 
-from tests.awaiting import ANSWER_S
 from tests.client.fake_cluster import FakeCluster
+from tests.support.awaiting import ANSWER_S
 from zraft.client.transport.status import ask_nodes
 from zraft.wire import requests
 

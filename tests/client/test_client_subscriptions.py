@@ -7,7 +7,7 @@ import msgspec
 import pytest
 import zmq
 
-from tests.awaiting import eventually
+from tests.support.awaiting import eventually
 from zraft.client.observe.subscriptions import Feed, Sources
 from zraft.wire import events
 from zraft.wire.events import Event

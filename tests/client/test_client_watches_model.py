@@ -10,8 +10,8 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from tests.awaiting import PATIENCE_S, eventually
 from tests.client.fake_store import FakeStore, fake_store
+from tests.support.awaiting import PATIENCE_S, eventually
 from zraft import Client
 from zraft.client import watches
 from zraft.client.transactions import Delete, Put

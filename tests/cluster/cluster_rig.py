@@ -14,9 +14,9 @@ from typing import Any, NamedTuple, Self
 
 import msgspec
 
-from tests.awaiting import FINE_PAUSE_S, PATIENCE_S, SOON_S, alive, eventually
-from tests.sandbox import ZRAFT, Sandbox, children, is_exiting, kill_all, sandbox
-from tests.short_commands import as_text, run_zraft
+from tests.support.awaiting import FINE_PAUSE_S, PATIENCE_S, SOON_S, alive, eventually
+from tests.support.sandbox import ZRAFT, Sandbox, children, is_exiting, kill_all, sandbox
+from tests.support.short_commands import as_text, run_zraft
 from zraft import Client, config
 from zraft.client.transport.status import ask, ask_nodes
 from zraft.config import Config

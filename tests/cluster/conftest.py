@@ -7,7 +7,7 @@ import pytest
 
 from tests.cluster.cluster_rig import Cluster, temporary_cluster
 from tests.cluster.stopped_nodes import contents, stopped
-from tests.sandbox import sandbox
+from tests.support.sandbox import sandbox
 
 __all__ = ["clusters", "contents", "place", "shared", "stopped"]
 

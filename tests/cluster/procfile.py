@@ -8,8 +8,8 @@ from collections.abc import Callable
 from pathlib import Path
 
 from tests.cluster.cluster_rig import Cluster
-from tests.executables import write_script
-from tests.sandbox import ROOT
+from tests.support.executables import write_script
+from tests.support.sandbox import ROOT
 
 PROCFILE = ROOT / "Procfile"
 ENDS = ("peer", "client", "events")

@@ -4,9 +4,9 @@ import json
 
 import pytest
 
-from tests.awaiting import eventually
 from tests.cluster.cluster_rig import Cluster
-from tests.executables import write_script
+from tests.support.awaiting import eventually
+from tests.support.executables import write_script
 
 pytestmark = pytest.mark.processes
 

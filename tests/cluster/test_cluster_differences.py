@@ -8,10 +8,10 @@ from threading import Event, Thread
 
 import pytest
 
-from tests.awaiting import eventually
 from tests.cluster.cluster_rig import Cluster
 from tests.cluster.faulty_store import plant_bug
-from tests.measuring import LOAD_PAUSE_S
+from tests.support.awaiting import eventually
+from tests.support.measuring import LOAD_PAUSE_S
 from zraft import Client, config
 from zraft.errors import Unavailable
 from zraft.gateway import metrics

@@ -4,7 +4,7 @@ import sys
 
 import pytest
 
-from tests.awaiting import eventually
+from tests.support.awaiting import eventually
 
 pytestmark = pytest.mark.processes
 JOB = """import os, time

@@ -12,10 +12,10 @@ import termios
 
 import pytest
 
-from tests.awaiting import PATIENCE_S, eventually
 from tests.cluster.cluster_rig import Cluster
 from tests.cluster.escort_commands import leader_of, newest, places, shown, table
-from tests.sandbox import ZRAFT
+from tests.support.awaiting import PATIENCE_S, eventually
+from tests.support.sandbox import ZRAFT
 
 pytestmark = pytest.mark.processes
 

@@ -4,8 +4,8 @@ import json
 
 import pytest
 
-from tests.awaiting import eventually
 from tests.cluster.cluster_rig import Cluster
+from tests.support.awaiting import eventually
 
 pytestmark = pytest.mark.processes
 

@@ -9,7 +9,7 @@ import pytest
 import yaml
 
 from tests.cluster.saved_flags import save_flags
-from tests.manual import PAGE_OF
+from tests.support.manual import PAGE_OF
 from zraft import config
 from zraft.cli.service import unit_text
 from zraft.cluster import floatingip

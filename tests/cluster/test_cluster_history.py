@@ -9,10 +9,10 @@ from typing import Any
 
 import pytest
 
-from tests.awaiting import PATIENCE_S, eventually
 from tests.cluster.cluster_rig import Cluster
 from tests.cluster.history_commands import NODES, shown, transfer
-from tests.sandbox import ZRAFT
+from tests.support.awaiting import PATIENCE_S, eventually
+from tests.support.sandbox import ZRAFT
 from zraft.client.client import Client
 
 pytestmark = pytest.mark.processes

@@ -6,9 +6,9 @@ from typing import Any
 
 import pytest
 
-from tests.awaiting import eventually
 from tests.cluster.cluster_rig import Cluster
-from tests.executables import write_program, write_script
+from tests.support.awaiting import eventually
+from tests.support.executables import write_program, write_script
 
 pytestmark = pytest.mark.processes
 

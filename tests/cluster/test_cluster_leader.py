@@ -8,9 +8,9 @@ from collections.abc import Iterator
 
 import pytest
 
-from tests.awaiting import PATIENCE_S, eventually
 from tests.cluster.cluster_rig import Cluster
-from tests.sandbox import ZRAFT
+from tests.support.awaiting import PATIENCE_S, eventually
+from tests.support.sandbox import ZRAFT
 
 pytestmark = pytest.mark.processes
 

@@ -6,8 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.awaiting import eventually
 from tests.cluster.cluster_rig import Cluster
+from tests.support.awaiting import eventually
 
 pytestmark = pytest.mark.processes
 KEYS = ["index", "term", "kind", "time_ms", "text", "applied"]

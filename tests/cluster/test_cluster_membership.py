@@ -7,10 +7,10 @@ from collections.abc import Iterator
 
 import pytest
 
-from tests.awaiting import PATIENCE_S, eventually
 from tests.cluster.cluster_rig import Cluster
-from tests.measuring import LOAD_PAUSE_S
-from tests.sandbox import ZRAFT
+from tests.support.awaiting import PATIENCE_S, eventually
+from tests.support.measuring import LOAD_PAUSE_S
+from tests.support.sandbox import ZRAFT
 from zraft import config
 from zraft.client.client import Client
 from zraft.errors import ZraftError

@@ -12,10 +12,10 @@ from pathlib import Path
 
 import pytest
 
-from tests.awaiting import eventually
 from tests.cluster.cluster_rig import Cluster
 from tests.compatibility.released_versions import V0_14, V0_15, unpack
-from tests.executables import write_script
+from tests.support.awaiting import eventually
+from tests.support.executables import write_script
 from zraft import config
 from zraft.cluster import launch
 from zraft.cluster.rundirectory import record_control

@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.ports import free_ports_in_a_row
+from tests.support.ports import free_ports_in_a_row
 from zraft import config
 from zraft.cluster import moving
 from zraft.config.members import read_orders, write_members

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.sandbox import path_of
+from tests.support.sandbox import path_of
 from zraft import config, files
 from zraft.cluster.rundirectory import RunDirectory
 from zraft.config.nodelist import remove_node

@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.ports import free_ports_in_a_row
+from tests.support.ports import free_ports_in_a_row
 from zraft import config
 from zraft.cli import commands
 from zraft.cluster import joining, moving

@@ -7,11 +7,11 @@ import sys
 
 import pytest
 
-from tests.awaiting import eventually
 from tests.cluster.cluster_rig import NODES, Cluster
 from tests.cluster.procfile import ENDS, start_honcho
-from tests.executables import write_script
-from tests.sandbox import ROOT
+from tests.support.awaiting import eventually
+from tests.support.executables import write_script
+from tests.support.sandbox import ROOT
 
 pytestmark = pytest.mark.processes
 

@@ -2,8 +2,8 @@
 
 import pytest
 
-from tests.awaiting import eventually
 from tests.cluster.cluster_rig import temporary_cluster
+from tests.support.awaiting import eventually
 
 pytestmark = pytest.mark.processes
 

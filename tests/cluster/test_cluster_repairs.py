@@ -6,9 +6,9 @@ import shutil
 
 import pytest
 
-from tests.awaiting import eventually
 from tests.cluster.cluster_rig import temporary_cluster
-from tests.ports import free_ports_in_a_row
+from tests.support.awaiting import eventually
+from tests.support.ports import free_ports_in_a_row
 
 pytestmark = pytest.mark.processes
 PATIENT = {"ZRAFT_ELECTION_TIMEOUT_LOWER_MS": "30000", "ZRAFT_ELECTION_TIMEOUT_UPPER_MS": "60000"}

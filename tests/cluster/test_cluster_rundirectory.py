@@ -8,8 +8,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.executables import write_script
-from tests.sandbox import path_of
+from tests.support.executables import write_script
+from tests.support.sandbox import path_of
 from zraft import config, files
 from zraft.cluster.launch import Launch, UpOptions, prepare
 from zraft.cluster.rundirectory import RunDirectory, lock_data, lock_files, packaged_scripts

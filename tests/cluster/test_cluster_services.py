@@ -9,10 +9,10 @@ from pathlib import Path
 import pytest
 import redis
 
-from tests.awaiting import eventually
 from tests.cluster.cluster_rig import Cluster
-from tests.executables import write_script
-from tests.ports import free_port
+from tests.support.awaiting import eventually
+from tests.support.executables import write_script
+from tests.support.ports import free_port
 
 pytestmark = pytest.mark.processes
 NGINX = """daemon off; pid {place}/nginx.pid; error_log stderr; user root;

@@ -12,12 +12,12 @@ from pathlib import Path
 import pytest
 import yaml
 
-from tests.awaiting import eventually
 from tests.cluster.cluster_rig import Cluster
 from tests.compatibility.released_versions import V0_11, old_cluster
-from tests.executables import write_script
-from tests.ports import free_port, free_ports_in_a_row
-from tests.sandbox import ROOT
+from tests.support.awaiting import eventually
+from tests.support.executables import write_script
+from tests.support.ports import free_port, free_ports_in_a_row
+from tests.support.sandbox import ROOT
 from zraft.config.schema import HOOK_EVENTS, OPTIONS
 from zraft.keys import new_pair
 

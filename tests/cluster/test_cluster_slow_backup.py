@@ -6,8 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.awaiting import PATIENCE_S, alive, eventually
 from tests.cluster.cluster_rig import temporary_cluster
+from tests.support.awaiting import PATIENCE_S, alive, eventually
 from zraft import Client
 
 pytestmark = pytest.mark.processes

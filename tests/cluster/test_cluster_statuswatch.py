@@ -9,9 +9,9 @@ from http.server import BaseHTTPRequestHandler, HTTPServer
 
 import pytest
 
-from tests.awaiting import alive, eventually
 from tests.cluster.cluster_rig import temporary_cluster
-from tests.sandbox import ROOT
+from tests.support.awaiting import alive, eventually
+from tests.support.sandbox import ROOT
 
 pytestmark = pytest.mark.processes
 

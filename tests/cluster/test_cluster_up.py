@@ -10,9 +10,9 @@ import sys
 
 import pytest
 
-from tests.awaiting import PATIENCE_S, eventually
 from tests.cluster.cluster_rig import Cluster
-from tests.executables import write_script
+from tests.support.awaiting import PATIENCE_S, eventually
+from tests.support.executables import write_script
 
 pytestmark = pytest.mark.processes
 

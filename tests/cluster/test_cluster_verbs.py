@@ -6,9 +6,9 @@ import time
 
 import pytest
 
-from tests.awaiting import alive, eventually
 from tests.cluster.cluster_rig import Cluster
-from tests.sandbox import ZRAFT
+from tests.support.awaiting import alive, eventually
+from tests.support.sandbox import ZRAFT
 from zraft.config import load
 from zraft.supervisor.processlog import ProcessLogReader
 

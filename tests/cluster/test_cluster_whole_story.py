@@ -7,8 +7,8 @@ import select
 
 import pytest
 
-from tests.awaiting import eventually
 from tests.cluster.cluster_rig import temporary_cluster
+from tests.support.awaiting import eventually
 
 pytestmark = pytest.mark.processes
 

@@ -14,7 +14,7 @@ from collections import Counter
 from pathlib import Path
 
 from tests.compatibility.released_versions import unpack
-from tests.sandbox import ROOT, sandbox
+from tests.support.sandbox import ROOT, sandbox
 
 Outputs = dict[tuple[str, str], list[str]]
 """The lines of each stream in each display."""

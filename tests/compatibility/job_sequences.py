@@ -20,8 +20,8 @@ from typing import Any
 
 from tests.compatibility.job_steps import Step, sequence
 from tests.compatibility.released_versions import unpack
-from tests.ports import free_ports_in_a_row
-from tests.sandbox import sandbox
+from tests.support.ports import free_ports_in_a_row
+from tests.support.sandbox import sandbox
 
 Observed = list[dict[str, Any]]
 """What the driver has seen after each step of a sequence."""

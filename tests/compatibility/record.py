@@ -18,7 +18,7 @@ from pathlib import Path
 from tests.cluster.cluster_rig import Cluster, temporary_cluster
 from tests.compatibility.interface_record import RECORD, extend
 from tests.compatibility.released_versions import unpack, unpack_data
-from tests.sandbox import ROOT
+from tests.support.sandbox import ROOT
 
 HERE = Path(__file__).parent
 KEPT = ("cluster.yaml", "backup.snap", "data")

@@ -13,8 +13,8 @@ from pathlib import Path
 import pytest
 
 from tests.cluster.cluster_rig import Cluster, temporary_cluster
-from tests.executables import write_script
-from tests.sandbox import ROOT
+from tests.support.executables import write_script
+from tests.support.sandbox import ROOT
 
 V0_1 = "8131aa2"
 """Its data format is number 1."""

@@ -2,9 +2,9 @@
 
 import pytest
 
-from tests.awaiting import eventually
 from tests.cluster.cluster_rig import NODES
 from tests.compatibility.released_versions import LATEST, NEW, install_over, old_cluster
+from tests.support.awaiting import eventually
 from zraft import __version__
 
 pytestmark = pytest.mark.processes

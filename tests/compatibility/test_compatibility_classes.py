@@ -10,11 +10,11 @@ from pathlib import Path
 
 import pytest
 
-from tests.awaiting import eventually
 from tests.cluster.cluster_rig import Cluster
 from tests.compatibility import agenda
 from tests.compatibility.released_versions import LATEST, NEW, ROOT, V0_10, V0_11, V0_12, old_cluster
-from tests.measuring import size
+from tests.support.awaiting import eventually
+from tests.support.measuring import size
 from zraft import Client
 
 NODES = ("n1", "n2", "n3")

@@ -5,7 +5,7 @@ from pathlib import Path
 import pytest
 
 from tests.compatibility import display_comparison
-from tests.sandbox import ROOT
+from tests.support.sandbox import ROOT
 
 
 @pytest.mark.long

@@ -10,10 +10,10 @@ from pathlib import Path
 
 import pytest
 
-from tests.awaiting import PATIENCE_S, alive, eventually
 from tests.cluster.cluster_rig import Cluster, temporary_cluster
 from tests.compatibility.released_versions import NEW, V0_17, install_over, unpack
-from tests.executables import write_script
+from tests.support.awaiting import PATIENCE_S, alive, eventually
+from tests.support.executables import write_script
 
 pytestmark = pytest.mark.processes
 

@@ -14,7 +14,7 @@ import pytest
 
 from tests.compatibility.interface import CLASSES
 from tests.compatibility.interface_record import RECORD, extend, missing
-from tests.manual import PAGE_OF
+from tests.support.manual import PAGE_OF
 
 HERE = Path(__file__).parent
 

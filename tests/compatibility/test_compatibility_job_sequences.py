@@ -5,7 +5,7 @@ from pathlib import Path
 import pytest
 
 from tests.compatibility import job_sequences
-from tests.sandbox import ROOT
+from tests.support.sandbox import ROOT
 
 
 @pytest.mark.processes

@@ -4,8 +4,8 @@ import json
 
 import pytest
 
-from tests.awaiting import eventually
 from tests.compatibility.released_versions import LATEST, NEW, V0_3, V0_8, mount_tally, old_cluster
+from tests.support.awaiting import eventually
 from zraft import Client, InvalidRequest, MachineFailed
 
 

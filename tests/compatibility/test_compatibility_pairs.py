@@ -7,10 +7,10 @@ from subprocess import CompletedProcess
 
 import pytest
 
-from tests.awaiting import eventually
 from tests.cluster.cluster_rig import Cluster, temporary_cluster
 from tests.compatibility.released_versions import NEW, V0_18, unpack
-from tests.ports import free_ports_in_a_row
+from tests.support.awaiting import eventually
+from tests.support.ports import free_ports_in_a_row
 
 pytestmark = [pytest.mark.processes, pytest.mark.timeout(300)]
 

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 import zraft
-from tests.awaiting import PATIENCE_S, alive, eventually
+from tests.support.awaiting import PATIENCE_S, alive, eventually
 from zraft.system.clock import boot_ms
 
 pytestmark = pytest.mark.processes

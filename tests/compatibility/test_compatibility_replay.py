@@ -9,7 +9,6 @@ from pathlib import Path
 
 import pytest
 
-from tests.awaiting import eventually
 from tests.compatibility.released_versions import (
     LATEST,
     NEW,
@@ -25,6 +24,7 @@ from tests.compatibility.released_versions import (
     old_cluster,
     unpack,
 )
+from tests.support.awaiting import eventually
 from zraft import Client
 from zraft.client.transactions import Put
 from zraft.machines.kv.commands import Field, Range

@@ -7,13 +7,13 @@ from pathlib import Path
 
 import pytest
 
-from tests.awaiting import PATIENCE_S, eventually
 from tests.cluster.cluster_rig import temporary_cluster
 from tests.compatibility.released_versions import LATEST, NEW, ROOT, V0_12, V0_13, unpack
 from tests.compatibility.writer import Writer
 from tests.discovery.conftest import name  # noqa: F401 - a fixture
-from tests.executables import write_program
-from tests.ports import free_ports_in_a_row
+from tests.support.awaiting import PATIENCE_S, eventually
+from tests.support.executables import write_program
+from tests.support.ports import free_ports_in_a_row
 from zraft import Client
 from zraft.config.secret import write_secret
 from zraft.keys import new_pair

@@ -9,7 +9,6 @@ from pathlib import Path
 import pytest
 import yaml
 
-from tests.awaiting import eventually
 from tests.cluster.cluster_rig import Cluster, temporary_cluster
 from tests.compatibility.released_versions import (
     LATEST,
@@ -26,6 +25,7 @@ from tests.compatibility.released_versions import (
     unpack,
 )
 from tests.compatibility.writer import Writer
+from tests.support.awaiting import eventually
 from zraft import Client, config, errors
 from zraft.gateway import metrics
 from zraft.gateway.backend import Backend

@@ -3,8 +3,8 @@
 import threading
 from pathlib import Path
 
-from tests.awaiting import eventually
-from tests.measuring import LOAD_PAUSE_S
+from tests.support.awaiting import eventually
+from tests.support.measuring import LOAD_PAUSE_S
 from zraft import Client, errors
 
 

@@ -3,7 +3,7 @@
 import pytest
 
 from tests.cluster.cluster_rig import temporary_cluster
-from tests.ports import free_ports_in_a_row
+from tests.support.ports import free_ports_in_a_row
 from zraft.config.environment import misspelt
 
 LOWER = "ELECTION_TIMEOUT_LOWER_MILLIS"

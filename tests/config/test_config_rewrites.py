@@ -15,7 +15,7 @@ import pytest
 import yaml
 
 from tests.cluster.saved_flags import save_flags
-from tests.networktools import needs_root_and
+from tests.support.networktools import needs_root_and
 from zraft import config
 from zraft.config import nodelist
 from zraft.config.clientfile import set_cluster_keys

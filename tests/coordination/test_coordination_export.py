@@ -16,7 +16,7 @@ import pytest
 
 from tests.cluster.cluster_rig import Cluster, temporary_cluster
 from tests.etcd.etcd_rig import real_etcd
-from tests.sandbox import ZRAFT
+from tests.support.sandbox import ZRAFT
 from zraft import Client
 from zraft.cli.kv import transfer
 from zraft.client.transactions import Delete, Put

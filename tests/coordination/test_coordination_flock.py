@@ -7,10 +7,10 @@ from pathlib import Path
 
 import pytest
 
-from tests.awaiting import PATIENCE_S, alive, eventually
 from tests.cluster.cluster_rig import Cluster
-from tests.executables import write_program
-from tests.sandbox import ZRAFT
+from tests.support.awaiting import PATIENCE_S, alive, eventually
+from tests.support.executables import write_program
+from tests.support.sandbox import ZRAFT
 from zraft import Client
 
 pytestmark = pytest.mark.processes

@@ -16,7 +16,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.awaiting import PATIENCE_S, alive, eventually
+from tests.support.awaiting import PATIENCE_S, alive, eventually
 from zraft import linux
 from zraft.hooks.running.runner import GUARD
 from zraft.linux import boot_ms

@@ -13,10 +13,10 @@ from tempfile import TemporaryDirectory
 
 import pytest
 
-from tests.awaiting import PATIENCE_S, alive, eventually
 from tests.cluster.cluster_rig import Cluster
-from tests.relay import Relay
-from tests.sandbox import ZRAFT
+from tests.support.awaiting import PATIENCE_S, alive, eventually
+from tests.support.relay import Relay
+from tests.support.sandbox import ZRAFT
 from zraft import Client, linux
 
 pytestmark = pytest.mark.processes

@@ -7,9 +7,9 @@ import subprocess
 
 import pytest
 
-from tests.awaiting import eventually
 from tests.cluster.cluster_rig import Cluster
-from tests.sandbox import ZRAFT
+from tests.support.awaiting import eventually
+from tests.support.sandbox import ZRAFT
 from zraft import AsyncClient, Client
 from zraft.client.lockholders import VALUE_SHOWN_MAX, with_note
 from zraft.client.transactions import Nested, Put

@@ -9,8 +9,8 @@ from contextlib import ExitStack
 
 import pytest
 
-from tests.awaiting import eventually
 from tests.cluster.cluster_rig import Cluster
+from tests.support.awaiting import eventually
 from zraft import AsyncClient, Client, DistDict
 from zraft.client.transactions import Compare, Delete, Put
 from zraft.errors import Compacted, InvalidRequest, Unavailable

@@ -12,9 +12,9 @@ from pathlib import Path
 
 import pytest
 
-from tests.awaiting import alive, eventually
 from tests.cluster.cluster_rig import Cluster
-from tests.sandbox import ZRAFT
+from tests.support.awaiting import alive, eventually
+from tests.support.sandbox import ZRAFT
 from zraft import Client
 from zraft.hooks.running.runner import GUARD
 

@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 import yaml
 
-from tests.manual import ROOT
+from tests.support.manual import ROOT
 from zraft import config
 from zraft.cli.service import unit_text
 

@@ -9,7 +9,7 @@ import msgspec
 import pytest
 
 from tests.cli.whole_command import run_short as run
-from tests.ports import free_port
+from tests.support.ports import free_port
 from zraft import config
 from zraft.cli.common.target import local_node
 from zraft.client.observe import health

@@ -8,8 +8,8 @@ from urllib.request import urlopen
 
 import pytest
 
-from tests.awaiting import PATIENCE_S, eventually
-from tests.ports import free_port
+from tests.support.awaiting import PATIENCE_S, eventually
+from tests.support.ports import free_port
 from zraft.discovery.hostnames import with_hosts
 
 HOSTS = {"0a1b2c3d": "zraft-0", "99887766": "zraft-1", "aaaaaaaa": "shared", "bbbbbbbb": "shared"}

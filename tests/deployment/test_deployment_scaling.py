@@ -5,7 +5,7 @@ import re
 
 import pytest
 
-from tests.awaiting import PATIENCE_S, eventually
+from tests.support.awaiting import PATIENCE_S, eventually
 from zraft import Client, config
 
 pytestmark = pytest.mark.processes

@@ -13,10 +13,10 @@ from contextlib import suppress
 
 import pytest
 
-from tests.awaiting import PATIENCE_S, eventually
 from tests.cli.whole_command import environment, run
-from tests.executables import write_script
-from tests.sandbox import MARK
+from tests.support.awaiting import PATIENCE_S, eventually
+from tests.support.executables import write_script
+from tests.support.sandbox import MARK
 from zraft import config
 from zraft.cli.service import unit_text
 from zraft.errors import ConfigError

@@ -17,9 +17,9 @@ from pathlib import Path
 import msgspec
 import zmq
 
-from tests.awaiting import PATIENCE_S, eventually
-from tests.ports import free_port
-from tests.sandbox import clean_environment, kill_all
+from tests.support.awaiting import PATIENCE_S, eventually
+from tests.support.ports import free_port
+from tests.support.sandbox import clean_environment, kill_all
 from zraft import config
 from zraft.discovery.members import node_of
 from zraft.wire import names

@@ -9,9 +9,9 @@ from contextlib import closing
 
 import pytest
 
-from tests.awaiting import eventually
 from tests.discovery.named_rig import CLUSTER, NAME, address
-from tests.sandbox import ROOT
+from tests.support.awaiting import eventually
+from tests.support.sandbox import ROOT
 from zraft import Client, Unavailable, config
 from zraft.cli import commands
 from zraft.client.observe.leader import SILENT_MS, Leadership

@@ -10,9 +10,9 @@ import urllib.request
 
 import pytest
 
-from tests.awaiting import eventually
 from tests.discovery.named_rig import NAME
-from tests.executables import write_script
+from tests.support.awaiting import eventually
+from tests.support.executables import write_script
 from zraft import AsyncClient, Client, Unavailable
 from zraft.config.secret import write_secret
 from zraft.errors import ClusterReplaced, KeyRefused

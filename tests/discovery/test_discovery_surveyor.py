@@ -7,8 +7,8 @@ from contextlib import closing
 import pytest
 import zmq
 
-from tests.awaiting import eventually
 from tests.discovery.named_rig import CLUSTER, NAME, address
+from tests.support.awaiting import eventually
 from zraft import config
 from zraft.config.endpoints import is_canonical
 from zraft.discovery import resolver

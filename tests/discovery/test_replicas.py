@@ -6,7 +6,7 @@ import signal
 
 import pytest
 
-from tests.awaiting import PATIENCE_S, eventually
+from tests.support.awaiting import PATIENCE_S, eventually
 from zraft import Client, config
 from zraft.config.secret import write_secret
 from zraft.discovery.bootstrap import Identity

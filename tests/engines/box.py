@@ -18,10 +18,10 @@ from pathlib import Path
 
 import pytest
 
-from tests.awaiting import eventually
-from tests.executables import write_script
-from tests.manual import ROOT
-from tests.measuring import SOAK
+from tests.support.awaiting import eventually
+from tests.support.executables import write_script
+from tests.support.manual import ROOT
+from tests.support.measuring import SOAK
 
 SUITE, PYTHON = "trixie", "3.13"
 CACHE = Path(tempfile.gettempdir()) / "zraft-soak"

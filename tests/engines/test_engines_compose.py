@@ -7,7 +7,7 @@ import pytest
 
 from tests.compatibility.released_versions import LATEST
 from tests.engines.box import ONLY_IN_SOAK, box_with
-from tests.manual import ROOT
+from tests.support.manual import ROOT
 
 pytestmark = ONLY_IN_SOAK
 BLOCKS = re.findall(

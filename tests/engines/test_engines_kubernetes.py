@@ -11,12 +11,12 @@ from threading import Event, Thread
 
 import pytest
 
-from tests.awaiting import eventually
 from tests.engines.box import ONLY_IN_SOAK, WAIT_S
 from tests.etcd.etcd_rig import served
 from tests.gateway.certificates import authority
-from tests.manual import ROOT
-from tests.ports import free_port
+from tests.support.awaiting import eventually
+from tests.support.manual import ROOT
+from tests.support.ports import free_port
 
 PROGRAMS = ("kube-apiserver", "kube-controller-manager", "kubectl")
 pytestmark = [

@@ -7,10 +7,10 @@ from itertools import count
 
 import pytest
 
-from tests.awaiting import eventually
 from tests.engines.box import ONLY_IN_SOAK, WAIT_S, box_with
-from tests.manual import PAGE_OF
 from tests.promises.promises_pages import blocks
+from tests.support.awaiting import eventually
+from tests.support.manual import PAGE_OF
 
 pytestmark = ONLY_IN_SOAK
 ADDRESSES = {"a": "10.0.0.1", "b": "10.0.0.2", "c": "10.0.0.3"}

@@ -8,9 +8,9 @@ from contextlib import closing
 from itertools import count
 from typing import Any, NamedTuple
 
-from tests.awaiting import eventually
 from tests.etcd.etcd_rig import Caller, Grpc, Refused, answers, b64, text_of, under
 from tests.etcd.faults_rig import UNAVAILABLE, changes_of, create, revision_of
+from tests.support.awaiting import eventually
 from zraft.simulation.checkers.linearizability import NEVER, Call, State, Step
 from zraft.simulation.history import Kind, Operation
 

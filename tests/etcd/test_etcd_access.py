@@ -8,11 +8,11 @@ from pathlib import Path
 
 import pytest
 
-from tests.awaiting import PATIENCE_S
 from tests.etcd.etcd_rig import BY_PATH, Caller, Json, Refused, Served, b64, etcdctl, needs_etcdctl
 from tests.gateway.access_rig import basic
 from tests.gateway.certificates import authority
 from tests.gateway.gateway_rig import Gateway
+from tests.support.awaiting import PATIENCE_S
 from zraft.gateway.users import hash_password
 
 pytestmark = pytest.mark.processes

@@ -11,11 +11,11 @@ from contextlib import closing
 import grpc
 import pytest
 
-from tests.awaiting import PATIENCE_S, eventually
 from tests.etcd.etcd_rig import Grpc, Json, b64, under
 from tests.etcd.faults_rig import UNAVAILABLE, changes_of, create, ending_of, running, with_gateways
 from tests.gateway.access_rig import basic
 from tests.gateway.certificates import authority, signed
+from tests.support.awaiting import PATIENCE_S, eventually
 from zraft.gateway.users import hash_password
 
 pytestmark = pytest.mark.processes

@@ -10,7 +10,6 @@ from contextlib import ExitStack, closing
 import grpc
 import pytest
 
-from tests.awaiting import PATIENCE_S, eventually
 from tests.etcd.etcd_rig import Grpc, Json, b64, text_of, under
 from tests.etcd.faults_history import KEYS, Client, Follower, History
 from tests.etcd.faults_rig import (
@@ -26,9 +25,10 @@ from tests.etcd.faults_rig import (
     with_gateways,
 )
 from tests.etcd.frames import PREFACE
-from tests.measuring import figures, size
 from tests.promises.promises_memory import MIB
-from tests.worker import Worker
+from tests.support.awaiting import PATIENCE_S, eventually
+from tests.support.measuring import figures, size
+from tests.support.worker import Worker
 from zraft import Client as Zraft
 from zraft.simulation.checkers.linearizability import Verdict, culprit, judge
 

@@ -8,8 +8,8 @@ from typing import Any
 
 import pytest
 
-from tests.awaiting import PATIENCE_S
 from tests.etcd.etcd_rig import Json, Served, b64
+from tests.support.awaiting import PATIENCE_S
 
 pytestmark = pytest.mark.processes
 

@@ -8,7 +8,6 @@ from contextlib import closing, contextmanager
 import grpc
 import pytest
 
-from tests.awaiting import PATIENCE_S, eventually
 from tests.etcd.etcd_rig import BY_PATH, Grpc, Json, Refused, b64
 from tests.etcd.faults_rig import (
     EXHAUSTED,
@@ -22,6 +21,7 @@ from tests.etcd.faults_rig import (
     with_gateways,
 )
 from tests.etcd.frames import PREFACE
+from tests.support.awaiting import PATIENCE_S, eventually
 from zraft import Client
 from zraft.client import watches
 from zraft.client.transport.status import ask_statuses

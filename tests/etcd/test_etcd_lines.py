@@ -6,8 +6,8 @@ from contextlib import closing
 
 import pytest
 
-from tests.awaiting import PATIENCE_S, eventually
 from tests.etcd.etcd_rig import Caller, Grpc, Refused, Served, b64, text_of
+from tests.support.awaiting import PATIENCE_S, eventually
 from zraft import Client
 
 pytestmark = pytest.mark.processes

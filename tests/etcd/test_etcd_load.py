@@ -10,11 +10,11 @@ from itertools import chain, count, islice
 import grpc
 import pytest
 
-from tests.awaiting import eventually
 from tests.etcd.etcd_rig import BY_PATH, Grpc, Json, b64, under
 from tests.etcd.faults_rig import changes_of, create, revision_of, running, unread, with_gateways
-from tests.measuring import figures, percentile, size
 from tests.promises.promises_memory import MIB
+from tests.support.awaiting import eventually
+from tests.support.measuring import figures, percentile, size
 from zraft.client.transport.status import ask_nodes
 from zraft.gateway.etcd import messages_pb2 as pb
 from zraft.wire.requests import CountersRequest

@@ -6,7 +6,7 @@ import sys
 import pytest
 
 from tests.etcd.etcd_rig import OF_ETCDCTL, Served, needs_etcdctl
-from tests.manual import PAGE_OF, blocks
+from tests.support.manual import PAGE_OF, blocks
 from zraft.client import watches
 from zraft.gateway import budget
 from zraft.gateway.etcd import api, http2, maintenance, overgrpc, watch

@@ -11,13 +11,13 @@ from threading import Event, Thread
 import grpc
 import pytest
 
-from tests.awaiting import PATIENCE_S
 from tests.etcd import frames
 from tests.etcd.etcd_rig import Grpc, Json, b64, under
 from tests.etcd.faults_rig import EXHAUSTED, connect, posted, revision_of, running, with_gateways
 from tests.gateway.certificates import authority
-from tests.measuring import figures, size
 from tests.promises.promises_memory import MIB
+from tests.support.awaiting import PATIENCE_S
+from tests.support.measuring import figures, size
 from zraft import AsyncClient, Client
 from zraft.client.transactions import Put
 from zraft.gateway.etcd import messages_pb2 as pb

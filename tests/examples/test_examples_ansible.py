@@ -8,9 +8,9 @@ import sys
 
 import pytest
 
-from tests.executables import write_script
-from tests.ports import free_ports_in_a_row
-from tests.sandbox import ROOT, ZRAFT, Sandbox, sandbox
+from tests.support.executables import write_script
+from tests.support.ports import free_ports_in_a_row
+from tests.support.sandbox import ROOT, ZRAFT, Sandbox, sandbox
 
 EXAMPLE = ROOT / "scripts" / "examples" / "ansible"
 HOSTS = ("a", "b", "c")

@@ -6,10 +6,10 @@ from contextlib import ExitStack
 
 import pytest
 
-from tests.awaiting import PATIENCE_S, eventually
 from tests.examples.hooked import EXAMPLES, run_as_hook, three_nodes
-from tests.executables import write_program
-from tests.networktools import needs_root_and
+from tests.support.awaiting import PATIENCE_S, eventually
+from tests.support.executables import write_program
+from tests.support.networktools import needs_root_and
 
 pytestmark = [pytest.mark.processes, needs_root_and("ip", "unshare", "nsenter", untested="the floating address is")]
 FLOATING = EXAMPLES / "floating-ip" / "floating-ip"

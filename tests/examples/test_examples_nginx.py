@@ -17,11 +17,11 @@ from urllib.request import urlopen
 
 import pytest
 
-from tests.awaiting import PATIENCE_S, eventually
 from tests.cluster.cluster_rig import Cluster, temporary_cluster
-from tests.executables import write_script
-from tests.ports import free_port, free_ports_in_a_row
-from tests.sandbox import ZRAFT
+from tests.support.awaiting import PATIENCE_S, eventually
+from tests.support.executables import write_script
+from tests.support.ports import free_port, free_ports_in_a_row
+from tests.support.sandbox import ZRAFT
 
 EXAMPLE = Path(__file__).parents[2] / "scripts" / "examples" / "nginx"
 NGINX = shutil.which("nginx", path=f"{os.environ.get('PATH', '')}:/usr/sbin:/sbin")

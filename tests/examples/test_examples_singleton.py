@@ -4,9 +4,9 @@ from pathlib import Path
 
 import pytest
 
-from tests.awaiting import eventually
 from tests.examples.hooked import EXAMPLES, run_as_hook, three_nodes
-from tests.executables import write_program
+from tests.support.awaiting import eventually
+from tests.support.executables import write_program
 
 pytestmark = pytest.mark.processes
 

@@ -5,8 +5,8 @@ from collections.abc import Iterator
 import pytest
 
 from tests.cluster.cluster_rig import Cluster, temporary_cluster
-from tests.executables import write_script
 from tests.replica.virtual_fixtures import cluster, leader, session
+from tests.support.executables import write_script
 
 __all__ = ["app", "cluster", "leader", "session"]
 

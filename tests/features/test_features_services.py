@@ -7,11 +7,11 @@ from pathlib import Path
 
 import pytest
 
-from tests.awaiting import PATIENCE_S, eventually
 from tests.cli.command_process import Process
 from tests.cluster.cluster_rig import Cluster
 from tests.replica.virtual_cluster import VirtualCluster
-from tests.sandbox import ZRAFT
+from tests.support.awaiting import PATIENCE_S, eventually
+from tests.support.sandbox import ZRAFT
 from zraft import Client, config, errors
 from zraft.config.schema import OPTIONS
 from zraft.raft.messages import RequestVote

@@ -5,10 +5,10 @@ from pathlib import Path
 
 import pytest
 
-from tests.awaiting import eventually
 from tests.cluster.cluster_rig import temporary_cluster
-from tests.executables import write_script
-from tests.networktools import needs_root_and
+from tests.support.awaiting import eventually
+from tests.support.executables import write_script
+from tests.support.networktools import needs_root_and
 from tests.wire.whole_events import whole
 from zraft import logwriter
 from zraft.cli.job.history import _about_event_files

@@ -8,9 +8,9 @@ import threading
 from contextlib import ExitStack
 from typing import Any, NamedTuple
 
-from tests.awaiting import PATIENCE_S, eventually
 from tests.cluster.cluster_rig import Cluster
-from tests.sandbox import ZRAFT
+from tests.support.awaiting import PATIENCE_S, eventually
+from tests.support.sandbox import ZRAFT
 
 
 class Answer(NamedTuple):

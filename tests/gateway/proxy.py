@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.awaiting import PATIENCE_S, eventually
+from tests.support.awaiting import PATIENCE_S, eventually
 
 NGINX = shutil.which("nginx", path=f"{os.environ.get('PATH', '')}:/usr/sbin:/sbin")
 needs_nginx = pytest.mark.skipif(NGINX is None, reason="nginx is not installed: apt-get install nginx-light")

@@ -5,8 +5,8 @@ import json
 from collections.abc import Callable
 from typing import Any, Self
 
-from tests.awaiting import PATIENCE_S, eventually
 from tests.gateway.gateway_rig import Gateway
+from tests.support.awaiting import PATIENCE_S, eventually
 
 
 class Stream:

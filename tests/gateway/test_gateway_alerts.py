@@ -10,7 +10,7 @@ import yaml
 
 from tests.gateway.gateway_rig import Gateway
 from tests.gateway.metrics_rig import needs_promtool, scrape
-from tests.manual import PAGE_OF
+from tests.support.manual import PAGE_OF
 
 ROOT = Path(__file__).parents[2]
 FILE = ROOT / "config" / "prometheus" / "alerts.yaml"

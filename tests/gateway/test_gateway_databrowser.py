@@ -16,13 +16,13 @@ from pathlib import Path
 
 import pytest
 
-from tests.awaiting import eventually
 from tests.gateway.browser import PROGRAM, Browser, Tab, browsing
 from tests.gateway.data_rig import Site, site_of
 from tests.gateway.gateway_rig import Gateway
 from tests.gateway.proxy import needs_nginx, proxying
 from tests.keys.keyed_cluster import keyed_cluster
-from tests.ports import free_port
+from tests.support.awaiting import eventually
+from tests.support.ports import free_port
 from zraft import DistDict
 
 pytestmark = [

@@ -11,8 +11,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from tests.awaiting import PATIENCE_S, eventually
 from tests.gateway.data_rig import Site, site_of
+from tests.support.awaiting import PATIENCE_S, eventually
 from zraft import AsyncClient
 from zraft.client.lockholders import Contender
 from zraft.client.transactions import Delete

@@ -11,11 +11,11 @@ from urllib.parse import quote
 
 import pytest
 
-from tests.awaiting import PATIENCE_S
 from tests.gateway.access_rig import basic
 from tests.gateway.data_rig import Site, ask, site_of
 from tests.gateway.gateway_rig import Gateway
-from tests.manual import PAGE_OF
+from tests.support.awaiting import PATIENCE_S
+from tests.support.manual import PAGE_OF
 from zraft.client.transactions import Delete
 from zraft.gateway.rest.preconditions import TAGS_MAX
 from zraft.gateway.users import hash_password

@@ -2,7 +2,7 @@
 
 import socket
 
-from tests.linux_only import needs_keep_idle
+from tests.support.linux_only import needs_keep_idle
 from zraft.gateway.server import listen
 from zraft.gateway.settings import Settings
 

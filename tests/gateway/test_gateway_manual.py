@@ -9,7 +9,7 @@ import pytest
 from msgspec.structs import replace
 
 from tests.gateway.gateway_rig import Gateway
-from tests.manual import PAGE_OF
+from tests.support.manual import PAGE_OF
 from zraft.gateway.metrics import Reading, text_of
 from zraft.wire.counters import Counters
 from zraft.wire.requests import Status

@@ -9,14 +9,14 @@ from pathlib import Path
 
 import pytest
 
-from tests.awaiting import PATIENCE_S
 from tests.cluster.cluster_rig import Cluster, temporary_cluster
 from tests.gateway.browser import NAME, PROGRAM, Browser, browsing
 from tests.gateway.drillpage import do
 from tests.gateway.gateway_rig import Gateway
 from tests.gateway.proxy import needs_nginx, proxying
 from tests.gateway.stream import Stream
-from tests.ports import free_port
+from tests.support.awaiting import PATIENCE_S
+from tests.support.ports import free_port
 
 pytestmark = pytest.mark.processes
 needs_browser = pytest.mark.skipif(PROGRAM is None, reason="there is no Chromium: apt-get install chromium")

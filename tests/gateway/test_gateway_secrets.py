@@ -7,10 +7,10 @@ from contextlib import closing
 
 import pytest
 
-from tests.awaiting import PATIENCE_S, SOON_S, eventually
 from tests.cluster.cluster_rig import temporary_cluster
 from tests.gateway.gateway_rig import Gateway
-from tests.sandbox import sandbox
+from tests.support.awaiting import PATIENCE_S, SOON_S, eventually
+from tests.support.sandbox import sandbox
 from zraft import config
 from zraft.gateway.ui.live import Watcher
 

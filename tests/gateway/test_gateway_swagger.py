@@ -4,12 +4,12 @@ import json
 
 import pytest
 
-from tests.awaiting import eventually
 from tests.cluster.cluster_rig import temporary_cluster
 from tests.gateway.browser import NAME, PROGRAM, browsing
 from tests.gateway.gateway_rig import Gateway
 from tests.gateway.proxy import needs_nginx, proxying
-from tests.ports import free_port
+from tests.support.awaiting import eventually
+from tests.support.ports import free_port
 from zraft.gateway.users import hash_password
 
 pytestmark = [

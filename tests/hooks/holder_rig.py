@@ -2,7 +2,7 @@
 
 import sys
 
-from tests.sandbox import ROOT
+from tests.support.sandbox import ROOT
 
 _PROGRAM = f"""
 import signal, sys, types

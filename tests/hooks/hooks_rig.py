@@ -10,7 +10,7 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
-from tests.awaiting import eventually
+from tests.support.awaiting import eventually
 from zraft import linux
 from zraft.hooks.running.guardprocess import GuardProcess
 from zraft.system import procfs

@@ -4,10 +4,10 @@ import os
 
 import pytest
 
-from tests.awaiting import alive
 from tests.hooks.holder_rig import HOLDER
 from tests.hooks.hooks_rig import await_gone, run_order
 from tests.hooks.scheduler_rig import BOTH, cleaned, established, following, scheduler
+from tests.support.awaiting import alive
 from zraft import config
 from zraft.config.job.definition import Mode
 from zraft.floatingip.commandline import Call

@@ -10,7 +10,7 @@ from typing import Any
 
 import pytest
 
-from tests.awaiting import eventually
+from tests.support.awaiting import eventually
 from zraft import linux
 from zraft.hooks.guard import spawn
 from zraft.hooks.guard.output import LINE_BYTES_MAX

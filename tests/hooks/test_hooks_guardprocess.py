@@ -8,8 +8,8 @@ from typing import Any
 
 import pytest
 
-from tests.awaiting import alive
 from tests.hooks.hooks_rig import GRACE_MS, run_order
+from tests.support.awaiting import alive
 from zraft import linux
 from zraft.hooks.running.guardprocess import BACKLOG_BYTES_MAX
 from zraft.node.cleanstop import LOADING_MS_MAX, CleanStop

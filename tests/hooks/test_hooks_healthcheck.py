@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.executables import write_script
+from tests.support.executables import write_script
 from zraft.job.checking import startcheck as check
 from zraft.job.checking.permissions import WITHOUT_MODES
 

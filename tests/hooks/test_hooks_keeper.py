@@ -9,8 +9,8 @@ from typing import Any
 
 import pytest
 
-from tests.awaiting import eventually
 from tests.hooks.hooks_rig import GRACE_MS, lease, run_order
+from tests.support.awaiting import eventually
 from zraft import linux
 from zraft.hooks.running import guardprocess
 from zraft.system import procfs

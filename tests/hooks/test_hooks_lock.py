@@ -10,8 +10,8 @@ from typing import Any
 
 import pytest
 
-from tests.awaiting import eventually
 from tests.hooks.hooks_rig import await_gone, lease, run_order
+from tests.support.awaiting import eventually
 from zraft.hooks.deciding.previousruns import ORPHAN
 from zraft.hooks.guard.lock import HookLock
 from zraft.hooks.running.guardprocess import GUARD

@@ -7,8 +7,8 @@ import threading
 
 import pytest
 
-from tests.awaiting import eventually
-from tests.executables import write_program, write_script
+from tests.support.awaiting import eventually
+from tests.support.executables import write_program, write_script
 from zraft.hooks.checking import preflight
 from zraft.hooks.checking.preflight import Needs, why_cannot_run
 from zraft.job.shellwords import exec_line

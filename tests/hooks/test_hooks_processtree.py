@@ -8,8 +8,8 @@ from contextlib import closing, contextmanager
 
 import pytest
 
-from tests.awaiting import eventually
 from tests.hooks.holder_rig import HOLDER
+from tests.support.awaiting import eventually
 from zraft.hooks.running.runner import Runner
 from zraft.system.processtree import Exit
 

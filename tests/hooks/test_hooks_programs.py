@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.executables import write_script
+from tests.support.executables import write_script
 from zraft import config
 from zraft.config import Config
 from zraft.config.job.definition import Mode

@@ -11,9 +11,9 @@ from pathlib import Path
 
 import pytest
 
-from tests.awaiting import eventually
 from tests.hooks.hooks_rig import PATIENCE_S, GuardUnderTest
-from tests.linux_only import needs_proc
+from tests.support.awaiting import eventually
+from tests.support.linux_only import needs_proc
 from zraft.hooks.running.runner import Result, Runner
 from zraft.system import filelock
 

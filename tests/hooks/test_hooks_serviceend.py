@@ -4,8 +4,8 @@ import sys
 
 import pytest
 
-from tests.awaiting import eventually
 from tests.hooks.hooks_rig import await_gone
+from tests.support.awaiting import eventually
 
 pytestmark = pytest.mark.processes
 SERVICE = {"is_service": True, "signals_group": True, "grace_ms": 60_000}

@@ -10,11 +10,11 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, contextmanager
 from typing import Protocol
 
-from tests.awaiting import PATIENCE_S
 from tests.cluster.cluster_rig import COMMAND_S, Cluster
-from tests.executables import write_script
-from tests.manual import PAGE_OF
-from tests.ports import free_port
+from tests.support.awaiting import PATIENCE_S
+from tests.support.executables import write_script
+from tests.support.manual import PAGE_OF
+from tests.support.ports import free_port
 
 Address = str | tuple[str, int]
 NODES = ("n1", "n2", "n3")

@@ -10,12 +10,12 @@ from contextlib import contextmanager, suppress
 import psutil
 import pytest
 
-from tests.awaiting import eventually
 from tests.cluster.cluster_rig import temporary_cluster
 from tests.compatibility.released_versions import NEW, V0_16, unpack
 from tests.keys.keyed_cluster import keyed_cluster
-from tests.ports import free_ports_in_a_row
-from tests.sandbox import children, kill_all
+from tests.support.awaiting import eventually
+from tests.support.ports import free_ports_in_a_row
+from tests.support.sandbox import children, kill_all
 from zraft import Client, config
 from zraft.wire.events import RECENT_MAX
 

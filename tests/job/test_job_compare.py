@@ -7,8 +7,8 @@ import threading
 import msgspec
 import pytest
 
-from tests.awaiting import eventually
 from tests.cluster.statuses import status
+from tests.support.awaiting import eventually
 from zraft.client.observe import drift
 from zraft.cluster.unapplied import unapplied_edits
 from zraft.config.effective import Report, settings_of

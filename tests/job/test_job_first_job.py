@@ -7,10 +7,10 @@ import sys
 
 import pytest
 
-from tests.awaiting import eventually
 from tests.cli.command_process import Process
 from tests.cluster.cluster_rig import Cluster
-from tests.ports import free_port, free_ports_in_a_row
+from tests.support.awaiting import eventually
+from tests.support.ports import free_port, free_ports_in_a_row
 
 pytestmark = pytest.mark.processes
 

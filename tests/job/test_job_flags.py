@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 import yaml
 
-from tests.executables import write_script
+from tests.support.executables import write_script
 from zraft import config
 from zraft.cli import commands
 from zraft.cluster.launch import UpOptions, prepare

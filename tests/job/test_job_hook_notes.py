@@ -7,8 +7,8 @@ import pytest
 
 from tests.cluster.cluster_rig import temporary_cluster
 from tests.cluster.procfile import start_honcho
-from tests.executables import write_script
-from tests.sandbox import ROOT
+from tests.support.executables import write_script
+from tests.support.sandbox import ROOT
 from zraft.cluster.scriptnotes import hook_notes
 from zraft.config.job.definition import Script
 from zraft.config.loading import load_file_alone

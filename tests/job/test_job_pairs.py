@@ -8,10 +8,10 @@ import subprocess
 
 import pytest
 
-from tests.awaiting import alive, eventually
 from tests.cluster.cluster_rig import temporary_cluster
 from tests.compatibility.released_versions import NEW, V0_17, install_over, unpack
 from tests.job.job_trials import job
+from tests.support.awaiting import alive, eventually
 from zraft.config.edit import with_value
 
 pytestmark = pytest.mark.processes

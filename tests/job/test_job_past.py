@@ -6,10 +6,10 @@ import time
 
 import pytest
 
-from tests.awaiting import eventually
 from tests.cluster.cluster_rig import temporary_cluster
 from tests.job.job_trials import job
 from tests.replica import job_situations as situations
+from tests.support.awaiting import eventually
 from zraft.cli.job.logs import notes
 from zraft.cli.job.status import HOUR_MS, Report, as_keys, as_lines
 from zraft.client.job.jobhistory import Ending, JobRun

@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.executables import write_script
+from tests.support.executables import write_script
 from zraft.config import Config, HookCheck, HookProgram, Hooks
 from zraft.job.checking.processsearch import search_warnings
 

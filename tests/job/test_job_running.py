@@ -9,9 +9,9 @@ import sys
 
 import pytest
 
-from tests.awaiting import eventually
 from tests.cluster.cluster_rig import Cluster, temporary_cluster
-from tests.executables import write_program, write_script
+from tests.support.awaiting import eventually
+from tests.support.executables import write_program, write_script
 from zraft.hooks.programs import VARIABLES
 from zraft.job.scriptenv import SHIM_DIRECTORY
 

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 import yaml
 
-from tests.executables import write_script
+from tests.support.executables import write_script
 from zraft import config
 from zraft.cluster import scriptnotes
 from zraft.cluster.launch import Launch, UpOptions, prepare

@@ -4,11 +4,11 @@ import json
 
 import pytest
 
-from tests.awaiting import eventually
 from tests.cluster.cluster_rig import temporary_cluster
-from tests.executables import write_script
 from tests.job.job_trials import job, runs, writing
-from tests.ports import free_ports_in_a_row
+from tests.support.awaiting import eventually
+from tests.support.executables import write_script
+from tests.support.ports import free_ports_in_a_row
 from zraft.config.edit import with_value
 
 pytestmark = pytest.mark.processes

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.executables import write_script
+from tests.support.executables import write_script
 from zraft.cli import commands
 from zraft.cluster import jobchange
 from zraft.cluster.launch import UpOptions, prepare

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.executables import write_script
+from tests.support.executables import write_script
 from zraft import config
 from zraft.cli import commands, service
 from zraft.cluster.launch import UpOptions, prepare

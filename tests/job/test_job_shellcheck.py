@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.executables import write_program, write_script
+from tests.support.executables import write_program, write_script
 from zraft import config
 from zraft.job.checking.shellcheck import check_commands
 

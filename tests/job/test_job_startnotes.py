@@ -9,8 +9,8 @@ from pathlib import Path
 import pytest
 
 from tests.cluster.cluster_rig import temporary_cluster
-from tests.executables import write_script
-from tests.ports import free_ports_in_a_row
+from tests.support.executables import write_script
+from tests.support.ports import free_ports_in_a_row
 from zraft import config
 from zraft.cluster.launch import UpOptions, prepare
 from zraft.config.edit import with_value

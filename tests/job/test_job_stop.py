@@ -2,11 +2,11 @@
 
 import pytest
 
-from tests.awaiting import alive, eventually
 from tests.cluster.cluster_rig import temporary_cluster
-from tests.executables import write_script
 from tests.job.job_trials import job, runs, writing
 from tests.keys.keyed_cluster import keyed_cluster
+from tests.support.awaiting import alive, eventually
+from tests.support.executables import write_script
 from zraft.config.edit import with_value
 
 pytestmark = pytest.mark.processes

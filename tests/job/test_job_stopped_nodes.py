@@ -6,11 +6,11 @@ import subprocess
 
 import pytest
 
-from tests.awaiting import PATIENCE_S, eventually
 from tests.cluster.cluster_rig import temporary_cluster
 from tests.compatibility.released_versions import NEW, V0_18, unpack
-from tests.executables import write_script
 from tests.job.job_trials import job
+from tests.support.awaiting import PATIENCE_S, eventually
+from tests.support.executables import write_script
 from zraft.config.edit import with_value
 
 pytestmark = pytest.mark.processes

@@ -10,9 +10,9 @@ from typing import Any
 
 import yaml
 
-from tests.awaiting import PATIENCE_S, eventually
 from tests.cluster.cluster_rig import Cluster, temporary_cluster
-from tests.ports import free_port
+from tests.support.awaiting import PATIENCE_S, eventually
+from tests.support.ports import free_port
 from zraft import Client, config
 from zraft.client.admin.keyfile import create_key_file
 from zraft.config.secret import write_secret

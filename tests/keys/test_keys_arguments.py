@@ -2,9 +2,9 @@
 
 import pytest
 
-from tests.awaiting import PATIENCE_S, eventually
 from tests.keys.keyed_cluster import call, keyed_cluster
 from tests.keys.vault import Plain, Vault
+from tests.support.awaiting import PATIENCE_S, eventually
 from zraft.errors import MachineFailed
 from zraft.machines.catalog import commands as catalog
 from zraft.machines.registry import size_describers

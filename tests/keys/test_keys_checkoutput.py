@@ -4,8 +4,8 @@ import json
 
 import pytest
 
-from tests.awaiting import PATIENCE_S, eventually
 from tests.keys.keyed_cluster import call, keyed_cluster
+from tests.support.awaiting import PATIENCE_S, eventually
 from zraft.wire.requests import PastEvents, RecentEvents
 
 

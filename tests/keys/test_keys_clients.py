@@ -8,10 +8,10 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from tests.awaiting import PATIENCE_S, eventually
 from tests.etcd.etcd_rig import Json
 from tests.keys.keyed_cluster import NODES, KeyedCluster
-from tests.ports import free_port
+from tests.support.awaiting import PATIENCE_S, eventually
+from tests.support.ports import free_port
 from zraft import AccessDenied, AsyncClient, Client, DistDict
 from zraft.client.transactions import Compare, Put
 from zraft.errors import KeyRefused

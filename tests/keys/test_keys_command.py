@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from tests.keys.keyed_cluster import KeyedCluster
-from tests.manual import ROOT
+from tests.support.manual import ROOT
 from zraft import Client, config
 from zraft.client.admin.keyfile import create_key_file, send_key_file
 from zraft.client.keys import KeysClient

@@ -8,8 +8,8 @@ from random import Random
 
 import pytest
 
-from tests.awaiting import PATIENCE_S, eventually
 from tests.keys.keyed_cluster import KeyedCluster, call
+from tests.support.awaiting import PATIENCE_S, eventually
 from zraft import Client
 from zraft.keys import new_pair
 from zraft.machines.kv import commands as kv

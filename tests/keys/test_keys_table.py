@@ -6,8 +6,8 @@ from typing import Any, NamedTuple, get_args
 import pytest
 import zmq
 
-from tests.awaiting import eventually
 from tests.keys.keyed_cluster import KeyedCluster, call
+from tests.support.awaiting import eventually
 from zraft.keys import Keyring, new_pair
 from zraft.machines import featurelevel
 from zraft.machines.catalog import commands as catalog

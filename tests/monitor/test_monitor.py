@@ -10,8 +10,8 @@ from collections.abc import Callable, Iterator
 
 import pytest
 
-from tests.awaiting import eventually
 from tests.cli.command_process import WAIT_S, Process
+from tests.support.awaiting import eventually
 
 pytestmark = pytest.mark.processes
 

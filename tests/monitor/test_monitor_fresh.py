@@ -7,7 +7,7 @@ import pytest
 
 from tests.cli.command_process import Process
 from tests.client.publishing_node import FakeNode
-from tests.node_sockets import starting
+from tests.support.node_sockets import starting
 from zraft import config
 
 pytestmark = pytest.mark.processes

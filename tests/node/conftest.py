@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from tests.node.node_rig import NodeRig
-from tests.sandbox import sandbox
+from tests.support.sandbox import sandbox
 from tests.wire.wires import Ends
 
 

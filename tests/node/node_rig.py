@@ -11,9 +11,9 @@ from typing import Any
 import msgspec
 import zmq
 
-from tests.awaiting import PATIENCE_S, eventually
-from tests.ports import free_port
-from tests.sandbox import ZRAFT, clean_environment, kill_all, processes_of
+from tests.support.awaiting import PATIENCE_S, eventually
+from tests.support.ports import free_port
+from tests.support.sandbox import ZRAFT, clean_environment, kill_all, processes_of
 from zraft import config
 from zraft.wire.codec import REPLY_KINDS, Codec
 from zraft.wire.requests import OpenSession, Outcome, Reply, StatusRequest

@@ -10,10 +10,10 @@ from tempfile import TemporaryDirectory
 
 import pytest
 
-from tests.awaiting import eventually
 from tests.cli.whole_command import run_short
 from tests.node.node_rig import ENDS, NodeRig
-from tests.sandbox import ROOT
+from tests.support.awaiting import eventually
+from tests.support.sandbox import ROOT
 from zraft import Client, config
 from zraft.errors import Unavailable
 from zraft.monitor.feed import LiveFeed

@@ -14,9 +14,9 @@ from typing import Any
 import pytest
 import zmq
 
-from tests.awaiting import eventually
 from tests.node import noise
 from tests.node.node_rig import NodeRig
+from tests.support.awaiting import eventually
 from zraft.wire import events
 from zraft.wire.codec import PEER_KINDS, REQUEST_KINDS, Codec
 from zraft.wire.requests import Outcome

@@ -8,10 +8,10 @@ from collections.abc import Callable
 
 import pytest
 
-from tests.awaiting import alive, eventually
 from tests.cluster.cluster_rig import temporary_cluster
-from tests.executables import write_script
 from tests.node.node_rig import NodeRig
+from tests.support.awaiting import alive, eventually
+from tests.support.executables import write_script
 
 pytestmark = pytest.mark.processes
 

@@ -7,9 +7,9 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from tests.awaiting import eventually
 from tests.node.node_rig import NodeRig
-from tests.sandbox import ROOT
+from tests.support.awaiting import eventually
+from tests.support.sandbox import ROOT
 from zraft.wire.requests import Answer, Batch, Commands, Queries, Reply
 
 pytestmark = pytest.mark.processes

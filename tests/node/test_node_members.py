@@ -7,8 +7,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.awaiting import eventually
 from tests.node.node_rig import ENDS, NodeProcess, NodeRig
+from tests.support.awaiting import eventually
 from zraft import config
 from zraft.client.client import Client
 from zraft.raft.types import Endpoints

@@ -16,10 +16,10 @@ import msgspec
 import pytest
 import zmq
 
-from tests.awaiting import alive, eventually
-from tests.executables import write_script
 from tests.node.node_rig import NodeProcess, NodeRig
-from tests.sandbox import ROOT, children
+from tests.support.awaiting import alive, eventually
+from tests.support.executables import write_script
+from tests.support.sandbox import ROOT, children
 from zraft.machines.kv.commands import Get, Put, decode_entry, encode
 from zraft.storage.filesystem import OsFileSystem
 from zraft.storage.wal import Storage

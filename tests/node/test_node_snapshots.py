@@ -10,10 +10,10 @@ from typing import Any
 import msgspec
 import pytest
 
-from tests.awaiting import alive, eventually
-from tests.executables import write_script
 from tests.node.node_rig import NodeProcess, NodeRig
-from tests.sandbox import ROOT, children
+from tests.support.awaiting import alive, eventually
+from tests.support.executables import write_script
+from tests.support.sandbox import ROOT, children
 from zraft import linux
 from zraft.machines.kv.commands import Get, Put, decode_entry, encode
 from zraft.wire.requests import Batch, Commands, Outcome, Queries

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.awaiting import SOON_S, eventually
+from tests.support.awaiting import SOON_S, eventually
 from zraft.discovery.bootstrap import Identity, Proposal
 from zraft.errors import StorageError
 from zraft.node.volume import IDENTITY_NAME, VOTED_NAME, take_directory

@@ -2,7 +2,7 @@
 
 from queue import SimpleQueue
 
-from tests.awaiting import PATIENCE_S, eventually
+from tests.support.awaiting import PATIENCE_S, eventually
 
 
 class Events(SimpleQueue):

@@ -10,8 +10,8 @@ from pathlib import Path
 from urllib.error import HTTPError
 from urllib.request import urlopen
 
-from tests.awaiting import PATIENCE_S, eventually
-from tests.ports import free_port
+from tests.support.awaiting import PATIENCE_S, eventually
+from tests.support.ports import free_port
 
 ROOT = Path(__file__).parents[2]
 RECIPES = ROOT / "scripts/examples/recipes"

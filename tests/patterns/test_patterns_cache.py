@@ -8,7 +8,7 @@ from random import Random
 
 import pytest
 
-from tests.awaiting import PATIENCE_S, eventually
+from tests.support.awaiting import PATIENCE_S, eventually
 from zraft import Client, DistDict, Unavailable
 from zraft.client.patterns.mirror import Mirror
 from zraft.client.transactions import Put

@@ -7,7 +7,7 @@ from unittest.mock import Mock
 
 import pytest
 
-from tests.awaiting import PATIENCE_S, eventually
+from tests.support.awaiting import PATIENCE_S, eventually
 from zraft import AsyncClient, Client, DistDict
 from zraft.gateway.etcd.lockqueue import LockQueues
 

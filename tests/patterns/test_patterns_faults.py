@@ -10,8 +10,8 @@ from random import Random
 
 import pytest
 
-from tests.awaiting import PATIENCE_S, eventually
-from tests.measuring import SOAK
+from tests.support.awaiting import PATIENCE_S, eventually
+from tests.support.measuring import SOAK
 from zraft import Client
 
 FAULTS = 100 if SOAK else 8

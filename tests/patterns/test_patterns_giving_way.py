@@ -25,7 +25,7 @@ from apscheduler.schedulers.blocking import BlockingScheduler
 from apscheduler.schedulers.gevent import GeventScheduler
 from sqlalchemy import event
 
-from tests.awaiting import PATIENCE_S, eventually
+from tests.support.awaiting import PATIENCE_S, eventually
 from zraft import AsyncClient
 from zraft.client.patterns.lifecycle import DELAY_MIN_MS, Facts, Lifecycle, State
 from zraft.contrib import rounds

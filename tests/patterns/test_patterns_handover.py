@@ -11,9 +11,9 @@ from contextlib import suppress
 import pytest
 from fastapi.concurrency import run_in_threadpool
 
-from tests.awaiting import PATIENCE_S, eventually
 from tests.compatibility.released_versions import V0_11, V0_12, unpack
 from tests.patterns.jobs import Events, in_line
+from tests.support.awaiting import PATIENCE_S, eventually
 from zraft import AsyncClient, Client
 from zraft.errors import InvalidRequest
 

@@ -23,7 +23,7 @@ from apscheduler.triggers.cron import CronTrigger
 from apscheduler.triggers.date import DateTrigger
 from apscheduler.triggers.interval import IntervalTrigger
 
-from tests.awaiting import PATIENCE_S, eventually
+from tests.support.awaiting import PATIENCE_S, eventually
 from zraft import AsyncClient
 from zraft.contrib.apscheduler import run_as_singleton
 from zraft.contrib.jobstores import Delay, SharedStore

@@ -8,7 +8,7 @@ from random import Random
 
 import pytest
 
-from tests.awaiting import PATIENCE_S, eventually
+from tests.support.awaiting import PATIENCE_S, eventually
 from zraft import AsyncClient
 
 pytestmark = pytest.mark.processes

@@ -13,9 +13,9 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from tests.awaiting import PATIENCE_S, eventually
 from tests.patterns.jobs import Events, in_line
-from tests.ports import free_port
+from tests.support.awaiting import PATIENCE_S, eventually
+from tests.support.ports import free_port
 from zraft import AsyncClient, Client, run_node
 from zraft.client.admin.keyfile import create_key_file
 from zraft.errors import AccessDenied, InvalidRequest, TooLarge, WrongArgument

@@ -10,9 +10,9 @@ from contextlib import ExitStack, suppress
 import pytest
 from msgspec.structs import replace
 
-from tests.awaiting import PATIENCE_S, eventually
 from tests.compatibility.released_versions import V0_12, unpack
 from tests.patterns.jobs import in_line
+from tests.support.awaiting import PATIENCE_S, eventually
 from zraft.client.lockholders import own_note, read_note
 from zraft.client.patterns import witness
 from zraft.client.patterns.reaper import Reaper

@@ -13,10 +13,10 @@ from pathlib import Path
 
 import pytest
 
-from tests.awaiting import PATIENCE_S, eventually
-from tests.manual import ROOT
 from tests.patterns.programs import RECIPES, get, works_in_one_process_and_moves
-from tests.ports import free_port
+from tests.support.awaiting import PATIENCE_S, eventually
+from tests.support.manual import ROOT
+from tests.support.ports import free_port
 
 processes = pytest.mark.processes
 

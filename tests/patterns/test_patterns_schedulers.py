@@ -18,8 +18,8 @@ from apscheduler.schedulers.blocking import BlockingScheduler
 from celery import Celery
 from kombu.transport import filesystem
 
-from tests.awaiting import PATIENCE_S, eventually
-from tests.ports import free_port
+from tests.support.awaiting import PATIENCE_S, eventually
+from tests.support.ports import free_port
 from zraft import AsyncClient
 from zraft.contrib import celery, rounds
 from zraft.contrib.apscheduler import run_as_singleton

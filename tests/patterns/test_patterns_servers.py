@@ -9,9 +9,9 @@ from pathlib import Path
 
 import pytest
 
-from tests.awaiting import PATIENCE_S, alive, eventually
 from tests.patterns.programs import RECIPES, get, works_in_one_process_and_moves
-from tests.ports import free_port
+from tests.support.awaiting import PATIENCE_S, alive, eventually
+from tests.support.ports import free_port
 
 pytestmark = pytest.mark.processes
 UWSGI = shutil.which("uwsgi", path=f"{Path(sys.executable).parent}:{os.environ.get('PATH', '')}")

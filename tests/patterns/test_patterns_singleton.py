@@ -9,8 +9,8 @@ import time
 
 import pytest
 
-from tests.awaiting import PATIENCE_S, eventually
 from tests.patterns.jobs import Events, in_line
+from tests.support.awaiting import PATIENCE_S, eventually
 from zraft import AsyncClient, Client
 from zraft.errors import ConfigError, WrongArgument
 

@@ -10,7 +10,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from tests.awaiting import PATIENCE_S, eventually
+from tests.support.awaiting import PATIENCE_S, eventually
 from zraft import AsyncClient
 from zraft.errors import InvalidRequest, LockLost
 from zraft.system.descriptors import is_readable

@@ -7,7 +7,7 @@ from concurrent.futures import ThreadPoolExecutor
 import msgspec
 import pytest
 
-from tests.awaiting import PATIENCE_S, eventually
+from tests.support.awaiting import PATIENCE_S, eventually
 from zraft import Client, DistDict
 from zraft.client.patterns.mirror import Mirror
 from zraft.client.transactions import Compare, Put

@@ -85,7 +85,7 @@ def _failed_seed(output: str) -> Finding | None:
 _HISTORIES = "tests/raft/test_raft_schedules.py"
 _LOCK_GUARD = "tests/coordination/test_coordination_guard.py"
 CHECKS = {
-    "scenarios": Check(_pytest("tests/raft", "tests/test_paper.py", f"--ignore={_HISTORIES}"), _failed_test),
+    "scenarios": Check(_pytest("tests/raft", "tests/project/test_paper.py", f"--ignore={_HISTORIES}"), _failed_test),
     "service": Check(
         _pytest(
             "tests/hooks/test_hooks_runqueue.py",
@@ -123,7 +123,7 @@ CHECKS = {
         _failed_test,
     ),
     "moves": Check(_pytest("tests/cluster/test_cluster_moved_projects.py", "-m", "not processes"), _failed_test),
-    "setup": Check(_pytest("tests/test_setup.py"), _failed_test),
+    "setup": Check(_pytest("tests/project/test_setup.py"), _failed_test),
     "sockets": Check(_pytest("tests/system/test_system_socketpaths.py"), _failed_test),
     "search": Check(_pytest("tests/job/test_job_processsearch.py"), _failed_test),
     "laptops": Check(_pytest("tests/system/test_system_laptops.py", "-m", "quick"), _failed_test),
@@ -249,7 +249,7 @@ CHECKS = {
         ),
         _failed_test,
     ),
-    "files": Check(_pytest("tests/test_logwriter.py", "tests/cli/test_cli_snapshot.py"), _failed_test),
+    "files": Check(_pytest("tests/project/test_logwriter.py", "tests/cli/test_cli_snapshot.py"), _failed_test),
     "gateway": Check(
         _pytest(
             *(f"tests/etcd/test_etcd_{each}.py" for each in ("http2", "snapshot")),

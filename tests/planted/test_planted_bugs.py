@@ -75,8 +75,8 @@ def test_finding_of_a_test_has_its_name() -> None:
 )
 @pytest.mark.processes
 def test_only_a_test_that_has_run_finds_a_bug(tmp_path, source: str, is_found: bool) -> None:
-    (tmp_path / "tests").mkdir()
-    (tmp_path / "tests/test_setup.py").write_text(source)
+    (tmp_path / "tests/project").mkdir(parents=True)
+    (tmp_path / "tests/project/test_setup.py").write_text(source)
     (tmp_path / "conftest.py").write_text("import hypothesis\nhypothesis.settings.register_profile('planted')")
     verdict = run("setup", tmp_path)
     assert (verdict.finding is not None) == is_found

@@ -8,7 +8,7 @@ from tests.cluster.cluster_rig import Cluster
 from tests.compatibility.released_versions import unpack
 from tests.promises.promises_bridge import Bridge
 from tests.promises.promises_hosts import Host, Network, network_of, this_host
-from tests.sandbox import Sandbox, sandbox
+from tests.support.sandbox import Sandbox, sandbox
 
 LINES_SHOWN = 400
 _FAILED = pytest.StashKey[bool]()

@@ -18,9 +18,9 @@ from typing import Any
 
 import pytest
 
-from tests.awaiting import SOON_S
-from tests.networktools import needs_root_and
 from tests.promises.promises_hosts import Host
+from tests.support.awaiting import SOON_S
+from tests.support.networktools import needs_root_and
 
 needs_bridge = needs_root_and("ip", "nft", "unshare", "nsenter", "hostname", untested="machines on a bridge are")
 _OWN = ("--net", "--mount", "--uts")

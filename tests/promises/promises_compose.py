@@ -13,11 +13,11 @@ from collections.abc import Iterable
 
 import yaml
 
-from tests.awaiting import SOON_S, eventually
-from tests.networktools import needs_root_and
 from tests.promises.promises_bridge import Bridge, Machine
 from tests.promises.promises_hosts import Host
-from tests.sandbox import ROOT, ZRAFT, Sandbox
+from tests.support.awaiting import SOON_S, eventually
+from tests.support.networktools import needs_root_and
+from tests.support.sandbox import ROOT, ZRAFT, Sandbox
 
 needs_name_server = needs_root_and("dnsmasq", "getent", untested="replicas that are found by a name are")
 SERVICES = yaml.safe_load((ROOT / "config/docker/compose.yaml").read_text())["services"]

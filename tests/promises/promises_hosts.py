@@ -20,11 +20,11 @@ from typing import Any
 import pytest
 import yaml
 
-from tests.awaiting import SOON_S, eventually
-from tests.networktools import needs_root_and
-from tests.sandbox import ZRAFT, Sandbox
-from tests.short_commands import Resident, is_short, run_zraft
-from tests.worker import Worker
+from tests.support.awaiting import SOON_S, eventually
+from tests.support.networktools import needs_root_and
+from tests.support.sandbox import ZRAFT, Sandbox
+from tests.support.short_commands import Resident, is_short, run_zraft
+from tests.support.worker import Worker
 
 needs_namespaces = needs_root_and("ip", "tc", "unshare", "nsenter", untested="several hosts are")
 needs_strace = needs_root_and("strace", untested="failing system calls are")

@@ -25,9 +25,9 @@ from contextlib import suppress
 from pathlib import Path
 from typing import NamedTuple
 
-from tests.awaiting import Overdue, eventually
-from tests.executables import write_program
-from tests.sandbox import ZRAFT, children, clean_environment, kill_all, processes_of
+from tests.support.awaiting import Overdue, eventually
+from tests.support.executables import write_program
+from tests.support.sandbox import ZRAFT, children, clean_environment, kill_all, processes_of
 
 PLACES = (1, 2, 3, 5, 8, 13, 21, 34, 55, 89, 144, 233, 377)
 LED_S = 4.0

@@ -3,9 +3,9 @@
 import json
 from typing import Any
 
-from tests.ports import free_ports_in_a_row
 from tests.promises.promises_hosts import Host
-from tests.sandbox import Sandbox
+from tests.support.ports import free_ports_in_a_row
+from tests.support.sandbox import Sandbox
 from zraft import Client
 
 

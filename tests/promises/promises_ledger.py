@@ -6,8 +6,8 @@ import time
 from collections.abc import Callable
 from typing import NamedTuple, Self, TypeVar
 
-from tests.executables import write_script
-from tests.sandbox import Sandbox
+from tests.support.executables import write_script
+from tests.support.sandbox import Sandbox
 from zraft.raft.types import NodeId
 
 Found = TypeVar("Found")

@@ -3,9 +3,9 @@
 import os
 from pathlib import Path
 
-from tests.awaiting import PATIENCE_S
 from tests.cluster.cluster_rig import Cluster
-from tests.measuring import size
+from tests.support.awaiting import PATIENCE_S
+from tests.support.measuring import size
 from zraft.client.observe.eventlog import read_past
 
 SECONDS = size(5, 60)

@@ -23,12 +23,12 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import NamedTuple
 
-from tests.awaiting import SOON_S, eventually
 from tests.cluster.cluster_rig import NODES, Cluster, Led
-from tests.measuring import median
 from tests.promises.promises_harm import GRACE_MS, HARMS, Victim
 from tests.promises.promises_ledger import MODES, Ledger, Line
-from tests.sandbox import Sandbox
+from tests.support.awaiting import SOON_S, eventually
+from tests.support.measuring import median
+from tests.support.sandbox import Sandbox
 from zraft.raft.types import NodeId
 
 PATIENCE_S = 30.0

@@ -5,10 +5,10 @@ import re
 import sys
 from collections import defaultdict
 
-from tests.awaiting import SOON_S, eventually
-from tests.executables import write_script
-from tests.manual import PAGE_OF
 from tests.promises.promises_bridge import Bridge, Machine
+from tests.support.awaiting import SOON_S, eventually
+from tests.support.executables import write_script
+from tests.support.manual import PAGE_OF
 
 WAIT_S = 60
 _LISTENER = """

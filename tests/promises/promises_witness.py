@@ -29,11 +29,11 @@ from pathlib import Path
 from subprocess import CompletedProcess
 from typing import NamedTuple
 
-from tests.awaiting import eventually
 from tests.cluster.cluster_rig import Cluster
-from tests.executables import write_script
 from tests.promises.promises_copies import Copy, reported_as_up, unnamed
-from tests.sandbox import Sandbox
+from tests.support.awaiting import eventually
+from tests.support.executables import write_script
+from tests.support.sandbox import Sandbox
 from zraft.raft.types import NodeId
 from zraft.wire.jobstop import Cleanup
 from zraft.wire.requests import Status

@@ -9,9 +9,9 @@ from contextlib import ExitStack
 
 import pytest
 
-from tests.awaiting import SOON_S, eventually
-from tests.measuring import LIMIT_S
 from tests.promises.promises_bridge import Bridge, Machine, needs_bridge
+from tests.support.awaiting import SOON_S, eventually
+from tests.support.measuring import LIMIT_S
 
 pytestmark = [pytest.mark.processes, pytest.mark.timeout(LIMIT_S), needs_bridge]
 

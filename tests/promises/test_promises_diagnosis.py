@@ -5,10 +5,10 @@ import signal
 
 import pytest
 
-from tests.awaiting import SOON_S, eventually
-from tests.measuring import LIMIT_S
 from tests.promises.promises_bridge import Bridge, needs_bridge
 from tests.promises.promises_hosts import Host, configure, local_nodes
+from tests.support.awaiting import SOON_S, eventually
+from tests.support.measuring import LIMIT_S
 
 pytestmark = [pytest.mark.processes, pytest.mark.timeout(LIMIT_S)]
 

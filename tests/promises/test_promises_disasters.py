@@ -10,14 +10,14 @@ from contextlib import suppress
 
 import pytest
 
-from tests.awaiting import SOON_S, eventually
 from tests.compatibility.released_versions import V0_11, unpack
-from tests.executables import write_script
-from tests.measuring import LIMIT_S, size
-from tests.ports import free_ports_in_a_row
 from tests.promises.promises_hosts import Host, configure, local_nodes
 from tests.promises.promises_joined import listen
-from tests.sandbox import ROOT, ZRAFT
+from tests.support.awaiting import SOON_S, eventually
+from tests.support.executables import write_script
+from tests.support.measuring import LIMIT_S, size
+from tests.support.ports import free_ports_in_a_row
+from tests.support.sandbox import ROOT, ZRAFT
 from zraft import Client, config
 from zraft.client.transport.status import ask_statuses
 from zraft.errors import Unavailable

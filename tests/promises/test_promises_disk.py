@@ -10,10 +10,10 @@ from pathlib import Path
 
 import pytest
 
-from tests.awaiting import SOON_S, eventually
 from tests.cluster.cluster_rig import NODES, Cluster, Led
-from tests.measuring import LIMIT_S, figures, size
-from tests.worker import Worker
+from tests.support.awaiting import SOON_S, eventually
+from tests.support.measuring import LIMIT_S, figures, size
+from tests.support.worker import Worker
 from zraft import Client
 from zraft.raft.types import NodeId
 from zraft.storage.records import read_batches

@@ -9,16 +9,16 @@ from pathlib import Path
 
 import pytest
 
-from tests.awaiting import eventually
 from tests.compatibility.released_versions import V0_3, unpack
-from tests.executables import write_script
-from tests.manual import blocks
-from tests.measuring import LOAD_PAUSE_S
-from tests.networktools import needs_root_and
-from tests.ports import free_port
 from tests.promises.promises_hosts import Host, configure, entry
-from tests.sandbox import ZRAFT
-from tests.worker import Worker
+from tests.support.awaiting import eventually
+from tests.support.executables import write_script
+from tests.support.manual import blocks
+from tests.support.measuring import LOAD_PAUSE_S
+from tests.support.networktools import needs_root_and
+from tests.support.ports import free_port
+from tests.support.sandbox import ZRAFT
+from tests.support.worker import Worker
 from zraft import Client, config, errors
 from zraft.config.secret import read_secret
 from zraft.keys import as_bytes, fingerprint, new_pair

@@ -13,12 +13,12 @@ from pathlib import Path
 
 import pytest
 
-from tests.awaiting import SOON_S, eventually
 from tests.cluster.cluster_rig import NODES, Cluster
-from tests.executables import write_script
-from tests.measuring import LIMIT_S, figures, size
-from tests.ports import free_port
-from tests.sandbox import ROOT, Sandbox
+from tests.support.awaiting import SOON_S, eventually
+from tests.support.executables import write_script
+from tests.support.measuring import LIMIT_S, figures, size
+from tests.support.ports import free_port
+from tests.support.sandbox import ROOT, Sandbox
 
 pytestmark = [pytest.mark.processes, pytest.mark.timeout(LIMIT_S)]
 

@@ -12,12 +12,12 @@ import time
 import pytest
 import yaml
 
-from tests.awaiting import FINE_PAUSE_S, SOON_S, eventually
-from tests.measuring import LIMIT_S, figures, size
-from tests.networktools import needs_root_and
 from tests.promises.promises_bridge import needs_bridge
 from tests.promises.promises_pages import AddressRecord, Reader, await_verdict, blocks
-from tests.sandbox import ROOT
+from tests.support.awaiting import FINE_PAUSE_S, SOON_S, eventually
+from tests.support.measuring import LIMIT_S, figures, size
+from tests.support.networktools import needs_root_and
+from tests.support.sandbox import ROOT
 
 pytestmark = [pytest.mark.processes, pytest.mark.timeout(2 * LIMIT_S), needs_bridge]
 V4, V6 = "10.0.0.100/24", "fd00::100/64"

@@ -9,11 +9,11 @@ from contextlib import suppress
 
 import pytest
 
-from tests.awaiting import PATIENCE_S
 from tests.cluster.cluster_rig import Cluster
-from tests.measuring import figures, size
 from tests.promises.promises_memory import MIB, SECONDS, memory, unanswered
-from tests.sandbox import Sandbox
+from tests.support.awaiting import PATIENCE_S
+from tests.support.measuring import figures, size
+from tests.support.sandbox import Sandbox
 
 pytestmark = pytest.mark.processes
 

@@ -8,13 +8,13 @@ from contextlib import contextmanager
 
 import pytest
 
-from tests.awaiting import SOON_S, eventually
 from tests.cluster.cluster_rig import Cluster, Led
-from tests.measuring import LIMIT_S, SOAK, figures, median, size
 from tests.promises.promises_harm import Harm, Victim, node_killed, node_stopped
 from tests.promises.promises_ledger import Ledger
-from tests.sandbox import Sandbox
-from tests.worker import Worker
+from tests.support.awaiting import SOON_S, eventually
+from tests.support.measuring import LIMIT_S, SOAK, figures, median, size
+from tests.support.sandbox import Sandbox
+from tests.support.worker import Worker
 from zraft import Client
 
 pytestmark = [pytest.mark.processes, pytest.mark.alone, pytest.mark.timeout(2 * LIMIT_S)]

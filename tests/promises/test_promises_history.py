@@ -5,10 +5,10 @@ from typing import Any
 
 import pytest
 
-from tests.awaiting import SOON_S, eventually
 from tests.cluster.cluster_rig import NODES, Cluster, Led
-from tests.measuring import LIMIT_S, figures, size
 from tests.promises.promises_monitor import Monitor, monitoring
+from tests.support.awaiting import SOON_S, eventually
+from tests.support.measuring import LIMIT_S, figures, size
 
 pytestmark = [pytest.mark.processes, pytest.mark.thorough, pytest.mark.timeout(LIMIT_S)]
 

@@ -8,11 +8,11 @@ import signal
 
 import pytest
 
-from tests.awaiting import SOON_S, eventually
-from tests.executables import write_script
-from tests.measuring import LIMIT_S
 from tests.promises.promises_hosts import Host, configure, local_nodes
-from tests.sandbox import ZRAFT, Sandbox
+from tests.support.awaiting import SOON_S, eventually
+from tests.support.executables import write_script
+from tests.support.measuring import LIMIT_S
+from tests.support.sandbox import ZRAFT, Sandbox
 from zraft.linux import is_readable
 
 pytestmark = [pytest.mark.processes, pytest.mark.timeout(LIMIT_S)]

@@ -9,11 +9,11 @@ from contextlib import ExitStack, suppress
 
 import pytest
 
-from tests.awaiting import SOON_S, alive, eventually
-from tests.executables import write_script
-from tests.measuring import LIMIT_S
 from tests.promises.promises_hosts import Host, configure, local_nodes, needs_strace
-from tests.sandbox import Sandbox
+from tests.support.awaiting import SOON_S, alive, eventually
+from tests.support.executables import write_script
+from tests.support.measuring import LIMIT_S
+from tests.support.sandbox import Sandbox
 from zraft import config, linux
 
 pytestmark = [pytest.mark.processes, pytest.mark.timeout(LIMIT_S)]

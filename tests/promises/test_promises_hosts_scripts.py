@@ -12,11 +12,11 @@ from pathlib import Path
 
 import pytest
 
-from tests.awaiting import SOON_S, alive, eventually
-from tests.executables import write_script
-from tests.measuring import LIMIT_S, size
 from tests.promises.promises_hosts import Host, configure, local_nodes, needs_namespaces, needs_strace
-from tests.sandbox import ZRAFT, Sandbox
+from tests.support.awaiting import SOON_S, alive, eventually
+from tests.support.executables import write_script
+from tests.support.measuring import LIMIT_S, size
+from tests.support.sandbox import ZRAFT, Sandbox
 from zraft import linux
 
 pytestmark = [pytest.mark.processes, pytest.mark.timeout(LIMIT_S)]

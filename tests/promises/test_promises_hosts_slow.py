@@ -4,10 +4,10 @@ import time
 
 import pytest
 
-from tests.awaiting import FINE_PAUSE_S, SOON_S, eventually
-from tests.measuring import LIMIT_S, figures, size
 from tests.promises.promises_hosts import Host, Network, configure, entry, needs_namespaces
-from tests.sandbox import ZRAFT, Sandbox
+from tests.support.awaiting import FINE_PAUSE_S, SOON_S, eventually
+from tests.support.measuring import LIMIT_S, figures, size
+from tests.support.sandbox import ZRAFT, Sandbox
 
 pytestmark = [pytest.mark.processes, pytest.mark.timeout(LIMIT_S), needs_namespaces]
 

@@ -2,8 +2,8 @@
 
 import pytest
 
-from tests.measuring import size
 from tests.promises import promises_injections
+from tests.support.measuring import size
 
 SECONDS = size(20, 7_200)
 

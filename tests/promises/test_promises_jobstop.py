@@ -5,11 +5,11 @@ import json
 import pytest
 import yaml
 
-from tests.awaiting import SOON_S, eventually
-from tests.executables import write_script
-from tests.measuring import LIMIT_S
 from tests.promises.promises_bridge import needs_bridge
 from tests.promises.promises_pages import Reader, await_verdict, blocks
+from tests.support.awaiting import SOON_S, eventually
+from tests.support.executables import write_script
+from tests.support.measuring import LIMIT_S
 
 pytestmark = [pytest.mark.processes, pytest.mark.timeout(LIMIT_S), needs_bridge]
 STUBBORN = "--grace 6 -- sh ../job.sh"

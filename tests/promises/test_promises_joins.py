@@ -13,13 +13,13 @@ from pathlib import Path
 import pytest
 import yaml
 
-from tests.awaiting import SOON_S, eventually
-from tests.executables import write_script
-from tests.measuring import LIMIT_S
-from tests.ports import free_port, free_ports_in_a_row
 from tests.promises.promises_hosts import Host
 from tests.promises.promises_joined import init, listen, members, on
-from tests.sandbox import ZRAFT, Sandbox
+from tests.support.awaiting import SOON_S, eventually
+from tests.support.executables import write_script
+from tests.support.measuring import LIMIT_S
+from tests.support.ports import free_port, free_ports_in_a_row
+from tests.support.sandbox import ZRAFT, Sandbox
 from zraft import Client, config
 from zraft.client.admin.tokens import ask_to_join, read_token
 from zraft.config.members import read_members

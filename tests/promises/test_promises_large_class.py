@@ -7,8 +7,8 @@ import time
 import pytest
 
 from tests.cluster.cluster_rig import temporary_cluster
-from tests.measuring import size
 from tests.promises import records
+from tests.support.measuring import size
 from zraft import Client
 
 COUNT = size(50_000, 1_000_000)

@@ -11,11 +11,11 @@ from random import Random
 import msgspec
 import pytest
 
-from tests.awaiting import SOON_S, eventually
 from tests.cluster.cluster_rig import Cluster
-from tests.measuring import LIMIT_S, figures, size
-from tests.sandbox import ZRAFT
-from tests.worker import Worker
+from tests.support.awaiting import SOON_S, eventually
+from tests.support.measuring import LIMIT_S, figures, size
+from tests.support.sandbox import ZRAFT
+from tests.support.worker import Worker
 from zraft import Client
 from zraft.client.transactions import Compare, Delete, Get, Nested, Put, encoded
 from zraft.client.transport.status import ask_nodes

@@ -10,12 +10,12 @@ from typing import NamedTuple
 
 import pytest
 
-from tests.awaiting import eventually
 from tests.cluster.cluster_rig import Cluster, Led
-from tests.executables import write_script
-from tests.measuring import LIMIT_S, figures, size
-from tests.relay import Relay
-from tests.sandbox import ZRAFT, Sandbox
+from tests.support.awaiting import eventually
+from tests.support.executables import write_script
+from tests.support.measuring import LIMIT_S, figures, size
+from tests.support.relay import Relay
+from tests.support.sandbox import ZRAFT, Sandbox
 
 pytestmark = [
     pytest.mark.processes,

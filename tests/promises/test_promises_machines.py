@@ -15,13 +15,13 @@ from typing import Any, NamedTuple
 
 import pytest
 
-from tests.awaiting import eventually
-from tests.executables import write_script
-from tests.manual import PAGE_OF
-from tests.measuring import LIMIT_S, figures, size
 from tests.promises.promises_bridge import Bridge, Machine, needs_bridge
 from tests.promises.promises_ledger import Ledger
-from tests.sandbox import ROOT, Sandbox
+from tests.support.awaiting import eventually
+from tests.support.executables import write_script
+from tests.support.manual import PAGE_OF
+from tests.support.measuring import LIMIT_S, figures, size
+from tests.support.sandbox import ROOT, Sandbox
 from zraft import Client
 from zraft.errors import OutcomeUnknown, Unavailable
 from zraft.simulation.checkers.linearizability import NEVER, Call, Verdict, judge

@@ -5,9 +5,9 @@ from functools import partial
 
 import pytest
 
-from tests.awaiting import eventually
 from tests.cluster.cluster_rig import Cluster, Led
-from tests.measuring import LIMIT_S, figures, size
+from tests.support.awaiting import eventually
+from tests.support.measuring import LIMIT_S, figures, size
 from zraft import Client
 from zraft.client.escort import Step
 

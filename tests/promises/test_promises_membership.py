@@ -5,10 +5,10 @@ from contextlib import ExitStack
 
 import pytest
 
-from tests.awaiting import eventually
 from tests.cluster.cluster_rig import Cluster
-from tests.measuring import LIMIT_S, figures, percentile, size
-from tests.worker import Worker
+from tests.support.awaiting import eventually
+from tests.support.measuring import LIMIT_S, figures, percentile, size
+from tests.support.worker import Worker
 from zraft import Client
 from zraft.raft.types import NodeId
 

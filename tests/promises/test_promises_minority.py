@@ -4,10 +4,10 @@ import time
 
 import pytest
 
-from tests.awaiting import FINE_PAUSE_S, SOON_S, eventually
 from tests.cluster.cluster_rig import NODES, Cluster, Led
-from tests.measuring import LIMIT_S, figures, median, size
-from tests.worker import Worker
+from tests.support.awaiting import FINE_PAUSE_S, SOON_S, eventually
+from tests.support.measuring import LIMIT_S, figures, median, size
+from tests.support.worker import Worker
 from zraft import Client
 
 pytestmark = [pytest.mark.processes, pytest.mark.alone, pytest.mark.timeout(LIMIT_S)]

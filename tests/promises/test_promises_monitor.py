@@ -2,10 +2,10 @@
 
 import pytest
 
-from tests.awaiting import SOON_S, eventually
 from tests.cluster.cluster_rig import Cluster, Led
-from tests.measuring import LIMIT_S, figures, median, percentile, size
 from tests.promises.promises_monitor import Monitor, monitoring
+from tests.support.awaiting import SOON_S, eventually
+from tests.support.measuring import LIMIT_S, figures, median, percentile, size
 
 pytestmark = [pytest.mark.processes, pytest.mark.alone, pytest.mark.timeout(LIMIT_S)]
 

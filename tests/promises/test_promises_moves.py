@@ -10,14 +10,14 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from tests.awaiting import SOON_S, eventually
-from tests.manual import PAGE_OF
-from tests.measuring import LIMIT_S, figures
-from tests.ports import free_ports_in_a_row
 from tests.promises.promises_bridge import Bridge, Machine, needs_bridge
 from tests.promises.promises_hosts import Host
 from tests.promises.promises_joined import init, listen, members, on
-from tests.sandbox import Sandbox
+from tests.support.awaiting import SOON_S, eventually
+from tests.support.manual import PAGE_OF
+from tests.support.measuring import LIMIT_S, figures
+from tests.support.ports import free_ports_in_a_row
+from tests.support.sandbox import Sandbox
 from zraft import Client
 from zraft.errors import OutcomeUnknown, Unavailable
 

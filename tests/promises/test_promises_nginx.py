@@ -8,11 +8,11 @@ from contextlib import contextmanager, suppress
 
 import pytest
 
-from tests.awaiting import eventually
-from tests.measuring import LIMIT_S, figures, size
-from tests.networktools import needs_root_and
 from tests.promises.promises_bridge import Bridge, needs_bridge
 from tests.promises.promises_pages import WAIT_S, AddressRecord, Reader, await_verdict, blocks, verdict_at
+from tests.support.awaiting import eventually
+from tests.support.measuring import LIMIT_S, figures, size
+from tests.support.networktools import needs_root_and
 
 pytestmark = [
     pytest.mark.processes,

@@ -8,13 +8,13 @@ from functools import partial
 
 import pytest
 
-from tests.awaiting import FINE_PAUSE_S, SOON_S, alive, eventually
 from tests.cluster.cluster_rig import Cluster, Led
-from tests.measuring import LIMIT_S, figures, size
 from tests.promises import promises_overlaps
 from tests.promises.promises_harm import Victim
 from tests.promises.promises_ledger import ROLES, Ledger, Line
-from tests.sandbox import Sandbox
+from tests.support.awaiting import FINE_PAUSE_S, SOON_S, alive, eventually
+from tests.support.measuring import LIMIT_S, figures, size
+from tests.support.sandbox import Sandbox
 from zraft import linux
 from zraft.raft.types import NodeId
 

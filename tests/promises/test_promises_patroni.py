@@ -6,11 +6,11 @@ import time
 
 import pytest
 
-from tests.awaiting import eventually
-from tests.measuring import LIMIT_S, figures
-from tests.networktools import needs_root_and
 from tests.promises.promises_bridge import needs_bridge
 from tests.promises.promises_pages import WAIT_S, AddressRecord, Reader, await_verdict, blocks
+from tests.support.awaiting import eventually
+from tests.support.measuring import LIMIT_S, figures
+from tests.support.networktools import needs_root_and
 
 pytestmark = [
     pytest.mark.processes,

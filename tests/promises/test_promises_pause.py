@@ -7,10 +7,10 @@ from contextlib import ExitStack
 import pytest
 import zmq
 
-from tests.awaiting import FINE_PAUSE_S, SOON_S, eventually
 from tests.cluster.cluster_rig import Cluster
-from tests.measuring import LIMIT_S, figures, size
-from tests.worker import Worker
+from tests.support.awaiting import FINE_PAUSE_S, SOON_S, eventually
+from tests.support.measuring import LIMIT_S, figures, size
+from tests.support.worker import Worker
 from zraft import Client
 from zraft.machines.kv import commands
 from zraft.wire.codec import REPLY_KINDS, Codec

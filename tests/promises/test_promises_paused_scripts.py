@@ -2,11 +2,11 @@
 
 import pytest
 
-from tests.awaiting import SOON_S
 from tests.cluster.cluster_rig import Cluster
-from tests.measuring import LIMIT_S
 from tests.promises.promises_ledger import Ledger
-from tests.sandbox import Sandbox
+from tests.support.awaiting import SOON_S
+from tests.support.measuring import LIMIT_S
+from tests.support.sandbox import Sandbox
 
 pytestmark = [pytest.mark.processes, pytest.mark.timeout(LIMIT_S)]
 

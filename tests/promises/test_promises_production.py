@@ -5,9 +5,9 @@ import sys
 
 import pytest
 
-from tests.awaiting import eventually
-from tests.manual import PAGE_OF
 from tests.promises.promises_bridge import Bridge, needs_bridge
+from tests.support.awaiting import eventually
+from tests.support.manual import PAGE_OF
 
 pytestmark = [pytest.mark.processes, needs_bridge]
 

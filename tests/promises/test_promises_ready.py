@@ -8,10 +8,10 @@ from pathlib import Path
 
 import pytest
 
-from tests.awaiting import SOON_S
 from tests.cluster.cluster_rig import NODES, Cluster, Led
-from tests.measuring import LIMIT_S, figures, median, size
-from tests.sandbox import Sandbox
+from tests.support.awaiting import SOON_S
+from tests.support.measuring import LIMIT_S, figures, median, size
+from tests.support.sandbox import Sandbox
 
 pytestmark = [pytest.mark.processes, pytest.mark.alone, pytest.mark.timeout(LIMIT_S)]
 

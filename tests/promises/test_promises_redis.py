@@ -17,14 +17,14 @@ from contextlib import suppress
 
 import pytest
 
-from tests.awaiting import SOON_S, eventually
 from tests.compatibility.released_versions import V0_13, unpack
-from tests.measuring import LIMIT_S, figures, size
-from tests.networktools import needs_root_and
 from tests.promises.promises_bridge import Bridge, Machine, needs_bridge
 from tests.promises.promises_hosts import Host
 from tests.promises.promises_pages import Reader, await_verdict, blocks
-from tests.sandbox import ROOT, Sandbox
+from tests.support.awaiting import SOON_S, eventually
+from tests.support.measuring import LIMIT_S, figures, size
+from tests.support.networktools import needs_root_and
+from tests.support.sandbox import ROOT, Sandbox
 
 pytestmark = [
     pytest.mark.processes,

@@ -11,10 +11,10 @@ from typing import NamedTuple
 import msgspec
 import pytest
 
-from tests.awaiting import SOON_S, eventually
-from tests.measuring import LIMIT_S, figures
 from tests.promises.promises_bridge import Machine, needs_bridge
 from tests.promises.promises_compose import Compose, needs_name_server
+from tests.support.awaiting import SOON_S, eventually
+from tests.support.measuring import LIMIT_S, figures
 from zraft import Client, Unavailable, config
 from zraft.client.transport.status import ask_all
 

@@ -8,12 +8,12 @@ from typing import NamedTuple
 
 import pytest
 
-from tests.awaiting import SOON_S, eventually
 from tests.cluster.cluster_rig import NODES, Cluster, Led
-from tests.executables import write_script
-from tests.measuring import LIMIT_S, figures, size
 from tests.promises.promises_monitor import Monitor, monitoring
-from tests.sandbox import Sandbox
+from tests.support.awaiting import SOON_S, eventually
+from tests.support.executables import write_script
+from tests.support.measuring import LIMIT_S, figures, size
+from tests.support.sandbox import Sandbox
 from zraft.hooks.programs import REASONS, VARIABLES
 
 pytestmark = [pytest.mark.processes, pytest.mark.thorough, pytest.mark.timeout(LIMIT_S)]

@@ -5,9 +5,9 @@ from pathlib import Path
 
 import pytest
 
-from tests.awaiting import FINE_PAUSE_S, SOON_S, eventually
-from tests.executables import write_script
-from tests.measuring import LIMIT_S, figures, size
+from tests.support.awaiting import FINE_PAUSE_S, SOON_S, eventually
+from tests.support.executables import write_script
+from tests.support.measuring import LIMIT_S, figures, size
 
 pytestmark = [pytest.mark.processes, pytest.mark.timeout(LIMIT_S)]
 

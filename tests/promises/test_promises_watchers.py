@@ -8,10 +8,10 @@ import pytest
 import zmq
 
 from tests.cluster.cluster_rig import Cluster
-from tests.measuring import figures, size
 from tests.promises.promises_memory import MIB, memory, unanswered
-from tests.sandbox import Sandbox
-from tests.worker import Worker
+from tests.support.measuring import figures, size
+from tests.support.sandbox import Sandbox
+from tests.support.worker import Worker
 from zraft.client.watches import Watch
 from zraft.machines.kv import commands as kv
 from zraft.wire.codec import Codec, new_boot_id

@@ -2,11 +2,11 @@
 
 import pytest
 
-from tests.measuring import LIMIT_S, size
 from tests.promises import promises_witness
 from tests.promises.promises_copies import Copy, unnamed
 from tests.promises.promises_witness import Action, plan
-from tests.sandbox import Sandbox
+from tests.support.measuring import LIMIT_S, size
+from tests.support.sandbox import Sandbox
 
 SOAK_SEEDS = (1, 2, 3)
 SOAK_STEPS = 300

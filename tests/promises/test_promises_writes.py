@@ -9,10 +9,10 @@ from functools import partial
 
 import pytest
 
-from tests.awaiting import eventually
 from tests.cluster.cluster_rig import NODES, Cluster, Led
-from tests.measuring import LIMIT_S, figures, size
-from tests.worker import Worker
+from tests.support.awaiting import eventually
+from tests.support.measuring import LIMIT_S, figures, size
+from tests.support.worker import Worker
 from zraft import Client
 from zraft.errors import OutcomeUnknown, Unavailable
 from zraft.machines.kv.commands import KeyValue

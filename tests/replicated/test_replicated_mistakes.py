@@ -11,9 +11,9 @@ from loguru import logger
 from pydantic import SecretStr
 
 import zraft
-from tests.awaiting import eventually
 from tests.replicated import mistaken
 from tests.replicated.mistaken import Counts, Lazy, Returning, Tags, place
+from tests.support.awaiting import eventually
 from zraft.config import Config, Node
 from zraft.errors import ConfigError, StorageError
 from zraft.machines.registry import configured_machines

@@ -11,10 +11,10 @@ from collections.abc import Iterator
 
 import pytest
 
-from tests.awaiting import eventually
 from tests.cluster.cluster_rig import Cluster, temporary_cluster
-from tests.executables import write_script
-from tests.manual import PAGE_OF, ROOT, environment
+from tests.support.awaiting import eventually
+from tests.support.executables import write_script
+from tests.support.manual import PAGE_OF, ROOT, environment
 
 PAGE = PAGE_OF["state-machines"].read_text()
 BLOCKS = re.findall(r"^```(python|sh|diff)\n(.*?)^```$", PAGE, re.DOTALL | re.MULTILINE)

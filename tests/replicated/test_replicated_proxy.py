@@ -17,10 +17,10 @@ from typing import Any
 import msgspec
 import pytest
 
-from tests.awaiting import PATIENCE_S, eventually
 from tests.cluster.cluster_rig import Cluster
 from tests.replicated.plain_machine import Board
 from tests.replicated.proxied import Job, Queue, Taken, running
+from tests.support.awaiting import PATIENCE_S, eventually
 from zraft import AsyncClient, Client, InvalidRequest, Unavailable, config
 from zraft.client import querywatch
 from zraft.client.transport import watchedqueries

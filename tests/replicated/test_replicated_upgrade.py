@@ -10,9 +10,9 @@ from itertools import count
 
 import pytest
 
-from tests.awaiting import eventually
 from tests.cluster.cluster_rig import Cluster, temporary_cluster
-from tests.sandbox import ROOT
+from tests.support.awaiting import eventually
+from tests.support.sandbox import ROOT
 from zraft import Client, InvalidRequest
 
 EXAMPLE = ROOT / "scripts" / "examples" / "jobs"

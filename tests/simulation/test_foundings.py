@@ -5,8 +5,8 @@ from collections import Counter
 
 import pytest
 
-from tests.measuring import size
 from tests.simulation.foundings import simulate_founding
+from tests.support.measuring import size
 from zraft.discovery import bootstrap
 from zraft.simulation.violation import Violation
 

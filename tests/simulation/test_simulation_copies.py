@@ -6,7 +6,7 @@ from collections import Counter
 import msgspec
 import pytest
 
-from tests.measuring import size
+from tests.support.measuring import size
 from zraft.simulation.plan import COPY_FAULTS, Plan, draw
 from zraft.simulation.run import run
 

@@ -8,7 +8,7 @@ from pathlib import Path
 import psutil
 import pytest
 
-from tests.linux_only import needs_fdatasync
+from tests.support.linux_only import needs_fdatasync
 from zraft.storage.filesystem import OsFileSystem
 
 

@@ -11,7 +11,7 @@ from typing import Any
 
 import yaml
 
-from tests.awaiting import PATIENCE_S, alive, eventually
+from tests.support.awaiting import PATIENCE_S, alive, eventually
 from zraft import config, linux
 from zraft.supervisor.control import ControlClient, Reply
 

@@ -12,7 +12,7 @@ from tempfile import TemporaryDirectory
 import pytest
 import zmq
 
-from tests.awaiting import eventually
+from tests.support.awaiting import eventually
 from zraft import config
 from zraft.errors import (
     ConfigError,

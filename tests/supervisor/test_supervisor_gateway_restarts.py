@@ -17,7 +17,7 @@ from typing import Any
 
 import pytest
 
-from tests.ports import free_port
+from tests.support.ports import free_port
 from zraft.config import Node
 from zraft.supervisor.gateways import OPEN_MS, REFUSED_MS, Announcement, Gateways, how_to_install
 from zraft.system.descriptors import is_readable

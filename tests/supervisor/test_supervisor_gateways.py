@@ -9,9 +9,9 @@ from pathlib import Path
 
 import pytest
 
-from tests.awaiting import SOON_S, alive, eventually
 from tests.cluster.cluster_rig import Cluster
-from tests.ports import free_port
+from tests.support.awaiting import SOON_S, alive, eventually
+from tests.support.ports import free_port
 from zraft import linux
 
 pytestmark = pytest.mark.processes

@@ -10,8 +10,8 @@ from collections.abc import Callable
 
 import pytest
 
-from tests.awaiting import alive, eventually
 from tests.supervisor.supervisor_rig import SupervisorRig
+from tests.support.awaiting import alive, eventually
 from zraft import linux
 from zraft.errors import ConfigError, InvalidRequest, NotFound, Unavailable, ZraftError
 

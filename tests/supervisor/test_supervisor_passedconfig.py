@@ -4,7 +4,7 @@ import os
 
 import pytest
 
-from tests.sandbox import ROOT
+from tests.support.sandbox import ROOT
 from zraft import config
 from zraft.job.checking.startcheck import with_bundled
 from zraft.supervisor import passedconfig

@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.awaiting import eventually
+from tests.support.awaiting import eventually
 from zraft import config
 from zraft.client.observe.eventlog import Past, completed
 from zraft.cluster.localrecords import LocalRecords

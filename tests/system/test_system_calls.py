@@ -11,7 +11,7 @@ import time
 
 import pytest
 
-from tests.linux_only import needs_boot_clock, needs_timerfd
+from tests.support.linux_only import needs_boot_clock, needs_timerfd
 from zraft import linux
 from zraft.files import Lock, Release
 from zraft.system import clock, descriptors, disk, family, libc, resources, timer

@@ -15,11 +15,11 @@ from types import SimpleNamespace
 import psutil
 import pytest
 
-from tests.awaiting import PATIENCE_S, eventually
 from tests.cluster.cluster_rig import temporary_cluster
-from tests.executables import write_script
-from tests.ports import free_port
-from tests.sandbox import ROOT, sandbox
+from tests.support.awaiting import PATIENCE_S, eventually
+from tests.support.executables import write_script
+from tests.support.ports import free_port
+from tests.support.sandbox import ROOT, sandbox
 from tests.system import laptop_drive as drive
 from zraft import Client, config
 from zraft.cli import commands

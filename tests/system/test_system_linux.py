@@ -10,8 +10,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.executables import write_script
-from tests.linux_only import needs_timerfd
+from tests.support.executables import write_script
+from tests.support.linux_only import needs_timerfd
 from zraft import linux
 from zraft.system import libc, procfs
 

@@ -7,8 +7,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.linux_only import needs_proc
-from tests.ports import free_port
+from tests.support.linux_only import needs_proc
+from tests.support.ports import free_port
 from zraft.system.ports import describe_holder
 
 pytestmark = needs_proc

@@ -9,9 +9,9 @@ from pathlib import Path
 
 import pytest
 
-from tests.awaiting import PATIENCE_S, alive, eventually
 from tests.cluster.cluster_rig import temporary_cluster
-from tests.executables import write_script
+from tests.support.awaiting import PATIENCE_S, alive, eventually
+from tests.support.executables import write_script
 from tests.system.posix_python import CALLS, install
 from zraft.linux import descendants
 

@@ -9,7 +9,7 @@ import pytest
 import zmq
 
 from tests.cli.whole_command import run_short
-from tests.sandbox import sandbox
+from tests.support.sandbox import sandbox
 from zraft import Client, config
 from zraft.cluster.rundirectory import RunDirectory
 from zraft.config.job.edit import JobEdit

@@ -5,7 +5,7 @@ import sys
 
 import pytest
 
-from tests.sandbox import clean_environment
+from tests.support.sandbox import clean_environment
 
 PROGRAM = """
 import gc, threading

@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.sandbox import sandbox
+from tests.support.sandbox import sandbox
 from tests.wire.wires import Ends
 
 

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 import zmq
 
-from tests.ports import free_port
+from tests.support.ports import free_port
 from tests.wire.wires import Ends, address, hello
 from zraft.config import Node
 from zraft.errors import ConfigError

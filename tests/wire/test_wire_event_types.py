@@ -8,7 +8,7 @@ from itertools import pairwise
 import msgspec
 import pytest
 
-from tests.sandbox import ROOT
+from tests.support.sandbox import ROOT
 from zraft.wire.event_reading import body_of
 from zraft.wire.event_types import TYPES, HookEvent, RoleEvent, data_of
 from zraft.wire.events import Event

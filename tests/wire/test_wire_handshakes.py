@@ -10,8 +10,8 @@ from pathlib import Path
 import pytest
 import zmq
 
-from tests.awaiting import eventually
-from tests.ports import free_port
+from tests.support.awaiting import eventually
+from tests.support.ports import free_port
 from zraft.config import load
 from zraft.config.secret import keyring_of, write_secret
 from zraft.errors import ConfigError, KeyRefused

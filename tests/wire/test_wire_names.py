@@ -9,8 +9,8 @@ from typing import Any
 import pytest
 import zmq
 
-from tests.awaiting import eventually
-from tests.linux_only import needs_loopback_addresses
+from tests.support.awaiting import eventually
+from tests.support.linux_only import needs_loopback_addresses
 from zraft import Client, Unavailable
 from zraft.wire import names
 

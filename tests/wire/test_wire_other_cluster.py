@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 import zmq
 
-from tests.awaiting import PATIENCE_S, eventually
+from tests.support.awaiting import PATIENCE_S, eventually
 from zraft.wire import events, names
 from zraft.wire.codec import REQUEST_KINDS, Codec
 from zraft.wire.link import Channel, Connector

@@ -10,8 +10,8 @@ from zlib import crc32
 
 import zmq
 
-from tests.awaiting import eventually
-from tests.ports import free_port
+from tests.support.awaiting import eventually
+from tests.support.ports import free_port
 from zraft.config import Node
 from zraft.node.network.transport import Transport
 from zraft.raft.messages import HeartbeatResponse, Message

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.awaiting import alive, eventually
+from tests.support.awaiting import alive, eventually
 from zraft.node.disk.digestchild import ForkedDigester
 from zraft.wire.comparison import Digests
 

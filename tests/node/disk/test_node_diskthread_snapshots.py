@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.awaiting import alive, eventually
+from tests.support.awaiting import alive, eventually
 from zraft.errors import StorageError
 from zraft.node.disk.diskthread import DiskThread
 from zraft.raft.messages import InstallSnapshot

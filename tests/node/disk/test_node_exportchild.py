@@ -9,7 +9,7 @@ from contextlib import closing
 
 import pytest
 
-from tests.awaiting import alive, eventually
+from tests.support.awaiting import alive, eventually
 from zraft.errors import StorageError
 from zraft.machines.user.chunks import SnapshotFailed
 from zraft.node.disk.exportchild import SLOTS, ForkedExport

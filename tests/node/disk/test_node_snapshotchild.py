@@ -15,8 +15,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.awaiting import alive, eventually
-from tests.linux_only import needs_prctl, needs_proc
+from tests.support.awaiting import alive, eventually
+from tests.support.linux_only import needs_prctl, needs_proc
 from zraft.errors import StorageError
 from zraft.node.disk import snapshotchild
 from zraft.node.disk.snapshotchild import SnapshotChild

@@ -13,7 +13,7 @@ from typing import Any
 import pytest
 import zmq
 
-from tests.awaiting import eventually
+from tests.support.awaiting import eventually
 from zraft.linux import open_descriptors, raise_file_limit
 from zraft.node.network import connectionlimit
 from zraft.node.network.connectionlimit import ConnectionLimit, RareWarning

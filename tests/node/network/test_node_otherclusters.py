@@ -6,9 +6,9 @@ from contextlib import ExitStack, closing, suppress
 import pytest
 import zmq
 
-from tests.awaiting import eventually
 from tests.node.node_rig import NodeRig
-from tests.ports import free_port
+from tests.support.awaiting import eventually
+from tests.support.ports import free_port
 from zraft import Client
 from zraft.config.secret import write_secret
 from zraft.keys import Keyring, new_pair

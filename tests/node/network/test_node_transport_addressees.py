@@ -6,9 +6,9 @@ import msgspec
 import pytest
 import zmq
 
-from tests.awaiting import eventually
-from tests.linux_only import needs_loopback_addresses
-from tests.ports import free_port
+from tests.support.awaiting import eventually
+from tests.support.linux_only import needs_loopback_addresses
+from tests.support.ports import free_port
 from tests.wire.wires import CLUSTER_ID, PATIENCE_S, Ends, Station, address, heartbeat, hello
 from zraft.config import Node
 from zraft.hooks.guard.notices import Notices

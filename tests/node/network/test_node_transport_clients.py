@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 import zmq
 
-from tests.awaiting import eventually
+from tests.support.awaiting import eventually
 from tests.wire.wires import CLUSTER_ID, PATIENCE_S, Ends, hello
 from zraft.node.network.transport import CLIENT_QUEUE_MAX
 from zraft.wire.codec import REPLY_KINDS, Codec

@@ -7,8 +7,8 @@ from typing import Any
 import pytest
 import zmq
 
-from tests.awaiting import eventually
-from tests.ports import free_port
+from tests.support.awaiting import eventually
+from tests.support.ports import free_port
 from zraft.config import Node
 from zraft.keys import KeyPair, Keyring, new_pair
 from zraft.node.network import callers

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 import zmq
 
-from tests.awaiting import eventually
+from tests.support.awaiting import eventually
 from tests.wire.wires import PATIENCE_S, Ends, Station, frame
 from zraft.node.network.transport import EVENT_QUEUE_MAX, SUBSCRIPTIONS_MAX
 from zraft.wire import events

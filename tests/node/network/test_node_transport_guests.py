@@ -5,7 +5,7 @@ from pathlib import Path
 import pytest
 import zmq
 
-from tests.awaiting import eventually
+from tests.support.awaiting import eventually
 from tests.wire.wires import CLUSTER_ID, PATIENCE_S, PEER_OUT, Ends, Station, address, heartbeat, rounds
 from zraft.node.network.peers import GUEST_ROUNDS, GUESTS_MAX, routing_id
 from zraft.wire.codec import Codec

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 import zmq
 
-from tests.awaiting import eventually
+from tests.support.awaiting import eventually
 from tests.wire.wires import PATIENCE_S, Ends, address, heartbeat, rounds
 from zraft.raft.messages import AppendEntries, Heartbeat, Message
 from zraft.raft.types import Entry, EntryId, EntryKind

@@ -6,7 +6,7 @@ import msgspec
 import pytest
 import zmq
 
-from tests.awaiting import eventually
+from tests.support.awaiting import eventually
 from tests.wire.wires import CLUSTER_ID, PATIENCE_S, Ends, Station, heartbeat, hello, rounds, seal
 from zraft.raft.messages import AppendEntries, Heartbeat
 from zraft.raft.types import Entry, EntryId, EntryKind

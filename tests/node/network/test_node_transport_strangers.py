@@ -9,7 +9,7 @@ import pytest
 import zmq
 from msgspec.msgpack import encode
 
-from tests.awaiting import eventually
+from tests.support.awaiting import eventually
 from tests.wire.wires import GREETING, PATIENCE_S, Ends, Station, frame, heartbeat, hello, ready, rounds, seal
 from zraft.wire import sockets
 

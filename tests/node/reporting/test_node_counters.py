@@ -10,9 +10,9 @@ import msgspec
 import pytest
 import zmq
 
-from tests.awaiting import eventually
 from tests.hooks.scheduler_rig import hook_event
 from tests.node.node_rig import NodeRig
+from tests.support.awaiting import eventually
 from tests.wire.wires import Ends, hello
 from zraft.linux import open_descriptors
 from zraft.machines.kv.commands import CHANGES

@@ -10,8 +10,8 @@ import msgspec
 import pytest
 from loguru import logger
 
-from tests.awaiting import eventually
 from tests.node.node_rig import NodeRig
+from tests.support.awaiting import eventually
 from zraft.machines.kv.store import KeyValueStore
 from zraft.node.reporting import debuglog
 from zraft.node.reporting.debuglog import LoggedMachines

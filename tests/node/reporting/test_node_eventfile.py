@@ -11,8 +11,8 @@ from typing import Any
 
 import pytest
 
-from tests.awaiting import eventually
 from tests.storage.crashfs import CrashFS
+from tests.support.awaiting import eventually
 from zraft.node.reporting import eventfile as keeper
 from zraft.node.reporting.eventfile import EventFile
 from zraft.storage.filesystem import OsFileSystem

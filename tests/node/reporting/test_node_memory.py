@@ -5,7 +5,7 @@ from pathlib import Path
 import pytest
 from loguru import logger
 
-from tests.manual import PAGE_OF
+from tests.support.manual import PAGE_OF
 from zraft import config
 from zraft.node.reporting import memory
 from zraft.system.resources import MemoryLimit, cgroup_memory_limits

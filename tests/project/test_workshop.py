@@ -15,9 +15,9 @@ from itertools import pairwise
 import pytest
 
 from tests.conftest import has_no_quick_test
-from tests.executables import write_script
-from tests.sandbox import ROOT
-from tests.shares import CORE_FILES, SHARES, share_of
+from tests.support.executables import write_script
+from tests.support.sandbox import ROOT
+from tests.support.shares import CORE_FILES, SHARES, share_of
 from zraft import __version__
 
 CALLED = """
@@ -129,8 +129,8 @@ def test_ci_fails_with_the_tests_of_a_newcomer_and_with_those_that_were_skipped(
 @pytest.mark.processes
 def test_skipped_tests_are_listed_also_by_parallel_workers(tmp_path):
     """Without bash on the path, the fixture `ci` skips its tests."""
-    skipped = "tests/test_workshop.py::test_ci_fails_with_a_step_in_the_background"
-    passed = "tests/test_workshop.py::test_each_file_of_the_core_exists"
+    skipped = "tests/project/test_workshop.py::test_ci_fails_with_a_step_in_the_background"
+    passed = "tests/project/test_workshop.py::test_each_file_of_the_core_exists"
     variables = {"PATH": str(tmp_path), "ZRAFT_SKIPPED": str(tmp_path / "skipped")}
     subprocess.run([sys.executable, "-m", "pytest", "-n", "1", skipped, passed], cwd=ROOT, env=variables, check=True)
     assert (tmp_path / "skipped").read_text() == f"{skipped}\n"

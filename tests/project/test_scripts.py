@@ -5,7 +5,7 @@ import sys
 
 import pytest
 
-from tests.sandbox import ROOT, clean_environment
+from tests.support.sandbox import ROOT, clean_environment
 
 SCRIPTS = ROOT / "scripts"
 FOLDERS = [SCRIPTS, SCRIPTS / "bench"]

@@ -22,7 +22,7 @@ from pathlib import Path
 from typing import IO
 from unittest import mock
 
-from tests.sandbox import MARK, ROOT, ZRAFT
+from tests.support.sandbox import MARK, ROOT, ZRAFT
 from zraft.cli import main
 from zraft.cli.common import target
 from zraft.wire import addressing, handshakes, names, splitbrain

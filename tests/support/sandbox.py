@@ -14,9 +14,9 @@ from typing import Self
 
 import psutil
 
-from tests.awaiting import alive, eventually
+from tests.support.awaiting import alive, eventually
 
-ROOT = Path(__file__).parents[1]
+ROOT = Path(__file__).parents[2]
 ZRAFT = [sys.executable, "-m", "zraft"]
 MARK = "LC_SANDBOX"
 """The variable that names the directory of a process. Detached supervisors and scripts inherit ``LC_*`` too."""

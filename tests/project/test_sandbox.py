@@ -4,8 +4,8 @@ import subprocess
 
 import psutil
 
-from tests.awaiting import alive
-from tests.sandbox import clean_environment, processes_of, sandbox
+from tests.support.awaiting import alive
+from tests.support.sandbox import clean_environment, processes_of, sandbox
 
 
 def detached(place):

@@ -12,9 +12,9 @@ from urllib.request import urlopen
 
 import pytest
 
-from tests.awaiting import eventually
-from tests.executables import write_script
-from tests.manual import ROOT, TEXT, blocks, environment
+from tests.support.awaiting import eventually
+from tests.support.executables import write_script
+from tests.support.manual import ROOT, TEXT, blocks, environment
 from zraft import config
 from zraft.config.schema import Hooks
 

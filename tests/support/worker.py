@@ -4,7 +4,7 @@ import threading
 from collections.abc import Callable
 from typing import Self
 
-from tests.awaiting import SOON_S
+from tests.support.awaiting import SOON_S
 
 
 class Worker(threading.Thread):

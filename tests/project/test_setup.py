@@ -12,8 +12,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.executables import write_script
-from tests.sandbox import ROOT
+from tests.support.executables import write_script
+from tests.support.sandbox import ROOT
 
 PIP = """
 import os, pathlib, sys

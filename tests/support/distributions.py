@@ -4,7 +4,7 @@ import subprocess
 import sys
 from pathlib import Path
 
-from tests.sandbox import ROOT
+from tests.support.sandbox import ROOT
 
 
 def build(target: str, folder: Path) -> Path:

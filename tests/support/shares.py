@@ -8,7 +8,7 @@ from hashlib import sha256
 CORE = "core"
 SHARES = ("1", "2", "3", "4", "5")
 CORE_FILES = {
-    "test_manual.py": "the examples of the README and the tutorial",
+    "project/test_manual.py": "the examples of the README and the tutorial",
     "promises/test_promises_paused_scripts.py": "the guarantee",
     "promises/test_promises_overlaps.py": "the guarantee",
     "promises/test_promises_writes.py": "durability under SIGKILL",
@@ -17,7 +17,7 @@ CORE_FILES = {
     "compatibility/test_compatibility_data.py": "the released data",
     "compatibility/test_compatibility_upgrade.py": "the upgrade from the last release",
     "compatibility/test_compatibility_rolling.py": "the upgrade from the last release",
-    "test_workshop.py": "that core and shares leave no test out",
+    "project/test_workshop.py": "that core and shares leave no test out",
 }
 """Each file of the core, with what it shows."""
 

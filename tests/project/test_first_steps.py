@@ -11,9 +11,9 @@ from pathlib import Path
 
 import pytest
 
-from tests.awaiting import PATIENCE_S, alive, eventually
 from tests.cluster.cluster_rig import NODES, Cluster, temporary_cluster
 from tests.cluster.procfile import start_honcho
+from tests.support.awaiting import PATIENCE_S, alive, eventually
 
 pytestmark = [pytest.mark.processes, pytest.mark.quick]
 

@@ -9,8 +9,8 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from tests.awaiting import PATIENCE_S, eventually
-from tests.linux_only import needs_proc
+from tests.support.awaiting import PATIENCE_S, eventually
+from tests.support.linux_only import needs_proc
 from zraft import logwriter
 from zraft.logwriter import LogWriter, RotatingFile
 

@@ -8,8 +8,8 @@ import pytest
 import yaml
 
 from tests.cluster.cluster_rig import temporary_cluster
-from tests.ports import free_port
-from tests.sandbox import ROOT
+from tests.support.ports import free_port
+from tests.support.sandbox import ROOT
 from zraft.system.descriptors import is_readable
 from zraft.wire.events import KINDS, Event
 

@@ -8,7 +8,7 @@ from functools import cache
 
 import pytest
 
-from tests.manual import PAGE_OF, ROOT
+from tests.support.manual import PAGE_OF, ROOT
 from zraft import config
 from zraft.cli.status import as_json
 from zraft.client.observe.verdict import Level, Verdict

@@ -4,7 +4,7 @@ import os
 import re
 from pathlib import Path
 
-from tests.sandbox import ROOT, clean_environment
+from tests.support.sandbox import ROOT, clean_environment
 
 INDEX = ROOT / "zraft" / "docs" / "index.md"
 PAGE_OF = {page.stem: page for page in sorted(INDEX.parent.glob("*/*.md"), key=lambda page: page.name)}

@@ -10,9 +10,9 @@ from pathlib import Path
 import pytest
 
 from scripts import commandreference
-from tests.distributions import build
-from tests.manual import INDEX, PAGE_OF, PAGES, ROOT, TEXT
-from tests.reader import fits, reading
+from tests.support.distributions import build
+from tests.support.manual import INDEX, PAGE_OF, PAGES, ROOT, TEXT
+from tests.support.reader import fits, reading
 from zraft.cli.help import TOPICS, show
 from zraft.client import Status
 from zraft.hooks.programs import REASONS, VARIABLES

@@ -17,7 +17,7 @@ import pytest
 from tests.system.posix_python import NOT_POSIX
 from zraft.cli import commands
 
-ROOT = Path(__file__).parent.parent
+ROOT = Path(__file__).parents[2]
 PACKAGE = ROOT / "zraft"
 
 

@@ -11,9 +11,9 @@ from pathlib import Path
 
 import pytest
 
-from tests.distributions import build
-from tests.manual import PAGES
-from tests.sandbox import ROOT
+from tests.support.distributions import build
+from tests.support.manual import PAGES
+from tests.support.sandbox import ROOT
 
 
 def files(*patterns):
