@@ -45,3 +45,8 @@ def test_result_is_that_of_the_newest_try_to_undo_the_run():
     for event in (OK, FAILS):
         watch.observe(event)
         assert watch.result == CleanupResult(3, has_succeeded=True)
+
+
+def test_result_remembers_a_timeout_only_for_its_own_run():
+    assert LastCleanup(scheduler().settings, [RUN, TIMEOUT, FAILS, OK]).result == CleanupResult(3, True, True)
+    assert LastCleanup(scheduler().settings, [RUN, TIMEOUT, OK, RUN, OK]).result == CleanupResult(3, True, False)

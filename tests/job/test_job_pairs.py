@@ -19,6 +19,8 @@ START = ("--cwd", "current", "--grace", "0.3", "--leader-mode", "oneshot", "--le
 PAIR = (*START, "--follower-script", "sh stop.sh")
 OTHER = ("--leader-mode", "oneshot", "--leader-script", "true", "--follower-script", "true")
 COPY = "../up/$ZRAFT_NODE-${PWD##*/}"
+IS_TOLD = 'test "$ZRAFT_ROLE" = follower -a -n "$ZRAFT_REASON"'
+"""A hook may depend on these, also when the user runs the command that zraft has printed."""
 
 
 @pytest.fixture
@@ -35,7 +37,7 @@ def deploy(cluster, name):
     release = cluster.place / name
     release.mkdir()
     (release / "start.sh").write_text(f"cd $(dirname $0); touch {COPY}\n")
-    (release / "stop.sh").write_text(f"cd $(dirname $0); test ! -e ../busy-$ZRAFT_NODE && rm -f {COPY}\n")
+    (release / "stop.sh").write_text(f"cd $(dirname $0); test ! -e ../busy-$ZRAFT_NODE && {IS_TOLD} && rm -f {COPY}\n")
     (cluster.place / "next").symlink_to(name)
     (cluster.place / "next").replace(cluster.place / "current")
 

@@ -41,17 +41,26 @@ class OldService(NamedTuple):
     fate: Fate
     command: str
     directory: str
+    event: str = "follower"
+    env_file: str | None = None
 
     @property
     def stop_line(self) -> str:
-        """The shell line that stops it."""
-        return f"cd {shlex.quote(self.directory)} && export ZRAFT_NODE={self.node} && {self.command}"
+        """The shell line that stops it. One file may serve as both hooks, so it must be told its role."""
+        variables = f"ZRAFT_NODE={self.node} ZRAFT_EVENT={self.event} ZRAFT_ROLE=follower ZRAFT_REASON=shutdown"
+        return f"cd {shlex.quote(self.directory)} && export {variables} && {self.command}"
+
+    @property
+    def advice(self) -> str:
+        """How to stop it, ending with the command."""
+        needs = f"The hook also needs the variables of {self.env_file}. " if self.env_file else ""
+        return f"{needs}To stop it: ({self.stop_line})"
 
     @property
     def text(self) -> str:
         """What has happened, and what to do."""
         why = _WHY[self.fate]
-        return f"the old service may still be up on {self.node}, since {why}. To stop it: ({self.stop_line})"
+        return f"the old service may still be up on {self.node}, since {why}. {self.advice}"
 
 
 _FORGOTTEN = "zraft will not try again, and later commands will not know of it"
@@ -93,10 +102,10 @@ def left_behind(before: Mapping[NodeId, Report], after: Mapping[NodeId, Report],
                 yield _old_service(name, fate, cleaner, debt.links)
 
 
-def stop_line(node: NodeId, report: Report, links: str) -> str:
-    """Return the shell line that runs a node's cleanup in the release of these `links`; empty without a cleanup."""
+def stop_advice(node: NodeId, report: Report, links: str) -> str:
+    """Return how to run a node's cleanup in the release of these `links`; empty without a cleanup."""
     cleaner = _cleaner(report)
-    return "" if cleaner is None else _old_service(node, Fate.RETRIED, cleaner, links).stop_line
+    return "" if cleaner is None else _old_service(node, Fate.RETRIED, cleaner, links).advice
 
 
 def _fate(debt: Debt, old: Report, new: Report) -> Fate | None:
@@ -115,7 +124,7 @@ def _old_service(node: NodeId, fate: Fate, cleaner: _Script, links: str) -> OldS
             else command.program
         )
         command = Arguments(program, (*command.arguments, cleaner.event, "follower", node))
-    return OldService(node, fate, str(command), as_it_stood(cleaner.cwd, links))
+    return OldService(node, fate, str(command), as_it_stood(cleaner.cwd, links), cleaner.event, cleaner.env_file)
 
 
 def _may_be_pair(report: Report) -> bool:

@@ -69,8 +69,8 @@ class PendingCleanup(NamedTuple):
     progress: Progress
     hook: str
     """The user's hooks that stop the service, such as ``follower``."""
-    stop_line: str = ""
-    """The shell line that stops the service; empty if its release is unknown."""
+    advice: str = ""
+    """How to stop the service, with the command; empty if its release is unknown."""
     error: str = ""
     """Why the node's files cannot be read."""
 
@@ -79,7 +79,7 @@ class PendingCleanup(NamedTuple):
         """What has happened, and what to do."""
         why = _WHY[self.progress].format(hook=self.hook)
         error = f" ({self.error})" if self.error else ""
-        advice = f"To stop it: ({self.stop_line})" if self.stop_line else "Check that host, and stop the service there"
+        advice = self.advice or "Check that host, and stop the service there"
         return f"the service may still be up on {self.node}, because {why}{error}. {advice}"
 
 
@@ -139,7 +139,7 @@ def _of_debts(node: NodeId, report: Report, debts: Collection[Debt]) -> list[Pen
             node=node,
             progress=Progress.FAILED if debt.has_failed else Progress.UNFINISHED,
             hook=cleanup_hook(report),
-            stop_line=oldservices.stop_line(node, report, debt.links),
+            advice=oldservices.stop_advice(node, report, debt.links),
         )
         for debt in debts
     ]

@@ -117,6 +117,8 @@ class CleanupResult(msgspec.Struct, frozen=True):
     term: Term
     """The term of the run that it undoes."""
     has_succeeded: bool
+    has_timed_out: bool = False
+    """Whether any try to undo that run has timed out. A later success then proves little."""
 
 
 class PairRestart(msgspec.Struct, frozen=True):

@@ -13,7 +13,7 @@ from zraft.hooks.deciding.restartpolicy import OnFailure
 from zraft.hooks.programs import Program
 from zraft.node.scriptrestart import Release, Releases
 from zraft.wire.requests import HooksRestart, Outcome
-from zraft.wire.scriptlease import PairRestart
+from zraft.wire.scriptlease import CleanupResult, PairRestart
 
 ONESHOT = Program(("/start",), 30_000, Mode.ONESHOT)
 WITHOUT_MODE = Program(("/start",), is_mode_given=False)
@@ -123,6 +123,16 @@ def test_restart_after_a_broken_release_ends_the_backoff_under_a_new_lease():
     assert pair.finish(pair.begin()).script.term == term + 1
     assert pair.now - began < 5_000
     assert pair.leases().count(term + 1) == 1 and "may still be up" in pair.notes[0]
+
+
+def test_retry_that_succeeds_after_a_timeout_fails_the_command():
+    pair = Pair()
+    term = pair.first.term
+    wait = pair.begin()
+    pair.run(1_000)
+    pair.first.replica.placement.last_cleanup.result = CleanupResult(term, has_succeeded=True, has_timed_out=True)
+    with pytest.raises(ZraftError, match="timed out.*--follower-timeout"):
+        pair.finish(wait)
 
 
 def test_failed_leader_hook_fails_the_command():

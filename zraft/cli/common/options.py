@@ -77,7 +77,7 @@ JobTimeout = Annotated[
         "--timeout",
         metavar="SECONDS",
         parser=durations.seconds(least=0.001),
-        help="How long to wait; default: 60, plus the grace period.",
+        help="How long to wait; default: 60, plus the grace period. A restart adds the timeouts of its hooks.",
     ),
 ]
 LocalNode = Annotated[str | None, typer.Option("--id", metavar="NODE", help="Default: the only one of this host.")]

@@ -60,7 +60,14 @@ class PairWait:
 
     def _doubt(self, old: Status | None) -> str:
         """Return why the old service may still be up; empty if it was stopped, or if there was none."""
-        if not self._restart.ended_term or (self._cleanup is not None and self._cleanup.has_succeeded):
+        if not self._restart.ended_term:
+            return ""
+        if self._cleanup is not None and self._cleanup.has_timed_out:
+            return (
+                f"the follower hook timed out on {self._node}, so the old service may still be up there."
+                " If it needs more time to stop, raise --follower-timeout"
+            )
+        if self._cleanup is not None and self._cleanup.has_succeeded:
             return ""
         if self._cleanup is not None:
             why = f"the follower hook failed on {self._node}"

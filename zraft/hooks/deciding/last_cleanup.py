@@ -42,8 +42,10 @@ class LastCleanup:
 
     def _cleanup_ended(self, event: HookEvent) -> None:
         has_succeeded = result_of(event) is Result.SUCCEEDED
-        self.result = CleanupResult(self._uncleaned_term, has_succeeded)
-        if event.reason == ExitReason.TIMEOUT:
+        is_timeout = event.reason == ExitReason.TIMEOUT
+        had_timed_out = not self._is_first_try and self.result is not None and self.result.has_timed_out
+        self.result = CleanupResult(self._uncleaned_term, has_succeeded, is_timeout or had_timed_out)
+        if is_timeout:
             self._timed_out = event.event
         elif has_succeeded and self._is_first_try:
             self._timed_out = ""
