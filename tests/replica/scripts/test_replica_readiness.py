@@ -195,13 +195,15 @@ def test_script_that_fails_and_leaves_a_process_has_failed():
     service.says(Level.FAILING, "exit code 3")
 
 
-def test_check_that_passes_afterwards_excuses_killed_leftovers():
+def test_check_that_passes_afterwards_excuses_a_lost_daemon():
     service, node = alone(leader=Program(("/start",), 9, Mode.ONESHOT))
     check = CheckState(CheckSettings(("/check",), "n1", "c", {}, "/", 1, 1, rise=1, fall=1))
-    for now, level in enumerate((Level.DEGRADED, Level.OK)):  # The first check begins before the kill.
+    report(node, "exited", exit_code=0, left=[7])
+    service.run(100)
+    for now, level in enumerate((Level.DEGRADED, Level.OK)):  # The first check begins before the loss.
         check.observe(node.scheduler.check_context, now)
         seq = check.tick(now)["seq"]
-        report(node, "ended", exit_code=0, reason="timeout")
+        report(node, "ended", exit_code=0, reason="exit")
         check.observe(node.scheduler.check_context, now)
         check.reported(ended(seq, "exit"))
         node.set_check(**check.result._asdict())
