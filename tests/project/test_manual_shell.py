@@ -53,6 +53,12 @@ PROVEN = (
     "zraft status --strict",
     "sudo systemctl",
     "sudo journalctl",
+    "# start-redis.sh",
+    "# stop-redis.sh",
+    "chmod +x start-redis.sh",
+    "# start-nginx.sh",
+    "# stop-nginx.sh",
+    "chmod +x start-nginx.sh",
 )
 """What tells the blocks `sh` apart. Each is run here, or by another test that reads its page."""
 WAIT_S = 30

@@ -625,7 +625,7 @@ class Status(msgspec.Struct, frozen=True):
     unrecorded: list[str] = []
     """Why it cannot write its text log or its event file at present; empty from a version up to 0.17."""
     last_cleanup: CleanupResult | None = None
-    """None if no hook of the user has cleaned up after a run there, and from a version up to 0.18."""
+    """How its follower or stop hook last undid a run; None if it has not, and from a version up to 0.18."""
 
     @property
     def slowness(self) -> str:
