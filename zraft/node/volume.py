@@ -29,6 +29,7 @@ from zraft.files import Lock, make_directory, replace_text
 from zraft.storage.datadirectory import has_log, is_set_aside, set_aside
 from zraft.storage.failures import as_storage_error
 from zraft.storage.segments import IDENTITY_NAME, REPLICA_LOCK_NAME
+from zraft.wire.decoding import from_json
 
 VOTED_NAME = "voted"
 _LOST_AND_FOUND = "lost+found"
@@ -170,7 +171,7 @@ def _write(path: Path, identity: Identity) -> None:
 def _read(path: Path) -> Identity:
     fix = "put back an intact copy, or move the directory away: a new node then takes its place"
     try:
-        identity = msgspec.json.decode((path / IDENTITY_NAME).read_text("utf-8-sig"), type=Identity)
+        identity = from_json((path / IDENTITY_NAME).read_text("utf-8-sig").encode(), Identity)
     except (msgspec.MsgspecError, UnicodeDecodeError) as error:
         raise StorageError(f"{path / IDENTITY_NAME}: damaged: {error}; {fix}") from error
     if identity.node != path.name:
