@@ -117,7 +117,7 @@ def pytest_addoption(parser: pytest.Parser) -> None:
     parser.addoption(
         "--rewrite",
         action="store_true",
-        help="write what the scenarios of tests/raft print into their files, instead of comparing; then read the diff",
+        help="write the scenarios of tests/raft and the transcripts of tests/screens into their files, instead of comparing; then read the diff",
     )
     parser.addoption("--commit", help="let tests/promises run the commands of this commit, to see a test fail there")
     parser.addoption(

@@ -1,0 +1,1 @@
+"""The main screens as transcripts, which a reviewer can read."""
