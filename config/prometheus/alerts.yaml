@@ -9,7 +9,7 @@ groups:
         for: 3m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.voter }} answers no gateway, or does not count for a majority. zraft status says why, and how many more nodes may fail."
+          summary: "{{ $labels.voter }} answers no gateway, or does not count for a majority. zraft status says why, and how many failures the cluster tolerates."
 
       - alert: ZraftTooFewMembers
         expr: avg by (job) (max by (job, voter) (zraft_voter_up)) <= 0.5 or max by (job) (zraft_voters_spare) < 0

@@ -104,8 +104,8 @@ def test_status_table_is_aligned_and_ends_with_warnings(start, cluster_file):
     done = run("--wide", "--config", str(cluster_file), cwd=Path("/"))
     where = cluster_file.parent
     assert done.stdout.splitlines() == [
-        "DEGRADED  n1 leads.  2 of 3 nodes up: none may fail.",
-        "    n3 does not answer; check its host",
+        "DEGRADED  Leader: n1. 2 of 3 nodes up; one more failure loses quorum.",
+        "    n3 is unreachable. Check its host.",
         f"NODE  ENDPOINT{' ' * (len(str(where)) + 5)}ROLE      TERM  LEADER  VOTED  COMMIT  APPLIED  LAST  HEALTHY  UPTIME   PID",
         f"n1    ipc://{where}/n1.c  leader       3  n1      n1          8        8     9  yes         12s  4321",
         f"n2    ipc://{where}/n2.c  follower     3  n1      n1          8        8     9  yes         12s  4321",
@@ -120,7 +120,7 @@ def test_status_begins_with_the_verdict_and_fits_80_columns(start, cluster_file)
     done = run("--check", "--config", str(cluster_file), cwd=Path("/"))
     lines = done.stdout.splitlines()
     assert done.returncode == 0
-    assert lines[0] == "OK  n1 leads.  3 of 3 nodes up: 1 more may fail."
+    assert lines[0] == "OK  Leader: n1. 3 of 3 nodes up; tolerates 1 failure."
     assert lines[1].split() == ["NODE", "ROLE", "TERM", "LEADER", "COMMIT", "APPLIED", "LAST", "HEALTHY", "UPTIME"]
     assert max(map(len, lines)) <= 80
 
@@ -132,14 +132,14 @@ def test_status_check_ends_with_3_unless_a_leader_serves(start, cluster_file):
         assert plain.returncode == 0
         checked = run(*words, "--check", "--config", str(cluster_file), cwd=Path("/"))
         assert (checked.returncode, checked.stdout) == (3, plain.stdout)
-        assert checked.stderr.startswith("zraft: no leader serves: Nothing can be written.  1 of 3 nodes up")
+        assert checked.stderr.startswith("zraft: no leader serves: No quorum: 1 of 3 nodes up")
 
 
 def test_status_of_a_node_has_the_last_output_of_its_script():
     failed = ScriptRun("failed", 3, 2_000, "exit code 32", "mount: \x1b[2J no such device")
     status = Status("n1", "ipc://n1.c", "follower", 3, "n2", None, 8, 8, 9, 120, 731, True, 12.5, 4_321, script=failed)
     assert block(status)[-1] == (
-        "  leader script     failed, exit code 32 (term 3, 2.0s ago): mount: \\x1b[2J no such device"
+        "  job               failed, exit code 32 (term 3, 2.0s ago): mount: \\x1b[2J no such device"
     )
 
 

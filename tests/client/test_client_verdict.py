@@ -16,6 +16,7 @@ from zraft.wire.scriptlease import LeaseView, ScriptRun
 
 NODES = ("n1", "n2", "n3", "n4", "n5")
 MEMBERS = {name: Endpoints("", "", "") for name in NODES}
+RESORT = LAST_RESORT.capitalize()
 UNHEARD = dict.fromkeys(("n1", "n3"), "does not answer the leader")
 FAILED = ScriptRun("failed", 4, 900, "exit code 32", "mount: no such device", 7_000)
 
@@ -32,15 +33,15 @@ def verdict(*down: str, leader: str | None = "n2", about: Any = None, **changed:
 
 
 def test_whole_cluster_is_ok() -> None:
-    assert verdict() == (Level.OK, "n2 leads, for 12 min.  5 of 5 nodes up: 2 more may fail.", "")
+    assert verdict() == (Level.OK, "Leader: n2 (12 min). 5 of 5 nodes up; tolerates 2 failures.", "")
 
 
 @pytest.mark.parametrize("role", ["follower", "pre_candidate"])
 def test_voter_without_its_data_does_not_count(role: str) -> None:
     assert verdict(n2=status("n2", lost_data=["n4"]), n4=status("n4", role=role)) == (
         Level.DEGRADED,
-        "n2 leads, for 12 min.  4 of 5 nodes up: 1 more may fail.",
-        "n4 has lost its data: zraft member replace n4",
+        "Leader: n2 (12 min). 4 of 5 nodes up; tolerates 1 failure.",
+        "n4 has lost its data. Run: zraft member replace n4",
     )
 
 
@@ -50,37 +51,41 @@ def test_voter_without_its_data_that_is_down_is_missing_once() -> None:
 
 def test_ok_says_what_the_leader_script_does() -> None:
     done = status("n2", script=ScriptRun("done", 4, 10_000, "exit code 0"))
-    assert verdict(n2=done)[2] == "leader script on n2: succeeded 10 s ago"
+    assert verdict(n2=done)[2] == "The job is active on n2 (its leader hook succeeded 10 s ago)."
     example = status("n2", script=ScriptRun("done", 4, 10_000, "exit code 0", is_bundled=True))
     assert verdict(n2=example)[2] == ""
     runs = status("n2", script=ScriptRun("runs", 4, 10_000))
-    assert verdict(n2=runs)[2] == "leader script on n2: has run for 10 s"
+    assert verdict(n2=runs)[2] == "The job has been running on n2 for 10 s."
     lease = LeaseView("n1", 3, 90, False, "the script of n1 (term 3) to end, 3.4 s at most")
     waits = status("n2", office=lease, script=ScriptRun("done", 2, 10_000, "exit code 0"))
-    assert verdict(n2=waits)[2] == "the leader script waits for the script of n1 (term 3) to end, 3.4 s at most"
+    assert verdict(n2=waits)[2] == "The job is down, or still stopping on n1. n2 starts it within 4 s."
 
 
 @pytest.mark.parametrize(
     ("down", "text", "advice"),
     [
-        (["n1"], "4 of 5 nodes up: 1 more may fail.", "n1 does not answer; check its host"),
-        (["n1", "n4"], "3 of 5 nodes up: none may fail.", "n1, n4 do not answer; check its host"),
+        (["n1"], "4 of 5 nodes up; tolerates 1 failure.", "n1 is unreachable. Check its host."),
+        (
+            ["n1", "n4"],
+            "3 of 5 nodes up; one more failure loses quorum.",
+            "n1 and n4 are unreachable. Check their hosts.",
+        ),
     ],
 )
 def test_cluster_with_nodes_down_is_degraded(down: list[str], text: str, advice: str) -> None:
-    assert verdict(*down) == (Level.DEGRADED, f"n2 leads, for 12 min.  {text}", advice)
+    assert verdict(*down) == (Level.DEGRADED, f"Leader: n2 (12 min). {text}", advice)
 
 
 @pytest.mark.parametrize(
     ("process", "advice"),
     [
-        (ProcessState("backoff", "killed by SIGKILL"), "n1 is down (killed by SIGKILL) and will be restarted"),
-        (ProcessState("running"), "n1 is down and will be restarted"),
-        (ProcessState("stopped"), "n1 was stopped: zraft cluster start n1"),
-        (ProcessState("paused"), "n1 is paused: zraft cluster resume n1"),
+        (ProcessState("backoff", "killed by SIGKILL"), "n1 is down (killed by SIGKILL) and will be restarted."),
+        (ProcessState("running"), "n1 is down and will be restarted."),
+        (ProcessState("stopped"), "n1 is stopped. Run: zraft cluster start n1"),
+        (ProcessState("paused"), "n1 is paused. Run: zraft cluster resume n1"),
         (
             ProcessState("failed", "/srv/n1/07.wal is damaged; keep it aside"),
-            "n1 has failed: 07.wal is damaged; see zraft cluster status",
+            "n1 cannot start: 07.wal is damaged. Run: zraft cluster status",
         ),
     ],
 )
@@ -90,7 +95,7 @@ def test_supervisor_knows_why_a_node_is_down(process: ProcessState, advice: str)
 
 def test_unhealthy_node_is_named() -> None:
     level, _, advice = verdict(n3=status("n3", healthy=False))
-    assert (level, advice) == (Level.DEGRADED, "n3 is not healthy: zraft status n3")
+    assert (level, advice) == (Level.DEGRADED, "n3 is not healthy. Run: zraft status n3")
 
 
 def test_cut_network_shows_both_sides() -> None:
@@ -98,15 +103,15 @@ def test_cut_network_shows_both_sides() -> None:
     rest = {name: status(name, cut_off_from=["n1", "n3"]) for name in ("n2", "n4", "n5")}
     assert verdict(**cut, **rest) == (
         Level.DEGRADED,
-        "n2 leads, for 12 min.  Network cut: n1 n3 | n2 n4 n5",
-        "n1 n3 are cut off from n2: none may fail; zraft cluster heal",
+        "Leader: n2 (12 min). 3 of 5 nodes connected; one more failure loses quorum.",
+        "n1 and n3 are partitioned by fault injection. Run: zraft cluster heal",
     )
 
 
 def test_node_that_does_not_hear_the_leader_is_cut_off_too() -> None:
     level, text, advice = verdict(n3=status("n3", None))
-    assert (level, advice) == (Level.DEGRADED, "n3 is cut off from n2: 1 more may fail")
-    assert text.endswith("Network cut: n3 | n1 n2 n4 n5")
+    assert (level, advice) == (Level.DEGRADED, "n3 is partitioned from n2. Check the network.")
+    assert text.endswith("4 of 5 nodes connected; tolerates 1 failure.")
     assert verdict(n3=status("n3", None, role_s=0.2))[0] is Level.OK, "it has only just begun to ask for votes"
 
 
@@ -114,23 +119,23 @@ def test_failing_leader_script_is_no_success() -> None:
     everywhere = {name: status(name, script=FAILED) for name in NODES}
     assert verdict(**everywhere) == (
         Level.FAILING,
-        "the leader script fails on every node: exit code 32.  Next try in 7 s.",
-        "mount: no such device",
+        "The job fails on every node: exit code 32. Next try in 7 s.",
+        "Last output: mount: no such device.  Quorum is intact; tolerates 2 failures.",
     )
-    assert verdict(n4=status("n4", script=FAILED))[1] == "the leader script fails on n4: exit code 32."
+    assert verdict(n4=status("n4", script=FAILED))[1] == "The job fails on n4: exit code 32."
 
 
 def test_failing_script_is_not_blamed_on_dead_nodes() -> None:
     up = {name: status(name, script=FAILED) for name in NODES[1:]}
-    assert verdict("n1", **up)[1] == (
-        "the leader script fails on n2 n3 n4 n5: exit code 32.  Next try in 7 s.  n1 does not answer; check its host."
-    )
+    _, text, advice = verdict("n1", **up)
+    assert text == "The job fails on n2, n3, n4 and n5: exit code 32. Next try in 7 s."
+    assert advice.endswith("tolerates 1 failure.  n1 is unreachable. Check its host.")
 
 
 def test_older_node_whose_script_cannot_run_must_be_restarted() -> None:
     run = ScriptRun("failed", 3, 900, "cannot be run: /srv/lead: no such file")
     leads = status("n2", script=ScriptRun("runs", 4, 900))
-    advice = "n3 is unfit: its leader script cannot be run; repair it, then restart the node"
+    advice = "The job is starting on n2.  n3 is unfit: its leader hook cannot be run; repair it, then restart the node."
     assert verdict(n2=leads, n3=status("n3", script=run))[::2] == (Level.DEGRADED, advice)
 
 
@@ -139,8 +144,8 @@ def test_script_that_no_node_can_run_is_failing() -> None:
     runs = {name: ScriptRun("failed", term, 900, "exit code 127") for name, term in (("n2", 4), ("n3", 3))}
     lease = LeaseView("n1", 5, 90, False, "a repair of its leader script")
     said = verdict("n1", n2=status("n2", office=lease, script=runs["n2"]), n3=status("n3", script=runs["n3"]))
-    assert said[0] == Level.FAILING and said[1].startswith("the leader script fails on n2 n3: exit code 127.")
-    assert said[2] == "it cannot be run on n2 n3: repair it, then restart the nodes"
+    assert said[0] == Level.FAILING and said[1].startswith("The job fails on n2 and n3: exit code 127.")
+    assert said[2].startswith("It cannot be run on n2 and n3. Repair it, then restart the nodes.")
 
 
 def test_newer_run_on_a_silent_node_ends_the_failure() -> None:
@@ -157,44 +162,53 @@ def test_later_success_elsewhere_ends_the_failure() -> None:
     assert level is Level.DEGRADED and "its backoff lasts" in advice
     soon = msgspec.structs.replace(FAILED, retry_ms=1_000)
     level, _, advice = verdict(n4=status("n4", script=soon), n2=status("n2", script=done))
-    assert (level, advice) == (Level.OK, "the leader script has failed on n4, and runs on n2: zraft job history")
+    assert (level, advice) == (
+        Level.OK,
+        "The job is starting on n2.  The job failed earlier on n4. Run: zraft job history",
+    )
 
 
 def test_minority_is_told_what_to_start() -> None:
     stopped = dict.fromkeys(("n1", "n2", "n3"), ProcessState("stopped"))
     assert verdict("n1", "n2", "n3", leader=None, about=stopped) == (
         Level.NO_LEADER,
-        "Nothing can be written.  2 of 5 nodes up, 3 are needed.",
-        "do: zraft cluster start n1   (or n2, n3)",
+        "No quorum: 2 of 5 nodes up, 3 needed. Writes are unavailable.",
+        "n1, n2 and n3 are stopped. Run: zraft cluster start n1 n2 n3",
     )
     damaged = stopped | {
         name: ProcessState("failed", f"/srv/{name}/07.wal is damaged; keep it aside") for name in ("n1", "n2")
     }
-    assert verdict("n1", "n2", "n3", leader=None, about=damaged)[2] == "do: zraft cluster start n3"
+    assert verdict("n1", "n2", "n3", leader=None, about=damaged)[2] == (
+        "n1 and n2 cannot start: 07.wal is damaged. Run: zraft cluster status.  n3 is stopped. Run: zraft cluster start n3"
+    )
     damaged["n3"] = ProcessState("failed", "/srv/n3/07.wal is damaged; keep it aside")
     assert verdict("n1", "n2", "n3", leader=None, about=damaged)[2] == (
-        "n1 n2 n3 cannot start: 07.wal is damaged; see zraft cluster status; " + LAST_RESORT
+        f"n1, n2 and n3 cannot start: 07.wal is damaged. Run: zraft cluster status.  {RESORT}"
     )
     restarting = dict.fromkeys(("n1", "n2", "n3"), ProcessState("backoff"))
-    assert verdict("n1", "n2", "n3", leader=None, about=restarting)[2].endswith("are down and will be restarted")
+    assert verdict("n1", "n2", "n3", leader=None, about=restarting)[2].endswith("are down and will be restarted.")
     assert (
-        verdict("n1", "n2", "n3", leader=None, about={"n2": ProcessState("paused")})[2] == "do: zraft cluster resume n2"
+        verdict("n1", "n2", "n3", leader=None, about={"n2": ProcessState("paused")})[2]
+        == "n1 and n3 are unreachable. Check their hosts.  n2 is paused. Run: zraft cluster resume n2"
     )
 
 
 def test_no_supervisor_starts_a_node_again() -> None:
-    assert verdict("n1", "n2", "n3", leader=None)[2] == f"start n1   (or n2, n3) on its host; {LAST_RESORT}"
+    assert (
+        verdict("n1", "n2", "n3", leader=None)[2]
+        == f"n1, n2 and n3 are unreachable. Start 1 of them on its host.  {RESORT}"
+    )
     nothing = verdict(*NODES, leader=None)
     assert nothing[1:] == (
-        "Nothing can be written.  No node answers.",
-        "do: zraft cluster up, or start the nodes on their hosts",
+        "No node answers. Writes are unavailable.",
+        "Start the nodes on their hosts, or start a local cluster. Run: zraft cluster up",
     )
 
 
 def test_paused_scripts_are_no_success() -> None:
     paused = LeaseView("n1", 3, 90, False, "scripts are paused: zraft hooks resume", True)
     level, text, advice = verdict(n2=status("n2", office=paused))
-    assert (level, text.partition("  ")[2]) == (Level.DEGRADED, "Scripts are paused: there is no failover.")
+    assert (level, text.partition(". ")[2]) == (Level.DEGRADED, "Hooks are paused, so there is no failover.")
     assert advice.endswith("zraft hooks resume")
 
 
@@ -211,22 +225,25 @@ def test_three_groups_without_a_majority_are_named() -> None:
         for name in group
     }
     assert verdict(leader=None, **said)[1:] == (
-        "Nothing can be written.  Network cut: n1 n2 | n3 n4 | n5.  No side has 3 nodes.",
-        "the network is cut for a test: zraft cluster heal",
+        "No quorum: no side of the partition has 3 nodes. Writes are unavailable.",
+        "The nodes are split into n1 n2 | n3 n4 | n5 by fault injection. Run: zraft cluster heal",
     )
 
 
 def test_majority_without_a_leader_elects_one() -> None:
     level, _, advice = verdict("n1", leader=None)
     assert level is Level.NO_LEADER
-    assert advice == "an election takes about a second; if this lasts: zraft events"
+    assert (
+        advice
+        == "An election takes about a second. If this lasts, see why. Run: zraft events.  n1 is unreachable. Check its host."
+    )
 
 
 def test_news_are_in_the_first_line() -> None:
     found = judge({name: status(name, role_s=1.0) for name in NODES}, before="n5")
-    assert found.text.startswith("n2 leads, for 1 s (n5 before).")
+    assert found.text.startswith("Leader: n2 (1 s, was n5).")
     lost = judge({name: status(name, None) if name in ("n4", "n5") else None for name in NODES}, leaderless_s=5.0)
-    assert lost.lines()[0].startswith("NO LEADER  for 5 s.  Nothing can be written.")
+    assert lost.lines()[0] == "NO LEADER  No quorum: 2 of 5 nodes up, 3 needed. Writes have been unavailable for 5 s."
 
 
 def test_deposed_leader_without_followers_does_not_serve() -> None:
@@ -235,17 +252,20 @@ def test_deposed_leader_without_followers_does_not_serve() -> None:
 
 
 def test_learner_has_no_vote() -> None:
-    assert verdict(n5=status("n5", role="learner"))[1] == "n2 leads, for 12 min.  4 of 4 nodes up: 1 more may fail."
+    assert verdict(n5=status("n5", role="learner"))[1] == "Leader: n2 (12 min). 4 of 4 nodes up; tolerates 1 failure."
 
 
 def test_cluster_of_one_is_ok() -> None:
     alone = status("n2", members={"n2": Endpoints("", "", "")})
-    assert judge({"n2": alone}).text == "n2 leads, for 12 min.  1 of 1 node up: none may fail."
+    assert judge({"n2": alone}).text == "Leader: n2 (12 min). 1 of 1 node up; one failure loses quorum."
 
 
 def test_leader_that_only_the_nodes_reach_is_named() -> None:
-    assert verdict("n2")[:2] == (Level.DEGRADED, "n2 leads, according to n1 n3 n4 n5, but does not answer here.")
-    assert verdict("n2", leader=None)[2].startswith("an election takes")
+    assert verdict("n2")[:2] == (
+        Level.DEGRADED,
+        "Leader: n2, according to n1, n3, n4 and n5. It is unreachable from here.",
+    )
+    assert verdict("n2", leader=None)[2].startswith("An election takes")
 
 
 ODD = Difference("jobs", "answers", 6, 7, (("n1", "n2", "n4", "n5"), ("n3",)), ("n1", "n2", "n4", "n5"), "replace n3")
@@ -253,13 +273,13 @@ TOLD = "n3 has diverged from n1 n2 n4 n5 in the answers of the state machine job
 
 
 def test_difference_degrades_the_cluster() -> None:
-    assert verdict(n3=status("n3", differences=[ODD])) == (Level.DEGRADED, f"{verdict()[1]}  {TOLD}", ODD.advice)
+    assert verdict(n3=status("n3", differences=[ODD])) == (Level.DEGRADED, f"{verdict()[1]} {TOLD}", ODD.advice)
 
 
 def test_oldest_difference_is_told_beside_other_troubles() -> None:
     later = msgspec.structs.replace(ODD, machine="a", after=7, at=8)
     level, text, advice = verdict("n1", n3=status("n3", differences=[later, ODD]), n4=status("n4", differences=[later]))
-    assert (level, advice) == (Level.DEGRADED, "n1 does not answer; check its host; fix: replace n3")
+    assert (level, advice) == (Level.DEGRADED, "n1 is unreachable. Check its host.  fix: replace n3")
     assert text.endswith(f"{TOLD[:-1]} (1 more: zraft status).")
     failing = verdict(n2=status("n2", script=FAILED), n3=status("n3", differences=[ODD]))
     assert failing[0] == Level.FAILING and failing[1].endswith(TOLD)
@@ -272,17 +292,21 @@ def test_difference_of_a_removed_node_does_not_count() -> None:
 
 def test_wrong_addresses_are_the_advice_if_there_is_trouble() -> None:
     mistaken = status("n3", mistaken_for=["n1"])
-    assert verdict("n1", n3=mistaken)[2] == "the address of n1 leads to n3: correct the addresses"
+    assert verdict("n1", n3=mistaken)[2] == "The address of n1 leads to n3. Correct the addresses."
     assert verdict(n3=mistaken) == verdict()
 
 
 def test_nodes_of_other_machines_get_no_advice_for_the_supervisor() -> None:
     own = {"n1": ProcessState("running")}
-    assert verdict("n4", about=own)[2] == "n4 does not answer; check its host"
+    assert verdict("n4", about=own)[2] == "n4 is unreachable. Check its host."
     assert verdict("n2", about=own) == verdict("n2")
-    assert verdict("n3", "n4", "n5", leader=None, about=own)[2] == f"start n3   (or n4, n5) on its host; {LAST_RESORT}"
     assert (
-        verdict("n1", "n4", "n5", leader=None, about={"n1": ProcessState("stopped")})[2] == "do: zraft cluster start n1"
+        verdict("n3", "n4", "n5", leader=None, about=own)[2]
+        == f"n3, n4 and n5 are unreachable. Start 1 of them on its host.  {RESORT}"
+    )
+    assert (
+        verdict("n1", "n4", "n5", leader=None, about={"n1": ProcessState("stopped")})[2]
+        == "n1 is stopped. Run: zraft cluster start n1.  n4 and n5 are unreachable. Check their hosts."
     )
 
 
@@ -294,8 +318,8 @@ def test_silent_learner_does_not_count() -> None:
     alone = status("n2", members={name: MEMBERS[name] for name in ("n1", "n2")}, voters=["n2"])
     assert judge({"n1": None, "n2": alone}) == (
         Level.OK,
-        "n2 leads, for 12 min.  1 of 1 node up: none may fail.",
-        "the learner n1 does not answer: start it, or zraft member remove n1",
+        "Leader: n2 (12 min). 1 of 1 node up; one failure loses quorum.",
+        "The learner n1 is unreachable. Start it, or remove it. Run: zraft member remove n1",
     )
 
 
@@ -304,38 +328,38 @@ def test_learners_are_no_majority_for_a_leader() -> None:
         "n2": status("n2", voters=[*NODES[:3]], hindered=UNHEARD)
     }
     assert elected(said, 5) is None
-    assert judge(said).text == "Nothing can be written.  1 of 3 nodes up, 2 are needed."
+    assert judge(said).text == "No quorum: 1 of 3 nodes up, 2 needed. Writes are unavailable."
 
 
 def test_follower_tells_the_voters_of_an_older_leader() -> None:
     follows = status("n1", voters=[*NODES[:3]])
-    assert verdict("n4", "n5", n1=follows)[1].endswith("3 of 3 nodes up: 1 more may fail.")
+    assert verdict("n4", "n5", n1=follows)[1].endswith("3 of 3 nodes up; tolerates 1 failure.")
     outdated = msgspec.structs.replace(follows, term=3)
-    assert verdict("n4", n1=outdated)[1].endswith("4 of 5 nodes up: 1 more may fail.")
+    assert verdict("n4", n1=outdated)[1].endswith("4 of 5 nodes up; tolerates 1 failure.")
 
 
 def test_joint_membership_needs_both_majorities() -> None:
     leader = status("n2", voters=["n2", "n4", "n5"], outgoing=["n1", "n2", "n3"])
-    assert verdict(n2=leader)[1].endswith("5 of 5 nodes up: 1 more may fail.")
+    assert verdict(n2=leader)[1].endswith("5 of 5 nodes up; tolerates 1 failure.")
     assert verdict("n1", "n3", n2=msgspec.structs.replace(leader, hindered=UNHEARD))[:2] == (
         Level.NO_LEADER,
-        "Nothing can be written.  3 of 5 nodes up, majorities of n1 n2 n3 and of n2 n4 n5 are needed.",
+        "No quorum: 3 of 5 nodes up, majorities of n1 n2 n3 and of n2 n4 n5 needed. Writes are unavailable.",
     )
 
 
 def test_voter_that_the_leader_does_not_count_is_not_up() -> None:
     assert verdict(n2=status("n2", hindered={"n4": "gets no further"})) == (
         Level.DEGRADED,
-        "n2 leads, for 12 min.  4 of 5 nodes up: 1 more may fail.",
-        "n4 gets no further: zraft status n4",
+        "Leader: n2 (12 min). 4 of 5 nodes up; tolerates 1 failure.",
+        "n4 gets no further. Run: zraft status n4",
     )
 
 
 def test_blank_voter_elects_no_leader() -> None:
     blank = status("n3", None, commit_index=0, last_applied=0, last_index=0)
     assert verdict("n1", "n2", leader=None, n3=blank)[1:] == (
-        "Nothing can be written.  2 of 5 nodes up, 3 are needed.",
-        f"n3 has no data: zraft status n3; start n1   (or n2) on its host; {LAST_RESORT}",
+        "No quorum: 2 of 5 nodes up, 3 needed. Writes are unavailable.",
+        f"n3 has no data. Run: zraft status n3.  n1 and n2 are unreachable. Start 1 of them on its host.  {RESORT}",
     )
 
 
@@ -357,14 +381,14 @@ def test_conflict_is_the_advice() -> None:
 )
 def test_broken_script_is_known_by_its_field_and_from_old_nodes_by_its_ending(ending, is_broken, advised) -> None:
     run = ScriptRun("failed", 4, 900, ending, is_broken=is_broken)
-    assert ("repair it" in verdict(n2=status("n2", script=run))[2]) == advised
+    assert ("Repair it" in verdict(n2=status("n2", script=run))[2]) == advised
 
 
 @pytest.mark.parametrize(("led_s", "run_term", "level"), [(2, 1, Level.OK), (4, 1, Level.DEGRADED), (4, 99, Level.OK)])
 def test_script_that_runs_nowhere_for_seconds_is_not_ok(led_s, run_term, level) -> None:
     run = ScriptRun("ended" if run_term == 1 else "runs", run_term, 0)
     found, _, advice = verdict(n2=status("n2", has_script=True, role_s=led_s, script=run))
-    assert (found, "the leader script runs nowhere" in advice) == (level, level is Level.DEGRADED)
+    assert (found, "The job is not running" in advice) == (level, level is Level.DEGRADED)
 
 
 @pytest.mark.parametrize(
@@ -373,11 +397,13 @@ def test_script_that_runs_nowhere_for_seconds_is_not_ok(led_s, run_term, level) 
 )
 def test_leader_without_the_script_that_others_have_is_not_ok(leader, other, level) -> None:
     found, _, advice = verdict(n2=status("n2", has_script=leader, role_s=1), n4=status("n4", has_script=other))
-    assert (found, "script of n4 runs nowhere, since n2 has none" in advice) == (level, level is Level.DEGRADED)
+    assert (found, "since the leader n2 has none. It is configured on n4" in advice) == (level, level is Level.DEGRADED)
 
 
 def test_advice_names_enough_nodes_for_a_majority() -> None:
-    assert verdict("n1", "n2", "n3", "n4", leader=None)[2].startswith("start n1 and n2   (or n3, n4) on their hosts")
+    assert verdict("n1", "n2", "n3", "n4", leader=None)[2].startswith(
+        "n1, n2, n3 and n4 are unreachable. Start 2 of them on their hosts"
+    )
 
 
 def test_second_bootstrap_beside_a_recovered_node_is_not_ok() -> None:
@@ -391,8 +417,8 @@ def test_second_bootstrap_beside_a_recovered_node_is_not_ok() -> None:
 
 def test_one_follower_that_hears_its_leader_is_believed() -> None:
     level, text, advice = verdict("n2", "n4", "n5", n1=status("n1", None, unconnected=["n2"]))
-    assert (level, text) == (Level.DEGRADED, "n2 leads, according to n3, but does not answer here.")
-    assert advice.startswith("the link is broken between n2 and n1; ")
+    assert (level, text) == (Level.DEGRADED, "Leader: n2, according to n3. It is unreachable from here.")
+    assert advice.startswith("The link is broken between n2 and n1. ")
 
 
 @pytest.mark.parametrize("outdated", [{"term": 3}, {"election_timer_ms": 600}])
@@ -406,7 +432,9 @@ def test_supervisor_knows_better_than_followers() -> None:
 
 def test_leader_that_hears_a_majority_is_believed() -> None:
     silent = ("n3", "n4", "n5")
-    assert verdict(*silent, n2=status("n2", voters=NODES))[1].startswith("n2 leads, and reaches a majority.")
+    assert verdict(*silent, n2=status("n2", voters=NODES))[1].startswith(
+        "Leader: n2. It has quorum, but n3, n4 and n5 are"
+    )
     deserted = status("n2", voters=NODES, hindered=dict.fromkeys(silent, "does not answer the leader"))
     assert verdict(*silent, n2=deserted)[0] is Level.NO_LEADER
 
@@ -415,8 +443,8 @@ def test_broken_link_between_followers_is_named() -> None:
     lonely = status("n1", unconnected=["n3"])
     assert verdict(n1=lonely) == (
         Level.DEGRADED,
-        "n2 leads, for 12 min.  5 of 5 nodes up: 1 more may fail.",
-        "the link is broken between n1 and n3: check the network and firewalls",
+        "Leader: n2 (12 min). 5 of 5 nodes up; tolerates 1 failure.",
+        "The link is broken between n1 and n3. Check the network and firewalls.",
     )
     assert verdict(n3=status("n3", unconnected=["n1"])) == verdict(n1=lonely)
     assert verdict("n3", n1=lonely) == verdict("n3")
@@ -425,7 +453,7 @@ def test_broken_link_between_followers_is_named() -> None:
 
 def test_broken_link_is_named_at_one_of_its_ends() -> None:
     lonely = status("n1", unconnected=["n3"])
-    assert "the link is broken between n1 and n3" in verdict("n3", n1=lonely, n2=status("n2", voters=NODES))[2]
+    assert "The link is broken between n1 and n3" in verdict("n3", n1=lonely, n2=status("n2", voters=NODES))[2]
     deserted = status("n2", voters=NODES, hindered={"n3": "does not answer the leader"})
     assert "link" not in verdict("n3", n1=lonely, n2=deserted)[2]
 
@@ -433,7 +461,7 @@ def test_broken_link_is_named_at_one_of_its_ends() -> None:
 def test_star_serves_without_a_spare_node() -> None:
     rim = ["n1", "n3", "n4", "n5"]
     level, text, _ = verdict(**{name: status(name, unconnected=rim) for name in rim})
-    assert level is Level.DEGRADED and text.endswith("none may fail.")
+    assert level is Level.DEGRADED and text.endswith("one failure loses quorum.")
 
 
 def test_slow_nodes_are_named_and_keep_the_level() -> None:
@@ -442,13 +470,13 @@ def test_slow_nodes_are_named_and_keep_the_level() -> None:
     advice = verdict(leader=None, n1=status("n1", None, sync_ms=2_500))[2]
     assert "n1 has slow disk syncs of 2.5 s" in advice and "about a second" not in advice
     _, text, advice = verdict(n1=status("n1", None, starved_ms=900))
-    assert "n1 was starved of CPU for 0.9 s" in advice and "cut" not in text + advice
+    assert "n1 was starved of CPU for 0.9 s" in advice and "partitioned" not in text + advice
 
 
 def test_script_without_a_deadline_is_not_said_to_run_nowhere() -> None:
     lease = LeaseView("n1", 3, 0, False, "proof", unbounded=True)
     level, _, advice = verdict(n2=status("n2", has_script=True, office=lease))
-    assert (level, advice) == (Level.DEGRADED, "the leader script may still run on n1: the leader waits for proof")
+    assert (level, advice) == (Level.DEGRADED, "The job may still be running on n1. The leader waits for proof.")
 
 
 @pytest.mark.parametrize(("code", "cause"), [(1, "raise --start-period"), (127, "cannot start one of its programs")])

@@ -39,8 +39,8 @@ def test_failed_check_transfers_leadership(clusters: Cluster) -> None:
     eventually("its follower program gets the reason", lambda: f"{leader} follower check_failed" in lines())
     other = clusters.leader()
     eventually("the new leader holds the lease", lambda: lease(clusters)["node"] == other)
-    shown = clusters.run("status").stdout
-    assert f"script lease: held by {other}, acquired in term " in shown
+    shown = clusters.run("status", "--wide").stdout
+    assert f"Script lease: held by {other}, acquired in term " in shown
     assert f"warning: {leader}: its health check fails: exit code 1" in shown
     (clusters.place / f"unfit-{leader}").unlink()
     eventually("the check succeeds again", lambda: "its health check fails" not in clusters.run("status").stdout)

@@ -26,9 +26,9 @@ def test_minority_rejects_requests_until_heal(shared: Cluster) -> None:
     others = [name for name in shared.status() if name != leader]
     said = shared.say("partition", leader, ",".join(others))
     assert said == f"partitioned: {leader} | {', '.join(others)}; undo with: zraft cluster heal"
-    table = shared.run("status").stdout
-    assert f"warning: {leader}: fault: cut off from {', '.join(others)}" in table
-    assert f"{' '.join(others)}: fault: cut off from {leader}" in shared.run("monitor", "--once").stdout
+    table = shared.run("status", "--wide").stdout
+    assert f"warning: {leader}: fault: partitioned from {', '.join(others)}" in table
+    assert f"{' '.join(others)}: fault: partitioned from {leader}" in shared.run("monitor", "--once").stdout
     eventually("another leads", lambda: leads_beside(shared, leader))
     shared.run("kv", "put", "k", "majority")
     late = shared.run("kv", "put", "k", "minority", "--node", leader, "--timeout", "1", code=3)

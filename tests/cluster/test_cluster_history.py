@@ -144,8 +144,8 @@ def test_history_without_a_majority_is_what_is_left(clusters: Cluster) -> None:
         clusters.say("stop", node)
     eventually("it no longer leads", lambda: "no leader for" in clusters.run("leaders").stdout)
     status = clusters.run("status", "--check", code=3).stdout.splitlines()
-    assert status[0].startswith("NO LEADER  ") and "1 of 3 nodes up, 2 are needed" in status[0]
-    assert f"zraft cluster start {others[0]}" in status[1]
+    assert status[0].startswith("NO LEADER  ") and "1 of 3 nodes up, 2 needed" in status[0]
+    assert f"Run: zraft cluster start {' '.join(sorted(others))}" in status[1]
     for line in ("elections --timeout 1", "leaders --timeout 1", "member list --timeout 1"):
         done = clusters.run(*line.split())
         assert "not confirmed: there is no leader" in done.stderr

@@ -139,7 +139,9 @@ def test_replaced_node_without_data_votes_again(three: Cluster, load: Load) -> N
     three.say("start", lost)
     warning = f"{lost} has lost its data: zraft member replace {lost}"
     eventually("it is seen", lambda: warning in three.run("status").stdout)
-    eventually("it does not count", lambda: "2 of 3 nodes up: none may fail" in three.run("status").stdout)
+    eventually(
+        "it does not count", lambda: "2 of 3 nodes up; one more failure loses quorum" in three.run("status").stdout
+    )
     lines(three, "member", "replace", lost)
     eventually("it votes again", lambda: lost in voters(three))
     eventually("all is well", lambda: warning not in three.run("status").stdout)
@@ -267,7 +269,7 @@ def test_node_with_other_configuration_joins(three: Cluster, load: Load) -> None
         assert [node["node"] for node in shown] == ["n1", "n2", "n3", "far"]
         assert all(node["healthy"] for node in shown)
         three.say("isolate", "n1")
-        assert "warning: n1: fault: cut off from far, n2, n3" in three.run("status").stdout
+        assert "warning: n1: fault: partitioned from far, n2, n3" in three.run("status", "--wide").stdout
         three.say("heal")
         lines(three, "member", "remove", "far")
         assert sorted(voters(three)) == ["n1", "n2", "n3"]

@@ -220,7 +220,7 @@ def test_slow_stop_script_is_awaited_up_to_the_bound_and_then_reported(clusters:
     (clusters.place / "slow").touch()
     clusters.run("leader", "--transfer", old)
     wrote(clusters, f"start {new}\nstart {old}")
-    eventually("status warns", lambda: f"{new}: the follower script has taken longer" in clusters.run("status").stdout)
+    eventually("status warns", lambda: f"{new}: the follower hook has taken longer" in clusters.run("status").stdout)
     (clusters.place / "slow").unlink()
 
 

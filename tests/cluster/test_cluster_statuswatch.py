@@ -74,10 +74,10 @@ def test_webhook_hears_of_each_loss_and_of_the_recovery(cluster, webhook):
         standby = min({"n1", "n2", "n3"} - {second})
         webhook.code = 503
         cluster.control("stop", standby)
-        webhook.hears(f"DEGRADED .*{standby} was stopped")
+        webhook.hears(f"DEGRADED .*{standby} is stopped")
         assert cluster.reports()[second]["script_pid"] == pid and alive(pid)
         webhook.code = 200
-        webhook.hears(f"DEGRADED  The job runs on {second}.*{standby} was stopped")
+        webhook.hears(f"DEGRADED  The job runs on {second}.*{standby} is stopped")
 
         cluster.control("down")
         webhook.hears("NO LEADER .*No node answers")

@@ -134,8 +134,8 @@ def test_restart_starts_new_process(shared: Cluster):
 
 
 def test_bundled_script_takes_no_line_of_the_verdict(shared: Cluster):
-    eventually("the script has run", lambda: "leader script  " in shared.run("status", shared.leader()).stdout)
-    assert "leader script on" not in shared.run("status").stdout
+    eventually("the script has run", lambda: "\n  job  " in shared.run("status", shared.leader()).stdout)
+    assert "The job" not in shared.run("status").stdout
 
 
 @pytest.mark.thorough

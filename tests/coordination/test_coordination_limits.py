@@ -31,14 +31,14 @@ def small() -> Iterator[Cluster]:
 
 def test_full_store_is_shown_and_cured(small: Cluster) -> None:
     file = small.directory / "cluster.yaml"
-    eventually("the quota is in force", lambda: "store: 0 B of 10 KiB (0 %)\n" in small.run("status").stdout)
+    eventually("the quota is in force", lambda: "Store: 0 B of 10 KiB (0 %)\n" in small.run("status").stdout)
     with Client(file) as client, client.lock("job") as lock:
         client.kv.put("a", bytes(8_800))
         with pytest.raises(StoreFull):
             client.lease(10)
         assert "limits.store_bytes_max" in small.run("kv", "put", "b", "1" * 500, code=6).stderr
         assert "warning: n1: the store has 98 % of its quota" in small.run("status").stdout
-        assert "store: 9.8 KiB of 10 KiB (98 %); delete keys" in small.run("monitor", "--once").stdout
+        assert "Store: 9.8 KiB of 10 KiB (98 %); delete keys" in small.run("monitor", "--once").stdout
         (row,) = json.loads(small.run("status", "--json").stdout)["nodes"]
         backend = Backend(config.load(file))
         text = metrics.text_of(asyncio.run(metrics.read(backend))).decode()

@@ -48,7 +48,7 @@ def test_status_and_members_name_the_host_also_of_a_silent_replica(name):
     follower = next(line.split()[-1] for line in name.run("status").splitlines() if line.split()[1] == "follower")
     replicas[follower].kill()
     said = name.run("status")
-    assert f"{follower} ({ids[follower]}) does not answer; check its container" in said
+    assert f"{follower} ({ids[follower]}) is unreachable. Check its container" in said
     assert max(map(len, said.splitlines())) <= 80 and hosts() == ids
     assert {each["host"]: each["node"] for each in json.loads(name.run("member", "list", "--json"))["members"]} == ids
 

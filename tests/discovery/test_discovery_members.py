@@ -83,7 +83,7 @@ class Followers:
         """Return True once the live page has this node as its leader."""
         url = re.search("http://.*", self._name.said("gateway"))[0]
         with _DIRECT.open(f"{url}/live", timeout=20) as stream:
-            return any(f"{node} leads".encode() in line for line in itertools.islice(stream, 200))
+            return any(re.search(rf"Leader: (\S+ \()?{node}".encode(), line) for line in itertools.islice(stream, 200))
 
     def see(self, **hosts):
         """Check that all have arrived at these members."""

@@ -158,7 +158,7 @@ def test_compose_leader_is_named_while_paused_and_scripts_never_overlap(project)
         project.run(f"docker {away} {leader}", 10)
         project.until(f'[ "$(tail -n 1 /shared/out/terms)" -gt {before} ]')
         if away == "pause":  # A paused script writes once more when it goes on; for that there are fencing tokens.
-            assert re.search(rf"{leader} \(\w+\) does not answer", project.zraft("status"))
+            assert re.search(rf"{leader} \(\w+\) is unreachable", project.zraft("status"))
             assert leader in project.zraft("member list") and leader in project.run(f"{CURL}/live --max-time 3 || true")
             seen = [*map(int, terms.read_text().split())]
             assert seen == sorted(seen) and len({*seen}) >= 4

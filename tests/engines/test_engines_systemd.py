@@ -227,7 +227,7 @@ def test_systemd_page_works_as_written(hosts):
         )
         for line in "".join(blocks("systemd", "sh")).splitlines():
             hosts.run(name, line.removeprefix("a$ "))
-    hosts.until("a", "zraft status --strict", "leader script: python3 job.py")
+    hosts.until("a", "zraft status --strict", "Job:   python3 job.py")
 
 
 GUNICORN = """

@@ -33,12 +33,12 @@ def status(node: str, *causes: str) -> Status:
 def test_verdict_names_the_cause_and_all_nodes() -> None:
     verdict = judge({"n1": status("n1"), "n2": status("n2", NO_LOG), "n3": status("n3", NO_EVENTS)})
     assert verdict.level is Level.DEGRADED
-    assert verdict.advice == f"n2 {NO_LOG}; n3 is losing records too: zraft status"
+    assert verdict.advice == f"n2 {NO_LOG}.  n3 is losing records too. Run: zraft status"
 
 
 def test_cause_is_shown_beside_another_fault() -> None:
     advice = judge({"n1": status("n1", NO_LOG), "n2": status("n2"), "n3": None}).advice
-    assert advice == f"n3 does not answer; check its host; n1 {NO_LOG}"
+    assert advice == f"n3 is unreachable. Check its host.  n1 {NO_LOG}"
 
 
 def test_history_doubts_only_nodes_without_event_file() -> None:
@@ -96,7 +96,7 @@ def test_full_disk_degrades_until_there_is_room() -> None:
         assert "DEGRADED" in said and FULL in said
         assert f"runs may be missing: n1 {NO_EVENT_FILE}" in cluster.run("job", "history").stderr
         filler.unlink()
-        eventually("the verdict is OK", lambda: "OK  n1 leads" in cluster.run("status").stdout)
+        eventually("the verdict is OK", lambda: "OK  Leader: n1" in cluster.run("status").stdout)
         assert "runs may be missing: on n1, events were lost" in cluster.run("job", "history").stderr
         assert "events were lost" in cluster.run("events").stdout
         assert f"lines lost: {FULL}" in filler.with_name("n1.log").read_text()

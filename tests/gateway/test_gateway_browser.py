@@ -23,7 +23,7 @@ WATCH = """
 window.shown = {};
 new MutationObserver(() => {
   const words = document.querySelector('#text').textContent;
-  window.shown[words.split(' ')[0]] ??= Date.now();
+  window.shown[words.match(/^Leader: (\\w+)/)?.[1]] ??= Date.now();
 }).observe(document.querySelector('#text'), {childList: true, characterData: true, subtree: true});
 """
 """Remembers when the page first named each leader."""
@@ -66,7 +66,7 @@ def test_page_shows_new_leader_and_cut_network(browser: Browser, harmed: Cluster
     tab.until("#elections", "killed by command")
     tab.until("#level", "OK")
     harmed.say("isolate", after)
-    tab.until("#text", f"Network cut: {after} | ")
+    tab.until("#advice", f"{after} is partitioned by fault injection")
     tab.until("#nodes", "CUT OFF")
     assert tab.run("getComputedStyle(document.querySelector('#nodes td:last-child')).whiteSpace") == "nowrap"
     assert tab.run("document.querySelectorAll('#links .cut').length") == 2

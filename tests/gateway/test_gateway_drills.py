@@ -58,7 +58,7 @@ def test_cut_network_is_shown_and_healed(harmed: Gateway) -> None:
         leader = stream.until("a leader", leader_of)
         assert harmed.post("/faults/partition", {"groups": [[leader]]}).text.startswith("partitioned: ")
         stream.until("the cut", lambda scene: [leader] in scene["groups"] and state_of(leader, scene) == "CUT OFF")
-        stream.until("the verdict", lambda scene: f"Network cut: {leader} | " in scene["verdict"]["text"])
+        stream.until("the verdict", lambda scene: f"{leader} is partitioned" in scene["verdict"]["advice"])
         assert harmed.post("/faults/heal", {}).text == "all links restored"
         stream.until("all is well", lambda scene: not scene["groups"] and scene["verdict"]["level"] == "OK")
 

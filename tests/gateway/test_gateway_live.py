@@ -109,10 +109,10 @@ def test_scene_begins_with_the_words_of_status(gateway: Gateway, cluster: Cluste
         assert stream.next() == ("hello", {"administers": True})
         stream.until("all is well", lambda scene: scene["verdict"]["level"] == "OK")
         leader = leader_of(stream.scene)
-        assert stream.scene["verdict"]["text"].startswith(f"{leader} leads")
+        assert stream.scene["verdict"]["text"].startswith(f"Leader: {leader}")
         said = cluster.run("status").stdout
-        assert f"OK  {leader} leads" in said and "3 of 3 nodes up: 1 more may fail." in said
-        assert "3 of 3 nodes up: 1 more may fail." in stream.scene["verdict"]["text"]
+        assert f"OK  Leader: {leader}" in said and "3 of 3 nodes up; tolerates 1 failure." in said
+        assert "3 of 3 nodes up; tolerates 1 failure." in stream.scene["verdict"]["text"]
         assert {node["name"] for node in stream.scene["nodes"]} == {"n1", "n2", "n3"}
 
 

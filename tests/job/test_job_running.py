@@ -98,7 +98,7 @@ def test_deployment_is_one_command() -> None:
         lines = [line.partition("| ")[2] for line in cluster.control("logs", "--scripts").splitlines()]
         assert lines == ["version 1 uses old", "the task has ended with 0", "version 2 uses new"]
         status = cluster.run("status").stdout
-        assert "job.py s3cret (pid " in status and "other variables" not in status and "failover:" not in status
+        assert "job.py s3cret (pid " in status and "other variables" not in status and "Failover:" not in status
         job.write_text("print('loading'); raise SystemExit('no database')\n")
         said = cluster.run("hooks", "restart", code=1).stderr
         assert "loading" in said and "no database" in said

@@ -25,16 +25,16 @@ from zraft.wire.votercount import voter_count
 
 DISPLAYS = [
     # situation, phase, node, level, in the verdict, in the leader's row, on the page, what --wait sees
-    (situations.no_job, "none", None, "OK", "leads", "", "None.", "ready"),
-    (situations.starting, "starting", "n1", "OK", "n1: starting", "is starting", "is starting", "starting"),
-    (situations.running, "running", "n1", "OK", "has run for", "script runs", "Runs on n1", "ready"),
+    (situations.no_job, "none", None, "OK", "Leader: ", "", "None.", "ready"),
+    (situations.starting, "starting", "n1", "OK", "starting on n1", "is starting", "is starting", "starting"),
+    (situations.running, "running", "n1", "OK", "has been running", "script runs", "Runs on n1", "ready"),
     (situations.slow_start, "starting", "n1", "DEGRADED", "is not ready", "is not ready", "is not ready", "starting"),
     (situations.crashed, "failing", "n1", "FAILING", "fails on n1", "script failed", "Failed on n1", "failed"),
     (situations.failing_check, "failing", "n1", "FAILING", "check fails", "check fails", "check fails", "failed"),
     (situations.lost_processes, "degraded", "n1", "DEGRADED", "are gone", "has lost", "are gone", "ready"),
-    (situations.cut, "waiting", None, "DEGRADED", "runs nowhere", "waits for", "runs nowhere", None),
+    (situations.cut, "waiting", None, "DEGRADED", "job is down", "waits for", "job is down", None),
     (situations.stopped, "stopped", None, "DEGRADED", "(migration)", "is stopped", "zraft job start", None),
-    (situations.lost_in_pause, "unknown", None, "FAILING", "not answer", "n1 does not answer", "not answer", None),
+    (situations.lost_in_pause, "unknown", None, "FAILING", "unreachable", "n1 does not answer", "unreachable", None),
 ]
 
 
@@ -80,25 +80,27 @@ def test_tables_are_complete():
 
 def test_verdict_of_a_cut_says_for_how_long_the_job_runs_nowhere():
     verdict = judge(situations.cut())
-    assert "Network cut" in verdict.text and "s at most" in verdict.advice and "cut off" in verdict.advice
+    assert (
+        "2 of 3 nodes connected" in verdict.text and "it within" in verdict.advice and "partitioned" in verdict.advice
+    )
 
 
 @pytest.mark.parametrize("fault", [{"conflicts": ["a conflict"]}, {"stays_out": "out"}, {"mistaken_for": ["n1"]}])
 def test_fault_of_the_cluster_does_not_hide_one_of_the_job(fault):
     statuses = situations.slow_start()
     statuses["n3"] = replace(statuses["n3"], **fault)
-    assert "the leader script is not ready on n1" in judge(statuses).advice
+    assert "The job is not ready on n1" in judge(statuses).advice
 
 
 def test_first_root_cause_replaces_symptoms_and_notes():
     kinds = (Kind.NOTE, Kind.CONFLICT, Kind.JOB_FAULT, Kind.DOWN, Kind.STRANGERS)
     verdict = verdict_of(Finding(kind, Level.DEGRADED, advice=kind.name) for kind in kinds)
-    assert verdict.advice == "STRANGERS; JOB_FAULT"
+    assert verdict.advice == "JOB_FAULT.  STRANGERS"
 
 
 def test_tie_breaker_alone_does_not_claim_that_there_is_no_job():
     alone = situations.without_job(situations.running(), "n3") | {"n1": None, "n2": None}
-    assert job_state(alone).phase is Phase.UNKNOWN and "runs on no node that answers" in judge(alone).advice
+    assert job_state(alone).phase is Phase.UNKNOWN and "not running on any reachable node" in judge(alone).advice
     alone["n3"] = replace(alone["n3"], condition=replace(alone["n3"].condition, runs=None))
     assert job_state(alone).phase is job_state(dict.fromkeys(alone)).phase is Phase.UNKNOWN
 
@@ -173,7 +175,7 @@ def test_stop_shows_in_history_monitor_and_metrics_and_failed_checks_raise_no_al
     for node in service.running:
         node.set_check(**REQUIRED)
     service.run(10_000)
-    service.says(Level.DEGRADED, "(migration); to run it again: zraft job start")
+    service.says(Level.DEGRADED, "(migration).     Run: zraft job start")
     events = [event for node in service.running for event in node.events]
     assert why_ended(job_runs(events)[-1], with_output=False) == "stopped by command (migration)"
     assert "JOB STOPPED by command: migration" in [each.text for each in happenings(events)]

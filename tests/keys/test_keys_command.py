@@ -87,7 +87,7 @@ def test_lock_and_status_work_with_a_key_file(cluster: KeyedCluster) -> None:
     assert cluster.run("lock", "app/job", *words).stdout == "hi\n"
     assert "goes beyond" in cluster.run("lock", "job", *words, code=125).stderr
     monitor = ("--config", str(cluster.file("monitor")))
-    assert " leads" in cluster.run("status", *monitor).stdout
+    assert "Leader: " in cluster.run("status", *monitor).stdout
     assert "needs the role admin" in cluster.run("snapshot", "save", "x.snap", *monitor, code=7).stderr
 
 

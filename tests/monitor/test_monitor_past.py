@@ -33,7 +33,7 @@ def test_failure_of_the_leader_script_is_in_the_verdict() -> None:
     assert past.add("n1", "hook", state="started", **run).verdict.level is Level.OK
     scene = past.add("n1", "hook", state="ended", exit_code=7, reason="exit", output="no disk", **run)
     assert scene.verdict.level is Level.FAILING and "exit code 7" in scene.verdict.text
-    assert scene.verdict.advice == "no disk"
+    assert scene.verdict.advice.startswith("Last output: no disk.")
 
 
 def test_leader_that_was_killed_leads_no_more() -> None:

@@ -81,7 +81,7 @@ def test_nodes_at_wrong_addresses_say_so(rig) -> None:
         cluster.start(node, "--config", str(addresses.file(node)))
     cluster.nodes["n3"].printed("messages for n2 arrive here")
     shown = " ".join(addresses.zraft("status").stdout.split())
-    assert shown.startswith(("NO LEADER", "DEGRADED")) and "the address of n2 leads to n3" in shown
+    assert shown.startswith(("NO LEADER", "DEGRADED")) and "The address of n2 leads to n3" in shown
     assert "warning: n3: messages for n2 arrive here" in shown
     addresses.point(RIGHT)
     with Client(cluster.file, timeout_s=30) as client:

@@ -8,7 +8,8 @@ from zraft.raft.types import NodeId
 
 _NODE = re.compile(r"(?<![\w/-])n\d+\b(?!/)")
 _HARMLESS = re.compile(
-    r"n\d+ leads|(?:n\d+ )+(?:is|are) drained|undrain n\d+|(?:leader script|ready|succeeded) on n\d+"
+    r"Leader: n\d+|n\d+ (?:leads|starts it|waits for)|(?:n\d+(?:,| and)? )+(?:is|are) drained|undrain n\d+"
+    r"|(?:been running|active|starting|ready|job ended) on n\d+"
 )
 """Words about a node that send nobody to look for a service there."""
 _LEFT_UP = re.compile(r"may still be up on (n\d+)")

@@ -35,7 +35,9 @@ def test_broken_links_are_named(bridge: Bridge) -> None:
     eventually("a leads", lambda: "a leads term" in said("leader", "--transfer", "a"), SOON_S)
     bridge.cut([hosts["b"]], [hosts["c"]])
     bridge.cut([outside], [hosts["a"]])
-    eventually("the followers are believed", lambda: "DEGRADED a leads, according to b c" in said("status"), SOON_S)
+    eventually(
+        "the followers are believed", lambda: "DEGRADED Leader: a, according to b and c" in said("status"), SOON_S
+    )
     for command in (("kv", "put", "k", "v"), ("member", "promote", "b")):
         assert "only followers, not their leader a at tcp://10.0.0.1:7101" in said(*command, "--timeout", "2")
     eventually("the link is named", lambda: "broken between b and c" in hosts["a"].zraft("status", *config), 60)

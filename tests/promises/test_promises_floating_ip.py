@@ -282,8 +282,8 @@ def test_notification_runs_as_its_user_and_the_addresses_stay(hosts):
     a.zraft("cluster", "up", "--detach")
     line = "as nobody in /usr: leader leader blue 10.0.0.100 fd00::100, 2"
     eventually("the notification", lambda: line in a.zraft("cluster", "logs"), SOON_S)
-    await_verdict(a, "OK", r"has run for [3-9]")
-    assert "floating IP: 10.0.0.100, fd00::100 on a" in a.zraft("status") and has(a) and has(a, V6)
+    await_verdict(a, "OK", r"has been running on a for [3-9]")
+    assert "Floating IP: 10.0.0.100, fd00::100 on a" in a.zraft("status") and has(a) and has(a, V6)
 
 
 def test_command_gets_one_sigterm_and_its_timeout(bridge):

@@ -47,13 +47,13 @@ def test_address_follows_the_primary_through_a_failover(bridge):
         start_patroni(b)
         eventually("b has the row", lambda: sql(c, "select x from t", b.address) == "42", WAIT_S)
         await_verdict(c, "OK")
-        assert "floating IP: 10.0.0.100 on a" in (status := c.zraft("status")) and "warning" not in status
+        assert "Floating IP: 10.0.0.100 on a" in (status := c.zraft("status")) and "warning" not in status
         a.power_off()
         began = time.monotonic()
         eventually("b takes writes", lambda: sql(c, "insert into t values (43) returning x") == "43", 2 * WAIT_S)
         figures("patroni", f"writes resume {time.monotonic() - began:.0f} s after a power-off")
         assert sql(c, "select min(x) from t") == "42" and record.arrivals()
-        await_verdict(c, "DEGRADED", "a does not answer")
+        await_verdict(c, "DEGRADED", "a is unreachable")
     finally:
         for host in (a, b):
             host.power_off()

@@ -76,7 +76,7 @@ def check_processes(cluster: Cluster, led: Led) -> None:
 def check_monitor(cluster: Cluster, led: Led) -> None:
     header, *lines = cluster.run("monitor", "--once", "--config", cluster.file).stdout.splitlines()
     rows, below = lines[: len(NODES)], lines[len(NODES) :]
-    assert any(line.startswith("store: ") for line in below)
+    assert any(line.startswith("Store: ") for line in below)
     assert header.split()[:4] == ["NODE", "ROLE", "TERM", "LEADER"]
     told = {cells[0]: (cells[1], int(cells[2])) for cells in map(str.split, rows)}
     assert told == roles(led)

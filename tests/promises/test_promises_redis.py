@@ -122,7 +122,7 @@ class Site:
         self.await_verdict("DEGRADED")
 
     def serves_nowhere(self) -> None:
-        self.await_verdict("FAILING", f"no node may run.* {self.replica.name}: its health check fails: exit code")
+        self.await_verdict("FAILING", f"No node can run.* {self.replica.name}: its health check fails: exit code")
         assert not has_address(self.a) and not has_address(self.b)
 
     def settle(self) -> None:
@@ -213,7 +213,7 @@ def no_free_connection(site: Site, primary: Machine, replica: Machine) -> None:
     commands = primary.start("env", "REDISCLI_AUTH=PASSWORD", "redis-cli", stdin=subprocess.PIPE)
     print("config set maxclients 1", file=commands.stdin, flush=True)
     eventually("the replica has the address", lambda: has_address(replica), WAIT_S)
-    site.await_verdict("FAILING", "follower script keeps failing")
+    site.await_verdict("FAILING", "follower hook keeps failing")
     commands.communicate("config set maxclients 1000\n")
 
 

@@ -14,7 +14,7 @@ OLD = Copy("n1", "release0", "pair0")
 NEW = Copy("n2", "release1", "pair0")
 
 
-def status(level="OK", text="n2 leads.", advice="", warning=None):
+def status(level="OK", text="Leader: n2.", advice="", warning=None):
     nodes = [{"node": "n1", "warnings": warning and [warning]}, {"node": "n2", "warnings": []}]
     return {"verdict": {"level": level, "text": text, "advice": advice}, "nodes": nodes}
 
@@ -51,7 +51,14 @@ def test_rule_accepts_a_copy_only_on_the_named_node(error, said) -> None:
         ("zraft: note: n1 restarted\nzraft: no leader", status()),
         ("zraft: cannot read logs/n1.log", status()),
         ("", status(advice="n1 gets no failback")),
-        ("", status("DEGRADED", "n1 leads.", "n1 is drained: zraft member undrain n1")),
+        (
+            "",
+            status(
+                "DEGRADED",
+                "Leader: n1.",
+                "The job has been running on n1 for 5 s.  n1 is drained. Run: zraft member undrain n1",
+            ),
+        ),
         ("", status("DEGRADED", warning="the disk is slow")),
     ],
 )

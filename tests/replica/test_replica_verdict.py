@@ -131,7 +131,7 @@ def harmed(seed: int) -> VirtualCluster:
 def promised(found: Verdict) -> int:
     """Return how many more nodes may fail according to the words of a verdict."""
     words = f"{found.text} {found.advice}".split()
-    return int(words[words.index("more") - 1]) if "more" in words else 0
+    return int(words[words.index("tolerates") + 1]) if "tolerates" in words else 0
 
 
 @pytest.mark.long
@@ -175,8 +175,8 @@ def test_hindered_voter_is_not_up_anywhere(
     cluster.run(NOTICED_MS)
     said, name = statuses(cluster), follower.id
     found, count = judge(said), voter_count(said)
-    assert (found.level, found.advice) == (Level.DEGRADED, f"{name} {why}: zraft status {name}")
-    assert found.text.endswith("2 of 3 nodes up: none may fail.")
+    assert (found.level, found.advice) == (Level.DEGRADED, f"{name} {why}. Run: zraft status {name}")
+    assert found.text.endswith("2 of 3 nodes up; one more failure loses quorum.")
     row = node_row(name, Seen(0, 0, None, False), Cluster(said, {}, [], (), count))
     assert (row.mark, row.about) == ("!", why)
     metrics = text_of(Reading(None, None, None, count)).decode().splitlines()
@@ -205,8 +205,8 @@ def test_stuck_majority_does_not_serve(cluster: VirtualCluster, leader: VirtualN
     write(cluster)
     cluster.run(NOTICED_MS)
     found = verdict(cluster)
-    assert found.lines()[0] == "NO LEADER  Nothing can be written.  1 of 3 nodes up, 2 are needed."
-    assert "gets no further" in found.advice and found.advice.endswith(LAST_RESORT)
+    assert found.lines()[0] == "NO LEADER  No quorum: 1 of 3 nodes up, 2 needed. Writes are unavailable."
+    assert "gets no further" in found.advice and found.advice.endswith(LAST_RESORT.capitalize())
     assert why_no_writes(cluster.status(leader)).count("gets no further") == 2
 
 
@@ -217,7 +217,7 @@ def test_voter_that_is_refilled_counts_once_it_gets_further(
     role = leader.replica.raft.role
     assert isinstance(role, Leader)
     role.reconfiguration.entries_lost(follower.id, 1)
-    assert verdict(cluster).text.endswith("2 of 3 nodes up: none may fail.")
+    assert verdict(cluster).text.endswith("2 of 3 nodes up; one more failure loses quorum.")
     cluster.run(400)
     assert verdict(cluster).level is Level.OK
 
@@ -242,7 +242,7 @@ def test_election_and_restart_raise_no_alarm(cluster: VirtualCluster, leader: Vi
         write(cluster)
         cluster.run(1_000)
     leader.start()
-    assert verdict(cluster).advice == f"{leader.id} has not reached the leader yet"
+    assert verdict(cluster).advice == f"{leader.id} has not reached the leader yet."
     cluster.until(lambda: leader.replica.raft.leader)
     for _ in range(50):
         cluster.run(5)

@@ -155,7 +155,7 @@ def test_recovery_by_mistake_stays_out_and_leaves_the_majority_alone(night: Reco
     night.wait()
     assert (night.out(), night.leading(), {*night.checker.leaders}) == ([mistaken], [leader], terms)
     found = night.verdict(*ALL)
-    assert found.level is Level.DEGRADED and found.text.startswith(f"{leader} leads") and "2 of 3" in found.text
+    assert found.level is Level.DEGRADED and found.text.startswith(f"Leader: {leader}") and "2 of 3" in found.text
     assert f"zraft member remove {mistaken}" in found.advice and "replace" not in found.advice
 
 

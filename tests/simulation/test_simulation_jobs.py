@@ -95,15 +95,15 @@ def test_node_with_the_address_takes_the_script_back():
     trial = started(has_address=True, without_address=("n2", "n3"))
     trial.expect_ok()
     trial.restart_leader()
-    assert trial.watch(8_000)[-1].lines()[0].startswith("OK  n1 leads")
+    assert trial.watch(8_000)[-1].lines()[0].startswith("OK  Leader: n1")
 
 
 def test_loss_of_the_only_node_with_a_script_is_failing():
     trial = started(without_script=("n2", "n3"))
-    assert "no other node has the leader script" in trial.watch(6_000)[-1].advice
+    assert "No other node has the job" in trial.watch(6_000)[-1].advice
     trial.simulation.nodes["n1"].stays_down = True
     trial.simulation.nodes["n1"].kill()
-    assert trial.watch(3_000)[-1][:2] == (Level.FAILING, "no node may run the leader script.")
+    assert trial.watch(3_000)[-1][:2] == (Level.FAILING, "No node can run the job.")
 
 
 @pytest.mark.parametrize("has_address", [False, True])
@@ -112,7 +112,9 @@ def test_service_that_exits_with_0_and_leaves_a_helper_is_started_again(has_addr
     trial = started(Version(crash_ms=6_000, exit_code=0, leaves_helper=True), has_address=has_address)
     verdict = trial.watch(22_000)[-1]
     assert len(trial.service.runs) == 4
-    assert "run the program in the foreground" in verdict.advice and "--on-success restart" not in verdict.advice
+    assert (
+        "run the program in the foreground" in verdict.advice.lower() and "--on-success restart" not in verdict.advice
+    )
 
 
 @pytest.mark.parametrize("has_address", [False, True])

@@ -22,7 +22,7 @@ def health(
 ) -> None:
     """Check that the node of this host works.
 
-    That does not depend on other nodes: one without a majority works, and so does one that waits for the bootstrap.
+    That does not depend on other nodes: one without quorum works, and so does one that waits for the bootstrap.
 
     Exit code 3: it does not work, or is not ready, within the timeout.
     """

@@ -2,7 +2,6 @@
 
 import os
 import sys
-from textwrap import wrap
 from typing import Annotated, Any
 
 import msgspec
@@ -11,6 +10,7 @@ import typer
 from zraft.cli.common import durations
 from zraft.cli.common.options import NUMBER_MAX, AsJson, ConfigFile
 from zraft.cli.common.statustext import Answers, block, job_of, newest_lease, table, warnings_of
+from zraft.cli.common.streams import print_wrapped
 from zraft.cli.common.target import chosen, find_config, unanswered
 from zraft.cli.common.usage import JobCommand, after_dashes
 from zraft.cli.supervised import processes as ask_supervisor
@@ -36,8 +36,6 @@ from zraft.wire.names import present
 
 app = typer.Typer(add_completion=False)
 
-COLUMNS = 80
-"""Most terminals have as many."""
 _LOG_DEFAULT = 10
 _KEYS = (
     *("node", "endpoint", "role", "term", "leader", "voted_for", "commit_index", "last_applied", "last_index"),
@@ -82,9 +80,11 @@ def status(
     ] = None,
     config_file: ConfigFile = None,
     json: AsJson = False,
-    wide: Annotated[bool, typer.Option("--wide", help="Add endpoints, votes and process ids.")] = False,
+    wide: Annotated[
+        bool, typer.Option("--wide", help="Add endpoints, votes, process ids and the script lease.")
+    ] = False,
     check: Annotated[bool, typer.Option("--check", help="Exit with 3 unless exactly one leader serves.")] = False,
-    strict: Annotated[bool, typer.Option("--strict", help="Exit with 1 unless the verdict is OK.")] = False,
+    strict: Annotated[bool, typer.Option("--strict", help="Exit with 1 unless the status is OK.")] = False,
     watches: Annotated[bool, typer.Option("--watch", help="Report each change until Ctrl-C.")] = False,
     log: Annotated[
         int | None,
@@ -96,17 +96,17 @@ def status(
             "--timeout",
             metavar="SECONDS",
             parser=durations.seconds(least=0.001),
-            help="How long to wait for a silent node.",
+            help="How long to wait for each node to answer.",
         ),
     ] = 2.0,
 ) -> None:
     """Show the health of the cluster and of each node.
 
-    The first lines say who leads, how many nodes may still fail, and what to do.
+    The first lines say who leads, how many failures the cluster tolerates, how the job is, and what to do.
 
     Exit code 3: no node answers. With --strict and without --check, that is 1 too.
 
-    --watch prints a line at its start, and whenever the verdict's level, the job's node, or the set of nodes that are
+    --watch prints a line at its start, and whenever the health level, the job's node, or the set of nodes that are
     down or unfit changes. It goes on when no node answers. CMD runs for each line, with ZRAFT_VERDICT, ZRAFT_MESSAGE
     and ZRAFT_JOB_NODE in its environment. If CMD fails or takes more than 20 s, it is tried again with the newest
     message.
@@ -138,8 +138,7 @@ def status(
     if json:
         print(as_json(config, answers, with_log=node is not None and log is not None, verdict=verdict))
     elif node is None and verdict is not None:
-        colour = wants_colour(sys.stdout.fileno(), os.environ)
-        print("\n".join([*_verdict_lines(verdict), *table(config, answers, colour=colour, wide=wide)]))
+        print_cluster(config, answers, verdict, wide=wide)
     elif node is not None and (answer := answers[node]) is not None:
         print("\n".join(block(answer)))
     if not any(answers.values()):
@@ -148,7 +147,19 @@ def status(
         why = verdict.level if verdict.level is Level.SPLIT_BRAIN else "no leader serves"
         raise Unavailable(f"{why}: {verdict.text}")
     if strict and verdict is not None and verdict.level is not Level.OK:
-        raise ZraftError(f"the verdict is {verdict.level}")
+        raise ZraftError(f"the status is {verdict.level}")
+
+
+def print_cluster(config: Config, answers: Answers, verdict: Verdict, *, wide: bool) -> None:
+    """Print the verdict and the table. On a terminal, the sentences are wrapped at words."""
+    colour = wants_colour(sys.stdout.fileno(), os.environ)
+    for line in verdict.lines():
+        print_wrapped(one_line(line))
+    for line in table(config, answers, colour=colour, wide=wide, verdict=verdict):
+        if line.startswith("warning: "):
+            print_wrapped(line)
+        else:
+            print(line)
 
 
 def _named_node(node: str | None, rest: list[str]) -> str | None:
@@ -159,15 +170,6 @@ def _named_node(node: str | None, rest: list[str]) -> str | None:
     return words[0] if words else None
 
 
-def _verdict_lines(verdict: Verdict) -> list[str]:
-    """Return the verdict in lines that fit a terminal of 80 columns."""
-    return [part for line in verdict.lines() for part in _wrapped(one_line(line))]
-
-
-def _wrapped(line: str) -> list[str]:
-    return [line] if len(line) <= COLUMNS else wrap(line, COLUMNS, subsequent_indent="    ")
-
-
 def _silent(config: Config, node: str | None) -> Unavailable:
     """Return the error for a cluster or a node that does not answer; the supervisor may know why."""
     if node is not None:
@@ -175,8 +177,8 @@ def _silent(config: Config, node: str | None) -> Unavailable:
         if process is not None and process.state != "running":
             do = "resume" if process.state == "paused" else "start"
             return Unavailable(
-                f"{node} is {process.state}{f' ({process.reason})' if process.reason else ''}:"
-                f" zraft cluster {do} {node}"
+                f"{node} is {process.state}{f' ({process.reason})' if process.reason else ''}."
+                f" Run: zraft cluster {do} {node}"
             )
     return unanswered(config, node)
 

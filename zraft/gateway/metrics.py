@@ -26,7 +26,7 @@ from zraft.gateway.backend import FRESH_S, Backend, Statuses
 from zraft.gateway.shared import Shared
 from zraft.gateway.tls import Tls
 from zraft.job.state.jobstate import Cause, Severity, job_among
-from zraft.job.state.jobwords import explain
+from zraft.job.state.metric_reasons import reason_of
 from zraft.job.state.standbys import conditions_of, troubles_of
 from zraft.raft.types import Role
 from zraft.wire.comparison import Difference
@@ -79,7 +79,7 @@ _STATUS_GAUGES: list[Value[Status]] = [
     ("zraft_term", "The current Raft term.", lambda seen: seen.term),
     (
         "zraft_leader_script_failed",
-        "Whether the newest run of the leader script at this node has failed.",
+        "Whether the newest run of the job on this node failed.",
         lambda seen: seen.script is not None and seen.script.state == RunState.FAILED,
     ),
 ]
@@ -179,21 +179,21 @@ def _from_voters(count: VoterCount) -> Iterator[Metric]:
         up.add_metric([name], name in count.up)
     yield up
     yield GaugeMetricFamily(
-        "zraft_voters_spare", "How many more voters may fail; below 0 without a majority.", count.spare
+        "zraft_voters_spare", "How many voter failures the cluster tolerates; below 0 without quorum.", count.spare
     )
 
 
 def _from_service(count: VoterCount) -> Iterator[Metric]:
     job = job_among(count)
-    failure = explain(job) if job.severity is Severity.FAILING else None
-    text = "FAILING: whether the leader script, its check, its address or a cleanup fails, or no node may run it."
+    failure = reason_of(job) if job.severity is Severity.FAILING else ""
+    text = "FAILING: whether the job, its check, its address or a cleanup fails, or no node can run it."
     failing = GaugeMetricFamily("zraft_service_failing", text, labels=["reason"])
-    failing.add_metric([failure.text if failure else ""], bool(failure))
+    failing.add_metric([failure], bool(failure))
     # The lack of a leader and a stop have metrics and alerts of their own.
-    doubt = None if failure or job.cause in (Cause.NO_LEADER, Cause.STOPPED) else explain(job)
-    text = "DEGRADED: whether the leader script is not ready in time, or lacks an address, processes or a standby."
+    doubt = "" if failure or job.cause in (Cause.NO_LEADER, Cause.STOPPED) else reason_of(job)
+    text = "DEGRADED: whether the job is not ready in time, or lacks an address, processes or a standby."
     degraded = GaugeMetricFamily("zraft_service_degraded", text, labels=["reason"])
-    degraded.add_metric([doubt.text if doubt else ""], bool(doubt))
+    degraded.add_metric([doubt], bool(doubt))
     text = "Whether a fault keeps each voter from serving. Neither priority 0 nor a drained voter is unfit."
     unfit = GaugeMetricFamily("zraft_voter_unfit", text, labels=["voter", "reason"])
     drained = GaugeMetricFamily("zraft_voter_drained", "Whether each voter is drained.", labels=["voter"])

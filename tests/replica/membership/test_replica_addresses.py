@@ -29,7 +29,7 @@ def test_standby_without_a_link_is_no_last_resort():
     service["n1"].kill()
     service.run(30_000)
     assert not service.holders()
-    service.says(Level.FAILING, "no node may run")
+    service.says(Level.FAILING, "No node can run")
 
 
 def test_return_of_the_link_ends_the_pause_of_the_script():
@@ -61,7 +61,7 @@ def test_check_that_passes_on_one_host_leaves_the_verdict_ok():
 @pytest.mark.parametrize(
     ("on_leader", "level", "text"),
     [
-        (FloatingIpView("10.0.0.9", is_here=True), Level.OK, "has run for"),
+        (FloatingIpView("10.0.0.9", is_here=True), Level.OK, "has been running"),
         (FloatingIpView("10.0.0.9"), Level.FAILING, "but 10.0.0.9 is not there"),
         (FloatingIpView("10.0.0.9", is_here=True, is_contested=True), Level.FAILING, "another host answers"),
         (FloatingIpView("10.0.0.8", is_here=True), Level.DEGRADED, "differ (n1: 10.0.0.8; n2: 10.0.0.9); give"),
@@ -82,7 +82,7 @@ def test_leader_with_the_address_but_without_its_service_is_degraded():
     }
     for has_service, level, text in (
         ("n1", Level.DEGRADED, "n1: 10.0.0.9 with a script; n2: 10.0.0.9)"),
-        ("n2", Level.DEGRADED, "script of n2 runs nowhere"),
+        ("n2", Level.DEGRADED, "It is configured on n2"),
     ):
         verdict = judge(statuses | {has_service: replace(statuses[has_service], has_service=True)})
         assert verdict.level is level and text in verdict.advice

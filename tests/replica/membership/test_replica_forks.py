@@ -45,7 +45,7 @@ def test_emptied_node_that_hears_a_leader_advises_no_recovery():
     empty = cluster.nodes["n2"]
     empty.hear("n1", Heartbeat(term=5, round=1, commit_index=0))
     cluster.run(10)
-    assert judge({"n2": empty.replica.status()}).advice.endswith("run zraft status on the host of n1")
+    assert judge({"n2": empty.replica.status()}).advice.endswith("Try zraft status on the host of n1.")
     cluster.run(10_000)
     assert "hears" not in judge({"n2": empty.replica.status()}).advice
 

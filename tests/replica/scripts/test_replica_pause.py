@@ -72,7 +72,7 @@ def assert_job_never_moved(service: Service) -> None:
 def test_check_that_fails_in_a_pause_is_reported_and_moves_nothing(is_required: bool) -> None:
     """A health manager failed a paused machine over (a10networks/a10-octavia#521)."""
     service = broken_in_a_pause(is_required=is_required)
-    service.says(Level.FAILING, "the health check fails on the leader n1")
+    service.says(Level.FAILING, "The health check fails on the leader n1")
     service["n1"].set_check()
     set_paused(service, is_paused=False)
     assert_job_never_moved(service)

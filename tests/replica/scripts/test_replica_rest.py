@@ -51,7 +51,7 @@ def test_time_alone_brings_no_failback_after_a_failed_script():
     service = on_probation()
     service.run(400_000)
     assert starts(service) == 2
-    service.says(Level.OK, "n1 gets no failback: its leader script has failed")
+    service.says(Level.OK, "n1 gets no failback: its leader hook failed")
     assert service.status(service["n1"]).condition.is_pending, "a leader of version 0.13 knows only this"
 
 
@@ -251,7 +251,7 @@ def test_drain_moves_the_script_to_the_node_that_has_one_and_it_stays(priority):
     service.served_by("n3")
     service.run(20_000)
     assert not runs(service["n2"], "leader") and starts(service) == 2
-    assert "n2 has no leader script" in failback_warning(service.statuses(), "n2")
+    assert "n2 has no job" in failback_warning(service.statuses(), "n2")
     assert not failback_warning(service.statuses(), "n3")
     before = len(runs(service["n3"], "leader"))
     transfer(service, "n2")

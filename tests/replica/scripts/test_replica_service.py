@@ -74,7 +74,7 @@ def test_unfit_node_is_the_last_resort_and_gives_way_to_a_fit_one():
     service = Service(1, 1, 0, checks={"n1": FAILS, "n2": FAILS})
     (first,) = service.until(service.holders, within_ms=3_000)
     service.run(5_000)
-    service.says(Level.FAILING, f"the health check fails on the leader {first}")
+    service.says(Level.FAILING, f"The health check fails on the leader {first}")
     other = "n1" if first == "n2" else "n2"
     assert not runs(service[other], "leader")
     service[other].set_check()
@@ -91,7 +91,7 @@ def test_required_check_bars_the_script_but_not_the_store():
     service.run(70_000)
     service.open_session(service.led())
     assert "n2" not in service.named()
-    service.says(Level.FAILING, "no node may run the leader script.     n2: its health check fails")
+    service.says(Level.FAILING, "No node can run the job.     n2: its health check fails")
     service["n2"].set_check()
     service.served_by("n2")
 
@@ -124,7 +124,7 @@ def test_failed_leader_changed_is_repeated_with_a_backoff_and_when_the_check_rec
     service.boot("n2", failing=("leader_changed",))
     service.run(10_000)
     assert service.variables("n2", "leader_changed", "LEADER") == ["n1"] * 6  # After 0.25, 0.5, 1, 2 and 4 s.
-    service.says(Level.DEGRADED, "n2 is unfit: its leader_changed script has failed")
+    service.says(Level.DEGRADED, "n2 is unfit: its leader_changed hook failed")
     service["n2"].guard.failing = ()
     service["n2"].set_check(recoveries=1)
     service.run(200)
@@ -152,7 +152,7 @@ def test_daemon_that_does_not_come_up_is_tried_on_each_node():
         tried += service.holders()
         service[tried[-1]].set_check(is_unproven=True)
         service.run(300)
-        service.says(Level.FAILING, f"has failed on {tried[-2]}, and has not passed on the new leader {tried[-1]}")
+        service.says(Level.FAILING, f"check failed on {tried[-2]}, and has not passed on the new leader {tried[-1]}")
     assert sorted(tried) == service.ids
     service[tried[-1]].set_check()
     service.says(Level.OK)
@@ -306,10 +306,10 @@ def test_holder_that_stops_in_a_pause_is_failing():
     service.says(Level.DEGRADED, "paused")
     service["n1"].kill()
     service.run(3_000)
-    service.says(Level.FAILING, "n1, which had the leader script, does not answer")
+    service.says(Level.FAILING, "its node n1 is unreachable")
     service.boot("n1")
     service.run(5_000)
-    service.says(Level.FAILING, "has stopped on n1")
+    service.says(Level.FAILING, "job stopped on n1")
 
 
 # -- displays ----------------------------------------------------------------------------------------------------------

@@ -6,7 +6,9 @@ import msgspec
 
 from zraft.cli.common.terminal import Line, duration, grid, text_or_dash
 from zraft.client.observe import drift
+from zraft.client.observe.findings import Verdict
 from zraft.client.observe.roles import role_word
+from zraft.client.observe.verdict import BY_INJECTION
 from zraft.client.transport.status import (
     StoreUse,
     is_removed,
@@ -18,6 +20,7 @@ from zraft.discovery.hostnames import hosts_of, with_hosts
 from zraft.hooks.checking import hostlossline
 from zraft.job.state import addresses
 from zraft.job.state.commandwords import command_text
+from zraft.job.state.sentences import capitalized
 from zraft.job.state.standbys import conditions_of, priorities_differ
 from zraft.raft.policy import Rank
 from zraft.text import one_line
@@ -27,6 +30,7 @@ from zraft.wire.requests import Status, lost_data_warning
 from zraft.wire.scriptlease import LeaseView, ScriptRun
 from zraft.wire.sides import main_side, split_brain
 from zraft.wire.votercount import STAYS_OUT
+from zraft.wording import for_display
 
 _HEADERS = (
     "NODE",
@@ -46,12 +50,22 @@ _HEADERS = (
 _WIDE = ("ENDPOINT", "VOTED", "PID")
 """Columns that only --wide shows. Without them, the table fits 80 columns."""
 _PLAIN = "none"
+_INJECTED_PARTITION = "fault: cut off from "
+_QUOTING = ("its health check has printed: ", "runs with ", " differs ", "its file is invalid")
+"""Parts of the warnings that quote what a user has written."""
 
 Answers = Mapping[str, Status | None]
 
 
-def table(config: Config, answers: Answers, *, colour: bool, wide: bool = True) -> list[str]:
-    """Return the table of all nodes, followed by the size of the store, the script lease and the warnings."""
+def table(
+    config: Config, answers: Answers, *, colour: bool, wide: bool = True, verdict: Verdict | None = None
+) -> list[str]:
+    """Return the table of all nodes, followed by the size of the store, the job and the warnings.
+
+    Below a `verdict`, only the wide form has the script lease, and repeats an injected partition for each node.
+    """
+    is_brief = verdict is not None and not wide
+    knows_partition = is_brief and verdict is not None and BY_INJECTION in verdict.advice
     is_split = bool(split_brain(answers))
     whole = {
         name: _with_removal(answer, [answer] if is_split else answers.values()) for name, answer in answers.items()
@@ -59,17 +73,21 @@ def table(config: Config, answers: Answers, *, colour: bool, wide: bool = True) 
     hosts = hosts_of(answers.values())
     rows = [_line(name, present(config.node(name).client), answer, hosts.get(name)) for name, answer in whole.items()]
     warned = {name: warnings_of(answer, answers) for name, answer in answers.items() if answer is not None}
-    warnings = [f"{names}: {one_line(text)}" for text, names in drift.by_text(warned).items()]
+    warnings = [
+        f"{names}: {one_line(_displayed(text))}"
+        for text, names in drift.by_text(warned).items()
+        if not (knows_partition and text.startswith(_INJECTED_PARTITION))
+    ]
     lease = newest_lease(answers)
     scripts = _fitness_lines(conditions_of(answers.values())) + [*map(one_line, addresses.describe(answers.values()))]
     for each in filter(None, answers.values()):
         command, pid = job_of(each)
         if command and (pid or each.role == "leader"):
-            scripts.append(f"leader script: {command}" + (f" (pid {pid} on {each.node})" if pid else ""))
+            scripts.append(f"Job:   {command}" + (f" (pid {pid} on {each.node})" if pid else ""))
     for each in filter(None, answers.values()):
         if each.script and each.script.restarts and each.condition and each.condition.is_holder:
-            scripts.append(f"leader script on {each.node}: {_restarts_text(each.script)}")
-    scripts += [] if lease is None else lease_lines(lease, answers)
+            scripts.append(f"Job on {each.node}: {_restarts_text(each.script)}")
+    scripts += [] if lease is None or is_brief else lease_lines(lease, answers)
     with_script = [each for each in answers.values() if each is not None and each.host_loss is not None]
     likely_holder = max(with_script, key=lambda each: each.role == "leader", default=None)
     if likely_holder and (loss := likely_holder.host_loss) and hostlossline.is_worth_a_line(config):
@@ -78,13 +96,18 @@ def table(config: Config, answers: Answers, *, colour: bool, wide: bool = True) 
     places = [place for place, header in enumerate(_HEADERS) if header not in left_out]
     shown = [Line(tuple(row.cells[place] for place in places), row.style) for row in rows]
     headers = [_HEADERS[place] for place in places]
-    store = [f"store: {use}"] if (use := StoreUse.of(answers.values())) else []
+    store = [f"Store: {use}"] if (use := StoreUse.of(answers.values())) else []
     return [
         *grid(headers, shown, colour=colour),
         *store,
         *_secret_lines(answers),
-        *(with_hosts(line, hosts) for line in (*scripts, *(f"warning: {warning}" for warning in warnings))),
+        *(with_hosts(capitalized(line), hosts) for line in scripts),
+        *(with_hosts(f"warning: {warning}", hosts) for warning in warnings),
     ]
+
+
+def _displayed(warning: str) -> str:
+    return warning if any(part in warning for part in _QUOTING) else for_display(warning)
 
 
 def job_of(status: Status | None) -> tuple[str | None, int | None]:
@@ -98,8 +121,8 @@ def _fitness_lines(conditions: Mapping[str, Condition]) -> list[str]:
     """Return the priorities if they differ, and the drained nodes. The verdict and the warnings name unfit nodes."""
     priorities = ", ".join(f"{name} {each.priority}" for name, each in conditions.items())
     drained = " ".join(name for name, each in conditions.items() if each.is_drained)
-    lines = [f"priority: {priorities}"] if priorities_differ(conditions) else []
-    return lines + ([f"drained: {drained}"] if drained else [])
+    lines = [f"Priority: {priorities}"] if priorities_differ(conditions) else []
+    return lines + ([f"Drained: {drained}"] if drained else [])
 
 
 def warnings_of(status: Status, answers: Answers) -> list[str]:
@@ -120,8 +143,8 @@ def _secret_lines(answers: Answers) -> list[str]:
         if answer is not None:
             nodes.setdefault(_secrets_text(answer), []).append(name)
     if len(nodes) == 1:
-        return [f"secret: {text}" for text in nodes if text != _PLAIN]
-    return [f"secret of {' '.join(names)}: {text}" for text, names in nodes.items()]
+        return [f"Secret: {text}" for text in nodes if text != _PLAIN]
+    return [f"Secret of {' '.join(names)}: {text}" for text, names in nodes.items()]
 
 
 def _secrets_text(status: Status) -> str:
@@ -151,11 +174,11 @@ def lease_lines(lease: LeaseView, answers: Answers) -> list[str]:
     if lease.node is not None and (lease.paused or _may_have_script(answers)):
         state = "held" if lease.held else "last held"
         since = duration(lease.since_ms / 1_000)
-        lines.append(f"script lease: {state} by {lease.node}, acquired in term {lease.term}, {since} ago")
+        lines.append(f"Script lease: {state} by {lease.node}, acquired in term {lease.term}, {since} ago")
     if lease.paused:
-        lines.append("script lease: scripts are paused and do not follow the leader; zraft hooks resume ends that")
+        lines.append("Script lease: hooks are paused and do not follow the leader. Run: zraft hooks resume")
     elif lease.waits_for and lease.stop is None:
-        lines.append(f"script lease: the leader waits for {lease.waits_for}")
+        lines.append(f"Script lease: the leader waits for {for_display(lease.waits_for)}")
     return [one_line(line) for line in lines]
 
 
@@ -192,7 +215,7 @@ def block(status: Status) -> list[str]:
     if status.secrets:
         facts["secret"] = _secrets_text(status)
     if status.script is not None:
-        facts["leader script"] = _run_text(status.script)
+        facts["job"] = _run_text(status.script)
     command, pid = job_of(status)
     facts |= {"command": command + (f" (pid {pid})" if pid else "")} if command else {}
     if status.floating_ips:
@@ -202,10 +225,10 @@ def block(status: Status) -> list[str]:
     if status.condition is not None and status.condition.priority != 1:
         facts["priority"] = str(status.condition.priority)
     if status.condition is not None and (rank := rank_of(status.condition)) is not Rank.FIT:
-        facts["fitness"] = f"{rank_word(rank)}: {why_not_fit(status.condition)}"
+        facts["fitness"] = f"{rank_word(rank)}: {for_display(why_not_fit(status.condition))}"
     width = max(map(len, facts))
     lines = [f"{status.node} {status.endpoint}", *(f"  {name:<{width}}  {value}" for name, value in facts.items())]
-    lines += [f"  warning: {warning}" for warning in status.warnings]
+    lines += [f"  warning: {_displayed(warning)}" for warning in status.warnings]
     if status.log:
         lines.append("  log, newest first (* committed and applied)")
     size = max((len(f"{entry.index}@{entry.term}") for entry in status.log), default=0)
@@ -221,8 +244,8 @@ def _restarts_text(run: ScriptRun) -> str:
 
 def _run_text(run: ScriptRun) -> str:
     """Return what became of the newest run of the leader script at a node."""
-    state = run.state if run.state == "runs" else f"{run.state}, {run.ending}"
-    state += f", not ready: {run.why_not_ready}" if run.why_not_ready not in ("", run.ending) else ""
+    state = "running" if run.state == "runs" else f"{run.state}, {for_display(run.ending)}"
+    state += f", not ready: {for_display(run.why_not_ready)}" if run.why_not_ready not in ("", run.ending) else ""
     state += f", {_restarts_text(run)}" if run.restarts else ""
     output = f": {run.output}" if run.output else ""
     return f"{state} (term {run.term}, {duration(run.ago_ms / 1_000)} ago){output}"

@@ -2,6 +2,7 @@
 
 import io
 import os
+import re
 import select
 import sys
 from contextlib import suppress
@@ -16,6 +17,10 @@ reader_wait_s: float | None = None
 wraps_messages = False
 """Whether notes and errors are wrapped at words on a terminal."""
 _COLUMNS_MIN = 40
+_COMMAND = r"\bRun: .*|(?:(?<=[:;] )|(?<=\b(?:or|is) )|(?<=\b(?:[Rr]un|see) ))zraft [a-z].*?(?=[:;,.] |$)"
+"""A command to copy: all that follows ``Run:``, or one of zraft that a text introduces, to the end of its clause."""
+_GLUE = "\0"
+"""Stands for a space at which no line may end."""
 
 
 class Messages(io.TextIOWrapper):
@@ -76,11 +81,13 @@ def _message(text: str) -> str:
 
 
 def _wrapped(text: str, stream: TextIO) -> str:
-    """Return a text in lines that fit a terminal. A path or a flag stays whole, and a file gets the text as it is."""
+    """Return a text in lines that fit a terminal. A command, path or flag stays whole; a file gets it unchanged."""
     columns = os.get_terminal_size(stream.fileno()).columns if stream.isatty() else 0
     if columns < _COLUMNS_MIN or len(text) <= columns:
         return text
     from textwrap import fill  # noqa: PLC0415 - commands start faster without it
 
     indent = " " * (len(text) - len(text.lstrip(" ")) + 2)
-    return fill(text, columns, subsequent_indent=indent, break_long_words=False, break_on_hyphens=False)
+    glued = re.sub(_COMMAND, lambda command: command[0].replace(" ", _GLUE), text)
+    lines = fill(glued, columns, subsequent_indent=indent, break_long_words=False, break_on_hyphens=False)
+    return lines.replace(_GLUE, " ")

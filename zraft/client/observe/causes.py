@@ -43,7 +43,7 @@ def connected_spare(nodes: VoterCount) -> int:
 def about_links(nodes: VoterCount) -> str:
     """Return the broken links, with advice; empty if there is none."""
     links = ", ".join(f"between {one} and {other}" for one, other in broken_links(nodes))
-    return links and f"the link is broken {links}: check the network and firewalls"
+    return links and f"The link is broken {links}. Check the network and firewalls."
 
 
 def about_slow_nodes(nodes: VoterCount) -> str:

@@ -111,8 +111,7 @@ def disagreements(answers: Answers) -> Iterator[str]:
     if len({*cleans.values()}) > 1:
         lacking = " ".join(name for name in cleans if not cleans[name])
         yield (
-            f"hooks.follower is missing on {lacking}, so nothing undoes the leader script there; "
-            "set it as on the others"
+            f"hooks.follower is missing on {lacking}, so nothing undoes the leader hook there; set it as on the others"
         )
 
 

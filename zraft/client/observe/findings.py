@@ -4,6 +4,7 @@ from collections.abc import Iterable
 from enum import Enum, StrEnum, auto
 from typing import NamedTuple
 
+from zraft.job.state.sentences import joined, statements
 from zraft.wire import splitbrain
 
 
@@ -42,8 +43,8 @@ class Verdict(NamedTuple):
         return self.level not in (Level.NO_LEADER, Level.SPLIT_BRAIN)
 
     def lines(self) -> list[str]:
-        """Format the verdict for display: a line with level and text, and a second line if there is advice."""
-        return [f"{self.level}  {self.text}", *([f"    {self.advice}"] if self.advice else [])]
+        """Format the verdict for display: a line with level and text, and a line for each statement of the advice."""
+        return [f"{self.level}  {self.text}", *(f"    {each}" for each in statements(self.advice))]
 
 
 class Kind(Enum):
@@ -61,6 +62,10 @@ class Kind(Enum):
     UNFIT = auto()
     JOB_FAULT = auto()
     """A fault of the job that is not the verdict's headline."""
+    JOB_STATE = auto()
+    """What a job without a fault does."""
+    TOLERANCE = auto()
+    """How many failures the cluster tolerates, if the headline does not say it."""
     NETWORK_CUT = auto()
     UNHEALTHY = auto()
     DIFFERENCE = auto()
@@ -79,9 +84,11 @@ class Kind(Enum):
 class Shown(Enum):
     """When the advice of a finding is part of the verdict."""
 
+    FIRST = auto()
+    """Always, and before all other advice."""
     ALWAYS = auto()
     AS_ROOT_CAUSE = auto()
-    """Before all other advice, if it is the first root cause in the table."""
+    """Before the advice on the cluster, if it is the first root cause in the table."""
     AS_SYMPTOM = auto()
     """Unless there is a root cause, which would make this advice misleading."""
     AS_ONLY_NEWS = auto()
@@ -89,16 +96,18 @@ class Shown(Enum):
 
 
 PRECEDENCE = {
+    Kind.JOB_FAULT: Shown.FIRST,
+    Kind.JOB_STATE: Shown.FIRST,
     Kind.NO_LEADER: Shown.AS_SYMPTOM,
     Kind.UNSEEN_NODES: Shown.AS_SYMPTOM,
     Kind.SERVES: Shown.ALWAYS,
     Kind.JOB_FAILS: Shown.ALWAYS,
     Kind.PAUSED: Shown.ALWAYS,
+    Kind.TOLERANCE: Shown.ALWAYS,
     Kind.DOWN: Shown.AS_SYMPTOM,
     Kind.STALLED: Shown.AS_SYMPTOM,
     Kind.BROKEN_LINKS: Shown.AS_SYMPTOM,
     Kind.UNFIT: Shown.ALWAYS,
-    Kind.JOB_FAULT: Shown.ALWAYS,
     Kind.NETWORK_CUT: Shown.AS_SYMPTOM,
     Kind.UNHEALTHY: Shown.AS_ONLY_NEWS,
     Kind.DIFFERENCE: Shown.ALWAYS,
@@ -128,10 +137,11 @@ def verdict_of(findings: Iterable[Finding]) -> Verdict:
     """Return the worst level of the findings, all their texts, and the advice that `PRECEDENCE` shows."""
     ordered = sorted(findings, key=lambda finding: list(PRECEDENCE).index(finding.kind))
     root_causes = [finding for finding in ordered if PRECEDENCE[finding.kind] is Shown.AS_ROOT_CAUSE]
-    advised = root_causes[:1]
+    advised = [finding for finding in ordered if PRECEDENCE[finding.kind] is Shown.FIRST] + root_causes[:1]
     level = Level.OK
     for finding in ordered:
         is_shown = {
+            Shown.FIRST: False,
             Shown.ALWAYS: True,
             Shown.AS_ROOT_CAUSE: False,
             Shown.AS_SYMPTOM: not root_causes,
@@ -140,5 +150,5 @@ def verdict_of(findings: Iterable[Finding]) -> Verdict:
         if is_shown[PRECEDENCE[finding.kind]]:
             advised.append(finding)
         level = max(level, finding.level, key=list(Level).index)
-    text = "  ".join(finding.text for finding in ordered if finding.text)
-    return Verdict(level, text, "; ".join(finding.advice for finding in advised if finding.advice))
+    text = " ".join(finding.text for finding in ordered if finding.text)
+    return Verdict(level, text, joined(*(finding.advice for finding in advised)))

@@ -5,7 +5,9 @@ from collections.abc import Callable, Sequence
 from zraft.client.job.jobhistory import Ending, JobRun, why_ended
 from zraft.client.observe.findings import Level
 from zraft.client.observe.notices import Sight, Stage
+from zraft.client.observe.verdict import JOB_IS_UP
 from zraft.discovery.hostnames import with_hosts
+from zraft.job.state.sentences import joined, statements
 from zraft.text import one_line
 
 
@@ -31,7 +33,8 @@ class Messages:
         if self._last_level is not Level.OK:  # The verdict may speak only of the earlier fault.
             parts.append(_faulty_nodes(sight))
         self._last_level = verdict.level
-        return one_line("  ".join(filter(None, (*parts, verdict.text, verdict.advice))))
+        news = [each for each in statements(verdict.advice) if sight.node is None or not each.startswith(JOB_IS_UP)]
+        return one_line("  ".join(filter(None, (*parts, verdict.text, joined(*news)))))
 
     def _why_moved(self, sight: Sight) -> str:
         before = self._before

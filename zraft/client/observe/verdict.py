@@ -1,4 +1,4 @@
-"""Summarizes a cluster's health in one or two sentences: who leads, how many nodes may still fail, and what to do.
+"""Summarizes a cluster's health in one or two sentences: who leads, how many failures it tolerates, and what to do.
 
 Every display of the cluster's health calls `judge`. That is a pure function of the nodes' statuses, and of the
 supervisor's view of their processes. The rules here yield findings, and the table in `findings` says which comes first.
@@ -14,7 +14,8 @@ from zraft.client.transport.status import differences, elected, is_removed
 from zraft.discovery.hostnames import hosts_of, telling, with_hosts
 from zraft.job.state import addresses
 from zraft.job.state.jobstate import JobState, Phase, Severity, job_among
-from zraft.job.state.jobwords import explain, joined
+from zraft.job.state.jobwords import explain, handover
+from zraft.job.state.sentences import are, capitalized, joined, listed, sentence, statements
 from zraft.job.state.standbys import held_back, unfit_nodes
 from zraft.raft.types import NodeId
 from zraft.text import spoken
@@ -24,8 +25,12 @@ from zraft.wire.scriptlease import RunState
 from zraft.wire.sides import side_of, split_brain
 from zraft.wire.votercount import ARRIVING, CUT_OFF, VoterCount, voter_count
 from zraft.wire.voters import Voters
+from zraft.wording import for_display
 
 _DIRECTORIES = re.compile(r"(?<![\w/])/(?:[^\s/:;]+/)+")
+BY_INJECTION = "by fault injection. Run: zraft cluster heal"
+JOB_IS_UP = ("The job has been running on ", "The job is active on ")
+"""How the statements begin that say only where the job works."""
 
 
 class ProcessState(NamedTuple):
@@ -73,50 +78,55 @@ def judge(
     findings.append(Finding(Kind.SLOW, Level.OK, advice=about_slow_nodes(nodes)))
     verdict = verdict_of(findings)
     hosts = hosts_of(statuses.values())
-    return Verdict(verdict.level, with_hosts(verdict.text, hosts), with_hosts(verdict.advice, hosts))
+    advice = joined(*(with_hosts(each, hosts) for each in statements(verdict.advice)))
+    return Verdict(verdict.level, with_hosts(verdict.text, hosts), advice)
 
 
 def _with_leader(job: JobState, processes: Processes, leader: Status, before: NodeId | None) -> Iterator[Finding]:
     nodes = job.facts.nodes
-    who = f"{leader.node} leads{_for(leader.role_s)}{f' ({before} before)' if before else ''}."
+    who = _who_leads(leader, before)
+    tolerance = Finding(Kind.TOLERANCE, Level.OK, advice=f"Quorum is intact; {_tolerance(nodes)}.")
     if job.severity is Severity.FAILING and (words := explain(job)):
-        yield Finding(Kind.JOB_FAILS, Level.FAILING, words.text + words.details, words.advice)
-        if nodes.down and not words.names_silent_nodes:
-            yield Finding(Kind.DOWN, Level.DEGRADED, f"{_about_down(nodes, processes)}.")
+        yield Finding(Kind.JOB_FAILS, Level.FAILING, sentence(words.text) + words.details, words.advice)
+        yield tolerance
+        if not words.names_silent_nodes:
+            yield from _degraded_by(Kind.DOWN, _about_down(nodes, processes))
     elif job.is_paused:
-        text = f"{who}  Scripts are paused: there is no failover."
-        yield Finding(Kind.PAUSED, Level.DEGRADED, text, "to let them follow the leader: zraft hooks resume")
+        text = f"{who} Hooks are paused, so there is no failover."
+        yield Finding(Kind.PAUSED, Level.DEGRADED, text, "Run: zraft hooks resume")
+        yield Finding(Kind.JOB_STATE, Level.OK, advice=_script(job))
+        yield from _degraded_by(Kind.DOWN, _about_down(nodes, processes))
     else:
         yield from _serving(nodes, processes, leader, who)
         if job.phase is not Phase.STOPPED:  # Many checks fail without the job. The warnings of the nodes name them.
             yield from _degraded_by(Kind.UNFIT, unfit_nodes(nodes, leader))
         yield from _job_fault(job)
+        if job.fault is None:
+            yield Finding(Kind.JOB_STATE, Level.OK, advice=_about_job(job))
         yield Finding(Kind.NOTE, Level.OK, advice=_notes(job, leader))
 
 
 def _job_fault(job: JobState) -> Iterator[Finding]:
     if words := explain(job):
         level = Level.FAILING if job.severity is Severity.FAILING else Level.DEGRADED
-        yield Finding(Kind.JOB_FAULT, level, advice=words.line)
+        yield Finding(Kind.JOB_FAULT, level, advice=f"{sentence(words.text)} {words.advice}".rstrip())
 
 
 def _serving(nodes: VoterCount, processes: Processes, leader: Status, who: str) -> Iterator[Finding]:
     """Yield the findings on the nodes of a cluster that serves."""
-    may_fail = _may_fail(connected_spare(nodes))
+    yield from _degraded_by(Kind.DOWN, _about_down(nodes, processes))
     if cut := [name for name in nodes.answering if nodes.stalled.get(name) == CUT_OFF]:
-        rest = [name for name in nodes.answering if name not in cut]
-        undo = "zraft cluster heal" if any(nodes.known[name].cut_off_from for name in nodes.answering) else ""
-        text = f"{who}  Network cut: {' '.join(cut)} | {' '.join(rest)}"
-        advice = joined(f"{_are(cut)} cut off from {leader.node}: {may_fail}", undo, about_links(nodes))
+        is_injected = any(nodes.known[name].cut_off_from for name in nodes.answering)
+        how = BY_INJECTION if is_injected else f"from {leader.node}. Check the network."
+        text = f"{who} {_how_many(nodes, 'connected')}; {_tolerance(nodes)}."
+        advice = joined(f"{are(cut)} partitioned {how}", about_links(nodes))
         yield Finding(Kind.NETWORK_CUT, Level.DEGRADED, text, advice)
         return
-    yield Finding(Kind.SERVES, Level.OK, f"{who}  {_how_many(nodes)}: {may_fail}.")
-    if nodes.down:
-        yield Finding(Kind.DOWN, Level.DEGRADED, advice=_about_down(nodes, processes))
+    yield Finding(Kind.SERVES, Level.OK, f"{who} {_how_many(nodes)}; {_tolerance(nodes)}.")
     yield from _degraded_by(Kind.STALLED, _about_stalled(nodes, nodes.answering))
     yield from _degraded_by(Kind.BROKEN_LINKS, about_links(nodes))
     if ill := [name for name in nodes.up if not nodes.known[name].healthy]:
-        yield Finding(Kind.UNHEALTHY, Level.DEGRADED, advice=f"{_are(ill)} not healthy: zraft status {ill[0]}")
+        yield Finding(Kind.UNHEALTHY, Level.DEGRADED, advice=f"{are(ill)} not healthy. Run: zraft status {ill[0]}")
 
 
 def _degraded_by(kind: Kind, advice: str) -> list[Finding]:
@@ -126,12 +136,12 @@ def _degraded_by(kind: Kind, advice: str) -> list[Finding]:
 def _notes(job: JobState, leader: Status) -> str:
     """Return what is worth knowing of a cluster that is well."""
     nodes = job.facts.nodes
-    waits = job.facts.lease.waits_for
-    about = f"the leader script waits for {waits}" if waits else _about_learners(nodes) or _script(job)
+    drained = leader.drained
     return joined(
-        addresses.difference(addresses.configured(job.facts.voters)),
-        _failed_before(job, leader) or about,
-        f"{_are([*leader.drained])} drained: zraft member undrain {leader.drained[0]}" if leader.drained else "",
+        capitalized(addresses.difference(addresses.configured(job.facts.voters))),
+        _failed_before(job, leader),
+        _about_learners(nodes),
+        f"{are(drained)} drained. Run: zraft member undrain {drained[0]}" if drained else "",
         held_back(nodes, leader),
         _without_standby(nodes, leader),
     )
@@ -140,7 +150,7 @@ def _notes(job: JobState, leader: Status) -> str:
 def _without_standby(nodes: VoterCount, leader: Status) -> str:
     """Return a warning if only the leader has the script: the store survives its loss, but the service does not."""
     others = {nodes.known[name].has_script for name in nodes.answering if name != leader.node}
-    return "no other node has the leader script" if leader.has_script and others == {False} else ""
+    return "No other node has the job." if leader.has_script and others == {False} else ""
 
 
 def _unseen_nodes(nodes: VoterCount, processes: Processes) -> Finding | None:
@@ -152,14 +162,14 @@ def _unseen_nodes(nodes: VoterCount, processes: Processes) -> Finding | None:
     if any(name in processes and processes[name].state != "running" for name in unseen):
         return None
     if leader not in nodes.down:
-        text = f"{leader} leads, and reaches a majority.  No answer here from {' '.join(nodes.down)}."
-        advice = "check their client endpoints and firewalls, or raise --timeout of status"
+        text = f"Leader: {leader}. It has quorum, but {are(nodes.down)} unreachable from here."
+        advice = "Check their client endpoints and firewalls, or raise --timeout of status."
         return Finding(Kind.UNSEEN_NODES, Level.DEGRADED, text, advice)
-    text = f"{leader} leads, according to {' '.join(each.node for each in found)}, but does not answer here."
+    text = f"Leader: {leader}, according to {listed(each.node for each in found)}. It is unreachable from here."
     lost = [name for name in nodes.answering if leader in nodes.known[name].unconnected]
-    link = f"the link is broken between {leader} and {' '.join(lost)}" if lost else ""
+    link = f"The link is broken between {leader} and {', '.join(lost)}." if lost else ""
     at = found[0].members.get(leader)
-    advice = f"check the load of {leader}, and the way to {at.client if at and at.client else 'its client endpoint'}"
+    advice = f"Check the load of {leader}, and the route to {at.client if at and at.client else 'its client endpoint'}."
     return Finding(Kind.UNSEEN_NODES, Level.DEGRADED, text, joined(link, advice, about_links(nodes)))
 
 
@@ -170,19 +180,19 @@ def _about_stalled(nodes: VoterCount, names: Iterable[NodeId]) -> str:
         return ""
     why = nodes.stalled[name]
     if why == ARRIVING:
-        return f"{name} {why}"
+        return f"{name} {why}."
     if why == StallReason.LOST_DATA:
-        return f"{name} {why}: zraft member replace {name}"
+        return f"{name} {why}. Run: zraft member replace {name}"
     is_test = any(status.cut_off_from for status in nodes.known.values())
-    return f"{name} {why}: {'zraft cluster heal' if is_test else f'zraft status {name}'}"
+    return f"{name} {for_display(why)}. Run: {'zraft cluster heal' if is_test else f'zraft status {name}'}"
 
 
 def _about_learners(nodes: VoterCount) -> str:
     """Return what is wrong with a learner; empty if nothing is. The cluster does not depend on it."""
     if silent := [name for name in nodes.voters.learners if name not in nodes.known]:
-        return f"the learner {silent[0]} does not answer: start it, or zraft member remove {silent[0]}"
+        return f"The learner {silent[0]} is unreachable. Start it, or remove it. Run: zraft member remove {silent[0]}"
     about = _about_stalled(nodes, nodes.voters.learners)
-    return about and f"the learner {about}"
+    return about and f"The learner {about}"
 
 
 def _wrong_addresses(nodes: VoterCount, *, has_problem: bool) -> Iterator[Finding]:
@@ -190,7 +200,7 @@ def _wrong_addresses(nodes: VoterCount, *, has_problem: bool) -> Iterator[Findin
     known = nodes.known.values()
     conflict = next((each.conflicts[0] for each in known if each.conflicts and not is_removed(each, known)), None)
     mistakes = [f"{other} leads to {name}" for name, status in nodes.known.items() for other in status.mistaken_for]
-    advice = f"the address of {', that of '.join(sorted(mistakes))}: correct the addresses" if mistakes else ""
+    advice = f"The address of {', that of '.join(sorted(mistakes))}. Correct the addresses." if mistakes else ""
     if conflict is not None:
         yield Finding(Kind.CONFLICT, Level.DEGRADED, advice=joined(conflict, advice))
     if mistakes and has_problem:
@@ -209,8 +219,8 @@ def _strangers(nodes: VoterCount) -> Iterator[Finding]:
     leaders = {each.generation: each.node for each in nodes.known.values() if each.leader == each.node}
     if len(leaders) > 1:
         advice = (
-            f"{' and '.join(leaders.values())} lead different clusters with one id, and each runs the leader script; "
-            "stop the nodes of the wrong one, and join them again: see zraft help backup"
+            f"{' and '.join(leaders.values())} lead different clusters with one id, and each runs the job. "
+            "Stop the nodes of the wrong one, and join them again. Run: zraft help backup"
         )
         yield Finding(Kind.STRANGERS, Level.DEGRADED, advice=advice)
 
@@ -220,7 +230,7 @@ def _unrecorded(nodes: VoterCount) -> Iterator[Finding]:
     known = nodes.known.values()
     if failing := [each for each in known if each.unrecorded and not is_removed(each, known)]:
         others = [each.node for each in failing[1:]]
-        more = f"{_are(others)} losing records too: zraft status" if others else ""
+        more = f"{are(others)} losing records too. Run: zraft status" if others else ""
         advice = joined(f"{failing[0].node} {failing[0].unrecorded[0]}", more)
         yield Finding(Kind.UNRECORDED, Level.DEGRADED, advice=advice)
 
@@ -235,40 +245,40 @@ def _differences(nodes: VoterCount) -> Iterator[Finding]:
 def _failed_before(job: JobState, leader: Status) -> str:
     """Return on which other nodes the leader script has failed when they led last; empty if on none."""
     failed = [run.node for run in job.facts.runs_of_voters if run.state is RunState.FAILED and run.node != leader.node]
-    if not failed:
-        return ""
-    said = {RunState.RUNS: f", and runs on {job.node}", RunState.DONE: f", and succeeded on {job.node}"}
-    now = "" if job.run is None else said.get(job.run.state, "")
-    return f"the leader script has failed on {' '.join(failed)}{now}: zraft job history"
+    return f"The job failed earlier on {listed(failed)}. Run: zraft job history" if failed else ""
 
 
 # -- no leader ---------------------------------------------------------------------------------------------------------
 
 
 def _without_leader(nodes: VoterCount, processes: Processes, leaderless_s: float | None) -> Finding:
-    since = f"for {spoken(leaderless_s)}.  " if leaderless_s and leaderless_s >= 1 else ""
+    is_lasting = leaderless_s is not None and leaderless_s >= 1
+    writes = f"have been unavailable for {spoken(leaderless_s or 0)}" if is_lasting else "are unavailable"
     voters, answering = nodes.voters, nodes.answering
     groups = groups_of({name: frozenset({*answering} & {*nodes.known[name].cut_off_from}) for name in answering})
     if not answering:
         text = "No voter answers." if nodes.known else "No node answers."
         advice = _about_heard_leader(nodes) or _to_start(nodes, processes)
     elif voters.has_majority(answering) and not any(map(voters.has_majority, groups)):
-        text = f"Network cut: {' | '.join(map(' '.join, groups))}.  No side has {voters.majority} nodes."
-        advice = "the network is cut for a test: zraft cluster heal"
+        text = f"No quorum: no side of the partition has {voters.majority} nodes."
+        sides = " | ".join(map(" ".join, groups))
+        advice = joined(_about_down(nodes, processes), f"The nodes are split into {sides} {BY_INJECTION}")
+    elif nodes.spare < 0 and not _is_deposed_soon(nodes):
+        text = f"No quorum: {_how_many(nodes)}, {_are_needed(voters)}."
+        advice = joined(_about_stalled(nodes, answering), _to_start(nodes, processes))
     else:
-        text = f"{_how_many(nodes)}, {_are_needed(voters)}."
+        text = f"Election pending: {_how_many(nodes)}, {_are_needed(voters)}."
         takes = "longer on slow hosts" if about_slow_nodes(nodes) else "about a second"
-        advice = about_links(nodes) or f"an election takes {takes}; if this lasts: zraft events"
-        if nodes.spare < 0 and not _is_deposed_soon(nodes):
-            advice = joined(_about_stalled(nodes, answering), _to_start(nodes, processes))
-    return Finding(Kind.NO_LEADER, Level.NO_LEADER, f"{since}Nothing can be written.  {text}", advice)
+        election = f"An election takes {takes}. If this lasts, see why. Run: zraft events"
+        advice = joined(about_links(nodes) or election, _about_down(nodes, processes))
+    return Finding(Kind.NO_LEADER, Level.NO_LEADER, f"{text} Writes {writes}.", advice)
 
 
 def _about_heard_leader(nodes: VoterCount) -> str:
     """Return where to ask if a node hears a leader. One that has lost its data cannot tell the voters' addresses."""
     for status in nodes.known.values():
         if leader := side_of(status).leader:
-            return f"{status.node} hears a leader, so the cluster may serve: run zraft status on the host of {leader}"
+            return f"{status.node} hears a leader, so the cluster may serve. Try zraft status on the host of {leader}."
     return ""
 
 
@@ -283,29 +293,20 @@ def _is_deposed_soon(nodes: VoterCount) -> bool:
 def _to_start(nodes: VoterCount, processes: Processes) -> str:
     """Return what to do with the nodes that are down, so that there is a majority again."""
     down = nodes.down
-    resort = LAST_RESORT_OF_REPLICAS if hosts_of(nodes.known.values()) else LAST_RESORT
+    hosts = hosts_of(nodes.known.values())
+    resort = capitalized(LAST_RESORT_OF_REPLICAS if hosts else LAST_RESORT)
     if not down:
         return resort
+    if not processes and not nodes.known:
+        return "Start the nodes on their hosts, or start a local cluster. Run: zraft cluster up"
     if not processes:
-        is_one = len(_needed(nodes, down)) == 1
-        where = "" if hosts_of(nodes.known.values()) else " on its host" if is_one else " on their hosts"
-        return (
-            f"start {_enough(nodes, down, dict.fromkeys(down, ''))}{where}; {resort}"
-            if nodes.known
-            else "do: zraft cluster up, or start the nodes on their hosts"
-        )
-    paused = [name for name in down if name in processes and processes[name].state == "paused"]
-    if all(_starts_by_itself(processes.get(name)) for name in down):
-        return _about_down(nodes, processes)
-    commands = {name: f"zraft cluster {'resume' if name in paused else 'start'} " for name in down}
-    if paused and nodes.voters.has_majority([*nodes.up, *paused]):
-        return f"do: {_enough(nodes, paused, commands)}"
-    failed = [name for name in down if name in processes and processes[name].state == "failed"]
-    if failed and not nodes.voters.has_majority({*nodes.up, *down} - {*failed}):
-        why = brief(processes[failed[0]].reason)
-        return f"{' '.join(failed)} cannot start: {why}; see zraft cluster status; {resort}"
-    down = [name for name in down if name in processes and name not in failed] or down
-    return f"do: {_enough(nodes, list(dict.fromkeys((*paused, *down))), commands)}"
+        count = len(_needed(nodes, down))
+        which = ("it" if count == 1 else "them") if count == len(down) else f"{count} of them"
+        where = "" if hosts else " on its host" if count == 1 else " on their hosts"
+        return joined(f"{are(down)} unreachable. Start {which}{where}.", resort)
+    failed = {name for name in down if name in processes and processes[name].state == "failed"}
+    is_hopeless = bool(failed) and not nodes.voters.has_majority({*nodes.up, *down} - failed)
+    return joined(_about_down(nodes, processes), resort if is_hopeless else "")
 
 
 def _needed(nodes: VoterCount, down: list[NodeId]) -> list[NodeId]:
@@ -314,33 +315,30 @@ def _needed(nodes: VoterCount, down: list[NodeId]) -> list[NodeId]:
     return next(enough, down)
 
 
-def _enough(nodes: VoterCount, down: list[NodeId], commands: Mapping[NodeId, str]) -> str:
-    """Format the commands that start enough `down` nodes for a quorum, with the other nodes as alternatives."""
-    needed = _needed(nodes, down)
-    return " and ".join(commands[name] + name for name in needed) + _or(down[len(needed) :])
-
-
 def _about_down(nodes: VoterCount, processes: Processes) -> str:
-    """Return what is known of the nodes that do not answer, and what to do."""
-    down = nodes.down
-    first = processes.get(down[0])
-    if all(_starts_by_itself(processes.get(name)) for name in down):
-        reasons = [brief(process.reason) for name in down if (process := processes[name]).state == "backoff"]
-        why = f" ({reasons[0]})" if any(reasons) else ""
-        return f"{_are(down)} down{why} and will be restarted"
-    if first is not None and first.state == "stopped":
-        return f"{down[0]} was stopped: zraft cluster start {down[0]}"
-    if first is not None and first.state == "paused":
-        return f"{down[0]} is paused: zraft cluster resume {down[0]}"
-    if first is not None and first.state == "failed":
-        return f"{down[0]} has failed: {brief(first.reason)}; see zraft cluster status"
-    does = f"{', '.join(down)} {'does' if len(down) == 1 else 'do'} not answer"
+    """Return what is known of each node that does not answer, and what to do; empty if all answer."""
+    by_state: dict[str, list[NodeId]] = {}
+    for name in nodes.down:
+        state = processes[name].state if name in processes else ""
+        by_state.setdefault("restarting" if state in ("backoff", "running") else state, []).append(name)
+    return joined(*(_about_state(state, names, nodes, processes) for state, names in by_state.items()))
+
+
+def _about_state(state: str, names: list[NodeId], nodes: VoterCount, processes: Processes) -> str:
+    """Return the statement on the nodes that are down, and whose processes are in one state."""
+    match state:
+        case "restarting":
+            reasons = [brief(processes[name].reason) for name in names if processes[name].state == "backoff"]
+            why = f" ({reasons[0]})" if any(reasons) else ""
+            return f"{are(names)} down{why} and will be restarted."
+        case "stopped":
+            return f"{are(names)} stopped. Run: zraft cluster start {' '.join(names)}"
+        case "paused":
+            return f"{are(names)} paused. Run: zraft cluster resume {' '.join(names)}"
+        case "failed":
+            return f"{listed(names)} cannot start: {brief(processes[names[0]].reason)}. Run: zraft cluster status"
     place = "container" if telling(hosts_of(nodes.known.values())) else "host"
-    return f"{does}: zraft cluster status" if processes else f"{does}; check its {place}"
-
-
-def _starts_by_itself(process: ProcessState | None) -> bool:
-    return process is not None and process.state in ("backoff", "restarting", "running")
+    return f"{are(names)} unreachable. Check {f'their {place}s' if names[1:] else f'its {place}'}."
 
 
 # -- words -------------------------------------------------------------------------------------------------------------
@@ -365,40 +363,48 @@ def brief(reason: str) -> str:
     return _DIRECTORIES.sub("", reason.partition("; ")[0])
 
 
+def _about_job(job: JobState) -> str:
+    """Describe a job without a fault; empty if there is none."""
+    if job.facts.lease.waits_for:
+        words = handover(job.facts)
+        return f"{sentence(words.text)} {words.advice}"
+    return _script(job)
+
+
 def _script(job: JobState) -> str:
     """Describe the job's current run; empty if there is none."""
     if job.run is None:
         return ""
     if job.phase is Phase.STARTING:
-        return f"leader script on {job.node}: starting"
+        return f"The job is starting on {job.node}."
     ago = spoken(job.run.told.ago_ms / 1_000)
-    said = {RunState.RUNS: f"has run for {ago}", RunState.DONE: f"succeeded {ago} ago"}
-    return f"leader script on {job.node}: {said.get(job.run.state, f'{job.run.told.ending}, {ago} ago')}"
+    said = {
+        RunState.RUNS: f"The job has been running on {job.node} for {ago}.",
+        RunState.DONE: f"The job is active on {job.node} (its leader hook succeeded {ago} ago).",
+    }
+    return said.get(job.run.state, f"The job ended on {job.node} {ago} ago ({for_display(job.run.told.ending)}).")
 
 
-def _may_fail(spare: int) -> str:
-    return f"{spare} more may fail" if spare > 0 else "none may fail"
+def _who_leads(leader: Status, before: NodeId | None) -> str:
+    details = [spoken(leader.role_s)] if leader.role_s >= 1 else []
+    details += [f"was {before}"] if before else []
+    return f"Leader: {leader.node} ({', '.join(details)})." if details else f"Leader: {leader.node}."
+
+
+def _tolerance(nodes: VoterCount) -> str:
+    spare = connected_spare(nodes)
+    if spare > 0:
+        return f"tolerates {spare} failure{'s' * (spare > 1)}"
+    is_whole = len(nodes.up) == len(nodes.voters.names)
+    return "one failure loses quorum" if is_whole else "one more failure loses quorum"
 
 
 def _are_needed(voters: Voters) -> str:
     if voters.outgoing:
-        return f"majorities of {' '.join(voters.outgoing)} and of {' '.join(voters.incoming)} are needed"
-    return f"{voters.majority} {'is' if voters.majority == 1 else 'are'} needed"
+        return f"majorities of {' '.join(voters.outgoing)} and of {' '.join(voters.incoming)} needed"
+    return f"{voters.majority} needed"
 
 
-def _how_many(nodes: VoterCount) -> str:
+def _how_many(nodes: VoterCount, state: str = "up") -> str:
     count = len(nodes.voters.names)
-    return f"{len(nodes.up)} of {count} node{'' if count == 1 else 's'} up"
-
-
-def _for(seconds: float) -> str:
-    return f", for {spoken(seconds)}" if seconds >= 1 else ""
-
-
-def _are(names: list[NodeId]) -> str:
-    return f"{' '.join(names)} {'is' if len(names) == 1 else 'are'}"
-
-
-def _or(names: Iterable[NodeId]) -> str:
-    listed = ", ".join(names)
-    return f"   (or {listed})" if listed else ""
+    return f"{len(nodes.up)} of {count} node{'' if count == 1 else 's'} {state}"

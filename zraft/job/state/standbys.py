@@ -7,12 +7,14 @@ from typing import NamedTuple
 import msgspec
 
 from zraft.job.state.runs import run_of
+from zraft.job.state.sentences import joined, listed
 from zraft.raft.policy import Rank
 from zraft.raft.types import NodeId
 from zraft.wire.fitness import Condition, rank_of, trouble_of, why_no_failback, why_not_fit
 from zraft.wire.readiness import START_WITHIN_MS
 from zraft.wire.requests import Status
 from zraft.wire.votercount import VoterCount
+from zraft.wording import for_display
 
 
 def conditions_of(statuses: Iterable[Status | None]) -> dict[NodeId, Condition]:
@@ -37,7 +39,7 @@ def held_back(nodes: VoterCount, leader: Status) -> str:
     own = voters.get(leader.node)
     for name, each in voters.items() if leader.fails_back else ():
         if own is not None and each.priority > own.priority and not each.is_drained and (why := why_no_failback(each)):
-            return f"{name} gets no failback: {why}; after a repair: zraft leader --transfer {name}"
+            return f"{name} gets no failback: {for_display(why)}. Repair it first. Run: zraft leader --transfer {name}"
     return ""
 
 
@@ -50,7 +52,7 @@ def lacks_job_of(node: Status, other: Status) -> bool:
 def troubles_of(statuses: Iterable[Status | None], *, is_terse: bool = False) -> dict[NodeId, str]:
     """Return the fault that keeps each node from serving; empty for a node without one.
 
-    With `is_terse`, no text begins with "its".
+    With `is_terse`, no text begins with "its". The texts are values of a metric's label, so displays translate them.
     """
     script = "leader script" if is_terse else "its leader script"
     known = {each.node: each for each in statuses if each is not None}
@@ -78,15 +80,15 @@ def unfit_nodes(nodes: VoterCount, leader: Status) -> str:
         if fault:
             names_by_fault.setdefault(fault, []).append(name)
     found = [
-        f"{names[0]} is unfit: {fault}" + (f" (also {' '.join(names[1:])})" if names[1:] else "")
-        for fault, names in names_by_fault.items()
+        f"{first} is unfit: {for_display(fault)}" + (f" (also {listed(others)})." if others else ".")
+        for fault, (first, *others) in names_by_fault.items()
     ]
     own = voters.get(leader.node)
     if own is not None and _fails_only_on_standbys(own, voters.values()):
-        found.append("if the check can pass only beside the job, give it with --leader-check")
+        found.append("If the check can pass only beside the job, give it with --leader-check.")
     if own is not None and rank_of(own) is Rank.NEVER and any(each.has_script for each in voters.values()):
-        found.append(f"{leader.node} leads only until another node can: {why_not_fit(own)}")
-    return "; ".join(found)
+        found.append(f"{leader.node} leads only until another node can: {for_display(why_not_fit(own))}.")
+    return joined(*found)
 
 
 def _fails_only_on_standbys(leader: Condition, voters: Iterable[Condition]) -> bool:
@@ -106,7 +108,7 @@ def failback_warning(statuses: Mapping[NodeId, Status | None], leader: NodeId) -
         return ""
     own = conditions[leader]
     if any(each.has_script > own.has_script and rank_of(each) > Rank.BARRED for each in conditions.values()):
-        return f"{leader} has no leader script, so leadership returns to a node that has one"
+        return f"{leader} has no job, so leadership returns to a node that has one"
     if own.has_addresses is False and any(
         each.has_addresses and rank_of(each) > Rank.BARRED for each in conditions.values()
     ):
@@ -123,7 +125,7 @@ def failback_warning(statuses: Mapping[NodeId, Status | None], leader: NodeId) -
         return ""
     return (
         f"{best} has a higher priority, and takes leadership back when it is fit;"
-        f" to keep the leader script off {best}: zraft member drain {best}"
+        f" to keep the job off {best}: zraft member drain {best}"
     )
 
 

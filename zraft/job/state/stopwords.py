@@ -7,11 +7,11 @@ from zraft.wire.jobstop import Awaits, StopView
 
 _AWAITED: dict[str | None, str] = {
     Awaits.LEADER: "the leader of the next term",
-    Awaits.LEASE: "the job to end on {node}, or its script lease to run out, in {left} at most",
+    Awaits.LEASE: "the job to end on {node}, or its script lease to expire, in {left} at most",
     Awaits.NOTICE: "{node} to report that the job has ended: a pause has left it without a deadline there",
-    Awaits.CLEANUP: "the scripts on {node} to finish",
-    Awaits.REPAIR: "the follower script to succeed on {node}, where it has failed",
-    Awaits.REPORT: "{node}, which does not answer, to report that its follower script has succeeded",
+    Awaits.CLEANUP: "the hooks on {node} to finish",
+    Awaits.REPAIR: "the follower hook to succeed on {node}, where it failed",
+    Awaits.REPORT: "{node}, which is unreachable, to report that its follower hook succeeded",
 }
 
 

@@ -1,0 +1,41 @@
+"""Builds the advice of a status: one text of several statements, each of which can get a line of its own."""
+
+from collections.abc import Iterable
+
+LAST_OUTPUT = "Last output: "
+_BETWEEN = ".  "
+
+
+def joined(*parts: str) -> str:
+    """Return the statements as one text, without the empty ones."""
+    *first, last = [*filter(None, parts)] or [""]
+    return _BETWEEN.join([*(part.removesuffix(".") for part in first), last])
+
+
+def statements(text: str) -> list[str]:
+    """Split what `joined` has made. A command or a line of output gets no full stop, so that it can be copied."""
+    *first, last = text.split(_BETWEEN)
+    ended = [part if "Run: " in part or part.startswith(LAST_OUTPUT) else f"{part}." for part in first]
+    return [*filter(None, (*ended, last))]
+
+
+def capitalized(text: str) -> str:
+    """Return a text with a capital first letter. It must not begin with the name of a node."""
+    return text[:1].upper() + text[1:]
+
+
+def sentence(clause: str) -> str:
+    """Return a clause as a sentence; empty for an empty one. It must not begin with the name of a node."""
+    return clause and f"{capitalized(clause).removesuffix('.')}."
+
+
+def listed(names: Iterable[str], conjunction: str = "and") -> str:
+    """Return names as in ``n1, n2 and n3``."""
+    *first, last = [*names] or [""]
+    return f"{', '.join(first)} {conjunction} {last}" if first else last
+
+
+def are(names: Iterable[str]) -> str:
+    """Return ``n1 is`` or ``n1 and n2 are``."""
+    subjects = [*names]
+    return f"{listed(subjects)} {'is' if len(subjects) == 1 else 'are'}"
