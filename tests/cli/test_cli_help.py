@@ -2,6 +2,7 @@
 
 import importlib
 import pkgutil
+import re
 from collections.abc import Callable
 from pathlib import Path
 
@@ -80,7 +81,58 @@ def test_help_shows_sections(capsys: pytest.CaptureFixture[str]) -> None:
     lines = capsys.readouterr().out.splitlines()
     assert [line for line in lines if line.endswith(":") and line != "Options:"] == [f"{t}:" for t in commands.SECTIONS]
     assert not any(line.endswith("...") for line in lines[2:])
-    assert not {"bench", "completion"} & commands.SECTIONS["Learning"].keys()
+
+
+def test_first_screen_has_the_main_commands_and_the_demos_come_last(capsys: pytest.CaptureFixture[str]) -> None:
+    commands.run(["--help"])
+    first_screen = capsys.readouterr().out.splitlines()[:24]
+    first_words = {line.split()[0] for line in first_screen if line}
+    assert {"cluster", "status", "monitor", "job", "hooks", "kv"} <= first_words
+    assert commands.NAMES[-2:] == ["catalog", "escort"]
+
+
+@pytest.mark.parametrize(
+    ("command", "headings"),
+    [
+        ("cluster up", ["Cluster", "Startup and output", "Job and hooks", "Health checks", "Job shutdown"]),
+        ("job set", ["Job and hooks", "Health checks", "Job shutdown", "Rollout"]),
+    ],
+)
+def test_long_lists_of_options_have_headings(command: str, headings: list[str]) -> None:
+    text = answer(f"{command} --help")
+    assert re.findall(r"^(\w[\w ]+):$", text, re.MULTILINE) == [*headings, "Other options"]
+    parameters = dict(all_commands(typer.main.get_command(commands.app), ""))[f" {command}"].params
+    declared = [each.opts[0] for each in parameters if not each.hidden]
+    listed = re.findall(r"^  (?:-\w, )?(--[\w-]+)(?: \S+)?(?:  |$)", text, re.MULTILINE)
+    assert sorted(listed) == sorted([*declared, "--help"])
+
+
+def test_examples_keep_their_lines() -> None:
+    assert "\n  Examples:\n    zraft cluster up --nodes 5\n    zraft cluster up --detach" in answer("cluster up --help")
+
+
+@pytest.mark.parametrize("words", ["log level", "config file", "cluster size", "node failure", "leader election"])
+def test_help_searches_for_words_that_only_begin_with_a_command(words: str, capsys: pytest.CaptureFixture[str]) -> None:
+    assert commands.run(["help", *words.split()]) == 0
+    assert capsys.readouterr().out.startswith(f"Sections on {words!r}, best first:\n  zraft help ")
+
+
+@pytest.mark.parametrize(
+    ("words", "command"),
+    [("log", "log"), ("log show", "log show"), ("catalog topic list", "catalog topic list"), ("up", "cluster up")],
+)
+def test_help_prints_the_help_of_a_command(words: str, command: str, capsys: pytest.CaptureFixture[str]) -> None:
+    assert commands.run(["help", *words.split()]) == 0
+    assert capsys.readouterr().out.startswith(f"Usage: zraft {command} [OPTIONS]")
+
+
+@pytest.mark.parametrize(("command", "page"), [("hooks", "role-hooks"), ("job", "leader-scripts")])
+def test_help_of_a_command_names_its_page(command: str, page: str, capsys: pytest.CaptureFixture[str]) -> None:
+    assert commands.run(["help", command]) == 0
+    text = capsys.readouterr().out
+    assert text.startswith(f"Usage: zraft {command} ")
+    assert text.endswith(f"run: zraft help {page}\n")
+    assert page in PAGE_OF
 
 
 @pytest.mark.parametrize("line", ["", "kv", "kv get", "status", "cluster up", "snapshot restore", "catalog topic list"])

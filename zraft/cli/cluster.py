@@ -53,10 +53,15 @@ _COLUMNS = ("node", "state", "role", "term", "pid", "guard", "restarts")
 _FOLLOW_TAIL = 20
 
 Directory = Annotated[
-    Path | None, typer.Option("--dir", metavar="DIR", help="Run directory; default: ZRAFT_DIR, else .zraft.")
+    Path | None,
+    typer.Option(
+        "--dir",
+        metavar="DIR",
+        help="Run directory, with the cluster's configuration, data and logs. Default: ZRAFT_DIR, else .zraft.",
+    ),
 ]
 ConfigFile = Annotated[
-    Path | None, typer.Option("--config", metavar="FILE", help="Configuration, instead of a run directory.")
+    Path | None, typer.Option("--config", metavar="FILE", help="Configuration file to use instead of a run directory.")
 ]
 NodeName = Annotated[str, typer.Argument(metavar="NODE", help="Node name, leader, or follower.", show_default=False)]
 NodeNames = Annotated[
@@ -78,29 +83,40 @@ def up(
     context: typer.Context,
     *,
     nodes: Annotated[
-        int | None, typer.Option("--nodes", "-n", metavar="N", help="Number of nodes, 1 to 9; a new cluster has 3.")
+        int | None,
+        typer.Option("--nodes", "-n", metavar="N", help="Number of nodes of a new cluster, 1 to 9. Default: 3."),
     ] = None,
     directory: Directory = None,
     config_file: ConfigFile = None,
-    detach: Annotated[bool, typer.Option("--detach", "-d", help="Return when the cluster is ready.")] = False,
+    detach: Annotated[
+        bool, typer.Option("--detach", "-d", help="Run in the background, and return when the cluster is ready.")
+    ] = False,
     wait: Annotated[
-        bool, typer.Option("--wait", help="With --detach: also wait until the leader script is ready, or exit with 1.")
+        bool, typer.Option("--wait", help="With --detach: also wait until the job is ready, or exit with 1.")
     ] = False,
     timeout: Annotated[
         float,
         typer.Option(
-            metavar="SECONDS", parser=durations.seconds(least=0.1), help="With --detach: time limit of the start."
+            metavar="SECONDS",
+            parser=durations.seconds(least=0.1),
+            help="With --detach: how long to wait for the start.",
         ),
     ] = 30,
     fresh: Annotated[
         bool, typer.Option("--fresh", help="First delete the cluster's data and logs, and drop its job and settings.")
     ] = False,
-    yes: Annotated[bool, typer.Option("--yes", "-y", help="With --fresh: do not ask.")] = False,
+    yes: Annotated[
+        bool, typer.Option("--yes", "-y", help="With --fresh: delete without asking for confirmation.")
+    ] = False,
     flags: JobFlags,
     machine: Machines = None,
     env_file: Annotated[
         Path | None,
-        typer.Option(metavar="FILE", help="Variables of the nodes, not of their scripts, as KEY=VALUE lines."),
+        typer.Option(
+            metavar="FILE",
+            help="File of KEY=VALUE lines with environment variables for the nodes."
+            " For the job and the hooks, use --script-env-file.",
+        ),
     ] = None,
     http: Annotated[
         int | None,
@@ -108,28 +124,37 @@ def up(
             metavar="[PORT]",
             min=0,
             max=65_000,
-            help="Run a gateway beside each node: a page, an API and metrics, from this port up (2379);"
-            " kept for later starts until --http 0.",
+            help="Serve the live page, the HTTP API and metrics for each node, on ports from PORT up (default: 2379)."
+            " It is saved for later starts; 0 turns it off.",
         ),
     ] = None,
-    logs: Annotated[bool, typer.Option("--logs", help="Also print what the nodes log.")] = False,
+    logs: Annotated[bool, typer.Option("--logs", help="Also print the logs of the nodes.")] = False,
     quiet: Annotated[
-        bool, typer.Option("--quiet", "-q", help="Print only what zraft monitor --brief does not, as for a Procfile.")
+        bool,
+        typer.Option(
+            "--quiet", "-q", help="Do not print elections and hook output. Use it when a monitor runs alongside."
+        ),
     ] = False,
     log: Annotated[Path | None, typer.Option(hidden=True)] = None,
 ) -> None:
-    """Start a cluster and keep its nodes running.
+    r"""Start a cluster and keep its nodes running.
 
     No configuration is needed: the cluster and its data are kept in a run directory, and used again at the next start.
 
-    CMD is a job that runs on the leader only, in this directory and with this environment. It is started again when it
-    exits, and is saved with its arguments for later starts, until --leader-script none.
+    CMD is a job that runs on the leader only, in this directory and with this environment. It is restarted when it
+    exits, and is saved with its arguments for later starts. To remove it, pass --leader-script none.
 
-    On a terminal it prints little, and the output of your scripts. The logs of the nodes are in their files: zraft
-    cluster logs. With --logs, or if the output is not a terminal, it prints them too.
+    On a terminal, the command prints each new leader and the output of the job and the hooks. With --logs, or if the
+    output is not a terminal, it also prints the logs of the nodes. To read those later, run: zraft cluster logs
 
     Ctrl-C stops all nodes cleanly; a second Ctrl-C kills them.
-    """
+
+    Examples:
+      zraft cluster up --nodes 5
+      zraft cluster up --detach --wait -- python3 job.py
+      zraft cluster up --leader-mode oneshot \
+          --leader-script ./start.sh --follower-script ./stop.sh
+    """  # noqa: D406, D407 - users read this as the help
     check_system()
     check_file_limit()
     if quiet and (logs or detach):

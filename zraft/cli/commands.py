@@ -11,55 +11,55 @@ from zraft.cli.common.options import directory_option
 from zraft.cli.common.requirements import check_libzmq
 
 SECTIONS = {
-    "Cluster": {
+    "Main commands": {
         "cluster": "Run a cluster on this host, and inject faults.",
         "status": "Show the health of the cluster and of each node.",
-        "job": "Set, show, stop, start or remove the job.",
         "monitor": "Watch the cluster live.",
-        "verify": "Check that no replica has diverged.",
+        "job": "Run a job on exactly one node, and manage it.",
+        "hooks": "Check, inspect and pause leader and follower hooks.",
+        "kv": "Read and write the key-value store.",
+        "help": "Print a page of the manual, or search the manual.",
+    },
+    "Locks and data": {
+        "lock": "Run CMD while no other host runs one for NAME.",
+        "locks": "Show who holds each lock, and who waits for it.",
+        "once": "Run CMD unless it has succeeded for NAME before.",
+        "fence": "Run CMD unless NAME has seen a higher fencing token.",
+        "lease": "Manage leases: keys that expire unless renewed.",
+        "machine": "List replicated classes, and call their methods.",
+    },
+    "Leaders and history": {
         "leader": "Print, follow or change the leader.",
-        "member": "Show and change the members of the cluster.",
-        "config": "Show the settings with which the nodes run.",
-        "gateway": "Serve the live page, REST, metrics and etcd's API.",
-        "secret": "Make and change the secret that all nodes share.",
-        "key": "Manage client keys of an encrypted cluster.",
-        "node": "Run a single node.",
-        "health": "Check that the node of this host works.",
-        "service": "Run the node of this host under systemd.",
+        "leaders": "List all leaders, and why each failover happened.",
+        "elections": "List all elections, oldest first.",
+        "events": "Print the events that the nodes have recorded.",
+        "log": "Print the replicated log, or check it for damage.",
     },
     "Several hosts": {
         "init": "Bootstrap a cluster that other hosts can join.",
         "join": "Join a cluster with a token.",
         "token": "Create, list and revoke join tokens.",
+        "member": "Show and change the members of the cluster.",
+        "node": "Run a single node.",
+        "service": "Run the node of this host under systemd.",
     },
-    "Data": {
-        "kv": "Read and write the key-value store.",
-        "lock": "Run CMD while no other host runs one for NAME.",
-        "once": "Run CMD unless it has succeeded for NAME before.",
-        "locks": "Show who holds each lock, and who waits for it.",
-        "lease": "Manage leases: keys that expire unless renewed.",
-        "machine": "List replicated classes, and call their methods.",
-        "catalog": "Manage a catalog of brokers, topics and partitions.",
-        "log": "Print the replicated log, or check it for damage.",
+    "Operations": {
+        "config": "Show the settings with which the nodes run.",
+        "health": "Check that the node of this host works.",
+        "verify": "Check that no replica has diverged.",
         "snapshot": "Back up a cluster, and restore it.",
-    },
-    "History": {
-        "leaders": "List all leaders, and why each failover happened.",
-        "elections": "List all elections, oldest first.",
-        "events": "Print the events that the nodes have recorded.",
-    },
-    "Scripts": {
-        "hooks": "Check, list, restart and pause leader scripts.",
-        "fence": "Run CMD unless NAME has seen a higher fencing token.",
-    },
-    "Learning": {
-        "help": "Print a page of the manual, or search the manual.",
-        "simulate": "Test zraft in simulated clusters with faults.",
-        "escort": "A demo of replicated state: move points on a map.",
+        "gateway": "Serve the live page, REST, metrics and etcd's API.",
+        "secret": "Create and change the secret that all nodes share.",
+        "key": "Manage client keys of an encrypted cluster.",
     },
     "Tools": {
-        "bench": "Measure throughput and latency.",
         "completion": "Print a script that completes commands with Tab.",
+        "bench": "Measure throughput and latency.",
+        "simulate": "Test zraft in simulated clusters with faults.",
+    },
+    "Demos": {
+        "catalog": "Manage a catalog of brokers, topics and partitions.",
+        "escort": "A demo of replicated state: move points on a map.",
     },
 }
 """All commands as ``zraft --help`` lists them, so that it need not import their modules."""
@@ -81,7 +81,7 @@ class _Commands(usage.Group):
     def get_command(self, ctx: Any, cmd_name: str) -> Any:
         if cmd_name not in NAMES:
             return None
-        command = usage.command_of(importlib.import_module(f"zraft.cli.{cmd_name}").app)
+        command = _load(cmd_name)
         _add_directory(command)
         return command
 
@@ -90,6 +90,21 @@ class _Commands(usage.Group):
         for title, commands in SECTIONS.items():
             with formatter.section(title):
                 formatter.write_dl([(name.ljust(width), summary) for name, summary in commands.items()])
+
+
+def is_command(words: list[str]) -> bool:
+    """Return whether all the words together name a command or a group, such as ``kv get``."""
+    first, *others = words
+    if first not in NAMES:
+        return False
+    command = _load(first)
+    for word in others:
+        command = getattr(command, "commands", {}).get(word)
+    return command is not None
+
+
+def _load(name: str) -> Any:
+    return usage.command_of(importlib.import_module(f"zraft.cli.{name}").app)
 
 
 def _add_directory(command: Any) -> None:

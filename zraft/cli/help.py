@@ -24,6 +24,8 @@ _CONFIGURATION = "configuration"
 _ENTRY = re.compile(r"^\* \[([\w-]+)\]\((.+?)\): (.+)$", re.MULTILINE)
 _RENAMED = {"machines": "hosts", "versions": "changelog"}
 """Former topics, and their pages today."""
+_PAGE_OF_COMMAND = {"hooks": "role-hooks", "job": "leader-scripts"}
+"""Commands whose name a reader may also type to find a page."""
 
 
 class Entry(NamedTuple):
@@ -55,7 +57,7 @@ def show(
 ) -> None:
     """Print a page of the manual, or search the manual.
 
-    Without TOPIC, list all pages. For a command, print its help. For other words, list the sections that treat them,
+    Without TOPIC, list all pages. For a command, print its help. For other words, list the sections that cover them,
     best first.
     """
     if not words:
@@ -65,10 +67,14 @@ def show(
     if len(words) == 1 and topic in TOPICS:
         _show_page(topic)
         return
-    words = aliases.expanded(words)
-    if words[0] in commands.NAMES:
-        raise typer.Exit(commands.run([*words, "--help"]))
-    _show_matches(" ".join(words))
+    command = aliases.expanded(words)
+    if not commands.is_command(command):
+        _show_matches(" ".join(words))
+        return
+    code = commands.run([*command, "--help"])
+    if page := _PAGE_OF_COMMAND.get(command[0]):
+        print(f"\nFor the manual's page on this subject, run: zraft help {page}")
+    raise typer.Exit(code)
 
 
 def _show_matches(query: str) -> None:

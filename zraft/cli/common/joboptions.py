@@ -16,48 +16,66 @@ LeaderScript = Annotated[
     str | None,
     typer.Option(
         metavar="SCRIPT",
-        help='A file, or a command such as "python3 job.py", to run on the leader; kept for later starts until'
-        " --leader-script none.",
+        help='The leader hook: a file, or a command such as "python3 job.py", that runs on the leader.'
+        " It is saved for later starts; none removes it.",
     ),
 ]
 FollowerScript = Annotated[
     str | None,
     typer.Option(
-        metavar="SCRIPT", help="A file or a command that must exit; runs when a node starts, or stops leading."
+        metavar="SCRIPT",
+        help="The follower hook: a file or command that undoes the leader hook and exits."
+        " It runs when a node starts or steps down.",
     ),
 ]
 ScriptEnvFile = Annotated[
     str | None,
-    typer.Option(metavar="FILE", help="Variables of the scripts, as KEY=VALUE lines; kept like the scripts."),
+    typer.Option(
+        metavar="FILE",
+        help="File of KEY=VALUE lines with environment variables for the job and the hooks."
+        " Its path is saved for later starts.",
+    ),
 ]
 LeaderMode = Annotated[
     Mode | None,
     typer.Option(
         metavar="MODE",
         case_sensitive=False,
-        help="oneshot: the next leader waits for the follower script; service: an exit is a failure; or any.",
+        help="How the leader hook behaves. service: it keeps running, and an exit is a failure."
+        " oneshot: it starts a service and exits, and the next leader waits for the follower hook."
+        " any: it may exit or keep running.",
     ),
 ]
 Check = Annotated[
     str | None,
-    typer.Option(metavar="SCRIPT", help="A health check, given like the scripts: a node that fails it gives way."),
+    typer.Option(
+        metavar="SCRIPT",
+        help="Health check for every node, as a file or command. The job moves away from a node that fails it.",
+    ),
 ]
 LeaderCheck = Annotated[
     str | None,
-    typer.Option(metavar="SCRIPT", help="A health check that runs only beside the job, as most jobs need it."),
+    typer.Option(
+        metavar="SCRIPT",
+        help="Health check for the running job, as a file or command. It runs only on the node that has the job."
+        " Most jobs need this rather than --check.",
+    ),
 ]
 StartPeriod = Annotated[
     float | None,
     typer.Option(
         metavar="SECONDS",
         parser=durations.seconds(),
-        help="Time for the job to start, in which a failed check does not count. A oneshot may run at least this long.",
+        help="Time for the job to start, during which failed health checks do not count."
+        " In oneshot mode, the leader hook may run at least this long.",
     ),
 ]
 Grace = Annotated[
     float | None,
     typer.Option(
-        metavar="SECONDS", parser=durations.seconds(), help="Time of a script from SIGTERM to SIGKILL; default: 5."
+        metavar="SECONDS",
+        parser=durations.seconds(),
+        help="Time that the job or a hook gets to exit after the stop signal, before SIGKILL. Default: 5.",
     ),
 ]
 FollowerTimeout = Annotated[
@@ -65,29 +83,36 @@ FollowerTimeout = Annotated[
     typer.Option(
         metavar="SECONDS",
         parser=durations.seconds(),
-        help="Time limit of the follower script; a oneshot waits so long for a lost host. Default: 60.",
+        help="Timeout of the follower hook. In oneshot mode, a failover from a lost host waits at least this long."
+        " Default: 60.",
     ),
 ]
 OnSuccess = Annotated[
     str | None,
     typer.Option(
         metavar="restart|fail",
-        help="restart: a job that exits with 0 after 1 s or more starts again at once, on its node; default: fail.",
+        help="What happens when the job exits with 0. restart: it starts again at once on the same node,"
+        " if it ran for 1 s or more. fail (default): the exit counts as a failure.",
     ),
 ]
 StopSignal = Annotated[
-    str | None, typer.Option(metavar="NAME", help="The signal that asks the leader script to end; default: TERM.")
+    str | None, typer.Option(metavar="NAME", help="Signal that asks the job to stop. Default: TERM.")
 ]
 FloatingIp = Annotated[
     list[str] | None,
     typer.Option(
         metavar="ADDRESS/PREFIX",
-        help="Keep this address on the leader, around its script; @INTERFACE may follow. Repeatable; none removes all.",
+        help="IP address that moves with the job. Append @INTERFACE to choose the interface."
+        " Repeatable; none removes all.",
     ),
 ]
 Cwd = Annotated[
     str | None,
-    typer.Option(metavar="DIR", help="Where the scripts are, and run. A link such as current is saved as the link."),
+    typer.Option(
+        metavar="DIR",
+        help="Directory in which the job and the hooks are found and run."
+        " A symbolic link such as current is saved as the link, not as its target.",
+    ),
 ]
 
 

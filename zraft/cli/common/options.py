@@ -87,7 +87,7 @@ Machines = Annotated[
     typer.Option(
         "--machine",
         metavar="[NAME=]MODULE:CLASS",
-        help="Replicate a class of yours: jobs:Jobs is Jobs in ./jobs.py. Repeatable; kept for later starts.",
+        help="Replicate a Python class: jobs:Jobs is Jobs in ./jobs.py. Repeatable; saved for later starts.",
     ),
 ]
 AsJson = Annotated[bool, typer.Option("--json", help="Print JSON.")]

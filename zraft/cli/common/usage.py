@@ -7,7 +7,7 @@ from typing import Any
 import typer
 from typer.core import TyperCommand, TyperGroup
 
-from zraft.cli.common import durations
+from zraft.cli.common import durations, optiongroups
 from zraft.cli.common.mistakes import JOB_USAGE, NOT_NAN
 from zraft.cli.common.options import NUMBER_MAX
 from zraft.errors import ConfigError
@@ -15,6 +15,10 @@ from zraft.errors import ConfigError
 
 class Command(TyperCommand):
     """A command that shows each argument by its `metavar`, without the braces and types that typer may add."""
+
+    def __init__(self, *arguments: Any, **keywords: Any) -> None:
+        super().__init__(*arguments, **keywords)
+        self.help = self.help and _with_examples_kept(self.help)
 
     def parse_args(self, ctx: Any, args: list[str]) -> list[str]:
         """Parse the words, and refuse nan, which is in every range for typer before 0.29."""
@@ -31,10 +35,15 @@ class Command(TyperCommand):
 
     def format_options(self, ctx: Any, formatter: Any) -> None:
         """List the arguments, then the options."""
-        for title, kind, row in (("Arguments", "argument", _argument_row), ("Options", "option", _option_row)):
-            parameters: list[Any] = [each for each in self.get_params(ctx) if each.param_type_name == kind]
-            if rows := [row(each, ctx) for each in parameters if not each.hidden]:
-                with formatter.section(title):
+        parameters: list[Any] = self.get_params(ctx)
+        shown = [each for each in parameters if not each.hidden]
+        options = [each for each in shown if each.param_type_name == "option"]
+        sections = {"Arguments": [_argument_row(each) for each in shown if each.param_type_name == "argument"]}
+        for heading, group in optiongroups.grouped(ctx.command_path.removeprefix("zraft "), options).items():
+            sections[heading] = [_option_row(each, ctx) for each in group]
+        for heading, rows in sections.items():
+            if rows:
+                with formatter.section(heading):
                     formatter.write_dl(rows)
         if any(each.metavar == durations.METAVAR for each in self.params):
             formatter.write_paragraph()
@@ -99,12 +108,24 @@ def _set_classes(app: typer.Typer) -> None:
         _set_classes(group.typer_instance)
 
 
+def _with_examples_kept(text: str) -> str:
+    """Return a help in which the indented lines after ``Examples:`` are not wrapped.
+
+    Typer and the command reference keep the lines of a paragraph that begins with a backspace.
+    """
+    before, heading, after = text.partition("\n\nExamples:\n")
+    if not heading:
+        return text
+    examples = after.lstrip("\n").replace("\n\n ", "\n\n\b\n ")
+    return f"{before}\n\n\b\nExamples:\n{examples}"
+
+
 def _in_usage(argument: Any) -> str:
     name = str(argument.metavar)
     return name if argument.required or name.startswith("[") else f"[{name}]"
 
 
-def _argument_row(argument: Any, _context: Any) -> tuple[str, str]:
+def _argument_row(argument: Any) -> tuple[str, str]:
     default = "" if argument.default in (None, "") else f"[default: {argument.default}]"
     return argument.metavar, f"{argument.help or ''}  {'[required]' if argument.required else default}".strip()
 
