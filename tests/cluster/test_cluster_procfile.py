@@ -61,9 +61,9 @@ def test_honcho_shows_each_failover_once_and_ends(clusters: Cluster):
     clusters.up(nodes=1)
     harmed = clusters.run("cluster", "down").stderr
     assert "two clusters run here; this command acts on that of .zraft/cluster.yaml" in harmed
-    lines = [line.split("| ", 1)[1] for line in list(clusters.lines) if " system " not in line]
-    assert all(re.match(r"[0-9:]{8}\.\d{3}  (n.|--)  ", line) for line in lines), "no log line of a node"
-    texts = [line.split("  ", 1)[1] for line in lines]
+    lines = [line for line in list(clusters.lines) if " system " not in line]
+    texts = [line.split("| ", 1)[1] for line in lines]
+    assert all(re.match(r"(n.|--)  ", text) for text in texts), "no log line of a node, and only the time of honcho"
     once = [
         text.partition(": votes")[0] for text in texts if re.search("LEADS|DOWN|paused by command$|nodes started", text)
     ]

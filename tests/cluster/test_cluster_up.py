@@ -16,7 +16,7 @@ from tests.support.executables import write_script
 
 pytestmark = pytest.mark.processes
 
-READY = re.compile(r"cluster ready: n\d leads term \d+ \((\d) nodes?, \d+\.\d s\)")
+READY = re.compile(r"cluster ready: n\d is the leader in term \d+ \((\d) nodes?, \d+\.\d s\)")
 
 
 def test_ctrl_c_leaves_no_process(clusters: Cluster):

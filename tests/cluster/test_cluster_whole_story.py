@@ -51,7 +51,7 @@ def test_lost_leader_stops_before_the_next_one_starts(fault, is_slow):
         stop = shown(rf"(\S+) {old} +\| STOP(.*)\r\n")
         assert stop[2] == (f"  (while {old} was down)" if fault == "kill" else "")
         start = shown(r"(\S+) (n\d) +\| START (\d+)\s")
-        shown(f"{start[2]} leads term {start[3]}")
+        shown(f"{start[2]} was elected leader in term {start[3]}")
         assert stop[1] <= start[1]
 
         def logged():

@@ -38,7 +38,7 @@ def test_terminal_shows_the_job_before_and_after_a_failover(clusters: Cluster) -
     up = Process("up", *flags, command="cluster", terminal=(100, 30), cwd=shop, **variables)
     clusters.pids.add(up.child.pid)
     up.until(lambda text: "cluster ready" in text, "the start")
-    assert "all 3 nodes run; waiting for a leader ..." in up.text
+    assert "all 3 nodes started; waiting for a leader ..." in up.text
     before = clusters.whole(3)
     up.until(lambda text: f"{before.node}    | {before.node} paints blue" in text, "the line of the job")
     clusters.say("kill", "leader")
@@ -48,6 +48,23 @@ def test_terminal_shows_the_job_before_and_after_a_failover(clusters: Cluster) -
     assert up.end() == (130, "")
     assert re.search(r"n\d    \| closed", up.text)
     assert "follower:" not in up.text, "the bundled script is not the user's"
+
+
+def test_terminal_shows_the_sample_leader_hook_before_and_after_a_failover(clusters: Cluster) -> None:
+    flags = "--nodes", "5", "--dir", str(clusters.directory)
+    variables = clusters.environment | {"NO_COLOR": "1"}
+    up = Process("up", *flags, command="cluster", terminal=(100, 30), cwd=clusters.place, **variables)
+    clusters.pids.add(up.child.pid)
+    up.until(lambda text: "cluster ready" in text, "the start")
+    before = clusters.whole()
+    up.until(lambda text: f"{before.node}    | leader: {before.node} leads" in text, "the line of the sample")
+    clusters.say("kill", "leader")
+    after = clusters.led(before)
+    up.until(lambda text: f"| leader: {after.node} leads zraft in term {after.term} " in text, "the next line")
+    assert "leader: n" not in clusters.run("job", "logs", code=None).stdout, "a sample is no job"
+    clusters.whole()
+    assert up.end() == (130, "")
+    assert "follower:" not in up.text
 
 
 def test_detached_start_shows_its_steps_and_where_the_output_is(clusters: Cluster) -> None:
@@ -60,7 +77,7 @@ def test_detached_start_shows_its_steps_and_where_the_output_is(clusters: Cluste
     )
     up.until(lambda text: "zraft monitor" in text, "the start")
     code, notes = up.finish()
-    steps = "starting n1", "n1 runs; waiting", "starting the gateway of n1", "cluster ready", "http: ", "job logs"
+    steps = "starting n1", "n1 started; waiting", "starting the gateway of n1", "cluster ready", "http: ", "job logs"
     assert code == 0 and re.search(".*".join(steps), up.text, re.DOTALL)
     assert "COLOUR" in notes and "--script-env-file .env" in notes and "secret" not in notes
     eventually("the line is in the log", lambda: "n1 paints None" in clusters.control("logs", "leader"))

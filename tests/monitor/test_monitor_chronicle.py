@@ -157,5 +157,5 @@ def test_ready_is_said_once_when_all_follow(reader):
 
     assert report(NODES[:2]) == []
     (line,) = report(NODES)
-    assert line.startswith("-- cluster ready: n1 leads term 1 (3 nodes, ")
+    assert line.startswith("-- cluster ready: n1 is the leader in term 1 (3 nodes, ")
     assert report(NODES) == []

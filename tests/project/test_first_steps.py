@@ -41,7 +41,7 @@ def test_write_survives_a_killed_leader_and_the_monitor_shows_it(cluster: Cluste
     cluster.up(*PATIENT)
     cluster.run("kv", "put", "greeting", "hello", *PATIENT)
     cluster.in_foreground([*cluster.command, "monitor", "--brief"])
-    cluster.printed("leads term")
+    cluster.printed("is the leader in term")
     term = max(row["term"] or 0 for row in cluster.status().values())
     killed = kill_leader(cluster)
 

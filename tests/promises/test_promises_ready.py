@@ -16,7 +16,7 @@ from tests.support.sandbox import Sandbox
 pytestmark = [pytest.mark.processes, pytest.mark.alone, pytest.mark.timeout(LIMIT_S)]
 
 RUNS = size(1, 10)
-READY = re.compile(r"cluster ready: (n\d) leads term (\d+) \(5 nodes, (\d+\.\d) s\)")
+READY = re.compile(r"cluster ready: (n\d) is the leader in term (\d+) \(5 nodes, (\d+\.\d) s\)")
 
 
 def test_five_nodes_are_ready_within_two_seconds(place: Sandbox):

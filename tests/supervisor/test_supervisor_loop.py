@@ -22,7 +22,7 @@ Fake = Callable[..., SupervisorRig]
 def test_ctrl_c_stops_leader_last(fake: Fake):
     cluster = fake(3)
     cluster.ready()
-    assert cluster.printed("cluster ready: ").startswith("cluster ready: n1 leads term 1 (3 nodes, ")
+    assert cluster.printed("cluster ready: ").startswith("cluster ready: n1 is the leader in term 1 (3 nodes, ")
     assert re.fullmatch(r"\d\d:\d\d:\d\d n2    \| n2 is up", cluster.printed("n2 is up"))
     rows = cluster.rows()
     assert [(row["state"], row["role"], row["term"], row["restarts"]) for row in rows.values()] == [

@@ -3,6 +3,7 @@
 import os
 
 import pytest
+from msgspec.structs import replace
 
 from tests.hooks.scheduler_rig import hook_event
 from zraft.cluster.launch import next_steps
@@ -91,7 +92,10 @@ def test_printer_keeps_order():
 
 
 def test_process_manager_with_a_clock_gets_no_second_one():
-    assert Prefixer(["n1"], colour=False, clock=None).line("n1", "elected") == "n1    | elected\n"
+    without_clock = Prefixer(["n1"], colour=False, clock=None)
+    assert without_clock.line("n1", "elected") == "n1    | elected\n"
+    assert without_clock.script_line("n1", Printed("STOP", 1_020)) == "n1    | STOP"
+    assert without_clock.script_line("n1", Printed("STOP", 1_020, is_late=True)) == "n1    | STOP  (while n1 was down)"
 
 
 def test_brief_printer_leaves_out_the_nodes():
@@ -101,23 +105,25 @@ def test_brief_printer_leaves_out_the_nodes():
     printer.line("n1", "a line of its log")
     printer.line("n1", MARK + text_of(hook_event("output", line="tick \x1b[2J")))
     printer.line(OWN_NAME, "n1 is down (\x1b[2J)")
-    printer.ready("cluster ready: n1 leads term 1")
+    printer.ready("cluster ready: n1 is the leader in term 1")
     printer.close(5)
     os.close(writing)
     with open(reading) as file:
         assert file.read().splitlines() == [
             "n1    | tick \\x1b[2J",
             "n1 is down (\\x1b[2J)",
-            "cluster ready: n1 leads term 1",
-            "Ctrl-C stops it. In another terminal:",
+            "cluster ready: n1 is the leader in term 1",
+            "Press Ctrl-C to stop it. In another terminal, try:",
             "  zraft status --dir 'my shop'",
             "  zraft kv put greeting hello --dir 'my shop'",
             "  zraft monitor --dir 'my shop'",
         ]
 
 
-def test_only_the_output_of_the_users_scripts_is_echoed():
-    assert text_of(hook_event("output", line="leader: n1 leads", is_bundled=True)) is None
+def test_only_the_output_of_the_users_scripts_and_of_the_sample_leader_hook_is_echoed():
+    sample = hook_event("output", line="leader: n1 leads", is_bundled=True)
+    assert text_of(sample) == "leader: n1 leads"
+    assert text_of(replace(sample, event="follower")) is None
     assert text_of(hook_event("started")) is None
     assert text_of(hook_event("output", line="(the script has exited; still running)", signal=15)) is None
 
@@ -134,7 +140,7 @@ def test_only_the_output_of_the_users_scripts_is_echoed():
     ],
 )
 def test_terminal_says_when_a_script_has_failed(end, shown) -> None:
-    assert text_of(hook_event(**end)) == (shown and f"(the leader script has failed: {shown})")
+    assert text_of(hook_event(**end)) == (shown and f"(the leader hook failed: {shown})")
 
 
 def screen_after_a_failover(kind, file):
@@ -144,7 +150,7 @@ def screen_after_a_failover(kind, file):
     with file.open("w") as screen:
         printer = kind(screen.fileno(), prefixer())
         tell("n1", Leads("n1", 1))
-        printer.ready("cluster ready: n1 leads term 1")
+        printer.ready("cluster ready: n1 is the leader in term 1")
         tell("n2", Leads("n1", 1))
         tell("n2", Leads("n2", 2))
         tell("n2", Printed("START", 1_050))
@@ -157,8 +163,8 @@ def screen_after_a_failover(kind, file):
 
 def test_terminal_names_each_leader_once_and_gives_lines_their_time(tmp_path):
     assert screen_after_a_failover(BriefPrinter, tmp_path / "screen") == [
-        "cluster ready: n1 leads term 1",
-        "n2 leads term 2",
+        "cluster ready: n1 is the leader in term 1",
+        "n2 was elected leader in term 2",
         "00:00:01.050 n2    | START",
         "00:00:01.020 n1    | STOP  (while n1 was down)",
     ]

@@ -58,9 +58,9 @@ def test_followers_alone_elect_no_leader():
 @pytest.mark.parametrize(
     ("names", "total", "line"),
     [
-        (("n1", "n2", "n3", "n4", "n5"), 5, "cluster ready: n3 leads term 1 (5 nodes, 1.2 s)"),
-        (("n3", "n4", "n5"), 5, "cluster ready: n3 leads term 1 (3 of 5 nodes, 1.2 s)"),
-        (("n3",), 1, "cluster ready: n3 leads term 1 (1 node, 1.2 s)"),
+        (("n1", "n2", "n3", "n4", "n5"), 5, "cluster ready: n3 is the leader in term 1 (5 nodes, 1.2 s)"),
+        (("n3", "n4", "n5"), 5, "cluster ready: n3 is the leader in term 1 (3 of 5 nodes, 1.2 s)"),
+        (("n3",), 1, "cluster ready: n3 is the leader in term 1 (1 node, 1.2 s)"),
     ],
 )
 def test_ready_line_counts_nodes(names: tuple[str, ...], total: int, line: str):

@@ -238,7 +238,9 @@ def next_steps(where: str, *, is_detached: bool) -> tuple[str, ...]:
     """
     end = f" {where}" if where else ""
     return (
-        "" if is_detached else "Ctrl-C stops it. In another terminal:",
+        "The cluster runs in the background. Try:"
+        if is_detached
+        else "Press Ctrl-C to stop it. In another terminal, try:",
         f"  zraft status{end}",
         f"  zraft kv put greeting hello{end}",
         f"  zraft monitor{end}",

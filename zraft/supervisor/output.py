@@ -61,10 +61,12 @@ class Prefixer:
     def script_line(self, name: str, printed: echo.Printed) -> str:
         """Return a line of a script. A handover takes less than a second, so the time has milliseconds."""
         line = self.head(name) + one_line(printed.text)
-        if printed.at_ms is None:
+        if printed.is_late:
+            line += f"  (while {name} was down)"
+        if printed.at_ms is None or self._clock is None:
             return line
         clock = iso(printed.at_ms).partition("T")[2].removesuffix("Z")
-        return f"{clock} {line}  (while {name} was down)" if printed.is_late else f"{clock} {line}"
+        return f"{clock} {line}"
 
 
 class Printer:
@@ -99,7 +101,7 @@ class Printer:
     def _leader_line(self, leads: echo.Leads) -> None:
         """Name each leader once, although all nodes tell of it. The line of `ready` names the first one."""
         if leads.term > self._term and self._is_ready:
-            self.event(f"{leads.node} leads term {leads.term}")
+            self.event(f"{leads.node} was elected leader in term {leads.term}")
         self._term = max(self._term, leads.term)
 
     def event(self, text: str) -> None:
@@ -127,7 +129,7 @@ class Printer:
 
 
 class BriefPrinter(Printer):
-    """Prints what a person wants to see on a terminal: the supervisor's own lines, and those of the user's scripts.
+    """Prints what a person wants to see on a terminal: the supervisor's own lines, and those of the hooks.
 
     The other lines of the nodes are in their log files.
     """

@@ -204,22 +204,22 @@ def _row(node: ManagedNode, status: Status | None, leader: Status | None) -> dic
 def electing_line(config: Config) -> str:
     """Return the progress of a start once the nodes of this host answer."""
     count = len(config.nodes)
-    return f"{f'all {count} nodes run' if count > 1 else f'{config.nodes[0].id} runs'}; waiting for a leader ..."
+    return f"{f'all {count} nodes started' if count > 1 else f'{config.nodes[0].id} started'}; waiting for a leader ..."
 
 
 def ready_text(config: Config, found: Elected, seconds: float) -> str:
     """Return the line that says that the nodes of a configuration are ready, whether they are all or not."""
     if config.spans_hosts:
         return (
-            f"cluster ready: {found.leader} leads term {found.term}"
+            f"cluster ready: {found.leader} is the leader in term {found.term}"
             f" (here: {', '.join(found.agreeing)}, {seconds:.1f} s)"
         )
     return ready_line(found, len(config.nodes), seconds)
 
 
 def ready_line(found: Elected, total: int, seconds: float) -> str:
-    """Return the line that says who leads, such as ``cluster ready: n3 leads term 1 (5 nodes, 1.2 s)``."""
+    """Return the line that says who leads, such as ``cluster ready: n3 is the leader in term 1 (5 nodes, 1.2 s)``."""
     count = f"{total} nodes" if len(found.agreeing) == total else f"{len(found.agreeing)} of {total} nodes"
     if total == 1:
         count = "1 node"
-    return f"cluster ready: {found.leader} leads term {found.term} ({count}, {seconds:.1f} s)"
+    return f"cluster ready: {found.leader} is the leader in term {found.term} ({count}, {seconds:.1f} s)"

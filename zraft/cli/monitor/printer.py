@@ -1,5 +1,6 @@
 """``zraft monitor`` without a screen: prints each event of the nodes as a line, as it arrives."""
 
+import os
 import sys
 import time
 from collections.abc import Callable, Sequence
@@ -67,6 +68,7 @@ class ChroniclePrinter(EventPrinter):
         self._width = max(len(name) for name in (*nodes, CLUSTER))
         self._processes = ProcessLogReader(config)
         self._processes.past()
+        self._is_under_honcho = "HONCHO_PROCESS_NAME" in os.environ
         for warning in config.warnings:
             print(f"note: {warning}")
 
@@ -79,7 +81,8 @@ class ChroniclePrinter(EventPrinter):
         for event in self._processes.new():
             self.show_event(event)
         for line in self._chronicle.take(boot_ms()):
-            print(f"{exact_clock(line.at_ms)}  {line.node:<{self._width}}  {one_line(line.text)}")
+            clock = "" if self._is_under_honcho else f"{exact_clock(line.at_ms)}  "  # Honcho prints its own.
+            print(f"{clock}{line.node:<{self._width}}  {one_line(line.text)}")
         sys.stdout.flush()
 
 

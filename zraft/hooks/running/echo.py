@@ -9,7 +9,7 @@ from typing import NamedTuple
 
 from zraft.raft.types import NodeId, Term
 from zraft.text import one_line
-from zraft.wire.event_types import HookEvent
+from zraft.wire.event_types import HookEvent, HookState
 from zraft.wire.script_exit import Result, ScriptExit
 
 VARIABLE = "_ZRAFT_ECHO"
@@ -27,7 +27,7 @@ class Form(StrEnum):
 
 
 class Printed(NamedTuple):
-    """A line of a user's script, or a line about its failure."""
+    """A line of a script, or a line about its failure."""
 
     text: str
     at_ms: int | None = None
@@ -44,14 +44,17 @@ class Leads(NamedTuple):
 
 
 def text_of(event: HookEvent) -> str | None:
-    """Return the text to show for a `hook` event: output of a user's script, or its failure; else None."""
-    if event.is_bundled:
+    """Return the text to show for a `hook` event: output of a script, or its failure; else None.
+
+    Of the samples, only the leader hook is shown. The follower hook would add a line for every node.
+    """
+    if event.is_bundled and event.event != "leader":
         return None
-    if event.is_user_output:
+    if event.state == HookState.OUTPUT and event.signal is None:
         return one_line(event.line or "")
     end = ScriptExit.of_event(event)
     if end is not None and end.result is Result.FAILED:
-        return f"(the {event.event} script has failed: {one_line(end.ending)})"
+        return f"(the {event.event} hook failed: {one_line(end.ending)})"
     return None
 
 
