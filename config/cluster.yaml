@@ -2,7 +2,7 @@
 #
 # Precedence: command-line flag, environment variable, this file, default. Option `key` in section `section` has the
 # variable ZRAFT_SECTION_KEY, for example ZRAFT_LOG_LEVEL or ZRAFT_ELECTION_TIMEOUT_LOWER_MS. An empty variable counts
-# as not set; `null` removes a script or an id. Some variables have aliases, which are listed after "Also:".
+# as not set; `null` removes a hook or an id. Some variables have aliases, which are listed after "Also:".
 # zraft reports all mistakes at once, each with its line and key. Keywords may have any letter case, and numbers may
 # stand in quotes.
 #
@@ -20,10 +20,10 @@ cluster:
   id: null
   # Fault injection: whether `zraft cluster partition`, `isolate` and `heal` may cut links between nodes. `enabled` or
   # `disabled`. Null: enabled for nodes that `zraft cluster up` starts, disabled otherwise, since anyone who can reach
-  # a node's client endpoint could cut it off.
+  # a node's client endpoint could partition it.
   faults: null
 
-# The nodes, at least one. Use an odd number: four nodes survive one failure, as three do; five survive two.
+# The nodes, at least one. Use an odd number: four nodes tolerate one failure, as three do; five tolerate two.
 #
 # Each node has an `id` and three endpoints, tcp://HOST:PORT or ipc://PATH:
 #   peer    for the other nodes
@@ -36,7 +36,7 @@ cluster:
 #
 # Optional keys of a node:
 #   priority: N  0 to 100, default 1. Leadership moves to the node with the highest priority after
-#                election.failback_after_ms. A node with priority 0 votes, but never runs the leader program.
+#                election.failback_after_ms. A node with priority 0 votes, but never runs the job.
 #                ZRAFT_PRIORITY=N sets the priority of the one node that is started with it.
 #   join: true   The node does not start a new cluster. Without data it waits until `zraft member add` adds it.
 #   listen: "0.0.0.0"  Where the node itself listens, if HOST is no address of its host (NAT, a published port), or a
@@ -106,7 +106,7 @@ election:
   timeout_upper_ms: 1000
   # How long a node of higher priority must have been fit and connected before it takes leadership back. auto is twice
   # timeout_upper_ms, and null means never. The time doubles, up to six times, whenever that node fails again within
-  # ten minutes. A node that has lost the leader script by its own fault must first show that it has recovered.
+  # ten minutes. A node that has lost the job by its own fault must first show that it has recovered.
   failback_after_ms: auto
 
 # Your own state machines: the name that clients use and the class, as in {jobs: "jobs:Jobs"}. Each node imports the
@@ -164,13 +164,13 @@ storage:
   # nodes start faster and take less memory, but write more. Default: 16 MiB.
   snapshot_bytes: 16777216
 
-# Programs that run when the role of a node changes. Each one is null (runs nothing), the path of an executable that
-# only you can write to, or a map:
+# Hooks are programs that run when the role of a node changes. Each one is null (runs nothing), the path of an
+# executable that only you can write to, or a map:
 #
 #   leader:
 #     run: [../scripts/leader.sh, --fast]   # path and arguments; zraft adds its own arguments after them
 #     mode: service                         # only for leader, see there
-#     timeout_ms: 30000                     # time limit; see hooks.timeout_ms
+#     timeout_ms: 30000                     # timeout; see hooks.timeout_ms
 #     on_failure: retry                     # only for leader, see there
 #     on_success: restart                   # only for leader, see there
 #     user: backup                          # run as this user, with its groups and HOME; needs root for another user
@@ -185,16 +185,17 @@ storage:
 #
 # In a variable, write the map as YAML in one line: ZRAFT_HOOKS_LEADER='{run: /srv/lead, mode: service}'.
 # A path there replaces only `run`.
-# `zraft hooks check` checks all programs and shows how long a change of leader may take.
+# `zraft hooks check` checks all hooks and shows how long a change of leader may take.
 hooks:
-  # Runs on the leader while it holds the script lease. Only one node holds the lease at a time: the program never
-  # starts while that of another node may still run. Default: null
+  # The leader hook is the job, or starts it. It runs on the leader while that holds the script lease, the right to
+  # run the job. Only one node holds the lease at a time, so the hook never starts while that of another node may
+  # still run. Default: null
   # Also: ZRAFT_SCRIPT_LEADER_PATH.
   # mode:
-  #   any        The program exits by itself, or runs as long as the node leads.
+  #   any        The hook exits by itself, or runs as long as the node leads.
   #   null       (default) Like any. But once it has exited by itself, the next leader waits for your follower or stop
-  #              program, as long as the script lease lasts.
-  #   oneshot    It exits within its timeout. Its effects last until the follower program has undone them, so the next
+  #              hook, as long as the script lease lasts.
+  #   oneshot    It exits within its timeout. Its effects last until the follower hook has undone them, so the next
   #              leader waits for that too.
   #   service    It runs as long as the node leads; if it exits earlier, it has failed, and its other processes are
   #              ended. They go on in its place only if it exits with 0 within 5 s, or within the check's start period.
@@ -207,15 +208,15 @@ hooks:
   #   ignore     Do nothing.
   # Exit code 75 always asks for another run. 126 and 127 always step down.
   leader: ../scripts/leader.sh
-  # Runs when a node starts, and after each run of the leader program on that node. It must be safe to run twice.
+  # Runs when a node starts, and after each run of the leader hook on that node. It must be safe to run twice.
   # on_failure:
-  #   retry      (default) The node is unfit until the program has succeeded. It is repeated after a pause that doubles
+  #   retry      (default) The node is unfit until the hook has succeeded. It is repeated after a pause that doubles
   #              from 0.25 s to 32 s, and at once when the check recovers.
   #   ignore     Do nothing.
   # Default: null
   # Also: ZRAFT_SCRIPT_FOLLOWER_PATH.
   follower: ../scripts/follower.sh
-  # Runs when a node is stopped, instead of the follower program.
+  # Runs when a node is stopped, instead of the follower hook.
   stop: null
   # Runs when a node becomes a candidate; it may lose the election.
   candidate: null
@@ -226,36 +227,36 @@ hooks:
   #    only_one: false, only_leader: false, user: NAME, cwd: PATH, env: {}, env_file: PATH, inherit_env: false}
   # It runs at the node's start and then every `interval_ms`, and fails if it takes longer than `timeout_ms`, which must
   # be shorter. The node is unfit until the check has passed, and after `fall` failures in a row. After `rise` successes
-  # in a row it is fit again. An unfit node runs the leader program only if no node is fit; with `required`, never.
-  # For `start_period_ms` after the start of the leader program, failures do not count until a run has passed.
-  # With 0, a program that was ended before its check ever passed gets twice as long at its next try on that node.
-  # `only_one`: the check passes on one host at a time, so a standby that fails it leaves the verdict OK.
-  # `only_leader`: the check runs only beside the leader program, as with --leader-check. A standby passes it.
-  # After each start of the leader program, it has extra runs until it passes. Their failures do not count.
+  # in a row it is fit again. An unfit node runs the job only if no node is fit; with `required`, never.
+  # For `start_period_ms` after the start of the job, failures do not count until a run has passed.
+  # With 0, a job that was stopped before its check ever passed gets twice as long at its next try on that node.
+  # `only_one`: the check passes on one host at a time, so a standby that fails it leaves the status OK.
+  # `only_leader`: the check runs only beside the job, as with --leader-check. A standby passes it.
+  # After each start of the job, it has extra runs until it passes. Their failures do not count.
   check: null
-  # When a node loses leadership, its leader program gets SIGTERM, and SIGKILL after this time. If a whole host
-  # fails, the next leader may have to wait this long before it starts its own program. If only the node process fails,
-  # its program gets at most 4000 ms.
+  # When a node loses leadership, its job gets SIGTERM, and SIGKILL after this time. If a whole host
+  # fails, the next leader may have to wait this long before it starts the job. If only the node process fails,
+  # the job gets at most 4000 ms.
   grace_ms: 5000
-  # The longest pause before a node runs its failed leader program again. Null: 10000 for a service, else 300000.
+  # The longest pause before a node runs its failed job again. Null: 10000 for a service, else 300000.
   backoff_max_ms: null
-  # Time limit of each program without its own `timeout_ms`. A leader program has no limit, except in mode `oneshot`,
-  # where it gets at least the check's `start_period_ms`. If it exits with 0, the processes that it leaves have no limit.
+  # Timeout of each hook without its own `timeout_ms`. The leader hook has none, except in mode `oneshot`,
+  # where it gets at least the check's `start_period_ms`. If it exits with 0, the processes that it leaves have no timeout.
   timeout_ms: 60000
-  # zraft stops the leader program if no majority has answered the node for this long. Null: election.timeout_upper_ms.
-  # It must be longer than two heartbeats, or one late heartbeat stops the program. It should be at least
-  # election.timeout_lower_ms, or the program stops before another node can start an election.
+  # zraft stops the job if the node has had no quorum for this long. Null: election.timeout_upper_ms.
+  # It must be longer than two heartbeats, or one late heartbeat stops the job. It should be at least
+  # election.timeout_lower_ms, or the job stops before another node can start an election.
   # After it has won, the next leader waits for this time plus grace_ms and kill_margin_ms, unless it gets proof earlier
-  # that the program has ended.
+  # that the job has stopped.
   yield_after_ms: null
-  # Allowed delay of the process that stops the programs, on a very busy host.
+  # Allowed delay of the process that stops the job and the hooks, on a very busy host.
   kill_margin_ms: 500
   # Allowed error of a host's clock rate, 0 to 0.5; 0.1 is ten percent. The error of a quartz clock is far smaller, but
   # a time service that corrects a clock may slow it down or speed it up by 8.3 % meanwhile (chrony's default). A higher
   # value costs time only where a whole host is gone: the next leader then waits longer.
   clock_drift_max: 0.1
-  # Refuse a program that other users could replace, since they could then run anything as you. Set it to false on a file
-  # system without owners and modes, such as a Windows drive in WSL. The scripts that come with zraft always pass.
+  # Refuse a hook that other users could replace, since they could then run anything as you. Set it to false on a file
+  # system without owners and modes, such as a Windows drive in WSL. The sample hooks of zraft always pass.
   check_permissions: true
 
 log:
@@ -270,7 +271,7 @@ log:
 events:
   # Record every heartbeat sent and received, in separate files of up to 16 MiB per node. An idle cluster of five nodes
   # has about 80 per second. Under load there are more, since each round of reads is a heartbeat too.
-  # Each node always records roles, votes, elections, scripts, starts and stops: the newest 16 MiB, in the directory
+  # Each node always records roles, votes, elections, hooks, starts and stops: the newest 16 MiB, in the directory
   # `events` beside its log. See `zraft events`.
   heartbeats: false
 

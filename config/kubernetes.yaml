@@ -58,7 +58,7 @@ spec:
       enableServiceLinks: false
       # The pod's first process then reaps what scripts leave behind.
       shareProcessNamespace: true
-      # The leader script gets 5 s to end, and the follower script 60 s. Without scripts a node stops at once.
+      # The job gets 5 s to stop, and the follower hook 60 s. Without hooks a node stops at once.
       terminationGracePeriodSeconds: 90
       securityContext:
         runAsNonRoot: true
@@ -88,7 +88,7 @@ spec:
             - {name: ZRAFT_DISCOVERY_EXPECT, value: "3"}
             - {name: ZRAFT_SECURITY_SECRET_FILE, value: /etc/zraft/secret/secret}
             - {name: ZRAFT_STORAGE_DIRECTORY, value: /var/lib/zraft}
-            # For a leader script: kubectl create configmap zraft-hooks --from-file=config/docker/hooks
+            # For hooks: kubectl create configmap zraft-hooks --from-file=config/docker/hooks
             # and take in the lines that are marked "script". All users can write the directory of a ConfigMap, by its mode.
             # - {name: ZRAFT_HOOKS_LEADER, value: /hooks/leader}  # script
             # - {name: ZRAFT_HOOKS_FOLLOWER, value: /hooks/follower}  # script

@@ -1,8 +1,8 @@
 #!/bin/sh
 # Runs on a node when it starts, and whenever it stops leading. This example prints a line and exits.
 #
-# Put here what undoes leader.sh: stop the job, release the IP address, demote the database. The script must be safe to
-# run twice, and on a node that never led. The next script of this node waits for it, at most ZRAFT_TIMEOUT_MS
+# Put here what undoes leader.sh: stop the job, release the IP address, demote the database. The hook must be safe to
+# run twice, and on a node that never led. The next hook of this node waits for it, at most ZRAFT_TIMEOUT_MS
 # milliseconds.
 #
 # Once you fill in both hooks, set a mode for leader.sh: oneshot if it exits after starting the service, or service if it

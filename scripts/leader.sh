@@ -1,7 +1,7 @@
 #!/bin/sh
 # Runs on the node that has become leader, once per term. This example prints a line and exits.
 #
-# Put here what exactly one machine should do: start a job, take over an IP address, promote a database. The script may
+# Put here what exactly one machine should do: start a job, take over an IP address, promote a database. The hook may
 # also keep running, as a service. When this node stops leading, it gets SIGTERM, and SIGKILL after ZRAFT_GRACE_MS
 # milliseconds.
 #

@@ -40,7 +40,7 @@ services:
       secret:
         condition: service_completed_successfully
     restart: unless-stopped
-    # The leader script gets 5 s to end, and the follower script 60 s. Without scripts a node stops at once.
+    # The job gets 5 s to stop, and the follower hook 60 s. Without hooks a node stops at once.
     stop_grace_period: 90s
     healthcheck:
       # Docker knows only the exit codes 0 and 1.

@@ -1,4 +1,4 @@
-# Leader and follower scripts from the folder hooks. See `zraft help containers`.
+# Leader and follower hooks from the folder hooks. See `zraft help containers`.
 #   docker compose --file compose.yaml --file scripts.yaml up --detach
 services:
   node:

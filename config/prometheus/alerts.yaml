@@ -9,7 +9,7 @@ groups:
         for: 3m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.voter }} answers no gateway, or does not count for a majority. zraft status says why, and how many failures the cluster tolerates."
+          summary: "{{ $labels.voter }} answers no gateway, or does not count for the quorum. zraft status says why, and how many failures the cluster tolerates."
 
       - alert: ZraftTooFewMembers
         expr: avg by (job) (max by (job, voter) (zraft_voter_up)) <= 0.5 or max by (job) (zraft_voters_spare) < 0
@@ -114,7 +114,7 @@ groups:
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "The leader script fails at the node of {{ $labels.instance }}. zraft status shows what it has printed."
+          summary: "The job fails at the node of {{ $labels.instance }}. zraft status shows what it has printed."
 
       # The reason is looked up, and is no label of the alert: a changing reason would restart the wait.
       - alert: ZraftServiceFails

@@ -81,10 +81,10 @@ class Keyboard(io.StringIO):
 @pytest.mark.parametrize(
     ("removed", "down", "warning"),
     [
-        ("n3 n4 n5", "", "2 voters are left: no node may fail"),
-        ("n5", "", "4 voters are left: only 1 node may fail"),
-        ("n2 n3 n4 n5", "", "1 voter is left: no node may fail"),
-        ("n4 n5", "n2", "3 voters are left: no node may fail"),
+        ("n3 n4 n5", "", "2 voters are left: the cluster then tolerates no failure"),
+        ("n5", "", "4 voters are left: the cluster then tolerates 1 failure"),
+        ("n2 n3 n4 n5", "", "1 voter is left: the cluster then tolerates no failure"),
+        ("n4 n5", "n2", "3 voters are left: the cluster then tolerates no failure"),
         ("n5", "n5", ""),
     ],
 )
@@ -103,7 +103,7 @@ def test_remove_on_a_terminal_asks(shell: Shell, monkeypatch: pytest.MonkeyPatch
     assert (shell.said, shell.asked) == ("nothing was removed", [MembersRequest(0)])
     monkeypatch.setattr("sys.stdin", Keyboard("y\n"))
     shell.run("remove n3 n4 n5")
-    assert shell.said == "2 voters are left: no node may fail. Remove anyway? [y/N] "
+    assert shell.said == "2 voters are left: the cluster then tolerates no failure. Remove anyway? [y/N] "
     monkeypatch.setattr("sys.stdin", Keyboard())
     shell.run("remove n3 n4 n5 --yes")
     assert (shell.said, len(shell.asked)) == ("", 2)

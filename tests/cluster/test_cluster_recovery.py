@@ -353,7 +353,7 @@ def test_losses_name_missing_entries(stopped: StoppedNodes) -> None:
     assert lines[0].startswith("n1 continues alone with its whole log, up to entry 9 of term 2; its last entries are")
     assert lines[1].startswith("lost: entries after 9 of term 2 that only n3, n4, n5 had")
     assert lines[2].startswith("n3, n4, n5, n2 must join again without data")
-    assert lines[3].startswith("warning: after zraft hooks pause, a leader script on n3, n4, n5 runs on")
+    assert lines[3].startswith("warning: after zraft hooks pause, the job on n3, n4, n5 runs on")
     other = recover.losses(planned(stopped, "n2"))
     assert other[2] == "lost: entries that only n1 has, up to entry 9 of term 2, although its log is here"
     with pytest.raises(InvalidRequest, match="n5: no readable log of this node is here; there are logs of n1, n2"):

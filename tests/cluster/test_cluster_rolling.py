@@ -77,4 +77,4 @@ def test_joined_host_compares_its_state_with_other_hosts(monkeypatch: pytest.Mon
 @pytest.mark.parametrize("up", ["a", ""])
 def test_joined_host_without_a_majority_restarts_with_a_note(monkeypatch: pytest.MonkeyPatch, up: str) -> None:
     _, note = rolling.restart_all(joined(monkeypatch, up, ["bank"]), 30)
-    assert str(note).startswith("note: no majority answers, so the state of a was not compared")
+    assert str(note).startswith("note: there is no quorum, so the state of a was not compared")

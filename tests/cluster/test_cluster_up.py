@@ -124,7 +124,7 @@ def test_cluster_starts_although_its_output_is_full(clusters: Cluster):
 
 def test_detached_cluster_is_stopped_after_timeout(clusters: Cluster):
     error = clusters.run("cluster", "up", "--nodes", "3", "--detach", "--timeout", "0.1", code=3).stderr
-    assert "not ready after 0.1 s: no leader with a majority; no answer from n1, n2, n3; " in error
+    assert "not ready after 0.1 s: no leader with a quorum; no answer from n1, n2, n3; " in error
     assert "all nodes were stopped" in error
     assert "not running" in clusters.run("cluster", "status", code=3).stderr
 

@@ -103,7 +103,7 @@ def test_map_in_variable_replaces_whole_program(load, tmp_path, monkeypatch):
         ("l, clock_drift_max: 0.6", "FILE:1: hooks.clock_drift_max: must be a number from 0 to 0.5, not 0.6"),
         ("l, clock_drift_max: .nan", "FILE:1: hooks.clock_drift_max: must be a number from 0 to 0.5, not nan"),
         ("l, yield_after_ms: soon", "FILE:1: hooks.yield_after_ms: must be a whole number from 1 to 86400000 or null, not 'soon'"),
-        ("l, yield_after_ms: 200", "FILE:1: hooks.yield_after_ms: 200 must be above two heartbeats of 100 ms, or one that is late ends the leader script; use 500 or more, or null"),
+        ("l, yield_after_ms: 200", "FILE:1: hooks.yield_after_ms: 200 must be above two heartbeats of 100 ms, or one that is late stops the job; use 500 or more, or null"),
     ],
 )  # fmt: skip
 def test_mistake_has_line_key_and_advice(refusal, text, expected):

@@ -83,7 +83,7 @@ def test_first_node_without_data_founds_no_second_cluster(here: Host, place: San
     file = place.path / "a" / "cluster.yaml"
     file.write_text(file.read_text() + "limits: {key_bytes_max: 99}\nelection: {timeout_upper_ms: 900}\n")
     a.zraft("cluster", "up", "--detach")
-    assert "no node may fail" in here.zraft("join", token, "--dir", "b", "--id", "b", *listen())
+    assert "tolerates no failure" in here.zraft("join", token, "--dir", "b", "--id", "b", *listen())
     copied = yaml.safe_load((place.path / "b" / "cluster.yaml").read_text())
     assert (copied["limits"], copied["election"]) == ({"key_bytes_max": 99}, {"timeout_upper_ms": 900})
     (secret,) = read_secret(place.path / "a" / "secret")
@@ -245,4 +245,4 @@ def test_host_without_the_leader_script_gives_leadership_back(here: Host, place:
     a.zraft("leader", "--transfer", "b", code=None)
     eventually("leadership returns to the script", lambda: "it has no leader script" in a.zraft("leaders"), SOON_S)
     a.zraft("snapshot", "save", "saved")
-    assert "a backup has no scripts" in here.zraft("snapshot", "restore", "saved", "--dir", "restored")
+    assert "a backup has no job and no hooks" in here.zraft("snapshot", "restore", "saved", "--dir", "restored")

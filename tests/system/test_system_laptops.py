@@ -261,7 +261,7 @@ def test_cluster_and_honcho_work_on_a_mount_without_modes(place):
             with cluster.sandbox.running_command(
                 ["honcho", "start"], cluster.place, PATH=path, PYTHONUNBUFFERED="1"
             ) as honcho:
-                assert any("monitor" in line and "leads" in line for line in honcho.stdout)
+                assert any("monitor" in line and "cluster ready" in line for line in honcho.stdout)
                 cluster.run("cluster", "down", "--config", "config/cluster.yaml")
             assert not [each for each in place.rglob("*") if each.is_socket()]
             for file in (cluster.file, cluster.place / "config/cluster.yaml"):

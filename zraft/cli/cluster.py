@@ -73,7 +73,7 @@ OwnNodes = Annotated[
 ]
 StepTimeout = Annotated[
     float,
-    typer.Option("--timeout", metavar="SECONDS", parser=durations.seconds(least=0.1), help="Time limit of each step."),
+    typer.Option("--timeout", metavar="SECONDS", parser=durations.seconds(least=0.1), help="Timeout of each step."),
 ]
 
 
@@ -334,7 +334,7 @@ def logs(
         typer.Argument(metavar="[NODE]", help="Only this node, leader or follower; or supervisor for its own log."),
     ] = None,
     follow: Annotated[bool, typer.Option("--follow", "-f", help="Also print new lines, until Ctrl-C.")] = False,
-    scripts: Annotated[bool, typer.Option("--scripts", help="Only the output of your scripts.")] = False,
+    scripts: Annotated[bool, typer.Option("--scripts", help="Only the output of the job and the hooks.")] = False,
     tail: Annotated[
         int | None, typer.Option(metavar="N", min=0, help="Last N lines of each node; default: all, with -f 20.")
     ] = None,
@@ -360,7 +360,7 @@ def logs(
     colour = wants_colour(sys.stdout.fileno(), os.environ)
     prefixer = output.Prefixer(names, colour=colour)
     if scripts and not scriptnotes.logs_output(settings):
-        print_note(f"log.level {settings.log.level} drops the output of your scripts; INFO keeps it")
+        print_note(f"log.level {settings.log.level} drops the output of the job and the hooks; INFO keeps it")
 
     def text_of(line: output.LogLine) -> str:
         head = prefixer.head(line.node) if scripts or node is None else ""
@@ -419,7 +419,7 @@ def restart(
     Without a name, all nodes here are restarted one by one, up to the first that does not come back.
     The file is read again: the command prints what has changed, and what needs zraft cluster down and up.
 
-    During zraft hooks pause, it refuses to restart the holder of the script lease.
+    During zraft hooks pause, it refuses to restart the node that has the job.
 
     Exit code 1: a follower hook failed, also when its node retried it at startup, so your service may still be up.
     """
@@ -553,10 +553,11 @@ def remove(
 
     The leader can be removed too. Exit code 2: the cluster would lose its quorum.
 
-    If fewer nodes may fail afterwards, the command asks first. Without a terminal, it prints a warning and continues.
+    If the cluster would tolerate fewer failures afterwards, the command asks first. Without a terminal, it prints a
+    warning and continues.
 
-    A silent member whose leader script has no deadline, after zraft hooks pause, needs a typed yes or --yes. That
-    means: its host is off.
+    After zraft hooks pause, the job can keep running on an unreachable member. To remove that member, confirm that its
+    host is off: type yes, or pass --yes.
 
     Exit code 1: the node is removed, but its follower hook failed or did not finish, so your service may still be up.
     """

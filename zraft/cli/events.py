@@ -42,7 +42,7 @@ def events(
     """Print the recorded events of all nodes, oldest first.
 
     Each node records its changes of role, votes, candidacies, hook runs, starts and stops, among others. It keeps the
-    newest 16 MiB. If a node does not answer, its events are read from its files, if these are on this host. Otherwise
+    newest 16 MiB. If a node is unreachable, its events are read from its files, if these are on this host. Otherwise
     they are missing; with -f they are printed when it answers again.
 
     --json prints one array; with -f, one event per line.

@@ -157,5 +157,5 @@ def _take_part(machine: Machine, settings: Config, timeout_s: float) -> Members:
 def _joined(settings: Config, known: Members) -> str:
     node = settings.nodes[0].id
     if any(each.node == node and each.role == "voter" for each in known.members):
-        return f"{node} has joined {settings.cluster.name}, and votes; {known.leader} leads"
+        return f"{node} has joined {settings.cluster.name}, and votes; the leader is {known.leader}"
     return f"{node} has joined {settings.cluster.name} as a learner; make it a voter with: zraft member promote {node}"

@@ -44,8 +44,8 @@ def lock(
     next waiter begins.
 
     If the cluster cannot be reached, or this command is killed or stopped, a guard ends CMD and all its
-    descendants before the lock can pass to another host. This holds under the same conditions as for leader
-    scripts: zraft help failover.
+    descendants before the lock can pass to another host. This holds under the same conditions as for the
+    job: zraft help failover.
 
     It takes the usual options of flock, and a command without --: zraft lock -n /var/lock/job CMD
 

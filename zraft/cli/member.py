@@ -140,13 +140,13 @@ def add(
 
 @app.command()
 def drain(node: Name, config_file: ConfigFile = None, timeout: JobTimeout = None, as_json: AsJson = False) -> None:
-    """Move the leader script off a member, and keep it off.
+    """Move the job off a member, and keep it off.
 
     The member still votes. The drain lasts until zraft member undrain, also across restarts. The command waits until
-    the script is ready on another node. If it is still starting at the timeout, a note says so.
+    the job is ready on another node. If it is still starting at the timeout, a note says so.
 
-    Exit code 2: no other node could run the script. Exit code 1: the member is drained, but the new run has failed,
-    or the script has not moved in time.
+    Exit code 2: no other node could run the job. Exit code 1: the member is drained, but the new run has failed,
+    or the job has not moved in time.
     """
     config = config_to_change(config_file)
     show(set_drained(config, resolve_role(config, node), timeout, is_drained=True), as_json=as_json)
@@ -154,7 +154,7 @@ def drain(node: Name, config_file: ConfigFile = None, timeout: JobTimeout = None
 
 @app.command()
 def undrain(node: Name, config_file: ConfigFile = None, timeout: Timeout = 5.0, as_json: AsJson = False) -> None:
-    """Let a drained member run the leader script again."""
+    """Let a drained member run the job again."""
     config = find_config(config_file)
     name = resolve_role(config, node)
     members = set_drained(config, name, timeout, is_drained=False)
@@ -175,10 +175,11 @@ def remove(
 
     The leader can be removed too. The processes of the nodes keep running.
 
-    If fewer nodes may fail afterwards, the command asks first. Without a terminal, it prints a warning and continues.
+    If the cluster would tolerate fewer failures afterwards, the command asks first. Without a terminal, it prints a
+    warning and continues.
 
-    A silent member whose leader script has no deadline, after zraft hooks pause, needs a typed yes or --yes. That
-    means: its host is off.
+    After zraft hooks pause, the job can keep running on an unreachable member. To remove that member, confirm that its
+    host is off: type yes, or pass --yes.
 
     The command also asks first if a member's follower hook failed or did not finish, because your service may still be
     up there. With --yes or without a terminal, it prints a warning and continues.
@@ -242,7 +243,7 @@ def replace(
     changes. Under zraft cluster up, this also repairs a node whose data is damaged or has diverged from the majority:
     the data is moved to another directory, and the node gets a fresh copy.
 
-    After zraft hooks pause, the job can run on OLD without a time limit, so replacing OLD could start a second copy.
+    After zraft hooks pause, the job can run on OLD indefinitely, so replacing OLD could start a second copy.
     In that case, the command asks you to confirm that OLD's host is off. Give --yes only if you have made sure of that.
     """
     config = config_to_change(config_file, strict=True)  # It may start a node.
@@ -278,7 +279,7 @@ def move(
     """Tell this host the new addresses of members.
 
     Run it on each host, with the same arguments, when the addresses of all hosts have changed, or the other voters
-    are no majority. Otherwise the leader moves a member automatically. ADDRESS is as for zraft join --listen: zraft
+    have no quorum. Otherwise the leader moves a member automatically. ADDRESS is as for zraft join --listen: zraft
     member move b=tcp://10.0.1.2:7100
 
     A node that runs follows at once. Start the others afterwards.

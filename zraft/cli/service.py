@@ -49,8 +49,8 @@ SyslogIdentifier={unit}
 Restart=always
 RestartSec=2
 
-# Only the node gets SIGTERM: it transfers leadership, ends the leader script, and runs the follower script. If it
-# crashes, its guard does the last two. SIGTERM to the whole group would cut the follower script short, so that gets a
+# Only the node gets SIGTERM: it transfers leadership, stops the job, and runs the follower hook. If it
+# crashes, its guard does the last two. SIGTERM to the whole group would cut the follower hook short, so that gets a
 # harmless signal, and SIGKILL when the time is over.
 ExecStop=-/bin/sh -c 'kill -TERM "$$MAINPID"'
 KillMode=control-group
@@ -58,7 +58,7 @@ KillSignal=SIGCONT
 TimeoutStopSec={stop_s}
 OOMPolicy=continue
 
-# Each client needs an open file. The guard locks its memory and raises its priority, to end scripts in time.
+# Each client needs an open file. The guard locks its memory and raises its priority, to stop the job in time.
 LimitNOFILE=524288
 LimitMEMLOCK=infinity
 LimitNICE=-10
@@ -118,7 +118,7 @@ def unit(
     """Print a systemd unit for this host's node or gateway.
 
     It names this Python, the configuration, and the variables of zraft that are set now. The node runs as the owner of
-    its data. Print it again after a change of the time limits of scripts.
+    its data. Print it again after a change of the timeouts of hooks.
     """
     if name is not None and (not is_name(name) or name.endswith("gateway")):
         raise ConfigError(f"--name: must be 1 to 64 of A-Z a-z 0-9 . _ -, and not end with gateway; not {name!r}")

@@ -67,7 +67,7 @@ def save(
     timeout: Annotated[
         float,
         typer.Option(
-            "--timeout", metavar="SECONDS", parser=durations.seconds(least=0.001), help="Time limit of each request."
+            "--timeout", metavar="SECONDS", parser=durations.seconds(least=0.001), help="Timeout of each request."
         ),
     ] = 5.0,
     as_json: AsJson = False,
@@ -230,7 +230,7 @@ def restore(
         print(f"move each node's directory from {place} to {config.storage.directory}, where the node expects it")
     print(f"start it with: {start}")
     if config.hooks.leader is None:
-        print_note("a backup has no scripts; if the old cluster had a leader script, name it again at the start")
+        print_note("a backup has no job and no hooks; if the old cluster had any, set them again at the start")
 
 
 def _ask_members(config: Config, place: Path | None = None) -> None:

@@ -60,7 +60,7 @@ def obstacle(addresses: Sequence[FloatingIp], of_cluster: Iterable[str] | None) 
 
 def _check_rights() -> None:
     if not (status := status_fields(os.getpid())):
-        raise ConfigError("needs Linux with /proc; write your own scripts: zraft help leader-scripts")
+        raise ConfigError("needs Linux with /proc; write your own hooks: zraft help leader-scripts")
     # The programs of a user other than root inherit only the ambient capabilities.
     held = int(status.get("CapAmb" if os.geteuid() else "CapEff", "0"), 16)
     if missing := [name for name, bit in CAPABILITIES.items() if not held >> bit & 1]:

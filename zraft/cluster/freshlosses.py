@@ -8,8 +8,8 @@ from zraft.config.yamlreader import read
 from zraft.errors import ConfigError
 
 _NAMES = {
-    "hooks.leader": "the job (leader script)",
-    "hooks.follower": "the follower script",
+    "hooks.leader": "the job",
+    "hooks.follower": "the follower hook",
     "hooks.check": "the health check",
 }
 

@@ -52,7 +52,7 @@ def enter(machine: Machine, token: Token, timeout_s: float, note: Callable[[str]
         machine.write(text, [pair_of(key) for key in welcome.secret], welcome.members)
     if welcome.has_script and settings.hooks.leader is None and machine.priority != 0:
         note(
-            f"the leader has a leader script, and {welcome.node} has none; scripts are not copied:"
+            f"the leader has a job, and {welcome.node} has none; jobs and hooks are not copied:"
             " see zraft help leader-scripts"
         )
     if welcome.floating_ips is not None:
@@ -111,7 +111,7 @@ def _keep_flags(machine: Machine, settings: Config, note: Callable[[str], None])
     checked = launch.check_text(file, machine.environment, machine.edit, text)
     ownmachines.check_machines(checked, choice, machine.environment)
     if saving.unkept(file, text, machine.edit, {}) or ownmachines.pass_on(file, text, choice, {}):
-        raise ConfigError(f"{file}: cannot be changed automatically in this format; add scripts and machines by hand")
+        raise ConfigError(f"{file}: cannot be changed automatically in this format; add hooks and machines by hand")
     surprises = startnotes.replacements(file, before, checked, machine.edit, machine.environment)
     fileflags.save_job(file, text, machine.edit, record_of(machine.environment, machine.edit))
     for line in (*replaced, *surprises):

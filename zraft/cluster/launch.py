@@ -421,7 +421,7 @@ def _tell_what_runs(settings: Config, left_s: float) -> None:
         nodes = client.ask("status", timeout_s=_ANSWER_S).result["nodes"]
         names = [node["node"] for node in nodes if node["pid"] is not None or node["guard_pid"] is not None]
         if names:
-            text = f"{' '.join(names)} still running: scripts may finish, and what hangs is killed"
+            text = f"{' '.join(names)} still running: hooks may finish, and what hangs is killed"
             print(f"{text}; this takes at most {left_s:.0f} s", file=sys.stderr, flush=True)
 
 

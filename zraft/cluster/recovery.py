@@ -389,8 +389,8 @@ def losses(plan: Plan) -> list[str]:
         )
     if plan.missing:  # The log here may lack the pause, so the warning does not depend on it.
         lines.append(
-            f"warning: after zraft hooks pause, a leader script on {', '.join(plan.missing)} runs on without a quorum;"
-            " unless that node is stopped or its host is off, two leader scripts will run at once"
+            f"warning: after zraft hooks pause, the job on {', '.join(plan.missing)} runs on without a quorum;"
+            " unless that node is stopped or its host is off, two copies of the job will run at once"
         )
     return lines
 

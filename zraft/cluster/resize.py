@@ -172,7 +172,7 @@ def failures_after_removal(known: Members, removed: Collection[NodeId]) -> str:
     if spare < 0 or len(after) == len(before) or 0 < spare >= _spare(before):
         return ""
     left = f"{len(after)} voters are left" if len(after) > 1 else "1 voter is left"
-    return f"{left}: {f'only {spare}' if spare else 'no'} node{'s' * (spare > 1)} may fail"
+    return f"{left}: the cluster then {_tolerance(spare)}"
 
 
 def may_fail(known: Members) -> int:
@@ -181,12 +181,16 @@ def may_fail(known: Members) -> int:
 
 
 def failures_allowed(known: Members) -> str:
-    """Return how many nodes may fail, such as ``3 voters (a, b, c): 1 node may fail``."""
+    """Return how many nodes may fail, such as ``3 voters (a, b, c): tolerates 1 failure``."""
     voters, spare = [each for each in known.members if each.role == "voter"], may_fail(known)
     silent = [each.node for each in voters if not each.answers or each.lost_data]
     names = ", ".join(each.node for each in voters) + (f"; down: {', '.join(silent)}" if silent else "")
-    text = f"{len(voters)} voter{'s' * (len(voters) > 1)} ({names}): {spare or 'no'} node{'s' * (spare > 1)} may fail"
-    return text if spare or silent else f"{text}; with three, one may"
+    text = f"{len(voters)} voter{'s' * (len(voters) > 1)} ({names}): {_tolerance(spare)}"
+    return text if spare or silent else f"{text}; three voters tolerate one"
+
+
+def _tolerance(spare: int) -> str:
+    return f"tolerates {spare or 'no'} failure{'s' * (spare > 1)}"
 
 
 def _spare(voters: Sequence[Member]) -> int:

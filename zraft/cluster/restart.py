@@ -20,7 +20,7 @@ from zraft.wire.sides import main_side
 _NO_RELOAD = "reload: no such "
 """How the refusal of a supervisor before version 0.12 begins. Its answer has no code for that."""
 _OLD_SUPERVISOR = (
-    "the supervisor runs an older zraft, and keeps its scripts, time limits and gateways until zraft cluster down and"
+    "the supervisor runs an older zraft, and keeps its hooks, timeouts and gateways until zraft cluster down and"
     " zraft cluster up"
 )
 
@@ -115,9 +115,9 @@ def _runs_here(control: ControlClient, node: NodeId, timeout_s: float) -> bool:
 
 def _holder_refusal(holder: NodeId) -> InvalidRequest:
     return NothingRestarted(
-        f"cannot restart {holder}: it holds the script lease, and scripts are paused, so its leader script would end"
+        f"cannot restart {holder}: it has the job, and hooks are paused, so the job would stop"
         " and no node would take over; no node was restarted. Run zraft hooks resume first, or restart only other"
-        f" nodes. To end the script all the same: zraft cluster stop {holder}, then zraft cluster start {holder}"
+        f" nodes. To stop the job anyway: zraft cluster stop {holder}, then zraft cluster start {holder}"
     )
 
 

@@ -22,13 +22,13 @@ def why_stuck(nodes: VoterCount, states: States, where: str) -> str:
     """Return which drill would keep a restarted node from its leader, and how to end it; empty if none would."""
     if frozen := [name for name, state in states.items() if state == State.PAUSED]:
         commands = " and ".join(f"zraft cluster resume {name}{where}" for name in frozen)
-        return f"a drill has frozen {' '.join(frozen)}; first run {commands}"
+        return f"fault injection has paused {' '.join(frozen)}; first run {commands}"
     cuts = [(name, each.cut_off_from) for name, each in nodes.known.items() if each.cut_off_from]
     cuts = [(name, others) for name, others in cuts if states.keys() & {name, *others}]
     if not cuts:
         return ""
     name, others = max(cuts, key=lambda cut: len(cut[1]))
-    return f"{name} is cut off from {' '.join(others)} by a drill; first run zraft cluster heal{where}"
+    return f"{name} is partitioned from {' '.join(others)} by fault injection; first run zraft cluster heal{where}"
 
 
 def why_needed(nodes: VoterCount, states: States) -> str:
@@ -41,6 +41,6 @@ def why_needed(nodes: VoterCount, states: States) -> str:
         return ""
     missing = " ".join(name for name in nodes.voters.names if name not in up)
     return (
-        f"without {missing}, the majority needs {' '.join(needed)}, so a restart would interrupt the store and the job;"
+        f"without {missing}, the quorum needs {' '.join(needed)}, so a restart would interrupt the store and the job;"
         f" first bring {missing} back, or add --force"
     )

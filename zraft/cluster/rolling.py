@@ -57,7 +57,7 @@ def _check_with_other_hosts(settings: Config, node: NodeId, timeout_s: float) ->
     if voters_of(statuses).has_majority({node, *statuses}):
         _check_node(whole, node, timeout_s)
     else:
-        yield Note(f"no majority answers, so the state of {node} was not compared; later, run zraft verify")
+        yield Note(f"there is no quorum, so the state of {node} was not compared; later, run zraft verify")
 
 
 def _check_node(settings: Config, node: NodeId, timeout_s: float) -> None:

@@ -180,7 +180,7 @@ def _hooks(settings: Settings) -> Iterator[str]:
     if yield_after is not None and yield_after <= 2 * heartbeat:
         yield (
             f"{at[_YIELD]}: {_YIELD}: {yield_after} must be above two heartbeats of {heartbeat} ms, or one that is late"
-            f" ends the leader script; use {RATIO_MIN * heartbeat} or more, or null"
+            f" stops the job; use {RATIO_MIN * heartbeat} or more, or null"
         )
 
 

@@ -41,7 +41,7 @@ COMMAND is ended, and the exit code is 1. Otherwise it is that of COMMAND, or
 126 for wrong arguments. If another host answers for an address, the program
 waits 2.5 s, warns, and takes the address anyway.
 
-As the leader script of zraft, the program does the same. As any other hook,
+As the leader hook of zraft, the program does the same. As any other hook,
 it removes the addresses, and then runs COMMAND. zraft init --floating-ip writes
 these hooks. It needs root, or CAP_NET_ADMIN and CAP_NET_RAW.
 

@@ -104,7 +104,7 @@ COPY_FAULTS: Final = {
 }
 SERVICE_FAULTS: Final = {
     "check_fails": "the nodes have a health check, and it fails on one host",
-    "role_script_fails": "the nodes have a leader_changed script; it, the follower script or both fail on one host",
+    "role_script_fails": "the nodes have a leader_changed hook; it, the follower hook or both fail on one host",
     "drain": "a member is drained, or its drain ends",
     "job_stop": "the job is stopped, or started again",
 }

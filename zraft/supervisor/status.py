@@ -148,7 +148,7 @@ def own_diagnosis(own: Status) -> str:
     if own.leader is not None and not own.last_index:
         return f"{own.node} is running without data; if it has lost them: zraft member replace {own.node}"
     if own.leader is not None:
-        return f"{own.node} is running, and {own.leader} leads"
+        return f"{own.node} is running, and the leader is {own.leader}"
     if is_removed(own, [own]):
         return f"{own.node} is running, but was removed from the cluster; stop it: zraft cluster down"
     if own.conflicts:
@@ -156,7 +156,7 @@ def own_diagnosis(own: Status) -> str:
     if not own.last_index:
         return f"{own.node} is running without data, and waits for a leader to send them; see zraft status"
     return (
-        f"{own.node} is running, and waits for a majority of {', '.join(own.members)}; on the other hosts:"
+        f"{own.node} is running, and waits for a quorum of {', '.join(own.members)}; on the other hosts:"
         " zraft cluster up --detach"
     )
 
@@ -169,7 +169,7 @@ def _is_member(node: NodeId, leader: Status) -> bool:
 def diagnosis(nodes: Nodes, statuses: Mapping[NodeId, Status]) -> str:
     """Return why the cluster is not ready."""
     found = elected(statuses, len(nodes))
-    reasons = [f"{found.leader} leads, but not all nodes follow it yet" if found else "no leader with a majority"]
+    reasons = [f"{found.leader} is the leader, but not all nodes follow it yet" if found else "no leader with a quorum"]
     silent = [node.id for node in nodes.values() if node.state is State.RUNNING and node.id not in statuses]
     if silent:
         reasons.append(f"no answer from {', '.join(silent)}")

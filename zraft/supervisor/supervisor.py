@@ -580,7 +580,7 @@ class Shutdown:
         if now_ms >= self._report_at_ms and not self.complete:
             self._report_at_ms = now_ms + _REPORT_MS
             names = ", ".join(node.id for node in running)
-            self._log(f"waiting for {names or 'hook scripts'} to stop; Ctrl-C kills them now")
+            self._log(f"waiting for {names or 'hooks'} to stop; Ctrl-C kills them now")
 
     def kill(self, now_ms: float) -> None:
         """Send SIGKILL to all nodes and scripts."""

@@ -44,13 +44,13 @@ Priority = Annotated[
         metavar="N",
         min=0,
         max=PRIORITY_MAX,
-        help="The highest is preferred as leader; default: 1. 0: a tie-breaker, which never runs the leader script.",
+        help="The highest is preferred as leader; default: 1. 0: a tie-breaker, which never runs the job.",
     ),
 ]
 NoStart = Annotated[bool, typer.Option("--no-start", help="Only write the files.")]
 StepTimeout = Annotated[
     float,
-    typer.Option("--timeout", metavar="SECONDS", parser=durations.seconds(least=0.1), help="Time limit of each step."),
+    typer.Option("--timeout", metavar="SECONDS", parser=durations.seconds(least=0.1), help="Timeout of each step."),
 ]
 
 

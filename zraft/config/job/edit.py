@@ -155,7 +155,7 @@ class JobEdit(msgspec.Struct, frozen=True):
         if rules is Rules.AFRESH and "leader" in self.new_scripts:
             if old is not None and old.mode == Mode.ONESHOT and self.mode is None:
                 raise ConfigError(
-                    "the saved leader script has the mode oneshot, which keeps two copies apart, and a new command"
+                    "the saved leader hook has the mode oneshot, which keeps two copies apart, and a new command"
                     " would drop it; add --leader-mode oneshot to keep it, or --leader-mode service or any"
                 )
             new = _reset(_like_the_job(new, old, job, None), _OF_THE_PROGRAM)
