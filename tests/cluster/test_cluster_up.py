@@ -186,7 +186,7 @@ supervisor: {control: ipc://where.sock}
         "--nodes is for a run directory"
         in clusters.run("cluster", "up", "--config", "mine.yaml", "--nodes", "1", code=2).stderr
     )
-    assert READY.fullmatch(clusters.ready("--config", "mine.yaml").replace(": a leads", ": n1 leads"))
+    assert READY.fullmatch(clusters.ready("--config", "mine.yaml").replace(": a is the", ": n1 is the"))
     status = clusters.run("cluster", "status", "--config", "mine.yaml").stdout
     assert status.startswith("cluster mine (")
     assert "already running" in clusters.run("cluster", "up", "--config", "mine.yaml", code=2).stderr

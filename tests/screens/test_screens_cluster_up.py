@@ -51,7 +51,7 @@ def elect(printer, leader, term):
 
 
 def run_sample(printer, node, event, term, after_ms):
-    line = f"{event}: {node} leads zraft in term {term} (token {term}, reason elected)"
+    line = f"{event}: {node} leads zraft in term {term} (token {term}, reason election)"
     output = HookEvent(hook=f"{event}.sh", seq=1, event=event, term=term, state="output", line=line, is_bundled=True)
     if (text := text_of(output)) is not None:
         tell(printer, node, Printed(text, NOON_MS + after_ms))

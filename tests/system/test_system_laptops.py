@@ -288,6 +288,6 @@ def test_client_and_monitor_from_before_the_first_start_follow_the_sockets(monke
                 drive.refuse_sockets(faulty)
                 (moved,) = socket_directories(with_usable_sockets(cluster.config))
             cluster.up(nodes=1)
-            assert put.result() and any("leads" in line for line in monitor.stdout)
+            assert put.result() and any("cluster ready" in line for line in monitor.stdout)
         cluster.control("down")
         shutil.rmtree(moved)
