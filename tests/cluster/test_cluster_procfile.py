@@ -63,7 +63,7 @@ def test_honcho_shows_each_failover_once_and_ends(clusters: Cluster):
     assert "two clusters run here; this command acts on that of .zraft/cluster.yaml" in harmed
     lines = [line for line in list(clusters.lines) if " system " not in line]
     texts = [line.split("| ", 1)[1] for line in lines]
-    assert all(re.match(r"(n.|--)  ", text) for text in texts), "no log line of a node, and only the time of honcho"
+    assert [text for text in texts if not re.match(r"(n.|--)  ", text)] == [], "no log line, and only honcho's time"
     once = [
         text.partition(": votes")[0] for text in texts if re.search("LEADS|DOWN|paused by command$|nodes started", text)
     ]

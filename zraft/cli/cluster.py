@@ -149,12 +149,13 @@ def up(
 
     Ctrl-C stops all nodes cleanly; a second Ctrl-C kills them.
 
-    Examples:
+    Examples
+    --------
       zraft cluster up --nodes 5
       zraft cluster up --detach --wait -- python3 job.py
       zraft cluster up --leader-mode oneshot \
           --leader-script ./start.sh --follower-script ./stop.sh
-    """  # noqa: D406, D407 - users read this as the help
+    """
     check_system()
     check_file_limit()
     if quiet and (logs or detach):

@@ -12,6 +12,9 @@ from zraft.cli.common.mistakes import JOB_USAGE, NOT_NAN
 from zraft.cli.common.options import NUMBER_MAX
 from zraft.errors import ConfigError
 
+_EXAMPLES = re.compile(r"\n\nExamples(:|\n-+)\n+")
+"""The heading of the examples in a help, with a colon, or underlined as in other docstrings."""
+
 
 class Command(TyperCommand):
     """A command that shows each argument by its `metavar`, without the braces and types that typer may add."""
@@ -109,14 +112,15 @@ def _set_classes(app: typer.Typer) -> None:
 
 
 def _with_examples_kept(text: str) -> str:
-    """Return a help in which the indented lines after ``Examples:`` are not wrapped.
+    """Return a help in which the indented lines under the heading Examples are not wrapped.
 
     Typer and the command reference keep the lines of a paragraph that begins with a backspace.
     """
-    before, heading, after = text.partition("\n\nExamples:\n")
-    if not heading:
+    heading = _EXAMPLES.search(text)
+    if heading is None:
         return text
-    examples = after.lstrip("\n").replace("\n\n ", "\n\n\b\n ")
+    before = text[: heading.start()]
+    examples = text[heading.end() :].replace("\n\n ", "\n\n\b\n ")
     return f"{before}\n\n\b\nExamples:\n{examples}"
 
 
