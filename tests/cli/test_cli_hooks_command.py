@@ -59,35 +59,32 @@ def test_check_describes_programs_and_handover_time(shell: Shell) -> None:
         "follower": {"run": "lead.sh", "timeout_ms": 3_000},
         "check": {"run": ["lead.sh", "-q"], "rise": 4},
     }
-    leader, follower, check, handover = shell.run("check").splitlines()
-    owned = "; owner root, mode 0755" if os.geteuid() == 0 else "; owner "
-    assert leader.startswith(
-        f"leader: {shell.script} 'two words' leader leader NODE TERM; exits by itself; its effect lasts until the follower program undoes it; timeout 9,000 ms;"
-        f" if it fails, it is run again{owned}"
-    )
-    assert follower.startswith(
-        f"follower: {shell.script} follower follower NODE TERM; timeout 3,000 ms; if it fails, it is run again{owned}"
-    )
-    assert check.startswith(
-        f"check: {shell.script} -q; every 2,000 ms, timeout 1,000 ms; unfit after 3 failures in a row, fit after 4"
-    )
-    assert handover == (
-        "handover: if the old leader cannot report that its scripts have ended, the next leader waits 18,334 ms;"
-        " that allows for yield after 1,000 ms, grace 5,000 ms, kill margin 500 ms, follower 3,000 ms, grace 5,000 ms,"
-        " kill margin 500 ms, clock drift 3,334 ms"
-    )
+    assert shell.run("check").splitlines() == [
+        "OK  The leader hook, the follower hook and the health check can run.",
+        f"Leader hook:    {shell.script} 'two words'",
+        "                oneshot, timeout 9 s, retried after a failure",
+        f"Follower hook:  {shell.script}",
+        "                timeout 3 s, retried after a failure",
+        f"Health check:   {shell.script} -q",
+        "                every 2 s, timeout 1 s",
+        "                unfit after 3 failures in a row, fit after 4 successes",
+        "If the leader's host is lost, the next leader waits 18.3 s:",
+        "    3 s  follower hook timeout (--follower-timeout)",
+        "   11 s  two grace periods, with margins (--grace)",
+        "  4.3 s  detection and clock drift",
+    ]
 
 
 @pytest.mark.parametrize(
     ("mode", "words"),
     [
-        ("any", "exits by itself, or runs as long as the script lease; no timeout"),
-        ("service", "runs as long as the script lease; no timeout"),
+        ("any", "may exit or keep running, no timeout"),
+        ("service", "must keep running, no timeout"),
     ],
 )
 def test_check_describes_each_mode(shell: Shell, mode: str, words: str) -> None:
     shell.document["hooks"] = {"leader": {"run": "lead.sh", "mode": mode}}
-    assert f"; {words};" in shell.run("check").splitlines()[0]
+    assert f"  {words}," in shell.run("check").splitlines()[2]
 
 
 def test_check_prints_json(shell: Shell) -> None:
@@ -163,7 +160,7 @@ def test_pause_and_resume_ask_the_leader(shell: Shell, cluster: FakeCluster) -> 
     cluster.leader = "n2"
     cluster.start()
     assert shell.run("pause").startswith(
-        "hooks are paused: scripts do not follow the leader until zraft hooks resume\n"
+        "hooks are paused: the job does not follow the leader until you run zraft hooks resume\n"
     )
     assert shell.json("resume") == {"paused": False}
     assert shell.asked == [True, False]

@@ -151,7 +151,7 @@ def test_history_without_a_majority_is_what_is_left(clusters: Cluster) -> None:
         assert "not confirmed: there is no leader" in done.stderr
         assert leader in done.stdout
     *_, last, gap = clusters.run("leaders", "--last", "1").stdout.splitlines()
-    assert last.split()[1] == leader and "  no majority answered " in last
+    assert last.split()[1] == leader and "  lost quorum " in last
     assert gap.split()[:3] == ["-", "-", "none"]
     clusters.say("start", others[0])
     clusters.leader()

@@ -69,7 +69,7 @@ def test_honcho_shows_each_failover_once_and_ends(clusters: Cluster):
     ]
     assert len({*once}) == len(once) >= 8, lines
     assert len({*lines}) == len(lines)
-    assert not [text for text in texts if "leader script" in text], "the user has given none"
+    assert not [text for text in texts if re.search("Job:|Leader hook:", text)], "the user has given none"
     assert sum("cluster ready" in text for text in texts) == 1
     assert "started" in (clusters.place / ".data/log/n1.log").read_text()
     clusters.end(signal.SIGINT)

@@ -17,10 +17,10 @@ def test_removal_of_a_silent_holder_needs_a_yes_and_that_of_a_connected_one_wait
         cluster.control("isolate", holder)
         for command in ("member remove", "member replace", "cluster remove"):
             said = cluster.run(*command.split(), holder, "--timeout", "20", code=2).stderr
-            assert "two leader scripts" in said and "--yes" in said
+            assert "two instances of the job" in said and "--yes" in said
         cluster.control("heal")
         cluster.whole(3)
-        assert "leader script" not in cluster.run("member", "remove", holder).stderr
+        assert "instances of the job" not in cluster.run("member", "remove", holder).stderr
         assert (cluster.place / "ended").exists()
         cluster.run("hooks", "resume")
         eventually("another node runs the job", lambda: (cluster.place / "ran").read_text().split()[1:])

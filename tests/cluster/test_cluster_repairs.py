@@ -102,4 +102,4 @@ def test_change_of_the_job_spares_a_voter_that_the_majority_needs(hosts):
     assert "the quorum needs b" in hosts.on("b", "job", "set", "--grace", "6", code=2).stderr
     assert "grace_ms" not in (hosts.place / "b/cluster.yaml").read_text()
     hosts.on("a", "job", "set", "--grace", "5")
-    assert "restarted b" in hosts.on("b", "job", "set", "--grace", "6", "--force").stdout
+    assert "Restarted b " in hosts.on("b", "job", "set", "--grace", "6", "--force").stdout

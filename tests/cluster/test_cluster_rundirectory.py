@@ -239,8 +239,8 @@ def test_scripts_for_a_configuration_file_are_not_saved(place: Path):
     before = file.read_text()
     launch = prepared(UpOptions(file=file, edit=JobEdit(leader=two, follower=two)))
     assert launch.notes == (
-        f"note: leader script: {two}, for this start only; {file} names {one}",
-        f"note: follower script: {two}, for this start only; {file} names none",
+        f"note: leader hook: {two}, for this start only; {file} names {one}",
+        f"note: follower hook: {two}, for this start only; {file} names none",
     )
     assert prepared(UpOptions(file=file, edit=JobEdit(leader=one))).notes == ()
     assert file.read_text() == before
@@ -252,7 +252,7 @@ def test_scripts_that_cannot_be_saved_are_named(place: Path):
     text = file.read_text()
     file.write_text(text[: text.index("hooks:\n")] + f"hooks:\n  ? leader\n  : {one}\n")
     notes = prepared(UpOptions(directory=place / "d", edit=JobEdit(leader=two))).notes
-    assert notes[0] == f"note: leader script: {two}, for this start only; {file} names {one}"
+    assert notes[0] == f"note: leader hook: {two}, for this start only; {file} names {one}"
 
 
 def test_script_is_saved_with_absolute_path(place: Path, monkeypatch: pytest.MonkeyPatch):

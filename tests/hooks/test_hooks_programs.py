@@ -14,7 +14,7 @@ from zraft.config.job.definition import Mode
 from zraft.config.schema import HOOK_EVENTS
 from zraft.errors import ConfigError
 from zraft.hooks import programs as account
-from zraft.hooks.deciding.handover import parts, sentence, waits_ms
+from zraft.hooks.deciding.handover import parts, waits_ms
 from zraft.hooks.deciding.restartpolicy import OnFailure
 from zraft.hooks.programs import RunContext, hook_settings, run_order
 from zraft.job.checking.startcheck import check_hooks
@@ -64,16 +64,6 @@ def test_yield_after_defaults_to_longest_election_timeout(load: Load) -> None:
     found = load("hooks: {yield_after_ms: 700, kill_margin_ms: 80, clock_drift_max: 0, grace_ms: 20}")
     settings = hook_settings(found, "n1", {})
     assert (settings.handover_ms, waits_ms(settings)) == (800, 800)
-
-
-def test_handover_text_explains_sum(load: Load) -> None:
-    assert sentence(hook_settings(load("hooks: {leader: good.sh}"), "n1", {})) == (
-        "if the old leader cannot report that its scripts have ended, the next leader waits 7,945 ms;"
-        " that allows for yield after 1,000 ms, grace 5,000 ms, kill margin 500 ms, clock drift 1,445 ms"
-    )
-    assert sentence(hook_settings(load("hooks: {clock_drift_max: 0}"), "n1", {})).endswith(
-        " waits 6,500 ms; that allows for yield after 1,000 ms, grace 5,000 ms, kill margin 500 ms"
-    )
 
 
 def test_oneshot_cleanup_counts_towards_handover(load: Load) -> None:

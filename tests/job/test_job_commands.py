@@ -95,7 +95,7 @@ def test_operator_on_the_tie_breaker_learns_where_the_job_runs_and_why_it_moved(
         running(cluster, *here, but="a")
         said = cluster.run("job", "status", *here).stdout
         assert re.search(r"^running on b.* pid \d+", said)
-        assert re.search("from a to b.*exit code 3.*no database", said)
+        assert re.search(r"Last move: +a to b.*exit code 3.*\n +last output on a: no database", said)
         printed = cluster.run("job", "logs", "-n", "2", *here).stdout
         assert re.findall(r"\w \| .*", printed) == ["a | no database", "b | b works"]
 

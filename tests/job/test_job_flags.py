@@ -150,7 +150,7 @@ def test_file_of_the_last_release_runs_its_script_as_before(here, monkeypatch):
 
 def test_start_says_what_runs_and_a_log_gets_no_arguments(here):
     settings = up("./job", "--password=x").settings
-    line = f"leader script: ./job --password=x; in {here}; variables: inherited from this environment; mode: service"
+    line = f"Job: ./job --password=x; in {here}; variables: inherited from this environment; mode: service"
     assert summary.start_lines(settings) == [line]
     assert summary.start_lines(settings, is_for_log=True) == [line.replace(" --password=x", "")]
 
@@ -225,7 +225,7 @@ def test_hook_in_place_of_a_job_says_what_it_keeps():
     launch = prepare(UpOptions(edit=parse_flags("true", None, "oneshot", None), directory=RUN), {}, lambda _: True)
     launch.lock.release()
     assert "keeps inherit_env: true, sigterm: group from" in " ".join(launch.notes)
-    assert "script keeps" not in " ".join(up("./job").notes)
+    assert "hook keeps" not in " ".join(up("./job").notes)
 
 
 def test_advice_names_the_directory_of_the_job_and_a_way_to_more_nodes(here):

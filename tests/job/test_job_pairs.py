@@ -222,7 +222,7 @@ def test_node_warns_of_a_service_whose_job_was_removed_while_it_was_down(cluster
 def test_hook_stop_goes_with_its_job(cluster):
     cluster.up("--wait", *PAIR, nodes=1)
     add_stop_hook(cluster)
-    assert "hook stop runs in place" in cluster.run("job", "set", "--dry-run", *OTHER).stderr
+    assert "stop hook runs in place" in cluster.run("job", "set", "--dry-run", *OTHER).stderr
     job(cluster, "remove")
     assert cluster.config.hooks.stop is None
 

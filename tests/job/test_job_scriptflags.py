@@ -106,7 +106,7 @@ def test_command_keeps_the_other_keys_and_comments(here: Path) -> None:
 
 def test_path_drops_the_directory_of_a_command_but_not_that_of_a_path(here: Path) -> None:
     up("sh lead.sh")
-    assert any(f"the leader script no longer runs in {here};" in note for note in up("lead.sh").notes)
+    assert any(f"the leader hook no longer runs in {here};" in note for note in up("lead.sh").notes)
     assert of_nodes(up()).program("leader") == HookProgram((f"{here}/lead.sh",))
     FILE.write_text(FILE.read_text().replace('lead.sh"}', 'lead.sh", cwd: /tmp}'))
     assert of_nodes(up(shutil.which("true"))).leader.cwd == "/tmp"
@@ -141,7 +141,7 @@ def test_env_file_is_set_for_each_script_and_removed_again(here: Path) -> None:
     edit("  leader: ../lead.sh\n  stop: {run: ../lead.sh, env_file: /dev/null/old}\n  check: ../lead.sh\n")
     assert any(".env instead of /dev/null/old" in note for note in up(env_file=".env").notes)
     assert saved() == {key: {"run": "../lead.sh", "env_file": "../.env"} for key in ("leader", "stop", "check")}
-    assert any("the follower script does not get" in note for note in up(follower="true").notes)
+    assert any("the follower hook does not get" in note for note in up(follower="true").notes)
     up(env_file="none")
     assert not [each for each in scripts_of(of_nodes(up())).values() if each.env_file]
 
@@ -172,7 +172,7 @@ def test_variables_that_a_script_lacks_are_named_without_values() -> None:
 
     assert notes(up()) == []
     assert notes(up("true")) == [
-        "the leader script does not get COLOUR of .env, which is for the nodes; add --script-env-file .env"
+        "the leader hook does not get COLOUR of .env, which is for the nodes; add --script-env-file .env"
     ]
     assert "a file without ZRAFT_ variables" in notes(up(), ZRAFT_LOG_LEVEL="INFO")[0], "an env_file may have none"
     assert notes(up(env_file=".env")) == []

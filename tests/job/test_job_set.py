@@ -27,7 +27,7 @@ def test_each_change_is_one_command_and_starts_the_job_once(cluster):
         assert job(cluster, "set", "--wait", "--", "sh", "job.sh", "first")["restarted"]
         assert runs(cluster) == ["first"]
         said = cluster.run("job", "set", "--wait", "--", "sh", "job.sh", "second").stdout
-        assert "command: sh job.sh second" in said
+        assert "Job: sh job.sh second" in said
         assert not job(cluster, "set", "--", "sh", "job.sh", "second")["changed"]
         job(cluster, "set", "--wait", "--leader-script", "echo hook >> runs", "--follower-script", "touch cleaned")
         assert job(cluster, "remove")["still_on"] == {}
@@ -59,7 +59,7 @@ def test_change_that_could_have_no_effect_is_refused(cluster):
     cluster.file.write_text(text.replace("first", "edited"))
     assert job(cluster, "set", "--wait", "--", "sh", "job.sh", "edited")["differences"] == []
     assert runs(cluster) == ["first", "edited"]
-    assert "has failed" in cluster.run("job", "set", "--wait", "--", "false", code=1).stderr
+    assert "the job failed on" in cluster.run("job", "set", "--wait", "--", "false", code=1).stderr
 
 
 def test_host_without_a_supervisor_is_told_what_is_left_to_do(cluster):
@@ -74,9 +74,9 @@ def test_host_without_a_supervisor_is_told_what_is_left_to_do(cluster):
     token = json.loads(first.stdout)["token"]
     cluster.run("join", token, "--id", "b", "--dir", "b", "--listen", f"tcp://127.0.0.1:{port + 3}", *command)
     assert [*job(cluster, "remove", "--dir", "b")["still_on"]] == ["a"]
-    assert "did not answer" not in cluster.run("job", "set", "--grace", "2").stderr
+    assert "could not reach" not in cluster.run("job", "set", "--grace", "2").stderr
     cluster.run("cluster", "down", "--dir", "b")
-    assert "b did not answer; before the restart" in cluster.run("job", "set", "--grace", "3").stderr
+    assert "could not reach b, so the restart" in cluster.run("job", "set", "--grace", "3").stderr
 
 
 def test_drill_is_refused_unless_nothing_changes_and_stopped_nodes_are_started(cluster):
@@ -91,7 +91,7 @@ def test_drill_is_refused_unless_nothing_changes_and_stopped_nodes_are_started(c
     assert cluster.file.read_text() == saved
     cluster.control("stop", "n2")
     said = cluster.run("job", "set", "--grace", "2").stdout.splitlines()
-    assert said[:3] == ["--grace 2 s (was 5 s)", "starting what was stopped: n2", "restarted n1 n3"]
+    assert said[:3] == ["--grace 2 s (was 5 s)", "Starting stopped nodes: n2", "Restarted 2 nodes to apply the change."]
 
 
 def test_crash_is_the_last_line_and_fails_only_a_wait(cluster):
@@ -102,9 +102,9 @@ def test_crash_is_the_last_line_and_fails_only_a_wait(cluster):
     assert "exit code 7" in cluster.run("job", "set", "--wait", "--", "sh", "-c", "sleep 3; exit 7", code=1).stderr
 
 
-def test_job_has_the_variables_that_the_note_names(cluster):
+def test_job_has_the_variables_of_the_shell_that_started_the_cluster(cluster):
     cluster.run(*cluster.up_words("--detach", nodes=1), COLOUR="first")
     line = "echo $COLOUR > runs; exec sleep 600"
     said = cluster.run("job", "set", "--wait", "--watch", "0", "--", "sh", "-c", line, COLOUR="second")
-    assert runs(cluster) == ["first"] and "shell that started the cluster" in said.stderr
-    assert said.stdout.splitlines() == [f"command: sh -c '{line}'", "restarted n1", "running on n1"]
+    assert runs(cluster) == ["first"] and "variables are not saved" in said.stderr
+    assert said.stdout.splitlines() == [f"Job: sh -c '{line}'", "Restarted n1 to apply the change.", "running on n1"]

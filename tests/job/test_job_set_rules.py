@@ -296,12 +296,12 @@ def test_change_is_told_in_the_terms_of_the_flags_with_its_surprises(job, here, 
     job("set", "--stop-signal", "QUIT", "--follower-script", "true", "--", "a")
     monkeypatch.setenv("PATH", f"{here}/two:{os.environ['PATH']}")
     assert commands.run(["job", "set", "--grace", "0.5", "--", "a", "x"]) == 0
-    assert capsys.readouterr().out.partition("saved in")[0].splitlines() == [
-        "command: a x",
+    assert capsys.readouterr().out.partition("Saved in")[0].splitlines() == [
+        "Job: a x",
         "--grace 0.5 s (was 5 s)",
         f"the program is now {here}/two/a (was {here}/one/a)",
         "stop_signal is now TERM (was QUIT)",
-        "kept: follower script (true)",
+        "Kept: follower hook (true)",
     ]
 
 

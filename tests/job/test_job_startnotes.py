@@ -48,7 +48,7 @@ def activate(directory, monkeypatch):
 def test_new_command_lists_what_it_keeps():
     up("./job", stop_signal="QUIT")
     edit_job("env", {"PASSWORD": "hunter2"})
-    assert "script keeps" not in up("./job")
+    assert "hook keeps" not in up("./job")
     assert re.search("keeps env: PASSWORD, stop_signal: QUIT from .*zraft job set", up("./job", "new"))
 
 
@@ -62,7 +62,7 @@ def test_program_that_is_found_elsewhere(here, monkeypatch):
 
 def test_hooks_in_two_directories(here):
     assert "different directories" not in up(leader="./job", check="true")
-    assert f"the leader script in {here}/.zraft, the follower script in {here};" in up(follower="rm -f leads")
+    assert f"the leader hook in {here}/.zraft, the follower hook in {here};" in up(follower="rm -f leads")
     assert "different directories" not in up(cwd=".")
 
 

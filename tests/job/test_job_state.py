@@ -7,7 +7,7 @@ from msgspec.structs import replace
 from tests.replica import job_situations as situations
 from tests.replica.virtual_environment import Clock
 from tests.replica.virtual_service import REQUIRED, pair
-from zraft.cli.job.status import TAKEOVER_WORDS, Report, as_keys, as_lines
+from zraft.cli.job.status import OBSTACLES, TAKEOVER_WORDS, Report, as_keys, as_lines
 from zraft.client.job.jobhistory import job_runs, why_ended
 from zraft.client.job.readywait import awaited_run
 from zraft.client.observe.findings import PRECEDENCE, Finding, Kind, verdict_of
@@ -75,6 +75,7 @@ def test_tables_are_complete():
     assert {case[1] for case in DISPLAYS} == {*Phase}
     assert CAUSE_WORDS.keys() == {*Cause}
     assert TAKEOVER_WORDS.keys() == {*Takeover}
+    assert OBSTACLES.keys() == {*Takeover} - {Takeover.HOLDER, Takeover.ABLE, Takeover.NEEDS_HOLDER}
     assert PRECEDENCE.keys() == {*Kind}
 
 

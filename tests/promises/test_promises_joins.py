@@ -243,6 +243,6 @@ def test_host_without_the_leader_script_gives_leadership_back(here: Host, place:
     here.zraft("join", token, "--dir", "b", "--id", "b", *listen())
     a = on(here, "a")
     a.zraft("leader", "--transfer", "b", code=None)
-    eventually("leadership returns to the script", lambda: "it has no leader script" in a.zraft("leaders"), SOON_S)
+    eventually("leadership returns to the script", lambda: "it has no job" in a.zraft("leaders"), SOON_S)
     a.zraft("snapshot", "save", "saved")
     assert "a backup has no job and no hooks" in here.zraft("snapshot", "restore", "saved", "--dir", "restored")

@@ -39,7 +39,7 @@ def elections(
     FOR and AGAINST are the votes that were counted when the election was decided, EXPECTED are all nodes with a vote.
 
     Elections that were won are in the replicated log. Lost ones are recorded by the candidates, and may be missing if
-    the candidate does not answer. Without a leader, all of it is what the nodes that answer have recorded.
+    the candidate is unreachable. Without a leader, the list is what the reachable nodes recorded.
 
     Exit code 1: --term names a term without a known election.
     """

@@ -5,7 +5,7 @@ import os
 import pwd
 import shlex
 import stat
-from collections.abc import Iterator
+from collections.abc import Callable
 from typing import Annotated, Any
 
 import msgspec
@@ -17,7 +17,9 @@ from zraft.cli.common.options import AsJson, ConfigFile, Timeout
 from zraft.cli.common.streams import print_note
 from zraft.cli.common.target import client_config, find_config, load_config
 from zraft.cli.common.terminal import Line, text_or_dash
+from zraft.cli.hookstext import check_lines
 from zraft.cli.job.restart import restart
+from zraft.cli.job.runwords import with_output
 from zraft.client.client import Client
 from zraft.client.history import HookRun, hook_runs
 from zraft.client.job.reread import reread_everywhere
@@ -28,26 +30,27 @@ from zraft.client.transport.status import refreshed
 from zraft.cluster.localrecords import LocalRecords
 from zraft.cluster.unapplied import edited_samples
 from zraft.config import Config
-from zraft.config.job.definition import Job, Mode, Script, settings_in
+from zraft.config.job.definition import Job, settings_in
 from zraft.config.job.jobrecord import JobRecord
 from zraft.config.schema import HOOK_EVENTS
 from zraft.errors import ConfigError, Unavailable
-from zraft.hooks.deciding.handover import parts, sentence, waits_ms
-from zraft.hooks.deciding.restartpolicy import OnFailure
+from zraft.hooks.deciding.handover import parts, waits_ms
 from zraft.hooks.deciding.startstop import describe_bound
 from zraft.hooks.programs import HookSettings, Program, RunContext, hook_settings, run_order
-from zraft.job import bundled
 from zraft.job.checking.shellcheck import check_commands
 from zraft.job.checking.startcheck import check_hooks, with_bundled
 from zraft.system import family
 from zraft.text import iso, one_line
 from zraft.wire.names import present
+from zraft.wording import for_display
 
-app = typer.Typer(help="Check, list, restart and pause leader scripts.", add_completion=False, no_args_is_help=True)
+app = typer.Typer(
+    help="Check, inspect and pause the leader and follower hooks.", add_completion=False, no_args_is_help=True
+)
 
 _PAUSED = (
-    "hooks are paused: scripts do not follow the leader until zraft hooks resume\n"
-    "if the holder of the script lease stops, its leader script ends, and no node takes over"
+    "hooks are paused: the job does not follow the leader until you run zraft hooks resume\n"
+    "if the job's node shuts down, the job ends, and no node takes over"
 )
 _ONLY_GROUPS = (
     "this system cannot find all descendants of a script (that needs /proc and prctl of Linux), so a script is ended"
@@ -58,16 +61,6 @@ _ONLY_GROUPS = (
 _COLUMNS = Columns(("NODE", "SEQ", "EVENT", "TERM", "STARTED", "ENDED", "EXIT", "REASON"), times=("STARTED", "ENDED"))
 _PREVIOUS_ROLES = {"leader": "follower", "follower": None, "stop": "leader"}
 _REASONS = {"follower": "startup", "stop": "shutdown"}
-_MODES = {
-    Mode.ANY: "exits by itself, or runs as long as the script lease",
-    Mode.ONESHOT: "exits by itself; its effect lasts until the follower program undoes it",
-    Mode.SERVICE: "runs as long as the script lease",
-}
-_FAILURES = {
-    OnFailure.STEP_DOWN: "if it fails, another node becomes leader",
-    OnFailure.RETRY: "if it fails, it is run again",
-    OnFailure.IGNORE: "if it fails, nothing happens",
-}
 
 
 # -- check -------------------------------------------------------------------------------------------------------------
@@ -75,13 +68,13 @@ _FAILURES = {
 
 @app.command()
 def check(config_file: ConfigFile = None, as_json: AsJson = False) -> None:
-    """Check the configured programs on this host.
+    """Check that the hooks can run on this host.
 
     A node makes the same checks when it starts: whether each program can be run, and whether other users could
-    replace it. The output also says how long a new leader may have to wait before its script starts, and
-    where the running nodes differ from the file.
+    replace it. The output also says how long a failover from a lost host waits, and where the running nodes differ
+    from the file. With --json, it includes the arguments, the owner and the permissions of each program.
 
-    Exit code 2: something is wrong; one line for each mistake.
+    Exit code 2: the configuration has mistakes, and each is printed on its own line.
     """
     written = load_config(config_file)
     found = with_bundled(written)
@@ -89,84 +82,33 @@ def check(config_file: ConfigFile = None, as_json: AsJson = False) -> None:
     warnings += [] if mistakes else check_commands(found)[1]
     warnings += [] if family.can_find_descendants() else [_ONLY_GROUPS]
     settings = None if mistakes else hook_settings(found, found.nodes[0].id if found.nodes else "n1", {})
-    warnings += [] if settings is None else _of_running_nodes(written, settings)
+    warnings += [] if settings is None else _of_running_nodes(written, settings, as_json=as_json)
     if as_json:
         checked = {} if settings is None else {"programs": _as_keys(found, settings), "handover": _handover(settings)}
         print(json.dumps({"mistakes": mistakes, "warnings": [*found.warnings, *warnings], **checked}))
     if settings is None:
         raise ConfigError(*mistakes)
     if not as_json:
-        lines = [*_as_text(found, settings), f"handover: {sentence(settings)}"]
+        lines = [*map(one_line, check_lines(found, settings))]
         print("\n".join([*lines, *(f"warning: {warning}" for warning in (*found.warnings, *warnings))]))
 
 
-def _of_running_nodes(config: Config, settings: HookSettings) -> list[str]:
+def _of_running_nodes(config: Config, settings: HookSettings, *, as_json: bool) -> list[str]:
     """Return how this host's nodes differ from the file, and how long the next leader waits for a stop script."""
+    worded: Callable[[str], str] = str if as_json else for_display
     answers = drift.running(config)
     differing = drift.by_text(drift.file_warnings(config, answers, shown="hooks"))
     reports = drift.reports(answers)
-    advice = drift.by_text({name: [each.advice] for name, each in reports.items() if each.advice})
+    advice = drift.by_text({name: [worded(each.advice)] for name, each in reports.items() if each.advice})
     lines = [one_line(f"{names}: {text}") for text, names in (differing | advice).items()]
     lines += edited_samples(config, answers)
-    return lines if reports else [*filter(None, [describe_bound(settings)])]
+    return lines if reports else [*filter(None, [worded(describe_bound(settings))])]
 
 
 def _command_line(event: str, program: Program) -> list[str]:
     """Return a program with the arguments that a node adds; capitals stand for what varies."""
     role = {"leader": "leader", "follower": "follower", "stop": "follower"}.get(event, "ROLE")
     return [*program.argv, event, role, "NODE", "TERM"]
-
-
-def _as_text(config: Config, settings: HookSettings) -> Iterator[str]:
-    """Yield a line for each program, and one for `leader` and `follower` even if they are not configured."""
-    for event in HOOK_EVENTS:
-        program = settings.programs.get(event)
-        if program is not None:
-            yield f"{event}: {'; '.join(_properties(config, event, program))}"
-        elif event in ("leader", "follower"):
-            yield f"{event}: no program (zraft cluster up uses {_sample_text(event)})"
-    found = Job.of(config.hooks).check
-    if found is not None:
-        given = "required; " if found.required else ""
-        given += "passes on one host only; " if found.only_one else ""
-        given += "only beside the leader script; " if found.only_leader else ""
-        given += f"start period {found.start_period_ms:,} ms; " if found.start_period_ms else ""
-        given += "inherits the environment; " if found.inherit_env else ""
-        given += "" if found.user is None else f"as user {found.user}; "
-        given += "" if found.cwd is None else f"in {found.cwd}; "
-        given += "" if found.env_file is None else f"variables from {found.env_file}; "
-        yield (
-            f"check: {shlex.join(found.argv)}; every {found.interval_ms:,} ms, timeout {found.timeout_ms:,} ms; unfit"
-            f" after {found.fall} failures in a row, fit after {found.rise} successes; {given}{_owner(found.program)}"
-        )
-
-
-def _sample_text(event: str) -> str:
-    sample = bundled.DIRECTORY / f"{event}.sh"
-    is_edited = sample.is_file() and not bundled.is_default(Script.parse([str(sample)]))
-    return f"the edited sample {sample}" if is_edited else "a script that comes with zraft"
-
-
-def _properties(config: Config, event: str, program: Program) -> Iterator[str]:
-    yield shlex.join(_command_line(event, program))
-    if event == "leader":
-        yield _MODES[program.mode]
-    yield "no timeout" if program.timeout_ms is None else f"timeout {program.timeout_ms:,} ms"
-    if on_failure := config.hooks.on_failure_of(event):
-        yield _FAILURES[OnFailure(on_failure)]
-    configured = config.hooks.program(event)
-    if configured is not None and configured.user is not None:
-        yield f"as user {configured.user}"
-    if program.cwd is not None:
-        yield f"in {program.cwd}"
-    if configured is not None and configured.env_file is not None:
-        yield f"variables from {configured.env_file}"
-    yield from ["inherits the environment"] * program.inherits_env
-    yield from ["SIGTERM first for its process group"] * program.signals_group
-    if configured is not None and configured.stop_signal != "TERM":
-        yield f"SIG{configured.stop_signal} in place of SIGTERM"
-    yield from ["starts again at once after an exit with 0"] * program.restarts_on_success
-    yield _owner(program.argv[0])
 
 
 def _as_keys(config: Config, settings: HookSettings) -> dict[str, Any]:
@@ -196,11 +138,6 @@ def _program_keys(config: Config, event: str, program: Program) -> dict[str, Any
         "cwd": program.cwd or os.path.dirname(config.path) or "/",
         **_file(program.argv[0]),
     }
-
-
-def _owner(path: str) -> str:
-    found = _file(path)
-    return f"owner {found['owner']}, mode {found['permissions']}"
 
 
 def _file(path: str) -> dict[str, str]:
@@ -258,7 +195,7 @@ def run(
             f" set it there, or in ZRAFT_HOOKS_{event.upper()}"
         )
     if (program := settings.programs[event]).inherits_env:
-        print_note("the script also inherits the environment of its node, which is not shown")
+        print_note("the hook also inherits the environment of its node, which is not shown")
         has_own_path = "PATH" in program.env or JobRecord.of(found).path is not None
         own = {name: text for name, text in program.path_env.items() if name != "PATH" or has_own_path}
         programs = {event: msgspec.structs.replace(program, path_env=own)}
@@ -305,18 +242,18 @@ def history(
 ) -> None:
     """List past runs of hooks, oldest first.
 
-    SEQ counts the runs of a node, and starts again when the node restarts. REASON is exit if the program exited by
-    itself, else the reason why it was stopped; the last line of output of a program that failed follows. All output is
-    in the log files of the nodes.
+    SEQ counts the runs of a node, and starts again when the node restarts. REASON is exit if the hook exited by itself,
+    and otherwise says why it was stopped. If a hook failed, its last line of output follows. All output is in the log
+    files of the nodes.
 
-    The reason replaced means that the next script was due, as after a change of role or at a stop; deadline means that
-    the node did not renew the script lease, as when it is frozen or cut off. A shell dies of SIGTERM before its
-    job ends: EXIT is then signal 15 if the job ended within the grace period, and signal 9 if not.
+    The reason replaced means that the next hook was due, as after a change of role or at a shutdown. The reason
+    deadline means that the node did not renew the script lease, as when it is frozen or partitioned. A shell dies of
+    SIGTERM before its job ends: EXIT is then signal 15 if the job ended within the grace period, and signal 9 if not.
 
     A run without STARTED was skipped or could not start; done means that the guard had already run that cleanup. After
-    a crash, ENDED stays empty until the node is back, and its old scripts have finished. With guard_died, ENDED is
-    when the node found its guard dead; the keeper kills the script at that moment. With end_unknown, node and guard
-    died together, as in a power cut: the run is over, but nobody has recorded when.
+    a crash, ENDED stays empty until the node is back, and its old hooks have finished. With guard_died, ENDED is
+    when the node found its guard dead; the keeper kills the hook at that moment. With end_unknown, node and guard
+    died together, as in a power cut: the run is over, but nobody recorded when.
 
     Each node keeps its newest 16 MiB of events, so older runs are missing.
     """
@@ -342,7 +279,7 @@ def _run_keys(run: HookRun) -> dict[str, Any]:
 def _cells(run: HookRun) -> tuple[str, ...]:
     keys = _run_keys(run)
     ended_by = run.exit_code if run.signal is None else f"signal {run.signal}"
-    reason = f"{run.reason}: {run.output}" if run.output else run.reason
+    reason = with_output(run.reason or "-", run.output)
     cells = (run.node, run.seq, run.event, run.term, keys["started"], keys["ended"], ended_by, reason)
     return tuple(text_or_dash(None if cell is None else str(cell)) for cell in cells)
 
@@ -358,13 +295,13 @@ app.command()(restart)
 
 @app.command()
 def pause(config_file: ConfigFile = None, timeout: Timeout = 5.0, as_json: AsJson = False) -> None:
-    """Keep the leader script from following the leader.
+    """Keep the job where it is, even if the leader changes.
 
-    A running leader script keeps running, even if another node becomes leader; no second one
-    is started. The pause is stored in the replicated log, so it survives restarts. zraft hooks resume ends it.
+    A running job keeps running, and no second instance is started. The pause is stored in the replicated log, so it
+    survives restarts. zraft hooks resume ends it.
 
-    A node that stops or starts still runs its scripts for that. If the holder of the script lease stops, its leader
-    script ends, and no node takes over during the pause. So zraft cluster restart refuses to restart the holder.
+    A node that starts or shuts down still runs its hooks for that. If the job's node shuts down, the job ends, and no
+    node takes over during the pause. So zraft cluster restart refuses to restart that node.
     """
     _set_paused(True, config_file, timeout, as_json)
 

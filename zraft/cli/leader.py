@@ -34,7 +34,7 @@ def leader(
     timeout: Annotated[
         float,
         typer.Option(
-            "--timeout", metavar="SECONDS", parser=durations.seconds(least=0.001), help="Time limit of --transfer."
+            "--timeout", metavar="SECONDS", parser=durations.seconds(least=0.001), help="Timeout of --transfer."
         ),
     ] = 5.0,
     config_file: ConfigFile = None,
@@ -42,14 +42,14 @@ def leader(
 ) -> None:
     """Print, follow or change the leader.
 
-    Exit code 1: there is no leader. Exit code 3: no node answers, or --transfer found no leader.
+    Exit code 1: there is no leader. Exit code 3: no node is reachable, or --transfer found no leader.
 
     With --watch, CMD runs for the current leader and for each new one. Its environment has ZRAFT_LEADER, ZRAFT_TERM and
     ZRAFT_LEADER_ENDPOINT, the address for clients.
 
     Only one CMD runs at a time, and never for an older leader after a newer one. If several leaders follow each other
     while it runs, it runs again only for the newest. If it fails, it is retried after 1 s, then 2 s, up to 30 s,
-    until it succeeds or there is a newer leader. It has no time limit.
+    until it succeeds or there is a newer leader. It has no timeout.
 
     When the watch ends, CMD and its descendants get SIGTERM, and SIGKILL after 5 s or a second Ctrl-C. If the watch
     itself is killed, they are killed too.

@@ -16,13 +16,17 @@ from zraft.client.client import Client
 from zraft.client.observe.leaderperiods import LeaderPeriod
 from zraft.client.transport.status import ask_all
 from zraft.cluster.localrecords import LocalRecords
+from zraft.raft.types import Cause
 from zraft.text import iso
+from zraft.wording import for_display
 
 app = typer.Typer(add_completion=False)
 
 GAP_MS = 1_000
 """A shorter time without a leader belongs to every election, and has no row."""
 _COLUMNS = Columns(("TERM", "NODE", "FROM", "TO", "WHY", "ENDED"), times=("FROM", "TO"))
+_ENDED: dict[str, str] = {Cause.TIMEOUT: "election timeout", Cause.NOTICE: "leader exited"}
+"""The causes of an election that need other words than in JSON."""
 
 
 @app.command()
@@ -38,10 +42,10 @@ def leaders(
     """List all leaders, oldest first, and why each one ended.
 
     A time of more than a second without a leader has a row of its own. The reasons come from what the nodes, and the
-    supervisor on this host, have recorded. Without a leader, all of it is what the nodes that answer have recorded.
+    supervisor on this host, have recorded. Without a leader, the list is what the reachable nodes recorded.
 
-    ENDED is why the next leader stood for election: transfer, timeout (it received nothing from the leader) or notice
-    (it was told that the leader had ended).
+    ENDED is what triggered the next election: transfer, election timeout (nothing was heard from the leader), or leader
+    exited. In JSON, these are transfer, timeout and notice.
 
     Exit code 1: --term names a term without a known leader.
     """
@@ -91,8 +95,9 @@ def _lines(row: _Row) -> list[Line]:
     begin = (str(period.term), period.node, iso(period.from_ms))
     if to_ms is None:
         return [Line((*begin, "-", "-", "-"), "leader")]
-    ended = period.confirmed.ended if period.confirmed is not None else None
-    lines = [Line((*begin, iso(to_ms), period.why or "-", ended or "-"))]
+    cause = period.confirmed.ended if period.confirmed is not None else None
+    ended = _ENDED.get(cause, cause) if cause else "-"
+    lines = [Line((*begin, iso(to_ms), for_display(period.why) or "-", ended))]
     if row.next_ms != to_ms:
         lasted_ms = (row.next_ms or time.time_ns() // 1_000_000) - to_ms
         until = "-" if row.next_ms is None else iso(row.next_ms)

@@ -106,13 +106,13 @@ def draft(
     warnings = check_scripts(flagged, edit.flags_with_lines)
     if "follower" in edit.new_scripts and after.hooks.stop is not None:
         warnings.append(
-            "the saved hook stop runs in place of the new follower script when a node shuts down; if it does not stop"
+            "the saved stop hook runs in place of the new follower hook when a node shuts down; if it does not stop"
             f" this service, change or remove hooks.stop in {file}, and restart the nodes"
         )
     stop_ms = after.hooks.timeout_of("stop") if after.hooks.stop else None
     if edit.follower_timeout_s and stop_ms and stop_ms > edit.follower_timeout_s * 1_000:
         warnings.append(
-            f"a failover still allows for the longer timeout of the hook stop; set its timeout_ms in {file}"
+            f"a failover still allows for the longer timeout of the stop hook; set its timeout_ms in {file}"
         )
     warnings += startnotes.scripts_behind_link(after)
     old_record = _saved_record(before)
@@ -224,7 +224,7 @@ def refuse_in_pause(answers: drift.Answers) -> None:
     """Raise `ConfigError` during ``zraft hooks pause``."""
     if any(answers.values()) and job_state(answers).is_paused:
         raise ConfigError(
-            "scripts are paused, so a restart would end the job, and no node would take over; nothing was saved. Run"
+            "hooks are paused, so a restart would end the job, and no node would take over; nothing was saved. Run"
             " zraft hooks resume first"
         )
 

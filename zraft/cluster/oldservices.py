@@ -65,10 +65,10 @@ class OldService(NamedTuple):
 
 _FORGOTTEN = "zraft will not try again, and later commands will not know of it"
 _WHY = {
-    Fate.GIVEN_UP: f"its stop script has not succeeded; {_FORGOTTEN}",
-    Fate.RETRIED: f"its stop script had not succeeded by the restart; once the new job starts there, {_FORGOTTEN}",
-    Fate.MISSED: f"it was started in another release than the new follower script runs in; {_FORGOTTEN}",
-    Fate.UNKNOWN: f"that node does not say whether its stop script has succeeded; {_FORGOTTEN}",
+    Fate.GIVEN_UP: f"its cleanup has not succeeded; {_FORGOTTEN}",
+    Fate.RETRIED: f"its cleanup had not succeeded by the restart; once the new job starts there, {_FORGOTTEN}",
+    Fate.MISSED: f"it was started in another release than the new follower hook runs in; {_FORGOTTEN}",
+    Fate.UNKNOWN: f"that node does not say whether its cleanup has succeeded; {_FORGOTTEN}",
 }
 
 

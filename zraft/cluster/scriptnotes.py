@@ -86,7 +86,7 @@ def missing_variables(settings: Config, variables: Mapping[str, str], file: Path
     else:
         fix = f"put them into a file without {PREFIX} variables, and add --script-env-file FILE"
     for names, events in lacking.items():
-        scripts = f"{' and '.join(events)} {'scripts do' if events[1:] else 'script does'}"
+        scripts = f"{' and '.join(events)} {'hooks do' if events[1:] else 'hook does'}"
         yield f"the {scripts} not get {', '.join(names)} of {file}, which is for the nodes; {fix}"
 
 

@@ -40,7 +40,7 @@ def parse_flags(
 ) -> JobEdit:
     """Return what the texts of the flags mean in the working directory; raise `ConfigError` if nothing."""
     if job is not None and leader is not None:
-        raise ConfigError(f"{JOB} and --leader-script exclude each other: a cluster has one leader script")
+        raise ConfigError(f"{JOB} and --leader-script exclude each other: a cluster has one job")
     if check is not None and leader_check is not None:
         raise ConfigError("--check and --leader-check exclude each other: a node has one health check")
     has_paths = any((job, leader, follower, check, leader_check, env_file, cwd))

@@ -11,16 +11,17 @@ from zraft.config.job.hooklist import with_scripts
 from zraft.config.loading import load_file_alone
 from zraft.config.projectpaths import LOST
 from zraft.config.upoptions import Additions, Step, steps_of
+from zraft.job.hooknames import hook_name
 
 _NAMES = {
     "grace_s": "grace period in seconds",
     "start_period_s": "start period in seconds",
-    "follower_timeout_s": "timeout of the follower script in seconds",
+    "follower_timeout_s": "timeout of the follower hook in seconds",
     "mode": "leader mode",
     "env_file": "env_file of the scripts",
     "cwd": "cwd of the scripts",
-    "on_success": "on_success of the leader script",
-    "stop_signal": "stop_signal of the leader script",
+    "on_success": "on_success of the leader hook",
+    "stop_signal": "stop_signal of the leader hook",
 }
 
 
@@ -64,7 +65,7 @@ def _setting(key: str, step: Step, job: Job, part: str) -> tuple[str, str | None
     """Return the name of what a step sets in a part of `job`, and the value that is there."""
     script = job.scripts.get(part)
     if step.field not in _NAMES:
-        return f"{part} script", None if script is None else str(script)
+        return hook_name(part), None if script is None else str(script)
     value = job.grace_ms if part == "grace_ms" else getattr(script, key.rpartition(".")[2], None)
     return _NAMES[step.field], f"{value / 1_000:.8g}" if isinstance(value, int) else value
 
@@ -75,16 +76,16 @@ def _losses(before: Job, after: Job) -> Iterator[str]:
         new = after.scripts.get(event)
         if new is None:
             variables = f", with env_file {old.env_file}," if old.env_file else ""
-            yield f"{event} script: {old}{variables} is no longer"
+            yield f"{hook_name(event)}: {old}{variables} is no longer"
             continue
         if old.command and (old.command.arguments or old.floating_ips) and new.argv != old.argv:
-            yield f"{event} script: {new} replaces {old}"
+            yield f"{hook_name(event)}: {new} replaces {old}"
         for name, verb in (("cwd", "runs in"), ("env_file", "reads")):
             was = getattr(old, name)
             now = getattr(new, name)
             if was not in (None, now) and not was.startswith(LOST):
                 change = f"now {verb} {now} instead of {was}" if now else f"no longer {verb} {was}"
-                yield f"the {event} script {change}; that is saved"
+                yield f"the {hook_name(event)} {change}; that is saved"
 
 
 def _without_variables(before: Job, after: Job) -> Iterator[str]:
@@ -93,4 +94,4 @@ def _without_variables(before: Job, after: Job) -> Iterator[str]:
     shared = next((each.env_file for each in scripts.values() if each.env_file), None)
     for event, script in scripts.items():
         if shared and script.env_file is None and event not in before.scripts:
-            yield f"the {event} script does not get the variables of {shared}; for that, repeat --script-env-file"
+            yield f"the {hook_name(event)} does not get the variables of {shared}; for that, repeat --script-env-file"

@@ -14,6 +14,7 @@ from zraft.config.projectrecord import find_home
 from zraft.config.upoptions import steps_of
 from zraft.job import bundled
 from zraft.job.checking.jobshell import programs_named
+from zraft.job.hooknames import hook_name
 from zraft.job.scriptenv import ScriptEnvironment
 from zraft.job.shellwords import code_files, simple_commands
 from zraft.system.links import is_below
@@ -47,7 +48,7 @@ def _kept_settings(before: Config, edit: JobEdit) -> Iterator[str]:
         else:
             flag = "--check" if event == "check" else "--follower-script"
             advice = f"to start afresh, first run zraft job set {flag} none"
-        yield f"the {event} script keeps {', '.join(kept)} from {before.path}; {advice}"
+        yield f"the {hook_name(event)} keeps {', '.join(kept)} from {before.path}; {advice}"
 
 
 def _kept_fields(event: str, old: _Script, new: _Script, edit: JobEdit) -> Iterator[str]:
@@ -100,8 +101,8 @@ def different_directories(settings: Config) -> list[str]:
     }
     if len({*map(os.path.realpath, directories.values())}) <= 1:
         return []
-    places = ", ".join(f"the {event} script in {directory}" for event, directory in directories.items())
-    return [f"the scripts run in different directories: {places}; if they share files, give them one with --cwd DIR"]
+    places = ", ".join(f"the {hook_name(event)} in {directory}" for event, directory in directories.items())
+    return [f"the hooks run in different directories: {places}; if they share files, give them one with --cwd DIR"]
 
 
 def scripts_behind_link(settings: Config) -> list[str]:

@@ -54,7 +54,7 @@ def _await_end(config: Config, holder: Status | None) -> None:
     until = monotonic() + _LEARNS_WITHIN_S + ends_s
     while not has_ended_script(ask_statuses(config, [node])[node]):
         if monotonic() >= until:
-            print_note(f"the leader script of {node} may still run; stop that node before zraft hooks resume")
+            print_note(f"the job may still run on {node}; stop that node before zraft hooks resume")
             return
         time.sleep(POLL_S)
 

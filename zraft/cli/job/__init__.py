@@ -23,7 +23,7 @@ app.command()(remove.remove)
 def _group() -> None:
     """Set, show, stop, start or remove the job.
 
-    The job is your leader script, in any mode. These commands work on the host of any node. Each host saves its
-    own job, so set, show and remove act on this host only.
+    The job is what must be active on exactly one node: a command, or a service that hooks start and stop. These
+    commands work on the host of any node. Each host saves its own job, so set, show and remove act on this host only.
     """
     streams.wraps_messages = True

@@ -10,13 +10,14 @@ from zraft.config.job.definition import Job
 from zraft.config.job.edit import FLAGS
 from zraft.job import bundled
 from zraft.job.compare import Values
+from zraft.job.hooknames import name_in
 from zraft.job.savedjob import Difference, shown
 
 _PARTS = {
     "leader.command": "command",
-    "follower.command": "follower script",
-    "check.command": "check",
-    "stop.command": "hook stop",
+    "follower.command": "follower hook",
+    "check.command": "health check",
+    "stop.command": "stop hook",
     "floating_ips": "floating IPs",
 }
 _IMPLIED = ("sigterm", "inherit_env")
@@ -31,11 +32,12 @@ def all_lines(change: Change) -> Iterator[str]:
 
 def short_lines(change: Change) -> list[str]:
     """Return a line for each change that a flag names, and for each surprise."""
-    lines = [*dict.fromkeys(filter(None, (_line(each, change) for each in change.differences)))]
+    commands_first = sorted(change.differences, key=lambda each: each.key not in _PARTS)
+    lines = [*dict.fromkeys(filter(None, (_line(each, change) for each in commands_first)))]
     if not lines:
         lines = ["PATH: that of this shell" if each.key == "path" else str(each) for each in change.differences]
     rest = [f"{_name(key)} ({_text(key, value)})" for key, value in kept(change).items() if key != "grace_ms"]
-    return [*lines, f"kept: {', '.join(rest)}"] if rest else lines
+    return [*lines, f"Kept: {', '.join(rest)}"] if rest else lines
 
 
 def kept(change: Change) -> Values:
@@ -47,22 +49,21 @@ def kept(change: Change) -> Values:
     return {key: change.new[key] for key in keys if key in change.new and change.new[key] == change.old.get(key)}
 
 
-def notes(change: Change, *, is_supervised: bool) -> Iterator[str]:
+def notes(change: Change) -> Iterator[str]:
     """Yield which variables and directories the scripts get, where that may surprise."""
     new = change.new
     advice = f"put them into {file}" if (file := new.get("leader.env_file")) else "use --script-env-file FILE"
     if change.edit.job_line:
-        source = "the shell that started the cluster" if is_supervised else "whatever starts its node"
-        yield f"the job inherits the variables of {source}, which are not saved; to keep them, {advice}"
+        yield f"environment variables are not saved; {advice}"
     elif "leader" in change.edit.new_scripts and not bundled.is_own(Job.of(change.after.hooks).leader):
         yield "an unchanged sample runs, but does not count as a job; its lines are in zraft cluster logs"
     elif "leader" in change.edit.new_scripts:
-        yield f"the leader script gets only PATH and a few more variables of its node; for others, {advice}"
+        yield f"the leader hook gets only PATH and a few more variables of its node; for others, {advice}"
     elif "path" in new and change.edit.cwd and new.get("leader.cwd") != change.old.get("leader.cwd"):
         yield "the saved PATH stays; if it leads into the old directory, give -- CMD again together with --cwd"
     if "leader.cwd" in new and new.get("follower.cwd") not in (None, new["leader.cwd"]):
         yield (
-            f"the leader script runs in {new['leader.cwd']}, and the follower script in {new['follower.cwd']};"
+            f"the leader hook runs in {new['leader.cwd']}, and the follower hook in {new['follower.cwd']};"
             " --cwd DIR gives both one directory"
         )
 
@@ -70,7 +71,7 @@ def notes(change: Change, *, is_supervised: bool) -> Iterator[str]:
 def _line(difference: Difference, change: Change) -> str:
     key, old, new = difference
     if key in _PARTS:
-        return f"removed the {_PARTS[key]}: {_text(key, old)}" if new is None else f"{_PARTS[key]}: {_text(key, new)}"
+        return _part_line(difference, change)
     if key == "program":
         is_moved = old and new and os.path.basename(old) == os.path.basename(new)
         return f"the program is now {new} (was {old})" if is_moved else ""
@@ -83,6 +84,18 @@ def _line(difference: Difference, change: Change) -> str:
         if fnmatch(f"hooks.{key}", FLAGS[field].key):
             return f"{FLAGS[field].name} {_text(key, new)}{was}"
     return f"{_name(key)} is now {_text(key, new)}{was}" if command in change.old or not setting else ""
+
+
+def _part_line(difference: Difference, change: Change) -> str:
+    """Return the line for a command, or for the floating IPs."""
+    key, old, new = difference
+    name = _PARTS[key]
+    if key == "leader.command":
+        settings = change.before if new is None else change.after
+        name = name_in(Job.of(settings.hooks), "leader")
+    if new is None:
+        return f"Removed the {name}: {_text(key, old)}"
+    return f"{name[0].upper()}{name[1:]}: {_text(key, new)}"
 
 
 def _name(key: str) -> str:

@@ -110,7 +110,7 @@ class Editor:
             states = self._look_first(outcome) if restarts else {}
             self._say_change(outcome)
             if self._dry_run:
-                self.say("dry run: nothing was saved")
+                self.say("Dry run: nothing was saved.")
             elif restarts:
                 return self._apply(outcome, states)
             else:
@@ -134,7 +134,7 @@ class Editor:
     def _say_change(self, outcome: Outcome) -> None:
         change = outcome.change
         if not outcome.is_changed:
-            lines = ["nothing differs, so nothing restarts"]
+            lines = ["The job is unchanged, so no node was restarted."]
         elif not change.differences:
             texts = drift.by_text({name: [", ".join(keys)] for name, keys in outcome.outdated.items()})
             lines = [f"what runs on {names} differs from the saved job in {keys}" for keys, names in texts.items()]
@@ -142,7 +142,7 @@ class Editor:
             lines = [*changewords.all_lines(change)] if self._dry_run else changewords.short_lines(change)
         for line in () if self._as_json else lines:
             self.say(line)
-        notes = changewords.notes(change, is_supervised=self._is_supervised) if outcome.is_changed else ()
+        notes = changewords.notes(change) if outcome.is_changed else ()
         for note in (*change.warnings, *notes, *self._hook_notes(outcome)):
             print_note(note)
 
@@ -156,7 +156,7 @@ class Editor:
 
     def _restart(self, outcome: Outcome, states: restartcheck.States) -> None:
         if stopped := restartcheck.stopped_nodes(states):
-            self.say(f"starting what was stopped: {' '.join(stopped)}")
+            self.say(f"Starting stopped nodes: {', '.join(stopped)}")
         restarts = Restarts(len(states), stopped, is_live=sys.stdout.isatty() and not self._as_json)
         lines: list[str | Note] = []
         try:
@@ -215,28 +215,28 @@ class Editor:
 
     def _say_next_steps(self, outcome: Outcome) -> None:
         if outcome.is_changed:
-            self.say(f"saved in {self._file}, but not applied yet")
+            self.say(f"Saved in {self._file}, but not applied yet.")
         if outcome.needs_new_unit:
             self.say(
-                "under systemd, the unit must be written again, since its time limit or its capabilities change: save"
-                f" the output of zraft service unit{self._where} as before, and run systemctl daemon-reload"
+                "The systemd unit needs another timeout or other capabilities. If you use one, save the output of"
+                f" zraft service unit{self._where} as before, and run: systemctl daemon-reload"
             )
         if outcome.ends_running_pair:
             self.say(
-                "before the restart, run zraft job stop --strict, and after it zraft job start: this command cannot see"
-                " whether the old stop script succeeds, and the restarted node will not try it again"
+                "This command cannot see whether the old follower hook succeeds, and the restarted node will not retry"
+                " it. So run zraft job stop --strict before the restart, and zraft job start after it."
             )
         if outcome.next_command == self._start_command:
-            self.say(f"no node runs here; under systemd, run systemctl start zraft, or else: {outcome.next_command}")
+            self.say(f"No node is running here. Run systemctl start zraft, or without systemd: {outcome.next_command}")
         elif outcome.next_command:
-            self.say(f"to apply it, restart the node; under systemd: {outcome.next_command}")
-            if silent := " ".join(name for name, status in outcome.others.items() if status is None):
-                print_note(f"{silent} did not answer; before the restart, see in zraft status if one more may fail")
+            self.say(f"To apply it, restart the node. Under systemd, run: {outcome.next_command}")
+            if silent := ", ".join(name for name, status in outcome.others.items() if status is None):
+                print_note(f"could not reach {silent}, so the restart might lose quorum. First run: zraft status")
 
     def say_state(self, outcome: Outcome) -> None:
         """Print what the job does, after a moment in which a new run can become ready, or fail."""
         if outcome.next_command:
-            self.say(f"the saved job does not run here yet; after that step, see zraft job status{self._where}")
+            self.say(f"the saved job is not running here yet; after that step, see zraft job status{self._where}")
             return
         until = monotonic() + (STATE_WITHIN_S if outcome.is_restarted else 0)
         run, answers = await_run(partial(drift.running, self._settings), self._began, until)

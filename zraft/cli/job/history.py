@@ -10,6 +10,7 @@ from zraft.cli.common.options import AsJson, ConfigFile, Timeout
 from zraft.cli.common.streams import print_note, print_wrapped
 from zraft.cli.common.target import find_config
 from zraft.cli.common.terminal import Line
+from zraft.cli.job.runwords import cause_text, detail_text, with_output
 from zraft.client.job.jobhistory import JobRun, read_job_runs, why_ended
 from zraft.client.transport.status import ask_all
 from zraft.cluster.localrecords import LocalRecords
@@ -26,12 +27,12 @@ def history(config_file: ConfigFile = None, timeout: Timeout = 2.0, as_json: AsJ
     """List the job's runs, and why each ended.
 
     The oldest run comes first. GAP is the time until the next run started. After a crash or a failed health check, the
-    reason has the last line that the script or the check printed. A start script's run lasts while it is in effect.
+    reason includes the last line of output. If hooks start and stop your service, a run lasts while it is active.
 
-    A time with ~ is an estimate. If a node does not answer, the others still know when it led, and each such period is
-    listed as one run, unless the job was stopped. zraft hooks history lists the runs of all scripts.
+    A time with ~ is an estimate. If a node is unreachable, the others still know when it was the leader, and each such
+    period is listed as one run, unless the job was stopped. zraft hooks history lists the runs of all hooks.
 
-    Exit code 3: no node answers, and the list has only what this host has recorded.
+    Exit code 3: no node is reachable, and the list has only what this host recorded.
     """
     config, statuses = ask_all(find_config(config_file))
     has_job = any(map(_knows_of_job, statuses.values()))
@@ -47,7 +48,7 @@ def history(config_file: ConfigFile = None, timeout: Timeout = 2.0, as_json: AsJ
     elif found.runs:
         print_history(_COLUMNS, [_line(run, now_ms, has_answer=found.has_answer) for run in found.runs])
     elif found.has_answer:
-        print_wrapped("no run of a job is recorded")
+        print_wrapped("No runs are recorded.")
     if not found.has_answer:
         raise Unavailable(f"none of {', '.join(statuses)} answers; is the cluster running? zraft cluster up")
 
@@ -89,5 +90,13 @@ def _line(run: JobRun, now_ms: int, *, has_answer: bool) -> Line:
     mark = "~" if run.is_estimated else ""
     duration = mark + spoken(run.duration_ms(now_ms) / 1_000)
     gap = "-" if run.gap_ms is None else mark + spoken(run.gap_ms / 1_000)
-    lasts = "(still running)" if has_answer and run.is_recorded else "(no end recorded)"
-    return Line((run.node, iso(run.started_ms), duration, gap, why_ended(run, with_output=True) or lasts), "")
+    return Line((run.node, iso(run.started_ms), duration, gap, _reason(run, has_answer=has_answer)), "")
+
+
+def _reason(run: JobRun, *, has_answer: bool) -> str:
+    if run.ending is not None:
+        detail = detail_text(run)
+        return with_output(f"{cause_text(run)} ({detail})" if detail else cause_text(run), run.output)
+    if not (has_answer and run.is_recorded):
+        return "(no end recorded)"
+    return "(still active)" if run.has_succeeded else "(still running)"

@@ -44,14 +44,14 @@ def logs(
     timeout: Timeout = 1.0,
     as_json: AsJson = False,
 ) -> None:
-    """Print the output of your scripts from all nodes.
+    """Print the output of the job and its hooks.
 
     The lines are merged by time, in UTC. With --follow, the command follows the job from node to node.
 
     Each node has about its last 1,000 lines, also after a restart. For older lines, run zraft cluster logs --scripts
     on the node's host.
 
-    --json prints one array; with -f, one object per line. Exit code 3: no node answers; -f waits for them.
+    --json prints one array; with -f, one object per line. Exit code 3: no node is reachable; -f waits for them.
     """
     config, statuses = ask_all(client_config(config_file), timeout_s=timeout)
     past = read_output(config, statuses)

@@ -21,7 +21,7 @@ Directory = Annotated[
     Path | None, typer.Option("--dir", metavar="DIR", help="Run directory; default: ZRAFT_DIR, else .zraft.")
 ]
 OwnFile = Annotated[Path | None, typer.Option("--config", metavar="FILE", hidden=True)]
-DryRun = Annotated[bool, typer.Option("--dry-run", help="Only print what would change.")]
+DryRun = Annotated[bool, typer.Option("--dry-run", help="Print what would change, and save nothing.")]
 
 _SAMPLE = Path("scripts/leader.sh")
 

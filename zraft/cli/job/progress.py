@@ -25,11 +25,14 @@ class Restarts:
     def finish(self) -> str:
         """Erase the progress, and return the line that stays; empty if no running node was restarted."""
         self._show("")
-        restarted = " ".join(name for name in sorted(self._done) if name not in self._stopped)
-        return restarted and f"restarted {restarted}"
+        restarted = [name for name in self._done if name not in self._stopped]
+        if not restarted:
+            return ""
+        which = restarted[0] if len(restarted) == 1 else f"{len(restarted)} nodes"
+        return f"Restarted {which} to apply the change."
 
     def _show_count(self) -> None:
-        self._show(f"restarting: {len(self._done)} of {self._count} ...")
+        self._show(f"Restarting nodes: {len(self._done)} of {self._count} ...")
 
     def _show(self, text: str) -> None:
         if self._is_live:

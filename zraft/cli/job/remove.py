@@ -17,8 +17,8 @@ def remove(
 ) -> None:
     """Remove the job from this host.
 
-    This removes leader script, follower script, the hook stop, check and floating IPs, and applies that as zraft job
-    set does. The command names the hosts that still have the job.
+    This removes the job's command, its leader, follower and stop hooks, its health check and its floating IPs. The
+    change is applied as by zraft job set. The command names the hosts that still have the job.
 
     Exit code 1: the job is removed, but its service may still be up.
     """

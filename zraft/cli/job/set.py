@@ -12,7 +12,7 @@ from zraft.cli.job.place import Directory, DryRun, OwnFile, file_to_change
 from zraft.cli.job.restart import Watch
 from zraft.errors import ConfigError
 
-Force = Annotated[bool, typer.Option("--force", help="Restart a voter even if the majority needs it.")]
+Force = Annotated[bool, typer.Option("--force", help="Restart a node even if the cluster loses quorum meanwhile.")]
 
 
 @with_job_flags
@@ -21,9 +21,10 @@ def set_job(
     *,
     flags: JobFlags,
     floating_ip: FloatingIp = None,
-    wait: Annotated[bool, typer.Option("--wait", help="Also wait until the job is ready, or exit with 1.")] = False,
+    wait: Annotated[bool, typer.Option("--wait", help="Wait until the job is ready; else exit with 1.")] = False,
     timeout: Annotated[
-        float, typer.Option(metavar="SECONDS", parser=durations.seconds(least=0.1), help="Time limit of --wait.")
+        float,
+        typer.Option(metavar="SECONDS", parser=durations.seconds(least=0.1), help="How long --wait waits for the job."),
     ] = 30,
     watch: Watch = None,
     force: Force = False,
@@ -32,18 +33,25 @@ def set_job(
     config_file: OwnFile = None,
     as_json: AsJson = False,
 ) -> None:
-    """Give this host a job, or change it.
+    r"""Give this host a job, or change it.
 
     The command prints what changes, saves it, restarts the nodes of this host one by one, and ends with the job's
-    state. If nothing differs, nothing restarts. Without a supervisor, as under systemd, it prints the command that
-    applies the change. It refuses if a drill has cut off or frozen a node, or if the majority needs one.
+    state. If the job is unchanged, no node restarts. Without a supervisor, as under systemd, it prints the command that
+    applies the change. It refuses if a restart would lose quorum, or if fault injection partitioned or froze a node.
 
-    CMD or --leader-script resets what describes the old program, such as its mode and its stop signal. Other flags
-    change only themselves. CMD gets the PATH of this shell, and the other variables of the shell that has started the
+    CMD or --leader-script resets the settings of the old program, such as its mode and its stop signal. Other flags
+    change only themselves. CMD gets the PATH of this shell, and the other variables of the shell that started the
     cluster.
 
     Exit code 1: the job is saved, but is not applied or not ready, or the old service may still be up. Exit code 2:
     nothing was saved.
+
+    Examples
+    --------
+      zraft job set -- python3 job.py
+      zraft job set --wait --leader-check 'curl -f localhost:8080' -- ./server
+      zraft job set --leader-mode oneshot \
+          --leader-script ./start.sh --follower-script ./stop.sh
     """
     from zraft.cli.job.editor import Editor  # noqa: PLC0415 - the other commands start faster without it
 

@@ -9,8 +9,10 @@ from zraft.cli.common.options import AsJson, ConfigFile, Timeout
 from zraft.cli.common.statustext import job_of
 from zraft.cli.common.streams import print_note, print_wrapped
 from zraft.cli.common.target import client_config, unanswered
+from zraft.cli.job.fields import Field, aligned
 from zraft.cli.job.logs import line_keys, line_text
 from zraft.cli.job.place import how_to_give
+from zraft.cli.job.runwords import cause_text, detail_text
 from zraft.client.job.jobhistory import Ending, JobRun, last_move, read_job_runs, why_ended
 from zraft.client.job.joboutput import read_output
 from zraft.client.observe import drift
@@ -20,6 +22,8 @@ from zraft.cluster.unapplied import edited_samples
 from zraft.config import Config
 from zraft.errors import AccessDenied, ZraftError
 from zraft.job import compare
+from zraft.job.hooknames import name_in
+from zraft.job.state.commandwords import command_text
 from zraft.job.state.jobstate import Cause, JobState, Phase, job_state
 from zraft.job.state.jobwords import explain
 from zraft.job.state.standbys import Standby, Takeover, standbys_of
@@ -33,6 +37,7 @@ from zraft.wire.events import Event
 from zraft.wire.jobstop import StopView
 from zraft.wire.requests import Status
 from zraft.wire.scriptlease import RunState
+from zraft.wording import for_display
 
 LAST_LINES = 5
 HOUR_MS = 3_600_000
@@ -49,6 +54,24 @@ TAKEOVER_WORDS = {
     Takeover.UNFIT: "is unfit to take over: {detail}",
     Takeover.NO_MAJORITY: "cannot take over: too few voters are up for a majority",
     Takeover.PAUSED: "cannot take over: scripts are paused until zraft hooks resume",
+}
+"""The ``message`` of each node in JSON."""
+OBSTACLES = {
+    Takeover.SILENT: "unreachable",
+    Takeover.LEARNER: "learner",
+    Takeover.TIE_BREAKER: "tie-breaker (priority 0)",
+    Takeover.DRAINED: "drained",
+    Takeover.LACKS_JOB: "no job is set there",
+    Takeover.STALLED: "it {detail}",
+    Takeover.UNFIT: "{detail}",
+    Takeover.NO_MAJORITY: "no quorum",
+    Takeover.PAUSED: "hooks are paused. Run: zraft hooks resume",
+}
+"""Why a node cannot take over, on the screen."""
+_RUN_WORDS = {
+    RunState.RUNS: "started",
+    RunState.DONE: "the leader hook succeeded",
+    RunState.FAILED: "the last run failed",
 }
 
 
@@ -94,10 +117,10 @@ class Report(NamedTuple):
 def status(config_file: ConfigFile = None, timeout: Timeout = 1.0, as_json: AsJson = False) -> None:
     """Show where the job runs, and who could take over.
 
-    The output also says why the job last moved, and what it printed last. The phase is running if the job is ready;
-    otherwise it is starting, waiting, degraded, failing, stopped, unknown, or none if there is no job.
+    The output also says why the job last moved, and what it printed last. Its first word is the phase: running if the
+    job is ready, and otherwise starting, waiting, degraded, failing, stopped, unknown, or none if there is no job.
 
-    Exit code 1: the job is not ready. Exit code 3: no node answers.
+    Exit code 1: the job is not ready. Exit code 3: no node is reachable.
     """
     config, statuses = ask_all(client_config(config_file), settings=True, timeout_s=timeout)
     report = Report(job_state(statuses), file=config.path, edits=edited_samples(config, statuses))
@@ -110,9 +133,9 @@ def status(config_file: ConfigFile = None, timeout: Timeout = 1.0, as_json: AsJs
     if as_json:
         print(json.dumps(as_keys(report)), flush=True)
     else:
-        for line in (*as_lines(report), *_node_lines(report)):
+        for line in as_lines(report):
             print_wrapped(one_line(line))
-        for line in _output_lines(report):
+        for line in output_lines(report):
             print(one_line(line), flush=True)
     if report.job.phase is not Phase.RUNNING:
         raise ZraftError(_message(report) if report.job.phase is Phase.NONE else "the job is not ready")
@@ -134,59 +157,101 @@ def _with_past(report: Report, config: Config, statuses: Mapping[NodeId, Status 
 
 
 def as_lines(report: Report) -> Iterator[str]:
-    """Yield the prose of the report, which stands above its lists."""
+    """Yield the screen, up to the output of the job."""
     job = report.job
-    yield ", ".join(_headline(report))
+    yield _headline(report)
     if job.phase is Phase.NONE:
         return
-    is_counted = job.cause is Cause.CRASH_LOOP and report.crashes >= job.facts.crashes.count
-    if message := _message(report, with_details=not is_counted):
-        yield f"  {message}"
-    if command := job_of(report.status)[0]:
-        yield f"command: {command}"
-    if move := last_move(report.runs):
-        yield f"last move: {_move_text(move, report.runs[-1].node)}"
-    elif report.runs:
-        yield "last move: none is recorded"
+    if problem := _problem(report):
+        yield f"  {problem}"
+    yield from aligned([*_command_fields(report), *_move_fields(report.runs), *_standby_fields(report)])
     for edit in report.edits:
         yield f"warning: {edit}"
     if not report.edits and (difference := drift.job_warning(job.facts.nodes.known)):
         yield f"warning: {difference}"
 
 
-def _node_lines(report: Report) -> Iterator[str]:
-    if report.job.phase is Phase.NONE:
-        return
-    standbys = report.standbys
-    width = max((len(each.node) for each in standbys), default=0)
-    yield "nodes:" if report.job.stop is None else "nodes, after zraft job start:"
-    for each in standbys:
-        yield f"  {each.node:<{width}}  {_takeover_text(each)}"
+def output_lines(report: Report) -> Iterator[str]:
+    """Yield the last lines of the job.
 
-
-def _output_lines(report: Report) -> Iterator[str]:
-    width = max((len(each.node) for each in report.standbys), default=0)
-    if report.output:
-        yield "last output (more: zraft job logs):"
-    for line in report.output:
+    A change of the job restarts its nodes. So a line from an earlier process of a node, which has no `boot_id`, may be
+    that of another job, and is left out.
+    """
+    lines = [line for line in report.output if line.boot_id]
+    width = max((len(line.node) for line in lines), default=0)
+    if lines:
+        yield "Last output (for more, run zraft job logs):"
+    for line in lines:
         yield f"  {line_text(line, width)}"
 
 
-def _headline(report: Report) -> Iterator[str]:
-    """Yield the parts of the first line."""
+def _headline(report: Report) -> str:
     job = report.job
     age = spoken((job.since_ms or 0) / 1_000)
     if job.run is None or report.status is None:
-        yield f"{job.phase} for {age}" if job.since_ms else str(job.phase)
+        text = f"{job.phase} for {age}" if job.since_ms else str(job.phase)
     else:
-        yield f"{job.phase} on {job.node}"
-        if report.status.host:
-            yield f"host {report.status.host}"
-        if pid := job_of(report.status)[1]:
-            yield f"pid {pid}"
-        yield f"started {age} ago" if job.run.state is RunState.RUNS else f"script ended {age} ago"
+        host = report.status.host
+        pid = job_of(report.status)[1]
+        place = ", ".join(filter(None, (f"host {host}" if host else "", f"pid {pid}" if pid else "")))
+        where = f"{job.node} ({place})" if place else job.node
+        text = f"{job.phase} on {where}; {_RUN_WORDS.get(job.run.state, 'the last run ended')} {age} ago"
     if crashes := report.crashes:
-        yield f"{crashes:,} {'crash' if crashes == 1 else 'crashes'} in the last hour"
+        text += f", {crashes:,} {'crash' if crashes == 1 else 'crashes'} in the last hour"
+    return text
+
+
+def _problem(report: Report) -> str:
+    """Return `_message` for people."""
+    job = report.job
+    if job.cause is Cause.NO_LEADER:
+        return f"{_message(report)}, and the cluster has no leader. Run: zraft status"
+    if job.fault is not None:
+        is_counted = job.cause is Cause.CRASH_LOOP and report.crashes >= job.facts.crashes.count
+        return _message(report, with_details=not is_counted)
+    if job.phase is Phase.UNKNOWN:
+        return "the job is not running on any reachable node. Run: zraft status"
+    return for_display(_message(report))
+
+
+def _command_fields(report: Report) -> Iterator[Field]:
+    """Yield what the job's node runs, or else the leader, if the caller may see the settings."""
+    node = report.status or report.job.facts.leader
+    command = job_of(node)[0]
+    if command is None:
+        return
+    job = compare.reported_job(drift.reports({"": node})[""])
+    yield name_in(job, "leader"), command
+    if job.follower is not None and job.follower.command is not None:
+        yield name_in(job, "follower"), command_text(job.follower)
+
+
+def _move_fields(runs: Sequence[JobRun]) -> Iterator[Field]:
+    move = last_move(runs)
+    if move is None:
+        return
+    when = "" if move.ended_ms is None else f", {spoken(max(0, time.time() - move.ended_ms / 1_000))} ago"
+    why = ": ".join(filter(None, (cause_text(move), detail_text(move))))
+    yield "Last move", f"{move.node} to {runs[-1].node}{when} ({why})"
+    if move.output:
+        yield "", f"last output on {move.node}: {move.output}"
+
+
+def _standby_fields(report: Report) -> Iterator[Field]:
+    """Yield the nodes that could take over, and a line for each reason why others could not."""
+    standbys = report.standbys
+    able = ", ".join(each.node for each in standbys if each.can_take_over)
+    is_stopped = report.job.stop is not None
+    yield "Standbys", f"{able} (once the job is started)" if able and is_stopped else able or "none"
+    if any(each.takeover is Takeover.NEEDS_HOLDER for each in standbys):
+        yield "", "no failover if the job's host is lost, since that loses quorum"
+    names_by_obstacle: dict[str, list[NodeId]] = {}
+    for each in standbys:
+        if each.takeover in OBSTACLES:
+            obstacle = OBSTACLES[each.takeover].format(detail=for_display(each.detail))
+            names_by_obstacle.setdefault(obstacle, []).append(each.node)
+    for obstacle, names in names_by_obstacle.items():
+        yield "", f"{', '.join(names)} cannot take over: {obstacle}"
 
 
 def _message(report: Report, *, with_details: bool = True) -> str:
@@ -201,11 +266,6 @@ def _message(report: Report, *, with_details: bool = True) -> str:
     if job.phase is Phase.UNKNOWN:
         return "the job runs on no node that answers; see zraft status"
     return f"it waits for {job.facts.lease.waits_for or 'its start'}"
-
-
-def _move_text(move: JobRun, to: NodeId) -> str:
-    when = "" if move.ended_ms is None else f", {spoken(max(0, time.time() - move.ended_ms / 1_000))} ago"
-    return f"from {move.node} to {to}{when}: {why_ended(move, with_output=True)}"
 
 
 def _takeover_text(standby: Standby) -> str:

@@ -16,6 +16,7 @@ from zraft.client.job.jobstop import STAYS_STOPPED, stop_job
 from zraft.errors import ZraftError
 from zraft.job.state.jobstate import Cause, Phase
 from zraft.text import iso
+from zraft.wording import for_display
 
 Timeout = Annotated[
     float | None,
@@ -23,7 +24,7 @@ Timeout = Annotated[
         "--timeout",
         metavar="SECONDS",
         parser=durations.seconds(least=0.001),
-        help="How long to wait; by default at least a minute more than the script lease lasts.",
+        help="How long to wait; by default at least a minute more than a failover takes.",
     ),
 ]
 
@@ -38,11 +39,11 @@ def stop(
     """Stop the job on all hosts, until zraft job start.
 
     The job ends as at a handover, and the store keeps serving. The command succeeds on proof that the job has ended,
-    if no node reports that its follower script has yet to succeed. It can be repeated.
+    if no node reports that its follower hook has yet to succeed. It can be repeated.
 
-    What zraft cannot tell is printed as a doubt, such as whether a service is down on a host that does not answer.
+    What zraft cannot tell is printed as a doubt, such as whether a service is down on an unreachable host.
 
-    Exit code 1: the stop is recorded, but a copy may still run. Exit codes 2 and 3: nothing was stopped.
+    Exit code 1: the stop is recorded, but an instance may still run. Exit codes 2 and 3: nothing was stopped.
     """
     config = client_config(config_file)
     note_which(config, config_file)
@@ -51,10 +52,10 @@ def stop(
         keys = {"phase": Phase.STOPPED, "since": iso(proved.at_ms), "reason": proved.reason}
         print(json.dumps(keys | {"doubts": [each._asdict() for each in doubts]}), flush=True)
     if doubts and strict:
-        texts = "; ".join(each.text for each in doubts)
+        texts = "; ".join(for_display(each.text) for each in doubts)
         raise ZraftError(f"the stop is recorded, but {texts}; check that yourself. {STAYS_STOPPED}")
     for each in doubts:
-        print_note(f"{each.text}; check that yourself")
+        print_note(f"{for_display(each.text)}; check that yourself")
     if not as_json:
         print_wrapped("the job is stopped; to run it again: zraft job start")
 
@@ -67,13 +68,13 @@ def start(
     The nodes first read each env_file again. The command ends any backoff, and waits until the run is ready, and has
     lasted for --watch. It never overrides a required health check, and leaves a job that runs as it is.
 
-    Exit code 1: the run has failed, or is not ready in time. Exit codes 2 and 3: the job is still stopped.
+    Exit code 1: the run failed, or is not ready in time. Exit codes 2 and 3: the job is still stopped.
     """
     config = client_config(config_file)
     note_which(config, config_file)
     job = start_job(config, timeout, watch, print_note)
     if job.cause is Cause.CRASH_LOOP:
-        print_note("the verdict stays FAILING until this run has outlasted the crash loop before it: zraft status")
+        print_note("the status stays FAILING until this run has outlasted the crash loop before it")
     text = "nothing is stopped now, but no node has a job" if job.node is None else f"the job is ready on {job.node}"
     if as_json:
         print(json.dumps({"phase": job.phase, "node": job.node}))

@@ -88,6 +88,8 @@ class JobRun(NamedTuple):
     """If not, the node's events are missing, and the times are those of its leadership."""
     is_end_estimated: bool = False
     """Whether `ended_ms` is only when the end was noticed."""
+    has_succeeded: bool = False
+    """Whether the script has exited with 0, after starting a service."""
 
     @property
     def is_estimated(self) -> bool:
@@ -260,7 +262,7 @@ def _after_success(run: JobRun, led: JudgedPeriod | None, aftermath: Sequence[De
         return run._replace(ending=Ending.RECYCLED)
     if restarts is False or (led is not None and led.ending is Ending.CRASH):
         return run._replace(ending=Ending.CRASH, detail="exit code 0")
-    run = run._replace(ended_ms=None)
+    run = run._replace(ended_ms=None, has_succeeded=True)
     if aftermath and _is_cleanup(aftermath[-1].body):
         run = run._replace(ended_ms=aftermath[-1].happened_ms)
     elif led is not None:

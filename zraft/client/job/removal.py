@@ -35,11 +35,11 @@ def overlap_warning(lease: LeaseView | None, *, answers: bool, is_later: bool = 
     """
     if lease is None or (answers and not is_later and (lease.paused or lease.held)):
         return ""
-    what = "has the leader script" if answers else "does not answer, and its leader script may still run"
+    what = "has the job" if answers else "is unreachable, and the job may still run there"
     return (
-        f"{lease.node} {what}:"
-        " that script has no deadline, because scripts were paused. Unless its host is off,"
-        f" or {lease.node} learns of its removal, two leader scripts will run at once"
+        f"{lease.node} {what}."
+        " That run has no deadline, because hooks were paused. Unless its host is off,"
+        f" or {lease.node} learns of its removal, two instances of the job will run at once"
     )
 
 

@@ -21,6 +21,7 @@ from zraft.text import one_line
 from zraft.wire.readiness import Readiness
 from zraft.wire.requests import HooksRestart, Outcome, Status
 from zraft.wire.scriptlease import PairRestart
+from zraft.wording import for_display
 
 _ANSWER_S = 5.0
 _OLD_REFUSAL = "use the service manager"
@@ -74,7 +75,7 @@ def _ask_for_restart(config: Config, leader: Status, patience_s: float) -> int |
     request = partial(HooksRestart, term=leader.term, allows_new_term=True)
     reply = ask_nodes(config, request, nodes=[name], timeout_s=patience_s)[name]
     if reply is None:
-        raise OutcomeUnknown(f"{name} has not answered, and may have restarted the script; see zraft job history")
+        raise OutcomeUnknown(f"{name} has not answered, and may have restarted the job; see zraft job history")
     if reply.outcome == Outcome.DENIED:
         raise AccessDenied(reply.message)
     if reply.outcome == Outcome.DONE:
@@ -125,7 +126,7 @@ def _notes_after(before: Status, now: Status) -> Iterator[str]:
         if warning not in before.warnings:  # The new release has caused it.
             yield f"{now.node}: {one_line(warning)}"
     if newest_summary([now]).crashes.is_loop:
-        yield "the verdict stays FAILING until this run has outlasted the crash loop before it: zraft status"
+        yield "the status stays FAILING until this run has outlasted the crash loop before it"
 
 
 def why_not_restarted(before: Status, seq: int, now: Status, note: Callable[[str], None]) -> str:
@@ -139,7 +140,7 @@ def why_not_restarted(before: Status, seq: int, now: Status, note: Callable[[str
         report = drift.reports({now.node: now}).get(now.node)
         for line in report.script_lines if report else ():
             note(f"{now.node} | {one_line(line)}")
-        raise ZraftError(f"the restarted script has failed on {now.node}: {run.why_not_ready}")
+        raise ZraftError(f"the restarted job failed on {now.node}: {for_display(run.why_not_ready)}")
     if (now.pid, now.term, now.leader) != (before.pid, before.term, before.node):
         raise ZraftError(f"{now.node} has stopped leading during the restart; see zraft status")
     return "" if found.readiness == Readiness.READY else found.text

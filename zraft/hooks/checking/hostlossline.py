@@ -14,7 +14,7 @@ def describe(loss: HostLoss) -> str:
     flag = FLAGS["follower_timeout_s"]
     way = f"shorten it with {flag.name}" if loss.setting == flag.key else "zraft help failover"
     advice = f"; {loss.setting} counts most: {way}" if loss.pause_ms > LONG_MS else ""
-    return f"failover: the leader script pauses about {loss.pause_ms / 1_000:.1f} s after the loss of its host{advice}"
+    return f"failover: the job pauses about {loss.pause_ms / 1_000:.1f} s after the loss of its host{advice}"
 
 
 def is_worth_a_line(config: Config) -> bool:

@@ -98,14 +98,3 @@ def waits_ms(settings: HookSettings) -> int:
     """Return how long the next leader waits at most before it runs its script, allowing for clock drift."""
     drift = settings.clock_drift_max
     return math.ceil(settings.handover_ms * (1 + drift) / (1 - drift))
-
-
-def sentence(settings: HookSettings) -> str:
-    """Return a sentence that explains how long the next leader waits before it runs its script."""
-    shares = [f"{part.what} {part.ms:,} ms" for part in parts(settings)]
-    if drift_ms := waits_ms(settings) - settings.handover_ms:
-        shares.append(f"clock drift {drift_ms:,} ms")
-    return (
-        f"if the old leader cannot report that its scripts have ended, the next leader waits {waits_ms(settings):,} ms;"
-        f" that allows for {', '.join(shares)}"
-    )

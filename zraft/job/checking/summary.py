@@ -6,6 +6,7 @@ from zraft.config import Config
 from zraft.config.job.definition import Job, mode_of
 from zraft.config.job.jobrecord import JobRecord
 from zraft.job import bundled
+from zraft.job.hooknames import name_in
 from zraft.job.scriptenv import ScriptEnvironment
 from zraft.job.state.commandwords import command_text, program_text
 from zraft.text import one_line
@@ -27,5 +28,5 @@ def start_lines(config: Config, *, is_for_log: bool = False) -> list[str]:
         mode = f"; mode: {mode_of(script) or 'not given'}" if event == "leader" else ""
         if script.stop_signal != "TERM":
             mode += f"; stop signal: {script.stop_signal}"
-        return [one_line(f"{event} script: {what}; in {directory}; variables: {sources}{mode}")]
+        return [one_line(f"{name_in(job, event).capitalize()}: {what}; in {directory}; variables: {sources}{mode}")]
     return []

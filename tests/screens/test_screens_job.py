@@ -1,0 +1,267 @@
+"""The screens of ``zraft job``, ``zraft leaders`` and ``zraft hooks``, from fixed statuses and events."""
+
+import os
+import shlex
+import sys
+from contextlib import redirect_stderr
+from pathlib import Path
+from types import SimpleNamespace
+
+import pytest
+from msgspec import to_builtins
+from msgspec.structs import replace
+
+from tests.replica import job_situations as situations
+from tests.replica.virtual_service import Service
+from tests.support.sandbox import sandbox
+from tests.wire.whole_events import whole
+from zraft import config
+from zraft.cli import commands, hooks, leaders
+from zraft.cli.common import streams
+from zraft.cli.common.historytable import fitted
+from zraft.cli.common.terminal import Line
+from zraft.cli.hookstext import check_lines
+from zraft.cli.job import editor, history, status
+from zraft.client.history import hook_runs
+from zraft.client.job.jobhistory import job_runs
+from zraft.client.job.readywait import awaited_run
+from zraft.client.observe.leaderperiods import leader_periods
+from zraft.cluster.launch import UpOptions, prepare
+from zraft.config.effective import report_of
+from zraft.hooks.programs import hook_settings
+from zraft.job.state.jobstate import job_state
+from zraft.machines.history.commands import Leadership
+from zraft.wire.events import Event
+from zraft.wire.readiness import Crashes
+from zraft.wire.scriptlease import RunState
+
+BEGIN_MS = 1_767_268_800_000
+NOW_MS = BEGIN_MS + 60_000
+NODES = "nodes: [{id: n1, peer: 'ipc://p', client: 'ipc://c', events: 'ipc://e'}]\n"
+JOB = "hooks: {leader: {run: [/bin/sh, -c, exec python3 job.py], mode: service, cwd: /srv/app}}"
+PAIR = """hooks:
+  leader: {run: [/bin/sh, -c, touch $ZRAFT_NODE.leads], mode: oneshot, cwd: /srv/app}
+  follower: {run: [/bin/sh, -c, rm -f $ZRAFT_NODE.leads], cwd: /srv/app}
+"""
+CHECKED_JOB = """hooks:
+  leader: {run: [/bin/sh, -c, exec ./server], mode: service, cwd: /srv/app, inherit_env: true, stop_signal: QUIT}
+  check: {run: [/bin/sh, -c, 'curl -f localhost:8080'], only_leader: true, start_period_ms: 30000}
+"""
+
+
+def event(node, second, kind, term, **data):
+    wall_ms = BEGIN_MS + round(second * 1_000)
+    return Event(1, "zraft", node, "boot", 0, wall_ms, term, None, kind, whole(kind, {"term": term, **data}))
+
+
+def elected(node, second, term, cause):
+    return event(node, second, "candidacy", term, outcome="won", cause=cause)
+
+
+def hook(node, second, term, state, name="leader", *, seq=1, **data):
+    return event(node, second, "hook", term, event=name, seq=seq, state=state, **data)
+
+
+STARTED = [elected("n1", 39, 1, "timeout"), hook("n1", 39.1, 1, "started")]
+PRINTED = hook("n1", 58, 1, "output", line="working")
+CRASHES = [
+    each
+    for term, node in enumerate(("n2", "n1", "n2"), start=1)
+    for each in (
+        elected(node, 10 * term, term, "transfer"),
+        hook(node, 10 * term + 0.1, term, "started", seq=term),
+        hook(node, 10 * term + 3, term, "ended", seq=term, reason="exit", exit_code=1, output="no database"),
+    )
+] + [elected("n1", 57, 4, "transfer"), hook("n1", 57.7, 4, "started", seq=4)]
+REPLACED_BY_PAIR = [
+    elected("n4", 1, 1, "timeout"),
+    hook("n4", 1.1, 1, "started"),
+    event("n4", 40.9, "transfer", 1, done=True, target="n1", why="stopping"),
+    hook("n4", 41, 1, "killed", reason="replaced", signal=15, output="working"),
+    hook("n4", 41.1, 1, "started", "follower", seq=2),
+    hook("n4", 41.2, 1, "ended", "follower", seq=2, reason="exit", exit_code=0),
+    elected("n1", 41, 2, "transfer"),
+    hook("n1", 41.9, 2, "started"),
+    hook("n1", 42, 2, "ended", reason="exit", exit_code=0),
+]
+LOST_HOST = [elected("n1", 1, 1, "timeout"), hook("n1", 1.1, 1, "started"), elected("n2", 56, 2, "timeout")]
+
+
+@pytest.fixture(autouse=True)
+def _fixed_time(monkeypatch):
+    clock = SimpleNamespace(time=lambda: NOW_MS / 1_000, time_ns=lambda: NOW_MS * 1_000_000)
+    for module in (status, leaders):
+        monkeypatch.setattr(module, "time", clock)
+    monkeypatch.setattr(status, "line_text", lambda line, width: f"12:00:58 {line.node} | {line.data['line']}")
+
+
+def loaded(section):
+    return config.load("/srv/app/cluster.yaml", text=NODES + section, env={})
+
+
+def with_settings(statuses, section=JOB, pid=4711):
+    settings = to_builtins(replace(report_of(loaded(section)), script_pid=pid))
+    return {name: each and replace(each, host=f"web{name[1:]}", settings=settings) for name, each in statuses.items()}
+
+
+def five(*down):
+    service = Service(10, 1, 1, 1, 1)
+    service.served_by("n1")
+    for name in down:
+        service[name].kill()
+    service.run(20_000)
+    return service.statuses()
+
+
+def crash_loop():
+    statuses = situations.running()
+    condition = statuses["n1"].condition
+    runs = replace(condition.runs, crashes=Crashes(count=3, longest_ms=3_000))
+    return statuses | {"n1": replace(statuses["n1"], condition=replace(condition, runs=runs))}
+
+
+def report(statuses, events=(), output=()):
+    return status.Report(job_state(statuses), job_runs(events), output)
+
+
+def status_screen(shown):
+    return "\n".join([*status.as_lines(shown), *status.output_lines(shown)])
+
+
+@pytest.mark.parametrize(
+    ("name", "situation", "statuses", "events"),
+    [
+        ("healthy", "Five healthy nodes", five, STARTED),
+        ("nodes_down", "n4 and n5 are down", lambda: five("n4", "n5"), STARTED),
+        ("no_quorum", "n1, which had the job, is down, and so are n4 and n5", lambda: five("n1", "n4", "n5"), STARTED),
+        ("partition", "n1, which had the job, is partitioned; n3 is a tie-breaker", situations.cut, LOST_HOST),
+        ("crash_loop", "The job keeps crashing; n3 is a tie-breaker", crash_loop, CRASHES),
+        ("stopped", "After zraft job stop --reason migration; n3 is a tie-breaker", situations.stopped, STARTED),
+    ],
+)
+def test_job_status(transcript, name, situation, statuses, events):
+    output = [PRINTED] if name in ("healthy", "nodes_down") else []
+    screen = status_screen(report(with_settings(statuses()), events, output))
+    transcript(f"job_status_{name}", situation, "zraft job status", screen)
+
+
+def test_job_status_of_a_pair_has_both_hooks_and_no_output_of_the_job_before(transcript):
+    statuses = with_settings(five(), PAIR, pid=None)
+    statuses["n1"] = replace(statuses["n1"], script=replace(statuses["n1"].script, state=RunState.DONE, ago_ms=18_000))
+    shown = report(statuses, REPLACED_BY_PAIR, [replace(PRINTED, boot_id="")])
+    transcript("job_status_pair", "Two hooks have replaced a job on n4", "zraft job status", status_screen(shown))
+    keys = status.as_keys(shown)
+    assert keys["last_move"]["reason"] == "node n4 was stopped" and keys["output"][0]["line"] == "working"
+
+
+def table(columns, lines):
+    return "\n".join(fitted(columns, lines, 100))
+
+
+@pytest.mark.parametrize(
+    ("name", "situation", "events"),
+    [
+        ("crash_loop", "The job keeps crashing", CRASHES),
+        ("pair", "Two hooks have replaced a job on n4", REPLACED_BY_PAIR),
+        ("host_lost", "The host of n1 was lost", [*LOST_HOST, hook("n2", 59, 2, "started")]),
+    ],
+)
+def test_job_history(transcript, name, situation, events):
+    lines = [history._line(run, NOW_MS, has_answer=True) for run in job_runs(events)]
+    transcript(f"job_history_{name}", situation, "zraft job history", table(history._COLUMNS, lines))
+
+
+def test_hooks_history(transcript):
+    lines = [Line(hooks._cells(run), "") for run in hook_runs(REPLACED_BY_PAIR)]
+    screen = table(hooks._COLUMNS, lines)
+    transcript("hooks_history", "Two hooks have replaced a job on n4", "zraft hooks history", screen)
+
+
+def test_leaders(transcript):
+    log = [
+        Leadership(node, term, BEGIN_MS + second * 1_000, 0, None, None, ended)
+        for term, node, second, ended in (
+            (1, "n1", 1, "notice"),
+            (2, "n2", 10, "transfer"),
+            (3, "n3", 20, "timeout"),
+            (4, "n1", 30, None),
+        )
+    ]
+    events = [
+        event("n1", 9.9, "process", 1, what="ended", reason="killed by command"),
+        event("n2", 19.9, "transfer", 2, done=True, target="n3", why="leader script failed (exit code 1)"),
+        event("n1", 45, "role", 4, prev_role="leader", reason="quorum_lost"),
+    ]
+    periods = leader_periods(log, events)
+    following = [*(each.from_ms for each in periods[1:]), None]
+    lines = [line for row in map(leaders._Row, periods, following) for line in leaders._lines(row)]
+    situation = "A kill, a crash of the job, a lost host, and a quorum loss that lasts"
+    transcript("leaders", situation, "zraft leaders", table(leaders._COLUMNS, lines))
+
+
+@pytest.mark.parametrize(
+    ("name", "situation", "section"),
+    [
+        ("pair", "Two hooks start and stop a service", PAIR),
+        ("job", "A job with a health check", CHECKED_JOB),
+        ("none", "No hooks", ""),
+    ],
+)
+def test_hooks_check(transcript, name, situation, section):
+    settings = loaded(section)
+    lines = check_lines(settings, hook_settings(settings, "n1", {}))
+    transcript(f"hooks_check_{name}", situation, "zraft hooks check", "\n".join(lines))
+
+
+@pytest.fixture
+def place():
+    with sandbox("zj") as path:
+        yield path
+
+
+@pytest.fixture
+def job_set(place, monkeypatch, capsys):
+    """Return a function that runs a command on five supervised nodes, whose restarts take no time."""
+    monkeypatch.chdir(place)
+    for name in [name for name in os.environ if name.startswith("ZRAFT_")]:
+        monkeypatch.delenv(name)
+    prepare(UpOptions(nodes=5, directory=Path(".zraft")), {"PATH": os.environ["PATH"]}, lambda _: True).lock.release()
+    names = [f"n{number}" for number in range(1, 6)]
+
+    def restart(file, change, settings, on_restart):
+        editor.jobchange.save(file, change)
+        for name in names:
+            on_restart(name)
+        return []
+
+    monkeypatch.setattr(streams, "wraps_messages", False)
+    monkeypatch.setattr(editor, "listens", lambda endpoint: not endpoint.endswith("client"))
+    monkeypatch.setattr(editor.Editor, "_look_first", lambda *_: dict.fromkeys(names, "running"))
+    monkeypatch.setattr(editor.jobchange, "save_and_restart", restart)
+    monkeypatch.setattr(editor.jobchange, "old_services", lambda *_: [])
+
+    def run(command, statuses):
+        monkeypatch.setattr(editor, "await_run", lambda *_: (awaited_run(statuses, 60_000), statuses))
+        with redirect_stderr(sys.stdout):
+            assert commands.run(shlex.split(command)[1:]) == 0
+        return capsys.readouterr().out
+
+    return run
+
+
+@pytest.mark.parametrize(
+    ("name", "situation", "words", "statuses"),
+    [
+        ("healthy", "Five healthy nodes", "-- sh -c 'echo working; exec sleep 3600'", five),
+        ("crash", "The new job exits at once", "-- sh -c 'exit 1'", situations.crashed),
+        (
+            "pair",
+            "Two hooks start and stop a service",
+            "--leader-mode oneshot --leader-script 'touch $ZRAFT_NODE.leads' --follower-script 'rm -f $ZRAFT_NODE.leads'",
+            five,
+        ),
+    ],
+)
+def test_job_set(transcript, job_set, *, name, situation, words, statuses):
+    command = f"zraft job set {words}"
+    transcript(f"job_set_{name}", situation, command, job_set(command, statuses()))

@@ -1,0 +1,13 @@
+"""Aligns the labelled lines of ``job status`` and ``hooks check``."""
+
+from collections.abc import Sequence
+
+Field = tuple[str, str]
+"""A label and its text. An empty label continues the field above."""
+
+
+def aligned(fields: Sequence[Field]) -> list[str]:
+    """Return a line for each field, with all texts in one column."""
+    labels = [label and f"{label.capitalize() if label.islower() else label}:" for label, _ in fields]
+    width = max(map(len, labels), default=0)
+    return [f"{label:<{width}}  {text}" for label, (_, text) in zip(labels, fields, strict=True)]

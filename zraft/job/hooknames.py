@@ -1,0 +1,15 @@
+"""What users call the scripts of a job. No I/O."""
+
+from zraft.config.job.definition import Job, Mode, mode_of
+
+
+def hook_name(event: str) -> str:
+    """Return the name of the script under a key of ``hooks``, such as ``follower hook``."""
+    return "health check" if event == "check" else f"{event} hook"
+
+
+def name_in(job: Job, event: str) -> str:
+    """Do the same, but return ``job`` for a leader hook that is the service itself, and does not just start one."""
+    if event != "leader" or job.leader is None:
+        return hook_name(event)
+    return "job" if mode_of(job.leader) is Mode.SERVICE else hook_name(event)
