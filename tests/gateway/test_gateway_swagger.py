@@ -16,6 +16,7 @@ pytestmark = [
     pytest.mark.processes,
     pytest.mark.skipif(PROGRAM is None, reason="there is no Chromium: apt-get install chromium"),
 ]
+DEMOS = ["catalog", "nodes, elections and escort"]
 
 
 @pytest.fixture
@@ -57,9 +58,20 @@ def execute(tab, method, path, **fields):
     return int(eventually(lambda: f"an answer in {tab.text(block)}", lambda: tab.text(status)).split()[0])
 
 
+def open_the_demos(tab):
+    """They are the last sections, and the only collapsed ones."""
+    sections = tab.run(
+        "[...document.querySelectorAll('.opblock-tag')].map(({dataset}) => [dataset.tag, dataset.isOpen])"
+    )
+    assert [tag for tag, is_open in sections if is_open == "false"] == [tag for tag, _ in sections[-2:]] == DEMOS
+    for tag in DEMOS:
+        use(tab, f'.opblock-tag[data-tag="{tag}"]', "click")
+
+
 def change_three_things(tab, cluster):
     assert execute(tab, "put", "/kv/{key}", key="app/colour") == 201
     assert cluster.run("kv", "get", "app/colour").stdout == "blue"
+    open_the_demos(tab)
     assert execute(tab, "post", "/register_broker/") == 200
     assert "localhost" in cluster.run("catalog", "broker", "list").stdout
     assert execute(tab, "post", "/nodes/move", x="3", y="-1") == 200

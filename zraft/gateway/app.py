@@ -15,13 +15,27 @@ from zraft.gateway.rest import catalog, escort, kv, raft
 from zraft.gateway.settings import Settings
 from zraft.gateway.ui import dataview, faults, live, page
 
+_INTRODUCTION = (
+    "This is the HTTP API of a zraft cluster: read and write keys, check its health, and scrape its metrics. "
+    'Requests that you send with "Try it out" go to the real cluster.'
+)
+_TAGS = {
+    "keys": "The replicated key-value store.",
+    "probes": "Health checks and Prometheus metrics.",
+    "status of the node": "The Raft state of the gateway's node.",
+    "catalog": "Demo: a catalog of brokers, topics and partitions.",
+    "nodes, elections and escort": "The escort demo, with its views of nodes, elections and logs.",
+}
+"""The sections of ``/docs`` in their order. ``pages/swagger.js`` collapses those of the demos."""
+
 
 def create_app(settings: Settings, backend: Backend, credentials: Credentials) -> FastAPI:
     """Return the application. Its ``state`` has the `Backend`, the `Settings` and the `Logins`."""
     variables = settings.variables
     app = FastAPI(
         title=variables.title,
-        description=variables.description,
+        description=variables.description or _INTRODUCTION,
+        openapi_tags=[{"name": name, "description": text} for name, text in _TAGS.items()],
         contact=variables.contact,
         version=__version__,
         openapi_url=variables.schema_path,

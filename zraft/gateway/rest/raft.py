@@ -114,7 +114,7 @@ def app_name(request: Request) -> str:
 
 
 @router.get("", include_in_schema=False)
-@router.get("/", responses={503: {"model": ErrorAnswer, "description": "The node does not answer."}})
+@router.get("/", responses={503: {"model": ErrorAnswer, "description": "The node is unreachable."}})
 async def show_status(request: Request) -> StatusAnswer:
     """Show name, state and term of the node for which the gateway speaks."""
     status: Status = await request.app.state.backend.own_status()
