@@ -54,7 +54,7 @@ def test_honcho_shows_each_failover_once_and_ends(clusters: Cluster):
         before = clusters.whole()
         assert before.node in clusters.say(fault, "leader")
         after = clusters.led(before)
-        clusters.printed(f"{after.node}  LEADS term {after.term}:")
+        clusters.printed(f"{after.node}  elected leader in term {after.term} with ")
         if undo:
             clusters.say(*undo, *([before.node] if fault == "pause" else []))
     clusters.whole()
@@ -65,11 +65,13 @@ def test_honcho_shows_each_failover_once_and_ends(clusters: Cluster):
     texts = [line.split("| ", 1)[1] for line in lines]
     assert [text for text in texts if not re.match(r"(n.|--)  ", text)] == [], "no log line, and only honcho's time"
     once = [
-        text.partition(": votes")[0] for text in texts if re.search("LEADS|DOWN|paused by command$|nodes started", text)
+        text.partition(" with ")[0]
+        for text in texts
+        if re.search("elected leader|DOWN|paused by command$|nodes started", text)
     ]
     assert len({*once}) == len(once) >= 8, lines
     assert len({*lines}) == len(lines)
-    assert not [text for text in texts if re.search("Job:|Leader hook:", text)], "the user has given none"
+    assert not [text for text in texts if re.search("Job:|Leader hook:|job started", text)], "the user has given none"
     assert sum("cluster ready" in text for text in texts) == 1
     assert "started" in (clusters.place / ".data/log/n1.log").read_text()
     clusters.end(signal.SIGINT)

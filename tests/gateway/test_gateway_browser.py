@@ -63,11 +63,11 @@ def test_page_shows_new_leader_and_cut_network(browser: Browser, harmed: Cluster
         elected_ms = stream.scene["elections"][-1]["at_ms"]
     eventually("the page names it", lambda: tab.run(f"window.shown.{after}"))
     assert tab.run(f"window.shown.{after}") - elected_ms < 1_000
-    tab.until("#elections", "killed by command")
+    tab.until("#elections", f"{before} was killed")
     tab.until("#level", "OK")
     harmed.say("isolate", after)
     tab.until("#advice", f"{after} is partitioned by fault injection")
-    tab.until("#nodes", "CUT OFF")
+    tab.until("#nodes", "ISOLATED")
     assert tab.run("getComputedStyle(document.querySelector('#nodes td:last-child')).whiteSpace") == "nowrap"
     assert tab.run("document.querySelectorAll('#links .cut').length") == 2
     harmed.say("heal")

@@ -38,7 +38,7 @@ def test_killed_leader_is_followed_by_another(harmed: Gateway) -> None:
             "another leader", lambda scene: leader_of(scene) not in (None, before) and leader_of(scene)
         )
         stream.until("its election", lambda scene: scene["elections"][-1]["leader"] == after)
-        stream.until("the reason", lambda scene: "killed by command" in scene["elections"][-1]["why"])
+        stream.until("the reason", lambda scene: "was killed" in scene["elections"][-1]["why"])
         stream.until("its votes", lambda _: {"asks", "yes"} <= {move["what"] for move in stream.moves})
         stream.until("all are well", lambda scene: scene["verdict"]["level"] == "OK")
 
@@ -57,7 +57,7 @@ def test_cut_network_is_shown_and_healed(harmed: Gateway) -> None:
     with Stream(harmed) as stream:
         leader = stream.until("a leader", leader_of)
         assert harmed.post("/faults/partition", {"groups": [[leader]]}).text.startswith("partitioned: ")
-        stream.until("the cut", lambda scene: [leader] in scene["groups"] and state_of(leader, scene) == "CUT OFF")
+        stream.until("the cut", lambda scene: [leader] in scene["groups"] and state_of(leader, scene) == "ISOLATED")
         stream.until("the verdict", lambda scene: f"{leader} is partitioned" in scene["verdict"]["advice"])
         assert harmed.post("/faults/heal", {}).text == "all links restored"
         stream.until("all is well", lambda scene: not scene["groups"] and scene["verdict"]["level"] == "OK")

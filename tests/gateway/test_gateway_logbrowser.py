@@ -58,7 +58,7 @@ def test_keyboard_pauses_a_node_and_disabled_faults_have_no_controls():
         cluster.say("up", "--nodes", "1", "--detach")
         gateway = Gateway(cluster)
         tab = browser.open(gateway.url)
-        tab.until("#choice", "Click a node")
+        tab.until("#choice", "Select a node")
         tab.run("document.querySelector('#targets circle').focus()")
         for key, text in (("Enter", ""), ("Tab", ""), ("Tab", ""), ("Enter", "\r")):
             tab.ask(

@@ -24,8 +24,8 @@ LEADER = Status("n1", "", "leader", 1, "n1", None, 1, 1, 1, 0, 9, True, 1.0, 1)
         (None, False, "-- CMD"),
         (ScriptRun("done", 1, 0, is_bundled=True), False, "-- CMD"),
         (ScriptRun("failed", 1, 0, is_bundled=True), False, "Failed on n1"),
-        (None, True, "None has run"),
-        (ScriptRun("done", 1, 0), True, "Succeeded on n1"),
+        (None, True, "has not run"),
+        (ScriptRun("done", 1, 0), True, "The leader hook succeeded"),
     ],
 )
 def test_page_says_how_to_add_a_script(run, has_script, text) -> None:

@@ -38,7 +38,7 @@ def test_failing_script_is_told_with_its_last_words() -> None:
     assert scene["verdict"]["level"] == "FAILING"
     assert scene["script"]["is_bad"] and "exit code 32" in scene["script"]["text"]
     assert "mount: /srv/data: special device /dev/sdb1 does not exist" in scene["script"]["output"]
-    assert scene["elections"][-1]["why"].endswith("leader script failed (exit code 32)")
+    assert scene["elections"][-1]["why"] == "the job failed on n3: exit code 32"
 
 
 def test_each_part_is_there_after_each_event() -> None:

@@ -75,7 +75,7 @@ def test_page_acts_and_updates_through_the_advertised_proxy(browser: Browser, tm
                 tab = browser.open(f"http://{NAME}:{port}/")
                 tab.until("#level", "OK")
                 harmed.say("isolate", "n3")
-                tab.until("#nodes", "CUT OFF")
+                tab.until("#nodes", "ISOLATED")
                 tab.look(1366, 768)
                 do(tab, "n3", "reconnect")
                 tab.until("#level", "OK")

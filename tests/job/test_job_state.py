@@ -26,15 +26,15 @@ from zraft.wire.votercount import voter_count
 DISPLAYS = [
     # situation, phase, node, level, in the verdict, in the leader's row, on the page, what --wait sees
     (situations.no_job, "none", None, "OK", "Leader: ", "", "None.", "ready"),
-    (situations.starting, "starting", "n1", "OK", "starting on n1", "is starting", "is starting", "starting"),
-    (situations.running, "running", "n1", "OK", "has been running", "script runs", "Runs on n1", "ready"),
+    (situations.starting, "starting", "n1", "OK", "starting on n1", "is starting", "not ready yet", "starting"),
+    (situations.running, "running", "n1", "OK", "has been running", "job is running", "Started 2", "ready"),
     (situations.slow_start, "starting", "n1", "DEGRADED", "is not ready", "is not ready", "is not ready", "starting"),
-    (situations.crashed, "failing", "n1", "FAILING", "fails on n1", "script failed", "Failed on n1", "failed"),
+    (situations.crashed, "failing", "n1", "FAILING", "fails on n1", "job failed", "Failed on n1", "failed"),
     (situations.failing_check, "failing", "n1", "FAILING", "check fails", "check fails", "check fails", "failed"),
-    (situations.lost_processes, "degraded", "n1", "DEGRADED", "are gone", "has lost", "are gone", "ready"),
-    (situations.cut, "waiting", None, "DEGRADED", "job is down", "waits for", "job is down", None),
+    (situations.lost_processes, "degraded", "n1", "DEGRADED", "are gone", "job lost", "are gone", "ready"),
+    (situations.cut, "waiting", None, "DEGRADED", "job is down", "waiting for", "job is down", None),
     (situations.stopped, "stopped", None, "DEGRADED", "(migration)", "is stopped", "zraft job start", None),
-    (situations.lost_in_pause, "unknown", None, "FAILING", "unreachable", "n1 does not answer", "unreachable", None),
+    (situations.lost_in_pause, "unknown", None, "FAILING", "unreachable", "n1 is unreachable", "unreachable", None),
 ]
 
 

@@ -169,7 +169,7 @@ def test_monitor_obeys_keys(start, monitor):
     node.wait_for_subscriber()
     node.publish("log", level="INFO", message="a line of the log")
     process.press("l")
-    process.until(lambda text: "LOG OF THE NODES (/" in text and "INFO a line of the log" in text, "the log")
+    process.until(lambda text: "NODE LOGS (/" in text and "INFO a line of the log" in text, "the log")
     process.press("?")
     process.until(lambda text: "KEYS" in text, "the keys")
     process.press("q")
@@ -182,14 +182,14 @@ def test_recording_shows_the_same_screen(start, monitor, tmp_path):
     live = monitor("--record", str(file), terminal=(80, 24), keyboard=True)
     node.wait_for_subscriber()
     node.leads(4)
-    live.until(lambda text: "LEADS term 4" in text, "the leader")
+    live.until(lambda text: "elected leader in term 4" in text, "the leader")
     live.press("q")
     assert live.finish() == (0, "")
     replayed = monitor("--replay", str(file), "--speed", "50", terminal=(80, 24), keyboard=True)
-    replayed.until(lambda text: "LEADS term 4" in text, "the leader again")
+    replayed.until(lambda text: "elected leader in term 4" in text, "the leader again")
     printed = monitor("--replay", str(file), "--once")
     assert printed.finish() == (0, "")
-    assert "* n1    LEADER" in printed.text and "LEADS term 4" in printed.text
+    assert "* n1    LEADER" in printed.text and "elected leader in term 4" in printed.text
     lines = monitor("--replay", str(file), "--plain")
     assert lines.finish() == (0, "") and "leader in term 4" in lines.text
     again = monitor("--record", str(file), terminal=(80, 24))

@@ -32,7 +32,7 @@ def test_keys_choose_what_to_see() -> None:
     shown = app([leads(1_000, 3), other(4_000, "log", level="INFO", message="hello"), *entries])
     assert "WHAT HAPPENED (newest first)" in lines(shown)
     log = lines(shown, "l")
-    assert "LOG OF THE NODES (/: filter)" in log and any("INFO hello" in line for line in log)
+    assert "NODE LOGS (/: filter)" in log and any("INFO hello" in line for line in log)
     raw = lines(shown, "r")
     assert sum("kv put a=1" in line for line in raw) == 1, "all nodes report the entry, and one line shows it"
     assert not any("INFO hello" in line for line in raw)

@@ -50,7 +50,7 @@ def reader():
         assert made.after(1_000) == [], "one line tells of all starts"
         made.add(node, "started")
     made.elect("n1", 1)
-    assert made.after(500) == ["-- 3 nodes started", "n1 LEADS term 1: votes of n1 n2"]
+    assert made.after(500) == ["-- 3 nodes started", "n1 elected leader in term 1 with 2 votes"]
     return made
 
 
@@ -115,14 +115,14 @@ def test_output_comes_before_the_end_of_a_quick_script(reader):
     assert reader.after(500) == []
     reader.script("output", line="hello")
     reader.script("ended", exit_code=0)
-    assert reader.after(5_000) == ["n1 hello", "n1 leader script succeeded"]
+    assert reader.after(5_000) == ["n1 hello", "n1 leader hook succeeded"]
 
 
 def test_long_script_is_said_to_run_once(reader):
     reader.script("started")
-    assert reader.after(3_000) == ["n1 leader script runs"]
+    assert reader.after(3_000) == ["n1 job started"]
     reader.script("ended", exit_code=0)
-    assert reader.after(3_000) == ["n1 leader script succeeded"]
+    assert reader.after(3_000) == ["n1 leader hook succeeded"]
 
 
 @pytest.mark.parametrize(("wait_ms", "count"), [(500, 0), (3_000, 1)])
@@ -133,8 +133,8 @@ def test_only_a_lasting_lack_of_a_leader_is_said(reader, wait_ms, count):
         reader.add("n1", "stopping", reason="SIGTERM")  # This changes why and since when there is no leader.
         reader.elect("n1", term + 1)
         lines += reader.after(3_000)
-        assert sum("NO LEADER" in line for line in lines) == count
-        assert sum("LEADS" in line for line in lines) == 1
+        assert sum("no leader" in line for line in lines) == count
+        assert sum("elected leader" in line for line in lines) == 1
 
 
 def test_old_events_are_forgotten_without_a_repeated_line(reader, monkeypatch):
@@ -144,7 +144,7 @@ def test_old_events_are_forgotten_without_a_repeated_line(reader, monkeypatch):
         reader.elect(NODES[term % 3], term)
         lines += reader.after(100)
     lines += reader.after(3_000)
-    assert [int(line.split()[3].rstrip(":")) for line in lines] == list(range(2, 40))
+    assert [int(line.split()[5]) for line in lines] == list(range(2, 40))
     assert len(reader.chronicle._events) <= 10
 
 

@@ -60,7 +60,7 @@ def test_narrow_screen_leaves_room_for_the_note(host: str) -> None:
     shown = scene("cut")
     nodes = [node._replace(host=host) for node in shown.nodes]
     lines = frame(shown._replace(nodes=nodes, rows=nodes), Look(), 40, 24)
-    assert any(line.startswith("! n1    CUT OFF") and "serves nothin" in line for line in lines)
+    assert any(line.startswith("! n1    ISOLATED") and "not serving" in line for line in lines)
 
 
 @pytest.mark.medium

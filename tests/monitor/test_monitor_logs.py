@@ -94,7 +94,7 @@ def test_view_fits_any_terminal_and_keeps_text_as_text(size):
     ("state", "groups", "verbs"),
     [
         ("follower", [], "kill stop pause isolate"),
-        ("CUT OFF", [["a"], ["b"]], "kill stop pause reconnect"),
+        ("ISOLATED", [["a"], ["b"]], "kill stop pause reconnect"),
         ("LEADER", [["a", "b"], ["c"]], "kill stop pause isolate"),
         ("paused", [], "kill resume"),
         ("stopped", [], "start"),
@@ -127,7 +127,7 @@ def test_pre_candidate_is_shown_as_a_candidate():
 
 class Monitor(Terminal):
     def do(self, node, verb):
-        before, after = ("cut off", "reconnect") if verb == "isolate" else ("reconnect", "cut off")
+        before, after = ("isolate", "reconnect") if verb == "isolate" else ("reconnect", "isolate")
         self.press(UP * 3 + DOWN * (int(node[1]) - 1))
         self.shows(f"{node}: K kill  S stop  P pause  C {before}")
         self.press("C")
@@ -157,7 +157,7 @@ def test_tutorial_by_keys():
             monitor.press("eW")
             eventually("a write", lambda: cluster.run("kv", "get", "demo/write-2", code=None).stdout)
             leader, index = cut_off_with_a_lost_entry(cluster, monitor.do)
-            monitor.shows(f"before: {leader}")
+            monitor.shows(f"votes ({leader}")
             monitor.shows("behind")
             monitor.press("W")
             await_same_as_log_show(cluster, nodes, monitor.boxes)

@@ -22,13 +22,13 @@ def logged(at, message):
     return other(at, "log", level="INFO", message=message)
 
 
-def below(screen, title="OUTPUT OF YOUR SCRIPTS"):
+def below(screen, title="JOB AND HOOK OUTPUT"):
     (place,) = (place for place, line in enumerate(screen) if line.startswith(title))
     return [line.strip() for line in screen[place + 1 : -1] if line]
 
 
 def messages(shown, typed):
-    return [line.partition("INFO ")[2] for line in below(lines(shown, *read_keys(typed.encode())), "LOG OF THE NODES")]
+    return [line.partition("INFO ")[2] for line in below(lines(shown, *read_keys(typed.encode())), "NODE LOGS")]
 
 
 def test_pane_has_four_lines_beside_a_long_list_and_grows():
@@ -42,18 +42,18 @@ def test_pane_has_four_lines_beside_a_long_list_and_grows():
 
 def test_pane_follows_the_log_while_the_user_has_no_script():
     shown = app([logged(1, "hello"), printed(2, "bundled", is_bundled=True)])
-    assert below(lines(shown), "LOG OF THE NODES") == ["00:00:00.001  n1  INFO hello"]
+    assert below(lines(shown), "NODE LOGS") == ["00:00:00.001  n1  INFO hello"]
     shown.take([other(3, "status", has_script=True)])
     assert below(lines(shown)) == ["no recent lines"]
     shown.take([other(4, "status", has_script=False)])
-    assert below(lines(shown), "LOG OF THE NODES")
+    assert below(lines(shown), "NODE LOGS")
 
 
 def test_late_line_is_sorted_in():
     shown = app([printed(1_050, "START", "n2"), printed(3_000, "STOP", printed_ms=1_007)])
     assert below(lines(shown)) == ["00:00:01.007  n1  STOP", "00:00:01.050  n2  START"]
     shown.take([logged(1_050, "START")])
-    assert [line.split()[-1] for line in below(lines(shown, "l"), "LOG OF THE NODES")] == ["STOP", "START"]
+    assert [line.split()[-1] for line in below(lines(shown, "l"), "NODE LOGS")] == ["STOP", "START"]
 
 
 @pytest.mark.parametrize("is_whole", [True, False])
@@ -118,6 +118,21 @@ def test_filter_holds_for_old_and_new_lines_until_escape():
     assert len(messages(shown, "\x1b")) == 4
     assert "WHAT HAPPENED" not in str(lines(shown))
     assert "WHAT HAPPENED" in str(lines(shown, "escape"))
+
+
+def test_log_view_wraps_a_long_line():
+    words = [f"word{number}" for number in range(60)]
+    shown = app([logged(1, " ".join(words))])
+    assert " ".join(below(lines(shown, "l"), "NODE LOGS")).split() == ["00:00:00.001", "n1", "INFO", *words]
+
+
+@pytest.mark.parametrize(("back", "hint"), [(0, "below: PgDn"), (99, "above: PgUp")])
+def test_view_that_does_not_fit_counts_its_hidden_lines(back, hint):
+    scene = app([])._scene()
+    whole = below(frame(scene, Look("help"), 80, 24), "KEYS")
+    screen = frame(scene, Look("help", back=back), 80, 12)
+    assert any(line.startswith("KEYS (") and line.endswith(f" more {hint})") for line in screen)
+    assert whole[-1 if back else 0] in below(screen, "KEYS")
 
 
 def test_lost_election_is_told_in_words():

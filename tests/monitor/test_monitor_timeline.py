@@ -20,7 +20,8 @@ def matters(told: Event) -> bool:
 
 
 def won(at: int, node: str, term: int, cause: str = "timeout") -> Event:
-    return event(at, node, "candidacy", outcome="won", term=term, votes_for=["n1", "n2"], cause=cause)
+    votes = {"votes_for": ["n1", "n2"], "expected": ["n1", "n2", "n3"]}
+    return event(at, node, "candidacy", outcome="won", term=term, cause=cause, **votes)
 
 
 def script(at: int, node: str, seq: int = 2, **data: Any) -> Event:
@@ -38,16 +39,31 @@ def test_one_line_tells_of_an_election_and_of_the_leader_before() -> None:
     killed = event(5_000, "n1", "process", what="ended", reason="killed by SIGKILL")
     seen = [event(5_100 + at, f"n{at}", "role", role="follower", term=2, leader="n2") for at in (3, 4)]
     assert lines(won(1_000, "n1", 1), killed, won(5_090, "n2", 2, "notice"), *seen) == [
-        "n1 LEADS term 1: votes of n1 n2",
+        "n1 elected leader in term 1 with 2 of 3 votes",
         "n1 DOWN: killed by SIGKILL",
-        "n2 LEADS term 2: votes of n1 n2; before: n1, killed by SIGKILL",
+        "n2 elected leader in term 2 with 2 of 3 votes (n1 was killed by SIGKILL)",
     ]
+
+
+@pytest.mark.parametrize(
+    ("why", "fate"),
+    [
+        ("transferred by command", "n1 handed over on request"),
+        ("drained", "n1 was drained"),
+        ("leader script failed (exit code 3)", "the job failed on n1: exit code 3"),
+        ("it has no leader script", "n1: it has no job"),
+        ("words of a later version", "n1: words of a later version"),
+    ],
+)
+def test_election_says_why_the_leader_before_handed_over(why: str, fate: str) -> None:
+    told = event(5_000, "n1", "transfer", target="n2", done=True, why=why)
+    assert lines(won(1_000, "n1", 1), told, won(5_090, "n2", 2, "transfer"))[-1].endswith(f" votes ({fate})")
 
 
 def test_time_without_a_leader_has_a_line() -> None:
     stopped = event(5_000, "n1", "process", what="stopped", reason="stopped by command")
     assert lines(won(1_000, "n1", 1), stopped)[1:] == [
-        "-- NO LEADER; before: n1, stopped by command",
+        "-- no leader",
         "n1 stopped by command",
     ]
     assert len(lines(won(1_000, "n1", 1), stopped, won(5_900, "n2", 2))) == 3, "an election takes so long"
@@ -58,7 +74,7 @@ def test_nodes_that_start_together_are_one_line() -> None:
     starts = [event(1_000 + 100 * at, f"n{at}", "started") for at in range(1, 6)]
     assert lines(*starts, won(1_250, "n1", 1), event(20_000, "n3", "started")) == [
         "-- 5 nodes started",
-        "n1 LEADS term 1: votes of n1 n2",
+        "n1 elected leader in term 1 with 2 of 3 votes",
         "n3 started",
     ]
 
@@ -66,16 +82,16 @@ def test_nodes_that_start_together_are_one_line() -> None:
 @pytest.mark.parametrize(
     ("data", "text"),
     [
-        ({"state": "ended", "exit_code": 0}, ["n1 leader script succeeded"]),
+        ({"state": "ended", "exit_code": 0}, ["n1 leader hook succeeded"]),
         ({"state": "ended", "exit_code": 0, "is_bundled": True}, []),
-        ({"state": "ended", "exit_code": 2, "is_bundled": True}, ["n1 leader script FAILED: exit code 2 (./lead)"]),
-        ({"state": "ended", "exit_code": 1, "hook": "/bin/sh"}, ["n1 leader script FAILED: exit code 1"]),
-        ({"state": "ended", "exit_code": 32}, ["n1 leader script FAILED: exit code 32 (./lead)"]),
-        ({"state": "ended", "exit_code": None, "signal": 11}, ["n1 leader script FAILED: signal 11 (./lead)"]),
-        ({"state": "killed", "reason": "timeout", "exit_code": None}, ["n1 leader script FAILED: timeout (./lead)"]),
-        ({"state": "failed", "reason": "no such file"}, ["n1 leader script FAILED: cannot be run: no such file"]),
+        ({"state": "ended", "exit_code": 2, "is_bundled": True}, ["n1 leader hook FAILED: exit code 2 (./lead)"]),
+        ({"state": "ended", "exit_code": 1, "hook": "/bin/sh"}, ["n1 job FAILED: exit code 1"]),
+        ({"state": "ended", "exit_code": 32}, ["n1 job FAILED: exit code 32 (./lead)"]),
+        ({"state": "ended", "exit_code": None, "signal": 11}, ["n1 job FAILED: signal 11 (./lead)"]),
+        ({"state": "killed", "reason": "timeout", "exit_code": None}, ["n1 job FAILED: timeout (./lead)"]),
+        ({"state": "failed", "reason": "no such file"}, ["n1 job FAILED: cannot be run: no such file"]),
         ({"state": "killed", "reason": "end", "exit_code": None}, []),
-        ({"state": "ended", "exit_code": 3, "event": "follower"}, ["n1 follower script FAILED: exit code 3 (./lead)"]),
+        ({"state": "ended", "exit_code": 3, "event": "follower"}, ["n1 follower hook FAILED: exit code 3 (./lead)"]),
         ({"state": "ended", "exit_code": 0, "event": "follower"}, []),
     ],
 )
@@ -85,8 +101,8 @@ def test_end_of_a_leader_script(data: dict[str, Any], text: list[str]) -> None:
 
 def test_script_that_runs_for_longer_has_a_line() -> None:
     begun = script(2_000, "n1", state="started")
-    assert lines(begun) == ["n1 leader script runs"]
-    assert lines(begun, script(2_500, "n1", state="ended", exit_code=0)) == ["n1 leader script succeeded"]
+    assert lines(begun) == ["n1 job started"]
+    assert lines(begun, script(2_500, "n1", state="ended", exit_code=0)) == ["n1 leader hook succeeded"]
     assert len(lines(begun, script(9_000, "n1", state="ended", exit_code=0))) == 2
 
 
@@ -96,9 +112,9 @@ def test_failures_in_a_row_are_folded() -> None:
         node = f"n{number % 5 + 1}"
         events += [won(number * 400, node, number + 1), script(number * 400 + 9, node, state="ended", exit_code=32)]
     found = lines(*events)
-    assert found[:2] == ["n1 LEADS term 1: votes of n1 n2", "n1 leader script FAILED: exit code 32 (./lead)"]
-    assert found[2] == "-- leader script FAILED 19 more times in 7 s, on n2 n3 n4 n5 n1"
-    assert [line.split(":")[0] for line in found[3:]] == ["n5 LEADS term 20"]
+    assert found[:2] == ["n1 elected leader in term 1 with 2 of 3 votes", "n1 job FAILED: exit code 32 (./lead)"]
+    assert found[2] == "-- job FAILED 19 more times in 7 s, on n2 n3 n4 n5 n1"
+    assert [line.split(" with ")[0] for line in found[3:]] == ["n5 elected leader in term 20"]
 
 
 def test_crashes_in_a_row_are_folded() -> None:
@@ -124,15 +140,15 @@ def test_cut_network_is_one_line() -> None:
     cut = [fault(1_000, "n1", "n3"), fault(1_004, "n2", "n3"), fault(1_010, "n3", "n1", "n2")]
     healed = [fault(9_000 + at, f"n{at}") for at in (1, 2, 3)]
     assert lines(*cut, *healed) == [
-        "-- NETWORK CUT for a test: n1 n2 | n3 (zraft cluster heal)",
-        "-- network whole again",
+        "-- network partitioned by fault injection: n1 n2 | n3",
+        "-- network healed",
     ]
 
 
 def test_links_that_separate_no_node_are_named() -> None:
     cut = event(1_000, "n1", "fault", lost_to=["n3"], deaf_to=[])
     rest = [event(1_000 + at, f"n{at}", "fault", lost_to=[], deaf_to=[]) for at in (2, 3)]
-    assert lines(cut, *rest) == ["-- LINKS CUT for a test: n1-n3 (zraft cluster heal)"]
+    assert lines(cut, *rest) == ["-- links cut by fault injection: n1-n3"]
 
 
 def test_groups_of_nodes_that_reach_each_other() -> None:
@@ -148,14 +164,14 @@ def test_change_of_the_members_is_one_line() -> None:
     events += [members(2_000, "n1", 5, "n1", "n2", "n3", outgoing=("n1", "n2"))]
     events += [members(2_000 + each, f"n{each}", 6, "n1", "n2", "n3") for each in (1, 2)]
     assert lines(*events, members(3_000, "n1", 9, "n1", "n3")) == [
-        "-- n3 joined; 3 nodes vote now",
-        "-- n2 was removed; 2 nodes vote now",
+        "-- n3 joined (now 3 voters)",
+        "-- n2 was removed (now 2 voters)",
     ]
 
 
 def test_node_without_supervisor_tells_of_its_stop() -> None:
     stops = event(1_000, "n1", "stopping", reason="SIGTERM")
-    assert lines(stops) == ["n1 stops: SIGTERM"]
+    assert lines(stops) == ["n1 shutting down (SIGTERM)"]
     assert lines(stops, event(1_100, "n1", "process", what="stopped", reason="stopped by command")) == [
         "n1 stopped by command"
     ]
@@ -193,8 +209,8 @@ def test_rolling_restart_is_one_line_and_the_next_round_another() -> None:
     ("planned", "after_ms", "told"),
     [
         (True, 2_000, ["n1 restarted"]),
-        (True, 90_000, ["n1 stops: SIGTERM", "n1 started"]),
-        (False, 2_000, ["n1 stops: SIGTERM", "n1 started"]),
+        (True, 90_000, ["n1 shutting down (SIGTERM)", "n1 started"]),
+        (False, 2_000, ["n1 shutting down (SIGTERM)", "n1 started"]),
     ],
 )
 def test_clean_stop_under_systemd_is_a_restart_if_a_start_follows_soon(planned, after_ms, told) -> None:
@@ -212,7 +228,7 @@ def test_stop_by_command_stays_an_outage_after_the_start() -> None:
 
 def test_start_of_the_last_node_with_a_cut_link_heals_the_network() -> None:
     cut = event(1_000, "n1", "fault", lost_to=["n2"])
-    assert f"{CLUSTER} network whole again" in lines(cut, event(9_000, "n1", "started"))
+    assert f"{CLUSTER} network healed" in lines(cut, event(9_000, "n1", "started"))
 
 
 def test_node_that_fails_after_a_restart_is_an_alarm() -> None:

@@ -48,7 +48,7 @@ def test_write_survives_a_killed_leader_and_the_monitor_shows_it(cluster: Cluste
     assert cluster.run("kv", "get", "greeting", *PATIENT).stdout == "hello"
     eventually(
         lambda: f"the monitor shows a newer leader: {cluster.lines}",
-        lambda: any(int(each) > term for each in re.findall(r"LEADS term (\d+)", "\n".join(cluster.lines))),
+        lambda: any(int(each) > term for each in re.findall(r"elected leader in term (\d+)", "\n".join(cluster.lines))),
     )
     eventually("the killed node is back", lambda: cluster.status()[killed]["role"])
     assert cluster.end(signal.SIGINT) == 0

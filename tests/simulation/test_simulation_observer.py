@@ -21,7 +21,7 @@ def test_watched_run_is_the_same_run() -> None:
     assert report == running.run(recipe.plan())
     assert {"role", "status", "candidacy", "process", "hook"} <= {event.kind for event in events}
     assert [event.wall_ms for event in events] == sorted(event.wall_ms for event in events)
-    assert any(" LEADS term " in f" {line.text}" for line in happenings(events))
+    assert any(line.text.startswith("elected leader in term ") for line in happenings(events))
 
 
 def test_broken_guarantee_is_the_last_line(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -29,7 +29,7 @@ def offers(node: NodeRow, groups: Sequence[Sequence[NodeId]], count: int) -> lis
         return [Offer("kill", "kill", "K"), Offer("resume", "resume", "P")]
     has_cut_links = node.status is not None and bool(node.status.cut_off_from)
     is_cut = [node.name] in groups or node.name not in max(groups, key=len) if groups else has_cut_links
-    link = Offer("reconnect", "reconnect", "C") if is_cut else Offer("isolate", "cut off", "C")
+    link = Offer("reconnect", "reconnect", "C") if is_cut else Offer("isolate", "isolate", "C")
     return [Offer("kill", "kill", "K"), Offer("stop", "stop", "S"), Offer("pause", "pause", "P"), link][
         : 3 + (count > 1)
     ]

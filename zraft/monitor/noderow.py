@@ -16,33 +16,36 @@ from zraft.wire.scriptlease import RunState
 from zraft.wire.sides import main_side, split_brain
 from zraft.wire.splitbrain import SPLIT_BRAIN
 from zraft.wire.votercount import OTHER_GENERATION, STAYS_OUT, VoterCount
+from zraft.wording import for_display
 
 _FAILED_FOR_MS = 300_000
 """How long a failure of the leader script is shown beside a node that no longer leads."""
+_INJECTED = "fault: "
+"""Begins the warning of a node about a link that fault injection has cut."""
 CAUSE_WORDS = {
-    Cause.STOPPED: "the job is stopped",
-    Cause.RUN_FAILED: "leader script has failed on {node}",
+    Cause.STOPPED: "job is stopped",
+    Cause.RUN_FAILED: "job failed on {node}",
     Cause.ADDRESS_CONTESTED: "another host has the floating IP too",
     Cause.LINK_DOWN: "cannot hold the floating IP",
-    Cause.ADDRESS_MISSING: "the floating IP is not there",
+    Cause.ADDRESS_MISSING: "the floating IP is missing",
     Cause.CHECK_FAILS: "health check fails",
     Cause.CHECK_NOT_RECOVERED: "health check has not passed yet",
-    Cause.SILENT_IN_PAUSE: "scripts are paused; {node} does not answer",
-    Cause.FAILED_IN_PAUSE: "scripts are paused; failed on {node}",
-    Cause.ENDED_IN_PAUSE: "scripts are paused; ended on {node}",
-    Cause.NO_FIT_NODE: "no node may run the leader script",
-    Cause.CRASH_LOOP: "leader script is in a crash loop",
-    Cause.CLEANUP_STUCK: "follower script keeps failing on {node}",
-    Cause.NO_LEADER: "leader script runs nowhere",
-    Cause.LEADER_LACKS_JOB: "has no leader script",
+    Cause.SILENT_IN_PAUSE: "hooks are paused; {node} is unreachable",
+    Cause.FAILED_IN_PAUSE: "hooks are paused; job failed on {node}",
+    Cause.ENDED_IN_PAUSE: "hooks are paused; job ended on {node}",
+    Cause.NO_FIT_NODE: "no node can run the job",
+    Cause.CRASH_LOOP: "job is in a crash loop",
+    Cause.CLEANUP_STUCK: "follower hook keeps failing on {node}",
+    Cause.NO_LEADER: "job is not running",
+    Cause.LEADER_LACKS_JOB: "has no job",
     Cause.LEADER_LACKS_ADDRESS: "lacks a floating IP",
-    Cause.DAEMON_LOOP: "leader script keeps leaving processes",
-    Cause.SLOW_START: "leader script is not ready: {why}",
-    Cause.UNBOUNDED_LEASE: "waits for {waits_for}",
-    Cause.SLOW_HANDOVER: "waits for {waits_for}",
-    Cause.LOST_PROCESSES: "leader script has lost its processes",
-    Cause.UNWATCHED_DAEMON: "leader script is in the background",
-    Cause.NO_STANDBY: "leader script has no standby",
+    Cause.DAEMON_LOOP: "job keeps leaving processes",
+    Cause.SLOW_START: "job is not ready: {why}",
+    Cause.UNBOUNDED_LEASE: "waiting for {waits_for}",
+    Cause.SLOW_HANDOVER: "waiting for {waits_for}",
+    Cause.LOST_PROCESSES: "job lost its processes",
+    Cause.UNWATCHED_DAEMON: "job is in the background",
+    Cause.NO_STANDBY: "job has no standby",
 }
 """What the leader's row says of each fault of the job."""
 
@@ -138,7 +141,7 @@ def _down(seen: Seen, process: ProcessState | None) -> tuple[str, str]:
     if seen.reached:
         return "DOWN", f"its address leads to {seen.reached}"
     if seen.has_stopped:
-        return "stopped", "has exited"
+        return "stopped", "exited"
     if process is not None:
         return ("DOWN", f"{process.reason}; restarting") if process.reason else ("starting", "")
     return "DOWN", "no contact yet" if seen.age_s is None else "no contact"
@@ -148,7 +151,7 @@ def _among_sides(status: Status, cluster: Cluster) -> tuple[str, str, str] | Non
     """Return mark, state and explanation of a node that a recovery has set apart from others; else None."""
     state = "LEADER" if status.role == Role.LEADER else role_word(status.role)
     if status.stays_out:
-        return "!", STAYS_OUT, "serves nothing; see zraft status"
+        return "!", STAYS_OUT, "not serving; see zraft status"
     if split_brain(cluster.statuses):
         return "!", state, f"{SPLIT_BRAIN}{f': side of {status.leader}' if status.leader else ''}"
     is_apart = status.last_index and status not in main_side(cluster.statuses.values())
@@ -164,54 +167,58 @@ def _up(status: Status, cluster: Cluster) -> tuple[str, str, str]:
         return " ", "removed", "no longer a member; it can be stopped"
     if group and (not voters.has_majority(group) or (leads and leads[0] not in group)):
         others = " ".join(node for node in group if node != status.node)
-        return "!", "CUT OFF", f"serves nothing; reaches {others or 'no other node'}"
+        reached = f"only {others}" if others else "no other node"
+        return "!", "ISOLATED", f"not serving; reaches {reached}"
     if status.differences and status.role not in (Role.PRE_CANDIDATE, Role.CANDIDATE):
         state = "LEADER" if status.role == Role.LEADER else str(status.role)
         return "!", state, f"DIVERGED in {', '.join(each.machine for each in status.differences)}"
     if status.role == Role.LEADER:
-        is_bad, about = _leader(status, job_among(cluster.voter_count))
+        is_bad, about = _leader(status, cluster)
         return "!" if is_bad else "*", "LEADER", about
     if status.role in (Role.PRE_CANDIDATE, Role.CANDIDATE):
         up = [node for node in group or cluster.voter_count.answering if node in cluster.voter_count.answering]
         can = "" if voters.has_majority(up) else f", can get {len(up)}"
         return "?", role_word(status.role), f"needs {voters.majority} votes{can}"
-    why = str(cluster.voter_count.stalled.get(status.node, ""))
-    return " " if status.healthy and not why else "!", str(status.role or "-"), why or _about(status)
+    why = for_display(str(cluster.voter_count.stalled.get(status.node, "")))
+    return " " if status.healthy and not why else "!", str(status.role or "-"), why or _about(status, cluster)
 
 
-def _leader(status: Status, job: JobState) -> tuple[bool, str]:
+def _leader(status: Status, cluster: Cluster) -> tuple[bool, str]:
     """Return whether to mark the leader's row as bad, and what the job does."""
+    job = job_among(cluster.voter_count)
     if job.facts.leader is not status:  # It is deposed, and does not know that yet.
-        return False, _about(status)
+        return False, _about(status, cluster)
     if job.fault is not None or job.is_paused:
         return True, _fault_text(job, job.facts.runs.get(status.node))
     if job.facts.lease.waits_for:
-        return False, f"waits for {job.facts.lease.waits_for}"
+        return False, f"waiting for {for_display(job.facts.lease.waits_for)}"
     if job.run is None:
-        return False, _about(status)
+        return False, _about(status, cluster)
     if job.phase is Phase.STARTING:
-        return False, "leader script is starting"
-    said = {RunState.RUNS: "leader script runs", RunState.DONE: "leader script done"}
-    return False, said.get(job.run.state, f"leader script: {job.run.told.ending}")
+        return False, "job is starting"
+    said = {RunState.RUNS: "job is running", RunState.DONE: "leader hook succeeded"}
+    return False, said.get(job.run.state, f"job ended: {job.run.told.ending}")
 
 
 def _fault_text(job: JobState, own: Run | None) -> str:
     if job.fault is None:
-        return "scripts are paused"
+        return "hooks are paused"
     if job.cause is Cause.RUN_FAILED and own is not None and own.node in job.fault.others:
         retry_ms = own.told.retry_ms
-        return "script failed" if retry_ms is None else f"script failed, try in {spoken(retry_ms / 1_000)}"
+        return "job failed" if retry_ms is None else f"job failed; retry in {spoken(retry_ms / 1_000)}"
     return CAUSE_WORDS[job.fault.cause].format(
         node=job.fault.node,
         why="" if job.run is None else job.run.why_not_ready,
-        waits_for=job.facts.lease.waits_for or "the start of its script",
+        waits_for=for_display(job.facts.lease.waits_for or "the job to start"),
     )
 
 
-def _about(status: Status) -> str:
+def _about(status: Status, cluster: Cluster) -> str:
     run = run_of(status)
     if run is not None and run.state is RunState.FAILED and run.told.ago_ms < _FAILED_FOR_MS:
-        return f"script failed: {run.told.ending}"
+        return f"job failed: {run.told.ending}"
     if status.role == Role.LEARNER:
-        return "gets the log, has no vote"
-    return next(iter(status.warnings), "")
+        return "replicates the log, does not vote"
+    # In a partition, the nodes on both sides warn of the cut links. Only the rows of the isolated ones show it.
+    warnings = (each for each in status.warnings if not (cluster.groups and each.startswith(_INJECTED)))
+    return for_display(next(warnings, ""))

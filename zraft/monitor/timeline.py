@@ -1,7 +1,7 @@
 """What happened to a cluster: one line for each thing that people want to know, from the many events of its nodes.
 
-An election makes thirty events on five nodes, and is one line here: who leads, who voted for it, and what became of the
-leader before. Lines that would repeat themselves are folded into one.
+An election makes thirty events on five nodes, and is one line here: who leads, with how many votes, and what became of
+the leader before. Lines that would repeat themselves are folded into one.
 """
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
@@ -11,6 +11,7 @@ from typing import NamedTuple
 from zraft.client.observe.leaderperiods import LeaderPeriod, judged_periods
 from zraft.client.observe.verdict import brief, groups_of
 from zraft.config.job.definition import SHELL
+from zraft.monitor.election_words import leader_fate, vote_count
 from zraft.monitor.feed_events import OwnBody, feed_body
 from zraft.raft.types import NodeId, Role, Term
 from zraft.text import one_line, spoken
@@ -117,19 +118,18 @@ def _with_bodies(events: Iterable[Event | Decoded]) -> Iterator[Decoded]:
 
 def _of_leaders(periods: Sequence[LeaderPeriod], events: Iterable[Decoded]) -> Iterator[Happening]:
     votes = {
-        body.term: " ".join(body.votes_for)
+        body.term: vote_count(body.votes_for, body.expected)
         for _, body in events
-        if isinstance(body, CandidacyEvent) and body.outcome == "won"
+        if isinstance(body, CandidacyEvent) and body.outcome == "won" and body.votes_for
     }
     before: LeaderPeriod | None = None
     for period in periods:
         if before is not None and before.to_ms is not None and period.from_ms - before.to_ms >= LEADERLESS_MS:
             yield _no_leader(before)
-        about = f": votes of {votes[period.term]}" if votes.get(period.term) else ""
-        former = f"; before: {before.node}, {before.why}" if before is not None and before.why else ""
-        yield Happening(
-            period.from_ms, period.node, f"LEADS term {period.term}{about}{former}", "leads", term=period.term
-        )
+        about = f" with {votes[period.term]}" if period.term in votes else ""
+        former = f" ({leader_fate(before)})" if before is not None and before.why else ""
+        text = f"elected leader in term {period.term}{about}{former}"
+        yield Happening(period.from_ms, period.node, text, "leads", term=period.term)
         before = period
     if before is not None and before.to_ms is not None:
         yield _no_leader(before)
@@ -137,9 +137,7 @@ def _of_leaders(periods: Sequence[LeaderPeriod], events: Iterable[Decoded]) -> I
 
 def _no_leader(after: LeaderPeriod) -> Happening:
     assert after.to_ms is not None, "it still leads"
-    return Happening(
-        after.to_ms, CLUSTER, f"NO LEADER; before: {after.node}, {after.why}", "leaderless", True, after.term
-    )
+    return Happening(after.to_ms, CLUSTER, "no leader", "leaderless", True, after.term)
 
 
 # -- scripts -----------------------------------------------------------------------------------------------------------
@@ -160,7 +158,7 @@ def _of_scripts(events: Iterable[Decoded]) -> Iterator[Happening]:
             continue
         key = event.node, run.life or event.boot_id, run.seq
         if run.state == HookState.STARTED:
-            running[key] = Happening(at_ms, event.node, "leader script runs", "runs")
+            running[key] = Happening(at_ms, event.node, "job started", "runs")
             continue
         begun = running.pop(key, None)
         if begun is not None and at_ms - begun.at_ms >= QUICK_MS:
@@ -183,11 +181,13 @@ def _script_end(run: HookEvent) -> str | None:
     if end is None or end.result is Result.STOPPED:
         return None
     if end.result is Result.SUCCEEDED:
-        return f"{run.event} script succeeded"
+        return f"{run.event} hook succeeded"
+    is_job = run.event == "leader" and not run.is_bundled
+    subject = "job" if is_job else f"{run.event} hook"
     if not end.has_started:
-        return f"{run.event} script FAILED: {end.describe()}: {end.reason}"
+        return f"{subject} FAILED: {end.describe()}: {end.reason}"
     program = f" ({run.hook})" if run.hook and run.hook != SHELL[0] else ""
-    return f"{run.event} script FAILED: {end.describe()}{program}"
+    return f"{subject} FAILED: {end.describe()}{program}"
 
 
 # -- links and members -------------------------------------------------------------------------------------------------
@@ -220,12 +220,12 @@ def _of_links(events: Iterable[Decoded]) -> Iterator[Happening]:
 
 def _cut_text(lost: Mapping[NodeId, frozenset[NodeId]]) -> str:
     if not any(lost.values()):
-        return "network whole again"
+        return "network healed"
     groups = groups_of(lost)
     if len(groups) == 1:
         links = sorted({"-".join(sorted((node, other))) for node, others in lost.items() for other in others})
-        return f"LINKS CUT for a test: {' '.join(links)} (zraft cluster heal)"
-    return f"NETWORK CUT for a test: {' | '.join(map(' '.join, groups))} (zraft cluster heal)"
+        return f"links cut by fault injection: {' '.join(links)}"
+    return f"network partitioned by fault injection: {' | '.join(map(' '.join, groups))}"
 
 
 def _of_members(events: Iterable[Decoded]) -> Iterator[Happening]:
@@ -240,11 +240,8 @@ def _of_members(events: Iterable[Decoded]) -> Iterator[Happening]:
         if voters and set(now) != set(voters):
             changes = [f"{node} joined" for node in now if node not in voters]
             changes += [f"{node} was removed" for node in voters if node not in now]
-            yield Happening(
-                event.wall_ms,
-                CLUSTER,
-                f"{', '.join(changes)}; {len(now)} {'node votes' if len(now) == 1 else 'nodes vote'} now",
-            )
+            count = "1 voter" if len(now) == 1 else f"{len(now)} voters"
+            yield Happening(event.wall_ms, CLUSTER, f"{', '.join(changes)} (now {count})")
         voters = now
 
 
@@ -256,12 +253,12 @@ def _of_node(each: Decoded, is_supervised: bool) -> Happening | None:
     event, body = each
     match body:
         case StoppingEvent() if not is_supervised:
-            return Happening(event.wall_ms, event.node, f"stops: {body.reason}", is_bad=True)
+            return Happening(event.wall_ms, event.node, f"shutting down ({body.reason})", is_bad=True)
         case RoleEvent(prev_role=Role.LEADER, reason="quorum_lost"):
-            return Happening(event.wall_ms, event.node, "no longer leads: no majority answered", is_bad=True)
+            return Happening(event.wall_ms, event.node, "stepped down: lost quorum", is_bad=True)
         case DataLostEvent(node=event.node):
             return Happening(
-                event.wall_ms, event.node, f"HAS LOST ITS DATA: zraft member replace {event.node}", is_bad=True
+                event.wall_ms, event.node, f"LOST ITS DATA. Run: zraft member replace {event.node}", is_bad=True
             )
         case ViolationEvent():
             return Happening(event.wall_ms, CLUSTER, f"BROKEN GUARANTEE: {body.text}", is_bad=True)
@@ -404,6 +401,6 @@ def _failures(lines: Sequence[Happening]) -> list[Happening]:
         return list(lines)
     since = spoken((failures[-1].at_ms - lines[first].at_ms) / 1_000)
     nodes = list(dict.fromkeys(line.node for line in failures))
-    text = f"leader script FAILED {len(failures)} more times in {since}, on {' '.join(nodes)}"
+    text = f"job FAILED {len(failures)} more times in {since}, on {' '.join(nodes)}"
     last_leader = [line for line in rest if line.kind == "leads"][-1:]
     return [*lines[: first + 1], Happening(failures[-1].at_ms, CLUSTER, text, "failed", True), *last_leader]

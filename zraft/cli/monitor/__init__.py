@@ -48,36 +48,35 @@ def monitor(
     tail: Annotated[
         int,
         typer.Option(
-            min=0, metavar="N", help="As lines, print the last N events of each node first; not with --brief."
+            min=0, metavar="N", help="When printing lines, start with each node's last N events. Not with --brief."
         ),
     ] = 20,
-    plain: Annotated[bool, typer.Option("--plain", help="Print events as lines.")] = False,
+    plain: Annotated[bool, typer.Option("--plain", help="Print all events as lines.")] = False,
     brief: Annotated[
-        bool, typer.Option("--brief", help="Print what happens as lines, each thing once, and the output of scripts.")
+        bool, typer.Option("--brief", help="Print the timeline and the output of the job and hooks as lines.")
     ] = False,
-    once: Annotated[bool, typer.Option("--once", help="Print the table and exit.")] = False,
+    once: Annotated[bool, typer.Option("--once", help="Print the node table and exit.")] = False,
     json: Annotated[bool, typer.Option("--json", help="Print events as lines of JSON.")] = False,
     since: Annotated[
-        str | None, typer.Option(metavar="TIME", help=f"Go through what happened since then. {SINCE_HELP}")
+        str | None, typer.Option(metavar="TIME", help=f"Replay the events since this time. {SINCE_HELP}")
     ] = None,
     record: Annotated[
         Path | None, typer.Option(metavar="FILE", help="Record everything that the screen shows.")
     ] = None,
-    replay: Annotated[Path | None, typer.Option(metavar="FILE", help="Show a recording.")] = None,
+    replay: Annotated[Path | None, typer.Option(metavar="FILE", help="Replay a file that --record wrote.")] = None,
     speed: Annotated[
         float, typer.Option(min=0.01, max=1_000, metavar="X", help="Replay X times as fast as it happened.")
     ] = 1.0,
 ) -> None:
     """Watch the cluster live: its health and its events.
 
-    The screen says whether all is well and what to do, shows the nodes, and has a line for each thing that
-    happened. The key e shows the logs side by side, ? lists all keys, and q ends it.
-    It can be started before the cluster, and continues when the
-    cluster stops and starts.
+    The screen shows the cluster's health, its nodes, and a timeline. Press e to see the Raft logs side by side,
+    ? to list all keys, and q to quit. You can start the monitor before the cluster, and it keeps running when the
+    cluster restarts.
 
     If the output is not a terminal, the events are printed as lines, with log lines and committed entries.
 
-    With --once, exit code 3 means that no node answers.
+    With --once, exit code 3 means that no node is reachable.
     """
     if plain + once + json > 1:
         raise ConfigError("--plain, --once and --json exclude each other; for a table as JSON: zraft status --json")

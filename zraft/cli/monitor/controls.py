@@ -35,7 +35,7 @@ class Controls:
             return ""
         writing = f"{WRITE_KEY} {'keep' if self._stop_writing is None else 'stop'} writing"
         if node is None or node.name not in own:
-            return f" {writing}  up/down: choose a node to kill, stop, pause or cut off"
+            return f" {writing}  up/down: select a node to kill, stop, pause or isolate"
         keys = "  ".join(f"{each.key} {each.label}" for each in drill.offers(node, scene.groups, len(scene.nodes)))
         return f" {writing}  {node.name}: {keys}"
 

@@ -11,7 +11,7 @@ from zraft.cli.common.eventtext import event_as_text, is_shown
 from zraft.cli.common.recording import Recorder
 from zraft.cli.common.screen import Screen
 from zraft.cli.monitor.controls import Controls
-from zraft.cli.monitor.layout import Look, frame
+from zraft.cli.monitor.layout import Look, frame, log_text
 from zraft.cli.monitor.logview import shown_columns
 from zraft.monitor.feed import Arrival, ScreenFeed
 from zraft.monitor.feed_events import LOGS, OWN_TYPES
@@ -262,13 +262,13 @@ class MonitorApp:
         self._raw.append((happened_ms(event, body), event))
 
     def _texts(self, scene: Scene) -> list[str]:
-        events: Sequence[Event] = ()
-        if self._look.view == "raw":
-            events = [event for _, event in sorted(self._raw, key=lambda each: each[0])]
-        elif self._look.view == "log" and scene.lines is not None:
-            events = [each.event for each in scene.lines.log]
         width = max(map(len, self._nodes), default=0)
-        return [event_as_text(event, width, brief=True) for event in events]
+        if self._look.view == "raw":
+            ordered = sorted(self._raw, key=lambda each: each[0])
+            return [event_as_text(event, width, brief=True) for _, event in ordered]
+        if self._look.view == "log" and scene.lines is not None:
+            return [log_text(each, width) for each in scene.lines.log]
+        return []
 
 
 def _typed(look: Look, key: str) -> Look:

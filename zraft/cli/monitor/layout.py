@@ -34,19 +34,20 @@ KEYS = " q quit  Enter one node  e entries  l log  v votes  r raw  Space freeze 
 FILTER_KEYS = " type a text  Enter keep the filter  Esc drop it"
 HELP = (
     "q, Ctrl-C    quit",
-    "up, down     choose a node; in a text, go back and forth",
-    "e            the entries of each node's log; left, right choose one",
-    "K, S, P, C   with faults: kill, stop, pause or cut off the node; again: undo",
-    "W            with faults: keep writing keys under demo/",
+    "up, down     select a node, or scroll a text",
+    "e            each node's Raft log; left and right select an entry",
+    "K, S, P, C   kill, stop, pause or isolate the node; press again to undo",
+    "W            keep writing keys under demo/",
     "PgUp, PgDn   scroll the list",
-    "Enter        show the chosen node alone; Esc goes back",
-    "Space        freeze the screen; again: continue",
+    "Enter        show only the selected node; Esc goes back",
+    "Space        freeze the screen; press again to continue",
     "left, right  while frozen: one event back, one event on",
-    "l            log lines of the nodes; there, / filters them by a text",
+    "l            the nodes' log messages; / filters them",
     "v            votes, terms and election timers",
     "r            all events, as zraft monitor --plain prints them",
+    "K, S, P, C and W work only if fault injection is enabled.",
     "",
-    "* leads   ? asks for votes   ! something is wrong",
+    "* leader   ? candidate   ! something is wrong",
     "BEHIND   log entries that a node lacks",
     "SEEN     time since the last event of the node",
 )
@@ -59,10 +60,11 @@ _STYLES = {
 }
 _NOTE_WIDTH_MIN = 14
 _TIMER_WIDTH = 30
+_INDENT = " " * 4
 _ELECTIONS_MAX = 2
 _OUTCOMES = {
     "refused": "was refused",
-    "timeout": "got no majority",
+    "timeout": "timed out",
     "another_leads": "lost to another node",
     "higher_term": "met a newer term",
 }
@@ -115,7 +117,7 @@ def frame(
     top = [*_verdict(scene, look, columns, style), ""]
     if look.view == "entries":
         top += [*log_lines(scene.logs, look.chosen, look.entry, columns, style), ""]
-    else:
+    elif look.view != "help":
         top += [*_table(scene, look, columns, style), *_store(scene, columns, style), *_machines(scene, columns), ""]
     hints = (FILTER_KEYS,) if look.is_typing else (*look.controls, KEYS)
     keys = [fit(one_line(line), columns) for line in hints if line]
@@ -139,7 +141,9 @@ def _verdict(scene: Scene, look: Look, columns: int, style: _Style) -> list[str]
     first, *more = wrap(one_line(f"{verdict.level}  {verdict.text}"), columns, subsequent_indent="     ") or [""]
     right = f"{look.note}  {clock(scene.wall_ms)} UTC".lstrip()
     room = max(10, columns - len(right) - 6)
-    *before, last = wrap(one_line(verdict.advice), room) or [""]
+    _, *statements = verdict.lines()
+    advice = [row for statement in statements for row in _statement_rows(one_line(statement).strip(), room)]
+    *before, last = advice or [""]
     level, rest = first[: len(verdict.level)], first[len(verdict.level) :]
     return [
         style(level, _STYLES[verdict.level]) + fit(rest, max(0, columns - len(level))),
@@ -147,6 +151,14 @@ def _verdict(scene: Scene, look: Look, columns: int, style: _Style) -> list[str]
         *(fit(f"     {line}", columns) for line in before),
         fit(f"     {fit(last, room):<{room}} {right}", columns),
     ]
+
+
+def _statement_rows(statement: str, width: int) -> list[str]:
+    """Wrap a statement. A command at its end starts a new row instead of being split."""
+    if len(statement) <= width:
+        return [statement]
+    before, verb, command = statement.partition("Run: ")
+    return [*wrap(before, width, break_on_hyphens=False), *wrap(verb + command, width, break_on_hyphens=False)]
 
 
 def _table(scene: Scene, look: Look, columns: int, style: _Style) -> list[str]:
@@ -178,7 +190,7 @@ def _widths(nodes: Sequence[NodeRow], columns: int) -> dict[str, int]:
     host = min(max([0, *(max(4, len(node.host)) for node in nodes if node.host)]), columns // 3)
     widths = {"NODE": name, "HOST": host, "STATE": 10, "TERM": 4, "BEHIND": 6, "SEEN": 5}
     if columns >= WIDE:
-        widths |= {"VOTED": name, "UP FOR": 7}
+        widths |= {"VOTED": max(name, len("VOTED")), "UP FOR": 7}
     for title in ("SEEN", "BEHIND", "TERM", "HOST"):
         if columns - 2 - sum(width + 2 for width in widths.values() if width) < _NOTE_WIDTH_MIN:
             widths[title] = 0
@@ -217,7 +229,8 @@ def _below(scene: Scene, look: Look, columns: int, room: int, *, texts: Sequence
         case "node" if look.chosen >= 0:
             lines = _one_node(scene, scene.rows[min(look.chosen, len(scene.rows) - 1)])
         case "votes":
-            lines = [*_votes(scene), "", *_timers(scene.rows)]
+            elections = [row for line in _votes(scene) for row in _wrapped(line, columns)]
+            lines = [*elections, "", *_timers(scene.rows)]
         case "log":
             return _log(texts, look, columns, room, style)
         case "raw":
@@ -225,8 +238,21 @@ def _below(scene: Scene, look: Look, columns: int, room: int, *, texts: Sequence
             return [style(fit(f"ALL EVENTS{more}", columns), "header"), *_window(texts, room - 1, look.back, columns)]
         case _:
             return _overview(scene, look, columns, room, style)
-    shown = [fit(line, columns) for line in lines[look.back :]][:room]
-    return [style(line, "header") if place == 0 else line for place, line in enumerate(shown)]
+    return _scrolled(lines, look.back, columns, room, style)
+
+
+def _scrolled(lines: Sequence[str], back: int, columns: int, room: int, style: _Style) -> list[str]:
+    """Return the first line as a title that counts the hidden lines, and those of the others that fit."""
+    title, *body = lines
+    height = max(0, room - 1)
+    hidden = max(0, len(body) - height)
+    above = min(back, hidden)
+    counts = {"above: PgUp": above, "below: PgDn": hidden - above}
+    if hidden:
+        hints = "; ".join(f"{count} more {where}" for where, count in counts.items() if count)
+        title = f"{title} ({hints})"
+    shown = [fit(line, columns) for line in body[above : above + height]]
+    return [style(fit(title, columns), "header"), *shown][:room]
 
 
 def _window(texts: Sequence[str], room: int, back: int, columns: int) -> list[str]:
@@ -245,7 +271,15 @@ def _log(texts: Sequence[str], look: Look, columns: int, room: int, style: _Styl
         about = f"({count}; Esc: all)  /{look.wanted}"
     else:
         about = "(/: filter; up, down: scroll)" if len(texts) >= room else "(/: filter)"
-    return [style(fit(f"LOG OF THE NODES {about}", columns), "header"), *_window(found, room - 1, look.back, columns)]
+    rows = [row for text in found[-(room + look.back) :] for row in _wrapped(text, columns)]
+    return [style(fit(f"NODE LOGS {about}", columns), "header"), *_window(rows, room - 1, look.back, columns)]
+
+
+def _wrapped(text: str, columns: int) -> list[str]:
+    """Return the rows of a long line. Those after the first are indented."""
+    if len(text) <= columns or columns <= len(_INDENT):
+        return [text]
+    return wrap(text, columns, subsequent_indent=_INDENT, break_on_hyphens=False)
 
 
 def _overview(scene: Scene, look: Look, columns: int, room: int, style: _Style) -> list[str]:
@@ -263,17 +297,18 @@ def _overview(scene: Scene, look: Look, columns: int, room: int, style: _Style) 
 
 def _pane(lines: Lines, count: int) -> list[str]:
     """Return a title and the newest `count` lines of the user's scripts, or of the log if there are no such scripts."""
-    title = "OUTPUT OF YOUR SCRIPTS" if lines.has_scripts else "LOG OF THE NODES"
+    title = "JOB AND HOOK OUTPUT" if lines.has_scripts else "NODE LOGS"
     events = lines.output if lines.has_scripts else lines.log
-    texts = [_pane_line(each) for each in events[-count:]] or ["  no recent lines"]
+    texts = [f"  {log_text(each)}" for each in events[-count:]] or ["  no recent lines"]
     return [f"{title} (newest last; l: more)", *texts]
 
 
-def _pane_line(line: Decoded) -> str:
+def log_text(line: Decoded, name_width: int = 3) -> str:
+    """Return a line that a node has logged or a hook has printed, after its time and its node."""
     event, body = line
     assert isinstance(body, LogEvent | HookEvent), "only these kinds have lines"
     text = f"{body.level} {body.message}" if isinstance(body, LogEvent) else body.line
-    return one_line(f"  {exact_clock(line.happened_ms)}  {event.node:<3} {text}")
+    return one_line(f"{exact_clock(line.happened_ms)}  {event.node:<{name_width}} {text}")
 
 
 def _happened(scene: Scene, look: Look, columns: int, room: int, *, extra: Sequence[str], style: _Style) -> list[str]:
@@ -311,9 +346,9 @@ def _explanation(scene: Scene) -> list[str]:
         run = node.status.script if node.status else None
         assert run is not None, "only nodes with a run are in the list"
         ago = duration(run.ago_ms / 1_000)
-        return [f"LAST OUTPUT OF THE SCRIPT ({node.name}, {ago} ago)", f"  {one_line(run.output)}", f"  {run.ending}"]
+        return [f"LAST OUTPUT OF THE JOB ({node.name}, {ago} ago)", f"  {one_line(run.output)}", f"  {run.ending}"]
     if scene.groups:
-        return ["WHO REACHES WHOM", *(_group(group, scene) for group in scene.groups)]
+        return ["NETWORK PARTITION", *(_group(group, scene) for group in scene.groups)]
     return _votes(scene)
 
 
@@ -324,7 +359,7 @@ def _age_of_run(node: NodeRow) -> float:
 def _group(group: Sequence[str], scene: Scene) -> str:
     count = f"{len(group)} of {len(scene.nodes)}"
     side = "majority" if len(group) >= scene.majority else "minority"
-    then = "elects a leader, and keeps serving" if side == "majority" else "elects no leader"
+    then = "has quorum and keeps serving" if side == "majority" else "has no quorum"
     return f"  {' - '.join(group):<30}  {side}: {count}, {then}"
 
 
@@ -338,8 +373,8 @@ def _votes(scene: Scene) -> list[str]:
     newest = scene.elections[-1:] if scene.elections and scene.elections[-1].leader is None else []
     return [
         "ELECTION IN PROGRESS",
-        f"  ask for votes: {' '.join(asks) or '-'}   down: {' '.join(down) or '-'}",
-        f"  needed: {scene.majority} votes of {scene.voters}",
+        f"  candidates: {' '.join(asks) or '-'}   down: {' '.join(down) or '-'}",
+        f"  quorum: {scene.majority} of {scene.voters} votes",
         *(_election(each.term, one, scene) for each in newest for one in each.candidacies),
     ]
 

@@ -6,7 +6,7 @@ from zraft.monitor.logs import LogGrid, LogRow
 from zraft.raft.types import Index
 from zraft.text import fit, one_line
 
-LEGEND = "  [2] committed, term 2   (2) not yet   <2> has replaced an entry   left/right"
+LEGEND = "  [2] committed, term 2   (2) uncommitted   <2> replaced an entry   left/right"
 _STATE_WIDTH, _NOTE_WIDTH, _NAME_WIDTH_MAX = 10, 13, 12
 _COLOURS = 5
 

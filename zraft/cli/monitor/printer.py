@@ -13,7 +13,7 @@ from zraft.client.observe.subscriptions import Feed, Sources
 from zraft.config import Config
 from zraft.monitor.chronicle import Chronicle
 from zraft.monitor.clusterfile import ClusterFile
-from zraft.monitor.timeline import CLUSTER, KINDS
+from zraft.monitor.timeline import CLUSTER, KINDS, Happening
 from zraft.raft.types import NodeId
 from zraft.signals import MonitorSignals
 from zraft.supervisor.processlog import ProcessLogReader
@@ -81,9 +81,13 @@ class ChroniclePrinter(EventPrinter):
         for event in self._processes.new():
             self.show_event(event)
         for line in self._chronicle.take(boot_ms()):
-            clock = "" if self._is_under_honcho else f"{exact_clock(line.at_ms)}  "  # Honcho prints its own.
-            print(f"{clock}{line.node:<{self._width}}  {one_line(line.text)}")
+            print(brief_text(line, self._width, has_clock=not self._is_under_honcho))  # Honcho prints its own.
         sys.stdout.flush()
+
+
+def brief_text(line: Happening, name_width: int) -> str:
+    """Return a line as ``--brief`` prints it."""
+    return f"{exact_clock(line.at_ms)}  {line.node:<{name_width}}  {one_line(line.text)}"
 
 
 def lost_notice(node: NodeId, count: int) -> str:

@@ -39,7 +39,7 @@ function drawChoice() {
   const offers = Object.hasOwn(offered, chosen) ? offered[chosen] : [];
   const hadFocus = byId('offers').contains(document.activeElement) && document.activeElement.dataset.key;
   for (const target of byId('targets').children) target.ariaPressed = target.dataset.node === chosen;
-  say('choice', offers.length ? chosen : 'Click a node to kill, stop, pause or cut it off.');
+  say('choice', offers.length ? chosen : 'Select a node to kill, stop, pause or isolate it.');
   fill(byId('offers'), offers, ({verb, label, key}) => {
     const button = make('button', {type: 'button', 'data-verb': verb, 'data-key': key}, label);
     button.addEventListener('click', async () => {
@@ -60,7 +60,7 @@ async function post(verb, body) {
     const reason = answer.ok ? '' : reasonOf(text);
     return {isDone: answer.ok, reason, text: answer.ok ? text : `Not done: ${reason}`};
   } catch (error) {
-    return {isDone: false, reason: 'the gateway does not answer', text: `The gateway does not answer: ${error.message}`};
+    return {isDone: false, reason: 'the gateway is unreachable', text: `The gateway is unreachable: ${error.message}`};
   }
 }
 

@@ -22,7 +22,7 @@ const LEVELS = {
   'SPLIT BRAIN': {tone: 'bad', sign: '✕'},
 };
 const SILENT = ['DOWN', 'FAILED', 'stopped', 'paused', 'restarting'];
-const LENGTHS_OF_TIME = /\([^)]* before\)|(,? ?for| in)? ?\d+(\.\d+)? (s|min|h|days)\b/g;
+const LENGTHS_OF_TIME = /\([^)]* before\)|was [^\s)]+\)|(,? ?for| in)? ?\d+(\.\d+)? (s|min|h|days)\b/g;
 
 const scene = {}; // The newest parts, as the gateway has sent them.
 const places = new Map(); // Where each node is drawn.
@@ -232,10 +232,11 @@ function drawElection(election) {
     make('div', {}, election.why), ...election.candidates.map((each) => drawCandidate(each, election.leader)));
 }
 
-function drawCandidate({node, outcome, for: voters, against}, leader) {
-  const votes = voters.join(' ') || 'no node';
-  const others = against.length ? `, not of ${against.join(' ')}` : '';
-  return make('div', {class: 'votes'}, node === leader ? `Votes of ${votes}${others}` : `${node} ${outcome}: votes of ${votes}`);
+function drawCandidate({node, outcome, count, for: voters, against}, leader) {
+  const granted = voters.length ? `: ${voters.join(' ')}` : '';
+  const refused = against.length ? ` (${against.join(' ')} refused)` : '';
+  const others = outcome === 'lost' ? `${node} lost with ${count}` : `${node} ${outcome} (${count})`;
+  return make('div', {class: 'votes'}, node === leader ? `${count}${granted}${refused}` : others);
 }
 
 // -- the two views ----------------------------------------------------------------------------------------------------
@@ -295,7 +296,7 @@ function lose() {
   isLost = true;
   document.body.classList.add('lost');
   const since = new Date(heardAt + clockAhead).toISOString().slice(11, 19);
-  const text = `The gateway has not answered since ${since} UTC. The page shows the last known state.`;
+  const text = `The gateway has been unreachable since ${since} UTC. The page shows the last known state.`;
   showVerdict('NO CONNECTION', {tone: 'bad', sign: '✕'}, text, 'The page reconnects automatically.');
 }
 

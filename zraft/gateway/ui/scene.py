@@ -23,6 +23,7 @@ from zraft.job.state.jobstate import JobState, Phase, job_state
 from zraft.job.state.jobwords import explain
 from zraft.job.state.runs import Run
 from zraft.monitor.drill import offers
+from zraft.monitor.election_words import leader_fate, vote_count
 from zraft.monitor.feed import Arrival
 from zraft.monitor.feed_events import GoneEvent, feed_body
 from zraft.monitor.logs import Box, LogGrid
@@ -38,6 +39,7 @@ from zraft.wire.event_types import (
 from zraft.wire.events import Event
 from zraft.wire.requests import Status
 from zraft.wire.scriptlease import RunState
+from zraft.wording import for_display
 
 ELECTIONS_MAX = 60
 """How many elections the page shows."""
@@ -45,7 +47,7 @@ HAPPENED_MAX = 150
 """How many lines it shows of what happened."""
 COMMAND = "command"
 """The part with the job's arguments, which not every page may get."""
-NO_SCRIPT = "None. To run a job on the leader, start with -- CMD: zraft help leader-scripts."
+NO_SCRIPT = "None. To add one, run: zraft job set -- CMD"
 MOVES_MAX = 200
 """How many messages between nodes are kept until they are sent."""
 NEWS_MS = 5_000
@@ -298,9 +300,10 @@ def script_state(nodes: Sequence[NodeRow]) -> tuple[NodeId, str, bool, str]:
     sentences = [] if job.phase is Phase.STOPPED else [_phase_text(job)]
     if (words := explain(job)) is not None:
         text = words.line if job.phase in (Phase.STARTING, Phase.STOPPED) else words.text.removesuffix(".")
-        sentences.append(f"{_capitalized(text)}.")
+        full_stop = "" if "Run: " in text else "."  # A command is there to be copied.
+        sentences.append(f"{_capitalized(text)}{full_stop}")
     elif job.is_paused:
-        sentences.append("Scripts are paused: there is no failover.")
+        sentences.append("Hooks are paused, so there is no failover.")
     return node, " ".join(filter(None, sentences)), words is not None, ""
 
 
@@ -308,44 +311,60 @@ def _phase_text(job: JobState) -> str:
     facts = job.facts
     if job.run is not None:
         is_starting = job.phase is Phase.STARTING and job.fault is None
-        return f"{run_text(job.run)} The script is starting." if is_starting else run_text(job.run)
+        text = _present_run_text(job.run)
+        return f"{text} The job is not ready yet." if is_starting else text
     if facts.last_node in facts.nodes.down:
-        ends = " It ends there before another one begins." if facts.leader is not None and not job.is_paused else ""
-        return f"Ran on {facts.last_node}, which does not answer.{ends}"
+        ends = (
+            " It will stop there before it starts elsewhere." if facts.leader is not None and not job.is_paused else ""
+        )
+        return f"Last ran on {facts.last_node}, which is unreachable.{ends}"
     if facts.leader is not None and facts.lease.waits_for and not job.is_paused:
-        return f"{facts.leader.node} waits for {facts.lease.waits_for}."
+        return f"{facts.leader.node} is waiting for {for_display(facts.lease.waits_for)}."
     if job.phase is Phase.UNKNOWN:
-        return "Unknown, since nodes do not answer."
+        return "Unknown, because nodes are unreachable."
     if job.phase is Phase.NONE:
         return ""
     newest = max(facts.runs.values(), key=lambda run: run.told.term, default=None)
-    return "None has run since the nodes started." if newest is None else run_text(newest)
+    return "The job has not run since the nodes started." if newest is None else run_text(newest)
 
 
 def _capitalized(text: str) -> str:
     """Return a text as the start of a sentence. Names, such as those of nodes, stay as they are."""
     first, _, rest = text.partition(" ")
-    return f"{first.capitalize()} {rest}" if first in ("the", "no", "scripts") else text
+    return f"{first.capitalize()} {rest}" if first in ("the", "no", "scripts", "hooks") else text
+
+
+def _present_run_text(run: Run) -> str:
+    """Return what the current run does. The card's heading names its node."""
+    if run.state is RunState.RUNS:
+        return f"Started {_when(run)}."
+    if run.state is RunState.DONE:
+        return f"The leader hook succeeded {_when(run)}."
+    return run_text(run)
+
+
+def _when(run: Run) -> str:
+    ago_ms = run.told.ago_ms
+    return f"{spoken(ago_ms / 1_000)} ago" if ago_ms >= JUST_MS else "just now"
 
 
 def run_text(run: Run) -> str:
     """Return what a run of the leader script does, or how it ended."""
     told = run.told
-    since = spoken(told.ago_ms / 1_000)
-    when = f"{since} ago" if told.ago_ms >= JUST_MS else "just now"
+    when = _when(run)
     if run.state is RunState.RUNS:
-        return f"Runs on {run.node}, for {since}."
+        return f"Started on {run.node} {when}."
     if run.state is RunState.DONE:
-        return f"Succeeded on {run.node}, {when}."
+        return f"The leader hook succeeded on {run.node} {when}."
     if run.state is RunState.FAILED:
         again = "" if told.retry_ms is None else f" Next try in {spoken(told.retry_ms / 1_000)}."
-        return f"Failed on {run.node}, {when}: {told.ending}.{again}"
-    return f"Was ended on {run.node}, {when}: {told.ending or 'the node no longer leads'}."
+        return f"Failed on {run.node} {when}: {told.ending}.{again}"
+    return f"Stopped on {run.node} {when}: {told.ending or 'the node stepped down'}."
 
 
 def reasons(periods: Iterable[LeaderPeriod]) -> dict[Term, str]:
     """Return for each term with a leader why it was elected: what became of the leader before."""
-    return {after.term: f"{before.node}: {before.why}" for before, after in pairwise(periods) if before.why}
+    return {after.term: leader_fate(before) for before, after in pairwise(periods) if before.why}
 
 
 def election_part(election: ElectionRecord, known: Mapping[Term, str]) -> dict[str, Any]:
@@ -369,6 +388,7 @@ def candidate_part(candidacy: Candidacy) -> dict[str, Any]:
     return {
         "node": candidacy.node,
         "outcome": _OUTCOMES.get(candidacy.outcome, "asked for votes"),
+        "count": vote_count(candidacy.votes_for, candidacy.expected),
         "for": candidacy.votes_for,
         "against": candidacy.votes_against,
     }
