@@ -71,6 +71,8 @@ _OUTCOMES = {
 _PANE_MIN = 5
 """The height of the pane with its title, unless the list above it would get less than `_HAPPENED_MIN`."""
 _HAPPENED_MIN = 2
+_EMPTY_PANE = 2
+"""The height of a pane without output: its title, and a line that says so."""
 _PANE_SHARE = 0.4
 """The pane's part of the room under the table. It also gets what the list above it does not need."""
 
@@ -141,9 +143,9 @@ def _verdict(scene: Scene, look: Look, columns: int, style: _Style) -> list[str]
     first, *more = wrap(one_line(f"{verdict.level}  {verdict.text}"), columns, subsequent_indent="     ") or [""]
     right = f"{look.note}  {clock(scene.wall_ms)} UTC".lstrip()
     room = max(10, columns - len(right) - 6)
-    _, *statements = verdict.lines()
-    advice = [row for statement in statements for row in _statement_rows(one_line(statement).strip(), room)]
-    *before, last = advice or [""]
+    *statements, closing = [one_line(line).strip() for line in verdict.lines()[1:]] or [""]
+    advice = [row for statement in statements for row in _statement_rows(statement, max(room, columns - 5))]
+    *before, last = [*advice, *_statement_rows(closing, room)]
     level, rest = first[: len(verdict.level)], first[len(verdict.level) :]
     return [
         style(level, _STYLES[verdict.level]) + fit(rest, max(0, columns - len(level))),
@@ -288,6 +290,8 @@ def _overview(scene: Scene, look: Look, columns: int, room: int, style: _Style) 
     height = min(max(_PANE_MIN, int(room * _PANE_SHARE)), room - _HAPPENED_MIN)
     if scene.lines is None or look.view == "entries" or height <= 1:
         return _happened(scene, look, columns, room, extra=extra, style=style)
+    if scene.lines.has_scripts and not scene.lines.output:
+        height = _EMPTY_PANE
     above = _happened(scene, look, columns, room - height, extra=extra, style=style)
     if room - len(above) > _PANE_MIN:
         above.append("")
