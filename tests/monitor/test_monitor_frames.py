@@ -9,35 +9,13 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from zraft.cli.common.recording import read
+from tests.monitor.recorded_scenes import FRAMES, STATES, scene
 from zraft.cli.monitor.layout import Look, frame
 from zraft.client.observe.elections import UNKNOWN, Candidacy, ElectionRecord
-from zraft.monitor.model import MonitorModel, Scene
 from zraft.raft.types import Role
 
-FRAMES = Path(__file__).parent / "frames"
-STATES = {
-    "idle": ("faults", 1797783635351),
-    "killed": ("faults", 1797783636951),
-    "cut": ("faults", 1797783645091),
-    "minority": ("faults", 1797783655191),
-    "failing": ("failing", 1797783680389),
-}
-"""For each state, the recording and the time at which it was looked at."""
-SIZES = [(80, 24), (120, 40)]
-
-
-def scene(state: str) -> Scene:
-    """Return what the screen showed."""
-    recording, until_ms = STATES[state]
-    _, nodes, arrivals = read(FRAMES / f"{recording}.jsonl")
-    model = MonitorModel(nodes)
-    shown = model.scene(0.0, 0)
-    for each in arrivals:
-        if each.wall_ms <= until_ms:
-            model.add(each.event, each.now_ms, is_past=each.is_past)
-            shown = model.scene(each.now_ms, each.wall_ms)  # As the live screen, which is drawn all the time.
-    return shown
+SIZES = [(120, 40)]
+"""The frames of 80x24 are transcripts in tests/screens."""
 
 
 def frames(state: str) -> Iterator[tuple[Path, list[str]]]:
