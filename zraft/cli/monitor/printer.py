@@ -85,9 +85,10 @@ class ChroniclePrinter(EventPrinter):
         sys.stdout.flush()
 
 
-def brief_text(line: Happening, name_width: int) -> str:
+def brief_text(line: Happening, name_width: int, *, has_clock: bool = True) -> str:
     """Return a line as ``--brief`` prints it."""
-    return f"{exact_clock(line.at_ms)}  {line.node:<{name_width}}  {one_line(line.text)}"
+    clock = f"{exact_clock(line.at_ms)}  " if has_clock else ""
+    return f"{clock}{line.node:<{name_width}}  {one_line(line.text)}"
 
 
 def lost_notice(node: NodeId, count: int) -> str:
