@@ -58,7 +58,7 @@ def test_ok_says_what_the_leader_script_does() -> None:
     assert verdict(n2=runs)[2] == "The job has been running on n2 for 10 s."
     lease = LeaseView("n1", 3, 90, False, "the script of n1 (term 3) to end, 3.4 s at most")
     waits = status("n2", office=lease, script=ScriptRun("done", 2, 10_000, "exit code 0"))
-    assert verdict(n2=waits)[2] == "The job is down, or still stopping on n1. n2 starts it within 4 s."
+    assert verdict(n2=waits)[2] == "The job may be down. n2 starts it within 4 s, once it cannot still run on n1."
 
 
 @pytest.mark.parametrize(
@@ -120,7 +120,7 @@ def test_failing_leader_script_is_no_success() -> None:
     assert verdict(**everywhere) == (
         Level.FAILING,
         "The job fails on every node: exit code 32. Next try in 7 s.",
-        "Last output: mount: no such device.  Quorum is intact; tolerates 2 failures.",
+        "Last output: mount: no such device.  Run: zraft job logs.  Quorum is intact; tolerates 2 failures.",
     )
     assert verdict(n4=status("n4", script=FAILED))[1] == "The job fails on n4: exit code 32."
 

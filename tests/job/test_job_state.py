@@ -32,7 +32,7 @@ DISPLAYS = [
     (situations.crashed, "failing", "n1", "FAILING", "fails on n1", "job failed", "Failed on n1", "failed"),
     (situations.failing_check, "failing", "n1", "FAILING", "check fails", "check fails", "check fails", "failed"),
     (situations.lost_processes, "degraded", "n1", "DEGRADED", "are gone", "job lost", "are gone", "ready"),
-    (situations.cut, "waiting", None, "DEGRADED", "job is down", "waiting for", "job is down", None),
+    (situations.cut, "waiting", None, "DEGRADED", "job may be down", "waiting for", "job may be down", None),
     (situations.stopped, "stopped", None, "DEGRADED", "(migration)", "is stopped", "zraft job start", None),
     (situations.lost_in_pause, "unknown", None, "FAILING", "unreachable", "n1 is unreachable", "unreachable", None),
 ]
@@ -176,7 +176,7 @@ def test_stop_shows_in_history_monitor_and_metrics_and_failed_checks_raise_no_al
     for node in service.running:
         node.set_check(**REQUIRED)
     service.run(10_000)
-    service.says(Level.DEGRADED, "(migration).     Run: zraft job start")
+    service.says(Level.DEGRADED, "(migration).     It stays stopped until you start it. Run: zraft job start")
     events = [event for node in service.running for event in node.events]
     assert why_ended(job_runs(events)[-1], with_output=False) == "stopped by command (migration)"
     assert "JOB STOPPED by command: migration" in [each.text for each in happenings(events)]

@@ -189,7 +189,7 @@ def _headline(report: Report) -> str:
     job = report.job
     age = spoken((job.since_ms or 0) / 1_000)
     if job.run is None or report.status is None:
-        text = f"{job.phase} for {age}" if job.since_ms else str(job.phase)
+        text = f"{job.phase} ({age} so far)" if job.since_ms else str(job.phase)
     else:
         host = report.status.host
         pid = job_of(report.status)[1]
@@ -244,7 +244,7 @@ def _standby_fields(report: Report) -> Iterator[Field]:
     is_stopped = report.job.stop is not None
     yield "Standbys", f"{able} (once the job is started)" if able and is_stopped else able or "none"
     if any(each.takeover is Takeover.NEEDS_HOLDER for each in standbys):
-        yield "", "no failover if the job's host is lost, since that loses quorum"
+        yield "", "but losing the job's host now would lose quorum. Run: zraft status"
     names_by_obstacle: dict[str, list[NodeId]] = {}
     for each in standbys:
         if each.takeover in OBSTACLES:

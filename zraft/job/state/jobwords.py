@@ -11,7 +11,7 @@ from zraft.job.state.sentences import LAST_OUTPUT, are, capitalized, joined, lis
 from zraft.job.state.standbys import conditions_of
 from zraft.job.state.stopwords import awaited_text, since_text
 from zraft.raft.types import NodeId
-from zraft.text import spoken
+from zraft.text import one_line, spoken
 from zraft.wire.fitness import why_not_fit
 from zraft.wording import for_display
 
@@ -49,7 +49,8 @@ def handover(facts: Facts) -> Words:
     leader = "The leader" if facts.leader is None else facts.leader.node
     if earlier := _EARLIER_RUN.match(waits_for):
         within = spoken(math.ceil(float(earlier[2])))
-        return Words(f"the job is down, or still stopping on {earlier[1]}", f"{leader} starts it within {within}.")
+        takeover = f"{leader} starts it within {within}, once it cannot still run on {earlier[1]}."
+        return Words("the job may be down", takeover)
     return Words("the job is not running", f"{leader} waits for {for_display(waits_for) or 'its start'}.")
 
 
@@ -125,7 +126,9 @@ def _stopped(facts: Facts) -> Words:
     stop = facts.lease.stop
     assert stop is not None, "only a stopped job has this cause"
     doubt = "" if stop.awaits is None else f"It may still run, since the stop waits for {awaited_text(stop)}."
-    return Words("the job is stopped", joined(sentence(since_text(stop)), doubt, "Run: zraft job start"))
+    reason = f" ({one_line(stop.reason)})" if stop.reason else ""
+    when = f"An operator stopped it {spoken(stop.ago_ms / 1_000)} ago{reason}."
+    return Words("the job is stopped", joined(when, doubt, "It stays stopped until you start it. Run: zraft job start"))
 
 
 def _stuck_cleanup(fault: Fault, facts: Facts) -> Words:
@@ -154,7 +157,7 @@ def _failed_run(fault: Fault, facts: Facts) -> Words:
         why = f"It cannot be run on {listed(broken)}. Repair it, then restart the {'nodes' if broken[1:] else 'node'}."
     drained = [f"{name} is drained. Run: zraft member undrain {name}" for name in facts.leader.drained[:1]]
     text = f"the job fails on {where}: {for_display(newest.ending)}"
-    return Words(text, joined(why, sentence(for_display(newest.advice)), *drained), again)
+    return Words(text, joined(why, sentence(for_display(newest.advice)), *(drained or ["Run: zraft job logs"])), again)
 
 
 def _about_address(text: str, node: NodeId, facts: Facts) -> Words:
@@ -205,7 +208,7 @@ def _crash_loop(node: NodeId, facts: Facts) -> Words:
             last.told.output and LAST_OUTPUT + last.told.output,
             sentence(for_display(last.told.advice)) or _daemon_advice(node, facts),
         )
-    ends = f"The loop ends when a run succeeds, or lasts {math.ceil(facts.crashes.outlasted_ms / 1_000)} s."
+    ends = f"This clears once a run succeeds, or stays up for {math.ceil(facts.crashes.outlasted_ms / 1_000)} s."
     count = f" {facts.crashes.count} runs in a row failed."
     return Words("the job is in a crash loop", joined(why, f"{ends} Run: zraft job history"), count)
 
