@@ -9,11 +9,13 @@ import msgspec
 import pytest
 from msgspec.structs import replace
 
+from tests.hooks.scheduler_rig import scheduler
 from zraft.errors import StorageError
 from zraft.hooks.deciding.previousruns import LOCK, ORPHAN, read_debts, read_previous_runs
 from zraft.hooks.guard.lock import HookLock
 from zraft.hooks.guard.reports import RELEASED, UNBOUNDED
-from zraft.wire.events import Event
+from zraft.node.scripts import publish_late
+from zraft.wire.events import Event, Publisher
 from zraft.wire.scriptlease import Notice
 
 
@@ -111,7 +113,10 @@ def test_report_of_a_guard_that_cannot_be_decoded_counts_as_a_pending_cleanup(tm
 
 def test_nulls_of_a_guard_are_kept_for_publishing(tmp_path: Path) -> None:
     alone(tmp_path, noted("ended", "leader", 2, exit_code=None, signal=9, reason="node_died"))
-    assert read_previous_runs([], tmp_path).late[0].nulls == ("exit_code",)
+    published = []
+    publisher = Publisher("c", "n1", 1, lambda: 0, published.append)
+    publish_late(read_previous_runs([], tmp_path).late, scheduler().settings, publisher)
+    assert (published[0].data["exit_code"], published[0].data["signal"]) == (None, 9)
 
 
 def test_unreadable_file_is_reported(tmp_path: Path) -> None:

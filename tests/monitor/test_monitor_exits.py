@@ -41,6 +41,7 @@ EXITS = {
     "asked, 0": ({"exit_code": 0, "reason": "replaced"}, ()),
     # A JVM answers SIGTERM with 143, which counted as a failure in igniterealtime/Openfire#3022 and apache/druid#4703.
     "asked, 143": ({"exit_code": 143, "reason": "replaced"}, ()),
+    "lease expired": ({"signal": 15, "reason": "deadline"}, ()),
     "asked, SIGTERM": ({"signal": 15, "reason": "end"}, ()),
     # A stop that needed SIGKILL looked like a crash in balena-os/balena-supervisor#647.
     "asked, SIGKILL": ({"signal": 9, "reason": "stop"}, ()),

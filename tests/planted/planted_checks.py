@@ -113,6 +113,10 @@ CHECKS = {
         ),
         _failed_test,
     ),
+    "events": Check(
+        _pytest("tests/monitor/test_monitor_exits.py", "tests/hooks/test_hooks_previousruns.py"), _failed_test
+    ),
+    "screens": Check(_pytest("tests/screens", "-m", "not processes"), _failed_test),
     "removal": Check(
         _pytest(
             "tests/simulation/test_simulation_commands.py",

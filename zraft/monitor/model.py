@@ -383,7 +383,6 @@ def _script_run(run: HookEvent) -> ScriptRun | None:
         return None
     if end.result is not Result.FAILED and end.exit_code == 0:
         return ScriptRun("done", run.term, 0, end.ending, is_bundled=run.is_bundled)
-    is_lost = end.has_started and end.exit_code is None and end.signal is None  # Its guard or keeper has died.
-    how = f"killed, since its {end.describe()}" if is_lost else end.ending
+    how = f"killed, since its {end.describe()}" if end.is_lost else end.ending
     output = f"health check: {run.check_output}" if run.check_output else run.output
     return ScriptRun("failed" if end.result is Result.FAILED else "ended", run.term, 0, how, output)

@@ -85,6 +85,11 @@ class ScriptExit(NamedTuple):
         is_clean = self.reason == ExitReason.EXIT and self.exit_code == 0
         return Result.SUCCEEDED if is_clean and not self.must_keep_running else Result.FAILED
 
+    @property
+    def is_lost(self) -> bool:
+        """Whether nothing is known of how the process has ended, because its guard or keeper has died."""
+        return self.has_started and self.exit_code is None and self.signal is None
+
     def describe(self) -> str:
         """Return the cause for a display, such as ``exit code 3``, ``signal 9`` or ``timeout``."""
         if not self.has_started:
