@@ -62,7 +62,7 @@ OBSTACLES = {
     Takeover.TIE_BREAKER: "tie-breaker (priority 0)",
     Takeover.DRAINED: "drained",
     Takeover.LACKS_JOB: "no job is set there",
-    Takeover.STALLED: "it {detail}",
+    Takeover.STALLED: "it {detail}. Run: zraft status",
     Takeover.UNFIT: "{detail}",
     Takeover.NO_MAJORITY: "no quorum",
     Takeover.PAUSED: "hooks are paused. Run: zraft hooks resume",
@@ -244,7 +244,7 @@ def _standby_fields(report: Report) -> Iterator[Field]:
     is_stopped = report.job.stop is not None
     yield "Standbys", f"{able} (once the job is started)" if able and is_stopped else able or "none"
     if any(each.takeover is Takeover.NEEDS_HOLDER for each in standbys):
-        yield "", "but losing the job's host now would lose quorum. Run: zraft status"
+        yield "", "none can take over if the job's host is lost, since that loses quorum. Run: zraft status"
     names_by_obstacle: dict[str, list[NodeId]] = {}
     for each in standbys:
         if each.takeover in OBSTACLES:
@@ -264,7 +264,7 @@ def _message(report: Report, *, with_details: bool = True) -> str:
     if job.phase is Phase.NONE:
         return "; ".join(report.edits) or f"no node has a job; {how_to_give(report.file)}"
     if job.phase is Phase.UNKNOWN:
-        return "the job runs on no node that answers; see zraft status"
+        return "the job is not running on any reachable node. Run: zraft status"
     return f"it waits for {job.facts.lease.waits_for or 'its start'}"
 
 
