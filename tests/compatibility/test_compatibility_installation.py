@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from tests.cluster.cluster_rig import Cluster, temporary_cluster
-from tests.compatibility.released_versions import NEW, V0_17, install_over, unpack
+from tests.compatibility.released_versions import LATEST, NEW, install_over, unpack
 from tests.support.awaiting import PATIENCE_S, alive, eventually
 from tests.support.executables import write_script
 
@@ -48,7 +48,7 @@ def cluster() -> Iterator[Cluster]:
         made.file = made.place / "own.yaml"
         made.file.write_text(FILE)
         made.environment |= NEW | {"ZRAFT_CONFIG": str(made.file)}
-        unpack(V0_17, made.place / "code")
+        unpack(LATEST, made.place / "code")
         write_script(made.place / "job.sh", 'echo "$$ $RELEASE $1" >> runs\nexec sleep 1000')
         (made.place / "job.env").write_text("RELEASE=1\n")
         (made.place / "runs").touch()
