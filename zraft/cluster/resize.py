@@ -190,7 +190,7 @@ def failures_allowed(known: Members) -> str:
 
 
 def _tolerance(spare: int) -> str:
-    return f"tolerates {spare or 'no'} failure{'s' * (spare > 1)}"
+    return f"tolerates {spare or 'no'} {'failures' if spare > 1 else 'failure'}"
 
 
 def _spare(voters: Sequence[Member]) -> int:

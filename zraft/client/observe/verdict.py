@@ -394,7 +394,7 @@ def _who_leads(leader: Status, before: NodeId | None) -> str:
 def _tolerance(nodes: VoterCount) -> str:
     spare = connected_spare(nodes)
     if spare > 0:
-        return f"tolerates {spare} failure{'s' * (spare > 1)}"
+        return f"tolerates {spare} {'failure' if spare == 1 else 'failures'}"
     is_whole = len(nodes.up) == len(nodes.voters.names)
     return "one failure loses quorum" if is_whole else "one more failure loses quorum"
 
