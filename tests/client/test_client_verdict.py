@@ -58,7 +58,10 @@ def test_ok_says_what_the_leader_script_does() -> None:
     assert verdict(n2=runs)[2] == "The job has been running on n2 for 10 s."
     lease = LeaseView("n1", 3, 90, False, "the script of n1 (term 3) to end, 3.4 s at most")
     waits = status("n2", office=lease, script=ScriptRun("done", 2, 10_000, "exit code 0"))
-    assert verdict(n2=waits)[2] == "The job may be down. n2 starts it within 4 s, once the old copy on n1 must be gone."
+    assert (
+        verdict(n2=waits)[2]
+        == "The job may be down. n2 starts it within 4 s, when it is certain to have stopped on n1."
+    )
 
 
 @pytest.mark.parametrize(

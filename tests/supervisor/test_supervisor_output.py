@@ -140,7 +140,7 @@ def test_only_the_output_of_the_users_scripts_and_of_the_sample_leader_hook_is_e
     ],
 )
 def test_terminal_says_when_a_script_has_failed(end, shown) -> None:
-    assert text_of(hook_event(**end)) == (shown and f"(the leader hook failed: {shown})")
+    assert text_of(hook_event(**end)) == (shown and f"(the job failed: {shown})")
 
 
 def screen_after_a_failover(kind, file):

@@ -54,7 +54,8 @@ def text_of(event: HookEvent) -> str | None:
         return one_line(event.line or "")
     end = ScriptExit.of_event(event)
     if end is not None and end.result is Result.FAILED:
-        return f"(the {event.event} hook failed: {end.describe() if end.is_lost else one_line(end.ending)})"
+        script = "job" if event.event == "leader" else f"{event.event} hook"
+        return f"(the {script} failed: {end.describe() if end.is_lost else one_line(end.ending)})"
     return None
 
 

@@ -49,7 +49,7 @@ def handover(facts: Facts) -> Words:
     leader = "The leader" if facts.leader is None else facts.leader.node
     if earlier := _EARLIER_RUN.match(waits_for):
         within = spoken(math.ceil(float(earlier[2])))
-        takeover = f"{leader} starts it within {within}, once the old copy on {earlier[1]} must be gone."
+        takeover = f"{leader} starts it within {within}, when it is certain to have stopped on {earlier[1]}."
         return Words("the job may be down", takeover)
     return Words("the job is not running", f"{leader} waits for {for_display(waits_for) or 'its start'}.")
 
