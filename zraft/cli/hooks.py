@@ -14,12 +14,12 @@ import typer
 from zraft.cli.common.historytable import Columns, print_history
 from zraft.cli.common.nearby import note_which
 from zraft.cli.common.options import AsJson, ConfigFile, Timeout
+from zraft.cli.common.runwords import with_output
 from zraft.cli.common.streams import print_note
 from zraft.cli.common.target import client_config, find_config, load_config
 from zraft.cli.common.terminal import Line, text_or_dash
 from zraft.cli.hookstext import check_lines
 from zraft.cli.job.restart import restart
-from zraft.cli.job.runwords import with_output
 from zraft.client.client import Client
 from zraft.client.history import HookRun, hook_runs
 from zraft.client.job.reread import reread_everywhere

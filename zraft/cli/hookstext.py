@@ -2,7 +2,7 @@
 
 from collections.abc import Iterator
 
-from zraft.cli.job.fields import Field, aligned
+from zraft.cli.common.fields import Field, aligned
 from zraft.config import Config
 from zraft.config.job.definition import Check, Hook, Job, Mode, Script
 from zraft.config.schema import HOOK_EVENTS

@@ -7,10 +7,10 @@ from typing import Any
 
 from zraft.cli.common.historytable import Columns, print_history
 from zraft.cli.common.options import AsJson, ConfigFile, Timeout
+from zraft.cli.common.runwords import cause_text, detail_text, with_output
 from zraft.cli.common.streams import print_note, print_wrapped
 from zraft.cli.common.target import find_config
 from zraft.cli.common.terminal import Line
-from zraft.cli.job.runwords import cause_text, detail_text, with_output
 from zraft.client.job.jobhistory import JobRun, read_job_runs, why_ended
 from zraft.client.transport.status import ask_all
 from zraft.cluster.localrecords import LocalRecords

@@ -5,14 +5,14 @@ import time
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any, NamedTuple
 
+from zraft.cli.common.fields import Field, aligned
 from zraft.cli.common.options import AsJson, ConfigFile, Timeout
+from zraft.cli.common.runwords import cause_text, detail_text
 from zraft.cli.common.statustext import job_of
 from zraft.cli.common.streams import print_note, print_wrapped
 from zraft.cli.common.target import client_config, unanswered
-from zraft.cli.job.fields import Field, aligned
 from zraft.cli.job.logs import line_keys, line_text
 from zraft.cli.job.place import how_to_give
-from zraft.cli.job.runwords import cause_text, detail_text
 from zraft.client.job.jobhistory import Ending, JobRun, last_move, read_job_runs, why_ended
 from zraft.client.job.joboutput import read_output
 from zraft.client.observe import drift
