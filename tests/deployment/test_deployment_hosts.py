@@ -49,7 +49,8 @@ def test_status_and_members_name_the_host_also_of_a_silent_replica(name):
     replicas[follower].kill()
     said = name.run("status")
     assert f"{follower} ({ids[follower]}) is unreachable. Check its container" in said
-    assert max(map(len, said.splitlines())) <= 80 and hosts() == ids
+    table = said[said.index("\nNODE") :]  # Sentences are wrapped only on a terminal.
+    assert max(map(len, table.splitlines())) <= 80 and hosts() == ids
     assert {each["host"]: each["node"] for each in json.loads(name.run("member", "list", "--json"))["members"]} == ids
 
 

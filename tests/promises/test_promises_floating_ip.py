@@ -300,8 +300,9 @@ def test_command_gets_one_sigterm_and_its_timeout(bridge):
     assert (a.directory / "terms").read_text() == "."
     limited = ("env", '_ZRAFT_COMMAND={"may_exit": true}', "ZRAFT_TIMEOUT_MS=300")
     assert "raise hooks.leader.timeout_ms" in a.run(*limited, *SCRIPT, V4, "--", "sleep", "20", code=124, within_s=10)
-    script = a.start(*limited, *SCRIPT, V4, "--", "sh", "-c", "sleep 60 &")
-    eventually("the leftovers are ended", lambda: "those processes have ended" in a.output, SOON_S)
+    script = a.start(*limited, *SCRIPT, V4, "--", "sh", "-c", "(sleep 2; touch outlived) &")
+    eventually("the daemon has exited by itself", lambda: "those processes have ended" in a.output, SOON_S)
+    assert (a.directory / "outlived").exists(), "the timeout applies only to the command"
     assert has(a), "the command itself has succeeded"
     stop(script)
 
