@@ -116,7 +116,11 @@ CHECKS = {
     "events": Check(
         _pytest("tests/monitor/test_monitor_exits.py", "tests/hooks/test_hooks_previousruns.py"), _failed_test
     ),
-    "screens": Check(_pytest("tests/screens", "-m", "not processes"), _failed_test),
+    "screens": Check(
+        _pytest(*(f"tests/screens/test_screens_{each}.py" for each in ("wording", "status", "cluster_up"))),
+        _failed_test,
+    ),
+    "help-pages": Check(_pytest("tests/cli/test_cli_help.py", "-k", "page"), _failed_test),
     "removal": Check(
         _pytest(
             "tests/simulation/test_simulation_commands.py",
