@@ -1,7 +1,6 @@
 """`DistDict` behaves like a dict."""
 
 from collections.abc import Callable
-from concurrent.futures import Future
 from datetime import UTC, datetime
 from decimal import Decimal
 from typing import Any
@@ -163,27 +162,6 @@ def test_update_writes_the_others_when_one_fails(cluster: FakeCluster, connect: 
     with pytest.raises(InvalidRequest, match=r"the key has 4 bytes; the limit is 3"):
         data.update({"a": 1, "long": 1, "b": 2, "longer": 1, "c": 3})
     assert dict(data) == {"first": 0, "a": 1, "b": 2, "c": 3}
-
-
-def test_failed_update_waits_for_all_writes(
-    cluster: FakeCluster, connect: Connect, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    waited: list[int] = []
-
-    class Settled(Future[int]):
-        def result(self, timeout: float | None = None) -> int:
-            waited.append(id(self))
-            return super().result(timeout)
-
-    futures = [Settled() for _ in range(3)]
-    futures[0].set_exception(Unavailable("the first"))
-    futures[1].set_exception(Unavailable("the second"))
-    futures[2].set_result(1)
-    client = connect()
-    monkeypatch.setattr(client.kv, "submit_puts", lambda entries: futures)
-    with pytest.raises(Unavailable, match="the first"):
-        DistDict(client).update(a=1, b=2, c=3)
-    assert waited == [id(each) for each in futures]
 
 
 VALUES = st.recursive(

@@ -25,7 +25,7 @@ if TYPE_CHECKING:
         AsyncWatch,
     )
     from zraft.client.catalog import CatalogClient, apply_delta
-    from zraft.client.distdict import DictWatch
+    from zraft.client.distdict import DictWatch, DistDict
     from zraft.client.escort import EscortClient
     from zraft.client.history import HistoryClient
     from zraft.client.keys import KeysClient
@@ -83,6 +83,7 @@ __all__ = [
     "Contender",
     "Delete",
     "DictWatch",
+    "DistDict",
     "Election",
     "ElectionRecord",
     "Endpoints",
@@ -135,7 +136,7 @@ logging.getLogger(__name__).addHandler(logging.NullHandler())  # Silent, unless 
 _NAMES = {
     "zraft.client.asynchronous": "AsyncElection AsyncKeyValueClient AsyncLease AsyncLock AsyncQueryWatch AsyncWatch",
     "zraft.client.catalog": "CatalogClient apply_delta",
-    "zraft.client.distdict": "DictWatch",
+    "zraft.client.distdict": "DictWatch DistDict",
     "zraft.client.escort": "EscortClient",
     "zraft.client.history": "HistoryClient",
     "zraft.client.keys": "KeysClient",

@@ -4,29 +4,23 @@ import random
 import time
 import weakref
 from collections.abc import Callable, ItemsView, Iterable, Iterator, KeysView, MappingView, MutableMapping, ValuesView
-from concurrent.futures import Future
 from contextlib import suppress
 from functools import partial
+from itertools import groupby
 from pathlib import Path
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Final, Literal, Self
 
+from zraft.client.bulk_writes import BulkWrite, KeyWrite
+from zraft.client.calls.operations import described
 from zraft.client.client import Client
 from zraft.client.encodings import ENCODINGS
 from zraft.client.kv import checked_amount
 from zraft.client.patterns.mirror import Mirror, is_item
-from zraft.client.transactions import Compare, Delete, Put, raw
+from zraft.client.transactions import Compare, Delete, Put, end_of_prefix, raw
 from zraft.config import Config
-from zraft.errors import ConfigError, InvalidRequest, TooLarge, Unavailable, ZraftError
-from zraft.machines.kv.commands import (
-    COUNTS,
-    KEY_BYTES_HIGHEST,
-    OPERATIONS_MAX,
-    KeyValue,
-    Range,
-    Removed,
-    TransactionResult,
-)
+from zraft.errors import ConfigError, InvalidRequest, TooLarge, Unavailable
+from zraft.machines.kv.commands import COUNTS, KEY_BYTES_HIGHEST, KeyValue, Range, Removed
 from zraft.system.clock import monotonic
 
 if TYPE_CHECKING:
@@ -107,14 +101,14 @@ class DistDict(MutableMapping[str, Any]):
             self._client = self._own = _open(given, timeout_s)
         self._kv = self._client.kv
         self._prefix = prefix
-        self._mirror: Mirror | None = None
+        self._mirror: _Cache | None = None
         try:
-            self._keep(Mirror(self._client._caller, raw(prefix)) if cached else None)
+            self._keep(_Cache(self._client._caller, raw(prefix)) if cached else None)
         except BaseException:
             self.close()
             raise
 
-    def _keep(self, mirror: Mirror | None) -> None:
+    def _keep(self, mirror: "_Cache | None") -> None:
         self._mirror = mirror
         if mirror is not None:
             weakref.finalize(self, mirror.close).atexit = False
@@ -124,7 +118,7 @@ class DistDict(MutableMapping[str, Any]):
 
     def __setstate__(self, state: dict[str, Any]) -> None:
         vars(self).update(state, _encoding=ENCODINGS[state["_encoding"]])
-        self._keep(Mirror(self._client._caller, raw(self._prefix)) if state["_mirror"] else None)
+        self._keep(_Cache(self._client._caller, raw(self._prefix)) if state["_mirror"] else None)
 
     def __getitem__(self, key: str) -> Any:
         entry = self._read(key)
@@ -163,6 +157,15 @@ class DistDict(MutableMapping[str, Any]):
     def values(self, prefix: str = "") -> ValuesView[Any]:
         """Return a view of the values, like `items`."""
         return _Values(self, prefix)
+
+    def copy(self) -> dict[str, Any]:
+        """Return all items as a plain dict, as of one revision.
+
+        Use it instead of ``dict(data)``, which reads the keys one by one while other clients may change them. A cached
+        dict answers from memory, unless its cache has not yet caught up with its own last request to the cluster.
+        """
+        entries = self._kv.list(self._prefix) if self._mirror is None else self._mirror.consistent_entries()
+        return {self._key(entry): self._encoding.value_of(entry) for entry in entries if is_item(self._prefix, entry)}
 
     def setdefault(self, key: str, default: Any = None) -> Any:
         """Set `key` to `default` if it is missing, and return its value; atomic."""
@@ -273,49 +276,35 @@ class DistDict(MutableMapping[str, Any]):
         return done.revision if done.succeeded else None
 
     def update(self, other: Any = (), /, **more: Any) -> None:
-        """Set many keys concurrently; none if a key or a value is invalid.
+        """Set any number of keys; none if a key or a value is invalid.
 
-        If some fail, this waits for the others and then raises the first error.
+        The keys are sent in windows, each with the client's full timeout. After a timeout, no further window is sent,
+        and the error is `Unavailable` only if no key was written. If the cluster refuses some keys, this writes the
+        others and then raises the first refusal.
         """
-        entries = [(self._full_key(key), self._encoding.encode(value)) for key, value in dict(other, **more).items()]
-        futures = zip(self._kv.submit_puts(entries), entries, strict=True)
-        self._wait_for_all((future, partial(self._note, *entry)) for future, entry in futures)
+        items = dict(other.copy() if isinstance(other, DistDict) else other, **more)
+        entries = [(self._full_key(key), self._encoding.encode(value)) for key, value in items.items()]
+        caller = self._client._caller
+        if entries and caller.limits is None:
+            caller.topology()  # Without the limits, an oversized value would be found only after others were written.
+        put = described(self._kv.put)
+        writes = [KeyWrite(name, data, put(name, data)) for name, data in entries]
+        BulkWrite(caller, len(writes), self._note).run(writes)
 
     def clear(self) -> None:
-        """Remove all keys of this dict concurrently. Errors are raised as by `update`."""
+        """Remove all keys of this dict; keys that are added meanwhile may stay. Errors are raised as by `update`."""
+        caller = self._client._caller
         if self._mirror is None:
-            self._wait_for_all([(self._kv.submit_delete(self._full_key(key)), None) for key in self])
+            items = [entry for _, entry in self._entries("")]
+            BulkWrite(caller, len(items), self._note).delete(items)
         elif self._prefix:
             revision = self._kv.transaction(then=[Delete(self._prefix, prefix=True)]).revision
             self._mirror.note_empty(revision)
-        else:  # Any range may have the key of a lock by the time it is deleted.
+        else:
             self._mirror.reload()
-            keys = [*self]
-            batches = [keys[at : at + OPERATIONS_MAX] for at in range(0, len(keys), OPERATIONS_MAX)]
-            self._wait_for_all(
-                [
-                    (self._kv.submit_transaction(then=[*map(Delete, each)]), partial(self._note_removals, each))
-                    for each in batches
-                ]
-            )
-
-    def _note_removals(self, names: Iterable[str], done: TransactionResult) -> None:
-        for name in names:
-            self._note(name, None, done.revision)
-
-    def _wait_for_all(self, futures: Iterable[tuple[Future[Any], Callable[[Any], None] | None]]) -> None:
-        """Wait for all futures, and pass each result to its callback; then raise the first error, if any."""
-        failures = []
-        for future, then in futures:
-            try:
-                result = self._client.wait(future)
-            except ZraftError as error:
-                failures.append(error)
-            else:
-                if then is not None:
-                    then(result)
-        if failures:
-            raise failures[0]
+            groups = groupby(self._mirror.consistent_entries(), partial(is_item, self._prefix))
+            between_locks = [[*entries] for are_items, entries in groups if are_items]
+            BulkWrite(caller, sum(map(len, between_locks)), self._note).delete_ranges(between_locks)
 
     def watch(self, key: str | None = None, *, initial: bool = False) -> "DictWatch":
         """Return an iterator over the changes of `key`, or of the whole dict: each a key with its new value.
@@ -451,6 +440,21 @@ class DictWatch:
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
         self.close()
+
+
+class _Cache(Mirror):
+    """A `Mirror` that can also return its entries as of one revision."""
+
+    def consistent_entries(self) -> list[KeyValue]:
+        """Return all entries as of one revision; from the cluster if some cached keys are newer than the others."""
+        self._check()
+        with self._lock:
+            entries = None if self._ahead else self._entries.copy()
+        if entries is not None:
+            return [entries[key] for key in sorted(entries)]
+        found = self._kv.read(Range(self._prefix or b"\0", end_of_prefix(self._prefix)))
+        self._replace(found.entries, found.revision)
+        return found.entries
 
 
 class _View(MappingView):
