@@ -219,18 +219,22 @@ class ControlClient:
             raise Unavailable("no cluster is running here; start one with: zraft cluster up")
         self._next_id += 1
         request = Request(self._next_id, verb, node, round(timeout_s * 1_000))
-        self._socket.send(_encode(request))
+        self._send(request)
         grace_s = GRACE_S if starting is None else STARTING_GRACE_S
         reply = self._await(request, time.monotonic() + timeout_s + grace_s, starting)
         if reply.exit_code:
             raise error_of(reply.exit_code, reply.message)
         return reply
 
+    def _send(self, request: Request) -> None:
+        with suppress(zmq.Again):  # The handshake has failed already, so `_await` connects and sends again.
+            self._socket.send(_encode(request), zmq.NOBLOCK)
+
     def _await(self, request: Request, deadline: float, starting: int | None) -> Reply:
         stopped = False
         while (left_s := deadline - time.monotonic()) > 0:
             if self._watch.renew():  # It has dropped the request, which nobody has got.
-                self._socket.send(_encode(request))
+                self._send(request)
             check_keys([self._watch])
             wait_s = min(left_s, RENEW_S if self._watch.failures.is_failing else _CHECK_MS / 1_000)
             ready = readable([self._socket, *([] if starting is None else [starting])], wait_s)

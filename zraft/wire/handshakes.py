@@ -2,6 +2,9 @@
 
 After a refusal libzmq never connects again by itself. With a wrong key of the cluster it tries that same key for ever,
 and reports only that the connection was closed, as it does behind a proxy whose server is down.
+
+It also gives up after a protocol error, for example if a web server or a socket of the wrong type answers at the port.
+The only sign of that is a connection that ends although its handshake has neither succeeded nor failed.
 """
 
 from math import inf
@@ -66,6 +69,8 @@ class Handshakes:
         self._since: dict[str, float] = {}
         """When each reason was seen first."""
         self._probe: _Probe | None = None
+        self._is_pending = False
+        """Whether a handshake has begun, and libzmq has not reported its outcome."""
 
     @property
     def is_failing(self) -> bool:
@@ -88,13 +93,19 @@ class Handshakes:
         """Whether the handshakes fail only because the node cannot check the key now."""
         return self.trouble == NO_MAJORITY
 
+    def began(self) -> None:
+        """Note that a TCP connection was made, so that its handshake begins."""
+        self._is_pending = True
+
     def succeeded(self) -> None:
         """Note that there is a connection."""
+        self._is_pending = False
         self._forget()
         self._due_at, self._failed_at = inf, -inf
 
     def failed(self, event: int, value: int) -> None:
         """Note one of the `FAILURES`."""
+        self._is_pending = False
         if not self.is_failing:
             self._forget()
         now = self._failed_at = monotonic()
@@ -108,6 +119,11 @@ class Handshakes:
             if now >= self._since[why] + NOTED_S:
                 troubles[self._endpoint] = why
         self._due_at = min(self._due_at, now + min(RENEW_S * (2**self._attempts - 1) / 2, PAUSE_MAX_S))
+
+    def disconnected(self) -> None:
+        """Note that a connection has ended. If its handshake had no outcome, that is a protocol error."""
+        if self._is_pending:
+            self.failed(_MISMATCH, zmq.PROTOCOL_ERROR_ZMTP_UNSPECIFIED)
 
     def renew(self) -> bool:
         """Connect again if that is due, with the next key of the cluster if need be; return whether it was."""

@@ -93,7 +93,10 @@ class ConnectionWatch:
                 self.failures.failed(kind, descriptor)
                 continue
             if kind == zmq.EVENT_DISCONNECTED:
+                self.failures.disconnected()
                 self._broken()
+            elif kind == zmq.EVENT_CONNECTED:
+                self.failures.began()
             self._descriptor = descriptor if kind == zmq.EVENT_CONNECTED else None
             self._before = Traffic()
 

@@ -51,6 +51,13 @@ the receiver's window stays closed. Only other systems use the count.
 Never set ZeroMQ's heartbeats: if a connection breaks while its receive queue is full, the next one aborts the process
 (zeromq/libzmq#4364).
 """
+_NEEDS_HANDSHAKE: SocketOptions = {zmq.ZAP_DOMAIN: b"plain"}
+"""For sockets that connect over tcp in plain text: close a connection whose other end is no ZeroMQ socket.
+
+Otherwise libzmq takes any answer, such as that of a web server, for ZMTP 1.0, which has no handshake. It then sends
+requests there, and delivers the answer as messages. With a ZAP domain it rejects that version, as it does with CURVE.
+The domain has no other effect, because a factory without keys has no authenticator.
+"""
 UNACKNOWLEDGED_MIN_S = 1.0
 """The shortest limit of `replaced_after`: a retransmission needs a round trip, also on a slow network."""
 MESSAGES_MAX = 4_096
@@ -91,6 +98,8 @@ class SocketFactory:
         options = BOUNDED | on_tcp | options
         if on_tcp and self.keyring is not None:
             options |= _curve(self.keyring, port, int(options[zmq.MAXMSGSIZE]))
+        elif on_tcp and port is None:
+            options |= _NEEDS_HANDSHAKE
         for option, value in options.items():
             socket.set(option, value)
         return socket
