@@ -31,6 +31,7 @@ if TYPE_CHECKING:
     from zraft.errors import (
         AccessDenied,
         InvalidRequest,
+        LockTimeout,
         MachineFailed,
         OutcomeUnknown,
         SessionExpired,
@@ -52,6 +53,7 @@ __all__ = [
     "Config",
     "DistDict",
     "InvalidRequest",
+    "LockTimeout",
     "MachineFailed",
     "OrderedSet",
     "OutcomeUnknown",
@@ -79,6 +81,7 @@ _HOMES = {
         (
             "AccessDenied",
             "InvalidRequest",
+            "LockTimeout",
             "MachineFailed",
             "OutcomeUnknown",
             "SessionExpired",

@@ -185,6 +185,12 @@ class LockLost(Unavailable):
     """
 
 
+class LockTimeout(ZraftError):
+    """A lock or semaphore was not free within `wait_s`, so its ``with`` block did not run."""
+
+    exit_code = 1
+
+
 class OutcomeUnknown(ZraftError):
     """The request was sent but not answered: it was carried out once or not at all."""
 

@@ -7,6 +7,7 @@ import subprocess
 import sys
 import threading
 from concurrent.futures import ThreadPoolExecutor
+from contextvars import copy_context
 
 import pytest
 
@@ -257,3 +258,26 @@ def test_release_that_frees_nothing_beside_a_holder_warns_once(zraft_client, cap
     for _ in range(2):
         shared.release()
     assert caplog.text.count("has freed nothing") == 1 == len(zraft_client.locks())
+
+
+def test_once_that_was_skipped_does_not_record_the_work_of_another_block(zraft_client):
+    once = zraft_client.once("report", blocking=False)
+
+    def dependency():
+        with once as first:
+            yield first
+
+    working, skipped = dependency(), dependency()
+    assert [copy_context().run(next, each, None) for each in (working, skipped, skipped)] == [True, False, None]
+    working.close()
+    assert not once.is_done()
+
+
+def test_once_records_nothing_if_an_unidentified_block_has_failed(zraft_client):
+    once = zraft_client.once("report", blocking=False)
+    assert [copy_context().run(once.enter) for _ in range(2)] == [True, False]
+    once.exit(has_failed=True)
+    once.exit(has_failed=False)
+    with once as first:
+        assert first
+    assert once.is_done()

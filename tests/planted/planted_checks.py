@@ -227,6 +227,7 @@ CHECKS = {
     "connections": Check(_pytest("tests/promises/test_promises_connections.py", "-m", "not thorough"), _failed_test),
     "members": Check(_pytest("tests/client/test_client_members.py"), _failed_test),
     "subscription": Check(_pytest("tests/client/test_client_subscriptions.py"), _failed_test),
+    "other-programs": Check(_pytest("tests/wire/test_wire_other_programs.py"), _failed_test),
     "names": Check(
         _pytest("tests/discovery/test_discovery_answers.py", "tests/node/network/test_node_namewatch.py"), _failed_test
     ),
@@ -273,7 +274,11 @@ CHECKS = {
     "patterns": Check(
         _pytest(*(f"tests/patterns/test_patterns_{each}.py" for each in ("turns", "singleton", "cache"))), _failed_test
     ),
+    "blocks": Check(_pytest("tests/client/test_client_blocks.py"), _failed_test),
+    "singleton-tasks": Check(_pytest("tests/client/test_client_singleton_tasks.py"), _failed_test),
+    "watch-start": Check(_pytest("tests/client/test_client_watch_start.py"), _failed_test),
     "dictlocks": Check(_pytest("tests/client/test_client_distdict_locks.py"), _failed_test),
+    "dictbulk": Check(_pytest("tests/client/test_client_distdict_bulk.py"), _failed_test),
     "programs": Check(_pytest("tests/patterns/test_patterns_programs.py"), _failed_test),
     "handover": Check(_pytest("tests/patterns/test_patterns_handover.py"), _failed_test),
     "parts": Check(

@@ -9,20 +9,22 @@ import functools
 import threading
 import weakref
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Coroutine, Generator, Iterable
+from concurrent.futures import Future
 from contextlib import aclosing, nullcontext, suppress
 from pathlib import Path
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Self, cast
 
 from zraft.client.calls.arguments import checked
-from zraft.client.calls.awaiting import awaited, call, perform, real_timeout
+from zraft.client.calls.awaiting import awaited, call, perform, real_timeout, start_before_writes
 from zraft.client.calls.mailbox import Mailbox
-from zraft.client.calls.operations import Result
+from zraft.client.calls.operations import Result, described
 from zraft.client.client import Client, Machine
 from zraft.client.kv import KeyValueClient
-from zraft.client.leases import Lease, awaiting_end
-from zraft.client.locks import Election, Lock, Waiter
+from zraft.client.leases import Lease, awaiting_end, logging_failed_release
+from zraft.client.locks import Election, Lock
 from zraft.client.patterns.asynchronous import AsyncOnce, AsyncSemaphore, AsyncSingleton, close_in_thread
+from zraft.client.patterns.blocks import call_site
 from zraft.client.patterns.otherwork import leaving
 from zraft.client.patterns.runs import Callbacks
 from zraft.client.proxy import Proxy, RemoteMethod, target_of
@@ -32,6 +34,7 @@ from zraft.config import Config, Limits
 from zraft.errors import InvalidRequest
 from zraft.machines.kv.commands import Change, KeyValue
 from zraft.raft.types import NodeId
+from zraft.system.host import this_process
 from zraft.wire.requests import Header, Status
 
 if TYPE_CHECKING:  # Most programs need none of these, and start faster without them.
@@ -153,9 +156,9 @@ class AsyncClient:
         """Return a lease that is kept alive; use it with ``async with``, or ``await`` it and revoke it later."""
         return AsyncLease(self._part, ttl_s)
 
-    def lock(self, name: str | bytes, ttl_s: float = 10.0) -> "AsyncLock":
+    def lock(self, name: str | bytes, ttl_s: float = 10.0, *, wait_s: float | None = None) -> "AsyncLock":
         """Return a lock that one program holds at a time; ``async with`` waits for the lock."""
-        return AsyncLock(self._part.lock(name, ttl_s))
+        return AsyncLock(self._part.lock(name, ttl_s, wait_s=wait_s))
 
     def election(self, name: str | bytes, ttl_s: float = 10.0) -> "AsyncElection":
         """Return an election among programs: one of them leads at a time."""
@@ -176,7 +179,8 @@ class AsyncClient:
 
         The task is cancelled when the work must stop. `on_stop` follows its end. Both may be plain functions too. When
         the task of `run` returns, the singleton is released. A plain function as `run` gets a thread, and `on_stop`
-        must end that thread. A task that has not ended after `grace_s` gets an extra `on_stop` then.
+        must end that thread. A task that has not ended after `grace_s` gets an extra `on_stop` then. If the lock is
+        lost, it is also cancelled again.
         """
         callbacks = Callbacks(on_start, on_stop, run, takes_coroutines=True)
         times = self._part._lock_times(ttl_s, grace_s)
@@ -188,9 +192,11 @@ class AsyncClient:
         """Return a block for ``async with`` whose work succeeds once; see `Client.once`."""
         return AsyncOnce(self._part.once(name, keep_s, ttl_s=ttl_s, blocking=blocking))
 
-    def semaphore(self, name: str | bytes, slots: int, ttl_s: float = 10.0) -> AsyncSemaphore:
+    def semaphore(
+        self, name: str | bytes, slots: int, ttl_s: float = 10.0, *, wait_s: float | None = None
+    ) -> AsyncSemaphore:
         """Return a lock that `slots` holders have at a time, for ``async with``; see `Client.semaphore`."""
-        return AsyncSemaphore(self._part.semaphore(name, slots, ttl_s))
+        return AsyncSemaphore(self._part.semaphore(name, slots, ttl_s, wait_s=wait_s))
 
     async def close(self) -> None:
         """Close the session, fail all calls in flight and release all resources."""
@@ -243,14 +249,25 @@ class AsyncKeyValueClient:
     ) -> "AsyncWatch":
         """Return an iterator for ``async for`` over the changes of `key`, or of all keys that begin with `prefix`.
 
-        Without `start_revision`, it begins with the first ``await``.
+        The call does not block, and errors appear at the first ``await``. Without `start_revision`, the watch starts as
+        soon as a node answers, and no later than this client's next write.
         """
-        watch = functools.partial(call, self._part.watch, key, prefix=prefix, end=end, puts=puts, deletes=deletes)
-        return AsyncWatch(
-            lambda: watch(
-                initial=initial, start_revision=start_revision, previous=previous, backlog=backlog, stale=stale
-            )
+        caller = self._part._caller
+        program = functools.partial(
+            described(self._part.watch),
+            key,
+            prefix=prefix,
+            initial=initial,
+            start_revision=start_revision,
+            previous=previous,
+            end=end,
+            puts=puts,
+            deletes=deletes,
+            backlog=backlog,
+            stale=stale,
         )
+        opening = None if start_revision else start_before_writes(caller, program())
+        return AsyncWatch(lambda: perform(caller, program()), opening)
 
 
 class AsyncWatch:
@@ -262,8 +279,10 @@ class AsyncWatch:
         Called in the event loop when `has_news` may have become true, once the watch has begun; it must be short.
     """
 
-    def __init__(self, start: Callable[[], Coroutine[Any, Any, Watch]]) -> None:
+    def __init__(self, start: Callable[[], Coroutine[Any, Any, Watch]], opening: Future[Watch] | None = None) -> None:
         self._start = start
+        self._opening = {} if opening is None else {this_process(): opening}
+        """The first attempt to open the watch, if it was made at the call. A forked child makes its own."""
         self.on_news: Callable[[], object] | None = None
         self._starting: asyncio.Task[Watch] | None = None
         """The task that opens the watch. It outlives a cancelled reader, so the next reader misses no change."""
@@ -280,11 +299,21 @@ class AsyncWatch:
         if self._watch is not None:
             return self._watch
         if self._starting is None or _has_failed(self._starting):
-            self._starting = asyncio.create_task(self._start())
+            self._starting = asyncio.create_task(self._open())
         watch = self._watch = await asyncio.shield(self._starting)
         myself = weakref.ref(self)  # A watch that is forgotten, as in a cancelled `async for`, must not last for ever.
         watch.on_change = lambda: None if (own := myself()) is None else own.tell()
         return watch
+
+    async def _open(self) -> Watch:
+        opening = self._opening.get(this_process())
+        if opening is None:
+            return await self._start()
+        try:
+            return await Mailbox.here().awaitable(opening)
+        except Exception:
+            self._opening.clear()  # The reader gets this error, and the next one tries again.
+            raise
 
     def tell(self) -> None:
         """Wake the tasks that wait for changes; called by the client's watch thread."""
@@ -344,6 +373,8 @@ class AsyncWatch:
     async def close(self) -> None:
         """Stop watching."""
         self._is_closed = True
+        if (opening := self._opening.get(this_process())) is not None:
+            opening.add_done_callback(_close_started)
         if self._starting is not None and self._starting.done():
             _close_started(self._starting)
         elif self._starting is not None:
@@ -359,11 +390,11 @@ class AsyncWatch:
         await self.close()
 
 
-def _has_failed(starting: asyncio.Task[Watch]) -> bool:
+def _has_failed(starting: asyncio.Task[Watch] | Future[Watch]) -> bool:
     return starting.done() and (starting.cancelled() or starting.exception() is not None)
 
 
-def _close_started(starting: asyncio.Task[Watch]) -> None:
+def _close_started(starting: asyncio.Task[Watch] | Future[Watch]) -> None:
     if not _has_failed(starting):
         starting.result().close()
 
@@ -449,7 +480,9 @@ class AsyncLease:
     async def __aexit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
-        await self._end(is_unwinding=error is not None)
+        if self._lease is not None:
+            with logging_failed_release(f"lease {self.number:x}"):
+                await self._end(is_unwinding=error is not None)
 
 
 class _AsyncCandidate:
@@ -474,24 +507,22 @@ class _AsyncCandidate:
 class AsyncLock(_AsyncCandidate):
     """A lock that one program holds at a time; see `AsyncClient.lock`. A task that is cancelled leaves the queue."""
 
+    _part: Lock
+
     def __init__(self, lock: Lock) -> None:
         super().__init__(lock)
-        self._blocks: dict[asyncio.Task[Any] | None, Waiter | None] = {}
-        """For each task in an ``async with`` block: the queue entry by which the task holds the lock."""
 
     acquire = awaited(Lock.acquire)
     release = awaited(Lock.release)
 
     async def __aenter__(self) -> Self:
-        self._blocks[asyncio.current_task()] = await call(self._part.join, b"", None, threading.Event(), in_block=True)
+        await perform(self._part._caller, self._part._begin_block(call_site()))
         return self
 
     async def __aexit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
-        # A generator can be closed by another task than that which has begun the block.
-        waiter = self._blocks.pop(asyncio.current_task(), self._part.holder)
-        await call(self._part.end, waiter, is_unwinding=error is not None)
+        await perform(self._part._caller, self._part._end_block(call_site(), is_unwinding=error is not None))
 
 
 class AsyncElection(_AsyncCandidate):

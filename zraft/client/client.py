@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Any, Self, TypeVar, cast
 import zmq
 
 from zraft import config as configuration
+from zraft.client.addresses import check_config, checked_endpoints
 from zraft.client.calls.arguments import checked, checked_source
 from zraft.client.calls.call import Call
 from zraft.client.calls.caller import Caller
@@ -96,6 +97,7 @@ class Client:
         timeout_s: float = 5.0,
         node: NodeId | None = None,
     ) -> None:
+        check_config(config)
         if config is None and endpoints is None:
             config = _of_variables()
         elif isinstance(config, str) and config.startswith(("tcp://", "ipc://")) and endpoints is None:
@@ -115,7 +117,7 @@ class Client:
             topology = Topology.of(config) if node is None else Topology.of_one(config, node)
             patience_s = max(PATIENCE_LOWER_S, config.election.timeout_upper_ms / 1_000)
         else:
-            seeds = [endpoints] if isinstance(endpoints, str) else list(endpoints or ())
+            seeds = checked_endpoints(endpoints)
         if topology is None and not seeds:
             raise ConfigError("endpoints is empty; name the client endpoint of at least one node")
         try:
@@ -176,12 +178,17 @@ class Client:
         """
         return self.leases.grant(ttl_s)
 
-    def lock(self, name: str | bytes, ttl_s: float = 10.0) -> Lock:
+    def lock(self, name: str | bytes, ttl_s: float = 10.0, *, wait_s: float | None = None) -> Lock:
         """Return a distributed lock; use it in a ``with`` statement, which blocks until the lock is acquired.
 
         The lock expires `ttl_s` after this program has vanished. The program itself notices that earlier: `Lock.lost`.
+
+        With `wait_s`, a ``with`` statement raises `LockTimeout` if the lock is not free in that time; `acquire` ignores
+        it. If no node answers, you get the usual error after the client's `timeout_s` instead.
+
+        If the release fails at the end of a block, the client logs that and keeps trying; the block raises nothing.
         """
-        return Lock(self._caller, name, ttl_s)
+        return Lock(self._caller, name, ttl_s, wait_s=wait_s)
 
     def election(self, name: str | bytes, ttl_s: float = 10.0) -> Election:
         """Return an election among programs: one of them leads at a time.
@@ -265,14 +272,16 @@ class Client:
 
         return Once(self._caller, name, keep_s, ttl_s, blocking=blocking)
 
-    def semaphore(self, name: str | bytes, slots: int, ttl_s: float = 10.0) -> "Semaphore":
+    def semaphore(
+        self, name: str | bytes, slots: int, ttl_s: float = 10.0, *, wait_s: float | None = None
+    ) -> "Semaphore":
         """Return a distributed semaphore for `slots` holders, first come, first served; use it like `lock`.
 
         A ``with`` block gives you a `Slot`, which has `slot`, `token` and `lost`.
         """
         from zraft.client.patterns.semaphore import Semaphore  # noqa: PLC0415
 
-        return Semaphore(self._caller, name, slots, ttl_s)
+        return Semaphore(self._caller, name, slots, ttl_s, wait_s=wait_s)
 
     def _lock_times(self, ttl_s: float, grace_s: float) -> "LockTimes":
         from zraft.client.patterns.locktimes import checked_times  # noqa: PLC0415

@@ -17,7 +17,7 @@ from zraft.client.client import Client
 from zraft.client.encodings import ENCODINGS
 from zraft.client.kv import checked_amount
 from zraft.client.patterns.mirror import Mirror, is_item
-from zraft.client.transactions import Compare, Delete, Put, end_of_prefix, raw
+from zraft.client.transactions import Compare, Delete, Put, raw
 from zraft.config import Config
 from zraft.errors import ConfigError, InvalidRequest, TooLarge, Unavailable
 from zraft.machines.kv.commands import COUNTS, KEY_BYTES_HIGHEST, KeyValue, Range, Removed
@@ -101,14 +101,14 @@ class DistDict(MutableMapping[str, Any]):
             self._client = self._own = _open(given, timeout_s)
         self._kv = self._client.kv
         self._prefix = prefix
-        self._mirror: _Cache | None = None
+        self._mirror: Mirror | None = None
         try:
-            self._keep(_Cache(self._client._caller, raw(prefix)) if cached else None)
+            self._keep(Mirror(self._client._caller, raw(prefix)) if cached else None)
         except BaseException:
             self.close()
             raise
 
-    def _keep(self, mirror: "_Cache | None") -> None:
+    def _keep(self, mirror: Mirror | None) -> None:
         self._mirror = mirror
         if mirror is not None:
             weakref.finalize(self, mirror.close).atexit = False
@@ -118,7 +118,7 @@ class DistDict(MutableMapping[str, Any]):
 
     def __setstate__(self, state: dict[str, Any]) -> None:
         vars(self).update(state, _encoding=ENCODINGS[state["_encoding"]])
-        self._keep(_Cache(self._client._caller, raw(self._prefix)) if state["_mirror"] else None)
+        self._keep(Mirror(self._client._caller, raw(self._prefix)) if state["_mirror"] else None)
 
     def __getitem__(self, key: str) -> Any:
         entry = self._read(key)
@@ -440,21 +440,6 @@ class DictWatch:
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
         self.close()
-
-
-class _Cache(Mirror):
-    """A `Mirror` that can also return its entries as of one revision."""
-
-    def consistent_entries(self) -> list[KeyValue]:
-        """Return all entries as of one revision; from the cluster if some cached keys are newer than the others."""
-        self._check()
-        with self._lock:
-            entries = None if self._ahead else self._entries.copy()
-        if entries is not None:
-            return [entries[key] for key in sorted(entries)]
-        found = self._kv.read(Range(self._prefix or b"\0", end_of_prefix(self._prefix)))
-        self._replace(found.entries, found.revision)
-        return found.entries
 
 
 class _View(MappingView):

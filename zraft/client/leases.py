@@ -8,17 +8,19 @@ before any key is removed.
 simulator in virtual time.
 """
 
+import logging
+import sys
 import threading
 import weakref
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from concurrent.futures import Future, wait
-from contextlib import suppress
+from contextlib import contextmanager, suppress
 from types import TracebackType
 from typing import NamedTuple, Protocol, Self
 
 from zraft.client.calls.future import Wakeup
 from zraft.client.calls.operations import Program, Wait
-from zraft.errors import ZraftError
+from zraft.errors import AccessDenied, ZraftError
 from zraft.machines.kv import commands
 from zraft.machines.kv.commands import KeepAlive
 from zraft.system.clock import boot_ms
@@ -47,6 +49,8 @@ loop that retries errors would go on.
 """
 CLOCK_DRIFT_MAX = 0.1
 """How wrong the rate of a clock may be, as in `hooks.clock_drift_max`."""
+lock_log = logging.getLogger("zraft.lock")
+"""This logger has no `NullHandler`, so its warnings show even if the program has not configured logging."""
 
 
 class Loss(threading.Event):
@@ -194,9 +198,24 @@ class Lease:
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
         if error is None:
-            self.revoke()
+            with logging_failed_release(f"lease {self.number:x}"):
+                self.revoke()
         elif (revoked := self.submit_revoke()) is not None:
             wait([revoked], UNWINDING_S)
+
+
+@contextmanager
+def logging_failed_release(what: str) -> Iterator[None]:
+    """Log a failure to release `what` at the end of a ``with`` block, instead of raising it.
+
+    The block's work is done by then. `Unavailable` would tell the caller that nothing happened, and invite a retry.
+    """
+    try:
+        yield
+    except ZraftError as error:
+        is_retried = not (isinstance(error, AccessDenied) or sys.is_finalizing())
+        outlook = "the client keeps trying in the background" if is_retried else "it expires after its TTL"
+        lock_log.warning("%s could not be released after its block (%s); %s", what, type(error).__name__, outlook)
 
 
 def awaiting_end(revoked: Future[None] | None, *, is_unwinding: bool = False) -> Program[None]:

@@ -12,8 +12,6 @@ can do no harm.
 in virtual time.
 """
 
-import logging
-import re
 import threading
 from abc import ABC, abstractmethod
 from collections import deque
@@ -22,19 +20,20 @@ from concurrent.futures import Future
 from contextlib import contextmanager, suppress
 from math import inf
 from types import TracebackType
-from typing import Self
+from typing import NoReturn, Self
 
 from zraft.client.calls.caller import Caller
 from zraft.client.calls.future import Wakeup
 from zraft.client.calls.operations import Program, Wait, operation, steps
 from zraft.client.kv import KeyValueClient
 from zraft.client.leaseclient import LeaseClient
-from zraft.client.leases import Lease, Loss, awaiting_end
-from zraft.client.lockholders import own_note, with_note
+from zraft.client.leases import Lease, Loss, awaiting_end, lock_log, logging_failed_release
+from zraft.client.lockholders import is_lock_key, own_note, with_note
+from zraft.client.patterns.blocks import CallSite, OpenBlocks, call_site
 from zraft.client.patterns.deadlocks import check_endless_wait
 from zraft.client.transactions import Compare, Get, Nested, Put, end_of_prefix, raw
 from zraft.client.watches import Watch
-from zraft.errors import AccessDenied, ClusterReplaced, Compacted, InvalidRequest, Unavailable
+from zraft.errors import AccessDenied, ClusterReplaced, Compacted, InvalidRequest, LockTimeout, Unavailable
 from zraft.machines.kv.commands import Field, Found, KeyValue, Range, Read, TransactionResult, printable
 from zraft.system.clock import boot_ms, monotonic
 from zraft.system.host import this_process
@@ -44,7 +43,6 @@ LOOK_S = 0.5
 _FOREIGN_KEY = (
     "lock %s waits for the key %s, which is not in its queue; each key below %s keeps it taken, so choose another name"
 )
-_log = logging.getLogger(__name__)
 
 
 def queue_key(name: bytes, lease: int) -> bytes:
@@ -254,6 +252,14 @@ def waiting_time(timeout_s: float | None, timeout: float | None, blocking: bool)
     return next(iter(given), None) if blocking else 0.0
 
 
+def checked_wait(wait_s: float | None) -> float | None:
+    """Validate and return the longest wait of a ``with`` block."""
+    is_number = isinstance(wait_s, int | float) and not isinstance(wait_s, bool)
+    if wait_s is None or (is_number and wait_s >= 0):
+        return wait_s
+    raise InvalidRequest(f"wait_s must be 0 or more seconds, or None for no limit, not {wait_s!r}")
+
+
 class Attempt:
     """One call that tries to acquire a lock, until the monotonic deadline `until`, or until `given_up` is set."""
 
@@ -283,7 +289,7 @@ class Waiter(QueueEntry):
         self._caller, self._kv = caller, KeyValueClient(caller)
         self._foreign_key = b""
         """The last unrelated key that blocked the queue, remembered to warn of it only once."""
-        self.log = _log
+        self.log = lock_log
 
     def wait(self, attempt: Attempt) -> Program[bool]:
         """Wait until this waiter acquires the lock; return False if the attempt times out or is given up first.
@@ -293,15 +299,11 @@ class Waiter(QueueEntry):
         Unavailable
             The lease was lost while waiting, or the key was deleted.
         """
-        while not self.has_acquired((yield from steps(self._kv.read)(self.position_query())), boot_ms()):
-            if (
-                not re.fullmatch(rb"[0-9a-f]+", self.behind.removeprefix(self.prefix))
-                and self.behind != self._foreign_key
-            ):
-                self._foreign_key = self.behind
-                self.log.warning(
-                    _FOREIGN_KEY, printable(self.prefix[:-1]), printable(self.behind), printable(self.prefix)
-                )
+        while True:
+            found = yield from steps(self._kv.read)(self.position_query())
+            if self.has_acquired(found, boot_ms()):
+                return True
+            self._warn_of_foreign_key(found.entries[1:])
             yield from self._before_waiting(attempt)
             may_wait = attempt.prepare_sleep()
             overtime_s = 0.0 if may_wait else (yield from self._overtime_s())
@@ -313,7 +315,16 @@ class Waiter(QueueEntry):
                 return False
             self._caller.connection.check_open()
             self.check_lease(boot_ms())
-        return True
+
+    def _warn_of_foreign_key(self, ahead: list[KeyValue]) -> None:
+        key = next((each.key for each in ahead if self._is_foreign(each)), None)
+        if key is not None and key != self._foreign_key:
+            self._foreign_key = key
+            self.log.warning(_FOREIGN_KEY, printable(self.prefix[:-1]), printable(key), printable(self.prefix))
+
+    def _is_foreign(self, entry: KeyValue) -> bool:
+        """Return whether a key below the lock's name belongs to no holder or waiter of this lock."""
+        return b"/" in entry.key.removeprefix(self.prefix) or not is_lock_key(entry.key, entry.lease)
 
     def _before_waiting(self, attempt: Attempt) -> Program[None]:
         if attempt.until == inf:
@@ -385,6 +396,13 @@ class _Candidate:
         self.behind = b""
         """The preceding key in the queue when an attempt last timed out or was given up."""
 
+    def __reduce__(self) -> NoReturn:
+        kind = self._kind or type(self).__name__.lower()
+        raise TypeError(
+            f"cannot pickle or copy the {kind} {self._name!r}; "
+            f"pass the client and the name instead, and call client.{kind}(...) in the other process"
+        )
+
     @property
     def _attempts(self) -> deque[Attempt]:
         """The attempts to acquire this lock, oldest first. Only the first is in the cluster's queue, or holds."""
@@ -453,6 +471,12 @@ class _Candidate:
         finally:
             self._end_attempt(attempt)
 
+    def _end_in_background(self, waiter: Waiter | None) -> None:
+        """Start releasing the lock if `waiter` still holds it, and return at once."""
+        if waiter is not None and (attempt := self._holders.pop(waiter, None)) is not None:
+            waiter.end()
+            self._end_attempt(attempt)
+
     def _wait_for_earlier_attempts(self, attempt: Attempt) -> Program[bool]:
         """Wait until all earlier attempts on this object have ended; return False on timeout or `give_up`."""
         while True:
@@ -475,8 +499,6 @@ class _Candidate:
         if self.lost.is_set():
             self.lost = Loss()
         waiter = self._new_waiter((yield from steps(LeaseClient(self._caller).grant)(self._ttl_s)))
-        if self._kind:  # This logger has no `NullHandler`, so a queue that is blocked for ever shows without setup.
-            waiter.log = logging.getLogger(f"zraft.{self._kind}")
         try:
             self._caller.keeper.before_joining(waiter.lease, raw(self._name))
             waiter.enqueued((yield from self._enqueue(waiter, value)))
@@ -524,10 +546,13 @@ class _Candidate:
 class Lock(_Candidate):
     """A lock that one program holds at a time; see `Client.lock`."""
 
-    def __init__(self, caller: Caller, name: str | bytes, ttl_s: float, *, kind: str = "") -> None:
+    def __init__(
+        self, caller: Caller, name: str | bytes, ttl_s: float, *, kind: str = "", wait_s: float | None = None
+    ) -> None:
         super().__init__(caller, name, ttl_s, kind=kind)
-        self._blocks: dict[int, Waiter | None] = {}
-        """For each thread id, the `Waiter` that the thread's ``with`` block must release."""
+        self._wait_s = checked_wait(wait_s)
+        self._shown_name = printable(raw(name))
+        self._blocks: OpenBlocks[Waiter] = OpenBlocks("lock", self._shown_name)
 
     @operation
     def acquire(
@@ -551,14 +576,26 @@ class Lock(_Candidate):
         return steps(self.end)(self.holder)
 
     def __enter__(self) -> Self:
-        self._blocks[threading.get_ident()] = self.join(b"", None, threading.Event(), in_block=True)
+        self._caller.perform(self._begin_block(call_site()))
         return self
 
     def __exit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
-        # A generator can be closed by another thread than that which has begun the block.
-        self.end(self._blocks.pop(threading.get_ident(), self.holder), is_unwinding=error is not None)
+        self._caller.perform(self._end_block(call_site(), is_unwinding=error is not None))
+
+    def _begin_block(self, site: CallSite | None) -> Program[None]:
+        waiter = yield from steps(self.join)(b"", self._wait_s, threading.Event(), in_block=True)
+        if waiter is None:
+            raise LockTimeout(
+                f"lock {self._shown_name} was not free within {self._wait_s:g} s; to see its holder, run: zraft locks"
+            )
+        self._blocks.begin(site, waiter)
+
+    def _end_block(self, site: CallSite | None, *, is_unwinding: bool) -> Program[None]:
+        for waiter in self._blocks.end(site, None if self._blocks else self.holder):
+            with logging_failed_release(f"lock {self._shown_name}"):
+                yield from steps(self.end)(waiter, is_unwinding=is_unwinding)
 
 
 class Election(_Candidate):

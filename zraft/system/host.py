@@ -3,6 +3,7 @@
 import _signal  # type: ignore[import-not-found]
 import os
 import signal
+import sys
 import threading
 from collections.abc import Callable
 from math import inf
@@ -52,7 +53,11 @@ def wait_hearing_signals(wait: Callable[[float], object], timeout_s: float | Non
 
     A signal that comes just before a sleep, or that another thread gets, does not wake the main thread. Python would
     run its handler only after the sleep, so that a program which waits for a lock could ignore Ctrl-C for ever.
+
+    During interpreter shutdown it does not wait, because no other thread runs that could end the wait.
     """
+    if sys.is_finalizing():
+        return bool(wait(0.0))
     until = inf if timeout_s is None else monotonic() + timeout_s
     longest_s = HEARS_WITHIN_S if threading.get_ident() == threading.main_thread().ident else threading.TIMEOUT_MAX
     while not wait(max(0.0, min(until - monotonic(), longest_s))):

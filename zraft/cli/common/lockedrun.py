@@ -19,7 +19,7 @@ import typer
 from zraft.cli.common import durations
 from zraft.cli.common.streams import say
 from zraft.client.client import Client
-from zraft.client.lockholders import ONCE
+from zraft.client.leases import lock_log
 from zraft.client.locks import Lock
 from zraft.client.patterns.locktimes import LockTimes, checked_times
 from zraft.config import Config
@@ -92,8 +92,7 @@ def guarded(command: list[str], config: Config, ttl_s: float, grace_s: float) ->
         raise typer.Exit(_not_runnable(command[0]))
     warnings = logging.StreamHandler()  # Of a key that keeps the lock taken for ever, even with -n.
     warnings.setFormatter(logging.Formatter("zraft: %(message)s"))
-    for logger in (Lock.__module__, f"zraft.{ONCE}"):
-        logging.getLogger(logger).addHandler(warnings)
+    lock_log.addHandler(warnings)
     family.become_subreaper()  # Should the guard be killed, what it leaves behind is found here.
     runner = Runner(command, grace_ms=times.grace_ms)  # Its guard starts now, so that the command can begin at once.
     signals = SignalQueue(_awaited())  # Before the threads of the client begin.

@@ -5,6 +5,7 @@ import functools
 import threading
 import time
 from collections.abc import AsyncIterator, Callable, Coroutine
+from concurrent.futures import Future
 from contextlib import AbstractAsyncContextManager, asynccontextmanager, suppress
 from types import BuiltinFunctionType
 from typing import Any, Concatenate, cast
@@ -12,15 +13,44 @@ from typing import Any, Concatenate, cast
 from zraft.client.calls import onbehalf
 from zraft.client.calls.call import Call
 from zraft.client.calls.caller import Caller
-from zraft.client.calls.future import Wakeup
+from zraft.client.calls.future import QuickFuture, Wakeup
 from zraft.client.calls.mailbox import Mailbox
-from zraft.client.calls.operations import Parameters, Result, Wait, Work, described
+from zraft.client.calls.operations import Parameters, Program, Result, Wait, Work, described
+from zraft.machines.kv.commands import User
 
 
 def _submitted(caller: Caller, call: Call[Result]) -> "asyncio.Future[Result]":
     if (user := onbehalf.USER.get()) is not None:
         onbehalf.name_user(call, user)
     return Mailbox.here().awaitable(caller.submit(call))
+
+
+def start_before_writes(caller: Caller, program: Program[Result]) -> Future[Result]:
+    """Run a program that makes only queries in the background, and return its future, which also gets any error.
+
+    The client's later writes wait for the answer to the first query. This needs no event loop.
+    """
+    outcome: Future[Result] = QuickFuture()
+    outcome.set_running_or_notify_cancel()
+    _advance(caller, program, onbehalf.USER.get(), outcome, None)
+    return outcome
+
+
+def _advance(
+    caller: Caller, program: Program[Result], user: User | None, outcome: Future[Result], answered: Future[Any] | None
+) -> None:
+    try:
+        query = program.send(None if answered is None else answered.result())
+        assert isinstance(query, Call), "a program in the background cannot wait"
+        if user is not None:
+            onbehalf.name_user(query, user)
+        caller.connection.submit_before_writes(query)
+    except StopIteration as end:
+        outcome.set_result(end.value)
+    except Exception as error:  # noqa: BLE001 - the future passes it on
+        outcome.set_exception(error)
+    else:
+        query.add_done_callback(functools.partial(_advance, caller, program, user, outcome))
 
 
 def real_timeout(seconds: float | None) -> AbstractAsyncContextManager[object]:

@@ -1,5 +1,6 @@
 """`Call`: one command or query, and the future of its result."""
 
+import sys
 from collections.abc import Callable
 from math import inf
 from threading import Condition
@@ -60,6 +61,9 @@ class Call(QuickFuture[Result]):
     """The fallback of the `NextQuery` in flight, called if the node refuses that query."""
     extra_s = 0.0
     """Extra time that this call gets on top of the client's timeout."""
+    waits_for: "tuple[Call[Any], ...]" = ()
+    """The queries that must be answered before this command is sent, because they must not see its effect."""
+    _has_page = False
     is_wanted = True
     """False once the program no longer waits for a watched query, which is then not sent again."""
     misreadings: tuple[type[Exception], ...] = (msgspec.MsgspecError, TypeError, IndexError, ValueError, AttributeError)
@@ -76,11 +80,26 @@ class Call(QuickFuture[Result]):
 
     @property
     def _condition(self) -> Condition:  # type: ignore[override]
-        """The future's condition variable. Fails the call in a forked child, where a wait would never end."""
+        """The future's condition variable. Fails the call after a fork or at exit, where a wait would never end."""
         if self.process not in (None, this_process()) and not self.done():
             self.process = None
             self.set_exception(OutcomeUnknown("this call was made before a fork; only the parent gets its answer"))
+        elif self.process is not None and sys.is_finalizing() and not self.done():
+            self.process = None
+            self.set_exception(OutcomeUnknown("Python is shutting down, so this call gets no answer"))
         return super()._condition
+
+    @property
+    def is_unanswered(self) -> bool:
+        """Whether this query may still see a later write. Its first page fixes the revision of all others."""
+        return not (self._has_page or self.done())
+
+    @property
+    def is_held_back(self) -> bool:
+        """Whether this command still has to wait for one of the queries in `waits_for`."""
+        if self.waits_for and not any(query.is_unanswered for query in self.waits_for):
+            self.waits_for = ()
+        return bool(self.waits_for)
 
     def start(self) -> bool:
         """Mark the call as sent, so that it cannot be cancelled any more; return False if it was cancelled before."""
@@ -108,6 +127,7 @@ class Call(QuickFuture[Result]):
         if kind == _DONE:
             if type(value) is NextQuery:
                 self.payload, self._instead = value.payload, value.instead
+                self._has_page = True
                 return False
             self._finish(value, None)
         elif kind == Answer.DEFERRED:

@@ -171,6 +171,8 @@ class Caller:
 
     def close(self) -> None:
         """Release the locks, fail all calls in flight, and free the client's resources in this process."""
+        if sys.is_finalizing():  # Python has stopped the threads that would do this.
+            return
         own = self._by_process.get(this_process())
         for close in () if own is None else own.closing_first.copy():
             close()

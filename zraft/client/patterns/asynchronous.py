@@ -2,19 +2,20 @@
 
 import asyncio
 import inspect
+import sys
 import threading
 from collections.abc import Callable, Coroutine, Generator
 from concurrent.futures import Future
 from contextlib import suppress
 from functools import partial
 from types import TracebackType
-from typing import Any, Self
+from typing import Any, Self, cast
 
 from zraft.client.calls.awaiting import awaited, call, perform
 from zraft.client.calls.caller import Caller
 from zraft.client.calls.operations import described
 from zraft.client.locks import Lock
-from zraft.client.patterns import blocks
+from zraft.client.patterns.blocks import call_site
 from zraft.client.patterns.locktimes import LockTimes
 from zraft.client.patterns.once import Once, is_failure
 from zraft.client.patterns.otherwork import leaving
@@ -23,6 +24,9 @@ from zraft.client.patterns.semaphore import Semaphore, Slot
 from zraft.client.patterns.singleton import Singleton
 from zraft.errors import ZraftError
 from zraft.system.ownthreads import own_thread
+
+_CANCEL_INTERVAL_MIN_S = 0.5
+"""The shortest time between the cancellations of a task that keeps running without its lock."""
 
 
 def _with_outcome(function: Callable[[], object]) -> tuple[Callable[[], None], "asyncio.Future[object]"]:
@@ -41,6 +45,9 @@ def _with_outcome(function: Callable[[], object]) -> tuple[Callable[[], None], "
 
 async def close_in_thread(close: Callable[[], None]) -> None:
     """Call a blocking `close` to its end, even if cancelled. A thread of the loop's pool would count as other work."""
+    if sys.is_finalizing():  # No thread can start any more, and `close` does not block.
+        close()
+        return
     target, outcome = _with_outcome(close)
     thread = own_thread("zraft-close", target)
     thread.daemon = False
@@ -62,6 +69,8 @@ class _TaskRun(Run):
         assert owner.loop is not None, "the singleton has begun"
         self._owner, self._loop, self._stopped = owner, owner.loop, asyncio.Event()
         self.tasks: list[asyncio.Task[None]] = []
+        """The task of `_serve`, and then that of `_work`."""
+        self._is_lock_lost = False
         self._blocking: asyncio.Future[object] | None = None
         """The future of a non-async `run` callback, which executes in a separate thread."""
         self._needs_stop = True
@@ -76,24 +85,41 @@ class _TaskRun(Run):
 
     def begin(self) -> None:
         """Start the task."""
-        self._post(lambda: self.tasks.append(asyncio.create_task(self._serve())))
+        self._post(lambda: asyncio.create_task(self._serve()))
 
     def stop(self) -> None:
         """Cancel the task."""
         self._post(self._stopped.set)
 
-    def _post(self, work: Callable[[], None]) -> None:
+    def interrupt(self) -> None:
+        """Cancel the task again, and keep doing so until it ends."""
+        if not (self._is_lock_lost or self.has_ended):
+            self._is_lock_lost = True
+            self._post(self._cancel_again)
+
+    def _cancel_again(self) -> None:
+        for work in self.tasks[1:]:
+            if work.cancel():
+                self._loop.call_later(max(self._grace_s, _CANCEL_INTERVAL_MIN_S), self._cancel_again)
+
+    def _post(self, work: Callable[[], object]) -> None:
         try:
             self._loop.call_soon_threadsafe(work)
         except RuntimeError:  # The loop is closed, so nothing can run here any more.
             self._owner.begin_closing()
             self._end()
 
+    def _register_task(self) -> None:
+        """Record the running task. Its creator cannot, since an eager task runs before `create_task` returns."""
+        task = asyncio.current_task()
+        assert task is not None, "the callbacks run in tasks"
+        self.tasks.append(task)
+        self.workers.append(task)
+
     async def _serve(self) -> None:
+        self._register_task()
         self._make_current()
         work = asyncio.create_task(self._work())
-        self.tasks.append(work)
-        self.workers += self.tasks
         try:
             await self._stopped.wait()
         except asyncio.CancelledError:  # The loop is shutting down.
@@ -112,7 +138,9 @@ class _TaskRun(Run):
 
         A loop that shuts down cancels this wait, but itself waits for the task. The lock must stay until then.
         """
-        if not work.cancelling():
+        # The work's own count proves nothing: timeouts and task groups raise it too.
+        is_cancelled_by_shutdown = self.tasks[0].cancelling() and work.cancelling()
+        if not is_cancelled_by_shutdown:
             work.cancel()
         with suppress(asyncio.CancelledError):
             await asyncio.wait([work], timeout=self._grace_s)
@@ -124,6 +152,7 @@ class _TaskRun(Run):
                 await asyncio.wait([work])
 
     async def _work(self) -> None:
+        self._register_task()
         run, has_returned = self._callbacks.run, False
         try:
             work = run if inspect.iscoroutinefunction(run) else self._run_in_thread
@@ -306,12 +335,12 @@ class AsyncOnce(_Holder):
         return bool(self._part)
 
     async def __aenter__(self) -> bool:
-        return await call(self._part.enter)
+        return cast(bool, await perform(self._part._caller, self._part._begin_block(call_site())))
 
     async def __aexit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
-        await call(self._part.exit, has_failed=is_failure(error))
+        await perform(self._part._caller, self._part._end_block(call_site(), has_failed=is_failure(error)))
 
 
 class AsyncSlot(_Holder):
@@ -353,12 +382,9 @@ class AsyncSemaphore(_Holder):
         return await call(self._part.own_slot.wait_lost, timeout_s)
 
     async def __aenter__(self) -> AsyncSlot:
-        slot = await call(self._part.take, None)
-        assert slot is not None, "it waits without a limit"
-        blocks.begin(self, slot)
-        return AsyncSlot(slot)
+        return AsyncSlot(await perform(self._part._caller, self._part._begin_block(call_site())))
 
     async def __aexit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
-        await call(self._part.release_slot, blocks.end(self, self._part.own_slot), is_unwinding=error is not None)
+        await perform(self._part._caller, self._part._end_block(call_site(), is_unwinding=error is not None))

@@ -96,6 +96,17 @@ class Mirror:
             if (watch := self._watch) is not None:
                 watch.close()
 
+    def consistent_entries(self) -> list[KeyValue]:
+        """Return all entries as of one revision; from the cluster if some cached keys are newer than the others."""
+        self._check()
+        with self._lock:
+            entries = None if self._ahead else self._entries.copy()
+        if entries is not None:
+            return [entries[key] for key in sorted(entries)]
+        found = self._kv.read(Range(self._prefix or b"\0", end_of_prefix(self._prefix)))
+        self._replace(found.entries, found.revision)
+        return found.entries
+
     def _check(self) -> None:
         if self._failure is not None:
             raise type(self._failure)(str(self._failure))

@@ -4,6 +4,7 @@ Whoever has the lock of that name, and finds no record, does the work. The recor
 the lock.
 """
 
+import sys
 import threading
 from types import TracebackType
 from typing import NoReturn
@@ -14,7 +15,7 @@ from zraft.client.calls.operations import Program, operation, steps
 from zraft.client.kv import KeyValueClient
 from zraft.client.lockholders import ONCE, own_note
 from zraft.client.locks import Lock, Waiter
-from zraft.client.patterns import blocks
+from zraft.client.patterns.blocks import CallSite, OpenBlocks, call_site
 from zraft.client.transactions import Compare, Get, Nested, Put, encoded, expiring, milliseconds, raw
 from zraft.errors import LockLost, OutcomeUnknown, SessionExpired, Unavailable
 from zraft.machines.kv import commands
@@ -45,6 +46,9 @@ class Once:
         self.lock = Lock(caller, name, ttl_s, kind=ONCE)
         self._caller, self._name, self._keep_ms = caller, printable(raw(name)), milliseconds(keep_s, "keep_s")
         self._key = commands.once_key(raw(name))
+        self._blocks: OpenBlocks[Waiter | None] = OpenBlocks(ONCE, self._name)
+        self._may_have_failed = False
+        """Whether a block has failed that could not be identified. It may be the one that did the work."""
 
     @property
     def token(self) -> int:
@@ -60,12 +64,12 @@ class Once:
         raise TypeError("once decides at the beginning of its block; write: with client.once(name) as first")
 
     def __enter__(self) -> bool:
-        return self.enter()
+        return self._caller.perform(self._begin_block(call_site()))
 
     def __exit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
-        self.exit(has_failed=is_failure(error))
+        self._caller.perform(self._end_block(call_site(), has_failed=is_failure(error)))
 
     @operation
     def is_done(self) -> Program[bool]:
@@ -79,6 +83,9 @@ class Once:
     @operation
     def enter(self) -> Program[bool]:
         """Enter the block: acquire the lock unless the work is done; return whether the caller must do the work."""
+        return self._begin_block(None)
+
+    def _begin_block(self, site: CallSite | None) -> Program[bool]:
         waiter = None
         if not (yield from steps(self.is_done)()):
             waiter = yield from steps(self.lock.join)(b"", self._wait_s, threading.Event(), in_block=True)
@@ -91,7 +98,7 @@ class Once:
             if is_done:
                 yield from steps(self.lock.end)(waiter, is_unwinding=True)
                 waiter = None
-        blocks.begin(self, waiter)
+        self._blocks.begin(site, waiter)
         return waiter is not None
 
     @operation
@@ -100,7 +107,16 @@ class Once:
 
         A failure to release raises nothing, since the outcome of the work does not depend on it.
         """
-        waiter = blocks.end(self, self.lock.holder)
+        return self._end_block(None, has_failed=has_failed)
+
+    def _end_block(self, site: CallSite | None, *, has_failed: bool) -> Program[None]:
+        ended = self._blocks.end(site)
+        if not ended:
+            self._may_have_failed |= has_failed
+        waiter = next(filter(None, ended), None)
+        if waiter is not None:
+            has_failed |= self._may_have_failed
+            self._may_have_failed = False
         try:
             if waiter is not None and not has_failed:
                 yield from steps(self.record)(waiter)
@@ -129,7 +145,7 @@ class Once:
                 result: TransactionResult = yield self._transaction(recording)
             except (Unavailable, OutcomeUnknown, SessionExpired) as error:
                 may_be_written |= not isinstance(error, Unavailable)
-                if not waiter.lease.lost.is_set():
+                if not (waiter.lease.lost.is_set() or sys.is_finalizing()):
                     continue
                 raise (OutcomeUnknown(f"{lost}, unless it was recorded") if may_be_written else lost) from error
             found = [entry.value for each in result.results if isinstance(each, Read) for entry in each.found.entries]

@@ -68,6 +68,10 @@ class Run(ABC):
     def stop(self) -> None:
         """Tell the singleton's work to stop."""
 
+    @abstractmethod
+    def interrupt(self) -> None:
+        """Insist on the stop, because the grace period is over and the lock is lost."""
+
     def is_current(self) -> bool:
         """Return whether the calling thread or task is known to do this work."""
         return _CURRENT.get() is self or threading.current_thread() in self._spawned
@@ -133,6 +137,9 @@ class ThreadRun(Run):
                 self._call("on_stop", self._callbacks.on_stop)
                 if not self._is_working:
                     self._end()
+
+    def interrupt(self) -> None:
+        """Do nothing, since Python cannot interrupt a thread."""
 
     def _start(self) -> None:
         before = threading.enumerate()

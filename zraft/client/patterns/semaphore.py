@@ -13,13 +13,14 @@ import msgspec
 
 from zraft.client.calls.caller import Caller
 from zraft.client.calls.operations import Program, operation, steps
-from zraft.client.leases import Lease
+from zraft.client.leases import Lease, logging_failed_release
 from zraft.client.lockholders import SEMAPHORE, own_note, read_note
-from zraft.client.locks import Lock, Waiter, waiting_time
-from zraft.client.patterns import blocks, owners
+from zraft.client.locks import Lock, Waiter, checked_wait, waiting_time
+from zraft.client.patterns import owners
+from zraft.client.patterns.blocks import CallSite, OpenBlocks, call_site
 from zraft.client.transactions import end_of_prefix, raw
 from zraft.client.watches import Watch
-from zraft.errors import InvalidRequest
+from zraft.errors import InvalidRequest, LockTimeout
 from zraft.machines.kv.commands import Found, KeyValue, Range, printable
 from zraft.system.clock import boot_ms
 from zraft.system.host import this_process
@@ -28,6 +29,7 @@ SLOTS_MAX = 10_000
 SETTLE_MS = 2_000
 """How long a non-blocking or timed-out acquire still waits for an earlier waiter to take its free slot."""
 _LOOK_S = 0.2
+_log = logging.getLogger(f"zraft.{SEMAPHORE}")
 
 
 class _SlotWaiter(Waiter):
@@ -76,7 +78,7 @@ class _SlotWaiter(Waiter):
         note = read_note(entry.value)
         if note is not None and note.slots not in (0, self._slots):
             name = printable(self.prefix[:-1])
-            self.log.warning("semaphore %s has %d slots here, and %d on %s", name, self._slots, note.slots, note.host)
+            _log.warning("semaphore %s has %d slots here, and %d on %s", name, self._slots, note.slots, note.host)
         return None if note is None else note.slot
 
     def _watch_ahead(self, revision: int) -> Watch:
@@ -121,13 +123,18 @@ class Semaphore:
     caller's newest slot. For a caller that has never called `acquire`, they refer to the newest slot of this object.
     """
 
-    def __init__(self, caller: Caller, name: str | bytes, slots: int, ttl_s: float) -> None:
+    def __init__(
+        self, caller: Caller, name: str | bytes, slots: int, ttl_s: float, *, wait_s: float | None = None
+    ) -> None:
         if type(slots) is not int or not 1 <= slots <= SLOTS_MAX:
             raise InvalidRequest(f"slots must be a whole number from 1 to {SLOTS_MAX:,}, not {slots!r}")
         self._caller, self._name, self._slots, self._ttl_s = caller, name, slots, ttl_s
         self._last = Slot(caller, name, slots, ttl_s)
         self._has_warned = False
         self._by_process: dict[int, dict[Slot, None]] = {}
+        self._wait_s = checked_wait(wait_s)
+        self._shown_name = printable(raw(name))
+        self._blocks: OpenBlocks[Slot] = OpenBlocks(SEMAPHORE, self._shown_name)
 
     @property
     def _held(self) -> dict[Slot, None]:
@@ -184,10 +191,10 @@ class Semaphore:
                 return
         if is_owner and self._held and not self._has_warned:
             self._has_warned = True
-            logging.getLogger(f"zraft.{SEMAPHORE}").warning(
+            _log.warning(
                 "semaphore %s: release() has freed nothing, since this thread or task has no slot left; "
                 "in a pool, acquire and release in the same job",
-                printable(raw(self._name)),
+                self._shown_name,
             )
 
     @operation
@@ -215,12 +222,31 @@ class Semaphore:
     """The released name of `own_slot`."""
 
     def __enter__(self) -> Slot:
-        slot = self.take(None)
-        assert slot is not None, "it waits without a limit"
-        blocks.begin(self, slot)
-        return slot
+        return self._caller.perform(self._begin_block(call_site()))
 
     def __exit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
-        self.release_slot(blocks.end(self, self.own_slot), is_unwinding=error is not None)
+        self._caller.perform(self._end_block(call_site(), is_unwinding=error is not None))
+
+    def _begin_block(self, site: CallSite | None) -> Program[Slot]:
+        slot = yield from steps(self.take)(self._wait_s)
+        if slot is None:
+            raise LockTimeout(
+                f"semaphore {self._shown_name} had no free slot within {self._wait_s:g} s; "
+                "to see its holders, run: zraft locks"
+            )
+        self._blocks.begin(site, slot)
+        return slot
+
+    def _end_block(self, site: CallSite | None, *, is_unwinding: bool) -> Program[None]:
+        known, is_owner = owners.known_slots(self)
+        acquired = next(self._releasable(known, is_owner), None) if is_owner or not self._blocks else None
+        slots = self._blocks.end(site, acquired)
+        # Wait only for the last release, so that a cancellation cannot skip the others. They are applied in order.
+        for slot in slots[:-1]:
+            self._held.pop(slot, None)
+            slot._end_in_background(slot.holder)
+        if slots:
+            with logging_failed_release(f"semaphore {self._shown_name}"):
+                yield from steps(self.release_slot)(slots[-1], is_unwinding=is_unwinding)

@@ -228,6 +228,8 @@ class Singleton:
     def _nap(self, facts: Facts) -> None:
         if self._life.state is State.RUNNING:
             warn_of_reloader(self._name)
+        elif self._life.state is State.OVERDUE and self._holder is not None:
+            self._interrupt_if_lost(self._holder.lease)
         left_ms = self._life.due_ms - facts.now_ms
         self._woken.wait(min(left_ms if left_ms > 0 else inf, _SLEEP_MAX_MS) / 1_000)
         self._woken.clear()
@@ -299,6 +301,13 @@ class Singleton:
             log.warning("singleton %s has not stopped within grace_s; the next waits for its callbacks", self._name)
         else:
             log.error("singleton %s has not stopped within grace_s, so it may overlap with the next", self._name)
+        self._interrupt_if_lost(self._holder.lease)
+
+    def _interrupt_if_lost(self, lease: Lease) -> None:
+        """Interrupt overdue work if the next process may be about to start. While the lock lasts, it can finish."""
+        is_lost = lease.lost.is_set() or boot_ms() >= self._times.until_ms(lease.confirmed_ms, lease.ttl_s)
+        if is_lost and self._run is not None:
+            self._run.interrupt()
 
     def _release(self) -> None:
         is_late = self._needs_late_handover()
@@ -309,9 +318,10 @@ class Singleton:
                 del deadlocks.held[identity]
         if waiter is not None and is_late:
             self._hand_over_late(waiter)
-            return
+        if self._run is not None:
+            self._run.interrupt()
         try:
-            self._lock.end(waiter)
+            self._lock.end(waiter)  # This does nothing after a late handover.
         except ZraftError as error:
             log.info("singleton %s could not hand over, and its client goes on trying: %s", self._name, error)
 
@@ -334,6 +344,7 @@ class Singleton:
                 while self._awaits_callbacks() and not handover.lease.lost.is_set():
                     self._closed.set()
                     self._nap(self._facts())
+                    self._interrupt_if_lost(handover.lease)
                 handover.release_at(self._life.keeps_key_until_ms)
         except (ZraftError, RuntimeError) as error:  # From 3.12 on, Python starts no thread during its exit.
             log.info("singleton %s hands over when its TTL ends: %s", self._name, error)

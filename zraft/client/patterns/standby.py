@@ -1,5 +1,6 @@
 """The lock of a singleton. Its key names the process, and a standby watches the processes ahead in the queue."""
 
+import re
 from collections.abc import Callable
 from concurrent.futures import Future
 from contextlib import suppress
@@ -10,6 +11,7 @@ from zraft.client.leases import Lease
 from zraft.client.lockholders import SINGLETON, is_lock_key, own_note
 from zraft.client.locks import Attempt, Lock, Waiter
 from zraft.client.patterns.reaper import Reaper
+from zraft.client.patterns.runs import log
 from zraft.client.patterns.witness import Witness
 from zraft.errors import Unavailable
 from zraft.machines.kv.commands import Found, KeyValue, Range, end_of_prefix
@@ -30,6 +32,7 @@ class StandbyWaiter(Waiter):
         self._queue: Future[Found] | None = None
         self.on_renewal: Callable[[], None] | None = None
         lease.on_renewal = self._renewed
+        self.log = log
 
     def note(self, kind: str, *, holds: bool) -> bytes:
         """Return the encoded `Note` for this waiter's key, with the process's identity if the size limit allows."""
@@ -43,6 +46,11 @@ class StandbyWaiter(Waiter):
         finally:
             if self._reaper is not None:
                 self._reaper.close()
+
+    def _is_foreign(self, entry: KeyValue) -> bool:
+        """Also accept the key of a closed singleton, which has a TTL in place of its lease; see `handover`."""
+        is_handed_over = entry.deadline_ms and re.fullmatch(rb"[0-9a-f]+", entry.key.removeprefix(self.prefix))
+        return not is_handed_over and super()._is_foreign(entry)
 
     def _before_waiting(self, attempt: Attempt) -> Program[None]:
         own = own_identity() if self._reaper is None else None

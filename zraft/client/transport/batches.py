@@ -34,6 +34,8 @@ def take_batch(queue: deque[Call[Any]], calls: list[Call[Any]], count_max: int) 
         size += len(call.payload)
         if call.machine != machine or call.source != source or (size > BATCH_BYTES_MAX and calls):
             break
+        if call.waits_for and call.is_held_back:
+            break
         if call.start():
             calls.append(call)
         queue.popleft()  # Last, so that an interrupt loses no call.

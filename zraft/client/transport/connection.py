@@ -10,7 +10,9 @@ if it sleeps. If no thread runs the loop, they wake the I/O thread.
 """
 
 import os
+import sys
 import threading
+import weakref
 from collections import deque
 from collections.abc import Iterable
 from concurrent.futures import Future
@@ -22,7 +24,7 @@ from zraft.client.calls.call import Call, Result
 from zraft.client.transport.eventloop import Alarm, EventLoop, Interrupted
 from zraft.client.transport.session import ClientSession
 from zraft.client.transport.topology import Topology
-from zraft.errors import TooLarge, Unavailable, ZraftError
+from zraft.errors import OutcomeUnknown, TooLarge, Unavailable, ZraftError
 from zraft.keys import Keyring
 from zraft.system.clock import monotonic
 from zraft.system.host import halt_unless, may_run_handlers, this_process, wait_hearing_signals
@@ -75,6 +77,8 @@ class Connection:
         self._idle = threading.Lock()
         """The lock on which the idle I/O thread sleeps. Unlike an event, a lock is safe to use in a signal handler."""
         self._last_calls: Iterable[Call[Any]] = ()
+        self._before_writes: dict[requests.From | None, weakref.ref[Call[Any]]] = {}
+        """For each source, the newest query for which commands must wait. Older ones are answered before it."""
         self._is_abandoned = False
         """Whether to close as soon as no call is left."""
         self._is_stopping = False
@@ -105,6 +109,8 @@ class Connection:
 
     def submit(self, call: Call[Result]) -> Call[Result]:
         """Append a call to its queue, and return it at once. Any thread may do this."""
+        if sys.is_finalizing():
+            raise shutdown_error()
         queue = self._admit(call)
         queue.append(call)
         if (alarm := self._alarm) is not None and alarm.is_needed:
@@ -117,6 +123,11 @@ class Connection:
             self._session.fail_queued()
         return call
 
+    def submit_before_writes(self, query: Call[Any]) -> None:
+        """Submit a query, and hold back later commands until it is answered. Otherwise they could overtake it."""
+        self.submit(query)
+        self._before_writes[query.source] = weakref.ref(query)
+
     def _admit(self, call: Call[Any]) -> deque[Call[Any]]:
         """Check that a call can be sent, set its deadline, and return the queue to which it belongs."""
         if self._is_stopping:
@@ -125,6 +136,9 @@ class Connection:
             raise TooLarge(f"the request has {len(call.payload):,} bytes; the limit is {requests.BATCH_BYTES_MAX:,}")
         call.page_s = self.timeout_s + call.extra_s
         call.deadline, call.process = monotonic() + call.page_s, self.process
+        if self._before_writes and call.source is None:
+            queries = [reference() for reference in self._before_writes.copy().values()]
+            call.waits_for = tuple(filter(None, queries))
         return self._session.writes if call.source is None else self._session.queue_of(call.machine, call.source)
 
     def check_open(self) -> None:
@@ -156,6 +170,8 @@ class Connection:
     def wait(self, future: Future[Result], timeout_s: float | None = None) -> Result | None:
         """Wait for a future, and return its result; None on timeout."""
         self._check_outside_loop()
+        if sys.is_finalizing() and not future.done():
+            raise OutcomeUnknown("Python is shutting down, so this call gets no answer")
         return future.result() if wait_hearing_signals(partial(_has_ended, future), timeout_s) else None
 
     def _check_outside_loop(self) -> None:
@@ -286,3 +302,8 @@ def _has_ended(future: Future[Any], within_s: float) -> bool:
 def closed_error() -> Unavailable:
     """Return the error for a call of a client that is closed."""
     return Unavailable("this client is closed; nothing happened; open another one")
+
+
+def shutdown_error() -> Unavailable:
+    """Return the error for a call that needs a thread of the client after Python has stopped those threads."""
+    return Unavailable("Python is shutting down, so nothing was sent; use a with block or atexit instead of __del__")

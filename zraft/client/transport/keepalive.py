@@ -7,6 +7,7 @@ closing client's last request.
 
 import atexit
 import logging
+import sys
 import threading
 import weakref
 from collections import deque
@@ -21,7 +22,7 @@ from zraft.client.calls.call import Call
 from zraft.client.calls.future import QuickFuture, Wakeup
 from zraft.client.calls.operations import read_nothing
 from zraft.client.leases import AGAIN_MS, Lease, Loss, Renewals
-from zraft.client.transport.connection import LAST_CALLS_S, Connection, closed_error
+from zraft.client.transport.connection import LAST_CALLS_S, Connection, closed_error, shutdown_error
 from zraft.errors import AccessDenied, ClusterReplaced, InvalidRequest, Unavailable
 from zraft.machines.kv import commands
 from zraft.machines.kv.commands import LEASE_TIMES, MACHINE, Revoke, printable
@@ -80,6 +81,8 @@ class LeaseKeeper:
 
     def keep(self, number: int, ttl_s: int, sent_ms: float) -> Lease:
         """Start keeping a newly granted lease alive, and return it; `sent_ms` is when the grant was requested."""
+        if sys.is_finalizing():
+            raise shutdown_error()
         lease = Lease(self, number, ttl_s, sent_ms)
         self.report_loss_to(lease, lease.lost)
         with self._lock:
@@ -122,6 +125,8 @@ class LeaseKeeper:
         """Start revoking a lease, and return the future; None for a lost lease, since perhaps no node answers."""
         if self._connection.is_inherited:
             return None
+        if sys.is_finalizing():  # Python may have stopped a thread that holds the mutex.
+            return self.give_back(lease.number) if self.is_known(lease) else None
         with self._lock:
             if self._is_closed or lease not in self._renewals.names:
                 return None
@@ -134,6 +139,9 @@ class LeaseKeeper:
         """Start revoking the lease `number`, with retries; return the first attempt's uncancellable future."""
         revoked: Future[None] = QuickFuture()
         revoked.set_running_or_notify_cancel()
+        if sys.is_finalizing():
+            revoked.set_exception(shutdown_error())
+            return revoked
         with self._lock:
             self._given_back[number] = revoked
             self._wake_at(inf)

@@ -508,8 +508,10 @@ class ClientSession:
     @property
     def has_new(self) -> bool:
         """Whether `due` would form a batch or open a session for calls submitted since it last ran."""
-        if self.writes and self._writing is None and (self._session is not None or self._opening is None):
-            return True
+        if self.writes and self._writing is None:
+            can_send = self._opening is None if self._session is None else not self.writes[0].is_held_back
+            if can_send:
+                return True
         return any(lane.queue and lane.request is None for lane in self._lanes)
 
     def sends_at_once(self, queue: deque[Call[Any]]) -> bool:

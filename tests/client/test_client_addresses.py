@@ -1,0 +1,38 @@
+"""An address that is written as for another client gets an error that says what to write."""
+
+import pytest
+
+from zraft import AsyncClient, Client
+from zraft.client.addresses import check_config
+from zraft.errors import ConfigError
+
+ONE = ["tcp://localhost:7201"]
+
+
+@pytest.mark.parametrize(
+    ("given", "advised"),
+    [
+        ({"config": ONE}, ONE),
+        ({"config": "localhost:7201"}, ONE),
+        ({"config": "localhost:7201,[::1]:7202"}, [*ONE, "tcp://[::1]:7202"]),
+        ({"config": ("localhost", 7201)}, ONE),
+        ({"config": [("::1", 7201)]}, ["tcp://[::1]:7201"]),
+        ({"config": 7201}, ["tcp://HOST:PORT"]),
+        ({"endpoints": "localhost:7201"}, ONE),
+        ({"endpoints": ("localhost", 7201)}, ONE),
+        ({"endpoints": [*ONE, ["localhost", "7202"]]}, [*ONE, "tcp://localhost:7202"]),
+    ],
+)
+@pytest.mark.parametrize("kind", [Client, AsyncClient])
+def test_address_in_another_form_gets_advice(kind, given, advised):
+    with pytest.raises(ConfigError) as raised:
+        kind(**given)
+    assert str(raised.value).endswith(f"write endpoints={advised}")
+
+
+def test_directory_may_look_like_an_address(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    (tmp_path / "run:1").mkdir()
+    check_config("run:1")
+    with pytest.raises(ConfigError):
+        check_config("run:2")

@@ -1,0 +1,67 @@
+"""An asynchronous watch starts at the call, and before the client's next write."""
+
+import asyncio
+
+import pytest
+
+from tests.client.fake_cluster import SERVE
+from tests.client.fake_store import FAILS, fake_store
+from tests.support.awaiting import PATIENCE_S, eventually
+from zraft import AsyncClient
+from zraft.errors import InvalidRequest
+from zraft.machines.kv.commands import MACHINE
+from zraft.wire.requests import Outcome, Queries, Reply
+
+cluster = pytest.fixture(fake_store)
+
+
+@pytest.fixture
+def client(cluster):
+    yield (made := AsyncClient(cluster.config, timeout_s=PATIENCE_S))
+    asyncio.run(made.close())
+
+
+def run(awaitable):
+    return asyncio.run(asyncio.wait_for(awaitable, PATIENCE_S))
+
+
+@pytest.mark.parametrize("options", [{}, {"stale": True}, {"initial": True}])
+def test_write_cannot_overtake_the_start_of_a_watch(cluster, client, options):
+    run(client.kv.put("key", b"old"))
+    refusals = iter([Reply(0, Outcome.REFUSED, None, None, "busy")] * 3)
+    cluster.behaviour = lambda _, request, __: next(refusals, SERVE) if type(request) is Queries else SERVE
+    watch = client.kv.watch("key", **options)
+    run(client.kv.put("key", b"new"))
+    run(watch.wait(0))
+    run(client.kv.put("key", b"newer"))
+    assert run(anext(watch)).entry.value == (b"old" if "initial" in options else b"new")
+
+
+def test_watch_starts_without_an_event_loop(cluster, client, connect):
+    watch = client.kv.watch("key")
+    eventually("the watch has started", cluster.watched)
+    connect().kv.put("key", b"new")
+    assert run(anext(watch)).entry.value == b"new"
+
+
+def test_wrong_arguments_raise_at_the_first_await(client):
+    watch = client.kv.watch("key", prefix="k")
+    with pytest.raises(InvalidRequest):
+        run(anext(watch))
+
+
+def test_failed_start_holds_no_write_back_and_is_reported_once(cluster, client):
+    cluster.answer_queries(MACHINE, FAILS)
+    watch = client.kv.watch("key")
+    run(client.kv.put("key", b"missed"))
+    cluster.serve()
+    with pytest.raises(InvalidRequest, match="not now"):
+        run(watch.wait(0))
+    assert not run(watch.wait(0))
+
+
+def test_watch_that_was_never_awaited_can_be_closed(client):
+    watch = client.kv.watch("key")
+    run(watch.close())
+    run(client.kv.put("key", b"new"))
+    assert client._part.watcher._present() == []

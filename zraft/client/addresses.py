@@ -1,0 +1,55 @@
+"""Recognizes addresses that are written as for other clients, and says how to write them for `Client`."""
+
+import os
+import re
+from collections.abc import Iterable
+
+from zraft.config import Config
+from zraft.errors import ConfigError
+
+_HOST_AND_PORT = r"(?:https?://)?((?:[\w.-]+|\[[\w:.%]+\]):\d+)/?"
+
+
+def check_config(config: object) -> None:
+    """Raise `ConfigError` if the first argument of a client is neither a configuration nor its path."""
+    if config is None or isinstance(config, Config | os.PathLike):
+        return
+    if isinstance(config, str):
+        is_address = ":" in config and all(re.fullmatch(_HOST_AND_PORT, each.strip()) for each in config.split(","))
+        if not is_address or os.path.exists(config):
+            return
+    raise ConfigError(f"the first argument of a client is a configuration or its path; {_advice(_listed(config))}")
+
+
+def checked_endpoints(endpoints: object) -> list[str]:
+    """Return the argument `endpoints` as a list; raise `ConfigError` if it has a pair or a bare host and port."""
+    given = _listed(endpoints)
+    plausible = [each for each in given if isinstance(each, str) and not re.fullmatch(_HOST_AND_PORT, each)]
+    if len(plausible) < len(given):
+        raise ConfigError(f"not endpoints (tcp://host:port or ipc://path): {given!r}; {_advice(given)}")
+    return plausible
+
+
+def _listed(addresses: object) -> list[object]:
+    match addresses:
+        case str() | bytes() | (str(), int()):
+            return [addresses]
+        case Iterable():
+            return list(addresses)
+    return [addresses]
+
+
+def _advice(addresses: list[object]) -> str:
+    endpoints = [endpoint for each in addresses for endpoint in _as_endpoints(each)]
+    return f"to connect by address, write endpoints={endpoints or ['tcp://HOST:PORT']!r}"
+
+
+def _as_endpoints(address: object) -> list[str]:
+    match address:
+        case (str(host), int(port) | str(port)):
+            return [f"tcp://[{host.strip('[]')}]:{port}" if ":" in host else f"tcp://{host}:{port}"]
+        case str() if address.startswith(("tcp://", "ipc://")):
+            return [address]
+        case str():
+            return [f"tcp://{each}" for each in re.findall(_HOST_AND_PORT, address)]
+    return []
