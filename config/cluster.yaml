@@ -238,6 +238,9 @@ hooks:
   # fails, the next leader may have to wait this long before it starts the job. If only the node process fails,
   # the job gets at most 4000 ms.
   grace_ms: 5000
+  # How long the job may take to exit at a planned stop, such as a restart, a drain or a shutdown. It does not delay
+  # a failover, where grace_ms applies. At least grace_ms, and not for mode `oneshot`. Null: the same as grace_ms.
+  stop_grace_ms: null
   # The longest pause before a node runs its failed job again. Null: 10000 for a service, else 300000.
   backoff_max_ms: null
   # Timeout of each hook without its own `timeout_ms`. The leader hook has none, except in mode `oneshot`,

@@ -40,6 +40,7 @@ SAMPLES = {
     "hooks.check": ("{run: /h.sh, rise: 1}", config.HookCheck(("/h.sh",), rise=1)),
     "hooks.grace_ms": ("1", 1),
     "hooks.backoff_max_ms": ("2000", 2_000),
+    "hooks.stop_grace_ms": ("300000", 300_000),
     "hooks.timeout_ms": ("2", 2),
     "hooks.yield_after_ms": ("900", 900),
     "hooks.kill_margin_ms": ("3", 3),

@@ -236,14 +236,16 @@ class ListGuard:
         self.orders.append(order)
         if order["kind"] == "run":
             self._queue.take(order, 0)
+        elif order["kind"] == "finish":
+            self._queue.finish(order["seq"], order["grace_ms"])
         else:
             self._queue.end_leader("end")
         self._turn()
 
-    def leader_ends(self, code: int) -> None:
-        """Let the `leader` script exit by itself."""
+    def leader_ends(self, code: int, reason: str = "exit") -> None:
+        """Let the `leader` script exit by itself, or after the order to finish."""
         assert self._queue.active is not None and self._queue.active["event"] == "leader", "none runs"
-        self._end("exit", code)
+        self._end(reason, code)
         self._turn()
 
     def _turn(self) -> None:
@@ -262,7 +264,7 @@ class ListGuard:
                 self.reports += [{"kind": "started", "seq": order["seq"], "pid": 1}] * self.reports_starts
             case Start(order) if not self.cleaning:
                 self._end("exit", int(order["event"] in self.failing))
-            case End(reason):
+            case End(reason) if reason != "finish":
                 self._end(reason, 0)
             case Skip(seq, reason):
                 self.reports.append({"kind": "skipped", "seq": seq, "reason": reason})

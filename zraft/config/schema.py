@@ -239,6 +239,8 @@ class Hooks(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """Whether to refuse programs that other users could replace; False for a file system without owners and modes."""
     backoff_max_ms: Milliseconds | None = None
     """The longest wait before a node runs its failed leader program again; None: 10 s for a service, else 5 min."""
+    stop_grace_ms: Milliseconds | None = None
+    """How long the job may take to exit at a planned stop; None: `grace_ms`. After a fault, `grace_ms` applies."""
 
     def program(self, event: str) -> HookProgram | None:
         """Return the program for `event`, one of `HOOK_EVENTS`, or None; a path becomes a `HookProgram` too."""
@@ -271,7 +273,8 @@ class Hooks(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
         the stop begins.
         """
         cleaners = [event for event in ("follower", "stop") if self.program(event) is not None]
-        return self.grace_ms + (sum(self.timeout_of(event) or 0 for event in cleaners) if cleaners else self.timeout_ms)
+        job_ms = self.grace_ms + (self.stop_grace_ms or 0)
+        return job_ms + (sum(self.timeout_of(event) or 0 for event in cleaners) if cleaners else self.timeout_ms)
 
 
 HOOK_EVENTS = ("leader", "follower", "stop", "candidate", "leader_changed")

@@ -157,6 +157,8 @@ class HookSettings(msgspec.Struct, frozen=True):
     start_period_ms: int = 0
     """That of the health check."""
     backoff_max_ms: int | None = None
+    stop_grace_ms: int = 0
+    """How long the job may take to finish at a planned stop; 0 if it is stopped as after a fault."""
 
     @property
     def restart_policy(self) -> RestartPolicy:
@@ -236,6 +238,7 @@ def hook_settings(config: Config, node_id: NodeId, endpoints: Mapping[NodeId, st
         clock_drift_max=hooks.clock_drift_max,
         start_period_ms=0 if hooks.check is None else hooks.check.start_period_ms,
         backoff_max_ms=hooks.backoff_max_ms,
+        stop_grace_ms=hooks.stop_grace_ms or 0,
     )
 
 

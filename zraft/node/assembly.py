@@ -178,7 +178,13 @@ def build(
         config, connections, scripts, storage=storage, event_file=event_file, clock=clock, report=report
     )
     stop = CleanStop(
-        StopSignals(), guard, replica, publisher=publisher, clock=clock, patience_ms=election.timeout_upper_ms
+        StopSignals(),
+        guard,
+        replica,
+        publisher=publisher,
+        clock=clock,
+        patience_ms=election.timeout_upper_ms,
+        scripts_ms=config.hooks.stopping_ms,
     )
     chores = Housekeeping(
         config=config,

@@ -24,7 +24,8 @@ LOADING_MS_MAX = 10_000
 class CleanStop:
     """Stops a node on a signal, or when its guard is gone: transfers leadership first, then lets the loop end.
 
-    Without a guard no leader script may run. `patience_ms` is the timeout of the transfer.
+    Without a guard no leader script may run. `patience_ms` is the timeout of the transfer, and `scripts_ms` the longest
+    time that the job and its cleanup may take. A job with a stop grace finishes before the transfer.
     """
 
     def __init__(
@@ -36,6 +37,7 @@ class CleanStop:
         publisher: Publisher,
         clock: Clock,
         patience_ms: float,
+        scripts_ms: float = 0,
     ) -> None:
         self.signals = signals
         self._guard = guard
@@ -44,6 +46,8 @@ class CleanStop:
         self._clock = clock
         self._patience_ms = patience_ms
         self._stopping = False
+        self._scripts_ms = scripts_ms
+        self._has_extended_timeout = False
         self.deadline = math.inf
         """When to stop even if the leadership transfer has not finished."""
 
@@ -53,7 +57,11 @@ class CleanStop:
         It is over when this node has sent its vote, which the successor may need. A second signal ends the waiting.
         """
         numbers = self.signals.numbers
+        if self.signals.alone:
+            self._replica.placement.expect_cluster_stop()
         if not numbers and self._guard.closed is None:
+            return False
+        if not self._stopping and self._waits_for_job():
             return False
         if not self._stopping:
             self._begin(
@@ -66,6 +74,16 @@ class CleanStop:
         self._replica.stop_hooks()
         writes_vote = raft.leader is None and raft.writing_since < math.inf
         return not (waits and writes_vote)
+
+    def _waits_for_job(self) -> bool:
+        """Let the job finish; return whether it still runs. A second signal leaves it only the short grace period."""
+        is_planned = len(self.signals.numbers) == 1 and self._guard.closed is None
+        if not (is_planned and self._replica.placement.finish_before_shutdown()):
+            return False
+        if not self._has_extended_timeout:
+            self._has_extended_timeout = True
+            servicemanager.extend_stop_timeout(self._patience_ms + self._scripts_ms)
+        return True
 
     def _begin(self, reason: str, *, is_planned: bool) -> None:
         self._stopping = True

@@ -363,6 +363,7 @@ class Raft(Voter):
         """Begin to transfer leadership to `target`, or to the best successor; return it, or None if impossible.
 
         Only a leader that `is_leaving` anyway transfers leadership to a node of lower rank.
+        Any other leader only plans the transfer while `Policy.must_finish` holds.
         `why` is for people: it follows the name of this node in logs and in the history.
         `Ready.role_change` reports the success. After an election timeout the attempt ends, and proposals are accepted
         again.
@@ -370,13 +371,7 @@ class Raft(Voter):
         self.now = now
         if not isinstance(self.role, Leader):
             return None
-        transfer = self.role.transfer
-        if target is None and transfer.current is not None:
-            return transfer.current.target
-        able = [peer for peer in transfer.successors(named=target) if is_leaving or transfer.is_as_good(peer)]
-        able = able or (transfer.heirs() if is_leaving else [])
-        chosen = next(iter(able), None) if target is None else target
-        return chosen if chosen in able and transfer.begin(chosen, why) else None
+        return self.role.transfer.request(target, why, is_leaving=is_leaving)
 
     def set_policy(self, policy: Policy) -> None:
         """Take the caller's new decisions. A new rank changes the running election timeout."""

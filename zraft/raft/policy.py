@@ -72,6 +72,8 @@ class Policy(msgspec.Struct, frozen=True):
     """The members whose rank is ``NEVER``, whatever they report."""
     is_busy: bool = False
     """Leadership must not be transferred to this node now. It may still win elections."""
+    must_finish: bool = False
+    """As leader, this node has work that must end before a transfer begins; see `LeadershipTransfer.planned`."""
     is_interim: bool = False
     """As leader, this node may soon leave for a better one; see `Raft.confirmed_leader`."""
     is_unproven: bool = False

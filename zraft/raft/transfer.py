@@ -3,6 +3,9 @@
 During a transfer the leader accepts no proposals. It waits until its successor has the whole log, and then tells it to
 start an election at once. A transfer ends after an election timeout at the latest, whether it has succeeded or not.
 Slow disks add their time to that.
+
+If the caller has work to finish first, the leader only plans the transfer, and keeps accepting proposals. The work may
+take minutes, so the leader checks the successor again afterwards.
 """
 
 import msgspec
@@ -35,6 +38,16 @@ class Transfer(msgspec.Struct):
     """Whether `TimeoutNow` has been sent."""
 
 
+class PlannedTransfer(msgspec.Struct, frozen=True):
+    """A transfer that waits while `Policy.must_finish` holds."""
+
+    target: NodeId | None = None
+    """The node that a request has named; None for the best successor."""
+    why: str = ""
+    is_requested: bool = False
+    """False if the leader itself prefers another node. It reconsiders that at each tick."""
+
+
 class LeadershipTransfer:
     """Decides when the leader transfers leadership, and to which node."""
 
@@ -46,6 +59,8 @@ class LeadershipTransfer:
         self._disk = disk
         self.current: Transfer | None = None
         """The transfer in progress; proposals are refused meanwhile."""
+        self.planned: PlannedTransfer | None = None
+        """The transfer that begins once this leader has finished its work."""
         self._for_disk = False
         """Whether a transfer has begun because the disk has stalled."""
         self._stays_with_disk = False
@@ -59,12 +74,30 @@ class LeadershipTransfer:
         """When to call `tick` next."""
         if self.current:
             return self.current.deadline
+        if self.planned and not self._state.policy.must_finish:
+            return self._state.now
         return self._disk.hangs_at if self._stays_with_disk else self._disk.stalled_at
 
     @property
     def successor(self) -> NodeId | None:
         """The node that has been told to stand for election."""
         return self.current.target if self.current and self.current.told else None
+
+    def request(self, target: NodeId | None, why: str, *, is_leaving: bool = False) -> NodeId | None:
+        """Begin or plan a transfer, as `Raft.transfer` describes; return the successor, or None if there is none."""
+        if target is None and self.current is not None:
+            return self.current.target
+        able = [peer for peer in self.successors(named=target) if is_leaving or self.is_as_good(peer)]
+        able = able or (self.heirs() if is_leaving else [])
+        if target is None and self.planned is not None and self.planned.target in able:
+            target = self.planned.target
+        chosen = next(iter(able), None) if target is None else target
+        if chosen not in able:
+            return None
+        if self._state.policy.must_finish and self.current is None and not is_leaving:
+            self.planned = PlannedTransfer(target, why, is_requested=True)
+            return chosen
+        return chosen if self.begin(chosen, why) else None
 
     def begin(self, target: NodeId, why: str) -> bool:
         """Transfer leadership to `target` once it has the whole log; False if another node was already told to stand.
@@ -80,6 +113,7 @@ class LeadershipTransfer:
         # The successor stores the last entries, and then its vote.
         timeout += min(2 * self._state.disk_allowance_ms, DISK_TIMEOUTS_MAX * timeout)
         self.current = Transfer(target, in_flight.deadline if in_flight else self._state.now + timeout, why)
+        self.planned = None
         self.advanced(target)
         return True
 
@@ -178,7 +212,14 @@ class LeadershipTransfer:
             self._for_disk = self._stays_with_disk = False
         elif self.current is None and not self._leave_stalled_disk():
             return False
-        self._transfer_to_preferred()
+        planned = self.planned
+        if planned is None or not planned.is_requested:
+            self.planned = None
+            self._transfer_to_preferred(was_planned=planned is not None)
+        elif not state.policy.must_finish:
+            self.planned = None
+            if self.request(planned.target, planned.why) is None and planned.target is not None:
+                state.note("transfer", target=planned.target, done=False, why=planned.why)
         return True
 
     def step_down_removed(self) -> None:
@@ -226,7 +267,7 @@ class LeadershipTransfer:
         self.begin(able[0], "disk has stalled")
         return True
 
-    def _transfer_to_preferred(self) -> None:
+    def _transfer_to_preferred(self, *, was_planned: bool) -> None:
         """Transfer leadership at once to a node that goes before, or to a fit node of higher priority after a while."""
         state = self._state
         own = self._state.standing
@@ -241,8 +282,11 @@ class LeadershipTransfer:
         if self._failback.awaits_writes(connected):
             self._disk.write_now_and_then()
         better = self.better_successors()
-        able = [peer for peer in better or (self._due_for_failback() if is_fit else []) if self._may_try(peer)]
-        if able:
+        preferred = better or (self._due_for_failback() if is_fit else [])
+        able = [peer for peer in preferred if self._may_try(peer, was_planned=was_planned)]
+        if able and state.policy.must_finish:
+            self.planned = PlannedTransfer()
+        elif able:
             best = max(able, key=lambda peer: (_merit(each := connected[peer]), -each.failed_term, each.priority))
             state.failed_transfers[best] = min(state.failed_transfers.get(best, 0) + 1, PREFERENCE_DOUBLINGS)
             self.begin(best, (state.policy.why if better else "") or f"{best} has a higher priority")
@@ -266,7 +310,7 @@ class LeadershipTransfer:
         best = [peer for peer, each in fit.items() if each.priority == highest > own.priority]
         return [peer for peer in best if not fit[peer].is_pending and self._state.now >= self._failback.due_at(peer)]
 
-    def _may_try(self, peer: NodeId) -> bool:
+    def _may_try(self, peer: NodeId, *, was_planned: bool) -> bool:
         """Return whether a transfer to a preferred node is likely enough to succeed."""
         state = self._state
         # The node may be connected to us but to too few others to win. Each failed attempt leaves the cluster without a
@@ -274,7 +318,7 @@ class LeadershipTransfer:
         failed = state.failed_transfers.get(peer, 0)
         wait_ms = (PREFERENCE_TIMEOUTS << failed) * state.settings.election_timeout_upper_ms if failed else 0
         # Under load a slow node is always a little behind. Work that must move is worth a pause of the writes.
-        is_urgent = state.standing.is_working and not state.priority
+        is_urgent = was_planned or (state.standing.is_working and not state.priority)
         is_up_to_date = self._reconfiguration.progress[peer].match_index >= state.log.commit_index
         return state.now >= self._tried_at + wait_ms and (is_urgent or is_up_to_date)
 

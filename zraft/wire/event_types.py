@@ -114,6 +114,8 @@ class HookEvent(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     """The last line of that check. It is confidential, so only the event file has it."""
     starts_again: bool | None = None
     """For a service that has exited with 0: whether it is restarted at once. None from a node up to 0.16."""
+    cut_short: bool = False
+    """Whether the job was finishing for a planned stop, and a fault left it only the short grace period."""
     by_guard: bool = False
     """Whether the guard recorded this after its node had died."""
     life: str | None = None

@@ -27,9 +27,21 @@ class ExitReason(StrEnum):
     DEADLINE = auto()
     """The script lease has expired."""
     NODE_DIED = auto()
+    FINISH = auto()
+    """A planned stop, with the time of ``hooks.stop_grace_ms``."""
+    FAULT = auto()
+    """The node has cut a planned stop short, for example because it cannot hold its floating IP."""
 
 
-_REQUESTED = (ExitReason.END, ExitReason.REPLACED, ExitReason.STOP, ExitReason.DEADLINE, ExitReason.NODE_DIED)
+_REQUESTED = (
+    ExitReason.END,
+    ExitReason.REPLACED,
+    ExitReason.STOP,
+    ExitReason.DEADLINE,
+    ExitReason.NODE_DIED,
+    ExitReason.FINISH,
+    ExitReason.FAULT,
+)
 
 
 class Result(Enum):

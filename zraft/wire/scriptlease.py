@@ -9,7 +9,7 @@ reveals the first secret when no process of the script is left, and the second w
 too. So every node can check a notice against the log, no other node can forge one, and a repeated notice does no harm.
 """
 
-from enum import StrEnum
+from enum import StrEnum, auto
 from typing import Annotated, NamedTuple
 
 import msgspec
@@ -145,6 +145,28 @@ class RunState(StrEnum):
     """Its node no longer leads, or its exit counts as no failure."""
 
 
+class StopCause(StrEnum):
+    """What follows once the job has finished."""
+
+    RESTART = auto()
+    STOP = auto()
+    TRANSFER = auto()
+    DRAIN = auto()
+    FAILBACK = auto()
+    """A transfer to a node that has a higher priority, or is better equipped."""
+    SHUTDOWN = auto()
+
+
+class Finishing(msgspec.Struct, frozen=True):
+    """A planned stop in progress: the job has got its stop signal, and its node waits for it to exit."""
+
+    cause: str
+    """A `StopCause`; later versions may send others."""
+    elapsed_ms: int
+    limit_ms: int
+    """When the job is killed, counted from its stop signal."""
+
+
 class ScriptRun(msgspec.Struct, frozen=True):
     """The newest run of the leader script at one node."""
 
@@ -177,11 +199,14 @@ class ScriptRun(msgspec.Struct, frozen=True):
     is_unwatched_daemon: bool = False
     """Whether the service has put itself into the background, and no check shows that it works."""
     grace_ms: int = 0
-    """The node's ``hooks.grace_ms``; 0 from a version up to 0.15."""
+    """How long a command must allow for the job to exit, with any stop grace; 0 from a version up to 0.15."""
     has_been_ready: bool = False
     """Whether a run of this term has been ready, such as the one before a restart."""
     is_in_daemon_loop: bool = False
     """Whether runs keep exiting with 0 and leaving processes that zraft ends, and no check has passed under them."""
+    stop_grace_ms: int = 0
+    """The node's ``hooks.stop_grace_ms``; 0 if it has none."""
+    finishing: Finishing | None = None
 
 
 _encode = msgspec.msgpack.Encoder().encode

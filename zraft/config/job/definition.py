@@ -162,6 +162,7 @@ class Job(msgspec.Struct, frozen=True):
     kill_margin_ms: int
     clock_drift_max: float
     check_permissions: bool
+    stop_grace_ms: int | None
 
     @classmethod
     def of(cls, hooks: Hooks) -> "Job":

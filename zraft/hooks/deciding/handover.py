@@ -35,7 +35,8 @@ leadership moves within milliseconds, but a script needs seconds to end. Why the
 
    * A new lease that follows the stop in the log is void. So by steps 4 and 5, only the last lease before it matters.
    * Step 3 counts from the election of a later leader, since a holder that still leads could renew its lease. So the
-     holder gives up its term when it applies the stop, and only an established leader of a later term has a proof.
+     holder gives up its term when it applies the stop, or once its job has finished (step 9). Only an established
+     leader of a later term has a proof.
    * That proof is a notice, or the handover time. For an unbounded lease it is only a notice: the assumption of step 7
      does not count here. No pause begins during a stop, and no stop during a pause.
    * Neither says that a `follower` script has stopped a service. The guard also sends its notice after a failed
@@ -44,6 +45,12 @@ leadership moves within milliseconds, but a script needs seconds to end. Why the
      run once it knows a later term. So no outdated report claims a success.
    * The leader records the proof with the number of the stop, and the command reads it linearizably. So a deposed
      leader cannot vouch for a stop that a start has ended.
+9. A planned stop may give the job ``stop_grace_ms`` to finish, which is no part of ``handover_ms``. Step 1 still holds:
+
+   * The order ``finish`` sends the stop signal, but leaves the lease open. The holder keeps leading and renewing.
+   * Both the guard and the keeper keep watching the deadline. When it passes, or the lease closes for another reason,
+     they move SIGKILL forward to ``grace_ms`` from then. No order can move SIGKILL back.
+   * A start may end a stop of the job meanwhile. That stop has no proof, because the holder still leads its term.
 
 This needs neither synchronised clocks nor leader leases. It does need votes to survive a crash (step 2).
 `zraft.simulation.explorer` checks the code against this proof, for every order of events within its bounds.

@@ -180,7 +180,7 @@ class LastRun:
         self._run, self._changed_at = ScriptRun(state, self.course.term, 0, ending(report), line), now_ms
 
     def give_up(self) -> None:
-        """Record that the run is being ended for a restart."""
+        """Record that the run is being ended for a restart, or for a planned stop."""
         self._is_in_effect = False
 
     def judge(self, check: CheckResult, lease_term: Term, now_ms: float) -> None:

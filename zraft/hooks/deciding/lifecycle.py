@@ -3,8 +3,10 @@
 ::
 
     NEW -> STANDBY <-> SERVING <-> FAILED or RETRYING        any state -> STOPPED
-              ^          ^                 |
-              |          +-> RESTARTING    |
+              ^         ^   |              |
+              |         |   +-> FINISHING  |
+              |         v           |      |
+              |      RESTARTING <---+      |
               +--------- BACKOFF <---------+
 
 `restartpolicy` decides what an exit of the script asks for.
@@ -28,8 +30,10 @@ class State(Enum):
     """The `follower` script was ordered. As leader, the node may acquire the script lease."""
     SERVING = auto()
     """The `leader` script was ordered under the script lease: it runs, or has done its work."""
+    FINISHING = auto()
+    """The job has got its stop signal for a planned stop. The node keeps leading, and renews the lease."""
     RESTARTING = auto()
-    """The service has exited with 0, and starts again under the same lease as soon as the node may start it."""
+    """The job has finished, or has exited with 0. It starts again under the same lease if the node may start it."""
     RETRYING = auto()
     """The script has failed. The node keeps the lease, and runs the script again after the backoff."""
     FAILED = auto()
@@ -39,7 +43,9 @@ class State(Enum):
     STOPPED = auto()
 
 
-HOLDING = (State.SERVING, State.RESTARTING, State.RETRYING, State.FAILED)
+IN_SERVICE = (State.SERVING, State.FINISHING, State.RESTARTING)
+"""The states in which the node has the job, and the job has not failed."""
+HOLDING = (*IN_SERVICE, State.RETRYING, State.FAILED)
 """The states in which the guard holds a script lease for the node."""
 
 
@@ -59,7 +65,7 @@ class Observed(NamedTuple):
 
 
 class Ended(NamedTuple):
-    """The `leader` script has ended by itself."""
+    """The `leader` script has ended by itself, or has finished."""
 
     now_ms: float
     outcome: Outcome
@@ -75,11 +81,15 @@ class Restart(NamedTuple):
     """An operator restarts the script under the same lease."""
 
 
+class Finish(NamedTuple):
+    """A planned stop begins."""
+
+
 class Stop(NamedTuple):
     """The node shuts down."""
 
 
-Event = Observed | Ended | Cleared | Restart | Stop
+Event = Observed | Ended | Cleared | Restart | Finish | Stop
 
 
 class Lifecycle:
@@ -105,7 +115,7 @@ class Lifecycle:
 
     def would_start(self, seen: Observed) -> bool:
         """Return whether this event leads to a new run of the script, other than an automatic restart."""
-        if self.state in (State.SERVING, State.RESTARTING):
+        if self.state in IN_SERVICE:
             return False
         trial = copy(self)
         while trial.advance(seen):
@@ -123,7 +133,11 @@ class Lifecycle:
                 return State.STOPPED
             case State.SERVING, Ended() as ended:
                 return self._after(ended)
-            case State.RESTARTING | State.RETRYING | State.FAILED, Restart():
+            case State.SERVING, Finish():
+                return State.FINISHING
+            case State.FINISHING, Ended() as ended:
+                return self._after(ended._replace(outcome=Outcome.RESTART))
+            case State.FINISHING | State.RESTARTING | State.RETRYING | State.FAILED, Restart():
                 return State.SERVING
             case State.NEW, Observed():
                 return State.STANDBY

@@ -38,7 +38,7 @@ _NEVER_RAN = (HookState.SKIPPED, HookState.FAILED)
 _UNREADABLE = HookEvent(hook="", seq=0, event="leader", term=0, state=HookState.ENDED)
 """Stands for a record that cannot be decoded. Unlike a start, it replaces no pending cleanup that is known."""
 _EVENT_FIELDS = ("hook", "seq", "event", "term", "life")
-_RESULT_FIELDS = ("exit_code", "signal", "reason", "duration_ms", "links")
+_RESULT_FIELDS = ("cut_short", "exit_code", "signal", "reason", "duration_ms", "links")
 
 
 class LateReport(NamedTuple):

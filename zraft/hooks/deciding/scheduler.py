@@ -23,7 +23,18 @@ from zraft.hooks.deciding.following import Following
 from zraft.hooks.deciding.healthcheck import CheckContext, CheckResult, Recovery
 from zraft.hooks.deciding.lastrun import LastRun, ending
 from zraft.hooks.deciding.leftovers import Leftovers
-from zraft.hooks.deciding.lifecycle import HOLDING, Cleared, Ended, Lifecycle, Observed, Restart, State, Stop
+from zraft.hooks.deciding.lifecycle import (
+    HOLDING,
+    IN_SERVICE,
+    Cleared,
+    Ended,
+    Finish,
+    Lifecycle,
+    Observed,
+    Restart,
+    State,
+    Stop,
+)
 from zraft.hooks.deciding.probation import Probation
 from zraft.hooks.deciding.rereading import Rereading
 from zraft.hooks.deciding.restartpolicy import OnFailure, Outcome
@@ -39,7 +50,7 @@ from zraft.wire.fitness import Condition
 from zraft.wire.jobstop import Cleanup
 from zraft.wire.readiness import Course, Readiness
 from zraft.wire.script_exit import ExitReason, Result, ScriptExit
-from zraft.wire.scriptlease import ScriptRun
+from zraft.wire.scriptlease import Finishing, ScriptRun, StopCause
 
 SERVED_AFTER_MS = 30_000
 """A `leader` script that fails sooner has never served, so no node is to blame for failing to follow its leader."""
@@ -80,6 +91,15 @@ class _OrderedRun(NamedTuple):
     leader: NodeId | None
 
 
+class _FinishedRun(NamedTuple):
+    """A `leader` run that was ordered to finish."""
+
+    seq: int = 0
+    cause: StopCause = StopCause.RESTART
+    signalled_at: float = 0
+    killed_at: float = 0
+
+
 class HookScheduler:
     """Turns roles of the node into orders for its guard, and reports of the guard into events.
 
@@ -102,6 +122,8 @@ class HookScheduler:
     """When the next retry of a `follower` or `leader_changed` script is due, if only time holds it back."""
     _served_term: Term = 0
     """The newest term in which a `leader` script has served here, and then failed."""
+    _finished = _FinishedRun()
+    """The newest run that was ordered to finish."""
 
     def __init__(self, settings: HookSettings) -> None:
         self.settings = settings
@@ -156,7 +178,7 @@ class HookScheduler:
         is_busy = not unfinished.isdisjoint(RETRIED_EVENTS)
         has_fault = bool(self.probation.cause or check.link_failure)
         # A deployment may be half done, so the preflight check never ends a running job.
-        job_failure = "" if self._life.state in (State.SERVING, State.RESTARTING) else check.job_failure
+        job_failure = "" if self._life.state in IN_SERVICE else check.job_failure
         return Condition(
             priority=priority,
             is_drained=is_drained,
@@ -281,8 +303,28 @@ class HookScheduler:
 
     @property
     def awaits_restart(self) -> bool:
-        """Whether the service has exited with 0, and the node may not start it again at the moment."""
+        """Whether the job has finished or exited with 0, and the node may not start it again at the moment."""
         return self._life.state is State.RESTARTING
+
+    @property
+    def can_finish(self) -> bool:
+        """Whether the job is running, and has a stop grace. A service that a hook only starts cannot be killed."""
+        if not self.settings.stop_grace_ms or self._life.state is not State.SERVING:
+            return False
+        is_running = self._leader_run in self._active and self._leader_run == self.last.course.seq
+        return is_running and self.has_script and not (self.is_start_script or self.last.has_crashed)
+
+    @property
+    def is_finishing(self) -> bool:
+        """Whether the job has got its stop signal for a planned stop, and has not exited yet."""
+        return self._life.state is State.FINISHING
+
+    def finishing(self, now_ms: float) -> Finishing | None:
+        """Return the progress of the planned stop; None if the job is not finishing."""
+        if not self.is_finishing:
+            return None
+        run = self._finished
+        return Finishing(run.cause, max(0, int(now_ms - run.signalled_at)), round(run.killed_at - run.signalled_at))
 
     @property
     def lease_term(self) -> Term:
@@ -314,6 +356,10 @@ class HookScheduler:
     def retry_text(self, now_ms: float) -> str:
         """Return what must happen before the `leader` script runs again, as text; empty if nothing must."""
         retry_at = self._life.retry_at
+        if self.is_finishing:
+            return f"its job to finish before the {self._finished.cause}"
+        if self.awaits_restart and self._leader_run == self._finished.seq:
+            return "the next leader, since its job has finished, and this node may not start it again"
         if self.check_context.is_restarting:
             return "the end of its last run, for a restart"
         if self.awaits_restart:
@@ -328,7 +374,13 @@ class HookScheduler:
         if run is None:
             return None
         is_unwatched = self.last.is_daemon and self._is_holder and not self._check.has_passed
-        return msgspec.structs.replace(run, is_unwatched_daemon=is_unwatched, grace_ms=self.settings.grace_ms)
+        return msgspec.structs.replace(
+            run,
+            is_unwatched_daemon=is_unwatched,
+            grace_ms=max(self.settings.grace_ms, self.settings.stop_grace_ms),
+            stop_grace_ms=self.settings.stop_grace_ms,
+            finishing=self.finishing(now_ms),
+        )
 
     @property
     def has_lost_processes(self) -> bool:
@@ -393,6 +445,26 @@ class HookScheduler:
         self.check_context = self.check_context._replace(is_restarting=True)
         return [self._run("leader", "leader", now._replace(reason="restart"))]
 
+    def finish(self, cause: StopCause, now_ms: float) -> list[ScriptOrder]:
+        """Return the order that lets the job finish under its lease. If it is finishing, only the cause changes."""
+        if not self.can_finish:
+            self._finished = self._finished._replace(cause=cause)
+            return []
+        grace_ms = self.settings.stop_grace_ms
+        self._life.advance(Finish())
+        self._finished = _FinishedRun(self.last.course.seq, cause, now_ms, now_ms + grace_ms)
+        self.last.give_up()
+        self.check_context = self.check_context._replace(is_restarting=True)
+        return [{"kind": "finish", "seq": self._finished.seq, "grace_ms": grace_ms}]
+
+    def cut_stop_short(self, now_ms: float) -> list[ScriptOrder]:
+        """Return the order that leaves a finishing job only the short grace period, unless it has no more left."""
+        killed_at = now_ms + self.settings.grace_ms
+        if not self.is_finishing or killed_at >= self._finished.killed_at:
+            return []
+        self._finished = self._finished._replace(killed_at=killed_at)
+        return [{"kind": "finish", "seq": self._finished.seq, "grace_ms": None}]
+
     @property
     def next_seq(self) -> int:
         """The number that the next ordered run gets."""
@@ -445,8 +517,10 @@ class HookScheduler:
 
     def _continue_service(self, now: NodeRole) -> RunOrder:
         """Return the order of an automatic restart. In a pause the node may follow by now, under the same lease."""
+        has_finished = self._leader_run == self._finished.seq
         order = self._run("leader", "leader", now._replace(term=self._life.term, reason="restart"))
-        self.last.continue_with(order["seq"])
+        if not has_finished:  # After a planned stop, the new run must show that it is ready.
+            self.last.continue_with(order["seq"])
         return order
 
     def reported(self, report: Mapping[str, Any], now_ms: float) -> HookEvent | None:
@@ -457,7 +531,9 @@ class HookScheduler:
         run = self._active.get(seq) or self._failed_cleanup.get(seq)
         if run is None:
             return None
-        kind, is_held = report["kind"], run.term == self.lease_term and seq == self._leader_run
+        kind = report["kind"]
+        is_newest = run.term == self.lease_term and seq == self._leader_run
+        is_held = is_newest and not self.is_finishing
         if kind == "output":
             report = {**report, "line": without_colours(report["line"])}
         if kind == "started" and run.event == "leader":
@@ -474,7 +550,7 @@ class HookScheduler:
         if kind in ("ended", "skipped", "failed"):
             self._active.pop(seq, None)
         event = self._follow_debts(_hook_event(run, program, report, output))
-        if (end := as_end_report(report)) is not None and is_held:
+        if (end := as_end_report(report)) is not None and is_newest:
             self._handle_leader_end(end, now_ms)
         elif end is not None and run.event in RETRIED_EVENTS:
             self._handle_role_script_end(run, end, now_ms)
@@ -546,6 +622,9 @@ class HookScheduler:
         return [self._order(event, self._context(first.previous, now._replace(reason=first.reason)), None)]
 
     def _handle_leader_end(self, report: EndReport, now_ms: float) -> None:
+        if self.is_finishing:
+            self._life.advance(Ended(now_ms, Outcome.RESTART, self.last.continued_ms + report.get("duration_ms", 0)))
+            return
         if ScriptExit.of_report(report).result is Result.STOPPED:
             return
         outcome = self._outcome(report)
@@ -673,6 +752,7 @@ def _hook_event(run: _OrderedRun, program: Program, report: Mapping[str, Any], o
         links=report.get("links", ""),
         is_bundled=program.is_bundled,
         output=output,
+        cut_short=report.get("cut_short", False),
     )
 
 

@@ -268,6 +268,8 @@ class Guard:
             self._executor.start_next(boot_ms())
         elif kind == "end":
             self._queue.end_leader("end")
+        elif kind == "finish":
+            self._queue.finish(order["seq"], order["grace_ms"])
         elif kind == "secret":
             self._secret = order["keys"]
         elif kind == "peers":

@@ -7,7 +7,7 @@ from collections import deque
 from typing import Any
 
 from zraft.hooks.guard.output import LAST_LINES, STREAMS
-from zraft.hooks.guard.protocol import KEEPER_REPORTS, KEEPER_WAIT_MS, SCRIPT_OPTIONS, Decoder, RunOrder, Writer
+from zraft.hooks.guard.protocol import FINISH, KEEPER_REPORTS, KEEPER_WAIT_MS, SCRIPT_OPTIONS, Decoder, RunOrder, Writer
 from zraft.hooks.guard.reports import Reporter
 from zraft.hooks.guard.runqueue import RunEnd
 from zraft.hooks.guard.spawn import spawn_keeper
@@ -79,6 +79,8 @@ class ActiveRun:
         self._reason: str | None = None
         """Why the script is being ended."""
         self._late_ms = 0
+        self._was_finishing = False
+        """Whether the script has got its stop signal for a planned stop."""
         self._keeper_deadline_ms: int | None = None
         """The lease deadline that was last sent to the keeper."""
         self._refused: deque[dict[str, Any]] = deque()
@@ -132,8 +134,10 @@ class ActiveRun:
 
     def end(self, reason: str, grace_ms: int, late_ms: int) -> None:
         """End the script: SIGTERM, the grace period, SIGKILL. See `runqueue.End`."""
-        if self._reason is None:
-            self._reason, self._late_ms = reason, late_ms
+        if self._reason in (None, FINISH):
+            self._reason = reason
+            self._late_ms = late_ms
+            self._was_finishing |= reason == FINISH
         if self._keeper_gone:
             return
         self._writer.put({"kind": "end", "reason": reason, "grace_ms": grace_ms})
@@ -201,11 +205,13 @@ class ActiveRun:
         for line in self._refused:
             self._reporter.put(line)
         if self._final is None:
-            reason = self._reason or "keeper_died"
+            reason = "keeper_died" if self._reason in (None, FINISH) else self._reason
             self._final = {"kind": "ended", "seq": self.seq, **self._result, "reason": reason, "late_ms": 0}
         if self._final["kind"] == "ended" and self._final["reason"] == "deadline":
             # The delay of whichever process ended the script.
             self._final["late_ms"] = self._final["late_ms"] or self._late_ms
+        if self._was_finishing and self._final["kind"] == "ended" and self._final["reason"] not in (FINISH, "exit"):
+            self._final["cut_short"] = True
         self._reporter.put(self._final)
 
     def _read(self) -> bool:

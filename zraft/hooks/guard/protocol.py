@@ -22,6 +22,9 @@ run      seq, event, argv, env, cwd, user, timeout_ms, grace_ms, deadline_ms, of
 renew    seq, n, deadline_ms, order: extend the lease of that ``leader`` run to the deadline, or remove the deadline
          if it is null. `order` lists the nodes that should campaign if this node dies, the preferred one first
 end      no fields: end the ``leader`` script and its lease, and drop a waiting ``leader`` run
+finish   seq, grace_ms: send that ``leader`` run its stop signal, and SIGKILL after `grace_ms`, but leave its lease
+         open. Any other end of the run moves SIGKILL forward to the run's own grace period, without a second signal.
+         So does another `finish` whose `grace_ms` is null, which the node sends after a fault
 ping     n
 watch    limit_ms: from now on, kill the node if it sends no order for so long; 0 ends that, and so does `stop`
 stop     no fields: as `end`; then let other scripts finish, start the waiting run, and exit. A second `stop` ends all
@@ -45,9 +48,10 @@ output    seq, stream, line, cut, holder, at_ms: a line of ``stdout`` or ``stder
 dropped   seq, lines, at_ms: so many lines of output were dropped at this point
 exited    seq, exit_code, signal, duration_ms, left, at_ms: the script has exited, but these of its processes are left
 stuck     seq, pids, at_ms: processes of the script that SIGKILL has not ended yet; `ended` waits for them
-ended     seq, exit_code, signal, duration_ms, reason, late_ms, at_ms: no process of the script is left. Exit code or
-          signal is null, or both if unknown. `reason` is exit, or why the script was killed: end, replaced, timeout,
-          deadline, stop, node_died, keeper_died. `late_ms`: how long after its deadline it was ended
+ended     seq, exit_code, signal, duration_ms, reason, late_ms, cut_short, at_ms: no process of the script is left. Exit
+          code or signal is null, or both if unknown. `reason` is exit, or why the script was killed: end, replaced,
+          timeout, deadline, stop, node_died, keeper_died, finish, fault. `late_ms`: how long after its deadline it was
+          ended. `cut_short` is present only if another reason has replaced finish
 skipped   seq, reason, at_ms: the run was never started: newer, end, deadline, stop, or done (by the guard itself)
 failed    seq, exit_code, reason, at_ms: the script could not be started. Exit code 127: not found; 126: not
           executable; null: neither
@@ -106,7 +110,17 @@ class EndOrder(TypedDict):
     kind: Literal["end"]
 
 
-ScriptOrder = RunOrder | EndOrder
+class FinishOrder(TypedDict):
+    """The order ``finish``."""
+
+    kind: Literal["finish"]
+    seq: int
+    grace_ms: int | None
+
+
+ScriptOrder = RunOrder | EndOrder | FinishOrder
+FINISH = "finish"
+"""The reason of a planned stop. The lease still applies to such a run, and any other reason replaces this one."""
 
 
 class EndReport(TypedDict):
@@ -119,6 +133,7 @@ class EndReport(TypedDict):
     signal: NotRequired[int | None]
     duration_ms: NotRequired[int]
     late_ms: NotRequired[int]
+    cut_short: NotRequired[bool]
 
 
 MESSAGE_BYTES_MAX = 1 << 20
@@ -131,7 +146,7 @@ _LEADERS_ALONE = ("deadline_ms", "office", "afterwards")
 """Fields that only ``leader`` runs have."""
 SCRIPT_OPTIONS = ("is_service", "daemon_within_ms", "signals_group", "stop_signal")
 """The optional fields of a run that the guard passes on to the keeper."""
-_OPTIONAL = {"retries", "links", *SCRIPT_OPTIONS}
+_OPTIONAL = {"retries", "links", "cut_short", *SCRIPT_OPTIONS}
 """Fields that may be left out, as by an older node. That may start a guard after the package was upgraded."""
 HOLDER_CHANNEL = "_ZRAFT_REPORTS"
 """If a run has this variable, the keeper sets it to the descriptor of a pipe for `HOLDER_REPORTS`.
@@ -265,7 +280,7 @@ _OF_A_RUN: Kinds = {
     "dropped": {"seq": _is_integer, "lines": _is_integer},
     "exited": {**_RESULT, "left": _is_pids},
     "stuck": {"seq": _is_integer, "pids": _is_pids},
-    "ended": {**_RESULT, "reason": _is_text, "late_ms": _is_integer},
+    "ended": {**_RESULT, "reason": _is_text, "late_ms": _is_integer, "cut_short": _is_flag},
     "failed": {"seq": _is_integer, "exit_code": _is_integer_or_null, "reason": _is_line},
     "skipped": {"seq": _is_integer, "reason": _is_text},
 }
@@ -296,6 +311,7 @@ ORDERS: Kinds = {
     },
     "renew": {"seq": _is_integer, "n": _is_integer, "deadline_ms": _is_integer_or_null, "order": _is_texts},
     "end": {},
+    "finish": {"seq": _is_integer, "grace_ms": _is_integer_or_null},
     "ping": {"n": _is_integer},
     "watch": {"limit_ms": _is_integer},
     "stop": {},

@@ -21,7 +21,7 @@ from math import inf
 from typing import Any
 
 from zraft.hooks.guard.output import Line, Output
-from zraft.hooks.guard.protocol import HOLDER_REPORTS, KEEPER_WAIT_MS, Decoder, Message, Writer
+from zraft.hooks.guard.protocol import FINISH, HOLDER_REPORTS, KEEPER_WAIT_MS, Decoder, Message, Writer
 from zraft.hooks.guard.spawn import NOT_NOW, read_start, spawn
 from zraft.system.clock import boot_ms
 from zraft.system.processtree import LEFT_AFTER_MS, Exit, ProcessTree
@@ -95,12 +95,17 @@ class Run:
             self._left_at,
             None if tree_ms == inf else tree_ms,
             None if self.reason else self._timeout_at,
-            None if self.reason or self.deadline_ms is None else self.deadline_ms + KEEPER_WAIT_MS,
+            None if self._watched_deadline_ms is None else self._watched_deadline_ms + KEEPER_WAIT_MS,
             self._tell_dropped_at if self._output.dropped else None,
             boot_ms() + HELD_LINES_MS if self._output.is_waiting else None,
             *self._paused.values(),
         ]
         return min((moment for moment in moments if moment is not None), default=None)
+
+    @property
+    def _watched_deadline_ms(self) -> int | None:
+        """The deadline that the keeper must enforce. A planned stop can outlast the lease, so it is no exception."""
+        return self.deadline_ms if self.reason in (None, FINISH) else None
 
     def readable(self, descriptor: int) -> None:
         """Read from a pipe: output, reports, or the result of the start."""
@@ -120,24 +125,29 @@ class Run:
     def end(self, reason: str, grace_ms: int) -> None:
         """End the script: its stop signal now, SIGKILL after the grace period.
 
-        If called again, the first reason and the shortest period apply.
+        If called again, the earliest SIGKILL applies, and the first reason other than `FINISH`.
         """
         self._tree.kill_at(boot_ms() + grace_ms)
         if self.reason is None:
-            self.reason = reason
-            self._tree.terminate()
+            self._tree.terminate()  # Only once, because a second signal makes many workers drop their task.
+        self._set_reason(reason)
 
     def kill(self, reason: str) -> None:
         """Kill the script now."""
         self._tree.kill_at(boot_ms())
-        self.reason = self.reason or reason
+        self._set_reason(reason)
+
+    def _set_reason(self, reason: str) -> None:
+        if self.reason in (None, FINISH):
+            self.reason = reason
 
     def act(self, now_ms: float) -> None:
         """Enforce timeout and deadline, repeat SIGKILL, report leftover processes, and resume reading output."""
         if self.reason is None and self._timeout_at is not None and now_ms >= self._timeout_at:
             self.end("timeout", self._grace_ms)
-        if self.reason is None and self.deadline_ms is not None and now_ms >= self.deadline_ms + KEEPER_WAIT_MS:
-            self._late_ms = int(now_ms - self.deadline_ms)
+        deadline_ms = self._watched_deadline_ms
+        if deadline_ms is not None and now_ms >= deadline_ms + KEEPER_WAIT_MS:
+            self._late_ms = int(now_ms - deadline_ms)
             self.end("deadline", max(0, self._grace_ms - self._late_ms))  # The next leader does not wait longer.
         was_killed = self._tree.is_killed
         if stuck := self._tree.act(now_ms):

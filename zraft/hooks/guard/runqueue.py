@@ -8,7 +8,7 @@ One script runs at a time, and one run waits at most. `scriptlease` tracks the l
 
 from typing import NamedTuple
 
-from zraft.hooks.guard.protocol import LeaseClaim, RunOrder
+from zraft.hooks.guard.protocol import FINISH, LeaseClaim, RunOrder
 from zraft.hooks.guard.scriptlease import CLEANERS, FailedCleanup, GuardLease, GuardLeases
 
 _ROLE_EVENTS = ("leader", *CLEANERS)
@@ -51,7 +51,7 @@ class Start(NamedTuple):
 class End(NamedTuple):
     """Send SIGTERM to the active script, and SIGKILL after the grace period.
 
-    If this is repeated, the first reason and the earliest SIGKILL apply.
+    If this is repeated, the earliest SIGKILL applies, and the first reason other than `FINISH`.
     """
 
     reason: str
@@ -180,6 +180,15 @@ class RunQueue:
         if lease is not None and lease.open:
             self._pass_deadline_on(lease)
         return lease
+
+    def finish(self, seq: int, grace_ms: int | None) -> None:
+        """End a run for a planned stop, and leave its lease open. Without `grace_ms`, cut that stop short."""
+        if self.active is None or self.active["seq"] != seq:
+            return
+        if grace_ms is None:
+            self._end("fault")
+        else:
+            self._actions.append(End(FINISH, grace_ms, 0))
 
     def end_leader(self, reason: str) -> None:
         """Close the lease, and end its script."""

@@ -12,6 +12,7 @@ VARIABLE = "NOTIFY_SOCKET"
 READY, STOPPING = "READY=1", "STOPPING=1"
 HUNG_AFTER_MS = 60_000
 """After a silence of this length, the guard kills a node that systemd runs."""
+_STOP_MARGIN_MS = 10_000
 _SEND_S = 0.2
 """The timeout for sending a notification to systemd, whose socket may be full."""
 
@@ -32,3 +33,8 @@ def notify(state: str) -> None:
             manager.sendto(state.encode(), f"\0{address[1:]}" if address.startswith("@") else address)
     except OSError as error:
         logger.warning("cannot send {} to the service manager at {}: {}", state, address, error.strerror or error)
+
+
+def extend_stop_timeout(needed_ms: float) -> None:
+    """Report that the node is stopping, and how long that may take. Its unit may be older than its stop grace."""
+    notify(f"{STOPPING}\nEXTEND_TIMEOUT_USEC={round((needed_ms + _STOP_MARGIN_MS) * 1_000)}")

@@ -48,7 +48,8 @@ class JobStops:
             return Result(Outcome.REFUSED, message=_NOT_LEADER)
         if self._machines.feature_level < featurelevel.STOPS:
             return self._levels.too_early(featurelevel.STOPS, "0.17", now)
-        if self._raft.log.has_unapplied(EntryKind.SCRIPT_LEASE) or self._proof.lease.must_end_term:
+        is_ending_term = self._proof.lease.must_end_term and self._proof.lease.finishing is None
+        if self._raft.log.has_unapplied(EntryKind.SCRIPT_LEASE) or is_ending_term:
             return Result(Outcome.REFUSED, message=_BUSY)
         self._stood = state.standing_stop
         if not request.is_stopped:

@@ -22,6 +22,7 @@ from zraft.raft.ready import Note
 from zraft.raft.types import NodeId, Report, Term
 from zraft.replica.environment import Environment
 from zraft.replica.scripts.paused_check import PausedCheck
+from zraft.replica.scripts.planned_stop import PlannedStop
 from zraft.replica.scripts.scriptlease import LeaseHolder
 from zraft.replica.scripts.stopproof import StopProof
 from zraft.wire.event_types import HookEvent, HookState, JobChange, JobEvent, TransferEvent
@@ -55,6 +56,8 @@ class Placement:
     """Whether the job was stopped at the last update."""
     _is_restarting_pair = False
     """Whether the cleanup that is due or running belongs to a restart, which keeps the job on this node."""
+    _is_cluster_stopping = False
+    """Whether all nodes are about to shut down, so that none should start the job."""
     cleanup_until = inf
     """When the running `follower` script reaches its time limit."""
 
@@ -77,6 +80,7 @@ class Placement:
         self.last_cleanup = LastCleanup(scheduler.settings, past)
         self._publisher = environment.publisher
         self.stop_proof = StopProof(raft, machines, lease, environment.clock)
+        self.planned_stop = PlannedStop(raft, machines, scheduler, lease, environment.log)
         self._history = RunHistory(raft.id, has_script=scheduler.has_script)
         self._paused_check = PausedCheck()
         self._handover: tuple[Term, str] = (0, "")
@@ -144,13 +148,15 @@ class Placement:
         self._scheduler.end_backoff()
         self.is_stale = True
 
-    def why_no_restart(self, term: Term) -> str:
+    def why_no_restart(self, term: Term) -> str:  # noqa: PLR0911 - a return for each reason
         """Return why the `leader` script cannot be restarted here; empty if it can. A backoff is no obstacle."""
         raft, scheduler, role = self._raft, self._scheduler, self._raft.role
         if self._machines.lease_state.is_stopped:
             return "the job is stopped; to start it with today's code: zraft job start"
         if not isinstance(role, Leader) or raft.term != term or role.transfer.current or scheduler.is_stopping:
             return "leadership is moving; try again"
+        if (cause := self.planned_stop.cause) is not None:
+            return f"the job is finishing before a {cause}; try again afterwards"
         if not scheduler.has_script:
             return "it has no leader script of yours"
         if scheduler.is_start_script and not scheduler.has_cleanup:
@@ -172,7 +178,10 @@ class Placement:
         self._report_condition()  # So that a run which has just failed still counts.
         if self._scheduler.is_start_script:
             return self._restart_pair()
-        self._lease.restart()
+        if self.planned_stop.must_wait:
+            self.planned_stop.finish()
+        else:
+            self._lease.restart()
         return seq
 
     def _restart_pair(self) -> PairRestart:
@@ -206,6 +215,7 @@ class Placement:
         """Record whether this node's state differs from the majority's."""
         self.differs = differs
         self._report_condition()
+        self.is_stale |= self._scheduler.is_finishing
 
     def reported(self, report: dict[str, Any]) -> HookEvent | None:
         """Handle a report of the guard; return the event that it describes, if any."""
@@ -221,6 +231,21 @@ class Placement:
             self.cleanup_until = self._clock.now_ms() + (limit_ms or inf)
         return event
 
+    def finish_before_shutdown(self) -> bool:
+        """Let the job finish, because the node will shut down; return whether the node must still wait for that."""
+        if self.planned_stop.must_wait and not self.planned_stop.is_shutting_down:
+            self.planned_stop.is_shutting_down = True
+            self.planned_stop.finish()
+            self.is_stale = True
+        return self.planned_stop.must_wait
+
+    def expect_cluster_stop(self) -> None:
+        """Start no job from now on. With a stop grace, the standbys outlast the job's node, which needs a quorum."""
+        if self._scheduler.settings.stop_grace_ms and not self._is_cluster_stopping:
+            self._log("INFO", "the cluster is shutting down, so this node no longer starts the job")
+            self._is_cluster_stopping = True
+            self.is_stale = True
+
     def expect_stop(self) -> None:
         """Note that the node stops once it no longer leads."""
         self._scheduler.is_stopping = self.is_stale = True
@@ -234,7 +259,7 @@ class Placement:
         """
         raft, lease, lease_state = self._raft, self._lease, self._machines.lease_state
         changes = (lease_state.changes, raft.memberships.changed_at)
-        seen = (raft.is_established, *changes, raft.is_removed, lease_state.drained)
+        seen = (raft.is_established, *changes, raft.is_removed, lease_state.drained, self.planned_stop.transfer)
         if self.is_stale or lease.notices.has_news or seen != self._last_seen or now >= self.deadline:
             self.is_stale, self._last_seen = False, seen
             has_called_core = self._update(now)
@@ -255,6 +280,7 @@ class Placement:
         is_interim = not (self.may_start or (raft.is_established and scheduler.lease_term == raft.term))
         raft.set_policy(replace(raft.policy, is_busy=now >= slow_from, is_interim=is_interim))
         is_leaving = isinstance(raft.role, Leader) and self._leave_if_unable(raft.role, now)
+        self.planned_stop.advance()
         lease.advance(now, may_start=self.may_start, may_restart=self._may_restart())
         self._report_condition()
         has_proposed = self.stop_proof.record(now)
@@ -274,7 +300,9 @@ class Placement:
         self._was_stopped = is_stopped
 
     def _may_restart(self) -> bool:
-        """Return whether a service that has exited with 0 may start again here. A pause keeps it on its node."""
+        """Return whether a job that has finished or exited with 0 may start again here. A pause keeps it here."""
+        if self.planned_stop.cause is not None or self._is_cluster_stopping:
+            return False
         if self._machines.lease_state.paused:
             return rank_of(self.condition) > Rank.BARRED
         role = self._raft.role
@@ -309,8 +337,11 @@ class Placement:
         found = replace(found, runs=self._history.newest if any(self._history.newest.version) else None)
         is_backing_off = self._is_reluctant and not (self.differs or self._scheduler.is_stopping)
         condition = replace(found, declines=self._is_reluctant or self.differs, is_backing_off=is_backing_off)
-        policy = replace(raft.policy, is_unproven=self._scheduler.is_unproven(raft.term))
-        raft.set_policy(with_condition(policy, self._for_leadership(condition), drained, differs=self.differs))
+        for_leadership = self._for_leadership(condition)
+        self.planned_stop.observe(for_leadership)
+        is_unproven = self._scheduler.is_unproven(raft.term)
+        policy = replace(raft.policy, is_unproven=is_unproven, must_finish=self.planned_stop.delays_transfer)
+        raft.set_policy(with_condition(policy, for_leadership, drained, differs=self.differs))
         self.condition = condition
 
     def _for_leadership(self, condition: Condition) -> Condition:
@@ -327,7 +358,7 @@ class Placement:
         raft, role, self.may_start = self._raft, self._raft.role, False
         if not isinstance(role, Leader) or not raft.is_established:  # Until then it may not know of its own drain.
             return
-        if self._machines.lease_state.is_stopped:
+        if self._machines.lease_state.is_stopped or self._is_cluster_stopping:
             return
         rank = rank_of(self.condition)
         if rank > Rank.BARRED and not self._scheduler.is_cleaning:  # The cleanup may still fail.

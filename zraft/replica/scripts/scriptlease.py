@@ -27,7 +27,7 @@ from zraft.replica.environment import Clock, Guard
 from zraft.replica.scripts.consensus import AppliedLog, Consensus
 from zraft.replica.scripts.leasenotices import LeaseNotices
 from zraft.wire.event_types import HookEvent, HookState
-from zraft.wire.scriptlease import SECRET_BYTES, Claim, Notice
+from zraft.wire.scriptlease import SECRET_BYTES, Claim, Finishing, Notice, StopCause
 
 RENEWALS_PER_HEARTBEAT = 2
 """Upper limit of renewals sent to the guard per heartbeat interval; reads confirm far more rounds."""
@@ -127,6 +127,21 @@ class LeaseHolder:
         for order in self._scheduler.restart(self._node_role(may_start=True)):
             self._send_order(order)
 
+    def finish(self, cause: StopCause) -> None:
+        """Have the guard send the job its stop signal, while this node keeps renewing the lease (step 9)."""
+        for order in self._scheduler.finish(cause, self._clock.now_ms()):
+            self._send_order(order)
+
+    def cut_stop_short(self) -> None:
+        """Leave a finishing job only the short grace period."""
+        for order in self._scheduler.cut_stop_short(self._clock.now_ms()):
+            self._send_order(order)
+
+    @property
+    def finishing(self) -> Finishing | None:
+        """The progress of the planned stop; None if the job is not finishing."""
+        return self._scheduler.finishing(self._clock.now_ms())
+
     def end_term(self, now: float) -> None:
         """Give up this term, and stand for the next. `advance` then ends the lease, as at any handover."""
         self._raft.begin_next_term(now)
@@ -158,7 +173,7 @@ class LeaseHolder:
         if self._machines.lease_state.is_stopped:
             may_start = False
             may_restart = False
-        if self.must_end_term:
+        if self.must_end_term and not self._scheduler.is_finishing:
             self.end_term(now)
         if self._leads and self._guard_has_lease:
             self._keep_lease(now)

@@ -69,6 +69,8 @@ class StopProof(msgspec.Struct):
     def _lack(self, stop: StandingStop, now: float) -> _Lack:
         leader = self.raft.role
         held = self.machines.lease_state.held
+        if (finishing := self.lease.finishing) is not None:
+            return _Lack(Awaits.LEASE, self.raft.id, max(0, finishing.limit_ms - finishing.elapsed_ms))
         if not isinstance(leader, Leader) or not self.raft.is_established or self.lease.must_end_term:
             return _Lack(Awaits.LEADER)
         if held is None:
