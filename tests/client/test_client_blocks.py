@@ -2,6 +2,7 @@
 
 import asyncio
 import contextvars
+import copy
 import pickle
 import weakref
 from concurrent.futures import ThreadPoolExecutor
@@ -44,6 +45,26 @@ def stacked(guard):
         yield stack.enter_context(guard)
 
 
+class Wrapper:
+    def __init__(self, guard):
+        self.guard = guard
+
+    def __enter__(self):
+        return self.guard.__enter__()
+
+    def __exit__(self, *error):
+        self.guard.__exit__(*error)
+
+
+def wrapped(guard):
+    return plain(Wrapper(guard))
+
+
+def popped(guard):
+    with ExitStack() as stack:
+        return stack.enter_context(guard), stack.pop_all()
+
+
 async def async_plain(guard):
     async with guard as held:
         yield held
@@ -76,7 +97,7 @@ def test_block_that_ends_in_another_thread_releases(connect, kind, dependency):
                 assert len(tokens(client)) == holders
 
 
-@pytest.mark.parametrize("dependency", [plain, several_lines, stacked])
+@pytest.mark.parametrize("dependency", [plain, several_lines, stacked, wrapped])
 @pytest.mark.parametrize("end", [list, lambda request: request.close()], ids=["returns", "raises"])
 @pytest.mark.parametrize("run", [elsewhere, lambda function, request: function(request)], ids=["copy", "same context"])
 def test_semaphore_frees_the_slot_of_the_block_that_ends(connect, dependency, end, run, caplog):
@@ -276,3 +297,24 @@ def test_failed_explicit_release_raises(cluster, connect, kind):
 def test_pickling_a_lock_says_what_to_pass_instead(connect, kind):
     with pytest.raises(TypeError, match=rf"pass the client and the name instead, and call client\.{kind}\("):
         pickle.dumps(KINDS[kind](connect()))
+
+
+def test_lock_can_be_copied(connect):
+    assert copy.copy(connect().lock("job", 600)).acquire()
+
+
+def test_popped_stack_frees_its_own_slot_also_in_a_child_context(connect):
+    semaphore = connect().semaphore("job", 3, 600)
+    other, _ = elsewhere(popped, semaphore)
+    own, stack = popped(semaphore)
+    with semaphore as enclosing:
+        elsewhere(stack.close)
+        assert [each.lost.is_set() for each in (other, own, enclosing)] == [False, True, False]
+
+
+def test_popped_stacks_of_one_context_release_together(connect):
+    client = connect()
+    semaphore = client.semaphore("job", 2, 600)
+    for (_, stack), holders in [(popped(semaphore), 2), (popped(semaphore), 0)]:
+        stack.close()
+        assert len(tokens(client)) == holders

@@ -18,7 +18,7 @@ def check_config(config: object) -> None:
         is_address = ":" in config and all(re.fullmatch(_HOST_AND_PORT, each.strip()) for each in config.split(","))
         if not is_address or os.path.exists(config):
             return
-    raise ConfigError(f"the first argument of a client is a configuration or its path; {_advice(_listed(config))}")
+    raise ConfigError(f"{config!r} is neither a configuration nor its path; {_advice(_listed(config))}")
 
 
 def checked_endpoints(endpoints: object) -> list[str]:
@@ -41,7 +41,7 @@ def _listed(addresses: object) -> list[object]:
 
 def _advice(addresses: list[object]) -> str:
     endpoints = [endpoint for each in addresses for endpoint in _as_endpoints(each)]
-    return f"to connect by address, write endpoints={endpoints or ['tcp://HOST:PORT']!r}"
+    return f"to reach the nodes' client ports, write endpoints={endpoints or ['tcp://HOST:PORT']!r}"
 
 
 def _as_endpoints(address: object) -> list[str]:

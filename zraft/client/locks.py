@@ -396,22 +396,31 @@ class _Candidate:
         self.behind = b""
         """The preceding key in the queue when an attempt last timed out or was given up."""
 
+    def __copy__(self) -> Self:
+        twin = object.__new__(type(self))  # The default goes through `__reduce__`.
+        vars(twin).update(vars(self))
+        return twin
+
     def __reduce__(self) -> NoReturn:
         kind = self._kind or type(self).__name__.lower()
         raise TypeError(
-            f"cannot pickle or copy the {kind} {self._name!r}; "
+            f"cannot pickle the {kind} {self._name!r}; "
             f"pass the client and the name instead, and call client.{kind}(...) in the other process"
         )
 
     @property
     def _attempts(self) -> deque[Attempt]:
         """The attempts to acquire this lock, oldest first. Only the first is in the cluster's queue, or holds."""
-        return self._by_process.setdefault(this_process(), (deque(), {}))[0]
+        return self._of_process()[0]
 
     @property
     def _holders(self) -> dict[Waiter, Attempt]:
         """The current holder, if any, with its attempt. Of several threads that release, only one can pop it."""
-        return self._by_process.setdefault(this_process(), (deque(), {}))[1]
+        return self._of_process()[1]
+
+    def _of_process(self) -> tuple[deque[Attempt], dict[Waiter, Attempt]]:
+        process = this_process()
+        return self._by_process.get(process) or self._by_process.setdefault(process, (deque(), {}))
 
     @property
     def holder(self) -> Waiter | None:

@@ -69,7 +69,7 @@ def described(method: Callable[Parameters, Result]) -> Callable[Parameters, Any]
 def steps(method: Callable[Parameters, Result]) -> Callable[Parameters, Program[Result]]:
     """Wrap a bound `operation` for use inside another `Program`: ``yield from steps(kv.get)("a")``."""
 
-    def program(*arguments: Any, **options: Any) -> Program[Any]:
+    def program(*arguments: Any, **options: Any) -> "Program[Any]":  # Quoted, since evaluating it each time is slow.
         work = described(method)(*arguments, **options)
         return (yield work) if isinstance(work, Call) else (yield from work)
 

@@ -3,7 +3,7 @@
 Python does not tell `__exit__` which call of `__enter__` it belongs to, and the thread is no guide: FastAPI runs the
 two halves of a dependency in different threads, each with its own copy of the context. So a block is identified by:
 
-1. the ``with`` statement in the calling frame, or the `ExitStack` that makes the call;
+1. the ``with`` statement in the calling frame, or the `ExitStack` or wrapping context manager that makes the call;
 2. the context in which it began;
 3. being the only open block.
 
@@ -24,46 +24,48 @@ from zraft.system.host import this_process
 
 Held = TypeVar("Held")
 _CONTEXT_PROBE: ContextVar[None] = ContextVar("zraft block")
-
-
-class _Statement(NamedTuple):
-    """A line in one running function. A reference to the frame itself would keep the function's variables alive."""
-
-    frame_id: int
-    code: CodeType
-    line: int | None
+_STACKED: ContextVar[tuple[weakref.ref[object], ...]] = ContextVar("zraft stacked blocks", default=())
+"""The blocks that exit stacks have begun in this context, or in the one that it was copied from."""
+_WRAPPER_METHODS = frozenset({"__enter__", "__exit__", "__aenter__", "__aexit__"})
 
 
 class CallSite(NamedTuple):
-    """The origin of a call of `__enter__` or `__exit__`."""
+    """The origin of a call of `__enter__` or `__exit__`. It does not refer to the frame, which would keep it alive."""
 
-    owner: "_Statement | weakref.ref[object]"
-    """The calling statement, or the exit stack."""
-    instruction: tuple[CodeType, int]
+    statement: tuple[int, CodeType, int | None]
+    """The id, the code and the line of the calling frame."""
+    instruction: int
+    stack: weakref.ref[object] | None = None
+    """The exit stack that makes the call, if any."""
+    wrapper: int | None = None
+    """The id of the context manager that passes the call on, if any."""
 
     def ends(self, beginning: "CallSite") -> bool:
-        """Return whether this call ends the block that began at `beginning`.
+        """Return whether this call certainly ends the block that began at `beginning`, unless it ends a newer one.
 
         A ``with`` statement enters and exits with two different instructions. The worker of a thread pool makes all its
         calls with the same one, and says nothing about the block.
         """
-        return self.owner == beginning.owner and self.instruction != beginning.instruction
+        if self.stack is not None:
+            return self.stack == beginning.stack
+        return self.statement == beginning.statement and self.instruction != beginning.instruction
 
 
 def call_site() -> CallSite | None:
     """Return where the calling method was called from; None if that was not Python code."""
     frame = inspect.currentframe()
-    for _ in ("this function", "the calling method"):
-        frame = frame.f_back if frame else None
+    frame = frame and frame.f_back and frame.f_back.f_back
     if frame is None:
         return None
     code = frame.f_code
-    instruction = (code, frame.f_lasti)
-    if frame.f_globals is vars(contextlib) and code.co_argcount:
-        receiver = frame.f_locals.get(code.co_varnames[0])
-        if isinstance(receiver, contextlib.ExitStack | contextlib.AsyncExitStack):
-            return CallSite(weakref.ref(receiver), instruction)
-    return CallSite(_Statement(id(frame), code, frame.f_lineno), instruction)
+    site = CallSite((id(frame), code, frame.f_lineno), frame.f_lasti)
+    is_indirect = code.co_name in _WRAPPER_METHODS or frame.f_globals is vars(contextlib)
+    if not (is_indirect and code.co_argcount):
+        return site
+    receiver = frame.f_locals.get(code.co_varnames[0])
+    if isinstance(receiver, contextlib.ExitStack | contextlib.AsyncExitStack):
+        return site._replace(stack=weakref.ref(receiver))
+    return site._replace(wrapper=id(receiver))
 
 
 class _Block(Generic[Held]):
@@ -72,6 +74,8 @@ class _Block(Generic[Held]):
         self.held = held
         self.process = this_process()
         self._token = _CONTEXT_PROBE.set(None)
+        if site is not None and site.stack is not None:
+            _STACKED.set((*(each for each in _STACKED.get() if each() is not None), weakref.ref(self)))
 
     def leave_context(self) -> bool:
         """Return whether the block began in the current context. A copy, such as a child task has, does not count."""
@@ -113,7 +117,7 @@ class OpenBlocks(Generic[Held]):
             unmatched = self._unmatched.setdefault(process, [])
             if (block := self._identify(site)) is not None:
                 del self._open[block]
-                return [*self._settle(unmatched), block.held]
+                return [*self._settle(unmatched), block.held] if unmatched else [block.held]
             candidates = [each for each in self._open.copy() if each.process == process]
             if acquired is not None and all(each.held is not acquired for each in candidates):
                 return [acquired]
@@ -124,10 +128,19 @@ class OpenBlocks(Generic[Held]):
         return released
 
     def _identify(self, site: CallSite | None) -> _Block[Held] | None:
-        blocks = self._open.copy()
+        blocks = list(self._open)
         for block in reversed(blocks):
             if site is not None and block.site is not None and site.ends(block.site):
                 return block
+        if site is not None and site.stack is not None:
+            # `pop_all` has moved the block to another stack, often for a child task. Such stacks close in any order.
+            inherited = [each for each in blocks if weakref.ref(each) in _STACKED.get()]
+            return inherited[0] if len(inherited) == 1 else None
+        if site is not None and site.wrapper is not None:
+            wrapped = [each for each in blocks if each.site is not None and each.site.wrapper == site.wrapper]
+            if len(wrapped) == 1:
+                return wrapped[0]
+            blocks = wrapped or blocks
         return next((block for block in reversed(blocks) if block.leave_context()), None)
 
     def _settle(self, unmatched: list[list[_Block[Held]]]) -> list[Held]:
@@ -150,7 +163,7 @@ class OpenBlocks(Generic[Held]):
             self._has_warned = True
             logging.getLogger(f"zraft.{self._kind}").warning(
                 "%s %s cannot tell which of its open blocks has ended, and delays the release until all of them have; "
-                "use it directly in a with statement or an ExitStack, or create one object for each block",
+                "use it directly in a with statement, or create one object for each block",
                 self._kind,
                 self._name,
             )
