@@ -24,7 +24,7 @@ from typing import NoReturn, Self
 
 from zraft.client.calls.caller import Caller
 from zraft.client.calls.future import Wakeup
-from zraft.client.calls.operations import Program, Wait, operation, steps
+from zraft.client.calls.operations import Program, Wait, described, operation, steps
 from zraft.client.kv import KeyValueClient
 from zraft.client.leaseclient import LeaseClient
 from zraft.client.leases import Lease, Loss, awaiting_end, lock_log, logging_failed_release
@@ -594,7 +594,7 @@ class Lock(_Candidate):
         self._caller.perform(self._end_block(call_site(), is_unwinding=error is not None))
 
     def _begin_block(self, site: CallSite | None) -> Program[None]:
-        waiter = yield from steps(self.join)(b"", self._wait_s, threading.Event(), in_block=True)
+        waiter = yield from described(self.join)(b"", self._wait_s, threading.Event(), in_block=True)
         if waiter is None:
             raise LockTimeout(
                 f"lock {self._shown_name} was not free within {self._wait_s:g} s; to see its holder, run: zraft locks"
@@ -604,7 +604,7 @@ class Lock(_Candidate):
     def _end_block(self, site: CallSite | None, *, is_unwinding: bool) -> Program[None]:
         for waiter in self._blocks.end(site, None if self._blocks else self.holder):
             with logging_failed_release(f"lock {self._shown_name}"):
-                yield from steps(self.end)(waiter, is_unwinding=is_unwinding)
+                yield from described(self.end)(waiter, is_unwinding=is_unwinding)
 
 
 class Election(_Candidate):

@@ -102,10 +102,11 @@ class LeaseKeeper:
         with self._lock:
             if self._is_closed:
                 raise closed_error()
-            for lost in [each for each in self._renewals.lost if self._renewals.names.get(each) == name]:
+            for lost in [each for each in self._renewals.lost or () if self._renewals.names.get(each) == name]:
                 self.submit_revoke(lost)
             self._renewals.names[lease] = name
-        self._revoke_again()
+        if self._unrevoked:
+            self._revoke_again()
 
     def retry(self, call: Callable[[], object]) -> None:
         """Schedule `call` on the keep-alive thread after a delay, so that a request that fails at once cannot spin."""
