@@ -1,0 +1,28 @@
+"""Puts a planned stop, during which the job finishes its work, into words."""
+
+from zraft.raft.types import NodeId
+from zraft.wire.scriptlease import Finishing, StopCause
+
+_CAUSES: dict[str, str] = {
+    StopCause.RESTART: "a restart",
+    StopCause.STOP: "a stop",
+    StopCause.TRANSFER: "a leadership transfer",
+    StopCause.DRAIN: "a drain",
+    StopCause.FAILBACK: "a failback",
+    StopCause.SHUTDOWN: "a shutdown",
+}
+
+
+def finishing_sentence(node: NodeId, finishing: Finishing) -> str:
+    """Return a clause such as ``the job is finishing on n1 before a drain: 23 s of 300 s``."""
+    return f"the job is finishing on {node} before {cause_text(finishing.cause)}: {progress_text(finishing)}"
+
+
+def cause_text(cause: str) -> str:
+    """Return what follows once the job has finished, such as ``a drain``. A later version may send other causes."""
+    return _CAUSES.get(cause, "a planned stop")
+
+
+def progress_text(finishing: Finishing) -> str:
+    """Return how much of its time the job has used, such as ``23 s of 300 s``."""
+    return f"{finishing.elapsed_ms // 1_000} s of {round(finishing.limit_ms / 1_000, 1):g} s"
