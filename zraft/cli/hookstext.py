@@ -55,6 +55,8 @@ def _fields(config: Config, job: Job, settings: HookSettings) -> Iterator[Field]
             yield hook_name(event), f"not set (zraft cluster up uses {_sample_text(event)})"
     if job.ips:
         yield "Floating IPs", ", ".join(job.ips)
+    if job.stop_grace_ms is not None:
+        yield "Stop grace", f"{_seconds(job.stop_grace_ms)} at a planned stop, {_seconds(job.grace_ms)} after a fault"
     if shared:
         yield "Directory", shared
     if job.check is not None:

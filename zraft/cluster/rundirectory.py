@@ -311,8 +311,9 @@ def places_and_scripts(edit: JobEdit, file: Path) -> list[str]:
         "supervisor:",
         f"  control: {_CONTROL}",
         "# Without entries here, `zraft cluster up` runs the scripts that come with zraft; /usr/bin/true does nothing.",
-        "hooks:" if given or edit.grace_s else "# hooks:",
+        "hooks:" if given or edit.grace_s or job.stop_grace_ms else "# hooks:",
         *([f"  grace_ms: {job.grace_ms}"] if edit.grace_s else []),
+        *([f"  stop_grace_ms: {job.stop_grace_ms}"] if job.stop_grace_ms else []),
         *(
             f"  {event}: {in_one_line(as_written(given[event], file))}"
             if event in given

@@ -56,7 +56,7 @@ class Step(NamedTuple):
             return cls(field, TypedLine(*value))
         if field == "inherit_env":
             return cls(field, (key.split(".")[1],))
-        if field.endswith("_s"):
+        if field.endswith("_s") and value != NONE:
             return cls(field, float(value))
         return cls(field, Path(value) if os.path.isabs(value) else value)
 

@@ -19,6 +19,8 @@ _ENDPOINTS = ("peer", "client", "events")
 _HEARTBEAT, _LOWER = "heartbeat.interval_ms", "election.timeout_lower_ms"
 _CONTROL = "supervisor.control"
 _YIELD = "hooks.yield_after_ms"
+_GRACE = "hooks.grace_ms"
+_STOP_GRACE = "hooks.stop_grace_ms"
 
 
 def mistakes(settings: Settings) -> Iterator[str]:
@@ -41,6 +43,7 @@ def conflicts(settings: Settings) -> Iterator[str]:
     """Yield the `mistakes` in which timeouts or scripts do not fit each other. These matter only to a node."""
     yield from _timing(settings)
     yield from _hooks(settings)
+    yield from _stop_grace(settings)
 
 
 def warnings(settings: Settings) -> Iterator[tuple[str, str]]:
@@ -181,6 +184,33 @@ def _hooks(settings: Settings) -> Iterator[str]:
         yield (
             f"{at[_YIELD]}: {_YIELD}: {yield_after} must be above two heartbeats of {heartbeat} ms, or one that is late"
             f" stops the job; use {RATIO_MIN * heartbeat} or more, or null"
+        )
+
+
+def _stop_grace(settings: Settings) -> Iterator[str]:
+    stop_grace_ms = settings.values[_STOP_GRACE]
+    if stop_grace_ms is None:
+        return
+    origin = settings.origins.get(_STOP_GRACE)
+    place = origin or f"{settings.sources[_STOP_GRACE]}: {_STOP_GRACE}"
+    if origin is not None:
+        removal = f"leave out {origin}"
+    elif any(settings.origins.get(key, "").startswith("--") for key in (_GRACE, "hooks.leader.mode")):
+        removal = "add --stop-grace none"
+    else:
+        removal = "remove this key"
+    leader = settings.values["hooks.leader"]
+    grace_ms = settings.values[_GRACE]
+    if isinstance(leader, HookProgram) and leader.mode == "oneshot":
+        yield (
+            f"{place}: does not work in oneshot mode, since zraft cannot kill that service after a fault; {removal}."
+            " To give the follower hook more time, raise its timeout"
+        )
+    elif stop_grace_ms < grace_ms:
+        grace = settings.origins.get(_GRACE, _GRACE)
+        yield (
+            f"{place}: {stop_grace_ms / 1_000:.8g} s is below the grace period of {grace_ms / 1_000:.8g} s ({grace});"
+            f" raise the stop grace, lower the grace period, or {removal}"
         )
 
 

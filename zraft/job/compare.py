@@ -77,7 +77,8 @@ def reported_values(report: Report) -> Values:
     """Return the same as values, with the mode that counts, and checksums for the variables."""
     job = reported_job(report)
     values = values_of(job)
-    names = [name for name in Job.__struct_fields__ if name not in PROGRAMS]
+    # A version that does not report a stop grace has none.
+    names = [name for name in Job.__struct_fields__ if name not in (*PROGRAMS, "stop_grace_ms")]
     for event, script in job.scripts.items():
         file = _setting(report, f"{event}.env_file")
         values[f"{event}.env"] = _setting(report, f"{event}.env").checksum or None
@@ -151,6 +152,7 @@ def warning(reports: Mapping[NodeId, Report]) -> str:
 def _group_text(aspect: str, group: Sequence[NodeId], report: Report) -> str:
     job = reported_job(report)
     shown = {"release": report.release, "grace": f"{job.grace_ms / 1_000:g} s"}
+    shown["stop_grace"] = "none" if job.stop_grace_ms is None else f"{job.stop_grace_ms / 1_000:g} s"
     if job.leader is not None:
         shown["mode"] = mode_of(job.leader) or "none"
     names = " ".join(group)
@@ -176,7 +178,7 @@ def _aspect_of(key: str) -> str:
         return "env_file"
     if key.startswith("check.") and key != "check.env":
         return "check"
-    return "grace" if key == "grace_ms" else key.removeprefix("leader.")
+    return key.removesuffix("_ms") if key in ("grace_ms", "stop_grace_ms") else key.removeprefix("leader.")
 
 
 def _is_same_command(event: str, one: _Host, other: _Host) -> bool:

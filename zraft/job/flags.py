@@ -6,6 +6,7 @@ import shlex
 from collections.abc import Sequence
 from pathlib import Path
 from shutil import which
+from typing import Literal
 
 from zraft.config.job.edit import JOB, NONE, Given, JobEdit, TypedLine
 from zraft.config.projectpaths import typed_directory, typed_path
@@ -15,6 +16,7 @@ from zraft.config.upoptions import Step
 from zraft.errors import ConfigError
 from zraft.job.checking.shellcheck import with_exec
 from zraft.job.shellwords import exec_line, is_plain_word
+from zraft.text import duration_s
 
 _DAY_S = 86_400
 _JOB_BYTES_MAX = 1 << 16
@@ -31,6 +33,7 @@ def parse_flags(
     leader_check: str | None = None,
     start_period_s: float | None = None,
     grace_s: float | None = None,
+    stop_grace: str | None = None,
     follower_timeout_s: float | None = None,
     on_success: str | None = None,
     stop_signal: str | None = None,
@@ -58,6 +61,7 @@ def parse_flags(
         env_file=None if env_file is None else NONE if _is_none(env_file) else typed_path(env_file, shell),
         start_period_s=_seconds(start_period_s, "--start-period", 0),
         grace_s=_seconds(grace_s, "--grace", 0.001),
+        stop_grace_s=None if stop_grace is None else _stop_grace(stop_grace),
         follower_timeout_s=_seconds(follower_timeout_s, "--follower-timeout", 0.001),
         on_success=None if on_success is None else _keyword(on_success, OnSuccess, "--on-success"),
         stop_signal=None if stop_signal is None else _stop_signal(stop_signal),
@@ -122,6 +126,18 @@ def _seconds(seconds: float | None, flag: str, least: float) -> float | None:
     if seconds is not None and not least <= seconds <= _DAY_S:
         raise ConfigError(f"{flag}: must be from {least} to {_DAY_S} seconds")
     return seconds
+
+
+def _stop_grace(text: str) -> float | Literal["none"] | None:
+    if text == NONE:
+        return NONE
+    try:
+        seconds = duration_s(text)
+    except ValueError:
+        raise ConfigError(
+            f"--stop-grace: {text!r} is not a time; give a number of seconds, a time such as 5m, or {NONE} to remove it"
+        ) from None
+    return _seconds(seconds, "--stop-grace", 0.001)
 
 
 def _keyword(text: str, kind: object, flag: str) -> str:

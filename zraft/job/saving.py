@@ -10,11 +10,13 @@ from zraft.config.job.edit import NONE, JobEdit
 from zraft.config.job.hooklist import with_scripts
 from zraft.config.loading import load_file_alone
 from zraft.config.projectpaths import LOST
+from zraft.config.schema import PROGRAMS
 from zraft.config.upoptions import Additions, Step, steps_of
 from zraft.job.hooknames import hook_name
 
 _NAMES = {
     "grace_s": "grace period in seconds",
+    "stop_grace_s": "stop grace in seconds",
     "start_period_s": "start period in seconds",
     "follower_timeout_s": "timeout of the follower hook in seconds",
     "mode": "leader mode",
@@ -66,7 +68,7 @@ def _setting(key: str, step: Step, job: Job, part: str) -> tuple[str, str | None
     script = job.scripts.get(part)
     if step.field not in _NAMES:
         return hook_name(part), None if script is None else str(script)
-    value = job.grace_ms if part == "grace_ms" else getattr(script, key.rpartition(".")[2], None)
+    value = getattr(script if part in PROGRAMS else job, key.rpartition(".")[2], None)
     return _NAMES[step.field], f"{value / 1_000:.8g}" if isinstance(value, int) else value
 
 

@@ -78,6 +78,14 @@ Grace = Annotated[
         help="Time that the job or a hook gets to exit after the stop signal, before SIGKILL. Default: 5.",
     ),
 ]
+StopGrace = Annotated[
+    str | None,
+    typer.Option(
+        metavar="SECONDS",
+        help="Time that the job gets to exit at a planned stop, such as a restart or a drain. It does not delay a"
+        " failover, since --grace applies after a fault. none removes it. Default: the same as --grace.",
+    ),
+]
 FollowerTimeout = Annotated[
     float | None,
     typer.Option(
@@ -127,6 +135,7 @@ class JobFlags(NamedTuple):
     leader_check: LeaderCheck = None
     start_period: StartPeriod = None
     grace: Grace = None
+    stop_grace: StopGrace = None
     on_success: OnSuccess = None
     stop_signal: StopSignal = None
     script_env_file: ScriptEnvFile = None
@@ -145,6 +154,7 @@ class JobFlags(NamedTuple):
             leader_check=self.leader_check,
             start_period_s=self.start_period,
             grace_s=self.grace,
+            stop_grace=self.stop_grace,
             follower_timeout_s=self.follower_timeout,
             on_success=self.on_success,
             stop_signal=self.stop_signal,

@@ -6,10 +6,11 @@ from fnmatch import fnmatch
 from typing import Any
 
 from zraft.cluster.jobchange import Change
+from zraft.config.effective import Report
 from zraft.config.job.definition import Job
 from zraft.config.job.edit import FLAGS
 from zraft.job import bundled
-from zraft.job.compare import Values
+from zraft.job.compare import Values, reported_job
 from zraft.job.hooknames import name_in
 from zraft.job.savedjob import Difference, shown
 
@@ -19,6 +20,7 @@ _PARTS = {
     "check.command": "health check",
     "stop.command": "stop hook",
     "floating_ips": "floating IPs",
+    "stop_grace_ms": "stop grace",
 }
 _IMPLIED = ("sigterm", "inherit_env")
 """They go with ``-- CMD``, and the note on variables says what matters of them."""
@@ -45,7 +47,7 @@ def kept(change: Change) -> Values:
     if "leader" not in change.edit.new_scripts:
         return {}
     keys = [f"leader.{name}" for name in ("env_file", "user", "env", "timeout_ms", "on_failure")]
-    keys += ["follower.command", "check.command", "stop.command", "floating_ips", "grace_ms"]
+    keys += ["follower.command", "check.command", "stop.command", "floating_ips", "grace_ms", "stop_grace_ms"]
     return {key: change.new[key] for key in keys if key in change.new and change.new[key] == change.old.get(key)}
 
 
@@ -68,6 +70,15 @@ def notes(change: Change) -> Iterator[str]:
         )
 
 
+def old_grace_notes(change: Change, running: Report) -> Iterator[str]:
+    """Yield a note if the job's node, which has the settings `running`, does not know the new stop grace yet."""
+    old = reported_job(running)
+    if change.after.hooks.stop_grace_ms in (None, old.stop_grace_ms):
+        return
+    old_s = (old.stop_grace_ms or old.grace_ms) / 1_000
+    yield f"the current run is still stopped with the old grace of {old_s:g} s; --stop-grace applies from the next run"
+
+
 def _line(difference: Difference, change: Change) -> str:
     key, old, new = difference
     if key in _PARTS:
@@ -87,7 +98,7 @@ def _line(difference: Difference, change: Change) -> str:
 
 
 def _part_line(difference: Difference, change: Change) -> str:
-    """Return the line for a command, or for the floating IPs."""
+    """Return the line for a command, the floating IPs or the stop grace."""
     key, old, new = difference
     name = _PARTS[key]
     if key == "leader.command":

@@ -145,6 +145,10 @@ class Editor:
         notes = changewords.notes(change) if outcome.is_changed else ()
         for note in (*change.warnings, *notes, *self._hook_notes(outcome)):
             print_note(note)
+        job_node = job_state(outcome.answers).node
+        if job_node is not None and job_node in outcome.outdated:
+            for note in changewords.old_grace_notes(change, outcome.reports[job_node]):
+                print_note(note)
 
     def _hook_notes(self, outcome: Outcome) -> list[str]:
         if not outcome.is_changed:

@@ -17,15 +17,15 @@ def remove(
 ) -> None:
     """Remove the job from this host.
 
-    This removes the job's command, its leader, follower and stop hooks, its health check and its floating IPs. The
-    change is applied as by zraft job set. The command names the hosts that still have the job.
+    This removes the job's command, its leader, follower and stop hooks, its health check, its floating IPs and its stop
+    grace. The change is applied as by zraft job set. The command names the hosts that still have the job.
 
     Exit code 1: the job is removed, but its service may still be up.
     """
     from zraft.cli.job.editor import Editor  # noqa: PLC0415 - the other commands start faster without it
 
     editor = Editor(file_to_change(directory, config_file), directory, dry_run=dry_run, as_json=as_json, force=force)
-    outcome = editor.change(JobEdit(leader=NONE, follower=NONE, check=NONE, stop=NONE), [NONE])
+    outcome = editor.change(JobEdit(leader=NONE, follower=NONE, check=NONE, stop=NONE, stop_grace_s=NONE), [NONE])
     hosts = {name: each.host for name, each in outcome.others.items() if each is not None and has_job(each)}
     silent = [name for name, each in outcome.others.items() if each is None]
     if hosts:

@@ -13,7 +13,7 @@ from zraft.errors import ConfigError
 from zraft.floatingip.commandline import ON_PATH, Call
 
 NONE: Final = "none"
-"""The value that removes a script or an `env_file`."""
+"""The value that removes a script, an `env_file` or the stop grace."""
 JOB = "-- CMD"
 CLEANUP_MS = 5_000
 """The timeout of a follower script that only removes addresses."""
@@ -62,6 +62,7 @@ FLAGS = {
     "env_file": Flag("--script-env-file", "hooks.*.env_file"),
     "start_period_s": Flag("--start-period", "hooks.check.start_period_ms"),
     "grace_s": Flag("--grace", "hooks.grace_ms"),
+    "stop_grace_s": Flag("--stop-grace", "hooks.stop_grace_ms"),
     "follower_timeout_s": Flag("--follower-timeout", "hooks.follower.timeout_ms"),
     "on_success": Flag("--on-success", "hooks.leader.on_success"),
     "stop_signal": Flag("--stop-signal", "hooks.leader.stop_signal"),
@@ -88,6 +89,7 @@ class JobEdit(msgspec.Struct, frozen=True):
     stop: Literal["none"] | None = None
     floating_ips: tuple[str, ...] | None = None
     """Empty to remove them."""
+    stop_grace_s: float | Literal["none"] | None = None
 
     # What ``-- CMD`` is short for; see `with_implied`.
     implied_mode: str | None = None
@@ -142,6 +144,7 @@ class JobEdit(msgspec.Struct, frozen=True):
             follower=self._follower(job, leader, rules, directory),
             check=self._check(job, leader, rules, directory),
             stop=None if self.stop else job.stop,
+            stop_grace_ms=self._stop_grace_ms(job),
             **_given(grace_ms=_ms(self.grace_s)),
         )
         return replace(job, **{event: replace(each, **self._shared(event)) for event, each in job.scripts.items()})
@@ -182,6 +185,11 @@ class JobEdit(msgspec.Struct, frozen=True):
             if rules is Rules.AFRESH:
                 new = _like_the_job(new, job.check, job, leader)
         return new and replace(new, **_given(start_period_ms=_ms(self.start_period_s)))
+
+    def _stop_grace_ms(self, job: Job) -> int | None:
+        if self.stop_grace_s is None:
+            return job.stop_grace_ms
+        return None if self.stop_grace_s == NONE else _ms(self.stop_grace_s)
 
     def _shared(self, event: str) -> dict[str, Any]:
         """Return what the flags set in a script of any kind."""

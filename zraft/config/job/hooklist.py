@@ -29,7 +29,11 @@ def with_scripts(text: str, before: Job, after: Job, file: Path) -> str:
             name for name, short in SHORT_LIMITS.items() if name in _section(text) and getattr(before, name) == short
         ):
             text = _without_key(text, name)
-    return text if after.grace_ms == before.grace_ms else with_value(text, ("hooks", "grace_ms"), after.grace_ms)
+    for name in ("grace_ms", "stop_grace_ms"):
+        value = getattr(after, name)
+        if value != getattr(before, name):
+            text = _without_key(text, name) if value is None else with_value(text, ("hooks", name), value)
+    return text
 
 
 def as_written(script: _Script, file: Path) -> Any:
