@@ -15,9 +15,19 @@ def main() -> int:
     for name, default in (("ticks", 2), ("faults", 0), ("terms", 3), ("yield-ticks", 1), ("stops", 0)):
         parser.add_argument(f"--{name}", type=int, default=default)
     parser.add_argument("--restarts", action="store_true", help="the service has on_success: restart")
+    parser.add_argument("--finishes", type=int, help="the job has a stop grace, and so many planned stops may begin")
     given = parser.parse_args()
     form = LONG if given.long else SHORT
-    chosen = Bounds(given.mode, given.ticks, given.faults, given.terms, given.yield_ticks, given.restarts, given.stops)
+    chosen = Bounds(
+        given.mode,
+        given.ticks,
+        given.faults,
+        given.terms,
+        given.yield_ticks,
+        given.restarts,
+        given.stops,
+        given.finishes,
+    )
     for bounds in [chosen] if given.mode else form:
         began = time.process_time()
         result = explore(bounds)

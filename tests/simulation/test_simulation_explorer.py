@@ -85,6 +85,11 @@ def test_success_at_the_commit_of_a_stop_gives_the_shortest_trace(monkeypatch: p
     assert trace[2:] == ["0 s a: the operator stops the job a runs leader, the stop is proved"]
 
 
+def test_planned_stop_overlaps_with_nothing() -> None:
+    purpose = Situation.CUT_BY_DEADLINE, Situation.RESTART, Situation.WAIT
+    assert explore(Bounds(Mode.SERVICE, ticks=2, faults=0, terms=2, finishes=1, purpose=purpose)).trace == []
+
+
 def test_time_proves_no_stop_of_the_leaders_own_unbounded_lease() -> None:
     host = Host(settings_of("a", Mode.SERVICE))
     lease = Claim(1, b"a", b"b").entry("a", 2_000)

@@ -14,13 +14,13 @@ from random import Random
 from typing import Any, cast
 
 from zraft.config.job.definition import Mode
-from zraft.hooks.guard.protocol import LeaseClaim, RunOrder
+from zraft.hooks.guard.protocol import FINISH, LeaseClaim, RunOrder
 from zraft.hooks.guard.runqueue import End, Release, RunEnd, RunQueue, Skip, Start
 from zraft.raft.types import NodeId
 from zraft.simulation.context import Context
 from zraft.simulation.plan import KILL_MARGIN_MS
 from zraft.simulation.scriptchecker import ScriptChecker
-from zraft.simulation.timeline import STALE, Action, HostClock
+from zraft.simulation.timeline import STALE, Action, HostClock, log_uniform
 from zraft.wire.codec import Codec
 from zraft.wire.scriptlease import Notice
 
@@ -141,6 +141,8 @@ class SimulatedGuard:
                 queue.renew(order["seq"], order["deadline_ms"])
             case "end":
                 queue.end_leader("end")
+            case "finish":
+                queue.finish(order["seq"], order["grace_ms"])
             case "run":
                 queue.take(cast("RunOrder", order), now_ms)
         self._carry_out()
@@ -171,6 +173,8 @@ class SimulatedGuard:
             match action:
                 case Start(order):
                     self._run(order)
+                case End(reason, grace_ms) if reason == FINISH:
+                    self._begin_long_stop(grace_ms)
                 case End(reason, grace_ms):
                     self._end(self._queue.active, reason, grace_ms)
                 case Skip(seq, reason):
@@ -252,12 +256,37 @@ class SimulatedGuard:
 
     def _end(self, order: RunOrder | None, why: str, grace_ms: int) -> object:
         """Send SIGTERM to a script if it still runs, and SIGKILL after the grace period."""
-        if order is None or self._queue.active is not order or self._ending:
+        if order is None or self._queue.active is not order or self._ending not in ("", FINISH):
             return STALE
+        if self._ending == FINISH:  # The job gets no second signal, so it keeps working.
+            self._context.hits[f"long_stop_cut_{why}"] += 1
+            self._ending = why
+            self._after(grace_ms, lambda: self._ended(order, why, None))
+            return None
         self._ending = why
         delay = order["grace_ms"] if self._stubborn else self._random.uniform(0, order["grace_ms"])
         self._after(min(delay, grace_ms), lambda: self._ended(order, why, None))
         return None
+
+    def _begin_long_stop(self, stop_grace_ms: int) -> None:
+        """Send SIGTERM to the job, which then finishes its task, or works until it is killed."""
+        order = self._queue.active
+        if order is None or self._ending:
+            return
+        self._ending = FINISH
+        self._context.hits["long_stops"] += 1
+        task_ms = stop_grace_ms if self._stubborn else log_uniform(self._random, RUN_MS, stop_grace_ms)
+        self._after(task_ms, lambda: self._end_long_stop(order))
+
+    def _end_long_stop(self, order: RunOrder) -> object:
+        if self._queue.active is order and self.is_finishing:
+            self._context.hits["long_stop_used_up" if self._stubborn else "long_stop_finished"] += 1
+        return self._ended(order, self._ending, None)
+
+    @property
+    def is_finishing(self) -> bool:
+        """Whether the job is in a planned stop that has not been cut short."""
+        return self._queue.active is not None and self._ending == FINISH and not self._killed
 
     def _ended(self, order: RunOrder, why: str, exit_code: int | None) -> object:
         if self._killed or self._queue.active is not order:

@@ -1,6 +1,7 @@
-"""The liveness phase: all faults have ended, and the cluster must make progress in time (L1 to L4, L7, L9, L10).
+"""The liveness phase: all faults have ended, and the cluster must make progress in time (L1 to L4, L7, L9 to L11).
 
 If all disks are slow or all nodes are starved, the cluster must first make progress in spite of that (L8).
+Clean stops that are still waiting for the job must end before anything else (L11).
 
 1. In half of the runs only a majority recovers at first. The other nodes are down, or connected in one direction only,
    or connected to one node of the majority. They must not prevent progress (L2).
@@ -78,12 +79,15 @@ class Liveness:
         self._has_unfit = not plan.faults.keys().isdisjoint(SERVICE_FAULTS)
         self._timeout_ms = slowest * (1 + (RELUCTANCE_TIMEOUTS if has_reluctant else self._has_unfit))
         """The longest election timeout, in true time."""
+        self._stop_grace_ms = plan.stop_grace_ms / (1 - plan.clock_drift)
 
     def run(self) -> None:
         """Run the phase; raise `Violation` if the cluster does not make progress in time."""
         self._nemesis.stop()
         self._context.healed = True
         self._context.note("healed")
+        if self._stop_grace_ms:
+            self._check_clean_stops()
         if self._context.sync_delay_ms or self._context.cpu_wait_ms:
             self.check_slow_cluster()
         if self._random.random() < 0.5:  # noqa: PLR2004 - half of the runs
@@ -104,6 +108,13 @@ class Liveness:
             fit = self._fit_voters(self._context.ids)
             if fit[1:] and not any(self._context.broken.values()):
                 self._random.choice(Rest(self._simulation, fit).checks())()
+
+    def _check_clean_stops(self) -> None:
+        simulation = self._simulation
+        self._context.checker.checked["L11"] += 1
+        within = self._stop_grace_ms + LEADER_TIMEOUTS * self._timeout_ms
+        if not simulation.run_until(lambda: not any(each.awaits_job for each in simulation.running()), within):
+            raise Violation("L11", f"a clean stop still waits for the job after {within:.0f} ms")
 
     def check_slow_cluster(self) -> None:
         """Check for progress under the lasting faults, before and after a kill of the leader; then end those faults."""
@@ -311,7 +322,7 @@ class Liveness:
             return
         context.checker.checked["L10"] += 1
         backoff_ms = retry_delay_ms(RETRY_DOUBLINGS_MAX + 1) / (1 - context.plan.clock_drift)
-        within = SETTLE_TIMEOUTS * self._timeout_ms + backoff_ms
+        within = SETTLE_TIMEOUTS * self._timeout_ms + backoff_ms + self._stop_grace_ms
         if self._can_prove_stop() and not self._simulation.run_until(context.stops.is_promised, within):
             views = [each.replica.placement.stop_proof.view() for each in self._simulation.leaders()]
             raise Violation("L10", f"no proof after {within:.0f} ms: {views}")
@@ -355,11 +366,11 @@ class Liveness:
         """Check that the leader script comes to stay on a fit node, if the `connected` nodes have one."""
         context, plan = self._context, self._context.plan
         backoff_ms = retry_delay_ms(RETRY_DOUBLINGS_MAX + 1) + OTHER_BACKOFF_MAX_MS * self._scripts_fail
-        within = SETTLE_TIMEOUTS * self._timeout_ms + backoff_ms / (1 - plan.clock_drift)
+        within = SETTLE_TIMEOUTS * self._timeout_ms + backoff_ms / (1 - plan.clock_drift) + self._stop_grace_ms
         until = context.now + within
         terms: list[int] = []
         while fit := self._fit_voters(connected):
-            terms.append(max(process.scripts.serving_term for process in fit))
+            terms.append(max(0 if each.guard.is_finishing else each.scripts.serving_term for each in fit))
             if terms[-1] and terms.count(terms[-1]) > STEADY_TIMEOUTS:
                 context.checker.checked["L7"] += 1
                 return

@@ -359,6 +359,8 @@ class Process:
         self._turn_at = NEVER
         """When the next turn is planned."""
         self._busy_until = 0.0
+        self.awaits_job = False
+        """Whether a clean stop waits for the job to finish."""
         self._stop_by: float | None = None
         """Deadline of a clean stop: the process ends then, even if no other node leads yet."""
         self.disk_thread = self._open_disk_thread()
@@ -532,8 +534,13 @@ class Process:
         self.wake()
 
     def stop(self) -> None:
-        """Start a clean stop: transfer leadership, end scripts, exit."""
+        """Start a clean stop: let the job finish, transfer leadership, end scripts, exit."""
         if self.paused or self.ended or self._stop_by is not None:
+            return
+        # A second signal ends the wait.
+        self.awaits_job = not self.awaits_job and self.replica.placement.finish_before_shutdown()
+        if self.awaits_job:
+            self.wake()
             return
         self._stop_by = self.context.timeline.now
         if self.replica.transfer_leadership():
@@ -573,7 +580,9 @@ class Process:
         if self._has_paused and not self.context.healed:  # Messages, snapshots and faults then meet unfinished work.
             self._busy_until += self._pauses.expovariate(1 / self.context.plan.pause_ms)
         self._has_paused = False
-        if self._stop_by is not None and (self.raft.leader != self.id or timeline.now >= self._stop_by):
+        if self.awaits_job and not replica.placement.finish_before_shutdown():
+            self.stop()
+        elif self._stop_by is not None and (self.raft.leader != self.id or timeline.now >= self._stop_by):
             replica.stop_hooks()
             self.node.stopped()
             return None

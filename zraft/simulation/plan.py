@@ -151,6 +151,7 @@ DISASTER_FAULTS: Final = {
 JOB_FAULTS: Final = {
     "bad_deployment": "the user's job crashes, hangs, or lacks its address or its program, on one host or on all",
     "operator_commands": "pauses, restarts of the script, drains, removals and other time limits, during partitions",
+    "long_stops": "the job has a stop grace far above the handover time, and faults and commands meet its stops",
 }
 """Each of these too happens in a cluster of its own, and has no rate; see `jobs`."""
 KINDS: Final = FAULTS | CAPACITY_FAULTS | CLIENT_FAULTS | HOOK_FAULTS | DISASTER_FAULTS | JOB_FAULTS
@@ -233,6 +234,8 @@ class Plan(msgspec.Struct, frozen=True):
     check_rise: int = 1
     check_fall: int = 1
     check_start_period_ms: int = 0
+    stop_grace_ms: int = 0
+    """Replaces `grace_ms` at a planned stop of the job; 0 for none. Only the clusters of ``long_stops`` have one."""
 
     @property
     def has_check(self) -> bool:
@@ -423,6 +426,7 @@ def hook_settings(node: NodeId, plan: Plan) -> HookSettings:
         cluster="simulated",
         programs={"leader": leader} | {event: Program((f"/{event}",), timeout_ms=CLEANUP_MS) for event in others},
         grace_ms=plan.grace_ms,
+        stop_grace_ms=plan.stop_grace_ms,
         base_env={},
         config_path="",
         endpoints={},

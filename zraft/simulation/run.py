@@ -23,6 +23,7 @@ from zraft.simulation.cluster import Simulation
 from zraft.simulation.disasters import Disasters, disaster_plan
 from zraft.simulation.faults import Nemesis
 from zraft.simulation.jobs.commands import CommandTrial
+from zraft.simulation.jobs.long_stops import LongStopTrial, long_stop_plan
 from zraft.simulation.jobs.stops import StopTrial
 from zraft.simulation.jobs.trial import JobTrial
 from zraft.simulation.liveness import Liveness
@@ -110,6 +111,9 @@ def _run_cluster(simulation: Simulation) -> Report:
             _run_beside(simulation, JobTrial(plan))
         if "operator_commands" in plan.faults and not plan.machine:
             _run_beside(simulation, StopTrial(plan) if "job_stop" in plan.faults else CommandTrial(plan))
+        if "long_stops" in plan.faults and not plan.machine:
+            _run_beside(simulation, LongStopTrial(plan))
+            _run_beside(simulation, _FurtherCluster(long_stop_plan(plan)))
     except Violation as error:
         violation, broken = str(error), error.id
     except Broken as error:
@@ -155,7 +159,18 @@ def live(simulation: Simulation, workload: Workload) -> None:
     Liveness(simulation, nemesis, workload).run()
 
 
-def _run_beside(simulation: Simulation, other: Disasters | JobTrial | CommandTrial) -> None:
+class _FurtherCluster:
+    """A cluster that goes through the same two phases, with another plan."""
+
+    def __init__(self, plan: Plan) -> None:
+        self._simulation = Simulation(plan)
+        self.context = self._simulation.context
+
+    def run(self) -> None:
+        live(self._simulation, Workload(self.context))
+
+
+def _run_beside(simulation: Simulation, other: Disasters | JobTrial | CommandTrial | _FurtherCluster) -> None:
     """Run a further cluster, and add its counts to those of the first."""
     context = simulation.context
     try:

@@ -54,6 +54,7 @@ INVARIANTS: Final = {
     "L8": "while all disks are slow or all nodes are starved, entries are committed, also after the leader is killed",
     "L9": "under a steady fault of one node's disk or scripts, scripts stop starting if another node can serve",
     "L10": "after the last fault, a stop is proved if the last holder can clean up, and a start brings the job back",
+    "L11": "after the last fault, a clean stop waits for the job no longer than the stop grace",
     "V1": "Truth: the verdict is not OK while the service has been down, or in a crash loop, beyond a stated time",
     "V2": "No false alarm: a healthy job comes up, and the verdict of its steady cluster is OK",
     "C1": "clients were told the results that the committed log gives, in the order of their requests",

@@ -4,6 +4,9 @@ Searches with `Bounds.stops` also stop and start the job. They check that no scr
 which a leader has the proof of a stop (`LeaseHolder.stopped_from`) until a start is committed. The report on the
 `follower` script can only delay that moment; the simulator checks it.
 
+Searches with `Bounds.finishes` give the job a stop grace that outlasts the search. A planned stop may begin whenever
+the job runs, and a stop of the job begins one too. Every other event may happen meanwhile.
+
 There is no second model: `host` runs the product's `LeaseHolder`, `LeaseNotices`, `HookScheduler`, `Lifecycle`,
 `RunQueue` and `LeaseState`. `search` goes through the states breadth first, so the trace of an overlap is a shortest
 one. ``scripts/explore`` runs it.
@@ -19,13 +22,14 @@ time: that is a partition, or a slow script.
 
 **Faults.** A node crashes, and may start again. A guard crashes. A node freezes, and may wake. The reports of a guard
 are late. A script fails. A service exits with 0, and ``on_success: restart`` starts it again. The operator restarts the
-script, or pauses scripts and may resume them.
+script, or pauses scripts and may resume them. The node cuts a planned stop short.
 
 **Assumptions.**
 
 - Raft is an oracle that keeps its promises: one leader per term, each with all committed entries, and no quorum for a
   leader once the next has won. The simulator checks the real core against these.
 - Clocks have the same rate, no host is suspended, and a guard is never late. The simulator varies these.
+- There is no keeper. ``scripts/overlaps --long-stops`` checks that it ends the job of a frozen guard.
 - An order reaches the guard at once, and a killed process is gone at once.
 - Each node may always start the script. Fitness only withholds starts, so `Placement` does not run.
 - A ``oneshot`` script is in effect until a `follower` script has ended, with whatever result.

@@ -8,15 +8,17 @@ from typing import Any, NamedTuple, cast
 from zraft.config.job.definition import Mode
 from zraft.hooks.deciding.restartpolicy import RESTART_AFTER_MS
 from zraft.hooks.deciding.scheduler import HookScheduler
-from zraft.hooks.guard.protocol import LeaseClaim, RunOrder
+from zraft.hooks.guard.protocol import FINISH, FinishOrder, LeaseClaim, RunOrder
 from zraft.hooks.guard.runqueue import End, Release, RunEnd, RunQueue, Skip, Start
 from zraft.hooks.programs import HookSettings, Program
 from zraft.raft.state import EndedLeader, Settings
 from zraft.raft.types import EntryId, EntryKind, NodeId, Role, Term
 from zraft.replica.scripts.scriptlease import LeaseHolder
-from zraft.wire.scriptlease import LeaseState, Notice
+from zraft.wire.scriptlease import LeaseState, Notice, StopCause
 
 TICK_MS = 1_000
+STOP_GRACE_MS = 300 * TICK_MS
+"""Longer than any search, so a stop that is not cut short leads to an overlap."""
 HOSTS = ("a", "b")
 Log = tuple[tuple[Term, bytes], ...]
 """Entries of the script lease, each with its term."""
@@ -45,9 +47,21 @@ class Situation(StrEnum):
     """A leader has the proof that the job is stopped."""
     START = "start"
     """A `leader` script runs under a lease that follows a stop and a start."""
+    LONG_STOP = "long stop"
+    """A finishing job outlasts the short grace period."""
+    CUT_BY_DEADLINE = "cut by deadline"
+    CUT_BY_CRASH = "cut by node_died"
+    CUT_BY_FAULT = "cut by fault"
+    CUT_BY_NEXT_RUN = "cut by replaced"
+    """A planned stop is cut short. The values end with the guard's reason."""
+    FINISH_FOR_STOP = "finish for a stop"
+    START_DURING_FINISH = "start during a finish"
+    PAUSE_DURING_FINISH = "pause during a finish"
 
 
-def settings_of(node: NodeId, mode: Mode, yield_ticks: int = 1, *, restarts_on_success: bool = False) -> HookSettings:
+def settings_of(
+    node: NodeId, mode: Mode, yield_ticks: int = 1, *, restarts_on_success: bool = False, has_stop_grace: bool = False
+) -> HookSettings:
     """Return the settings of a host whose `leader` script has this mode."""
     programs = {
         "leader": Program(("leader",), mode=mode, restarts_on_success=restarts_on_success),
@@ -64,6 +78,7 @@ def settings_of(node: NodeId, mode: Mode, yield_ticks: int = 1, *, restarts_on_s
         yield_after_ms=yield_ticks * TICK_MS,
         kill_margin_ms=0,
         clock_drift_max=0,
+        stop_grace_ms=STOP_GRACE_MS if has_stop_grace else 0,
     )
 
 
@@ -205,10 +220,15 @@ class Host:
             raft.term, raft.leader, raft.proposal = term, leader, None
             raft.confirmed_at = self._now_ms if raft.is_established else -inf
             self.node.lease.role_changed("election")
+        was_stopped = raft.lease_state.is_stopped
         for entry_term, data in log[raft.applied :]:
             raft.lease_state.apply(data, entry_term, 0)
             raft.proposal = None if data == raft.proposal else raft.proposal
         raft.applied = len(log)
+        if self.node.scheduler.is_finishing and was_stopped and not raft.lease_state.is_stopped:
+            self.reached |= {Situation.START_DURING_FINISH}
+        if self.node.scheduler.is_finishing and raft.lease_state.paused:
+            self.reached |= {Situation.PAUSE_DURING_FINISH}
 
     def confirm(self, is_quiet: bool) -> None:
         """Let a quorum answer a heartbeat round that the leader sends now. A quiet turn renews by itself."""
@@ -226,6 +246,22 @@ class Host:
             self.node.lease.end_term(self._now_ms)
         else:
             self.node.lease.restart()
+
+    def plan_stop(self) -> None:
+        """Let the job finish. It does not start here again until `drop_plan`, so this stands for every cause."""
+        assert self.node is not None, "the node is down"
+        self.node.is_leaving = True
+        self.node.lease.finish(StopCause.TRANSFER)
+
+    def drop_plan(self) -> None:
+        """Let a finished job start again, as at a restart, or when the successor has gone."""
+        assert self.node is not None, "the node is down"
+        self.node.is_leaving = False
+
+    def cut_stop_short(self) -> None:
+        """Let the node find a fault that leaves its lease open, such as a lost floating IP."""
+        assert self.node is not None, "the node is down"
+        self.node.lease.cut_stop_short()
 
     def receive(self, notice: Notice) -> None:
         """Deliver a notice of the other host."""
@@ -250,6 +286,8 @@ class Host:
             self._terminate("timeout", self._settings.grace_ms)
         if self.script is not None and self._now_ms >= self.script.kill_at:
             self.end_script(None)
+        if self.script is not None and self.script.reason == FINISH:
+            self.reached |= {Situation.LONG_STOP}
 
     def settle(self) -> None:
         """Let guards and node react to an event, and to each other."""
@@ -274,6 +312,9 @@ class Host:
         """Give the guard an order."""
         if order["kind"] == "run":
             self._queues[-1].take(cast("RunOrder", order), self._now_ms)
+        elif order["kind"] == "finish":
+            finish = cast("FinishOrder", order)
+            self._queues[-1].finish(finish["seq"], finish["grace_ms"])
         else:
             self._queues[-1].end_leader("end")
         self._run_guards()
@@ -337,7 +378,10 @@ class Host:
     def _terminate(self, reason: str, grace_ms: int) -> None:
         if (script := self.script) is not None:
             kill_at = min(script.kill_at, self._now_ms + grace_ms)
-            self.script = script._replace(reason=script.reason or reason, kill_at=kill_at)
+            if script.reason == FINISH and kill_at < script.kill_at:
+                self.reached |= {Situation(f"cut by {reason}")}
+            kept_reason = reason if script.reason in ("", FINISH) else script.reason
+            self.script = script._replace(reason=kept_reason, kill_at=kill_at)
 
     def _kill_script(self) -> None:
         script, self.script = self.script, None
@@ -359,6 +403,8 @@ class Node:
     def __init__(self, host: Host, settings: HookSettings) -> None:
         self._host, self._secrets = host, 0
         self.raft, self.scheduler = Oracle(settings.node), HookScheduler(settings)
+        self.is_leaving = False
+        """Whether a planned stop keeps the job from starting again."""
         self.lease = LeaseHolder(
             self.raft,
             self.raft,
@@ -376,7 +422,12 @@ class Node:
             self.lease.reported(report)
         self.lease.settle()
         held, proposal = self.raft.lease_state.held, self.raft.proposal
-        self.lease.advance(self._host.now_ms(), may_start=True)
+        if self.raft.lease_state.is_stopped and self.scheduler.can_finish:
+            self.lease.finish(StopCause.STOP)
+            self._host.reached |= {Situation.FINISH_FOR_STOP}
+        self.lease.advance(self._host.now_ms(), may_start=True, may_restart=not self.is_leaving)
+        if not (self.scheduler.is_finishing or self.scheduler.awaits_restart):
+            self.is_leaving = False
         if held is not None and held.lease.node != self.raft.id and self.raft.proposal not in (None, proposal):
             self._host.reached |= {Situation.NOTICE if self.lease.notices.shown == held.lease.term else Situation.WAIT}
 

@@ -29,6 +29,8 @@ class Bounds(NamedTuple):
     """Whether the service has ``on_success: restart``. Each exit with 0 counts as a fault, so that the search ends."""
     stops: int = 0
     """How often the operator may stop the job. A start may follow each stop."""
+    finishes: int | None = None
+    """How many planned stops may begin, apart from `stops`; None if the job has no stop grace."""
     purpose: tuple[Situation, ...] = ()
     """What the search must reach."""
 
@@ -39,6 +41,9 @@ _FAULTS = Situation.NOTICE, Situation.ORPHAN, Situation.UNBOUNDED
 _OF_A_SERVICE = *_FAULTS, Situation.WAIT, Situation.DEADLINE, Situation.RESTART
 _RECYCLING = Situation.AUTOMATIC_RESTART, Situation.DEADLINE, *_HANDOVERS
 _STOPS = Situation.STOP_BY_NOTICE, Situation.START
+_CUTS = Situation.CUT_BY_CRASH, Situation.CUT_BY_FAULT, Situation.CUT_BY_NEXT_RUN, Situation.PAUSE_DURING_FINISH
+_LONG_STOPS = Situation.LONG_STOP, Situation.CUT_BY_DEADLINE, Situation.RESTART, *_HANDOVERS
+_FINISHED_STOPS = Situation.FINISH_FOR_STOP, Situation.START_DURING_FINISH, *_STOPS
 SHORT = (
     Bounds(Mode.SERVICE, ticks=2, faults=0, purpose=(*_HANDOVERS, Situation.DEADLINE)),
     Bounds(Mode.SERVICE, ticks=0, faults=1, purpose=(*_FAULTS, Situation.RESTART)),
@@ -48,6 +53,9 @@ SHORT = (
     Bounds(Mode.SERVICE, ticks=2, faults=1, terms=2, restarts=True, purpose=_RECYCLING),
     Bounds(Mode.SERVICE, ticks=2, faults=0, terms=2, stops=1, purpose=(*_STOPS, Situation.STOP_BY_TIME)),
     Bounds(Mode.ONESHOT, ticks=0, faults=1, terms=2, stops=1, purpose=(*_STOPS, *_FAULTS)),
+    Bounds(Mode.SERVICE, ticks=3, faults=0, terms=2, yield_ticks=2, finishes=1, purpose=(*_LONG_STOPS, *_RENEWALS)),
+    Bounds(Mode.SERVICE, ticks=0, faults=1, terms=2, finishes=1, purpose=_CUTS),
+    Bounds(Mode.SERVICE, ticks=2, faults=0, terms=2, stops=1, finishes=0, purpose=_FINISHED_STOPS),
 )
 """The searches of continuous integration. The handover takes `yield_ticks` + 1 for a service, and + 3 for a oneshot."""
 LONG = (
@@ -62,6 +70,8 @@ LONG = (
     ),
     Bounds(Mode.ONESHOT, ticks=4, faults=1, terms=2, purpose=(*_FAULTS, Situation.WAIT)),
     Bounds(Mode.SERVICE, ticks=2, faults=1, terms=2, stops=1, purpose=(*_STOPS, *_FAULTS, Situation.STOP_BY_TIME)),
+    Bounds(Mode.SERVICE, ticks=3, faults=1, terms=2, yield_ticks=2, finishes=1, purpose=(*_LONG_STOPS, *_CUTS)),
+    Bounds(Mode.SERVICE, ticks=2, faults=1, terms=2, stops=1, finishes=0, purpose=(*_FINISHED_STOPS, *_CUTS)),
 )
 
 
@@ -81,7 +91,8 @@ class World(NamedTuple):
     hosts: tuple[int, ...]
     ticks: int
     faults: int
-    """How many ticks and faults are left."""
+    finishes: int
+    """How many ticks, faults and planned stops are left."""
     term: Term = 0
     leader: int = 0
     """The newest term, and the host that has won it."""
@@ -108,14 +119,21 @@ class _Search:
         self._reached: set[Situation] = set()
         self._states: list[HostStates] = []
         for node in HOSTS:
-            host = Host(settings_of(node, bounds.mode, bounds.yield_ticks, restarts_on_success=bounds.restarts))
+            settings = settings_of(
+                node,
+                bounds.mode,
+                bounds.yield_ticks,
+                restarts_on_success=bounds.restarts,
+                has_stop_grace=bounds.finishes is not None,
+            )
+            host = Host(settings)
             host.settle()
             host.end_script(0)  # The search begins after the first `follower` script.
             host.settle()
             self._states.append(HostStates(host))
 
     def run(self) -> Result:
-        first = World((0, 0), self._bounds.ticks, self._bounds.faults)
+        first = World((0, 0), self._bounds.ticks, self._bounds.faults, self._bounds.finishes or 0)
         parents: dict[World, World | None] = {first: None}
         waiting, serving = deque([first]), set()
         while waiting:
@@ -178,10 +196,21 @@ class _Search:
         for host, view in enumerate(views if world.term else views[:1]):  # The hosts are alike, so a leads first.
             if view.is_up and not view.is_frozen:
                 yield from self._steps_of_raft(world, host, view, views[1 - host])
+                yield from self._planned_stops(world, host, view)
             for text, event in _free_events(view, self._bounds.mode):
                 yield host, text, self._at(world, host, event)
             for text, event in _faults(view, self._bounds) if world.faults else ():
                 yield host, text, self._at(world._replace(faults=world.faults - 1), host, event)
+
+    def _planned_stops(self, world: World, host: int, view: View) -> Iterator[Step]:
+        if view.can_finish and world.finishes:
+            spent = world._replace(finishes=world.finishes - 1)
+            yield host, "a planned stop begins", self._at(spent, host, ("plan_stop",))
+        if view.is_finishing and world.faults:
+            spent = world._replace(faults=world.faults - 1)
+            yield host, "a fault cuts its stop short", self._at(spent, host, ("cut_stop_short",))
+        if view.has_finished:
+            yield host, "its finished job may start again", self._at(world, host, ("drop_plan",))
 
     def _heartbeats(self, world: World, host: int, view: View) -> Iterator[Step]:
         if not view.is_confirmed:

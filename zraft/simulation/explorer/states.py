@@ -47,6 +47,10 @@ class View(NamedTuple):
     applied: int = 0
     proposal: bytes | None = None
     stop_proof: Situation | None = None
+    can_finish: bool = False
+    is_finishing: bool = False
+    has_finished: bool = False
+    """Whether the job has exited, and only the planned stop keeps it from starting again."""
 
 
 class HostStates:
@@ -74,7 +78,8 @@ class HostStates:
         return found
 
     def _add(self, host: Host) -> int:
-        number = self._numbers.setdefault(self._value_of(host, {}), len(self._hosts))
+        can_finish = host.node is not None and host.node.scheduler.can_finish  # It depends on `LastRun`.
+        number = self._numbers.setdefault((self._value_of(host, {}), can_finish), len(self._hosts))
         if number == len(self._hosts):
             self._hosts.append(host)
             self.views.append(_view_of(host))
@@ -145,4 +150,7 @@ def _view_of(host: Host) -> View:
         applied=raft.applied,
         proposal=raft.proposal,
         stop_proof=node.stop_proof(),
+        can_finish=node.scheduler.can_finish,
+        is_finishing=node.scheduler.is_finishing,
+        has_finished=node.is_leaving and node.scheduler.awaits_restart,
     )

@@ -6,4 +6,5 @@
    In the end some hosts may lose the job's program. Or it repairs only one node,
    which the broken ones must not starve.
 4. `commands` pauses, restarts, drains, removes and replaces, during partitions. `stops` adds stops and starts.
+5. `long_stops` gives the job a stop grace, and harms its node while it finishes.
 """

@@ -35,6 +35,8 @@ class JobGuard(SimulatedGuard):
     """Both are set by the process."""
     run: Run | None = None
     """The run whose service may answer here."""
+    link_failure = ""
+    """Why this host cannot hold a floating IP; empty if it can."""
 
     def _play(self, order: RunOrder) -> None:
         self._stop_service()
@@ -142,6 +144,7 @@ class JobHost(SimulatedHost, frozen=True):
     def check_result(self) -> CheckResult:
         """Return what the checks have found, and whether the address is missing."""
         result = super().check_result()._replace(lacks_address=self.holds_address and not self.guard.has_address)
+        result = result._replace(link_failure=self.guard.link_failure)
         return result._replace(job_failure="there is no file /job") if self.guard.lacks_program else result
 
     def health(self) -> dict[str, Any]:

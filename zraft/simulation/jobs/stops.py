@@ -27,12 +27,16 @@ class StopTrial(CommandTrial):
         super().run()
         self.heal()
         until = self.context.now + RETURNS_WITHIN_MS
-        while self.context.stops.is_stopped() or not self.context.checker.scripts.in_effect():
+        while self.context.stops.is_stopped() or not self._job_runs():
             if self.context.now > until:
                 self._expect_obstacle()
                 return
             self._allow_job()
         self.context.checker.checked["L10"] += 1
+
+    def _job_runs(self) -> bool:
+        is_finishing = any(each.guard.is_finishing for each in self.simulation.running())
+        return bool(self.context.checker.scripts.in_effect()) and not is_finishing
 
     def _step(self, node: NodeId) -> None:
         if not chance(self._stop_random, STOP_SHARE):
