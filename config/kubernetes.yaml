@@ -59,6 +59,7 @@ spec:
       # The pod's first process then reaps what scripts leave behind.
       shareProcessNamespace: true
       # The job gets 5 s to stop, and the follower hook 60 s. Without hooks a node stops at once.
+      # If you set hooks.stop_grace_ms, add it here, or the container is killed while the job is finishing.
       terminationGracePeriodSeconds: 90
       securityContext:
         runAsNonRoot: true

@@ -13,7 +13,10 @@ from zraft.system.descriptors import pipe
 
 STOPPING = (signal.SIGTERM, signal.SIGINT)
 ALONE = signal.SIGUSR1
-"""Tells a stopping node that no other node can take over leadership. Its scripts still get their time to end."""
+"""Tells a stopping node that no other node can take over leadership. Its scripts still get their time to end.
+
+A supervised node that is not stopping yet no longer starts the job.
+"""
 
 
 def name_of(number: int) -> str:

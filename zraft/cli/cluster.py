@@ -29,6 +29,7 @@ from zraft.client.observe.roles import resolve_role, resolve_roles, role_word
 from zraft.cluster import faults, launch, scriptnotes
 from zraft.cluster.jobplace import JobPlace
 from zraft.cluster.rundirectory import FILE, RunDirectory, with_recorded_control
+from zraft.cluster.stop_request import ask_to_stop
 from zraft.config import Config
 from zraft.config.job.edit import NONE
 from zraft.config.loading import refuse_discovery
@@ -402,7 +403,7 @@ def stop(node: OwnNodes = None, directory: Directory = None, config_file: Config
     stopped: list[str] = []
     with _reporting_services(partial(check.after_stop, stopped)), ControlClient.of(settings) as control:
         for name in _names_of(control, settings, node):
-            reply = control.ask("stop", name, timeout_s=launch.patience_s(settings))
+            reply = ask_to_stop(control, settings, "stop", name, launch.patience_s(settings))
             stopped.append(name)
             print(reply.message, flush=True)
 
@@ -436,7 +437,10 @@ def restart(
 
 @app.command()
 def kill(node: NodeNames, directory: Directory = None, config_file: ConfigFile = None) -> None:
-    """Kill a node with SIGKILL; it is restarted after 0.2 s."""
+    """Kill a node with SIGKILL; it is restarted after 0.2 s.
+
+    If zraft cluster stop or down is waiting for the job's --stop-grace, this ends the wait, and the node stays stopped.
+    """
     _request("kill", node, directory, config_file, strict=True)
 
 

@@ -13,6 +13,7 @@ from zraft.client.observe.roles import resolve_role, resolve_roles
 from zraft.client.observe.verdict import groups_of
 from zraft.client.transport.status import ask_all, ask_nodes
 from zraft.cluster.launch import patience_s
+from zraft.cluster.stop_request import stop_grace_s
 from zraft.config import Config
 from zraft.errors import InvalidRequest, Unavailable
 from zraft.raft.types import NodeId
@@ -55,8 +56,9 @@ def carry_out(settings: Config, verb: str, node: str) -> str:
     ``isolate`` and ``reconnect`` change only the links of this node, so that several nodes can be cut off.
     """
     if verb not in ("isolate", "reconnect"):
+        grace_s = stop_grace_s(rows_of(settings).values()) if verb in ("stop", "restart") else 0
         with ControlClient.of(settings) as control:
-            return control.ask(verb, node, timeout_s=patience_s(settings)).message
+            return control.ask(verb, node, timeout_s=patience_s(settings) + grace_s).message
     node, answers = resolve_role(settings, node), ask_all(settings)[1]
     sides = groups_of({name: frozenset(each.cut_off_from if each else ()) for name, each in answers.items()})
     others = sorted(filter(None, ([name for name in side if name != node] for side in sides)), key=len, reverse=True)

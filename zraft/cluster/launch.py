@@ -27,6 +27,7 @@ from zraft.cluster.rundirectory import (
     record_control,
 )
 from zraft.cluster.scriptnotes import has_failover_note, logs_output, unread_variables
+from zraft.cluster.stop_request import ask_to_stop
 from zraft.config import Config
 from zraft.config.edit import keep_copy
 from zraft.config.environment import read_text
@@ -396,9 +397,9 @@ def stop(settings: Config) -> str:
         pid = client.ask("status", timeout_s=_ANSWER_S).pid
         exits = [Release(path) for path in lock_files(settings)]
         # First the nodes wait for their scripts, then the supervisor does, before it gives up what cannot be ended.
-        timeout_s = patience_s(settings) + settings.hooks.stopping_ms / 1_000
+        timeout_s = patience_s(settings) + settings.hooks.short_stopping_ms / 1_000
         with _telling_what_runs(settings, timeout_s):
-            reply = client.ask("down", timeout_s=timeout_s)
+            reply = ask_to_stop(client, settings, "down", None, timeout_s)
     if not all(each.wait(_EXIT_MARGIN_S) for each in exits):
         raise Unavailable(f"all nodes have stopped, but the supervisor (pid {pid}) is still running")
     return reply.message
@@ -420,14 +421,14 @@ def _tell_what_runs(settings: Config, left_s: float) -> None:
     with suppress(ZraftError), ControlClient.of(settings) as client:  # `stop` itself reports errors.
         nodes = client.ask("status", timeout_s=_ANSWER_S).result["nodes"]
         names = [node["node"] for node in nodes if node["pid"] is not None or node["guard_pid"] is not None]
-        if names:
+        if names and not any(node.get("finishing") for node in nodes):
             text = f"{' '.join(names)} still running: hooks may finish, and what hangs is killed"
             print(f"{text}; this takes at most {left_s:.0f} s", file=sys.stderr, flush=True)
 
 
 def patience_s(settings: Config) -> float:
-    """Return how long a command waits for nodes to start or to stop, including the time for their scripts."""
-    return settings.hooks.stopping_ms / 1_000 + 2 * _EXIT_MARGIN_S
+    """Return how long a command waits for nodes to start or to stop, with their scripts but without a stop grace."""
+    return settings.hooks.short_stopping_ms / 1_000 + 2 * _EXIT_MARGIN_S
 
 
 # -- options and configuration -----------------------------------------------------------------------------------------
@@ -579,7 +580,7 @@ def _stop_child(child: subprocess.Popen[bytes], settings: Config) -> None:
     """Stop a supervisor that this process has started, and all its nodes."""
     child.send_signal(signal.SIGTERM)
     try:
-        child.wait(patience_s(settings))
+        child.wait(patience_s(settings) + (settings.hooks.stop_grace_ms or 0) / 1_000)
     except subprocess.TimeoutExpired:
         child.kill()  # Its nodes exit with it.
         child.wait()

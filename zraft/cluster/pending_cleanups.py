@@ -232,7 +232,7 @@ def status_after(settings: Config, node: NodeId, is_busy: Callable[[Status], boo
 
 def cleanup_s(report: Report) -> float:
     """Return how long a node with these settings may take to end its leader hook, and to run its cleanup."""
-    return reported_job(report).hooks().stopping_ms / 1_000 + _ANSWER_S
+    return reported_job(report).hooks().short_stopping_ms / 1_000 + _ANSWER_S
 
 
 # -- the nodes of a supervisor -----------------------------------------------------------------------------------------

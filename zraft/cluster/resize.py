@@ -12,6 +12,7 @@ from zraft.client.client import Client
 from zraft.client.transport.status import ask_all, differences
 from zraft.cluster.launch import patience_s
 from zraft.cluster.rundirectory import NODES_MAX
+from zraft.cluster.stop_request import ask_to_stop
 from zraft.config import Config
 from zraft.errors import ConfigError, InvalidRequest, Unavailable, ZraftError
 from zraft.raft.types import Endpoints, NodeId
@@ -93,7 +94,7 @@ def remove(settings: Config, node: str, timeout_s: float, confirm: Callable[[Mem
         with Client(settings, timeout_s=timeout_s) as client:
             confirm(client.members.list(), name)
             client.members.remove(name)
-        message = supervisor.ask("forget", name, timeout_s=patience_s(settings)).message
+        message = ask_to_stop(supervisor, settings, "forget", name, patience_s(settings)).message
     return f"{name} is no longer a member; {message}"
 
 

@@ -8,6 +8,7 @@ from zraft.client.observe import drift
 from zraft.client.transport.status import ask_statuses
 from zraft.cluster import rolling
 from zraft.cluster.note import Note
+from zraft.cluster.stop_request import ask_to_stop
 from zraft.config import Config
 from zraft.config.effective import describe_change, differences, settings_of
 from zraft.errors import ClusterReplaced, InvalidRequest, KeyRefused
@@ -64,7 +65,7 @@ def restart(
         if node is None:
             yield from rolling.restart_all(settings, timeout_s, after_each, names_each=progress is None)
         else:
-            yield control.ask("restart", node, timeout_s=timeout_s).message
+            yield ask_to_stop(control, settings, "restart", node, timeout_s).message
             after_each(node)
     after = _ask(settings, node)
     ignored: set[str] = set()

@@ -6,6 +6,7 @@ from collections.abc import Callable, Iterator
 from zraft.client.admin.verification import verify
 from zraft.client.transport.status import ask_all, ask_statuses, is_removed
 from zraft.cluster.note import Note
+from zraft.cluster.stop_request import ask_to_stop
 from zraft.config import Config
 from zraft.config.members import with_members
 from zraft.errors import Unavailable, ZraftError
@@ -37,7 +38,7 @@ def restart_all(
         for number, row in enumerate(rows, 1):
             left = rows[number:]
             try:
-                reply = control.ask("restart", row["node"], timeout_s=timeout_s)
+                reply = ask_to_stop(control, settings, "restart", row["node"], timeout_s)
                 if names_each:
                     yield reply.message
                 after_each(row["node"])

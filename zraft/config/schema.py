@@ -267,14 +267,18 @@ class Hooks(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
     @property
     def stopping_ms(self) -> int:
-        """Longest time for scripts when a node stops: the leader script is ended, then the cleanup runs.
+        """Longest time for the job and the hooks when a node stops, including the stop grace."""
+        return (self.stop_grace_ms or 0) + self.short_stopping_ms
+
+    @property
+    def short_stopping_ms(self) -> int:
+        """Longest time for scripts once no stop grace applies: the leader script is ended, then the cleanup runs.
 
         The cleanup is `stop` or `follower`. Both are counted, because `follower` may still be running when
         the stop begins.
         """
         cleaners = [event for event in ("follower", "stop") if self.program(event) is not None]
-        job_ms = self.grace_ms + (self.stop_grace_ms or 0)
-        return job_ms + (sum(self.timeout_of(event) or 0 for event in cleaners) if cleaners else self.timeout_ms)
+        return self.grace_ms + (sum(self.timeout_of(event) or 0 for event in cleaners) if cleaners else self.timeout_ms)
 
 
 HOOK_EVENTS = ("leader", "follower", "stop", "candidate", "leader_changed")

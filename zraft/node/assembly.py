@@ -184,7 +184,8 @@ def build(
         publisher=publisher,
         clock=clock,
         patience_ms=election.timeout_upper_ms,
-        scripts_ms=config.hooks.stopping_ms,
+        scripts_ms=config.hooks.short_stopping_ms,
+        is_supervised=report is not None and report.is_supervised,
     )
     chores = Housekeeping(
         config=config,

@@ -19,13 +19,17 @@ MISSES_MAX = 2
 """How many renewals the guard may leave unanswered before it counts as hung."""
 LOADING_MS_MAX = 10_000
 """How long the guard may take to start. It needs almost a second on a busy host."""
+SAME_SIGNAL_MS = 250
+"""Signals within this time count as one for the job: a wrapper may forward what its whole group has got already."""
+EXTEND_EVERY_MS = 500
+"""How often systemd is asked for more time. It forgets a request that arrives while ``ExecStop`` is still running."""
 
 
 class CleanStop:
     """Stops a node on a signal, or when its guard is gone: transfers leadership first, then lets the loop end.
 
     Without a guard no leader script may run. `patience_ms` is the timeout of the transfer, and `scripts_ms` the longest
-    time that the job and its cleanup may take. A job with a stop grace finishes before the transfer.
+    time that the hooks may take afterwards. A job with a stop grace finishes before the transfer.
     """
 
     def __init__(
@@ -38,6 +42,7 @@ class CleanStop:
         clock: Clock,
         patience_ms: float,
         scripts_ms: float = 0,
+        is_supervised: bool = False,
     ) -> None:
         self.signals = signals
         self._guard = guard
@@ -47,7 +52,9 @@ class CleanStop:
         self._patience_ms = patience_ms
         self._stopping = False
         self._scripts_ms = scripts_ms
-        self._has_extended_timeout = False
+        self._is_supervised = is_supervised
+        self._waits_since_ms = math.inf
+        self._extend_at_ms = -math.inf
         self.deadline = math.inf
         """When to stop even if the leadership transfer has not finished."""
 
@@ -57,7 +64,7 @@ class CleanStop:
         It is over when this node has sent its vote, which the successor may need. A second signal ends the waiting.
         """
         numbers = self.signals.numbers
-        if self.signals.alone:
+        if self.signals.alone and self._is_supervised and not numbers:
             self._replica.placement.expect_cluster_stop()
         if not numbers and self._guard.closed is None:
             return False
@@ -76,12 +83,20 @@ class CleanStop:
         return not (waits and writes_vote)
 
     def _waits_for_job(self) -> bool:
-        """Let the job finish; return whether it still runs. A second signal leaves it only the short grace period."""
-        is_planned = len(self.signals.numbers) == 1 and self._guard.closed is None
-        if not (is_planned and self._replica.placement.finish_before_shutdown()):
+        """Let the job finish; return whether it still runs. A second signal leaves it only the short grace period.
+
+        That does not hold under a supervisor, which cannot know whether a process manager has signalled the node too.
+        """
+        if self._guard.closed is not None or not self._replica.placement.finish_before_shutdown():
             return False
-        if not self._has_extended_timeout:
-            self._has_extended_timeout = True
+        now_ms = self._clock.now_ms()
+        self._waits_since_ms = min(self._waits_since_ms, now_ms)
+        if self._is_supervised or now_ms - self._waits_since_ms <= SAME_SIGNAL_MS:
+            del self.signals.numbers[1:]
+        elif len(self.signals.numbers) > 1:
+            return False
+        if now_ms >= self._extend_at_ms:
+            self._extend_at_ms = now_ms + EXTEND_EVERY_MS
             servicemanager.extend_stop_timeout(self._patience_ms + self._scripts_ms)
         return True
 

@@ -148,7 +148,7 @@ def _finish(node: Node) -> int:
     actor, signals, now_ms = node.actor, node.actor.stop.signals, node.actor.clock.now_ms
     actor.stop.check_guard()
     actor.transport.leave_clients()
-    actor.guard.close(node.config.hooks.stopping_ms / 1_000, actor.scripts.reported, signals)
+    actor.guard.close(node.config.hooks.short_stopping_ms / 1_000, actor.scripts.reported, signals)
     actor.disk.flush_commit()
     until = now_ms() + digestfile.STOP_MS_MAX
     digests = actor.replica.digests_to_keep(lambda: node.replay_digester.wait((until - now_ms()) / 1_000))

@@ -57,7 +57,7 @@ class SupervisedCluster(Protocol):
 
     @property
     def stop_ms(self) -> float:
-        """How long a clean stop of a node may take."""
+        """How long a clean stop of a node may take, without its stop grace."""
 
     def reload(self) -> tuple[dict[str, str], list[str]]:
         """Read the file again, before a restart; return the changes by key, and notes."""
@@ -140,7 +140,9 @@ def steps(cluster: SupervisedCluster, request: Request) -> Steps:
     command = COMMANDS.get(request.verb)
     if command is None:
         raise InvalidRequest(f"{request.verb}: no such command; this supervisor has {', '.join(COMMANDS)}")
-    if cluster.stopping and request.verb not in ("status", "down"):
+    has_long_stop = any(node.is_in_long_stop for node in cluster.nodes.values())
+    cuts_stop_short = has_long_stop and request.verb in ("kill", "which")
+    if cluster.stopping and request.verb not in ("status", "down") and not cuts_stop_short:
         raise Unavailable("the cluster is stopping")
     return command(cluster, request)
 
@@ -207,7 +209,8 @@ def _kill(cluster: SupervisedCluster, request: Request) -> Steps:
     process, pid = node.process, _pid(node)
     node.kill(cluster.now_ms())
     yield from _until(lambda: node.process is not process, _EFFECT_MS, f"{node.id} (pid {pid}) has not exited yet")
-    return Answer(f"{node.id} (pid {pid}) killed; restarting")
+    outcome = "it stays stopped" if node.state is State.STOPPED else "restarting"
+    return Answer(f"{node.id} (pid {pid}) killed; {outcome}")
 
 
 def _stop(cluster: SupervisedCluster, request: Request) -> Steps:
@@ -241,7 +244,7 @@ def _restart(cluster: SupervisedCluster, request: Request) -> Steps:
         node.start(cluster.now_ms(), is_restart=True)
     else:
         node.restart(cluster.now_ms())
-        limit_ms = cluster.stop_ms + _EFFECT_MS
+        limit_ms = cluster.stop_ms + node.stop_grace_ms + _EFFECT_MS
         yield from _until(lambda: node.process is not process, limit_ms, f"{node.id} has not stopped yet")
     yield from _until_answered(cluster, node, request)
     return Answer(f"{node.id} restarted (pid {_pid(node)})")
@@ -407,7 +410,7 @@ def _running_node(cluster: SupervisedCluster, request: Request) -> Generator[Wai
 def _stop_process(cluster: SupervisedCluster, node: ManagedNode) -> Generator[Wait, bool, None]:
     process = node.process
     node.stop(cluster.now_ms())
-    limit_ms = cluster.stop_ms + _EFFECT_MS
+    limit_ms = cluster.stop_ms + node.stop_grace_ms + _EFFECT_MS
     yield from _until(lambda: node.process is not process, limit_ms, f"{node.id} has not stopped yet")
 
 

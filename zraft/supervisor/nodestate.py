@@ -21,6 +21,7 @@ from zraft.errors import TRY_AGAIN, UNFIT_MACHINE, ConfigError, StorageError
 from zraft.raft.types import NodeId
 from zraft.system.callrecord import CallState
 from zraft.wire.requests import Status
+from zraft.wire.scriptlease import Finishing, RunState, ScriptRun
 
 NOT_RESTARTED = " failed and will not be restarted: "
 """In the log line about a failed node, between its name and the reason."""
@@ -87,8 +88,8 @@ class ManagedNode:
     """One node with its process, its state and its restarts.
 
     `spawn` starts the process, and may raise OSError. The node counts as hung once it has been unhealthy or silent
-    for `hung_after_ms`. A clean stop may take `stop_ms` before SIGKILL. `record` is told what happened to the
-    process, and why.
+    for `hung_after_ms`. A clean stop may take `stop_ms` before SIGKILL, and up to `stop_grace_ms` more while the node
+    keeps answering. `record` is told what happened to the process, and why.
     """
 
     def __init__(
@@ -101,6 +102,7 @@ class ManagedNode:
         stop_ms: float,
         log: Callable[[str], None],
         record: Callable[..., None] = lambda what, why, is_planned=False: None,
+        stop_grace_ms: int = 0,
     ) -> None:
         self.id = node_id
         self.state = State.STOPPED
@@ -118,6 +120,7 @@ class ManagedNode:
         self._backoff = backoff
         self._hung_after_ms = hung_after_ms
         self.stop_ms = stop_ms
+        self._stop_grace_ms = stop_grace_ms
         self._log = log
         self._record = record
         self._ending: _Ending | None = None
@@ -130,12 +133,47 @@ class ManagedNode:
         self._start_at_ms: float | None = None
         """When the back-off ends; None in every other state."""
         self._kill_at_ms: float | None = None
-        """When a process that was told to stop gets SIGKILL."""
+        """When a process that was told to stop gets SIGKILL, unless it waits for its job."""
 
     @property
     def answered(self) -> bool:
         """Whether the running process has answered a status request."""
         return self.process is not None and self.health.status is not None
+
+    @property
+    def stop_grace_ms(self) -> int:
+        """The stop grace of the running process, whatever the file says by now; 0 if it has none."""
+        if self.process is None:
+            return 0
+        return self._stop_grace_ms if self._run is None else self._run.stop_grace_ms
+
+    @property
+    def finishing(self) -> Finishing | None:
+        """The planned stop of the job, by the node's last answer."""
+        return None if self._run is None else self._run.finishing
+
+    @property
+    def has_job_to_finish(self) -> bool:
+        """Whether the node runs a job with a stop grace, by its last answer."""
+        run = self._run
+        if run is None or not run.stop_grace_ms:
+            return False
+        return run.state == RunState.RUNS or run.finishing is not None
+
+    @property
+    def _run(self) -> ScriptRun | None:
+        status = self.health.status
+        return None if self.process is None or status is None else status.script
+
+    @property
+    def is_restarting(self) -> bool:
+        """Whether the process is stopping, and another one will follow it."""
+        return self._ending is _Ending.RESTART
+
+    @property
+    def is_in_long_stop(self) -> bool:
+        """Whether a process with a stop grace was told to stop."""
+        return bool(self.stop_grace_ms) and self._ending in (_Ending.STOP, _Ending.RESTART)
 
     @property
     def lacks_machine(self) -> bool:
@@ -151,11 +189,23 @@ class ManagedNode:
         if self.process is None:
             return self._start_at_ms
         if self._ending is not None:
-            return self._kill_at_ms
+            return self._stop_deadline_ms()
         return None if self.state is State.PAUSED else self.health.hung_at_ms(self._hung_after_ms)
 
-    def set_limits(self, limits: Supervisor, stop_ms: float) -> None:
+    def _stop_deadline_ms(self) -> float | None:
+        """Return when a stopping process gets SIGKILL.
+
+        A node answers while its job finishes, but not while it hangs or waits for its cleanup. So `stop_ms` counts from
+        its last answer, and the stop grace lengthens neither of these waits.
+        """
+        if self._kill_at_ms is None or not self.answered:
+            return self._kill_at_ms
+        extended_ms = max(self._kill_at_ms, self.health.hung_at_ms(self.stop_ms))
+        return min(extended_ms, self._kill_at_ms + self.stop_grace_ms)
+
+    def set_limits(self, limits: Supervisor, stop_ms: float, stop_grace_ms: int = 0) -> None:
         """Set the times for the next process."""
+        self._stop_grace_ms = stop_grace_ms
         self._backoff.lower_ms, self._backoff.upper_ms = limits.backoff_lower_ms, limits.backoff_upper_ms
         self._hung_after_ms, self.stop_ms = limits.hung_after_ms, stop_ms
 
@@ -174,8 +224,9 @@ class ManagedNode:
         self._record("started", f"restart {self.restarts}" if is_restart else "")
 
     def kill(self, now_ms: float) -> None:
-        """Send SIGKILL; the node is restarted after the shortest delay."""
-        self._end(_Ending.KILL, signal.SIGKILL, now_ms)
+        """Send SIGKILL; the node is restarted after the shortest delay. A long stop is only cut short."""
+        planned = self._ending if self.is_in_long_stop else None
+        self._end(planned or _Ending.KILL, signal.SIGKILL, now_ms)
 
     def stop(self, now_ms: float) -> None:
         """Stop the node cleanly; it stays stopped until `start`."""
@@ -185,7 +236,7 @@ class ManagedNode:
         self.state, self.reason, self._start_at_ms = State.STOPPED, "", None
 
     def skip_transfer(self) -> None:
-        """Tell a stopping leader that no node is left to which it could transfer leadership."""
+        """Tell the node that all nodes are stopping, so that it neither waits for a successor nor starts the job."""
         if self.process is not None:
             self.process.signal(stopsignals.ALONE)
 
@@ -226,9 +277,10 @@ class ManagedNode:
             return
         if self.process is None:
             self.start(now_ms, is_restart=True)
-        elif self._ending is not None:
+        elif self._kill_at_ms is not None:
+            waited_ms = self.stop_ms + (deadline_ms - self._kill_at_ms)
             self._kill_at_ms = None
-            self._log(f"{self.id} did not stop within {self.stop_ms / 1_000:.0f} s; killing it")
+            self._log(f"{self.id} did not stop within {waited_ms / 1_000:.0f} s; killing it")
             self.process.signal(signal.SIGKILL)
         elif not self._waits_for_machine(self.process, now_ms):
             self._log(f"{self.id} is hung ({self.health.problem(now_ms)}); restarting it")
@@ -293,10 +345,12 @@ class ManagedNode:
 
     def _end(self, ending: _Ending, number: int, now_ms: float) -> None:
         assert self.process is not None, f"{self.id} is not running"
+        is_repeated = number == signal.SIGTERM and self.is_in_long_stop  # A second signal would cut the stop short.
         self._ending = ending
         if self._kill_at_ms is None:
             self._kill_at_ms = now_ms + self.stop_ms
-        self.process.signal(number)
+        if not is_repeated:
+            self.process.signal(number)
         self.process.signal(signal.SIGCONT)  # A suspended process reacts to SIGTERM only after this.
         self.state = State.RUNNING
 

@@ -189,6 +189,8 @@ def _row(node: ManagedNode, status: Status | None, leader: Status | None) -> dic
     last = node.health.status if node.process else None
     if leader is None and status is not None and status.leader is None:
         leader = status  # The leader may be on another host.
+    finishing = status.script.finishing if status and status.script else None
+    long_stop = {"stop_grace_ms": node.stop_grace_ms, "finishing": finishing} if node.stop_grace_ms else {}
     return {
         "node": node.id,
         "pid": node.process.pid if node.process else None,
@@ -198,6 +200,7 @@ def _row(node: ManagedNode, status: Status | None, leader: Status | None) -> dic
         "role": "removed" if status and is_removed(status, [leader]) else status.role if status else None,
         "term": status.term if status else None,
         "reason": node.reason,
+        **long_stop,
     }
 
 

@@ -25,6 +25,7 @@ from zraft.signals import Wakeup
 from zraft.supervisor import passedconfig, status
 from zraft.supervisor.commands import Task, steps
 from zraft.supervisor.control import QUESTIONS, ControlServer, ReceivedRequest
+from zraft.supervisor.finishing_job import POLL_MS, FinishingLines, JobFirst
 from zraft.supervisor.gateways import Announcement, Gateways, gateway_command
 from zraft.supervisor.nodestate import Backoff, ManagedNode, State
 from zraft.supervisor.output import OWN_NAME, Printer
@@ -120,6 +121,7 @@ class Supervisor:
         self._announcement: Announcement | None = None
         self._have_answered = False
         """Whether all nodes have answered at least once."""
+        self._finishing_lines = FinishingLines(self._log)
         self.set_config(config)
 
     def run(self) -> int:
@@ -149,7 +151,7 @@ class Supervisor:
 
     @property
     def stop_ms(self) -> float:
-        """How long a clean stop of a node may take, by the settings with which each was started."""
+        """How long a clean stop of a node may take without its stop grace, by the settings of its start."""
         return max(node.stop_ms for node in self.nodes.values())
 
     def now_ms(self) -> float:
@@ -215,7 +217,6 @@ class Supervisor:
     def shut_down(self) -> None:
         """Start to stop all nodes."""
         if self._shutdown is None:
-            self._gateways.stop()
             leader = None if self.config.spans_hosts else leading(self._statuses())  # Another host can take over.
             self._shutdown = Shutdown(
                 self.nodes,
@@ -223,7 +224,24 @@ class Supervisor:
                 scripts_ms=self.stop_ms - STOP_MARGIN_MS,
                 log=self._log,
                 now_ms=self._now_ms,
+                job_first=self._job_first(),
+                stop_gateways=self._gateways.stop,
             )
+
+    def _job_first(self) -> JobFirst | None:
+        if not any(node.stop_grace_ms for node in self.nodes.values()):
+            return None
+        self.poll_now()
+        return JobFirst(
+            self.nodes,
+            self._status_poller.answered_since,
+            is_whole_cluster=not self.config.spans_hosts,
+            now_ms=self._now_ms,
+        )
+
+    @property
+    def _waits_for_job(self) -> bool:
+        return self._shutdown is not None and self._shutdown.waits_for_job
 
     def is_down(self) -> bool:
         """Return whether no process of the cluster is left."""
@@ -330,6 +348,8 @@ class Supervisor:
                 if node.exit_code is not None and not node.answered:
                     self._printer.event(f"{node_id} is back")
                 node.health.record(answer, self._now_ms)
+                if node.is_in_long_stop:
+                    self._finishing_lines.look(node_id, node.finishing, self._now_ms)
 
     def _handle_stop_signal(self, number: int) -> None:
         before_ms = self._signalled_ms
@@ -370,6 +390,8 @@ class Supervisor:
                 node.tick(self._now_ms)
         if self._shutdown is not None:
             self._shutdown.tick(self._now_ms, has_children=self._has_children)
+            if self._waits_for_job and self.have_answered():
+                self._gateways.tick(self._now_ms)
         elif self.have_answered():
             self._gateways.tick(self._now_ms)
             self._announce_gateways()
@@ -439,9 +461,10 @@ class Supervisor:
             self._spawn,
             Backoff(limits.backoff_lower_ms, limits.backoff_upper_ms, self._random),
             hung_after_ms=limits.hung_after_ms,
-            stop_ms=self.config.hooks.stopping_ms + STOP_MARGIN_MS,
+            stop_ms=self.config.hooks.short_stopping_ms + STOP_MARGIN_MS,
             log=self._printer.event,
             record=partial(self._record, node_id),
+            stop_grace_ms=self.config.hooks.stop_grace_ms or 0,
         )
 
     def _spawn(self, node_id: NodeId) -> NodeProcess:
@@ -459,7 +482,8 @@ class Supervisor:
             self._apply(Reload(self.config, self.environment))
         except ConfigError as error:
             self._log(f"the supervisor keeps its settings: {error.mistakes[0]}")
-        node.set_limits(self.config.supervisor, self.config.hooks.stopping_ms + STOP_MARGIN_MS)
+        hooks = self.config.hooks
+        node.set_limits(self.config.supervisor, hooks.short_stopping_ms + STOP_MARGIN_MS, hooks.stop_grace_ms or 0)
         self._gateways.renew(node.id)
 
     def _spawn_gateway(self, node_id: NodeId, listener: int | None) -> NodeProcess:
@@ -488,16 +512,18 @@ class Supervisor:
         return process
 
     def _polled_nodes(self) -> list[ManagedNode]:
-        """Return the nodes that are asked for their status: those that run, unless all are being stopped."""
-        if self._shutdown is not None:
-            return []
-        return [node for node in self.nodes.values() if node.process is not None and node.state is State.RUNNING]
+        """Return the nodes that are asked for their status: those that run, but in a shutdown only for the job."""
+        running = [node for node in self.nodes.values() if node.process is not None and node.state is State.RUNNING]
+        if self._shutdown is None or self._waits_for_job:
+            return running
+        return [node for node in running if node.is_in_long_stop]
 
     def _interval_ms(self, node: ManagedNode) -> float:
         starting = not node.answered or not self._ready
         if starting and self._now_ms - node.health.started_ms < FAST_FOR_MS:
             return FAST_MS
-        return min(SLOW_MS, max(FAST_MS, self.config.supervisor.hung_after_ms / 4))
+        longest_ms = POLL_MS if self._waits_for_job else SLOW_MS
+        return min(longest_ms, max(FAST_MS, self.config.supervisor.hung_after_ms / 4))
 
     def _statuses(self) -> dict[NodeId, Status]:
         return status.recent_statuses(self.nodes, self._now_ms)
@@ -522,7 +548,8 @@ _SKIP_TRANSFER_MS = 50
 class Shutdown:
     """Stops all nodes: the followers, then the leader, then the hook scripts that the guards still run.
 
-    Scripts may run for `scripts_ms` after their node has exited; then they are killed.
+    Scripts may run for `scripts_ms` after their node has exited; then they are killed. With `job_first`, the gateways
+    and the other nodes keep running until the job's node has stopped.
     """
 
     def __init__(
@@ -533,9 +560,13 @@ class Shutdown:
         scripts_ms: float,
         log: Callable[[str], None],
         now_ms: float,
+        job_first: JobFirst | None = None,
+        stop_gateways: Callable[[], None] = lambda: None,
     ) -> None:
         self._nodes = nodes
-        self._leader = leader
+        self._job_first = job_first
+        self._stop_gateways = stop_gateways
+        self._leader = leader if job_first is None else None
         """None once the leader needs nothing more."""
         self._scripts_ms = scripts_ms
         self._log = log
@@ -555,9 +586,12 @@ class Shutdown:
         """Whether no process of the cluster is left, apart from `survivors`."""
         self.survivors: list[str] = []
         """Processes that cannot be ended, each with its program and user."""
-        for node in nodes.values():
-            if node.id != leader:
-                node.stop(now_ms)
+        self._stop_followers_after_job(now_ms)
+
+    @property
+    def waits_for_job(self) -> bool:
+        """Whether the nodes without the job still have to run."""
+        return self._job_first is not None
 
     @property
     def deadline_ms(self) -> float:
@@ -572,6 +606,8 @@ class Shutdown:
         for node in self._nodes.values():
             if node.process is None and node.state in (State.BACKOFF, State.FAILED):
                 node.stop(now_ms)
+        if self.waits_for_job:
+            self._stop_followers_after_job(now_ms)
         self._stop_leader(is_alone={node.id for node in running} <= {self._leader}, now_ms=now_ms)
         if not running and has_children:
             self._end_scripts(now_ms)
@@ -580,7 +616,9 @@ class Shutdown:
         if now_ms >= self._report_at_ms and not self.complete:
             self._report_at_ms = now_ms + _REPORT_MS
             names = ", ".join(node.id for node in running)
-            self._log(f"waiting for {names or 'hooks'} to stop; Ctrl-C kills them now")
+            statuses = status.recent_statuses(self._nodes, now_ms).values()
+            if not any(each.script and each.script.finishing for each in statuses):  # That has its own lines.
+                self._log(f"waiting for {names or 'hooks'} to stop; Ctrl-C kills them now")
 
     def kill(self, now_ms: float) -> None:
         """Send SIGKILL to all nodes and scripts."""
@@ -589,6 +627,15 @@ class Shutdown:
             node.abort(now_ms)
         self._scripts_ms = 0
         self._kill_at_ms = None
+
+    def _stop_followers_after_job(self, now_ms: float) -> None:
+        if self._job_first is not None and not self._job_first.advance(now_ms):
+            return
+        self._job_first = None
+        self._stop_gateways()
+        for node in self._nodes.values():
+            if node.id != self._leader:
+                node.stop(now_ms)
 
     def _stop_leader(self, *, is_alone: bool, now_ms: float) -> None:
         if self._leader is None:

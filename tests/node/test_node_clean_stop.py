@@ -1,0 +1,86 @@
+"""How a node that was told to stop waits for a job with a stop grace."""
+
+from signal import SIGTERM
+from types import SimpleNamespace
+from unittest.mock import Mock
+
+import pytest
+
+from zraft.node.cleanstop import EXTEND_EVERY_MS, SAME_SIGNAL_MS, CleanStop
+from zraft.node.reporting import servicemanager
+
+
+class Node:
+    def __init__(self, *, is_supervised=False, has_job=True):
+        self.now = 0
+        self.has_job = has_job
+        self.signals = SimpleNamespace(numbers=[SIGTERM], alone=False)
+        self.guard = Mock(closed=None)
+        self.replica = Mock()
+        self.replica.placement.finish_before_shutdown = lambda: self.has_job
+        self.stop = CleanStop(
+            self.signals,
+            self.guard,
+            self.replica,
+            publisher=Mock(),
+            clock=SimpleNamespace(now_ms=lambda: self.now),
+            patience_ms=1_000,
+            scripts_ms=4_000,
+            is_supervised=is_supervised,
+        )
+
+    def waits(self, after_ms=0):
+        self.now += after_ms
+        return not self.stop.finished()
+
+
+def test_job_finishes_before_the_transfer():
+    node = Node()
+    assert node.waits() and node.waits(200_000)
+    assert not node.replica.transfer_leadership.called
+    node.has_job = False
+    assert not node.waits()
+    assert node.replica.transfer_leadership.called
+
+
+@pytest.mark.parametrize(
+    ("is_supervised", "after_ms", "waits"),
+    [(False, SAME_SIGNAL_MS, True), (False, SAME_SIGNAL_MS + 1, False), (True, 9_000, True)],
+)
+def test_only_a_deliberate_second_signal_ends_the_wait(is_supervised, after_ms, waits):
+    node = Node(is_supervised=is_supervised)
+    assert node.waits()
+    node.signals.numbers.append(SIGTERM)
+    assert node.waits(after_ms) == node.waits(9_000) == waits
+
+
+def test_second_signal_counts_without_a_stop_grace():
+    node = Node(is_supervised=True, has_job=False)
+    node.signals.numbers.append(SIGTERM)
+    assert not node.waits()
+    assert node.signals.numbers == [SIGTERM, SIGTERM]
+
+
+def test_lost_guard_ends_the_wait():
+    node = Node()
+    assert node.waits()
+    node.guard.closed = "the guard exited"
+    assert not node.waits()
+
+
+@pytest.mark.parametrize("is_supervised", [False, True])
+def test_only_a_supervisor_can_bar_the_job(is_supervised):
+    """SIGUSR1 to a whole systemd unit may be meant for the job."""
+    node = Node(is_supervised=is_supervised)
+    node.signals.numbers.clear()
+    node.signals.alone = True
+    assert node.waits()
+    assert node.replica.placement.expect_cluster_stop.called == is_supervised
+
+
+def test_systemd_is_asked_for_more_time_repeatedly(monkeypatch):
+    sent = []
+    monkeypatch.setattr(servicemanager, "notify", sent.append)
+    node = Node()
+    assert node.waits() and node.waits(1) and node.waits(EXTEND_EVERY_MS)
+    assert sent == ["STOPPING=1\nEXTEND_TIMEOUT_USEC=15000000"] * 2

@@ -1,0 +1,79 @@
+"""What the supervisor does for a job with a stop grace: it reports the wait, and stops the job's node first."""
+
+import math
+from collections.abc import Callable, Iterable, Mapping
+
+from zraft.job.state.finishing import finishing_sentence
+from zraft.raft.types import NodeId
+from zraft.supervisor.nodestate import ManagedNode, State
+from zraft.wire.scriptlease import Finishing
+
+POLL_MS = 250
+"""Time between two status requests to a node while a shutdown waits for the job."""
+ANSWER_MS = 2_000
+"""How long a shutdown waits for all nodes to say whether they run the job. Then their last answers count."""
+_FIRST_REPORT_MS = 1_000
+_REPORT_EVERY_MS = 10_000
+
+
+class JobFirst:
+    """The first step of a shutdown: stops only the job's node, because its lease needs the quorum of the others.
+
+    If the nodes are the whole cluster, they are told not to start the job. `answered_since` returns whether a node has
+    answered a status request that was sent at that time or later.
+    """
+
+    def __init__(
+        self,
+        nodes: Mapping[NodeId, ManagedNode],
+        answered_since: Callable[[NodeId, float], bool],
+        *,
+        is_whole_cluster: bool,
+        now_ms: float,
+    ) -> None:
+        self._nodes = nodes
+        self._answered_since = answered_since
+        self._is_whole_cluster = is_whole_cluster
+        self._began_ms = now_ms
+        self._told: set[NodeId] = set()
+        self._awaited: set[NodeId] = set()
+
+    def advance(self, now_ms: float) -> bool:
+        """Take the next step; return whether the remaining nodes may stop."""
+        running = [node for node in self._nodes.values() if node.process is not None]
+        if self._is_whole_cluster:
+            self._bar_job(running)
+        for node in running:
+            if node.is_restarting:
+                node.stop(now_ms)
+        serving = [node for node in running if node.answered and node.state is State.RUNNING]
+        have_answered = all(self._answered_since(node.id, self._began_ms) for node in serving)
+        if not have_answered and now_ms < self._began_ms + ANSWER_MS:
+            return False
+        for node in serving:
+            if node.has_job_to_finish and node.id not in self._awaited:
+                self._awaited.add(node.id)
+                node.stop(now_ms)
+        return not any(node.id in self._awaited for node in running)
+
+    def _bar_job(self, running: Iterable[ManagedNode]) -> None:
+        for node in running:
+            if node.answered and node.id not in self._told:  # The signal would kill a node that is still starting.
+                self._told.add(node.id)
+                node.skip_transfer()
+
+
+class FinishingLines:
+    """Says that the job is finishing: after a second, and then every ten seconds."""
+
+    def __init__(self, say: Callable[[str], None]) -> None:
+        self._say = say
+        self._said_at_ms = -math.inf
+
+    def look(self, node: NodeId, finishing: Finishing | None, now_ms: float) -> None:
+        """Take in what a node reports."""
+        if finishing is None or finishing.elapsed_ms < _FIRST_REPORT_MS:
+            return
+        if now_ms - self._said_at_ms >= _REPORT_EVERY_MS:
+            self._said_at_ms = now_ms
+            self._say(f"{finishing_sentence(node, finishing)}; to cut that short, run: zraft cluster kill {node}")
