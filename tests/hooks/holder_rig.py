@@ -13,3 +13,17 @@ sys.exit(script._hold_for(script.Service(sys.argv[1:], []), no_addresses, script
 """
 HOLDER = (sys.executable, "-I", "-S", "-c", _PROGRAM)
 """The command follows."""
+
+_SLOW_PROGRAM = f"""
+import signal, sys, time, types
+sys.path.append({str(ROOT)!r})
+from zraft.floatingip import script
+def renew():
+    print("renewing", flush=True)
+    time.sleep(0.3)
+    return ""
+signals = script._signals(signal.SIGCHLD, signal.SIGURG)
+sys.exit(script._hold_for(script.Service(sys.argv[1:], []), types.SimpleNamespace(renew=renew), signals))
+"""
+SLOW_HOLDER = (sys.executable, "-I", "-S", "-c", _SLOW_PROGRAM)
+"""The same for a job with a stop grace. It is always busy with a renewal when a signal arrives."""

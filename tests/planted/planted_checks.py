@@ -162,6 +162,7 @@ CHECKS = {
     "quiet": Check(_pytest("tests/replica/test_replica_quiet.py", "-k", "not forgotten"), _failed_test),
     "service-end": Check(_pytest("tests/hooks/test_hooks_serviceend.py"), _failed_test),
     "process-tree": Check(_pytest("tests/hooks/test_hooks_processtree.py"), _failed_test),
+    "holder-finish": Check(_pytest("tests/hooks/test_hooks_holder_finish.py"), _failed_test),
     "holder-reports": Check(_pytest("tests/hooks/test_hooks_holderreports.py"), _failed_test),
     "script-end": Check(_pytest("tests/hooks/test_hooks_guard.py", "-k", "sigterm or sigkill"), _failed_test),
     "rest": Check(

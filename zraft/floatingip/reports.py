@@ -67,6 +67,8 @@ def sentence(report: Report) -> str:
             return f"{SUCCEEDED}{report['duration_ms']} ms{rest}"
         case "left":
             return LEFT + ", ".join(map(str, report["pids"]))
+        case "lost":
+            return "floating-ip: an address was lost, so the command gets only the short grace period"
         case _:
             return KILLED if report["were_killed"] else NONE_LEFT
 

@@ -13,6 +13,11 @@ the short limits, the address lasts 0.7 + 0.2 + 0.5 + 2 = 3.4 s: yield, grace, k
 starts after at least the script lease, 1.7 s, and then waits up to 2.5 s while the old host answers for the address.
 That is 4.2 s. With any limits, the lease covers the first three parts, and the 2.5 s cover the kernel. So the bound
 holds if the old host answers on the link of the address. If it cannot, and is also killed, the two may overlap by 2 s.
+
+A stop grace does not change this bound. The addresses stay during a planned stop, but so does the lease, and after a
+fault the keeper or the guard kills this program as usual. The program also has its own timer for SIGKILL, in case both
+freeze. The keeper's SIGTERM sets that to the stop grace. At any end other than a planned stop, the keeper also sends
+SIGURG, which sets it to the short grace period. A holder without a stop grace ignores SIGURG, as any process does.
 """
 
 import os
@@ -97,7 +102,8 @@ def _follow(addresses: Sequence[FloatingIp], service: Service | None, *, expires
 
 
 def _lead(addresses: Sequence[FloatingIp], service: Service | None) -> int:
-    signals = _signals(signal.SIGCHLD)
+    has_stop_grace = service is not None and service.has_stop_grace
+    signals = _signals(signal.SIGCHLD, signal.SIGURG) if has_stop_grace else _signals(signal.SIGCHLD)
     holder = Holder(addresses, _say, _warn, expires=True)
     if not holder.await_free(partial(_is_stopped, signals)):
         return 0
@@ -127,13 +133,20 @@ def _hold_for(service: Service, holder: Holder, signals: SignalQueue) -> int:
     while code is None or service.has_processes:
         received = signals.take(max(0.0, min(renew_at - time.monotonic(), service.due_in_s)))
         if received is not None and received.number in _STOP:
-            service.end(has_signal=received.is_from_terminal or service.is_from_keeper(received.sender))
+            is_from_keeper = service.is_from_keeper(received.sender)
+            service.end(has_signal=received.is_from_terminal or is_from_keeper, may_finish=is_from_keeper)
+        elif received is not None and received.number == signal.SIGURG and service.is_from_keeper(received.sender):
+            service.cut_short()
         if time.monotonic() >= renew_at:
             renew_at, found = time.monotonic() + RENEW_EVERY_S, holder.renew()
-            trouble = trouble or found
+            if found and not trouble:
+                trouble = found
+                service.lose_address()
         ended = service.look()
         code = ended if code is None else code
-        if trouble or code is not None:
+        # A wrapping shell may have exited from a stop signal that this loop has yet to take.
+        is_stop_pending = not _STOP.isdisjoint(signal.sigpending())
+        if (trouble or code is not None) and not is_stop_pending:
             service.end()
     if trouble:
         raise ZraftError(trouble)

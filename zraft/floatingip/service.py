@@ -46,6 +46,9 @@ class Service:
         self._reports = Sender()
         self._setting = json.loads(setting_text(os.environ) or "{}")
         self._stop_signal: int = self._setting.get("stop_signal", signal.SIGTERM)
+        self._grace_ms = int(os.environ.get("ZRAFT_GRACE_MS", GRACE_MS))
+        self._stop_grace_ms: int = self._setting.get("stop_grace_ms", self._grace_ms)
+        self.has_stop_grace = "stop_grace_ms" in self._setting
         self._signals_group = bool(self._setting.get("signals_group"))
         """Whether processes outside the command's process group are signalled only once that is empty."""
         self._has_own_group = self._signals_group or "stop_signal" in self._setting
@@ -120,16 +123,29 @@ class Service:
         """Return whether a signal comes from the node's keeper, which sends it to the command too."""
         return sender == self._keeper
 
-    def end(self, *, has_signal: bool = False) -> None:
-        """Signal the processes, unless they have just got a signal; `look` kills them after the grace period."""
+    def end(self, *, has_signal: bool = False, may_finish: bool = False) -> None:
+        """Signal the processes, unless they have just got a signal; `look` kills them after the grace period.
+
+        With `may_finish`, that is the job's stop grace, if it has one.
+        """
         if not self._is_ending:
             self._is_ending = True
-            self._terminate(has_signal=has_signal)
+            self._terminate(has_signal=has_signal, may_finish=may_finish)
 
-    def _terminate(self, *, has_signal: bool = False) -> None:
+    def cut_short(self) -> None:
+        """Kill the processes at the latest after the short grace period from now, without another stop signal."""
+        self._tree.kill_at(boot_ms() + self._grace_ms)
+
+    def lose_address(self) -> None:
+        """Withdraw the stop grace, and report that to the keeper."""
+        if self.has_stop_grace:
+            self.cut_short()
+            self._reports.send({"kind": "lost"})
+
+    def _terminate(self, *, has_signal: bool = False, may_finish: bool = False) -> None:
         if not self._is_terminated:
             self._is_terminated = True
-            self._tree.kill_at(boot_ms() + int(os.environ.get("ZRAFT_GRACE_MS", GRACE_MS)))
+            self._tree.kill_at(boot_ms() + (self._stop_grace_ms if may_finish else self._grace_ms))
             if self._has_own_group or not has_signal:
                 self._tree.terminate()
 

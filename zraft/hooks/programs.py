@@ -332,7 +332,9 @@ def run_order(settings: HookSettings, event: str, seq: int, now: RunContext, *, 
         return order
     may_exit = event == "leader" and program.mode is not Mode.SERVICE
     of_node, may_fail = base_environment(settings.base_env), may_exit and program.may_fail_behind_addresses
-    return for_addresses(order, program.addresses, of_node, may_exit=may_exit, may_fail=may_fail)
+    return for_addresses(
+        order, program.addresses, of_node, may_exit=may_exit, may_fail=may_fail, stop_grace_ms=settings.stop_grace_ms
+    )
 
 
 def _environment(settings: HookSettings, event: str, seq: int, now: RunContext) -> dict[str, str]:

@@ -261,12 +261,14 @@ _OF_A_HOLDER: Kinds = {
     "succeeded": {"duration_ms": _is_integer, "has_processes": _is_flag},
     "left": {"pids": _is_pids},
     "gone": {"were_killed": _is_flag},
+    "lost": {},
 }
 HOLDER_REPORTS: Kinds = {kind: {**fields, "line": _is_line} for kind, fields in _OF_A_HOLDER.items()}
 """The fields of each report from the holder of floating IPs to its keeper, about the user's command.
 
 `exited` says that the addresses outlast the command, and `succeeded` that a service has exited with 0. `left` and
 `gone` are about the processes that outlive it. The keeper moves `line`, the text for the log, into the report `output`.
+`lost` says that an address cannot be held, so a stop grace no longer applies. Only its line goes on to the guard.
 """
 
 

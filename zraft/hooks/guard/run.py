@@ -23,6 +23,7 @@ from typing import Any
 from zraft.hooks.guard.output import Line, Output
 from zraft.hooks.guard.protocol import FINISH, HOLDER_REPORTS, KEEPER_WAIT_MS, Decoder, Message, Writer
 from zraft.hooks.guard.spawn import NOT_NOW, read_start, spawn
+from zraft.system import family
 from zraft.system.clock import boot_ms
 from zraft.system.processtree import LEFT_AFTER_MS, Exit, ProcessTree
 
@@ -81,6 +82,8 @@ class Run:
         self._has_killed_leftovers = False
         """Whether SIGKILL was needed after the script itself had exited."""
         self._channel = spawned.channel
+        self._is_holder = spawned.channel is not None
+        self._has_lost_address = False
         self._decoder = Decoder(HOLDER_REPORTS)
         self._of_holder: list[Message] = []
         """Reports from the channel that wait for the output which was printed before them."""
@@ -128,6 +131,8 @@ class Run:
         If called again, the earliest SIGKILL applies, and the first reason other than `FINISH`.
         """
         self._tree.kill_at(boot_ms() + grace_ms)
+        if self._is_holder and reason != FINISH and self._tree.exit is None:
+            family.send(self._tree.pid, signal.SIGURG)  # No stop grace; see `zraft.floatingip.script`.
         if self.reason is None:
             self._tree.terminate()  # Only once, because a second signal makes many workers drop their task.
         self._set_reason(reason)
@@ -183,6 +188,9 @@ class Run:
             if ended.code == 0 and not self._tree.is_gone:  # The node must know of them, however fast they end.
                 self._report_leftovers()
             self.end("exit", self._grace_ms)
+        was_unexpected = not self._tree.is_killed and (ended.code == -signal.SIGKILL or not self._tree.is_gone)
+        if self._is_holder and self.reason == FINISH and was_unexpected:  # No process renews the addresses now.
+            self.end("fault", self._grace_ms)
 
     def _report_leftovers(self) -> None:
         """Report that the script itself has exited, after its last lines."""
@@ -197,6 +205,8 @@ class Run:
         for descriptor in tuple(self._streams):
             self._drain(descriptor)
         self._catch_up()
+        if self._has_lost_address and self.reason == FINISH:
+            self.reason = "fault"
         if self._has_escaped():
             text = "(a process has left the process group of the script; this system cannot end it)"
             self._pass_on([("guard", Line(text, 0))])
@@ -262,6 +272,9 @@ class Run:
             report = self._line_report("stdout", line) | {"holder": message}
             if message["kind"] == "started":
                 self._writer.put(report)
+            elif message["kind"] == "lost":
+                self._has_lost_address = True
+                self._writer.put(self._line_report("stderr", line))
             else:
                 self._of_holder.append(report)
 

@@ -11,7 +11,9 @@ from zraft.job.scriptenv import SHIM_DIRECTORY
 _PYTHON = "_ZRAFT_PYTHON"
 
 
-def for_addresses(order: RunOrder, call: Call, of_node: dict[str, str], *, may_exit: bool, may_fail: bool) -> RunOrder:
+def for_addresses(
+    order: RunOrder, call: Call, of_node: dict[str, str], *, may_exit: bool, may_fail: bool, stop_grace_ms: int = 0
+) -> RunOrder:
     """Return `order` as ``zraft-floating-ip`` needs it; see `zraft.floatingip.service`.
 
     `of_node` are the variables that each script inherits. `may_exit` says that the addresses outlast the command of a
@@ -31,6 +33,8 @@ def for_addresses(order: RunOrder, call: Call, of_node: dict[str, str], *, may_e
         setting: dict[str, object] = {"user": order["user"], "cwd": order["cwd"], "env": env}
         setting |= {"may_exit": may_exit, "may_fail": may_fail}
         setting["signals_group"] = order.get("signals_group", False)
+        if stop_grace_ms and order["event"] == "leader":
+            setting["stop_grace_ms"] = stop_grace_ms
         if "daemon_within_ms" in order:
             setting["daemon_within_ms"] = order["daemon_within_ms"]
         if stop_signal is not None:
