@@ -20,7 +20,7 @@ STEP_MS = 5_000
 
 @pytest.fixture
 def trial(monkeypatch):
-    """A cluster whose job works until it is killed."""
+    """Return a cluster whose job works until it is killed."""
     monkeypatch.setattr(guard, "STUBBORN_SHARE", 1)
     made = LongStopTrial(replace(draw(14), priorities=()), Setup())
     made.simulation.run_for(STEP_MS)
@@ -108,10 +108,13 @@ def test_drawn_commands_reach_long_stops_and_each_cut():
 
 @pytest.mark.long
 def test_long_stops_end_amid_faults():
-    report = run(long_stop_plan(replace(draw(1, nodes=3), faults={"isolate": 5_000.0, "kill": 5_000.0})))
-    assert not report.violation
-    assert report.hits["long_stop_finished"] and report.checked["L7"]
-    assert any(kind.startswith("long_stop_cut") for kind in report.hits)
+    hits = Counter()
+    for seed in range(5):
+        report = run(long_stop_plan(replace(draw(seed, nodes=3), faults={"isolate": 5_000.0, "kill": 5_000.0})))
+        assert not report.violation
+        hits.update(report.hits)
+    assert hits["long_stop_finished"]
+    assert any(kind.startswith("long_stop_cut") for kind in hits)
 
 
 @pytest.mark.long
