@@ -12,6 +12,7 @@ from msgspec import to_builtins
 from msgspec.structs import replace
 
 from tests.replica import job_situations as situations
+from tests.replica.finishing_situations import SITUATIONS
 from tests.replica.virtual_service import Service
 from tests.support.sandbox import sandbox
 from tests.wire.whole_events import whole
@@ -84,6 +85,19 @@ REPLACED_BY_PAIR = [
     hook("n1", 41.9, 2, "started"),
     hook("n1", 42, 2, "ended", reason="exit", exit_code=0),
 ]
+PLANNED_STOPS = [
+    elected("n1", 1, 1, "timeout"),
+    hook("n1", 1.1, 1, "started"),
+    hook("n1", 10, 1, "killed", reason="finish", signal=9, planned_stop="restart", grace_expired=True),
+    hook("n1", 10.1, 1, "started", seq=2),
+    hook("n1", 20, 1, "killed", seq=2, reason="finish", exit_code=0, planned_stop="drain", called_off=True),
+    hook("n1", 20.1, 1, "started", seq=3),
+    event("n1", 22, "job", 1, what="stopped", reason="migration", ends_term=False),
+    hook("n1", 30, 1, "killed", seq=3, reason="finish", exit_code=0, planned_stop="stop"),
+    elected("n1", 30.1, 2, "transfer"),
+    hook("n1", 40, 2, "started", seq=4),
+    hook("n1", 50, 2, "killed", seq=4, reason="node_died", signal=9, cut_short=True),
+]
 LOST_HOST = [elected("n1", 1, 1, "timeout"), hook("n1", 1.1, 1, "started"), elected("n2", 56, 2, "timeout")]
 
 
@@ -137,6 +151,7 @@ def status_screen(shown):
         ("partition", "n1, which had the job, is partitioned; n3 is a tie-breaker", situations.cut, LOST_HOST),
         ("crash_loop", "The job keeps crashing; n3 is a tie-breaker", crash_loop, CRASHES),
         ("stopped", "After zraft job stop --reason migration; n3 is a tie-breaker", situations.stopped, STARTED),
+        *((name, situation, statuses, STARTED) for name, (situation, statuses) in SITUATIONS.items()),
     ],
 )
 def test_job_status(transcript, name, situation, statuses, events):
@@ -163,12 +178,20 @@ def table(columns, lines):
     [
         ("crash_loop", "The job keeps crashing", CRASHES),
         ("pair", "Two hooks have replaced a job on n4", REPLACED_BY_PAIR),
+        ("planned_stops", "A job with a stop grace was stopped four times", PLANNED_STOPS),
         ("host_lost", "The host of n1 was lost", [*LOST_HOST, hook("n2", 59, 2, "started")]),
     ],
 )
 def test_job_history(transcript, name, situation, events):
     lines = [history._line(run, NOW_MS, has_answer=True) for run in job_runs(events)]
     transcript(f"job_history_{name}", situation, "zraft job history", table(history._COLUMNS, lines))
+
+
+def test_hooks_history_of_planned_stops(transcript):
+    screen = table(hooks._COLUMNS, [Line(hooks._cells(run), "") for run in hook_runs(PLANNED_STOPS)])
+    transcript(
+        "hooks_history_planned_stops", "A job with a stop grace was stopped four times", "zraft hooks history", screen
+    )
 
 
 def test_hooks_history(transcript):

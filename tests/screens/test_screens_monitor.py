@@ -5,6 +5,7 @@ from msgspec import to_builtins
 
 from tests.monitor.recorded_scenes import FRAMES, scene
 from tests.replica import job_situations as situations
+from tests.replica.finishing_situations import SITUATIONS
 from zraft.cli.common.recording import read
 from zraft.cli.monitor.layout import Look, frame
 from zraft.cli.monitor.printer import brief_text
@@ -24,6 +25,7 @@ RECORDED = {
 OF_STATUSES = {
     "pair": (situations.running, "A pair with a tie-breaker runs a job."),
     "stopped-job": (situations.stopped, "The job of a pair was stopped for a migration."),
+    **{name.replace("_", "-"): (statuses, situation) for name, (situation, statuses) in SITUATIONS.items()},
 }
 BRIEF = {
     "faults": (0, "Five nodes start. Then the leader is killed, the network is partitioned, and three nodes stop."),
@@ -48,7 +50,7 @@ def test_screen_of_statuses(transcript, name):
     make_statuses, situation = OF_STATUSES[name]
     statuses = make_statuses()
     model = MonitorModel([*statuses])
-    for each in statuses.values():
+    for each in filter(None, statuses.values()):
         model.add(Event(1, "zraft", each.node, "b", 1, 0, each.term, each.role, "status", to_builtins(each)), 0)
     transcript(f"monitor-{name}", situation, "zraft monitor", screen(model.scene(0, 0)))
 

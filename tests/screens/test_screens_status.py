@@ -8,6 +8,7 @@ from msgspec import to_builtins
 from msgspec.structs import replace
 
 from tests.replica import job_situations as situations
+from tests.replica.finishing_situations import SITUATIONS
 from tests.support.manual import ROOT
 from zraft import config
 from zraft.cli.common import streams
@@ -119,6 +120,12 @@ def _no_colour(monkeypatch):
 def test_status(name, screen, transcript):
     situation, statuses, processes = SCREENS[name]
     transcript(f"status_{name}", situation, "zraft status", screen(statuses(), processes))
+
+
+@pytest.mark.parametrize("name", SITUATIONS)
+def test_status_at_a_planned_stop(name, screen, transcript):
+    situation, statuses = SITUATIONS[name]
+    transcript(f"status_{name}", situation, "zraft status", screen(statuses()))
 
 
 def test_status_of_a_node(transcript):

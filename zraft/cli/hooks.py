@@ -39,6 +39,7 @@ from zraft.hooks.deciding.startstop import describe_bound
 from zraft.hooks.programs import HookSettings, Program, RunContext, hook_settings, run_order
 from zraft.job.checking.shellcheck import check_commands
 from zraft.job.checking.startcheck import check_hooks, with_bundled
+from zraft.job.state.finishing import cause_text, end_remark
 from zraft.system import family
 from zraft.text import iso, one_line
 from zraft.wire.names import present
@@ -273,13 +274,23 @@ def history(
 
 def _run_keys(run: HookRun) -> dict[str, Any]:
     times = {name: None if (ms := getattr(run, name)) is None else iso(ms) for name in ("started", "ended")}
-    return {**msgspec.structs.asdict(run), **times}
+    keys = {**msgspec.structs.asdict(run), **times}
+    if not (run.planned_stop or run.cut_short):
+        del keys["planned_stop"], keys["cut_short"], keys["grace_expired"]
+    return keys
+
+
+def _reason_text(run: HookRun) -> str:
+    plan = f"before {cause_text(run.planned_stop)}" if run.planned_stop else ""
+    remark = end_remark(cut_short=run.cut_short, grace_expired=run.grace_expired)
+    details = "; ".join(filter(None, (plan, remark)))
+    return f"{run.reason} ({details})" if details else run.reason or "-"
 
 
 def _cells(run: HookRun) -> tuple[str, ...]:
     keys = _run_keys(run)
     ended_by = run.exit_code if run.signal is None else f"signal {run.signal}"
-    reason = with_output(run.reason or "-", run.output)
+    reason = with_output(_reason_text(run), run.output)
     cells = (run.node, run.seq, run.event, run.term, keys["started"], keys["ended"], ended_by, reason)
     return tuple(text_or_dash(None if cell is None else str(cell)) for cell in cells)
 

@@ -10,6 +10,7 @@ from zraft.cli.common import durations
 from zraft.cli.common.awaited import awaited
 from zraft.cli.common.nearby import note_which
 from zraft.cli.common.options import AsJson, ConfigFile
+from zraft.cli.common.streams import print_note
 from zraft.cli.common.target import client_config, find_config
 from zraft.cli.leaderwatch import watch
 from zraft.client.observe.leader import Leader, find_leader, transfer
@@ -32,11 +33,14 @@ def leader(
         str | None, typer.Option("--transfer", metavar="NODE", help="Transfer leadership to NODE first.")
     ] = None,
     timeout: Annotated[
-        float,
+        float | None,
         typer.Option(
-            "--timeout", metavar="SECONDS", parser=durations.seconds(least=0.001), help="Timeout of --transfer."
+            "--timeout",
+            metavar="SECONDS",
+            parser=durations.seconds(least=0.001),
+            help="Timeout of --transfer; default: 5, plus the time in which the job finishes.",
         ),
-    ] = 5.0,
+    ] = None,
     config_file: ConfigFile = None,
     as_json: AsJson = False,
 ) -> None:
@@ -66,7 +70,7 @@ def leader(
     if transfer_to is not None:
         note_which(config, config_file)
         transfer_to = resolve_role(config, transfer_to)
-        found: Leader | None = transfer(config, transfer_to, timeout)
+        found: Leader | None = transfer(config, transfer_to, timeout, print_note)
         if warning := failback_warning(ask_all(config)[1], transfer_to):
             _warn(warning)
     else:

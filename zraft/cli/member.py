@@ -173,7 +173,8 @@ def remove(
 ) -> None:
     """Remove members, all in one change.
 
-    The leader can be removed too. The processes of the nodes keep running.
+    The leader can be removed too. The processes of the nodes keep running. A job on a removed member does not get its
+    --stop-grace, so drain that member first.
 
     If the cluster would tolerate fewer failures afterwards, the command asks first. Without a terminal, it prints a
     warning and continues.

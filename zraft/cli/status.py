@@ -206,6 +206,8 @@ def as_json(config: Config, answers: Answers, *, with_log: bool = False, verdict
         shown["readiness"] = run and run.readiness
         shown["script_command"], shown["script_pid"] = job_of(answer)
         shown["script_restarts"] = answer and answer.script and answer.script.restarts
+        if run is not None and run.told.finishing is not None:
+            shown["finishing"] = msgspec.to_builtins(run.told.finishing)
         if with_log:
             shown["log"] = known.get("log", [])
         nodes.append(shown)

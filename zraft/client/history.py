@@ -246,6 +246,12 @@ class HookRun(msgspec.Struct):
     """``exit`` if the hook ended by itself; otherwise why it was stopped, skipped or could not be started."""
     output: str = ""
     """The last line that the hook printed, if it failed; or that of the health check, if that failed under it."""
+    planned_stop: str = ""
+    """Why the job was told to finish within its stop grace, such as ``drain``."""
+    cut_short: bool = False
+    """Whether a fault shortened that stop."""
+    grace_expired: bool = False
+    """Whether the job was killed at the end of its stop grace."""
 
 
 def hook_runs(events: Iterable[Event]) -> list[HookRun]:
@@ -281,6 +287,9 @@ def _update(run: HookRun, report: HookEvent, at_ms: int) -> None:
     run.exit_code = report.exit_code
     run.signal = report.signal
     run.reason = report.reason
+    run.planned_stop = report.planned_stop
+    run.cut_short = report.cut_short
+    run.grace_expired = report.grace_expired
     run.output = f"health check: {report.check_output}" if report.check_output else report.output
     has_run = report.state in (HookState.ENDED, HookState.KILLED)
     if run.started is None and has_run and report.duration_ms is not None:

@@ -105,7 +105,7 @@ class MembersClient:
         node: NodeId,
         *,
         wait: bool = False,
-        timeout_s: float = 60.0,
+        timeout_s: float | None = None,
         on_note: Callable[[str], object] | None = None,
     ) -> Members:
         """Keep the leader script off a member until `undrain`.
@@ -113,22 +113,25 @@ class MembersClient:
         With `wait`, return when the script is ready on another node. Raise `ZraftError` if that run fails, or if the
         script has not moved within `timeout_s`; the member stays drained. A run that is still starting then is no
         error. That and other notes are strings, which go to your function `on_note`, or else to the log as warnings.
+
+        The default of `timeout_s` is 60 s plus the job's stop grace. While the job finishes, notes report its progress.
         """
         if not wait:
             self._send(DrainRequest(0, node, True))
             return self.list()
         from zraft.client.job import readywait  # noqa: PLC0415 - other programs start faster without it
+        from zraft.client.observe.finish_watch import stop_grace_s  # noqa: PLC0415 - as above
 
-        if not (isinstance(timeout_s, int | float) and timeout_s > 0):
+        if timeout_s is not None and not (isinstance(timeout_s, int | float) and timeout_s > 0):
             raise InvalidRequest(f"timeout_s must be a number above 0, not {timeout_s!r}; nothing was drained")
         began = monotonic()
         self.list()  # Finds the members that the configuration lacks.
-        is_standby = readywait.is_standby(node, self._statuses())
+        statuses = self._statuses()
+        is_standby = readywait.is_standby(node, statuses)
+        until = began + (timeout_s or readywait.TIMEOUT_S + stop_grace_s(statuses))
         self._send(DrainRequest(0, node, True))
         if not is_standby:
-            run, statuses = readywait.await_run(self._statuses, began, began + timeout_s, node)
-            for note in readywait.drain_notes(node, run, statuses):
-                (on_note or logging.getLogger(__name__).warning)(note)
+            readywait.await_drain(self._statuses, began, until, node, on_note or logging.getLogger(__name__).warning)
         return self.list()
 
     def _statuses(self) -> dict[NodeId, Status | None]:

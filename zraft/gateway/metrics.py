@@ -190,7 +190,8 @@ def _from_service(count: VoterCount) -> Iterator[Metric]:
     failing = GaugeMetricFamily("zraft_service_failing", text, labels=["reason"])
     failing.add_metric([failure], bool(failure))
     # The lack of a leader and a stop have metrics and alerts of their own.
-    doubt = "" if failure or job.cause in (Cause.NO_LEADER, Cause.STOPPED) else reason_of(job)
+    is_degraded = job.severity is Severity.DEGRADED and job.cause not in (Cause.NO_LEADER, Cause.STOPPED)
+    doubt = reason_of(job) if is_degraded else ""
     text = "DEGRADED: whether the job is not ready in time, or lacks an address, processes or a standby."
     degraded = GaugeMetricFamily("zraft_service_degraded", text, labels=["reason"])
     degraded.add_metric([doubt], bool(doubt))

@@ -6,7 +6,8 @@ from typing import NamedTuple
 from zraft.client.observe.roles import role_word
 from zraft.client.observe.verdict import ProcessState, brief
 from zraft.discovery.hostnames import hosts_of, with_hosts
-from zraft.job.state.jobstate import Cause, JobState, Phase, job_among
+from zraft.job.state.finishing import progress_text
+from zraft.job.state.jobstate import Cause, JobState, Phase, Severity, job_among
 from zraft.job.state.runs import Run, run_of
 from zraft.job.state.standbys import conditions_of, priorities_differ, troubles_of
 from zraft.raft.types import NodeId, Role
@@ -36,6 +37,7 @@ CAUSE_WORDS = {
     Cause.NO_FIT_NODE: "no node can run the job",
     Cause.CRASH_LOOP: "job is in a crash loop",
     Cause.CLEANUP_STUCK: "follower hook keeps failing on {node}",
+    Cause.FINISHING: "job is finishing on {node}",
     Cause.NO_LEADER: "job is not running",
     Cause.LEADER_LACKS_JOB: "has no job",
     Cause.LEADER_LACKS_ADDRESS: "lacks a floating IP",
@@ -183,11 +185,13 @@ def _up(status: Status, cluster: Cluster) -> tuple[str, str, str]:
     return " " if status.healthy and not why else "!", str(status.role or "-"), why or _about(status, cluster)
 
 
-def _leader(status: Status, cluster: Cluster) -> tuple[bool, str]:
+def _leader(status: Status, cluster: Cluster) -> tuple[bool, str]:  # noqa: PLR0911 - a return for each state
     """Return whether to mark the leader's row as bad, and what the job does."""
     job = job_among(cluster.voter_count)
     if job.facts.leader is not status:  # It is deposed, and does not know that yet.
         return False, _about(status, cluster)
+    if status.script and status.script.finishing and job.severity is not Severity.FAILING:
+        return job.is_paused, _about(status, cluster)
     if job.fault is not None or job.is_paused:
         return True, _fault_text(job, job.facts.runs.get(status.node))
     if job.facts.lease.waits_for:
@@ -215,6 +219,8 @@ def _fault_text(job: JobState, own: Run | None) -> str:
 
 def _about(status: Status, cluster: Cluster) -> str:
     run = run_of(status)
+    if run is not None and run.told.finishing is not None:
+        return f"finishing: {progress_text(run.told.finishing)}"
     if run is not None and run.state is RunState.FAILED and run.told.ago_ms < _FAILED_FOR_MS:
         return f"job failed: {run.told.ending}"
     if status.role == Role.LEARNER:

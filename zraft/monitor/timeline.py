@@ -11,6 +11,7 @@ from typing import NamedTuple
 from zraft.client.observe.leaderperiods import LeaderPeriod, judged_periods
 from zraft.client.observe.verdict import brief, groups_of
 from zraft.config.job.definition import SHELL
+from zraft.job.state.finishing import cause_text, end_remark
 from zraft.monitor.election_words import leader_fate, vote_count
 from zraft.monitor.feed_events import OwnBody, feed_body
 from zraft.raft.types import NodeId, Role, Term
@@ -178,6 +179,8 @@ def _of_stop(event: Event, change: JobEvent) -> Happening:
 def _script_end(run: HookEvent) -> str | None:
     """Return how a script ended; None if it was ended because the node no longer leads."""
     end = ScriptExit.of_event(run)
+    if end is not None and end.result is not Result.FAILED and (run.planned_stop or run.cut_short):
+        return _planned_end(run)
     if end is None or end.result is Result.STOPPED:
         return None
     if end.result is Result.SUCCEEDED:
@@ -187,7 +190,14 @@ def _script_end(run: HookEvent) -> str | None:
     if not end.has_started:
         return f"{subject} FAILED: {end.describe()}: {end.reason}"
     program = f" ({run.hook})" if run.hook and run.hook != SHELL[0] else ""
-    return f"{subject} FAILED: {end.describe()}{program}"
+    remark = f"; {end_remark(cut_short=True, grace_expired=False)}" if run.cut_short else ""
+    return f"{subject} FAILED: {end.describe()}{program}{remark}"
+
+
+def _planned_end(run: HookEvent) -> str:
+    if remark := end_remark(cut_short=run.cut_short, grace_expired=run.grace_expired):
+        return f"job ended: {remark}"
+    return f"job finished before {cause_text(run.planned_stop)}{', which was called off' if run.called_off else ''}"
 
 
 # -- links and members -------------------------------------------------------------------------------------------------

@@ -195,7 +195,8 @@ class Scripts(msgspec.Struct):
     def guard_died(self, at_ms: int) -> None:
         """Publish the end of the runs whose guard can no longer report it."""
         for event in self._running.values():
-            self.publisher.publish(replace(event, state=HookState.KILLED, reason=ExitReason.GUARD_DIED, at_ms=at_ms))
+            end = replace(event, state=HookState.KILLED, reason=ExitReason.GUARD_DIED, at_ms=at_ms)
+            self.publisher.publish(self.scheduler.with_planned_stop(end))
 
     def _publish_late_reports(self) -> None:
         """Publish what the previous guard did after this process had started, such as the end of a slow script."""

@@ -114,6 +114,12 @@ class HookEvent(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     """The last line of that check. It is confidential, so only the event file has it."""
     starts_again: bool | None = None
     """For a service that has exited with 0: whether it is restarted at once. None from a node up to 0.16."""
+    planned_stop: str = ""
+    """At the end of a job that was told to finish: the `StopCause`."""
+    called_off: bool = False
+    """Whether that plan was given up while the job was finishing."""
+    grace_expired: bool = False
+    """Whether the job was killed at the end of its stop grace."""
     cut_short: bool = False
     """Whether the job was finishing for a planned stop, and a fault left it only the short grace period."""
     by_guard: bool = False

@@ -157,6 +157,14 @@ class StopCause(StrEnum):
     SHUTDOWN = auto()
 
 
+class StopResult(StrEnum):
+    """How a planned stop has ended."""
+
+    FINISHED = auto()
+    GRACE_EXPIRED = auto()
+    CUT_SHORT = auto()
+
+
 class Finishing(msgspec.Struct, frozen=True):
     """A planned stop in progress: the job has got its stop signal, and its node waits for it to exit."""
 
@@ -207,6 +215,10 @@ class ScriptRun(msgspec.Struct, frozen=True):
     stop_grace_ms: int = 0
     """The node's ``hooks.stop_grace_ms``; 0 if it has none."""
     finishing: Finishing | None = None
+    stopped_seq: int = 0
+    """The newest run that was told to finish. After a restart, that is the run before this one."""
+    stop_result: str = ""
+    """A `StopResult`, once that run has ended."""
 
 
 _encode = msgspec.msgpack.Encoder().encode

@@ -111,6 +111,9 @@ def _hook(run: HookEvent) -> str:
         return f"{text}: {run.line}"
     details = {"reason": run.reason, "exit_code": run.exit_code, "signal": run.signal, "duration_ms": run.duration_ms}
     about = [f"{name} {value}" for name, value in details.items() if value is not None]
+    about += [f"planned_stop {run.planned_stop}"] if run.planned_stop else []
+    marks = {"called_off": run.called_off, "cut_short": run.cut_short, "grace_expired": run.grace_expired}
+    about += [name for name, is_set in marks.items() if is_set]
     output = f": {run.output}" if run.output else ""
     return (f"{text}: {', '.join(about)}" if about else text) + output + _failed_check(run)
 

@@ -20,6 +20,7 @@ from zraft.discovery.hostnames import hosts_of, with_hosts
 from zraft.hooks.checking import hostlossline
 from zraft.job.state import addresses
 from zraft.job.state.commandwords import command_text
+from zraft.job.state.finishing import cause_text, progress_text
 from zraft.job.state.sentences import capitalized
 from zraft.job.state.standbys import conditions_of, priorities_differ
 from zraft.raft.policy import Rank
@@ -176,7 +177,9 @@ def lease_lines(lease: LeaseView, answers: Answers) -> list[str]:
         since = duration(lease.since_ms / 1_000)
         lines.append(f"Script lease: {state} by {lease.node}, acquired in term {lease.term}, {since} ago")
     if lease.paused:
-        lines.append("Script lease: hooks are paused and do not follow the leader. Run: zraft hooks resume")
+        is_finishing = any(each and each.script and each.script.finishing for each in answers.values())
+        advice = "" if is_finishing else ". Run: zraft hooks resume"
+        lines.append(f"Script lease: hooks are paused and do not follow the leader{advice}")
     elif lease.waits_for and lease.stop is None:
         lines.append(f"Script lease: the leader waits for {for_display(lease.waits_for)}")
     return [one_line(line) for line in lines]
@@ -245,6 +248,8 @@ def _restarts_text(run: ScriptRun) -> str:
 def _run_text(run: ScriptRun) -> str:
     """Return what became of the newest run of the leader script at a node."""
     state = "running" if run.state == "runs" else f"{run.state}, {for_display(run.ending)}"
+    if run.finishing is not None:
+        state += f", finishing before {cause_text(run.finishing.cause)}: {progress_text(run.finishing)}"
     state += f", not ready: {for_display(run.why_not_ready)}" if run.why_not_ready not in ("", run.ending) else ""
     state += f", {_restarts_text(run)}" if run.restarts else ""
     output = f": {run.output}" if run.output else ""

@@ -15,6 +15,7 @@ from zraft.client.job.jobhistory import JobRun, read_job_runs, why_ended
 from zraft.client.transport.status import ask_all
 from zraft.cluster.localrecords import LocalRecords
 from zraft.errors import Unavailable
+from zraft.job.state.finishing import finishing_text
 from zraft.job.state.jobstate import job_state
 from zraft.job.state.stopwords import since_text
 from zraft.text import iso, spoken
@@ -36,11 +37,14 @@ def history(config_file: ConfigFile = None, timeout: Timeout = 2.0, as_json: AsJ
     """
     config, statuses = ask_all(find_config(config_file))
     has_job = any(map(_knows_of_job, statuses.values()))
-    stop = job_state(statuses).stop
+    job = job_state(statuses)
+    stop = job.stop
     found = read_job_runs(config, timeout_s=timeout, records=LocalRecords(config), has_job=has_job, stop=stop)
     for note in (*found.notes, *found.holes, *_about_event_files(statuses.values())):
         print_note(note)
-    if stop is not None:
+    if finishing := finishing_text(job.facts.finishing_run):
+        print_note(finishing)
+    elif stop is not None:
         print_note(f"the job is stopped, {since_text(stop)}; to run it again: zraft job start")
     now_ms = time.time_ns() // 1_000_000
     if as_json:
@@ -72,6 +76,7 @@ def _knows_of_job(status: Status | None) -> bool:
 
 
 def _keys(run: JobRun, now_ms: int) -> dict[str, Any]:
+    marks = {"cut_short": run.cut_short, "grace_expired": run.grace_expired}
     return {
         "node": run.node,
         "term": run.term,
@@ -83,6 +88,7 @@ def _keys(run: JobRun, now_ms: int) -> dict[str, Any]:
         "reason": why_ended(run, with_output=True) or None,
         "output": run.output,
         "estimated": run.is_estimated,
+        **{key: True for key, is_set in marks.items() if is_set},
     }
 
 

@@ -5,6 +5,8 @@ import time
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any, NamedTuple
 
+from msgspec.structs import asdict
+
 from zraft.cli.common.fields import Field, aligned
 from zraft.cli.common.options import AsJson, ConfigFile, Timeout
 from zraft.cli.common.runwords import cause_text, detail_text
@@ -68,6 +70,8 @@ OBSTACLES = {
     Takeover.PAUSED: "hooks are paused. Run: zraft hooks resume",
 }
 """Why a node cannot take over, on the screen."""
+_OBSTACLES_WHILE_FINISHING = OBSTACLES | {Takeover.PAUSED: "hooks are paused"}
+"""Without the advice to resume, which could cut the stop short."""
 _RUN_WORDS = {
     RunState.RUNS: "started",
     RunState.DONE: "the leader hook succeeded",
@@ -109,7 +113,7 @@ class Report(NamedTuple):
     @property
     def standbys(self) -> list[Standby]:
         """Each member, as a place for the job."""
-        run = self.job.run
+        run = self.job.run or self.job.facts.finishing_run
         holder = run.node if run is not None and run.is_current else None
         return standbys_of(self.job.facts.nodes, holder, is_paused=self.job.is_paused)
 
@@ -188,7 +192,9 @@ def output_lines(report: Report) -> Iterator[str]:
 def _headline(report: Report) -> str:
     job = report.job
     age = spoken((job.since_ms or 0) / 1_000)
-    if job.run is None or report.status is None:
+    if job.stop is not None and job.facts.finishing_run is not None:
+        text = f"{job.phase} (requested {age} ago, not complete yet)"
+    elif job.run is None or report.status is None:
         text = f"{job.phase} ({age} so far)" if job.since_ms else str(job.phase)
     else:
         host = report.status.host
@@ -246,9 +252,10 @@ def _standby_fields(report: Report) -> Iterator[Field]:
     if any(each.takeover is Takeover.NEEDS_HOLDER for each in standbys):
         yield "", "none can take over if the job's host is lost, since that loses quorum. Run: zraft status"
     names_by_obstacle: dict[str, list[NodeId]] = {}
+    obstacles = OBSTACLES if report.job.facts.finishing_run is None else _OBSTACLES_WHILE_FINISHING
     for each in standbys:
-        if each.takeover in OBSTACLES:
-            obstacle = OBSTACLES[each.takeover].format(detail=for_display(each.detail))
+        if each.takeover in obstacles:
+            obstacle = obstacles[each.takeover].format(detail=for_display(each.detail))
             names_by_obstacle.setdefault(obstacle, []).append(each.node)
     for obstacle, names in names_by_obstacle.items():
         yield "", f"{', '.join(names)} cannot take over: {obstacle}"
@@ -288,11 +295,19 @@ def as_keys(report: Report) -> dict[str, Any]:
         "age_ms": job.since_ms,
         "restarts": report.restarts,
         "stop": None if job.stop is None else _stop_keys(job.stop),
+        **_finishing_keys(job),
         "last_move": None if move is None else _move_keys(move, report.runs[-1].node),
         "nodes": [_standby_keys(each) for each in report.standbys],
         "differences": [each._asdict() for each in differences],
         "output": [line_keys(line) for line in report.output],
     }
+
+
+def _finishing_keys(job: JobState) -> dict[str, Any]:
+    run = job.facts.finishing_run
+    if run is None or run.told.finishing is None:
+        return {}
+    return {"finishing": {"node": run.node, **asdict(run.told.finishing)}}
 
 
 def _stop_keys(stop: StopView) -> dict[str, Any]:

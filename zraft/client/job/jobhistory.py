@@ -18,6 +18,7 @@ from zraft.client.observe.leaderperiods import PERIOD_KINDS, SLACK_MS, JudgedPer
 from zraft.client.transport.status import refreshed
 from zraft.client.transport.topology import Topology
 from zraft.config import Config
+from zraft.job.state.finishing import cause_text, end_remark
 from zraft.raft.types import NodeId, Term
 from zraft.text import one_line
 from zraft.wire.event_reading import Decoded, decoded
@@ -33,6 +34,7 @@ from zraft.wire.event_types import (
 from zraft.wire.events import Event
 from zraft.wire.jobstop import StopView
 from zraft.wire.script_exit import ExitReason, Result, ScriptExit
+from zraft.wire.scriptlease import StopCause
 
 __all__ = ["Ending", "JobHistory", "JobRun", "job_runs", "last_move", "read_job_runs", "why_ended"]
 
@@ -47,6 +49,14 @@ _BY_REASON = {
     "guard_died": Ending.GUARD_DIED,
     "keeper_died": Ending.GUARD_DIED,
     "stop": Ending.SHUTDOWN,
+}
+_BY_PLAN: dict[str, Ending] = {
+    StopCause.RESTART: Ending.RESTART,
+    StopCause.STOP: Ending.STOPPED,
+    StopCause.TRANSFER: Ending.TRANSFER,
+    StopCause.DRAIN: Ending.DRAIN,
+    StopCause.FAILBACK: Ending.FAILBACK,
+    StopCause.SHUTDOWN: Ending.SHUTDOWN,
 }
 _WORDS = {
     Ending.CRASH: "crashed",
@@ -90,6 +100,12 @@ class JobRun(NamedTuple):
     """Whether `ended_ms` is only when the end was noticed."""
     has_succeeded: bool = False
     """Whether the script has exited with 0, after starting a service."""
+    lapsed_plan: str = ""
+    """The `StopCause` for which the run finished, if the job then started again in place."""
+    cut_short: bool = False
+    """Whether a fault shortened its planned stop."""
+    grace_expired: bool = False
+    """Whether it was killed at the end of its stop grace."""
 
     @property
     def is_estimated(self) -> bool:
@@ -171,8 +187,10 @@ def job_runs(events: Iterable[Event], *, has_job: bool = False, stop: StopView |
         _run(script, following, periods.get(script.term), aftermath[script.term, script.seq])
         for script, following in zip_longest(scripts, scripts[1:])
     ]
-    reasons = {event.term: body.reason or "" for event, body in known if isinstance(body, JobEvent) and body.ends_term}
-    runs = [run._replace(detail=reasons[run.term]) if run.ending is Ending.STOPPED else run for run in runs]
+    changes = [(event, body) for event, body in known if isinstance(body, JobEvent)]
+    reasons = {event.term: body.reason or "" for event, body in changes if body.what == JobChange.STOPPED}
+    runs = [run._replace(detail=reasons.get(run.term, "")) if run.ending is Ending.STOPPED else run for run in runs]
+    runs = [_with_end_remark(run, script) for run, script in zip(runs, scripts, strict=True)]
     if runs or has_job:
         stops = list(_stops(known, stop))
         unheard = [each for each in _unheard(periods.values(), known, runs) if not _is_interim(each)]
@@ -191,6 +209,8 @@ def why_ended(run: JobRun, *, with_output: bool) -> str:
     if run.ending is None:
         return ""
     text = _WORDS[run.ending].format(node=run.node)
+    if run.lapsed_plan:
+        text = f"restarted, since {cause_text(run.lapsed_plan)} was called off"
     if run.detail:
         text += f" ({run.detail})"
     if with_output and run.output:
@@ -229,7 +249,9 @@ def _aftermath(events: Iterable[Decoded]) -> dict[tuple[Term, int], list[Decoded
     return found
 
 
-def _run(script: HookRun, following: HookRun | None, led: JudgedPeriod | None, aftermath: Sequence[Decoded]) -> JobRun:
+def _run(  # noqa: PLR0911 - a return for each kind of end
+    script: HookRun, following: HookRun | None, led: JudgedPeriod | None, aftermath: Sequence[Decoded]
+) -> JobRun:
     run = JobRun(script.node, script.term, script.started or script.ended or 0, script.ended)
     is_repeated = following is not None and following.term == script.term
     if script.started is None or any(_is_of_job(body) and _fails_to_start(body, script) for _, body in aftermath):
@@ -241,10 +263,31 @@ def _run(script: HookRun, following: HookRun | None, led: JudgedPeriod | None, a
     end = ScriptExit(script.reason or ExitReason.EXIT, script.exit_code, script.signal)
     if end.result is Result.FAILED:
         return run._replace(ending=Ending.CRASH, detail=end.describe(), output=script.output)
+    if end.reason == ExitReason.FAULT:
+        return _ended_by(run, Ending.UNFIT, led)
+    if script.planned_stop in _BY_PLAN and not script.cut_short:
+        return _after_finish(run, script.planned_stop, led, is_repeated=is_repeated)
     if end.result is Result.SUCCEEDED:
         return _after_success(run, led, aftermath, is_repeated=is_repeated)
     default = Ending.CUT_OFF if end.reason == ExitReason.DEADLINE else Ending.UNKNOWN
     return run._replace(ending=Ending.RESTART) if is_repeated else _given_up(run, led, aftermath, default)
+
+
+def _after_finish(run: JobRun, plan: str, led: JudgedPeriod | None, *, is_repeated: bool) -> JobRun:
+    """Judge a run that ended for a planned stop. Its node may have led on, and lost leadership for another reason."""
+    if is_repeated and plan != StopCause.RESTART:
+        return run._replace(ending=Ending.RESTART, lapsed_plan=plan)
+    return _ended_by(run, _BY_PLAN[plan], led)
+
+
+def _ended_by(run: JobRun, ending: Ending, led: JudgedPeriod | None) -> JobRun:
+    return run._replace(ending=ending, detail=_detail(led) if led is not None and led.ending is ending else "")
+
+
+def _with_end_remark(run: JobRun, script: HookRun) -> JobRun:
+    remark = end_remark(cut_short=script.cut_short, grace_expired=script.grace_expired)
+    detail = "; ".join(filter(None, (run.detail, remark)))
+    return run._replace(detail=detail, cut_short=script.cut_short, grace_expired=script.grace_expired)
 
 
 def _without_end(run: JobRun, led: JudgedPeriod | None) -> JobRun:

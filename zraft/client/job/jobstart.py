@@ -6,6 +6,7 @@ from math import inf
 from zraft.client.job.jobstop import Note, set_stopped
 from zraft.client.job.readywait import POLL_S, Statuses, awaited_run, default_timeout_s
 from zraft.client.job.reread import ANSWER_S, reread_everywhere
+from zraft.client.observe.finish_watch import FinishWatch
 from zraft.client.transport.status import ask_all, ask_nodes
 from zraft.config import Config
 from zraft.errors import InvalidRequest, ZraftError
@@ -86,6 +87,7 @@ class StartWait:
         self._watch_s = watch_s
         self._note = note
         self._started_at = inf
+        self._finish = FinishWatch(note)
         self._told: set[Cause | None] = set()
 
     def take(self, statuses: Statuses, now: float) -> JobState | None:
@@ -96,12 +98,17 @@ class StartWait:
             return job
         if job.phase is Phase.STOPPED and job.facts.leader is not None:
             raise ZraftError(f"another command has stopped the job again: {run.text}")
+        self._finish.take(statuses, now)
+        if self._finish.obstacle:
+            raise ZraftError(f"{self._done}, but {self._finish.obstacle}")
         if run.readiness is Readiness.FAILED:
             raise ZraftError(f"{self._done}, but {run.text}; see zraft job status")
         if run.readiness is Readiness.READY:
             return job if self._has_lasted(job, now) else None
         words = explain(job) if job.cause in _OBSTACLES else None
         lack = run.text if words is None else words.line
+        if self._finish.finishing:
+            lack += ". That goes on, and the new run starts afterwards"
         if now >= self._began + self._timeout_s:
             raise ZraftError(
                 f"{self._done}, but after the --timeout of {self._timeout_s:g} s, {lack}; see zraft job status"

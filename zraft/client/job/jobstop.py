@@ -9,6 +9,7 @@ from typing import NamedTuple
 
 from zraft.client.job.readywait import POLL_S, Statuses, default_timeout_s
 from zraft.client.job.remains import Remnant, remains, repair_text
+from zraft.client.observe.finish_watch import FinishWatch, stop_grace_s
 from zraft.client.transport.leaderrequest import LeaderClient, read_result
 from zraft.client.transport.status import ask_all, is_removed
 from zraft.client.transport.topology import Topology
@@ -64,23 +65,29 @@ def stop_job(config: Config, reason: str, timeout_s: float | None, note: Note) -
     look = partial(_present_facts, config)
     wait = ProofWait(began + patience_s, note, look, covers_lease=timeout_s is None)
     try:
-        return _await_proof(config, wait)
+        return _await_proof(config, wait, may_finish=bool(stop_grace_s(statuses)))
     except (StopEnded, ClusterReplaced):
         raise
     except ZraftError as error:
         raise ZraftError(f"{error}. {STAYS_STOPPED}") from error
 
 
-def _await_proof(config: Config, wait: "ProofWait") -> Stopped:
+def _await_proof(config: Config, wait: "ProofWait", *, may_finish: bool = False) -> Stopped:
     with closing(LeaderClient(Topology.of(config), _ANSWER_S)) as leader:
         while True:
+            # The stop grace is for the job, and no reason to wait minutes for a leader.
+            until = min(wait.until, monotonic() + REQUEST_S) if wait.finish.has_begun else wait.until
             try:
-                reply = leader.ask(JobStopQuery, max(wait.until, monotonic() + _ANSWER_S), changes=False)
+                reply = leader.ask(JobStopQuery, max(until, monotonic() + _ANSWER_S), changes=False)
             except ClusterReplaced:
                 raise
             except Unavailable as error:
+                if may_finish:
+                    wait.finish.take(ask_all(config)[1], monotonic())
                 raise _unproved("a leader") from error
             stop = None if reply.result is None else read_result(reply, StopView)
+            if may_finish:
+                wait.finish.take(ask_all(config)[1], monotonic())
             if stopped := wait.take(stop, monotonic()):
                 return stopped
             time.sleep(POLL_S)  # Only a read can confirm that the stop still stands.
@@ -113,6 +120,7 @@ class ProofWait:
 
     def __init__(self, until: float, note: Note, look: Callable[[], Facts], *, covers_lease: bool) -> None:
         self.until = until
+        self.finish = FinishWatch(note)
         self._note = note
         self._look = look
         self._proved_at = inf
@@ -128,6 +136,10 @@ class ProofWait:
         self._number = stop.number
         if stop.awaits is None:
             return self._judge_reports(stop, now)
+        if self.finish.finishing:
+            if now >= self.until:
+                raise ZraftError(f"{self.finish.sentence}. The stop goes on; repeat this command to wait longer")
+            return None
         if stop.awaits == Awaits.LEASE and self._covers_lease:
             self._covers_lease = False
             self.until += stop.left_ms / 1_000
@@ -157,7 +169,8 @@ class ProofWait:
 def _notes(before: JobState) -> Iterator[str]:
     """Yield what a stop does not do, although one may expect it."""
     if before.stop is not None:
-        yield f"the job is already stopped, {since_text(before.stop)}"
+        state = "stopped" if before.facts.finishing_run is None else "being stopped"
+        yield f"the job is already {state}, {since_text(before.stop)}"
     elif not before.facts.has_job and not before.facts.nodes.down:
         yield "no node has a job; one that you give now waits for zraft job start"
 

@@ -4,8 +4,10 @@ import time
 from collections.abc import Callable, Iterator, Mapping
 from typing import NamedTuple
 
+from zraft.client.observe.finish_watch import GOES_ON, FinishWatch
 from zraft.config import Config
 from zraft.errors import ZraftError
+from zraft.job.state.finishing import finishing_text
 from zraft.job.state.jobstate import Phase, job_state
 from zraft.job.state.jobwords import explain
 from zraft.job.state.runs import Run, is_holder, newest_summary
@@ -44,6 +46,8 @@ def default_timeout_s(config: Config, statuses: Statuses) -> float:
 def awaited_run(statuses: Statuses, waited_ms: float, but: NodeId = "") -> Awaited:
     """Return the first run that has failed during the wait, or else the run of a holder other than `but`."""
     job = job_state(statuses)
+    if finishing := finishing_text(job.facts.finishing_run):
+        return Awaited(None, finishing)
     if job.phase is Phase.STOPPED and (words := explain(job)):
         return Awaited(None, words.line, is_stopped=job.facts.leader is not None)  # Others may have missed a start.
     if job.phase is Phase.NONE:
@@ -95,6 +99,29 @@ def await_run(ask: Callable[[], Statuses], began: float, until: float, but: Node
         if is_done or run.is_stopped or run.readiness == Readiness.FAILED or monotonic() >= until:
             return run, statuses
         time.sleep(POLL_S)  # Readiness is part of the status, and no event tells of it.
+
+
+def await_drain(
+    ask: Callable[[], Statuses], began: float, until: float, node: NodeId, note: Callable[[str], object]
+) -> None:
+    """Wait until the job has left a drained node; raise `ZraftError` if the drain has not worked."""
+    watch = FinishWatch(note)
+
+    def look() -> Statuses:
+        statuses = ask()
+        watch.take(statuses, monotonic())
+        if watch.obstacle:
+            raise ZraftError(f"{node} is drained, but {watch.obstacle}")
+        own = statuses.get(node)
+        if watch.has_begun and own is not None and own.leader == node and node not in own.drained:
+            raise ZraftError(f"another command has undrained {node}, so the job stays there. Run: zraft job status")
+        return statuses
+
+    run, statuses = await_run(look, began, until, node)
+    if watch.finishing:
+        raise ZraftError(f"{node} is drained, but {watch.sentence}. {GOES_ON}")
+    for line in drain_notes(node, run, statuses):
+        note(line)
 
 
 def is_standby(node: NodeId, statuses: Statuses) -> bool:

@@ -10,6 +10,7 @@ from zraft.client.job.pair_restart import PairWait
 from zraft.client.job.readywait import POLL_S, Statuses, awaited_run, default_timeout_s
 from zraft.client.job.reread import reread_on
 from zraft.client.observe import drift
+from zraft.client.observe.finish_watch import GOES_ON, FinishWatch
 from zraft.client.observe.leader import find_leader
 from zraft.client.transport.leaderrequest import read_result
 from zraft.client.transport.status import ask_all, ask_nodes, ask_statuses
@@ -20,7 +21,7 @@ from zraft.system.clock import monotonic
 from zraft.text import one_line
 from zraft.wire.readiness import Readiness
 from zraft.wire.requests import HooksRestart, Outcome, Status
-from zraft.wire.scriptlease import PairRestart
+from zraft.wire.scriptlease import PairRestart, StopCause
 from zraft.wording import for_display
 
 _ANSWER_S = 5.0
@@ -60,7 +61,8 @@ def restart_script(
             note(line)
         _note_other_jobs(config, statuses, note)
         if last is None or lack:
-            raise ZraftError(f"after the --timeout of {timeout_s:g} s, {lack}; see zraft status")
+            advice = f". {GOES_ON}" if last and last.script and last.script.finishing else "; see zraft status"
+            raise ZraftError(f"after the --timeout of {timeout_s:g} s, {lack}{advice}")
         now = last
     for line in _notes_after(statuses.get(now.node) or leader, now):
         note(line)
@@ -95,9 +97,17 @@ def _await_run(
     """Wait for a restart under the same lease; return the node's last status, and what the new run still lacks."""
     name = leader.node
     started_at = inf
+    finish = FinishWatch(note)
     while True:
         now = ask_statuses(config, [name], settings=True)[name]
+        finish.take({name: now}, monotonic())
+        if finish.obstacle:
+            why = "does not answer" if now is None else "may not start it again"
+            raise ZraftError(f"the job was stopped for the restart, but {name} {why}. Run: zraft status")
+        if finish.finishing and finish.finishing.cause != StopCause.RESTART:
+            raise ZraftError(f"the restart was superseded, and {finish.sentence}. {GOES_ON}")
         lack = f"{name} does not answer" if now is None else why_not_restarted(leader, seq, now, note)
+        lack = finish.sentence or lack
         if now is not None and now.script is not None and now.script.seq >= seq:
             started_at = min(started_at, monotonic())
             watch_s = default_watch_s(now, note) if watch_s is None else watch_s

@@ -6,11 +6,12 @@ term counts. A node that was paused or cut off may still name an older leader; t
 
 import functools
 import time
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from typing import Any, NamedTuple
 
 import msgspec
 
+from zraft.client.observe.finish_watch import GOES_ON, FinishWatch, stop_grace_s
 from zraft.client.observe.subscriptions import Subscriptions
 from zraft.client.transport.status import ask_all, ask_nodes, elected
 from zraft.config import Config
@@ -21,6 +22,7 @@ from zraft.wire.decoding import convert
 from zraft.wire.handshakes import RENEW_S
 from zraft.wire.names import present
 from zraft.wire.requests import Outcome, Status, StatusRequest, TransferRequest
+from zraft.wire.sides import leading
 
 ELECTION_S = 1.0
 """How long `find_leader` waits by default for an election to end."""
@@ -28,7 +30,10 @@ SETTLING_MS = 300
 """How long `Leadership` waits at first for all nodes to answer. The first answer may name an older leader."""
 SILENT_MS = 2_500
 """How long a node may be silent before it is polled, and the polling interval. Nodes publish a status every second."""
+TRANSFER_S = 5.0
+"""How long `transfer` waits by default, apart from the time in which the job finishes."""
 _PAUSE_S = 0.02
+_FINISHING_PAUSE_S = 0.1
 
 
 class Leader(NamedTuple):
@@ -62,8 +67,12 @@ def find_leader(config: Config, within_s: float = ELECTION_S, *, newer_than: int
         time.sleep(_PAUSE_S)
 
 
-def transfer(config: Config, target: NodeId, within_s: float) -> Leader:
+def transfer(
+    config: Config, target: NodeId, within_s: float | None, note: Callable[[str], object] = lambda _: None
+) -> Leader:
     """Transfer leadership to `target`; return it once it leads.
+
+    Without `within_s`, wait for as long as the job is finishing, and then `TRANSFER_S`. `note` gets the progress.
 
     Raises
     ------
@@ -74,8 +83,11 @@ def transfer(config: Config, target: NodeId, within_s: float) -> Leader:
     ZraftError
         The leader refused because `target` does not answer or lacks entries, or another node leads afterwards.
     """
+    waits_for_job = within_s is None
+    within_s = TRANSFER_S if within_s is None else within_s
     until = monotonic() + within_s
-    config, _ = ask_all(config)  # It also finds nodes that have swapped their addresses.
+    watch = FinishWatch(note)
+    config, statuses = ask_all(config)  # It also finds nodes that have swapped their addresses.
     known = [node.id for node in config.nodes]
     if target not in known:
         raise ConfigError(f"{config.source}: there is no node {target!r} in it; its nodes are {', '.join(known)}")
@@ -87,6 +99,7 @@ def transfer(config: Config, target: NodeId, within_s: float) -> Leader:
     request = functools.partial(TransferRequest, target=target)
     if before.node == target:  # The leader refuses, but runs a failed leader script again at once.
         ask_nodes(config, request, nodes=[target], timeout_s=max(0.0, until - monotonic()))
+        watch.take(statuses, monotonic())
         return before
     while True:
         reply = ask_nodes(config, request, nodes=[before.node], timeout_s=max(0.0, until - monotonic()))[before.node]
@@ -97,7 +110,11 @@ def transfer(config: Config, target: NodeId, within_s: float) -> Leader:
         raise Unavailable(f"the leader {before.node} did not answer in time; check with zraft leader")
     if reply.outcome != Outcome.DONE:
         raise ZraftError(f"{before.node} refused to transfer leadership: {reply.message}; see zraft member list")
+    if stop_grace_s(statuses):
+        until = _await_job(config, before, target, watch, until, extends=waits_for_job)
     after = find_leader(config, max(0.0, until - monotonic()), newer_than=before.term)
+    if after is None and watch.has_begun:
+        raise ZraftError(f"the job was stopped on {before.node}, but {target} has not taken over. Run: zraft status")
     if after is None:
         raise ZraftError(
             f"{before.node} did not transfer leadership to {target} in time; check with zraft leader,"
@@ -106,6 +123,32 @@ def transfer(config: Config, target: NodeId, within_s: float) -> Leader:
     if after.node != target:
         raise ZraftError(f"{after.node} leads term {after.term} instead of {target}; try again")
     return after
+
+
+def _await_job(
+    config: Config, before: Leader, target: NodeId, watch: FinishWatch, until: float, *, extends: bool
+) -> float:
+    """Wait while the job finishes before a transfer; return the deadline for the election."""
+    while True:
+        statuses = _ask_all(config)[1]
+        now = monotonic()
+        watch.take(statuses, now)
+        leader = leading({name: each for name, each in statuses.items() if each is not None})
+        if leader is not None and leader.term > before.term:
+            return until
+        run = None if leader is None else leader.script
+        if watch.has_begun and run is not None and run.seq > run.stopped_seq:
+            raise ZraftError(
+                f"the transfer was called off, since {target} could no longer take over."
+                f" The job started again on {before.node}. Run: zraft status"
+            )
+        if watch.finishing and extends:
+            until = now + TRANSFER_S
+        if watch.finishing and now >= until:
+            raise ZraftError(f"{target} does not lead yet, since {watch.sentence}. {GOES_ON}")
+        if watch.obstacle or now >= until:
+            return now
+        time.sleep(_FINISHING_PAUSE_S)
 
 
 def endpoint_of(config: Config, node: NodeId) -> str:

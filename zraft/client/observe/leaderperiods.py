@@ -30,7 +30,8 @@ from zraft.wire.event_types import (
 )
 from zraft.wire.events import Event
 from zraft.wire.fitness import RELUCTANT
-from zraft.wire.script_exit import Result, ScriptExit
+from zraft.wire.script_exit import ExitReason, Result, ScriptExit
+from zraft.wire.scriptlease import StopCause
 
 PERIOD_KINDS = ["candidacy", "vote", "role", "hook", "transfer", "stopping", "started", "fault", "process", "job"]
 """The kinds of events from which `leader_periods` learns."""
@@ -158,11 +159,19 @@ def _clues(won: Sequence[_Won], events: Iterable[Decoded]) -> dict[Term, list[_C
         clue = _own_clue(each)
         terms = by_node.get(event.node)
         at = bisect_right(terms, event.wall_ms, key=lambda one: one.at_ms) if terms and clue else 0
-        if clue and isinstance(body, JobEvent):  # The node may win the next term within the same millisecond.
+        if isinstance(body, HookEvent) and _completes_stop(body):
+            found[body.term].append(_Clue("gave up", event.wall_ms, "job stopped", Ending.STOPPED))
+        elif clue and isinstance(body, JobEvent):  # The node may win the next term within the same millisecond.
             found[event.term].append(clue)
         elif terms and clue and at:
             found[terms[at - 1].term].append(clue)
     return found
+
+
+def _completes_stop(run: HookEvent) -> bool:
+    """Return whether the job has finished after ``zraft job stop``, so that its node now ends the term."""
+    has_kept_lease = not run.cut_short or run.reason == ExitReason.FAULT
+    return run.planned_stop == StopCause.STOP and has_kept_lease and not run.called_off
 
 
 def _transfer_clue(event: Event, transfer: TransferEvent) -> _Clue:

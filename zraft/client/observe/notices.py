@@ -28,7 +28,7 @@ HANDOVER_MS = 120_000
 BURST = 12
 SPACING_MS = 60_000
 """After `BURST` messages in quick succession, the time between two."""
-_HANDOVER_CAUSES = (None, Cause.SLOW_HANDOVER, Cause.SLOW_START, Cause.CHECK_NOT_RECOVERED)
+_HANDOVER_CAUSES = (None, Cause.FINISHING, Cause.SLOW_HANDOVER, Cause.SLOW_START, Cause.CHECK_NOT_RECOVERED)
 
 
 class Stage(Enum):

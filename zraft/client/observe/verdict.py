@@ -13,6 +13,7 @@ from zraft.client.observe.findings import Finding, Kind, Level, Verdict, verdict
 from zraft.client.transport.status import differences, elected, is_removed
 from zraft.discovery.hostnames import hosts_of, telling, with_hosts
 from zraft.job.state import addresses
+from zraft.job.state.finishing import finishing_text
 from zraft.job.state.jobstate import JobState, Phase, Severity, job_among
 from zraft.job.state.jobwords import explain, handover
 from zraft.job.state.sentences import are, capitalized, joined, listed, sentence, statements
@@ -28,6 +29,7 @@ from zraft.wire.voters import Voters
 from zraft.wording import for_display
 
 _DIRECTORIES = re.compile(r"(?<![\w/])/(?:[^\s/:;]+/)+")
+_JOB_LEVELS = {None: Level.OK, Severity.DEGRADED: Level.DEGRADED, Severity.FAILING: Level.FAILING}
 BY_INJECTION = "by fault injection. Run: zraft cluster heal"
 JOB_IS_UP = ("The job has been running on ", "The job is active on ")
 """How the statements begin that say only where the job works."""
@@ -93,7 +95,9 @@ def _with_leader(job: JobState, processes: Processes, leader: Status, before: No
             yield from _degraded_by(Kind.DOWN, _about_down(nodes, processes))
     elif job.is_paused:
         text = f"{who} Hooks are paused, so there is no failover."
-        yield Finding(Kind.PAUSED, Level.DEGRADED, text, "Run: zraft hooks resume")
+        # The end of a pause would end the lease of a follower, and so cut its stop short.
+        wait = "" if job.facts.finishing_run is None else "Resume them only after the job has finished."
+        yield Finding(Kind.PAUSED, Level.DEGRADED, text, wait or "Run: zraft hooks resume")
         yield Finding(Kind.JOB_STATE, Level.OK, advice=_script(job))
         yield from _degraded_by(Kind.DOWN, _about_down(nodes, processes))
     else:
@@ -108,7 +112,7 @@ def _with_leader(job: JobState, processes: Processes, leader: Status, before: No
 
 def _job_fault(job: JobState) -> Iterator[Finding]:
     if words := explain(job):
-        level = Level.FAILING if job.severity is Severity.FAILING else Level.DEGRADED
+        level = _JOB_LEVELS[job.severity]
         yield Finding(Kind.JOB_FAULT, level, advice=f"{sentence(words.text)} {words.advice}".rstrip())
 
 
@@ -375,6 +379,8 @@ def _script(job: JobState) -> str:
     """Describe the job's current run; empty if there is none."""
     if job.run is None:
         return ""
+    if finishing := finishing_text(job.run):
+        return sentence(finishing)
     if job.phase is Phase.STARTING:
         return f"The job is starting on {job.node}."
     ago = spoken(job.run.told.ago_ms / 1_000)

@@ -297,14 +297,19 @@ def script_state(nodes: Sequence[NodeRow]) -> tuple[NodeId, str, bool, str]:
         failed = job.facts.runs[job.fault.node]
         return failed.node, run_text(failed), True, failed.told.output
     node = job.node or job.facts.last_node or job.facts.lease.node or ""
-    sentences = [] if job.phase is Phase.STOPPED else [_phase_text(job)]
+    is_finishing = job.facts.finishing_run is not None
+    has_finished = node in job.facts.runs and job.facts.runs[node].has_finished
+    is_stranded = has_finished and job.cause is jobstate.Cause.NO_FIT_NODE
+    has_advice = job.phase in (Phase.STARTING, Phase.STOPPED) or is_finishing or is_stranded
+    sentences = [] if job.phase is Phase.STOPPED or is_stranded else [_phase_text(job)]
     if (words := explain(job)) is not None:
-        text = words.line if job.phase in (Phase.STARTING, Phase.STOPPED) else words.text.removesuffix(".")
+        text = words.line if has_advice else words.text.removesuffix(".")
         full_stop = "" if "Run: " in text else "."  # A command is there to be copied.
         sentences.append(f"{_capitalized(text)}{full_stop}")
     elif job.is_paused:
         sentences.append("Hooks are paused, so there is no failover.")
-    return node, " ".join(filter(None, sentences)), words is not None, ""
+    is_bad = words is not None and job.cause is not jobstate.Cause.FINISHING
+    return node, " ".join(filter(None, sentences)), is_bad, ""
 
 
 def _phase_text(job: JobState) -> str:
@@ -354,7 +359,7 @@ def run_text(run: Run) -> str:
     when = _when(run)
     if run.state is RunState.RUNS:
         return f"Started on {run.node} {when}."
-    if run.state is RunState.DONE:
+    if run.state is RunState.DONE and not run.has_finished:
         return f"The leader hook succeeded on {run.node} {when}."
     if run.state is RunState.FAILED:
         again = "" if told.retry_ms is None else f" Next try in {spoken(told.retry_ms / 1_000)}."

@@ -50,7 +50,7 @@ from zraft.wire.fitness import Condition
 from zraft.wire.jobstop import Cleanup
 from zraft.wire.readiness import Course, Readiness
 from zraft.wire.script_exit import ExitReason, Result, ScriptExit
-from zraft.wire.scriptlease import Finishing, ScriptRun, StopCause
+from zraft.wire.scriptlease import Finishing, ScriptRun, StopCause, StopResult
 
 SERVED_AFTER_MS = 30_000
 """A `leader` script that fails sooner has never served, so no node is to blame for failing to follow its leader."""
@@ -98,6 +98,9 @@ class _FinishedRun(NamedTuple):
     cause: StopCause = StopCause.RESTART
     signalled_at: float = 0
     killed_at: float = 0
+    plan: StopCause = StopCause.RESTART
+    """The same as `cause`, unless that has become a restart because this plan was called off."""
+    result: StopResult | None = None
 
 
 class HookScheduler:
@@ -380,6 +383,8 @@ class HookScheduler:
             grace_ms=max(self.settings.grace_ms, self.settings.stop_grace_ms),
             stop_grace_ms=self.settings.stop_grace_ms,
             finishing=self.finishing(now_ms),
+            stopped_seq=self._finished.seq,
+            stop_result=self._finished.result or "",
         )
 
     @property
@@ -448,11 +453,12 @@ class HookScheduler:
     def finish(self, cause: StopCause, now_ms: float) -> list[ScriptOrder]:
         """Return the order that lets the job finish under its lease. If it is finishing, only the cause changes."""
         if not self.can_finish:
-            self._finished = self._finished._replace(cause=cause)
+            plan = self._finished.plan if cause is StopCause.RESTART else cause
+            self._finished = self._finished._replace(cause=cause, plan=plan)
             return []
         grace_ms = self.settings.stop_grace_ms
         self._life.advance(Finish())
-        self._finished = _FinishedRun(self.last.course.seq, cause, now_ms, now_ms + grace_ms)
+        self._finished = _FinishedRun(self.last.course.seq, cause, now_ms, now_ms + grace_ms, plan=cause)
         self.last.give_up()
         self.check_context = self.check_context._replace(is_restarting=True)
         return [{"kind": "finish", "seq": self._finished.seq, "grace_ms": grace_ms}]
@@ -554,7 +560,33 @@ class HookScheduler:
             self._handle_leader_end(end, now_ms)
         elif end is not None and run.event in RETRIED_EVENTS:
             self._handle_role_script_end(run, end, now_ms)
+        event = self.with_planned_stop(event)
+        if event.planned_stop:
+            event = self._record_stop_result(event, now_ms)
         return self._with_why_job_ends(event, is_held=is_held)
+
+    def with_planned_stop(self, event: HookEvent) -> HookEvent:
+        """Return an event with the cause of the planned stop, if it ends a run that was told to finish."""
+        run = self._finished
+        if not (event.is_over and event.event == "leader" and event.seq == run.seq):
+            return event
+        return msgspec.structs.replace(
+            event,
+            planned_stop=run.plan.value,
+            called_off=run.plan is not run.cause,
+            cut_short=event.reason not in (ExitReason.FINISH, ExitReason.EXIT),
+        )
+
+    def _record_stop_result(self, event: HookEvent, now_ms: float) -> HookEvent:
+        """Note how a planned stop has ended. The exit status cannot tell, since SIGKILL may hit only a child."""
+        if event.cut_short:
+            result = StopResult.CUT_SHORT
+        elif now_ms >= self._finished.killed_at:
+            result = StopResult.GRACE_EXPIRED
+        else:
+            result = StopResult.FINISHED
+        self._finished = self._finished._replace(result=result)
+        return msgspec.structs.replace(event, grace_expired=result is StopResult.GRACE_EXPIRED)
 
     def _follow_leftovers(self, event: str, report: Mapping[str, Any], now_ms: float, *, is_held: bool) -> None:
         """Pass a report on to `leftovers`. Behind floating IPs, only their holder sees the command's processes."""

@@ -1,5 +1,6 @@
 """Puts a planned stop, during which the job finishes its work, into words."""
 
+from zraft.job.state.runs import Run
 from zraft.raft.types import NodeId
 from zraft.wire.scriptlease import Finishing, StopCause
 
@@ -16,6 +17,20 @@ _CAUSES: dict[str, str] = {
 def finishing_sentence(node: NodeId, finishing: Finishing) -> str:
     """Return a clause such as ``the job is finishing on n1 before a drain: 23 s of 300 s``."""
     return f"the job is finishing on {node} before {cause_text(finishing.cause)}: {progress_text(finishing)}"
+
+
+def finishing_text(run: Run | None) -> str:
+    """Return `finishing_sentence` for a run; empty unless it is finishing."""
+    if run is None or run.told.finishing is None:
+        return ""
+    return finishing_sentence(run.node, run.told.finishing)
+
+
+def end_remark(*, cut_short: bool, grace_expired: bool) -> str:
+    """Return why a job could not finish its work, for a history; empty if it could."""
+    if cut_short:
+        return "a fault cut the planned stop short"
+    return "killed at the end of its stop grace" if grace_expired else ""
 
 
 def cause_text(cause: str) -> str:

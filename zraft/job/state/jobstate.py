@@ -17,7 +17,7 @@ from zraft.raft.policy import Rank
 from zraft.raft.types import NodeId
 from zraft.wire.fitness import Condition, rank_of
 from zraft.wire.jobstop import StopView
-from zraft.wire.readiness import Crashes, Readiness
+from zraft.wire.readiness import START_WITHIN_MS, Crashes, Readiness
 from zraft.wire.requests import Status
 from zraft.wire.scriptlease import LeaseView, RunState
 from zraft.wire.sides import leading
@@ -32,7 +32,7 @@ class Phase(StrEnum):
     UNKNOWN = auto()
     """No node that answers runs the job, but one of the others may."""
     WAITING = auto()
-    """The job runs nowhere: it waits for a leader, or for the end of its last run."""
+    """The job waits for a leader, or for the end of its last run, which may be finishing."""
     STARTING = auto()
     RUNNING = auto()
     """The job has a ready run."""
@@ -60,6 +60,8 @@ class Cause(StrEnum):
     NO_FIT_NODE = auto()
     CRASH_LOOP = auto()
     CLEANUP_STUCK = auto()
+    FINISHING = auto()
+    """The job has got its stop signal for a planned stop, and has not exited yet."""
     NO_LEADER = auto()
     LEADER_LACKS_JOB = auto()
     LEADER_LACKS_ADDRESS = auto()
@@ -101,6 +103,7 @@ _EFFECTS = {
     Cause.NO_FIT_NODE: _DOWN,
     Cause.CRASH_LOOP: _DOWN,
     Cause.CLEANUP_STUCK: _Effect(Severity.FAILING),
+    Cause.FINISHING: _Effect(Severity.DEGRADED, Phase.WAITING),
     Cause.NO_LEADER: _Effect(Severity.DEGRADED),
     Cause.LEADER_LACKS_JOB: _Effect(Severity.DEGRADED, Phase.WAITING),
     Cause.LEADER_LACKS_ADDRESS: _Effect(Severity.DEGRADED, Phase.DEGRADED),
@@ -152,6 +155,13 @@ class Facts(NamedTuple):
         """The newest run on each of them."""
         return [self.runs[name] for name in self.nodes.answering if name in self.runs]
 
+    @property
+    def finishing_run(self) -> Run | None:
+        """The run that is finishing for a planned stop. In a pause, its node need not lead."""
+        return next(
+            (run for run in self.runs.values() if run.told.finishing and run.told.term >= self.lease.term), None
+        )
+
 
 class JobState(NamedTuple):
     """What the job does, where, and what is wrong with it."""
@@ -177,7 +187,10 @@ class JobState(NamedTuple):
 
     @property
     def severity(self) -> Severity | None:
-        """How bad `fault` is."""
+        """How bad `fault` is. A job that finishes within the time of an ordinary handover is no problem."""
+        finishing = self.run.told.finishing if self.run and self.cause is Cause.FINISHING else None
+        if finishing is not None and finishing.elapsed_ms < START_WITHIN_MS:
+            return None
         return None if self.fault is None else _EFFECTS[self.fault.cause].severity
 
     @property
@@ -202,14 +215,14 @@ def job_among(nodes: VoterCount) -> JobState:
     if facts.lease.stop is not None:  # What fails now is no outage, but a service that stays up is a fault.
         worst = _stuck_cleanup(facts, facts.leader) or Fault(Cause.STOPPED)
         return JobState(Phase.STOPPED, None, worst, facts.lease.stop.ago_ms, facts)
-    run = _current_run(facts)
+    run = facts.finishing_run or _current_run(facts)
     fault = _worst_fault(facts, run)
     phase = _phase(facts, run, fault)
     if fault is not None and fault.cause in (Cause.RUN_FAILED, Cause.FAILED_IN_PAUSE):
         run = facts.runs[fault.node]
     if phase in (Phase.NONE, Phase.UNKNOWN):
         return JobState(phase, None, fault, None, facts)
-    if run is not None and phase is not Phase.WAITING:
+    if run is not None and (phase is not Phase.WAITING or run.told.finishing):
         return JobState(phase, run, fault, run.told.ago_ms, facts)
     outages_ms = [each.outage.lasted_ms for each in facts.voters if each.outage and facts.leader]
     return JobState(phase, None, fault, max(outages_ms, default=None), facts)
@@ -261,15 +274,18 @@ Rule = Callable[[Facts, Status], Fault | None]
 
 
 def _worst_fault(facts: Facts, run: Run | None) -> Fault | None:
+    finishing = Fault(Cause.FINISHING, run.node) if run is not None and run.told.finishing else None
     if facts.leader is None:
-        return Fault(Cause.NO_LEADER) if facts.has_job and run is None else None
+        return Fault(Cause.NO_LEADER) if facts.has_job and run is None else finishing
     rules: list[Rule]
-    if facts.lease.paused:
+    if finishing is not None:
+        rules = [_failed_holder, _crash_loop, _stuck_cleanup]
+    elif facts.lease.paused:
         rules = [_failed_holder, _down_in_pause, _crash_loop, _stuck_cleanup, _daemon_loop]
     else:
         rules = [_failed_run, _failed_holder, _no_fit_node, _crash_loop, _stuck_cleanup]
         rules += [_ill_equipped_leader, _daemon_loop, _overdue_start, _leftovers, _no_standby]
-    return next((fault for rule in rules if (fault := rule(facts, facts.leader)) is not None), None)
+    return next((fault for rule in rules if (fault := rule(facts, facts.leader)) is not None), finishing)
 
 
 def _failed_run(facts: Facts, leader: Status) -> Fault | None:
@@ -330,13 +346,23 @@ def _down_in_pause(facts: Facts, leader: Status) -> Fault | None:
     return None
 
 
-def _no_fit_node(facts: Facts, leader: Status) -> Fault | None:
+def has_fit_node(facts: Facts) -> bool:
+    """Return whether any node may keep the job, or start it."""
     for name in facts.nodes.up:
         if (each := facts.conditions.get(name)) is None:
-            return None
-        is_able = each.is_holder or rank_of(replace(each, is_unchecked=False)) > Rank.BARRED
+            return True
+        run = facts.runs.get(name)
+        needs_new_run = run is not None and (run.has_finished or run.told.finishing is not None)
+        keeps_job = each.is_holder and not needs_new_run
+        is_able = keeps_job or rank_of(replace(each, is_unchecked=False)) > Rank.BARRED
         if is_able and (each.has_script or not facts.has_job):
-            return None
+            return True
+    return False
+
+
+def _no_fit_node(facts: Facts, leader: Status) -> Fault | None:
+    if has_fit_node(facts):
+        return None
     return Fault(Cause.NO_FIT_NODE) if facts.nodes.down or facts.has_job else None
 
 

@@ -5,7 +5,8 @@ import re
 from typing import NamedTuple, assert_never
 
 from zraft.job.state import addresses
-from zraft.job.state.jobstate import Cause, Facts, Fault, JobState
+from zraft.job.state.finishing import finishing_text
+from zraft.job.state.jobstate import Cause, Facts, Fault, JobState, Severity, has_fit_node
 from zraft.job.state.runs import check_cannot_start
 from zraft.job.state.sentences import LAST_OUTPUT, are, capitalized, joined, listed, sentence, statements
 from zraft.job.state.standbys import conditions_of
@@ -40,7 +41,13 @@ class Words(NamedTuple):
 
 def explain(job: JobState) -> Words | None:
     """Return the words for the job's fault; None if it has none."""
-    return None if job.fault is None else _explain(job.fault, job.facts)
+    if job.fault is None:
+        return None
+    words = _explain(job.fault, job.facts)
+    finishing = finishing_text(job.facts.finishing_run)
+    if finishing and job.severity is Severity.FAILING:
+        return words._replace(advice=joined(sentence(finishing), words.advice))
+    return words
 
 
 def handover(facts: Facts) -> Words:
@@ -89,6 +96,8 @@ def _explain(fault: Fault, facts: Facts) -> Words:  # noqa: PLR0911, PLR0912 - a
             return _crash_loop(node, facts)
         case Cause.CLEANUP_STUCK:
             return _stuck_cleanup(fault, facts)
+        case Cause.FINISHING:
+            return _finishing(facts)
         case Cause.NO_LEADER:
             return Words(f"the job is not running{' on any reachable node' if facts.nodes.down else ''}", "")
         case Cause.LEADER_LACKS_JOB:
@@ -128,7 +137,14 @@ def _stopped(facts: Facts) -> Words:
     doubt = "" if stop.awaits is None else f"It may still run, since the stop waits for {awaited_text(stop)}."
     reason = f" ({one_line(stop.reason)})" if stop.reason else ""
     when = f"An operator stopped it {spoken(stop.ago_ms / 1_000)} ago{reason}."
+    if finishing := finishing_text(facts.finishing_run):
+        return Words(finishing, joined(when, "It then stays stopped until you start it. Run: zraft job start"))
     return Words("the job is stopped", joined(when, doubt, "It stays stopped until you start it. Run: zraft job start"))
+
+
+def _finishing(facts: Facts) -> Words:
+    advice = "" if has_fit_node(facts) else f"No node can run it afterwards. {_how_to_get_a_node(facts)}"
+    return Words(finishing_text(facts.finishing_run), advice)
 
 
 def _stuck_cleanup(fault: Fault, facts: Facts) -> Words:
@@ -195,9 +211,13 @@ def _in_pause(what: str) -> Words:
 
 
 def _no_fit_node(facts: Facts) -> Words:
+    advice = joined(_why_others_cannot(facts), _how_to_get_a_node(facts))
+    return Words("no node can run the job", advice, names_silent_nodes=True)
+
+
+def _how_to_get_a_node(facts: Facts) -> str:
     drained = [name for name, each in facts.conditions.items() if each.is_drained]
-    fix = f"Run: zraft member undrain {drained[0]}" if drained else "Run: zraft help troubleshooting"
-    return Words("no node can run the job", joined(_why_others_cannot(facts), fix), names_silent_nodes=True)
+    return f"Run: zraft member undrain {drained[0]}" if drained else "Run: zraft help troubleshooting"
 
 
 def _crash_loop(node: NodeId, facts: Facts) -> Words:

@@ -23,6 +23,7 @@ _REASONS = {
     Cause.NO_FIT_NODE: "no node may run the leader script.",
     Cause.CRASH_LOOP: "the leader script is in a crash loop.",
     Cause.CLEANUP_STUCK: "the follower script keeps failing on the former leader {node}: {own.follower_failure}.",
+    Cause.FINISHING: "the job is finishing on {node}",
     Cause.NO_LEADER: "the leader script runs {nowhere}",
     Cause.LEADER_LACKS_JOB: "the leader script of {others} runs nowhere, since {node} has none",
     Cause.LEADER_LACKS_ADDRESS: "the leader {node} lacks the floating IP {address}",

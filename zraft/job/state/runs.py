@@ -36,6 +36,11 @@ class Run(NamedTuple):
     told: ScriptRun
     """The rest of the node's report, such as times, counts and the last line of output."""
 
+    @property
+    def has_finished(self) -> bool:
+        """Whether a planned stop has ended this run."""
+        return bool(self.told.stop_result) and self.told.stopped_seq == self.told.seq
+
 
 def run_of(status: Status) -> Run | None:
     """Return the newest run on a node; None if it has had none since its start."""

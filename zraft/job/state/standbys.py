@@ -86,7 +86,9 @@ def unfit_nodes(nodes: VoterCount, leader: Status) -> str:
     own = voters.get(leader.node)
     if own is not None and _fails_only_on_standbys(own, voters.values()):
         found.append("If the check can pass only beside the job, give it with --leader-check.")
-    if own is not None and rank_of(own) is Rank.NEVER and any(each.has_script for each in voters.values()):
+    is_finishing = leader.script is not None and leader.script.finishing is not None
+    needs_successor = not is_finishing and any(each.has_script for each in voters.values())
+    if own is not None and rank_of(own) is Rank.NEVER and needs_successor:
         found.append(f"{leader.node} leads only until another node can: {for_display(why_not_fit(own))}.")
     return joined(*found)
 

@@ -63,7 +63,8 @@ class JobStops:
         """Publish a stop or a start that this leader has proposed, unless it has changed nothing."""
         change = read_entry(entry.data)
         if isinstance(change, Stop) and self._stood is None:
-            stopped = JobEvent(what=JobChange.STOPPED, reason=change.reason, ends_term=self._proof.lease.must_end_term)
+            ends_term = self._proof.lease.must_end_term and not self._raft.policy.must_finish
+            stopped = JobEvent(what=JobChange.STOPPED, reason=change.reason, ends_term=ends_term)
             self._environment.publisher.publish(stopped)
             self._environment.log("INFO", "job stopped by command")
         elif isinstance(change, Start) and self._stood is not None:

@@ -74,7 +74,8 @@ class PlannedStop(msgspec.Struct):
 
     def finish(self) -> None:
         """Send the job its stop signal, unless it has got that already. Without a cause, this is a restart."""
-        cause = self.cause or StopCause.RESTART
+        is_drained = self.raft.id in self.raft.policy.excluded  # Then no restart follows, even without a successor.
+        cause = self.cause or (StopCause.DRAIN if is_drained else StopCause.RESTART)
         if self.scheduler.can_finish:
             limit_s = self.scheduler.settings.stop_grace_ms / 1_000
             self.log("INFO", f"waiting up to {limit_s:g} s for the job to finish before the {cause}")
