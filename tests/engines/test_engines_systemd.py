@@ -8,6 +8,7 @@ from itertools import count
 import pytest
 
 from tests.engines.box import ONLY_IN_SOAK, WAIT_S, box_with
+from tests.job.finishing_worker import FLAGS, SOURCE
 from tests.promises.promises_pages import blocks
 from tests.support.awaiting import eventually
 from tests.support.manual import PAGE_OF
@@ -207,6 +208,39 @@ def test_systemd_restarts_a_frozen_node(hosts):
     hosts.run(leader, f"timeout 90 tail --pid {pid} -f /dev/null")
     hosts.journal(leader, "its guard has killed it", "--priority err")
     assert hosts.cleanups(leader)[0] == "follower quorum_lost"
+
+
+SHORT_TIMEOUT = "sudo sed -i 's/^TimeoutStopSec=.*/TimeoutStopSec=2/' /etc/systemd/system/zraft.service"
+SLOW_EXEC_STOP = r"""sudo sed -i '/^ExecStop=/a ExecStop=/bin/sleep 0.2' /etc/systemd/system/zraft.service"""
+
+
+@pytest.mark.parametrize("verb", ["stop", "restart"])
+@pytest.mark.parametrize("is_old_unit", [False, True])
+def test_systemd_lets_the_job_finish(hosts, verb, is_old_unit):
+    """On a busy host, the node asks for more time before ExecStop has exited, and systemd then resets its timer."""
+    log = "/shared/out/worker.log"
+    (hosts.box.shared / "out" / "worker.py").write_text(SOURCE)
+    hosts.box.run(f"rm -f {log} /shared/out/finish-*")
+    if hosts.leader() == "c":
+        hosts.run("a", "zraft leader --transfer a")
+    job = f"{' '.join(FLAGS)} --follower-script /usr/local/bin/clean -- python3 /shared/out/worker.py"
+    hosts.run("c", f"cp .zraft/cluster.yaml right; zraft job set {job}")
+    hosts.run("c", f"{INSTALL_UNIT}; sudo systemctl restart zraft")
+    assert int(hosts.run("c", "sed -n 's/^TimeoutStopSec=//p' /etc/systemd/system/zraft.service")) > 300
+    if is_old_unit:
+        hosts.run("c", f"{SHORT_TIMEOUT}; {SLOW_EXEC_STOP}; sudo systemctl daemon-reload")
+    hosts.until("c", "zraft leader --transfer c")
+    pid = hosts.box.until(f"cat {log}", "start c").split()[2]
+
+    hosts.run("c", f"cat right > .zraft/cluster.yaml; sudo systemctl {verb} --no-block zraft")
+    hosts.box.until(f"cat {log}", "signal c")
+    assert hosts.attempt("c", f"timeout 6 tail --pid {pid} -f /dev/null").returncode == 124, "the job was killed"
+    hosts.box.run(f"rm -f /shared/out/c; touch /shared/out/finish-{pid}")
+    assert hosts.cleanups("c")[0] == "follower shutdown"
+    state = "inactive" if verb == "stop" else "active"
+    hosts.until("c", "systemctl show -p ActiveState zraft", f"={state}\n")
+    assert hosts.box.run(f"cut -d ' ' -f 1 {log}").split() == ["start", "signal", "done"]
+    hosts.run("c", f"{INSTALL_UNIT}; sudo systemctl start zraft")
 
 
 JOB = """
