@@ -208,3 +208,12 @@ def test_general_timeout_is_one_key_beside_the_file(tmp_path):
     configs = (saved(tmp_path, follower="/stop", timeout_ms=each) for each in (7_000, 8_000))
     values = [compare.reported_values(Report("", settings_of(each))) for each in configs]
     assert compare.differing_keys(*values) == ["timeout_ms"]
+
+
+def test_node_that_does_not_know_the_stop_grace_has_none(tmp_path):
+    plain = saved(tmp_path / "a")
+    old = answer("n1", plain)
+    del old.settings["settings"]["hooks.stop_grace_ms"]
+    assert drift.job_warning({"n1": old, "n2": answer("n2", plain)}) == ""
+    new = answer("n2", saved(tmp_path / "b", stop_grace_ms=30_000))
+    assert "stop_grace (none on n1 vs 30 s on n2)" in drift.job_warning({"n1": old, "n2": new})

@@ -10,9 +10,12 @@ import pytest
 
 from tests.support.executables import write_script
 from zraft.cli import commands
+from zraft.cli.job.changewords import old_grace_notes
 from zraft.cluster import jobchange
 from zraft.cluster.launch import UpOptions, prepare
+from zraft.config import load
 from zraft.config.edit import with_value
+from zraft.config.effective import report_of
 from zraft.errors import ConfigError
 from zraft.files import Lock
 from zraft.job import bundled
@@ -311,3 +314,57 @@ def test_unchanged_sample_is_said_to_be_no_job(capsys):
     for script, is_said in (("leader.sh", True), ("./a", False)):
         assert commands.run(["job", "set", "--leader-script", script]) == 0
         assert ("does not count as a job" in capsys.readouterr().err) == is_said
+
+
+@pytest.mark.parametrize("removal", [("set", "--stop-grace", "none"), ("remove",)])
+def test_stop_grace_is_saved_kept_and_removed(job, removal):
+    up("./a", stop_grace="5m")
+    assert job("set", "--", "./b")["kept"]["stop_grace_ms"] == 300_000
+    job("set", "--stop-grace", "5")
+    assert job("show")["stop_grace_ms"] == 5_000
+    job(*removal)
+    assert "stop_grace" not in FILE.read_text()
+    assert "stop_grace_ms" not in job("show")
+
+
+@pytest.mark.parametrize(
+    ("flags", "error"),
+    [
+        ("--stop-grace 2", "2 s is below the grace period of 5 s"),
+        ("--stop-grace soon", "is not a time"),
+        ("--stop-grace nan", "--stop-grace: "),
+        ("--stop-grace 0", "must be from"),
+        ("--grace 31", "add --stop-grace none"),
+        ("--leader-mode oneshot", "add --stop-grace none"),
+        ("--leader-mode oneshot --stop-grace 60", "does not work in oneshot mode"),
+    ],
+)
+def test_refused_stop_grace_changes_no_file(job, flags, error):
+    up("./a", stop_grace="30")
+    before = files()
+    with pytest.raises(ConfigError, match=error):
+        job("set", *flags.split())
+    assert files() == before
+
+
+def test_stop_grace_is_checked_at_a_start_and_in_variables():
+    up("./a", stop_grace="30")
+    before = files()
+    with pytest.raises(ConfigError, match="30 s is below the grace period of 31 s"):
+        up(grace_s=31)
+    assert files() == before
+    for variable, value in (("ZRAFT_HOOKS_GRACE_MS", "31000"), ("ZRAFT_HOOKS_STOP_GRACE_MS", "4999")):
+        with pytest.raises(ConfigError, match=variable):
+            load(FILE, env={variable: value})
+    edit(mode="oneshot")
+    with pytest.raises(ConfigError, match=r"cluster.yaml:\d+: hooks.stop_grace_ms: .* remove this key"):
+        load(FILE, env={})
+
+
+@pytest.mark.parametrize(("stop_grace", "count"), [("30", 1), ("none", 0)])
+def test_new_stop_grace_does_not_apply_to_the_current_run(stop_grace, count):
+    up("./a")
+    flags = parse_flags(None, None, None, None, stop_grace=stop_grace)
+    change = jobchange.draft(FILE.absolute(), flags, (), {}, os.environ)
+    assert "".join(old_grace_notes(change, report_of(change.before))).count("old grace of 5 s") == count
+    assert not [*old_grace_notes(change, report_of(change.after))]

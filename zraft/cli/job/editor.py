@@ -125,6 +125,12 @@ class Editor:
         why = restartcheck.why_stuck(nodes, states, self._where)
         if not (why or self._force):
             why = restartcheck.why_needed(nodes, states)
+        has_older_nodes = any("hooks.stop_grace_ms" not in each.settings for each in outcome.reports.values())
+        if has_older_nodes and outcome.change.after.hooks.stop_grace_ms is not None:
+            why = (
+                "this host still runs a version of zraft without --stop-grace. First run:"
+                f" zraft cluster down{self._where} && {self._start_command}"
+            )
         if why and not self._dry_run:
             raise ConfigError(f"nothing was saved: {why}")
         if why:
