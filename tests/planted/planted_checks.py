@@ -428,6 +428,7 @@ CHECKS = {
     "stop-proof": Check(_pytest("tests/replica/scripts/test_replica_jobstop.py"), _failed_test),
     "simulated-stops": Check(_pytest("tests/simulation/test_simulation_stops.py"), _failed_test),
     "simulated-long-stops": Check(_pytest("tests/simulation/test_simulation_long_stops.py"), _failed_test),
+    "long-stop-overlaps": Check(_pytest("tests/promises/test_promises_overlaps.py", "-k", "long_stops"), _failed_test),
     "simulated-rest": Check(_pytest("tests/simulation/test_simulation_rest.py"), _failed_test),
     "explorer": Check(  # On a slow host, a search outlasts TEST_S, and that must not count as finding a bug.
         _pytest("tests/simulation/test_simulation_explorer.py", "-k", "not shortest", "--timeout=0"), _failed_test

@@ -15,7 +15,7 @@ from zraft.client.transport.status import ask_nodes
 from zraft.errors import OutcomeUnknown
 from zraft.raft.types import NodeId
 from zraft.system import procfs
-from zraft.wire.requests import HooksRestart, Outcome
+from zraft.wire.requests import HooksRestart, Outcome, Reply, Request, Status
 
 GRACE_MS = 500
 """Grace time of the scripts: far less than the default, for more trials in the same time."""
@@ -37,7 +37,7 @@ class Victim:
     def __init__(self, cluster: Cluster, node: NodeId) -> None:
         self.cluster = cluster
         self.node = node
-        status = cluster.statuses(node, wait_s=5)[node]
+        status = self.status()
         assert status.guard_pid is not None, f"{node} has no guard"
         self.pid = status.pid
         self.guard_pid = status.guard_pid
@@ -52,6 +52,19 @@ class Victim:
         """Send a signal to its process; that is the fault."""
         self.hurt_now()
         os.kill(self.pid, number)
+
+    def status(self) -> Status:
+        return self.cluster.statuses(self.node, wait_s=5)[self.node]
+
+    def ask(self, request: Callable[[int], Request], timeout_s: float = 5) -> Reply | None:
+        """Send it a request; return the reply, or None if that takes longer."""
+        settings = config.load(self.cluster.directory / "cluster.yaml", env=self.cluster.environment)
+        return ask_nodes(settings, request, nodes=[self.node], timeout_s=timeout_s).get(self.node)
+
+    def order_restart(self) -> None:
+        """Have it restart its script, and do not wait for the new run."""
+        reply = self.ask(partial(HooksRestart, term=self.status().term))
+        assert reply.outcome == Outcome.DONE, reply
 
     def let_go_on(self) -> None:
         """Undo SIGSTOP."""
@@ -99,10 +112,7 @@ def restarted_and_cut_off(victim: Victim) -> Iterator[None]:
 @contextmanager
 def killed_in_a_restart(victim: Victim) -> Iterator[None]:
     """Kill the node just after it has ordered a restart, while a stubborn script is still ending."""
-    term = victim.cluster.statuses(victim.node, wait_s=5)[victim.node].term
-    settings = config.load(victim.cluster.directory / "cluster.yaml", env=victim.cluster.environment)
-    reply = ask_nodes(settings, partial(HooksRestart, term=term), nodes=[victim.node], timeout_s=5)[victim.node]
-    assert reply.outcome == Outcome.DONE, reply
+    victim.order_restart()
     with node_killed(victim):
         yield
 

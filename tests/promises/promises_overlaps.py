@@ -3,6 +3,7 @@
     scripts/overlaps                           300 trials
     scripts/overlaps --trials 20 --seed 7      with other modes of the scripts
     scripts/overlaps --job                     as `--on-success restart -- CMD`, with a worker that recycles itself
+    scripts/overlaps --long-stops              as `--stop-grace 300 -- CMD`, with faults while the job is finishing
     scripts/overlaps --dir DIR                 in this directory (with a short path), which is kept
 
 All leader scripts take the same lock without waiting. Their children inherit it, so it is free when no process of the
@@ -24,8 +25,9 @@ from pathlib import Path
 from typing import NamedTuple
 
 from tests.cluster.cluster_rig import NODES, Cluster, Led
-from tests.promises.promises_harm import GRACE_MS, HARMS, Victim
+from tests.promises.promises_harm import GRACE_MS, HARMS, Harm, Victim, node_killed
 from tests.promises.promises_ledger import MODES, Ledger, Line
+from tests.promises.promises_long_stops import LONG_STOP_HARMS, STOP_GRACE_S
 from tests.support.awaiting import SOON_S, eventually
 from tests.support.measuring import median
 from tests.support.sandbox import Sandbox
@@ -36,6 +38,21 @@ PATIENCE_S = 30.0
 RUN_S = 1.05
 """How long a run of the job lasts, so that most faults meet an automatic restart."""
 FAULTY_DISK = Path(__file__).parent / "faulty_disk"
+
+
+class Setup(NamedTuple):
+    """What the cluster runs, and which faults it gets."""
+
+    flags: tuple[str, ...]
+    """The path of the leader script follows these."""
+    harms: dict[str, Harm] = HARMS
+    modes: tuple[str, ...] = MODES
+
+
+SCRIPT = Setup(("--leader-script",))
+JOB = Setup(("--on-success", "restart", "--", "env", f"RUN_S={RUN_S}"))
+STUBBORN_MODES = tuple(mode for mode in MODES if "ignores" in mode)
+LONG_STOPS = Setup(("--stop-grace", str(STOP_GRACE_S), "--"), LONG_STOP_HARMS, STUBBORN_MODES)
 
 
 class Trial(NamedTuple):
@@ -66,9 +83,12 @@ class Chaos:
         Number of nodes.
     seed
         Chooses the mode of each script.
+    setup
+        What the cluster runs.
     """
 
-    def __init__(self, cluster: Cluster, ledger: Ledger, nodes: int, seed: int) -> None:
+    def __init__(self, cluster: Cluster, ledger: Ledger, nodes: int, seed: int, setup: Setup) -> None:
+        self._setup = setup
         self._cluster = cluster
         self._ledger = ledger
         self._nodes = nodes
@@ -76,7 +96,7 @@ class Chaos:
         self._told = 0
         """Number of lines that were checked."""
 
-    def up(self, *, is_job: bool) -> None:
+    def up(self) -> None:
         """Start the cluster with scripts, a short grace time, and disks that can stall."""
         place = self._cluster.sandbox
         place.environment |= {
@@ -85,19 +105,28 @@ class Chaos:
             "ZRAFT_HOOKS_GRACE_MS": str(GRACE_MS),
             "ZRAFT_SUPERVISOR_BACKOFF_UPPER_MS": "400",
         }
-        flags = ("--on-success", "restart", "--", "env", f"RUN_S={RUN_S}") if is_job else ("--leader-script",)
+        self._ledger.mode(self._setup.modes[0])
+        flags = self._setup.flags
         self._cluster.up("--follower-script", self._ledger.follower, *flags, self._ledger.leader, nodes=self._nodes)
 
     def trial(self, kind: str) -> Trial:
         """Give the leader a fault while its script is running; return the result."""
         led, held = self._steady()
-        self._ledger.mode(self._random.choice(MODES))
+        self._ledger.mode(self._random.choice(self._setup.modes))
         victim = Victim(self._cluster, led.node)
-        with HARMS[kind](victim):
+        with self._setup.harms[kind](victim):
             found = self._ledger.leads(led.term, PATIENCE_S)
         self._steady()
         wrong = [*self._overlaps(), *self._order_of_tokens(), *self._not_cleaned(led.node)]
         return Trial(kind, held.more, *led, found.node, found.term, found.at - victim.began, wrong)
+
+    def replace_stubborn_job(self) -> None:
+        """Let a job run that exits on SIGTERM, so that the cluster can stop before its stop grace is over."""
+        led, _ = self._steady()
+        self._ledger.mode(MODES[0])
+        with node_killed(Victim(self._cluster, led.node)):
+            self._ledger.leads(led.term, PATIENCE_S)
+        self._steady()
 
     def _steady(self) -> tuple[Led, Line]:
         """Wait until all nodes follow one leader and its script has all its children; return both."""
@@ -138,20 +167,22 @@ class Chaos:
 
 
 def run(
-    place: Sandbox, trials: int, seed: int, nodes: int, say: Callable[[str], None], *, is_job: bool = False
+    place: Sandbox, trials: int, seed: int, nodes: int, say: Callable[[str], None], *, setup: Setup = SCRIPT
 ) -> list[Trial]:
     """Run the trials on a new cluster, and print a line about each."""
     cluster = Cluster(place, place.path / "r")
     done: list[Trial] = []
     with Ledger(place) as ledger:
-        chaos = Chaos(cluster, ledger, nodes, seed)
-        chaos.up(is_job=is_job)
-        for number, kind in zip(range(trials), itertools.cycle(HARMS)):
+        chaos = Chaos(cluster, ledger, nodes, seed, setup)
+        chaos.up()
+        for number, kind in zip(range(trials), itertools.cycle(setup.harms)):
             found = chaos.trial(kind)
             done.append(found)
             after = f"{found.next_node}@{found.next_term} after {found.seconds:5.2f} s"
             what = f"{found.kind} of {found.node}@{found.term}, whose script {found.mode}"
             say(f"{number + 1:3} {after}: {what}{''.join(f'; {wrong}' for wrong in found.wrong)}")
+        if setup is LONG_STOPS:
+            chaos.replace_stubborn_job()
         cluster.control("down")
         place.gone(5)
         led = {trial.node for trial in done}
@@ -163,7 +194,7 @@ def run(
 
 def summary(trials: list[Trial]) -> list[str]:
     """Return a few lines with the results."""
-    kinds = {kind: [trial.seconds for trial in trials if trial.kind == kind] for kind in HARMS}
+    kinds = {kind: [trial.seconds for trial in trials if trial.kind == kind] for kind in HARMS | LONG_STOP_HARMS}
     lines = [_figures(kind, seconds) for kind, seconds in kinds.items() if seconds]
     overlaps = sum(wrong.startswith("OVERLAP") for trial in trials for wrong in trial.wrong)
     others = sum(len(trial.wrong) for trial in trials) - overlaps
@@ -176,7 +207,7 @@ def summary(trials: list[Trial]) -> list[str]:
 
 def _figures(kind: str, seconds: list[float]) -> str:
     middle, worst = median(seconds), max(seconds)
-    return f"{kind:22} {len(seconds):4} trials; next script after {middle:.2f} s in the median, {worst:.2f} s at worst"
+    return f"{kind:42} {len(seconds):4} trials; next script after {middle:.2f} s in the median, {worst:.2f} s at worst"
 
 
 def main(arguments: list[str]) -> int:
@@ -185,7 +216,12 @@ def main(arguments: list[str]) -> int:
     parser.add_argument("--trials", type=int, default=300)
     parser.add_argument("--seed", type=int, default=1)
     parser.add_argument("--nodes", type=int, choices=(3, 5), default=len(NODES))
-    parser.add_argument("--job", action="store_true", help="a worker that recycles itself, with sigterm: group")
+    setups = parser.add_mutually_exclusive_group()
+    for flag, setup, text in (
+        ("--job", JOB, "a worker that recycles itself, with sigterm: group"),
+        ("--long-stops", LONG_STOPS, "a job with a stop grace, and faults while it is finishing"),
+    ):
+        setups.add_argument(flag, dest="setup", action="store_const", const=setup, default=SCRIPT, help=text)
     parser.add_argument("--dir", type=Path, help="a new directory, which is kept")
     asked = parser.parse_args(arguments)
     if asked.trials < 1:
@@ -197,7 +233,9 @@ def main(arguments: list[str]) -> int:
     began = time.monotonic()
     sound = False
     try:
-        done = run(place, asked.trials, asked.seed, asked.nodes, lambda line: print(line, flush=True), is_job=asked.job)
+        done = run(
+            place, asked.trials, asked.seed, asked.nodes, lambda line: print(line, flush=True), setup=asked.setup
+        )
         print("\n".join(summary(done)), f"({time.monotonic() - began:.0f} s, seed {asked.seed})")
         sound = not any(trial.wrong for trial in done)
     except AssertionError as error:

@@ -12,6 +12,7 @@ from tests.cluster.cluster_rig import Cluster, Led
 from tests.promises import promises_overlaps
 from tests.promises.promises_harm import Victim
 from tests.promises.promises_ledger import ROLES, Ledger, Line
+from tests.promises.promises_overlaps import JOB, LONG_STOPS, SCRIPT, Setup
 from tests.support.awaiting import FINE_PAUSE_S, SOON_S, alive, eventually
 from tests.support.measuring import LIMIT_S, figures, size
 from tests.support.sandbox import Sandbox
@@ -26,9 +27,13 @@ SLEEPERS = 4
 """Processes of a leader script that leaves its group: the script, and three in other sessions."""
 
 
-@pytest.mark.parametrize(("is_job", "trials"), [(False, TRIALS), (True, size(3, 100))])
-def test_leader_scripts_never_overlap(place: Sandbox, is_job: bool, trials: int) -> None:
-    done = promises_overlaps.run(place, trials, seed=1 + 4 * is_job, nodes=3, say=print, is_job=is_job)
+@pytest.mark.parametrize(
+    ("setup", "seed", "trials"),
+    [(SCRIPT, 1, TRIALS), (JOB, 5, size(3, 100)), (LONG_STOPS, 1, size(3, 60))],
+    ids=["script", "job", "long_stops"],
+)
+def test_leader_scripts_never_overlap(place: Sandbox, setup: Setup, seed: int, trials: int) -> None:
+    done = promises_overlaps.run(place, trials, seed=seed, nodes=3, say=print, setup=setup)
     figures("overlaps", "\n".join(promises_overlaps.summary(done)))
     assert [wrong for trial in done for wrong in trial.wrong] == []
 
