@@ -77,6 +77,5 @@ def test_job_finishes_among_nodes_of_the_last_release():
         }
         assert causes["new"] == ["restart", "transfer", "transfer", "stopped", "drain", None]
         assert len(causes["old"]) == len(causes["new"]) and "crash" not in causes["old"]
-        print(causes)  # TMP
         for words in ("status", "hooks history", "leaders", "events"):
             assert "failed" not in hosts.on("old", *words.split()).lower()

@@ -113,6 +113,7 @@ CHECKS = {
         ),
         _failed_test,
     ),
+    "finishing": Check(_pytest("tests/job/test_job_finishing.py"), _failed_test),
     "events": Check(
         _pytest("tests/monitor/test_monitor_exits.py", "tests/hooks/test_hooks_previousruns.py"), _failed_test
     ),

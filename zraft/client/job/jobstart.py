@@ -113,7 +113,8 @@ class StartWait:
             raise ZraftError(
                 f"{self._done}, but after the --timeout of {self._timeout_s:g} s, {lack}; see zraft job status"
             )
-        if words is not None and job.cause not in self._told:
+        is_expected = self._finish.has_begun and job.cause is Cause.SLOW_HANDOVER
+        if words is not None and job.cause not in self._told and not is_expected:
             self._told.add(job.cause)
             self._note(f"waiting, since {lack}")
         return None
