@@ -279,6 +279,8 @@ CHECKS = {
     "blocks": Check(_pytest("tests/client/test_client_blocks.py"), _failed_test),
     "singleton-tasks": Check(_pytest("tests/client/test_client_singleton_tasks.py"), _failed_test),
     "watch-start": Check(_pytest("tests/client/test_client_watch_start.py"), _failed_test),
+    "planned-stop": Check(_pytest("tests/replica/scripts/test_replica_planned_stop.py"), _failed_test),
+    "finish-order": Check(_pytest("tests/hooks/test_hooks_finish.py"), _failed_test),
     "dictlocks": Check(_pytest("tests/client/test_client_distdict_locks.py"), _failed_test),
     "dictbulk": Check(_pytest("tests/client/test_client_distdict_bulk.py"), _failed_test),
     "programs": Check(_pytest("tests/patterns/test_patterns_programs.py"), _failed_test),
