@@ -24,6 +24,7 @@ RELEASED = {
     Cause.NO_FIT_NODE: "no node may run the leader script.",
     Cause.CRASH_LOOP: "the leader script is in a crash loop.",
     Cause.CLEANUP_STUCK: "the follower script keeps failing on the former leader n1: signal 9.",
+    Cause.FINISHING: "the job is finishing on n1",
     Cause.NO_LEADER: "the leader script runs nowhere",
     Cause.LEADER_LACKS_JOB: "the leader script of n2 n3 runs nowhere, since n1 has none",
     Cause.LEADER_LACKS_ADDRESS: "the leader n1 lacks the floating IP 10.0.0.9",
