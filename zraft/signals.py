@@ -15,7 +15,7 @@ STOPPING = (signal.SIGTERM, signal.SIGINT)
 ALONE = signal.SIGUSR1
 """Tells a stopping node that no other node can take over leadership. Its scripts still get their time to end.
 
-A supervised node that is not stopping yet no longer starts the job.
+A supervised node with a stop grace that is not stopping yet no longer starts the job.
 """
 
 
