@@ -3,7 +3,6 @@ FROM python:3.12-slim AS build
 WORKDIR /source
 COPY pyproject.toml README.md LICENSE ./
 COPY scripts/leader.sh scripts/follower.sh scripts/
-COPY config/cluster.yaml config/
 COPY zraft zraft
 RUN python -m venv /opt/zraft && /opt/zraft/bin/pip install --no-cache-dir '.[gateway]'
 

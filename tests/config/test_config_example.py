@@ -1,7 +1,8 @@
-"""``config/cluster.yaml`` has every option, with its default and its variables."""
+"""The reference has every option, with its default and its variables; ``config/cluster.yaml`` is its short form."""
 
 from pathlib import Path
 
+import msgspec
 import pytest
 import yaml
 
@@ -10,7 +11,7 @@ from zraft.config.environment import _OTHER_NAMES
 from zraft.config.schema import OPTIONS, SECTIONS
 
 FILE = Path(__file__).parents[2] / "config" / "cluster.yaml"
-TEXT = FILE.read_text()
+TEXT = (Path(__file__).parents[2] / "zraft/docs/reference/configuration.yaml").read_text()
 CONTENT = yaml.safe_load(TEXT)
 ELSEWHERE = {
     "storage.directory": "../.data",
@@ -56,7 +57,13 @@ def test_every_other_variable_is_documented(name):
     assert name in TEXT
 
 
-def test_reference_loads_five_nodes_without_warning():
+def test_example_and_reference_load_to_equal_settings():
+    short = config.load(FILE, env={})
+    full = config.load(FILE, text=TEXT, env={})
+    assert msgspec.structs.replace(short, origins=full.origins) == full
+
+
+def test_example_loads_five_nodes_without_warning():
     loaded = config.load(FILE, env={})
     assert [node.id for node in loaded.nodes] == ["n1", "n2", "n3", "n4", "n5"]
     ports = [int(end.rpartition(":")[2]) for node in loaded.nodes for end in (node.peer, node.client, node.events)]
@@ -68,7 +75,7 @@ def test_reference_loads_five_nodes_without_warning():
     assert loaded.warnings == ()
 
 
-def test_data_of_reference_is_ignored_by_git():
+def test_data_of_example_is_ignored_by_git():
     loaded = config.load(FILE, env={})
     top = FILE.parents[1]
     assert "/.data/" in (top / ".gitignore").read_text().splitlines()

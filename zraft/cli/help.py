@@ -13,7 +13,6 @@ from zraft.cli import commands
 from zraft.cli.common import aliases, manualsearch
 from zraft.config.environment import nearest
 from zraft.errors import ConfigError
-from zraft.job import bundled
 from zraft.text import wants_colour
 
 app = typer.Typer(add_completion=False)
@@ -117,6 +116,6 @@ def _markdown(topic: str) -> str:
 
 
 def _text(topic: str) -> str:
-    if topic == _CONFIGURATION:  # It lies beside the bundled scripts, in a wheel as in a checkout.
-        return (bundled.DIRECTORY.with_name("config") / "cluster.yaml").read_text(encoding="utf-8")
+    if topic == _CONFIGURATION:
+        return (_PAGES / "reference" / "configuration.yaml").read_text(encoding="utf-8")
     return (_PAGES / TOPICS[topic].path).read_text(encoding="utf-8")

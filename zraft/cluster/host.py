@@ -121,7 +121,7 @@ class Machine(NamedTuple):
             "security": {"secret_file": SECRET},
         }
         lines = [
-            "# One node of a cluster; you may change this file. config/cluster.yaml of zraft explains every option.",
+            "# One node of a cluster; you may change this file. `zraft help configuration` explains every option.",
             "# Paths are relative to the directory of this file.",
             *_section("cluster", {"name": cluster, "id": f"{cluster_id:016x}", "faults": "disabled"}),
             f"# Only the node of this host. It records the other members in {MEMBERS}.",

@@ -166,9 +166,10 @@ class RunDirectory:
             found = config.load(self.file, env={})
             names, machines = tuple(node.id for node in found.nodes), Choice(found.machines, found.modules.path)
             texts = (_configuration(names, found.cluster.id or "", each, self.file) for each in (JobEdit(), edit))
-            return read_text(self.file, "the configuration") in (
-                machines.written_in_new(self.file, each) for each in texts
-            )
+            text = read_text(self.file, "the configuration")
+            # Up to 0.18, the first comment named another place for the reference.
+            text = text.replace("config/cluster.yaml of zraft explains", "`zraft help configuration` explains", 1)
+            return text in (machines.written_in_new(self.file, each) for each in texts)
         except ConfigError:  # Only an edit makes it invalid.
             return False
 
@@ -284,7 +285,7 @@ def packaged_scripts() -> dict[str, str]:
 
 def _configuration(names: tuple[NodeId, ...], cluster_id: str, edit: JobEdit, file: Path) -> str:
     lines = [
-        "# Created by `zraft cluster up`; you may change it. config/cluster.yaml of zraft explains every option.",
+        "# Created by `zraft cluster up`; you may change it. `zraft help configuration` explains every option.",
         "# Paths are relative to the directory of this file.",
         "cluster:",
         f'  id: "{cluster_id}"',

@@ -1,6 +1,6 @@
 """The schema of a configuration: one frozen struct per section, with every option, its default and its limits.
 
-`config/cluster.yaml` is the reference of all options; a test compares it with this module.
+`docs/reference/configuration.yaml` is the reference of all options; a test compares it with this module.
 """
 
 from pathlib import Path

@@ -69,7 +69,7 @@ def render(markdown: str, width: int, *, colour: bool) -> str:
 
 def _target(link: str) -> str:
     """Return the command that shows the page behind `link`, or the link itself if it leads elsewhere."""
-    if link.endswith("../config/cluster.yaml"):
+    if link.endswith("configuration.yaml"):
         return "zraft help configuration"
     found = re.fullmatch(r"(?:\.\./\w+/)?([\w-]+)\.md(#.*)?", link)
     if found is None:
