@@ -54,7 +54,7 @@ SHORT = (
     Bounds(Mode.SERVICE, ticks=2, faults=0, terms=2, stops=1, purpose=(*_STOPS, Situation.STOP_BY_TIME)),
     Bounds(Mode.ONESHOT, ticks=0, faults=1, terms=2, stops=1, purpose=(*_STOPS, *_FAULTS)),
     Bounds(Mode.SERVICE, ticks=3, faults=0, terms=2, yield_ticks=2, finishes=1, purpose=(*_LONG_STOPS, *_RENEWALS)),
-    Bounds(Mode.SERVICE, ticks=0, faults=1, terms=2, finishes=1, purpose=_CUTS),
+    Bounds(Mode.SERVICE, ticks=2, faults=1, terms=2, finishes=1, purpose=_CUTS),
     Bounds(Mode.SERVICE, ticks=2, faults=0, terms=2, stops=1, finishes=0, purpose=_FINISHED_STOPS),
 )
 """The searches of continuous integration. The handover takes `yield_ticks` + 1 for a service, and + 3 for a oneshot."""
