@@ -1,12 +1,18 @@
 """Runs a cluster on three hosts of the tests' bridge, for the benchmarks."""
 
+import random
 import re
+import time
 from collections.abc import Iterator
 from contextlib import contextmanager
 
 from tests.promises.promises_bridge import Bridge, Machine
 from tests.promises.promises_hosts import this_host
+from tests.support.awaiting import eventually
 from tests.support.sandbox import Sandbox, sandbox
+
+PATIENCE_S = 150
+RECORD = 'echo "$ZRAFT_NODE $(date +%s.%N)" >> "${ZRAFT_CONFIG%/*}/../../starts"'
 
 
 @contextmanager
@@ -19,3 +25,33 @@ def joined_hosts(*flags: str) -> Iterator[tuple[Bridge, list[Machine]]]:
         for host in others:
             host.zraft("join", token, "--listen", f"tcp://{host.address}:7100", *flags)
         yield bridge, hosts
+
+
+class Starts:
+    """The starts that the leader scripts of these hosts record with `RECORD`."""
+
+    def __init__(self, hosts: list[Machine]) -> None:
+        self._hosts = hosts
+        self._record = hosts[0].place.path / "starts"
+        self._record.touch()
+
+    def read(self) -> list[tuple[str, float]]:
+        """Return the node and the wall time of each start."""
+        return [(node, float(moment)) for node, moment in map(str.split, self._record.read_text().splitlines())]
+
+    def holder(self) -> Machine:
+        """Wait until all nodes follow a leader that has started its script; return its host."""
+
+        def settled() -> Machine | None:
+            leader = self._hosts[0].leader(within_s=PATIENCE_S)["node"]
+            starts = self.read()
+            return next((each for each in self._hosts if starts and each.name == leader == starts[-1][0]), None)
+
+        holder = eventually("the leader runs its script", settled, PATIENCE_S)
+        time.sleep(random.uniform(0, 0.1))  # noqa: S311 - any moment between two heartbeats
+        return holder
+
+    def gap_since(self, began: float) -> float:
+        """Wait for the first start after this wall time; return how much later it came."""
+        later = eventually("the next script starts", lambda: [at for _, at in self.read() if at > began], PATIENCE_S)
+        return later[0] - began

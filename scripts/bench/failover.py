@@ -5,8 +5,9 @@
     supervisord  the time without a running job, beside supervisord
     keepalived   the floating IP, beside keepalived
     tuning       the settings that `zraft help failover` shows
+    jobs         a job, one with --stop-grace, and a pair of hooks: after a crash, a freeze and a power cut
 
-The last two need root, for network namespaces. failover_PART.py has the method of a part.
+The last three need root, for network namespaces. failover_PART.py has the method of a part.
 On Debian: apt install etcd-server etcd-client supervisor keepalived iproute2 nftables
 """
 
@@ -15,6 +16,7 @@ import os
 import platform
 
 import failover_etcd
+import failover_jobs
 import failover_keepalived
 import failover_supervisord
 import failover_tuning
@@ -26,6 +28,7 @@ PARTS = {
     "supervisord": failover_supervisord.table,
     "keepalived": failover_keepalived.table,
     "tuning": failover_tuning.table,
+    "jobs": failover_jobs.table,
 }
 
 
@@ -37,7 +40,7 @@ def main() -> None:
     args = parser.parse_args()
     if args.runs < 1:
         parser.error("--runs must be at least 1")
-    if os.geteuid() and {*args.parts} & {"keepalived", "tuning"}:
+    if os.geteuid() and {*args.parts} & {"keepalived", "tuning", "jobs"}:
         parser.error("network namespaces need root")
     host = f"{platform.system()} {platform.release()}, {os.cpu_count()} cores, load {os.getloadavg()[0]:.1f}"
     print(f"zraft {zraft.__version__}, Python {platform.python_version()}, {host}")

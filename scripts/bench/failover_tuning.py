@@ -6,23 +6,19 @@
 The manual has the median gap of nine runs.
 """
 
-import random
 import re
 import statistics
 import time
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 
-from benchhosts import joined_hosts
+from benchhosts import PATIENCE_S, RECORD, Starts, joined_hosts
 
 from tests.promises.promises_bridge import Bridge, Machine
-from tests.support.awaiting import eventually
 from zraft import config
 from zraft.config.edit import with_value
 
-PATIENCE_S = 90
 BLIPS_S = (4, 3, 2, 1, 0.4, 0.3, 0.2, 0.1)
-RECORD = 'echo "$ZRAFT_NODE $(date +%s.%N)" >> ../../starts'
 SERVICE = {"hooks.leader": {"run": ["/bin/sh", "-c", f"{RECORD}; exec sleep 3600"], "mode": "service"}}
 SETTINGS: dict[str, dict[str, object]] = {
     "quick": {**SERVICE, "hooks.grace_ms": 200, "hooks.yield_after_ms": 800},
@@ -58,8 +54,8 @@ class TunedCluster:
     """Hosts that are restarted with some settings, and whose leader script records its starts."""
 
     def __init__(self, bridge: Bridge, hosts: list[Machine], settings: dict[str, object]) -> None:
-        self._bridge, self._hosts, self._record = bridge, hosts, hosts[0].place.path / "starts"
-        self._record.touch()
+        self._bridge = bridge
+        self._starts = Starts(hosts)
         for host in hosts:
             file = host.directory / ".zraft" / "cluster.yaml"
             for key, value in settings.items():
@@ -69,9 +65,8 @@ class TunedCluster:
 
     def gap(self) -> float:
         """Return the time from the loss of the leader's host to the start of the next script."""
-        with self._bridge.unplugged(self._holder()):
-            began, before = time.time(), len(self._starts())
-            return eventually("the next script starts", lambda: self._starts()[before:], PATIENCE_S)[0][1] - began
+        with self._bridge.unplugged(self._starts.holder()):
+            return self._starts.gap_since(time.time())
 
     def longest_blip(self, count: int) -> float:
         """Return the longest blip that the script survives `count` times in a row, or 0."""
@@ -79,22 +74,8 @@ class TunedCluster:
         return next((each for each in possible if all(self._survives(each) for _ in range(count))), 0)
 
     def _survives(self, blip_s: float) -> bool:
-        holder, before = self._holder(), self._starts()
+        holder, before = self._starts.holder(), self._starts.read()
         with self._bridge.unplugged(holder):
             time.sleep(blip_s)
         time.sleep(self._election.timeout_upper_ms / 1_000 - blip_s + 0.5)  # A timer may expire before TCP resends.
-        return self._holder() is holder and self._starts() == before
-
-    def _holder(self) -> Machine:
-        """Wait until all nodes follow a leader that has started its script; return its host."""
-
-        def settled() -> Machine | None:
-            leader, starts = self._hosts[0].leader(within_s=PATIENCE_S)["node"], self._starts()
-            return next((each for each in self._hosts if starts and each.name == leader == starts[-1][0]), None)
-
-        holder = eventually("the leader runs its script", settled, PATIENCE_S)
-        time.sleep(random.uniform(0, 0.1))  # noqa: S311 - any moment between two heartbeats
-        return holder
-
-    def _starts(self) -> list[tuple[str, float]]:
-        return [(node, float(moment)) for node, moment in map(str.split, self._record.read_text().splitlines())]
+        return self._starts.holder() is holder and self._starts.read() == before

@@ -1,0 +1,114 @@
+"""Measures the failover of a job, of a job with a stop grace, and of a pair of hooks, each on three hosts of a bridge.
+
+* A crash is SIGKILL of the leader's node, and a freeze is SIGSTOP. Its guard keeps working in both.
+* A power cut takes the link of the leader's host down, and then kills all processes there.
+* The gap of the job lasts from the fault to the next start. The job exits at once on SIGTERM, and the hooks do no work.
+* The gap in writes is the longest time between two answers to a client on a standby's host, which puts without a pause.
+
+The runs do not overlap. Each takes about three minutes, half of which is the power cut of the hooks.
+"""
+
+import os
+import signal
+import statistics
+import subprocess
+import sys
+import time
+from collections.abc import Callable, Iterator
+from contextlib import AbstractContextManager, contextmanager
+from typing import NamedTuple
+
+from benchhosts import RECORD, Starts, joined_hosts
+
+from tests.promises.promises_bridge import Machine
+from tests.support.executables import write_script
+from tests.support.sandbox import sandbox
+
+DEFAULT = "job, defaults"
+TUNED = "job, --grace 1 --stop-grace 300"
+POWER_CUT = "power cut"
+WRITER = """
+import select, sys, time, zraft
+with zraft.Client(".zraft/cluster.yaml", timeout_s=60) as client:
+    client.kv.put("key", b"v")
+    print("ready", flush=True)
+    longest = 0
+    puts_after_fault = 0
+    while puts_after_fault < 10:
+        began = time.monotonic()
+        client.kv.put("key", b"v")
+        longest = max(longest, time.monotonic() - began)
+        puts_after_fault += bool(select.select([sys.stdin], [], [], 0)[0])
+print(longest)
+"""
+"""Prints its longest wait. The end of its input tells it that the fault has begun."""
+
+Fault = Callable[[Machine, int], AbstractContextManager[None]]
+"""Harms a host, or the node with this pid, during a block."""
+
+
+class Gaps(NamedTuple):
+    """What one fault has cost."""
+
+    writes_s: float
+    job_s: float
+
+
+def table(count: int) -> Iterator[str]:
+    """Yield a line for each setup and fault, from `count` runs."""
+    yield f"failover on three hosts, median of {count}, in seconds"
+    yield f"  {'':44}{'writes':>8}{'job':>8}{'least':>8}{'most':>8}"
+    faults: dict[str, Fault] = {"crash": _crashed, "freeze": _frozen, POWER_CUT: _without_power}
+    medians = {}
+    for setup, flags in _setups():
+        with joined_hosts(*flags) as (_, hosts):
+            for name, fault in faults.items():
+                writes, job = zip(*(_measure(hosts, fault) for _ in range(count)), strict=True)
+                medians[setup, name] = statistics.median(job)
+                figures = (statistics.median(writes), statistics.median(job), min(job), max(job))
+                yield f"  {setup:33}{name:11}" + "".join(f"{each:8.2f}" for each in figures)
+    ratio = medians[TUNED, POWER_CUT] / medians[DEFAULT, POWER_CUT]
+    yield f"after a power cut, the tuned job has {ratio:.0%} of the default gap"
+
+
+def _setups() -> Iterator[tuple[str, tuple[str, ...]]]:
+    with sandbox("zs") as place:
+        job = ("--", str(write_script(place / "job", f"{RECORD}; exec sleep 3600")))
+        start = ("--leader-script", str(write_script(place / "start", RECORD)))
+        yield DEFAULT, job
+        yield TUNED, ("--grace", "1", "--stop-grace", "300", *job)
+        yield "oneshot hooks, defaults", (*start, "--leader-mode", "oneshot", "--follower-script", "/bin/true")
+
+
+def _measure(hosts: list[Machine], fault: Fault) -> Gaps:
+    starts = Starts(hosts)
+    holder = starts.holder()
+    pid = holder.statuses()[holder.name]["pid"]
+    standby = next(each for each in hosts if each is not holder)
+    writer = standby.start(sys.executable, "-c", WRITER, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=None)
+    assert writer.stdout.readline() == "ready\n", "the client cannot write"
+    began = time.time()
+    with fault(holder, pid):
+        writes_s = float(writer.communicate()[0])
+        return Gaps(writes_s, starts.gap_since(began))
+
+
+@contextmanager
+def _crashed(host: Machine, pid: int) -> Iterator[None]:
+    os.kill(pid, signal.SIGKILL)  # Its supervisor starts it again.
+    yield
+
+
+@contextmanager
+def _frozen(host: Machine, pid: int) -> Iterator[None]:
+    os.kill(pid, signal.SIGSTOP)
+    yield
+    os.kill(pid, signal.SIGCONT)
+
+
+@contextmanager
+def _without_power(host: Machine, pid: int) -> Iterator[None]:
+    host.power_off()
+    yield
+    host.power_on()
+    host.zraft("cluster", "up", "--detach")
