@@ -3,6 +3,7 @@
 import pytest
 
 from tests.replica.virtual_service import FAILS, Service
+from zraft.client.job.removal import resume_note
 from zraft.config.job.definition import Mode
 from zraft.hooks.programs import Program
 from zraft.raft.types import Role
@@ -208,8 +209,10 @@ def test_lost_link_cuts_the_stop_short_even_without_a_successor(cause):
 def test_transfer_during_a_pause_leaves_the_job_running():
     cluster = Worker()
     cluster.call(cluster.first, HooksPause(0, paused=True))
+    assert not resume_note(cluster.status(cluster.first))
     cluster.plan("transfer")
     assert (cluster.graces, cluster.standby.role) == ([], Role.LEADER)
+    assert "only --grace" in resume_note(cluster.status(cluster.first))
     assert cluster.first.replica.placement.finish_before_shutdown()
 
 
@@ -228,3 +231,4 @@ def test_standby_starts_no_job_while_the_cluster_shuts_down(stop_grace_ms):
     cluster.first.kill()
     cluster.run(10_000)
     assert cluster.starts == (1, 0 if stop_grace_ms else 1), "without the key, a stray SIGUSR1 must stay harmless"
+    assert ("SIGUSR1" in cluster.status(cluster.led()).office.waits_for) == bool(stop_grace_ms)

@@ -54,6 +54,19 @@ def short_grace_note(status: Status | None) -> str:
     return f"{loss}. To let a job finish, drain its node first: zraft member drain {status.node}"
 
 
+def resume_note(status: Status | None) -> str:
+    """Return a note if the end of a pause denies this member's job the stop grace; else an empty string."""
+    if status is None or status.script is None or status.office is None:
+        return ""
+    run = status.script
+    has_outlived_term = status.office.paused and run.state == RunState.RUNS and run.term != status.term
+    if not (run.stop_grace_ms and has_outlived_term):
+        return ""
+    return (
+        f"the job on {status.node} gets only --grace, not its stop grace, because leadership changed during the pause"
+    )
+
+
 def has_ended_script(status: Status | None) -> bool:
     """Return whether a removed node shows that nothing is left of its leader script."""
     return (

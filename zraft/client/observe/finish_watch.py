@@ -8,7 +8,7 @@ from zraft.job.state.jobstate import Cause, JobState, job_state
 from zraft.job.state.jobwords import explain
 from zraft.raft.types import NodeId
 from zraft.wire.requests import Status
-from zraft.wire.scriptlease import Finishing, RunState, StopResult
+from zraft.wire.scriptlease import Finishing, RunState, StopCause, StopResult
 
 PROGRESS_EVERY_S = 10.0
 OBSTACLE_S = 5.0
@@ -77,6 +77,9 @@ def _bad_end(before: Status, job: JobState) -> str:
     status = job.facts.nodes.known.get(node)
     if status is None and job.facts.leader is None:
         return ""  # It may only have answered late.
+    is_gone = status is None or status.pid != before.pid
+    if is_gone and before.script.finishing and before.script.finishing.cause == StopCause.SHUTDOWN:
+        return f"{node} has shut down. To see how its job ended, run: zraft job history"
     if status is None or status.pid != before.pid or status.script is None:
         return f"{node} went down while the job was finishing, which may have cut the stop short"
     run = status.script

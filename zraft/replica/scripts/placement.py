@@ -56,7 +56,7 @@ class Placement:
     """Whether the job was stopped at the last update."""
     _is_restarting_pair = False
     """Whether the cleanup that is due or running belongs to a restart, which keeps the job on this node."""
-    _is_cluster_stopping = False
+    is_cluster_stopping = False
     """Whether all nodes are about to shut down, so that none should start the job."""
     cleanup_until = inf
     """When the running `follower` script reaches its time limit."""
@@ -241,9 +241,9 @@ class Placement:
 
     def expect_cluster_stop(self) -> None:
         """Start no job from now on. With a stop grace, the standbys outlast the job's node, which needs a quorum."""
-        if self._scheduler.settings.stop_grace_ms and not self._is_cluster_stopping:
+        if self._scheduler.settings.stop_grace_ms and not self.is_cluster_stopping:
             self._log("INFO", "the cluster is shutting down, so this node no longer starts the job")
-            self._is_cluster_stopping = True
+            self.is_cluster_stopping = True
             self.is_stale = True
 
     def expect_stop(self) -> None:
@@ -301,7 +301,7 @@ class Placement:
 
     def _may_restart(self) -> bool:
         """Return whether a job that has finished or exited with 0 may start again here. A pause keeps it here."""
-        if self.planned_stop.cause is not None or self._is_cluster_stopping:
+        if self.planned_stop.cause is not None or self.is_cluster_stopping:
             return False
         if self._machines.lease_state.paused:
             return rank_of(self.condition) > Rank.BARRED
@@ -358,7 +358,7 @@ class Placement:
         raft, role, self.may_start = self._raft, self._raft.role, False
         if not isinstance(role, Leader) or not raft.is_established:  # Until then it may not know of its own drain.
             return
-        if self._machines.lease_state.is_stopped or self._is_cluster_stopping:
+        if self._machines.lease_state.is_stopped or self.is_cluster_stopping:
             return
         rank = rank_of(self.condition)
         if rank > Rank.BARRED and not self._scheduler.is_cleaning:  # The cleanup may still fail.
