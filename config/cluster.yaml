@@ -14,10 +14,10 @@ nodes:
   - {id: n5, peer: "tcp://127.0.0.1:7105", client: "tcp://127.0.0.1:7205", events: "tcp://127.0.0.1:7305"}
 
 # These samples only print the node's role. To move a service of your own, put two executable scripts next to the
-# Procfile (chmod 755), and replace the two lines below with:
-#   leader: {run: ../start.sh, mode: oneshot}  # Starts the service on the new leader, then exits.
-#   follower: ../stop.sh                       # Stops it. Must also succeed if the service is not running.
-# All five nodes share this host, so keep their pid files apart with $ZRAFT_NODE.
+# Procfile (chmod 755), and replace `leader` and `follower` below with:
+#   leader: {run: ../start.sh, cwd: .., mode: oneshot}  # Starts the service on the new leader, then exits.
+#   follower: {run: ../stop.sh, cwd: ..}                # Stops it. Must also succeed if the service is not running.
+# Each node runs stop.sh when it starts, so stop only that node's copy: put $ZRAFT_NODE in the name of the pid file.
 hooks:
   leader: ../scripts/leader.sh
   follower: ../scripts/follower.sh

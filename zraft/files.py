@@ -184,8 +184,24 @@ def why_unwritable(error: OSError) -> str:
     return f"{error.strerror}; {fix}"
 
 
+_never_recreated: set[Path] = set()
+
+
+def never_recreate(*directories: str | Path) -> None:
+    """Forbid this process to create these directories again after a deletion. Those that are missing do not count."""
+    _never_recreated.update(Path(os.path.realpath(each)) for each in directories if os.path.isdir(each))
+
+
+def refuse_deleted(path: Path) -> None:
+    """Raise FileNotFoundError if creating `path` would bring back a directory that was given to `never_recreate`."""
+    for directory in _never_recreated:
+        if not directory.exists() and Path(os.path.realpath(path)).is_relative_to(directory):
+            raise FileNotFoundError(errno.ENOENT, "its directory was deleted", str(directory))
+
+
 def make_directory(path: Path) -> None:
     """Create a directory that only its owner can use, unless it exists; missing parents get the usual modes."""
+    refuse_deleted(path)
     missing = [each for each in (path, *path.parents) if not each.exists()]
     path.mkdir(mode=0o700, parents=True, exist_ok=True)
     for each in missing:

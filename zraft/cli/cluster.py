@@ -19,7 +19,15 @@ import typer
 from zraft import config
 from zraft.cli.common import durations, streams
 from zraft.cli.common.joboptions import JobFlags, with_job_flags
-from zraft.cli.common.nearby import cluster_above, is_named, note_checkout, note_which, other_cluster
+from zraft.cli.common.nearby import (
+    cluster_above,
+    is_named,
+    note_checkout,
+    note_unread_checkout,
+    note_which,
+    other_cluster,
+    start_command,
+)
 from zraft.cli.common.options import TWO_CLUSTERS, AsJson, Machines, Yes
 from zraft.cli.common.requirements import check_file_limit, check_system
 from zraft.cli.common.streams import print_note
@@ -189,6 +197,8 @@ def up(
         _note_env_file(env_file, prepared.settings)
     notes = scriptnotes.hook_notes(prepared.settings)
     with suppress(OSError):  # An output that cannot be written does not stop the cluster.
+        if place is not None and log is None:
+            note_unread_checkout(place / FILE)
         for note in notes:
             print_note(note)
     began_ms = boot_ms() if fresh and not yes else process_start_ms()  # A question takes as long as a person takes.
@@ -670,7 +680,7 @@ def _find_running(directory: Path | None, config_file: Path | None, *, strict: b
     if settings.spans_hosts:
         raise Unavailable(
             f"{settings.path}: no supervisor is running here;"
-            " if systemd runs the node, use systemctl, and otherwise start it with: zraft cluster up"
+            f" if systemd runs the node, use systemctl, and otherwise start it with: {start_command(settings)}"
         )
     for each in (settings, *([] if named else other_cluster(settings))):
         if _has_nodes(each):
@@ -678,7 +688,7 @@ def _find_running(directory: Path | None, config_file: Path | None, *, strict: b
                 f"{each.path}: its nodes run without a supervisor here, and zraft cluster needs one;"
                 f" end them, and start them with: zraft cluster up --config {shlex.quote(each.path)}"
             )
-    raise Unavailable(f"{settings.path}: this cluster is not running; start it with: zraft cluster up")
+    raise Unavailable(f"{settings.path}: this cluster is not running; start it with: {start_command(settings)}")
 
 
 def _has_nodes(settings: Config) -> bool:

@@ -16,17 +16,18 @@ from zraft.cli.common.nearby import note_which
 from zraft.cli.common.options import AsJson, ConfigFile, Timeout
 from zraft.cli.common.runwords import with_output
 from zraft.cli.common.streams import print_note
-from zraft.cli.common.target import client_config, find_config, load_config
+from zraft.cli.common.target import client_config, config_to_check, find_config
 from zraft.cli.common.terminal import Line, text_or_dash
 from zraft.cli.hookstext import check_lines
 from zraft.cli.job.restart import restart
 from zraft.client.client import Client
 from zraft.client.history import HookRun, hook_runs
+from zraft.client.job.removal import resume_note
 from zraft.client.job.reread import reread_everywhere
 from zraft.client.observe import drift
 from zraft.client.observe.leader import Leader, find_leader
 from zraft.client.observe.roles import resolve_role
-from zraft.client.transport.status import refreshed
+from zraft.client.transport.status import ask_all, refreshed
 from zraft.cluster.localrecords import LocalRecords
 from zraft.cluster.unapplied import edited_samples
 from zraft.config import Config
@@ -77,7 +78,7 @@ def check(config_file: ConfigFile = None, as_json: AsJson = False) -> None:
 
     Exit code 2: the configuration has mistakes, and each is printed on its own line.
     """
-    written = load_config(config_file)
+    written = config_to_check(config_file)
     found = with_bundled(written)
     mistakes, warnings = check_hooks(found)
     warnings += [] if mistakes else check_commands(found)[1]
@@ -183,7 +184,7 @@ def run(
         raise ConfigError("only nodes run hooks; add --dry-run to see what a node would run")
     if event not in HOOK_EVENTS:
         raise ConfigError(f"EVENT: must be one of {', '.join(HOOK_EVENTS)}, not {event!r}")
-    found = with_bundled(refreshed(load_config(config_file)))
+    found = with_bundled(refreshed(config_to_check(config_file)))
     names, node = [each.id for each in found.nodes], node and resolve_role(found, node)
     if node is not None and node not in names:
         raise ConfigError(f"{found.source}: there is no node {node!r} in it; its nodes are {', '.join(names)}")
@@ -330,9 +331,11 @@ def _set_paused(paused: bool, config_file: ConfigFile, timeout: float, as_json: 
     config = client_config(config_file)
     note_which(config, config_file)
     not_reread = [] if paused else reread_everywhere(config, timeout)
+    may_lose_stop_grace = not paused and config.hooks.stop_grace_ms is not None
+    statuses = ask_all(config)[1] if may_lose_stop_grace else {}
     with Client(config, timeout_s=timeout) as client:
         (client.pause_hooks if paused else client.resume_hooks)()
-    for line in not_reread:
+    for line in (*not_reread, *filter(None, map(resume_note, statuses.values()))):
         print_note(line)
     text = _PAUSED if paused else "hooks are active"
     print(json.dumps({"paused": paused}) if as_json else text)

@@ -14,6 +14,7 @@ from zraft.config.job.jobrecord import saved_checksum
 from zraft.config.machinelist import as_supervised
 from zraft.config.socketplace import with_usable_sockets
 from zraft.errors import TRY_AGAIN, UNFIT_MACHINE, ConfigError, TemporaryStorageError, UnfitMachine
+from zraft.files import never_recreate
 from zraft.machines.user.chunks import RestoreFailed
 from zraft.system.parent import die_with_parent
 
@@ -46,6 +47,7 @@ def run(
             "Missing option '--id', or ZRAFT_DISCOVERY_DNS for identical replicas; see zraft node run --help"
         )
     settings = load_config(config_file, overrides={"log.level": level, "log.json": log_json})
+    never_recreate(os.path.dirname(settings.path), settings.storage.directory)
     if node is not None or settings.discovery.dns is None:
         node = listed_node(settings, config_file, node)
         settings = config.apply_priority(config.apply_join(settings, node) if join else settings, node)

@@ -10,7 +10,7 @@ import typer
 from zraft.cli.common import durations
 from zraft.cli.common.options import NUMBER_MAX, AsJson, ConfigFile
 from zraft.cli.common.statustext import Answers, block, job_of, newest_lease, table, warnings_of
-from zraft.cli.common.streams import print_wrapped
+from zraft.cli.common.streams import print_note, print_wrapped
 from zraft.cli.common.target import chosen, find_config, unanswered
 from zraft.cli.common.usage import JobCommand, after_dashes
 from zraft.cli.supervised import processes as ask_supervisor
@@ -28,6 +28,7 @@ from zraft.discovery.hostnames import hosts_of
 from zraft.errors import ConfigError, Unavailable, ZraftError
 from zraft.job.state.runs import run_of
 from zraft.job.state.standbys import conditions_of
+from zraft.supervisor import unlisted_members
 from zraft.text import ascii_json, one_line, wants_colour
 from zraft.wire import splitbrain
 from zraft.wire.fitness import rank_of, rank_word, why_not_fit
@@ -123,12 +124,14 @@ def status(
     node = _named_node(node, command)
     if log is not None and node is None:
         raise ConfigError("--log: name the node whose log to show: zraft status NODE --log N")
-    config = find_config(config_file)
+    written = find_config(config_file)
+    config = written
     node = node and resolve_role(config, node)
     count = 0 if node is None else _LOG_DEFAULT if log is None and not json else log or 0
     verdict = None
     if node is None or check or strict or node not in (each.id for each in config.nodes):
         config, answers = ask_patiently(config, count, timeout)
+        _note_unlisted(written, answers)
         verdict = judge(answers, processes_behind(config, answers)) if node is None or check or strict else None
         answers = {name: answers[name] for name in chosen(config, [] if node is None else [node])}
     else:
@@ -160,6 +163,12 @@ def print_cluster(config: Config, answers: Answers, verdict: Verdict, *, wide: b
             print_wrapped(line)
         else:
             print(line)
+
+
+def _note_unlisted(written: Config, answers: Answers) -> None:
+    if unlisted_members.find(written, answers):
+        for note in unlisted_members.notes(written, answers, ask_supervisor(written)):
+            print_note(note)
 
 
 def _named_node(node: str | None, rest: list[str]) -> str | None:

@@ -1,6 +1,7 @@
 """What commands do to the cluster of one host: create it, start its `zraft.supervisor`, change it and recover it.
 
 * `launch`, `rundirectory`: from the options of ``zraft cluster up`` to a configuration, a lock and a supervisor.
+  `existing_data` refuses the data of another cluster.
 * `scriptnotes`, `floatingip`, `ownmachines`: the user's scripts, addresses and classes at a start.
   `fileflags` saves them in the configuration.
 * `jobchange`: the steps of ``zraft job set``, which restarts nodes. `oldservices`: what that leaves behind.

@@ -14,7 +14,7 @@ from typing import NamedTuple, NoReturn
 
 from zraft import config
 from zraft.client.transport.status import Elected, ask_all
-from zraft.cluster import fileflags, freshlosses
+from zraft.cluster import existing_data, fileflags, freshlosses
 from zraft.cluster.ownmachines import check_machines, describe_forgotten, pass_on
 from zraft.cluster.rundirectory import (
     NODES_DEFAULT,
@@ -39,7 +39,7 @@ from zraft.config.projectpaths import FileBase
 from zraft.config.socketplace import mode_warnings, with_usable_sockets
 from zraft.config.upoptions import Additions, steps_of
 from zraft.errors import ConfigError, StorageError, Unavailable, ZraftError
-from zraft.files import Lock, LockWatch, Release
+from zraft.files import Lock, LockWatch, Release, never_recreate
 from zraft.hooks.checking import hostloss
 from zraft.hooks.running import echo
 from zraft.job import bundled, saving, startnotes
@@ -50,6 +50,7 @@ from zraft.job.state.jobstate import job_state
 from zraft.job.state.stopwords import since_text
 from zraft.logwriter import RotatingFile
 from zraft.namedfiles import is_special
+from zraft.supervisor import unlisted_members
 from zraft.supervisor.control import ControlClient, Reply, error_of, listens
 from zraft.supervisor.gateways import (
     GatewayState,
@@ -129,8 +130,8 @@ def prepare(options: UpOptions, environment: dict[str, str], confirm: Callable[[
     ConfigError
         The options, the configuration or the scripts are invalid, or the cluster is already running.
     """
-    _check_options(options)
     environment = _environment(options, environment)
+    _check_options(options, environment)
     if options.file is None:
         assert options.directory is not None, "the options name neither a run directory nor a file"
         launch = _prepare_directory(RunDirectory(options.directory.absolute()), options, environment, confirm)
@@ -150,6 +151,7 @@ def _prepare_file(file: Path, options: UpOptions, environment: dict[str, str]) -
     warnings += _check_machines(settings, options, environment)
     notes = _notes(settings, options, environment, warnings) + _pass_on_flags(file, text, options, environment)
     with _released_on_error(lock_data(settings)) as lock:
+        existing_data.refuse_renamed(settings)
         FileBase(file).remember(text)
     return Launch(
         settings=settings, environment=environment, lock=lock, arguments=("--config", settings.path), notes=notes
@@ -261,6 +263,7 @@ def supervise(
     With `steps`, leave out the logs of the nodes, and print these lines once the cluster is ready. With `quiet`, print
     only what the monitor does not. An output that cannot be written does not stop the cluster.
     """
+    never_recreate(launch.lock.path.parent)
     record_control(launch.lock, launch.settings)
     fd = sys.stdout.fileno()
     names = [node.id for node in launch.settings.nodes]
@@ -322,9 +325,10 @@ def detach(
     except Unavailable as error:
         if time.monotonic() < deadline and is_readable(exited.fileno(), patience_s(settings)):
             _raise_logged_error(exited.wait(), log, begin)  # It has exited on its own.
+        unlisted = "".join(f". {note}" for note in unlisted_members.start_notes(settings))
         _stop_child(child, settings)
         raise Unavailable(
-            f"not ready after {timeout_s:g} s: {error}; all nodes were stopped; see {log}, or raise --timeout"
+            f"not ready after {timeout_s:g} s: {error}; all nodes were stopped; see {log}, or raise --timeout{unlisted}"
         ) from error
     except BaseException:
         _stop_child(child, settings)
@@ -342,6 +346,7 @@ def detach(
         found = _leader_now(settings) or found  # The leader may have changed meanwhile.
     seconds = (boot_ms() - process_start_ms) / 1_000
     lines = [reply.message if found is None else ready_text(settings, found, seconds), *gateways]
+    lines += [f"note: {each}" for each in unlisted_members.start_notes(settings)]
     return "\n".join(lines)
 
 
@@ -434,10 +439,15 @@ def patience_s(settings: Config) -> float:
 # -- options and configuration -----------------------------------------------------------------------------------------
 
 
-def _check_options(options: UpOptions) -> None:
+def _check_options(options: UpOptions, environment: dict[str, str]) -> None:
     if options.file is not None and (options.nodes is not None or options.fresh):
         flag = "--fresh" if options.fresh else "--nodes"
-        raise ConfigError(f"{flag} is for a run directory; {options.file} defines its own nodes and their data")
+        refusal = f"{flag} is for a run directory; {options.file} defines its own nodes and their data"
+        with suppress(ConfigError):  # A start without the flag reports the mistakes in the file.
+            settings = load_supervised(options.file, environment)
+            if options.fresh and not settings.spans_hosts:
+                refusal += f"; while the cluster is stopped, {existing_data.how_to_start_empty(settings)}"
+        raise ConfigError(refusal)
     if options.file is not None and options.http is not None:
         raise ConfigError(f"--http is for a run directory; give the nodes in {options.file} an http endpoint each")
     if options.nodes is not None and not 1 <= options.nodes <= NODES_MAX:

@@ -156,7 +156,8 @@ def every_second(log: Callable[[str], None], now_s: Callable[[], float] = time.m
 
 def event_file(config: Config, node_id: NodeId) -> EventFile:
     """Open the node's event file. Problems with it are logged, and do not stop the node."""
-    fs = OsFileSystem(config.data_directory(node_id) / "events")
+    # A deleted data directory must not come back: with only events in it, it would look as if it had lost its log.
+    fs = OsFileSystem(config.data_directory(node_id) / "events", creates_parents=False)
     return EventFile(fs, lambda line: logger.warning("{}", line), logsinks.earlier_output)
 
 

@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Protocol
 
-from zraft.files import inherit_owner, keep_owner, sync_directory
+from zraft.files import inherit_owner, keep_owner, refuse_deleted, sync_directory
 from zraft.system import filelock
 from zraft.system.disk import sync_data, write_at
 
@@ -141,8 +141,9 @@ class OsFileSystem:
     Unless it is `writable`, read permission is enough, and nothing in the directory changes.
     """
 
-    def __init__(self, root: Path, *, writable: bool = True) -> None:
+    def __init__(self, root: Path, *, writable: bool = True, creates_parents: bool = True) -> None:
         self._root = root
+        self._creates_parents = creates_parents
         self._access = os.O_RDWR if writable else os.O_RDONLY
         self._locks: dict[str, int] = {}
         """Descriptors that hold a lock, by path; closing one releases its lock."""
@@ -167,13 +168,15 @@ class OsFileSystem:
         return os.path.lexists(self._path(path))
 
     def mkdir(self, path: str) -> None:
-        """Make a directory unless it exists; the root itself durably and with all its parents."""
+        """Make a directory unless it exists; the root itself durably, and its parents with `creates_parents`."""
         full = Path(self._path(path))
         if path:
             _make_directory(full)
             inherit_owner(full)
             return
-        for directory in [*reversed(full.absolute().parents), full.absolute()]:
+        refuse_deleted(full)
+        parents = full.absolute().parents if self._creates_parents else ()
+        for directory in [*reversed(parents), full.absolute()]:
             if not directory.exists():
                 _make_directory(directory)
                 sync_directory(str(directory.parent))

@@ -16,6 +16,7 @@ from pathlib import Path
 import msgspec
 
 from zraft.config import Config
+from zraft.files import refuse_deleted
 from zraft.logwriter import LogWriter, RotatingFile
 from zraft.raft.types import NodeId
 from zraft.supervisor.output import LOG_BYTES_MAX, LogFile
@@ -47,6 +48,7 @@ class ProcessLog:
         path = path_of(config)
         file = RotatingFile(path, LOG_BYTES_MAX)
         try:
+            refuse_deleted(path)
             path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
             file.open()
         except OSError as error:

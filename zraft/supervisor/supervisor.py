@@ -9,6 +9,7 @@ import signal
 from collections.abc import Callable, Mapping
 from functools import partial
 from random import Random
+from threading import Thread
 
 import zmq
 
@@ -18,11 +19,12 @@ from zraft.client.transport.status import Elected
 from zraft.config import Config
 from zraft.config.secret import keyring_of
 from zraft.errors import ConfigError, ZraftError
+from zraft.files import refuse_deleted
 from zraft.hooks.running.foreignprocesses import describe_process
 from zraft.job.state.jobstate import Cause, job_state
 from zraft.raft.types import NodeId
 from zraft.signals import Wakeup
-from zraft.supervisor import passedconfig, status
+from zraft.supervisor import passedconfig, status, unlisted_members
 from zraft.supervisor.commands import Task, steps
 from zraft.supervisor.control import QUESTIONS, ControlServer, ReceivedRequest
 from zraft.supervisor.finishing_job import POLL_MS, FinishingLines, JobFirst
@@ -408,6 +410,13 @@ class Supervisor:
         if not self.have_answered() and all(node.answered for node in self.nodes.values()):
             self._have_answered = True
             self._printer.progress(status.electing_line(self.config))
+            if unlisted_members.find(self.config, self._statuses()):
+                Thread(target=self._report_unlisted, name="unlisted members", daemon=True).start()
+
+    def _report_unlisted(self) -> None:
+        """Name the unreachable members that the file lacks. This waits for their answers, so it runs in a thread."""
+        for note in unlisted_members.start_notes(self.config):
+            self._printer.plain(f"note: {note}")
 
     def _report_readiness(self) -> None:
         """Print once that the cluster is ready, or log why it is not.
@@ -469,6 +478,7 @@ class Supervisor:
 
     def _spawn(self, node_id: NodeId) -> NodeProcess:
         """Start ``zraft node run`` for a node, and follow its output and its status."""
+        refuse_deleted(self.config.data_directory(node_id))
         leave_deleted_directory(self.config)
         if self.nodes[node_id].exit_code is not None:
             self._follow_file(self.nodes[node_id])

@@ -269,10 +269,11 @@ def is_own(address: str) -> bool:
 
 
 def _claim_ipc(path: Path, endpoint: str, purpose: str) -> "Lock":
-    from zraft.files import Lock  # noqa: PLC0415 - clients bind nothing, and start faster without it
+    from zraft.files import Lock, refuse_deleted  # noqa: PLC0415 - clients bind nothing, and start faster without it
 
     directory = path.parent
     try:
+        refuse_deleted(directory)
         directory.mkdir(mode=0o700, parents=True, exist_ok=True)
         if not is_private(directory.stat()):
             raise ConfigError(

@@ -9,7 +9,7 @@ from zraft import config
 from zraft.cli.common.streams import print_note
 from zraft.config import Config
 from zraft.config.endpoints import is_private
-from zraft.config.places import CHECKOUT, FILE, run_directory
+from zraft.config.places import CHECKOUT, FILE, LOCK, run_directory
 from zraft.errors import ConfigError
 
 
@@ -51,6 +51,24 @@ def note_which(settings: Config, *options: str | Path | None) -> None:
 def note_checkout(stopped: str | Path) -> None:
     """Say that a command acts on the cluster of the clone, because that of the file `stopped` is not running."""
     print_note(f"the cluster of {stopped} is not running; using the cluster of {CHECKOUT} instead")
+
+
+def note_unread_checkout(file: Path) -> None:
+    """Say that a start reads `file`, if the user could expect it to read the file of the clone."""
+    if os.path.exists(CHECKOUT) and not CHECKOUT.samefile(file):
+        print_note(f"this cluster reads {file}, not {CHECKOUT}")
+
+
+def start_command(settings: Config) -> str:
+    """Return the command that starts the cluster of `settings`, and no other one."""
+    is_default = os.path.realpath(settings.path) == os.path.realpath(run_directory() / FILE)
+    is_client_file = settings.security.key is not None
+    if is_default or is_client_file or not os.path.isfile(settings.path):
+        return "zraft cluster up"
+    file = Path(settings.path)
+    if file.name == FILE and os.path.exists(file.with_name(LOCK)):
+        return f"zraft cluster up --dir {quote(str(file.parent))}"
+    return f"zraft cluster up --config {quote(settings.path)}"
 
 
 def _runs_here(settings: Config) -> bool:

@@ -11,7 +11,8 @@ from contextlib import contextmanager
 from pathlib import Path
 
 from zraft import config
-from zraft.cli.common.nearby import cluster_above, is_named, note_checkout, note_which
+from zraft.cli.common.nearby import cluster_above, is_named, note_checkout, note_which, other_cluster
+from zraft.cli.common.streams import print_note
 from zraft.client.observe.roles import resolve_role
 from zraft.client.transport.ownnodes import use_own_nodes
 from zraft.client.transport.setbacks import may_lack_majority
@@ -84,6 +85,24 @@ def load_config(
     With ZRAFT_DISCOVERY_DNS only a file that is named counts.
     """
     return load_file(None if _has_no_file(option) else find_path(option), strict=strict, overrides=overrides)
+
+
+def config_to_check(option: Path | None) -> Config:
+    """Load the file that `client_config` chooses, but strictly and as it is written."""
+    has_choice = not is_named(option) and not _has_no_file(option) and all(map(os.path.exists, places(option)))
+    if not has_choice:
+        return load_config(option)
+    path = find_path(option)
+    own = config.load(path, on_unknown=lambda _: None)
+    if CHECKOUT.samefile(path) or is_answering(with_members(own)):
+        return load_config(path)
+    others = other_cluster(own)
+    if not others:
+        print_note(f"using {path}, because {CHECKOUT} is invalid. To see why, add: --config {CHECKOUT}")
+    elif is_answering(others[0]):
+        note_checkout(path)
+        path = CHECKOUT
+    return load_config(path)
 
 
 def config_here() -> Config | None:

@@ -24,6 +24,7 @@ from loguru import logger
 
 from zraft.config import Config
 from zraft.errors import ConfigError
+from zraft.files import refuse_deleted
 from zraft.hooks.running import echo
 from zraft.logwriter import LogWriter, RotatingFile
 from zraft.namedfiles import is_standard_output, is_stream
@@ -285,6 +286,7 @@ def _opened(path: Path, *, make_directory: bool) -> RotatingFile:
     with suppress(OSError):  # Such as a full disk. The first line tries again, and reports it.
         try:
             if make_directory:
+                refuse_deleted(path)
                 path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
             file.open()
         except FileNotFoundError as error:
