@@ -3,9 +3,11 @@
 import json
 import re
 import signal
+import subprocess
 import sys
 
 import pytest
+import yaml
 
 from tests.cluster.cluster_rig import NODES, Cluster
 from tests.cluster.procfile import ENDS, start_honcho
@@ -36,6 +38,26 @@ def test_client_in_the_procfile_of_the_manual_survives_the_first_start(clusters:
     )
     clusters.printed("the app has written")
     assert clusters.run("kv", "ls").stdout == "greeting\n"
+    clusters.end(signal.SIGINT)
+
+
+def test_hooks_of_the_readme_follow_the_leader_under_honcho(clusters: Cluster):
+    readme = (ROOT / "README.md").read_text()
+
+    def edit(place):
+        commands = re.findall(r"^\$ ((?:printf|chmod) .*)", readme, re.MULTILINE)
+        subprocess.run(["sh", "-ec", "\n".join(commands)], cwd=place, check=True)
+        hooks = yaml.safe_load(re.search(r"```yaml\n([^`]*)", readme)[1])
+        clusters.file.write_text(json.dumps(json.loads(clusters.file.read_text()) | hooks))
+
+    def only_the_leader_has_its_file():
+        return [file.stem for file in clusters.place.glob("*.leads")] == [clusters.leader()]
+
+    start_honcho(clusters, edit)
+    clusters.printed("leader hook succeeded")
+    eventually("the leader hook has run", only_the_leader_has_its_file)
+    clusters.say("stop", "leader")
+    eventually("the file has moved", only_the_leader_has_its_file)
     clusters.end(signal.SIGINT)
 
 

@@ -66,9 +66,9 @@ def test_readme_works_from_a_wheel(installed: Path) -> None:
 @pytest.mark.processes
 def test_readme_table_works_from_top_to_bottom() -> None:
     """honcho, Swagger UI and the demo of nginx have tests of their own."""
-    table = README.read_text().partition("## More to try")[2].partition("\n## ")[0]
+    table = README.read_text().partition("## More features")[2].partition("\n## ")[0]
     lines = re.findall(r"\| `(.*zraft .*)` \|$", table, re.MULTILINE)
-    assert len(lines) == 7
+    assert len(lines) == 8
     with reading(Path(sys.executable), from_checkout=True) as reader:
         reader.type("zraft cluster up --nodes 5 --detach -- sleep 3600", [])
         reader.type("zraft leader --transfer n2", [])  # As after the README's failover.
