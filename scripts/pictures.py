@@ -59,7 +59,7 @@ def photograph(tab: Tab, name: str, size: tuple[int, int], directory: Path | Non
         tab.photograph(directory / f"{name}-{width}-{scheme}.png")
 
 
-def photograph_monitor(browser: Browser, monitor: Terminal, directory: Path | None) -> None:
+def photograph_monitor(browser: Browser, monitor: Terminal, name: str, directory: Path | None) -> None:
     """Draw the terminal's present screen in the browser, and write that picture."""
 
     def coloured(found: re.Match[str]) -> str:
@@ -72,12 +72,24 @@ def photograph_monitor(browser: Browser, monitor: Terminal, directory: Path | No
     text = re.sub(r"\x1b\[([0-9;]+)m(.*?)\x1b\[0m", coloured, html.escape("\n".join(monitor.screen())))
     page = f'<body style="background: #14181a; color: #e6eae8"><pre style="font: 17px/1.3 monospace">{text}'
     tab = browser.open(f"data:text/html;charset=utf-8,{quote(page)}", width=844, height=556)
-    tab.until("pre", "INDEX")
-    tab.photograph((directory or IMAGES) / "monitor.png", whole=False)
+    tab.until("pre", "NODE")
+    tab.photograph((directory or IMAGES) / f"{name}.png", whole=False)
 
 
-def main(directory: Path | None) -> None:
-    """Photograph the data, and then the tutorial's scene: the leader is cut off while a client writes."""
+def photograph_kill(directory: Path | None) -> None:
+    """Photograph the README's scene: the monitor of five nodes, just after the leader was killed."""
+    with temporary_cluster("demo") as clusters, browsing() as browser:
+        clusters.ready("--nodes", "5")
+        with closing(Terminal("--config", str(clusters.directory / "cluster.yaml"))) as monitor:
+            monitor.shows("5 of 5 nodes up")
+            clusters.control("kill", "leader")
+            monitor.shows("was killed")
+            monitor.shows("4 of 5 nodes up")
+            photograph_monitor(browser, monitor, "monitor", directory)
+
+
+def photograph_partition(directory: Path | None) -> None:
+    """Photograph the data, and then the tutorial's scene: the leader is partitioned while a client writes."""
     with temporary_cluster("demo") as clusters, browsing() as browser:
         url, file = start(clusters), clusters.directory / "cluster.yaml"
         tab = browser.open(url, still=True)
@@ -95,8 +107,8 @@ def main(directory: Path | None) -> None:
             monitor.press("e")
             leader, index = cut_off_while_writing(tab, clusters)
             click(tab, f'#logs [data-node="{leader}"][data-index="{index}"]')
-            tab.until("#text", f"({leader} before)")
-            tab.until("#output", f"job runs on {tab.text('#text').split()[0]}")
+            tab.until("#text", f"was {leader})")
+            tab.until("#output", f"job runs on {tab.text('#text').split()[1]}")
             eventually("the new run is ready", lambda: "not ready" not in tab.text())
             photograph(tab, "failover", WINDOW, directory)
             monitor.press("\x1b[B" * int(leader[1:]))
@@ -104,7 +116,13 @@ def main(directory: Path | None) -> None:
             monitor.press("C")
             monitor.shows("REPLACED")
             monitor.shows("5 of 5 nodes up")
-            photograph_monitor(browser, monitor, directory)
+            photograph_monitor(browser, monitor, "entries", directory)
+
+
+def main(directory: Path | None) -> None:
+    """Take all pictures."""
+    photograph_kill(directory)
+    photograph_partition(directory)
 
 
 if __name__ == "__main__":
