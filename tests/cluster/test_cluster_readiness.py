@@ -16,7 +16,7 @@ def test_start_and_drain_wait_for_the_job() -> None:
         first = (cluster.place / "holder").read_text().strip()
         with cluster.client() as client:
             with pytest.raises(ZraftError, match="nothing was drained"):
-                client.members.drain(first, wait=True, timeout_s=None)
+                client.members.drain(first, wait=True, timeout_s=0)
             client.members.drain(first, wait=True)
             second = (cluster.place / "holder").read_text().strip()
             assert second != first and client.status()[second].script.readiness == "ready"

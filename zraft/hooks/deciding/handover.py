@@ -50,6 +50,7 @@ leadership moves within milliseconds, but a script needs seconds to end. Why the
    * The order ``finish`` sends the stop signal, but leaves the lease open. The holder keeps leading and renewing.
    * Both the guard and the keeper keep watching the deadline. When it passes, or the lease closes for another reason,
      they move SIGKILL forward to ``grace_ms`` from then. No order can move SIGKILL back.
+     In a pause there is no deadline, and step 7 applies as to any running job.
    * A start may end a stop of the job meanwhile. That stop has no proof, because the holder still leads its term.
 
 This needs neither synchronised clocks nor leader leases. It does need votes to survive a crash (step 2).
