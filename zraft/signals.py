@@ -13,9 +13,11 @@ from zraft.system.descriptors import pipe
 
 STOPPING = (signal.SIGTERM, signal.SIGINT)
 ALONE = signal.SIGUSR1
-"""Tells a stopping node that no other node can take over leadership. Its scripts still get their time to end.
+"""Tells a stopping node that no other node can take over leadership. Its scripts still get their time to end."""
+CLUSTER_STOPS = signal.SIGUSR2
+"""Tells a supervised node not to start the job any more, because the whole cluster is shutting down.
 
-A supervised node with a stop grace that is not stopping yet no longer starts the job.
+`ALONE` cannot mean this, because a stray SIGUSR1, as from logrotate, must stay harmless.
 """
 
 
@@ -38,6 +40,8 @@ class StopSignals:
         """The received signals in order, without `ALONE`."""
         self.alone = False
         """Whether `ALONE` was received; only after `catch_alone`."""
+        self.cluster_stops = False
+        """Whether `CLUSTER_STOPS` was received; only after `catch_alone`."""
         self._fd, self._waker = pipe()
         self._before: dict[int, Any] = {}
 
@@ -56,8 +60,12 @@ class StopSignals:
         os.close(self._waker)
 
     def catch_alone(self) -> None:
-        """Start to catch `ALONE` too; only nodes use it."""
+        """Start to catch `ALONE` and `CLUSTER_STOPS` too; only nodes use them."""
         signal.signal(ALONE, self._left_alone)
+        signal.signal(CLUSTER_STOPS, self._note_cluster_stop)
+
+    def _note_cluster_stop(self, *_: object) -> None:
+        self.cluster_stops = True
 
     def _left_alone(self, *_: object) -> None:
         self.alone = True

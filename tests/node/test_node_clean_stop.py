@@ -14,7 +14,7 @@ class Node:
     def __init__(self, *, is_supervised=False, has_job=True):
         self.now = 0
         self.has_job = has_job
-        self.signals = SimpleNamespace(numbers=[SIGTERM], alone=False)
+        self.signals = SimpleNamespace(numbers=[SIGTERM], alone=False, cluster_stops=False)
         self.guard = Mock(closed=None)
         self.replica = Mock()
         self.replica.placement.finish_before_shutdown = lambda: self.has_job
@@ -70,10 +70,13 @@ def test_lost_guard_ends_the_wait():
 
 @pytest.mark.parametrize("is_supervised", [False, True])
 def test_only_a_supervisor_can_bar_the_job(is_supervised):
-    """SIGUSR1 to a whole systemd unit may be meant for the job."""
+    """A signal to a whole systemd unit may be meant for the job."""
     node = Node(is_supervised=is_supervised)
     node.signals.numbers.clear()
     node.signals.alone = True
+    assert node.waits()
+    assert not node.replica.placement.expect_cluster_stop.called, "SIGUSR1 must stay harmless"
+    node.signals.cluster_stops = True
     assert node.waits()
     assert node.replica.placement.expect_cluster_stop.called == is_supervised
 

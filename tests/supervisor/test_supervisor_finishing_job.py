@@ -8,7 +8,7 @@ from unittest.mock import Mock
 import pytest
 
 from zraft.cluster.stop_request import ask_to_stop
-from zraft.signals import ALONE
+from zraft.signals import ALONE, CLUSTER_STOPS
 from zraft.supervisor.finishing_job import ANSWER_MS, FinishingLines, JobFirst
 from zraft.supervisor.nodestate import Backoff, ManagedNode, State
 from zraft.wire.scriptlease import Finishing, RunState, ScriptRun
@@ -75,11 +75,11 @@ def test_shutdown_bars_the_standbys_and_stops_only_the_node_with_the_job():
     restarting.restart(0)
     first = JobFirst(nodes, lambda *_: True, is_whole_cluster=True, now_ms=0)
     assert not first.advance(0)
-    assert [*map(signals, nodes.values())] == [[ALONE, SIGTERM], [ALONE], [], [SIGTERM]]
+    assert [*map(signals, nodes.values())] == [[CLUSTER_STOPS, ALONE, SIGTERM], [CLUSTER_STOPS, ALONE], [], [SIGTERM]]
     answer(starting)
     exit_now(restarting)
     assert not first.advance(100_000)
-    assert (signals(starting), restarting.state) == ([ALONE], State.STOPPED)
+    assert (signals(starting), restarting.state) == ([CLUSTER_STOPS, ALONE], State.STOPPED)
     exit_now(holder)
     assert first.advance(100_000)
 

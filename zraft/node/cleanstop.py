@@ -64,7 +64,7 @@ class CleanStop:
         It is over when this node has sent its vote, which the successor may need. A second signal ends the waiting.
         """
         numbers = self.signals.numbers
-        if self.signals.alone and self._is_supervised and not numbers:
+        if self.signals.cluster_stops and self._is_supervised and not numbers:
             self._replica.placement.expect_cluster_stop()
         if not numbers and self._guard.closed is None:
             return False

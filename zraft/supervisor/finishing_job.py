@@ -60,6 +60,7 @@ class JobFirst:
         for node in running:
             if node.answered and node.id not in self._told:  # The signal would kill a node that is still starting.
                 self._told.add(node.id)
+                node.bar_job()
                 node.skip_transfer()
 
 

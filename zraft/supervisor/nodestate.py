@@ -240,6 +240,11 @@ class ManagedNode:
         if self.process is not None:
             self.process.signal(stopsignals.ALONE)
 
+    def bar_job(self) -> None:
+        """Tell the node that the cluster is shutting down, so that it no longer starts the job."""
+        if self.process is not None:
+            self.process.signal(stopsignals.CLUSTER_STOPS)
+
     def abort(self, now_ms: float) -> None:
         """Stop the node with SIGKILL; it stays stopped until `start`."""
         if self.process is None:

@@ -230,5 +230,5 @@ def test_standby_starts_no_job_while_the_cluster_shuts_down(stop_grace_ms):
         node.replica.placement.expect_cluster_stop()
     cluster.first.kill()
     cluster.run(10_000)
-    assert cluster.starts == (1, 0 if stop_grace_ms else 1), "without the key, a stray SIGUSR1 must stay harmless"
-    assert ("SIGUSR1" in cluster.status(cluster.led()).office.waits_for) == bool(stop_grace_ms)
+    assert cluster.starts == (1, 0)
+    assert "shutting down" in cluster.status(cluster.led()).office.waits_for

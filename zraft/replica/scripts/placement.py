@@ -241,7 +241,7 @@ class Placement:
 
     def expect_cluster_stop(self) -> None:
         """Start no job from now on. With a stop grace, the standbys outlast the job's node, which needs a quorum."""
-        if self._scheduler.settings.stop_grace_ms and not self.is_cluster_stopping:
+        if not self.is_cluster_stopping:
             self._log("INFO", "the cluster is shutting down, so this node no longer starts the job")
             self.is_cluster_stopping = True
             self.is_stale = True
