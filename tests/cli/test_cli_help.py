@@ -60,7 +60,9 @@ def test_help_lists_every_command_in_one_section() -> None:
 
 def test_help_prints_the_documented_configuration(capsys: pytest.CaptureFixture[str]) -> None:
     commands.run(["help", "configuration"])
-    assert capsys.readouterr().out == (Path(__file__).parents[2] / "zraft/docs/reference/configuration.yaml").read_text()
+    assert (
+        capsys.readouterr().out == (Path(__file__).parents[2] / "zraft/docs/reference/configuration.yaml").read_text()
+    )
 
 
 @pytest.mark.parametrize(("topic", "page"), [("machines", "hosts"), ("versions", "changelog")])

@@ -68,6 +68,7 @@ def other_values(place: Path) -> dict:
         "election.failback_after_ms": 3000,
         "hooks.yield_after_ms": 3000,
         "hooks.backoff_max_ms": 3000,
+        "hooks.stop_grace_ms": 60_000,
         "log.level": "WARNING",
         "supervisor.control": f"ipc://{place}/other.sock",
         "security.key": pair.secret,

@@ -26,8 +26,15 @@ supervisor: {control: "ipc://run/supervisor.sock"}
 hooks: {kill_margin_ms: 2000}
 """
 JOB = ("--grace", "1.5", "--script-env-file", "job.env", "--leader-check", "true", "--", "./job.sh", "a b")
-UNREACHED = ("zraft.cli.cluster.recover:",)
-"""Functions of other commands, which these processes load but never call."""
+UNREACHED = (
+    *(f"zraft.cli.cluster.{command}:" for command in ("recover", "restart", "add", "remove")),
+    "zraft.cli.main._run_command: from zraft.cli import nodeprocess",
+    "zraft.cluster.launch.await_script:",
+)
+"""Functions of other commands, which these processes load but never call.
+
+The last is the wait of ``cluster up --detach --wait``. That command can fail if zraft is replaced while it starts the nodes.
+"""
 RECORDER = """
 def _record(event, arguments):
     import os
