@@ -3,9 +3,9 @@
 # Paths are relative to this file. For every option and its default, run: zraft help configuration
 
 cluster:
-  name: zraft  # The data belongs to this name. After a rename, delete ../.data to start empty.
+  name: zraft  # The data belongs to this name. After a rename, delete storage.directory to start empty.
 
-# Once the cluster has run, deleting a line does not remove the node. Use `zraft cluster remove` and `zraft cluster add`.
+# Once the cluster has run, do not edit this list by hand. Use `zraft cluster add` and `zraft cluster remove`.
 nodes:
   - {id: n1, peer: "tcp://127.0.0.1:7101", client: "tcp://127.0.0.1:7201", events: "tcp://127.0.0.1:7301"}
   - {id: n2, peer: "tcp://127.0.0.1:7102", client: "tcp://127.0.0.1:7202", events: "tcp://127.0.0.1:7302"}
@@ -31,7 +31,7 @@ election:
   timeout_upper_ms: 1000
 
 log:
-  level: INFO  # DEBUG shows more, WARNING less.
+  level: INFO  # DEBUG writes more to the log files, WARNING less.
   directory: ../.data/log
 
 storage:

@@ -68,11 +68,12 @@ def test_deleted_node_and_new_name_are_explained(clusters):
     clusters.run("cluster", "down")
     write(clusters.place, 1)
     clusters.in_foreground([*clusters.command, "cluster", "up", *NAMED, "--quiet"])
-    clusters.printed("They are still members")
+    clusters.printed("no quorum, so first restore the file")
     clusters.end(signal.SIGINT)
     write(clusters.place, 2)
     assert advice in clusters.run("cluster", "up", *NAMED, "--detach").stdout
     assert advice in clusters.run("status").stderr
+    assert "It is still a member" in clusters.run("status").stderr
     clusters.run("member", "remove", "n3", *NAMED)
     assert clusters.run("status").stderr == ""
     clusters.run("cluster", "down")

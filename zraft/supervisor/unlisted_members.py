@@ -29,7 +29,11 @@ def notes(config: Config, answers: Answers, supervised: Collection[NodeId]) -> l
     names = find(config, answers)
     if not names or any(node.id not in supervised for node in config.nodes):
         return []
-    if len(names) == 1:
+    voters = voters_of(answers).names
+    has_quorum = 2 * len(set(voters) - set(names)) > len(voters)
+    if not has_quorum:
+        advice = "The other nodes have no quorum, so first restore the file and start again. Then remove each member."
+    elif len(names) == 1:
         advice = "It is still a member, so list it again or remove it."
     else:
         advice = "They are still members, so list them again or remove each one."
