@@ -192,6 +192,9 @@ def test_clients_do_not_go_back_and_everything_tells_of_a_split_brain(here: Host
     assert re.search(r"ERROR.*SPLIT BRAIN.*To keep c", here.output)
     if old:
         return
+    for name in "abc":  # A node updates the warning in its replies only once a second.
+        words = ("kv", "get", "greeting", "--stale", "--node", name)
+        eventually(f"{name} warns", lambda name=name, words=words: "SPLIT BRAIN" in hosts[name].zraft(*words))
     for command in ("leader", "leaders", "member list", "kv get greeting"):
         said = here.zraft(*command.split(), "--config", "app.yaml", code=None)
         assert "warning: SPLIT BRAIN: 2 clusters serve: c | a b." in said, command
