@@ -170,7 +170,7 @@ def test_compose_leader_is_named_while_paused_and_scripts_never_overlap(project)
 
 def test_compose_secret_changes_in_three_rounds(project):
     project.run("docker compose up --detach --wait")
-    before = project.has_voters(3).split("secret:")[1].split()[0]
+    before = project.has_voters(3).split("Secret:")[1].split()[0]
     for step in ("add", "switch", "drop"):
         assert "copy it to all" not in project.run(f"docker compose run --rm secret zraft secret {step}")
         for replica in project.replicas():
@@ -184,17 +184,17 @@ def test_compose_secret_changes_in_three_rounds(project):
 def test_compose_volumes_of_the_last_release_come_up_with_data_and_secret(project):
     old = Project(project.box, "old")
     old.run("docker compose up --detach --build; docker compose exec node zraft kv put greeting hello")
-    secret, keys = (old.zraft(words).split()[-1] for words in ("status | grep ^secret", "key list"))
+    secret, keys = (old.zraft(words).split()[-1] for words in ("status | grep -i ^secret", "key list"))
     old.run("docker compose down")
     project.run("docker compose up --detach --build --wait")
-    found = [project.zraft(words).split()[-1] for words in ("kv get greeting", "status | grep ^secret", "key list")]
+    found = [project.zraft(words).split()[-1] for words in ("kv get greeting", "status | grep -i ^secret", "key list")]
     assert found == ["hello", secret, keys]
     project.until(f"{CURL}/nodes/position", "code=200")
 
 
 def test_deployment_of_a_pair_leaves_only_the_project_of_the_new_release(engine):
     page = (ROOT / "zraft/docs/jobs/deploy.md").read_text()
-    give, deploy = re.findall(r"^```text\n(.*?)^```$", page, re.DOTALL | re.MULTILINE)
+    give, deploy, with_stop = re.findall(r"^```text\n(.*?)^```$", page, re.DOTALL | re.MULTILINE)
     image = re.search(r"^FROM (\S+)", (ROOT / "config/docker/Dockerfile").read_text(), re.MULTILINE)[1]
     service = {"image": image, "command": "sleep 600", "network_mode": "none", "stop_signal": "SIGKILL"}
     for name in "12":
@@ -208,4 +208,6 @@ def test_deployment_of_a_pair_leaves_only_the_project_of_the_new_release(engine)
     assert engine.run("docker compose ls --quiet").split() == ["1"]
     engine.run(enter + deploy)
     assert engine.run("docker compose ls --quiet").split() == ["2"]
+    engine.run(enter + with_stop.replace("releases/2", "releases/1"))
+    assert engine.run("docker compose ls --quiet").split() == ["1"]
     engine.run(f"{enter}zraft cluster down")

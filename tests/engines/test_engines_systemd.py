@@ -236,7 +236,7 @@ def test_systemd_lets_the_job_finish(hosts, verb, is_old_unit):
     hosts.box.until(f"cat {log}", "signal c")
     assert hosts.attempt("c", f"timeout 6 tail --pid {pid} -f /dev/null").returncode == 124, "the job was killed"
     hosts.box.run(f"rm -f /shared/out/c; touch /shared/out/finish-{pid}")
-    assert hosts.cleanups("c")[0] == "follower shutdown"
+    assert hosts.cleanups("c")[0] in ("follower shutdown", "stop shutdown")  # Another test may have added a stop hook.
     state = "inactive" if verb == "stop" else "active"
     hosts.until("c", "systemctl show -p ActiveState zraft", f"={state}\n")
     assert hosts.box.run(f"cut -d ' ' -f 1 {log}").split() == ["start", "signal", "done"]

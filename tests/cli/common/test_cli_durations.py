@@ -6,6 +6,7 @@ import typer
 from tests.cli.transcript import all_commands
 from zraft.cli import commands
 from zraft.cli.common import durations
+from zraft.job.flags import parse_flags
 
 WHOLE = {"zraft lease grant ttl", "zraft token create ttl"}
 
@@ -24,6 +25,8 @@ def test_all_seconds_take_units_and_plain_numbers():
                 name = f"{path} {each.name}"
                 seen.add(name)
                 found = [parsed(command, each, text) for text in ("7", "2000ms", "10s", "5m")]
+                if each.name == "stop_grace":  # It also takes the word none, so it is converted with the job's flags.
+                    found = [parse_flags(None, None, None, None, stop_grace=text).stop_grace_s for text in found]
                 assert found == [7, 2, 10, 300], name
                 assert {type(value) for value in found} == {int if name in WHOLE else float}, name
     assert seen > WHOLE
