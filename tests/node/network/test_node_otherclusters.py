@@ -66,6 +66,10 @@ def test_handshakes_that_keep_failing_are_reported_until_they_end(port):
     assert not port.warnings_after(FAILING_PAUSE_MS)
 
 
+def test_node_that_has_just_started_reports_nothing(port):
+    assert port.others.warnings() == []
+
+
 def test_scans_and_single_failures_are_not_reported(port):
     for _ in range(9):
         port.scan()

@@ -66,7 +66,8 @@ class OtherClusters:
         """The other clusters that have recently sent messages here, by cluster id."""
         self._port: tuple[Socket, Socket] | None = None
         """The peer port, and its monitor."""
-        self._failing_since = self._failed_at = -inf
+        self._failing_since = inf
+        self._failed_at = -inf
         self.may_be_restored = False
         """Whether the term has leapt, as after a restore, so that this cluster is no mistake of ``zraft init``."""
 
