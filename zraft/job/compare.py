@@ -69,7 +69,9 @@ def reported_job(report: Report) -> Job:
         run = _setting(report, f"{event}.run")
         if run.value and run.origin != DEFAULT_OF_UP:
             kind = HookCheck if event == "check" else HookProgram
-            fields[event] = kind(**_reported_fields(report, f"hooks.{event}", kind) | {"run": tuple(run.value)})
+            settings = _reported_fields(report, f"hooks.{event}", kind)
+            settings["run"] = tuple(run.value)
+            fields[event] = kind(**settings)
     return Job.of(Hooks(**fields))
 
 

@@ -168,11 +168,14 @@ class Job(msgspec.Struct, frozen=True):
     def of(cls, hooks: Hooks) -> "Job":
         """Return the job in the section ``hooks``."""
         fields = msgspec.structs.asdict(hooks)
-        return cls(**fields | {event: _unpacked(fields[event]) for event in PROGRAMS if fields[event] is not None})
+        fields.update({event: _unpacked(fields[event]) for event in PROGRAMS if fields[event] is not None})
+        return cls(**fields)
 
     def hooks(self) -> Hooks:
         """Return the section ``hooks`` with this job."""
-        return Hooks(**msgspec.structs.asdict(self) | {event: _packed(each) for event, each in self.scripts.items()})
+        fields = msgspec.structs.asdict(self)
+        fields.update({event: _packed(each) for event, each in self.scripts.items()})
+        return Hooks(**fields)
 
     @property
     def scripts(self) -> dict[str, Hook | Check]:
