@@ -250,7 +250,7 @@ def _standby_fields(report: Report) -> Iterator[Field]:
     is_stopped = report.job.stop is not None
     yield "Standbys", f"{able} (once the job is started)" if able and is_stopped else able or "none"
     if any(each.takeover is Takeover.NEEDS_HOLDER for each in standbys):
-        yield "", "none can take over if the job's host is lost, since that loses quorum. Run: zraft status"
+        yield "", "but if the job's host is lost, there is no quorum and no failover. Run: zraft status"
     names_by_obstacle: dict[str, list[NodeId]] = {}
     obstacles = OBSTACLES if report.job.facts.finishing_run is None else _OBSTACLES_WHILE_FINISHING
     for each in standbys:
