@@ -8,7 +8,7 @@ from tests.replica.finishing_situations import draining, exited, later, stopping
 from zraft.cli.job import status
 from zraft.client.job.jobhistory import job_runs, why_ended
 from zraft.client.job.readywait import awaited_run
-from zraft.client.job.removal import short_grace_note
+from zraft.client.job.short_grace import removal_note
 from zraft.client.observe.findings import Level
 from zraft.client.observe.finish_watch import OBSTACLE_S, FinishWatch
 from zraft.client.observe.leaderperiods import leader_periods
@@ -113,4 +113,4 @@ def test_stop_ends_the_leadership_only_with_the_run(is_called_off, of_term, of_r
 @pytest.mark.parametrize(("stop_grace_ms", "noted"), [(0, []), (300_000, ["n1"])])
 def test_removal_advises_a_drain_only_for_a_job_with_a_stop_grace(stop_grace_ms, noted):
     statuses = with_stop_grace(stop_grace_ms).statuses()
-    assert [name for name, each in statuses.items() if "member drain" in short_grace_note(each)] == noted
+    assert [name for name, each in statuses.items() if "member drain" in removal_note(each)] == noted

@@ -22,8 +22,8 @@ from zraft.cli.hookstext import check_lines
 from zraft.cli.job.restart import restart
 from zraft.client.client import Client
 from zraft.client.history import HookRun, hook_runs
-from zraft.client.job.removal import resume_note
 from zraft.client.job.reread import reread_everywhere
+from zraft.client.job.short_grace import resume_note
 from zraft.client.observe import drift
 from zraft.client.observe.leader import Leader, find_leader
 from zraft.client.observe.roles import resolve_role

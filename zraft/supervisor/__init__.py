@@ -7,6 +7,7 @@ Code belongs here if it runs in that process, or talks to its control socket. `z
 * `control`, `commands`: a command such as ``zraft cluster kill`` is a JSON frame, and a generator that carries it out.
 * `status`: who leads, and whether the cluster is ready. `reload`: which edits a restart can apply.
 * `output`, `verdictlines`, `processlog`: the terminal, the log files, and the record of starts and exits.
+* `finishing_job`: the wait for a job with a stop grace.
 * `unlisted_members`: the note on members that are missing from the configuration file.
 
 No process is left behind when a cluster ends:

@@ -236,7 +236,7 @@ class ManagedNode:
         self.state, self.reason, self._start_at_ms = State.STOPPED, "", None
 
     def skip_transfer(self) -> None:
-        """Tell the node that all nodes are stopping, so that it neither waits for a successor nor starts the job."""
+        """Tell the node that all nodes are stopping, so that it does not wait for a successor."""
         if self.process is not None:
             self.process.signal(stopsignals.ALONE)
 

@@ -3,7 +3,7 @@
 import pytest
 
 from tests.replica.virtual_service import FAILS, Service
-from zraft.client.job.removal import resume_note
+from zraft.client.job.short_grace import resume_note
 from zraft.config.job.definition import Mode
 from zraft.hooks.programs import Program
 from zraft.raft.types import Role

@@ -9,7 +9,8 @@ from functools import partial
 from zraft.cli.common.options import confirm_host_is_off, confirm_removal
 from zraft.cli.common.streams import print_note
 from zraft.client.job.readywait import POLL_S, is_involved
-from zraft.client.job.removal import has_ended_script, overlap_warning, short_grace_note, unbounded_lease
+from zraft.client.job.removal import has_ended_script, overlap_warning, unbounded_lease
+from zraft.client.job.short_grace import removal_note
 from zraft.client.transport.status import ask_all, ask_statuses
 from zraft.cluster import pending_cleanups
 from zraft.cluster.pending_cleanups import PendingCleanup, Progress
@@ -38,7 +39,7 @@ def confirm(
     if members.leader in statuses and statuses[members.leader] is None:
         statuses |= ask_statuses(config, [members.leader], timeout_s=_ANSWER_S)
     for node in nodes:
-        if note := short_grace_note(statuses.get(node)):
+        if note := removal_note(statuses.get(node)):
             print_note(note)
     answering = {each.node: each.answers for each in members.members if each.node in nodes}
     lease = unbounded_lease(statuses, answering)
