@@ -19,6 +19,7 @@ from zraft.cluster import existing_data
 from zraft.cluster.rundirectory import RunDirectory
 from zraft.config.job.edit import JobEdit
 from zraft.errors import ConfigError, StorageError
+from zraft.monitor.clusterfile import ClusterFile
 from zraft.node import bootstrap
 from zraft.storage.filesystem import OsFileSystem
 from zraft.supervisor import unlisted_members
@@ -99,6 +100,17 @@ def test_hooks_in_the_comments_of_the_example_work_under_honcho(clusters):
     clusters.run("cluster", "stop", first)
     eventually("the service has moved", lambda: active() and first not in active())
     clusters.end(signal.SIGINT)
+
+
+@pytest.mark.processes
+def test_monitor_keeps_a_renamed_cluster_until_its_nodes_stop(clusters):
+    watched = ClusterFile(write(clusters.place))
+    clusters.run("cluster", "up", *NAMED, "--detach")
+    write(clusters.place, cluster={"name": "shop"})
+    assert not watched.is_replaced()
+    assert "If you have edited cluster.name" in clusters.run("status", code=3).stderr
+    clusters.run("cluster", "down")
+    eventually("the new name counts", watched.is_replaced)
 
 
 @pytest.mark.processes

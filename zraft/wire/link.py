@@ -394,9 +394,9 @@ def check_cluster(channels: Collection[Channel], *, waits: bool = False) -> None
     left_s = max(filter(None, absences), default=-ABSENT_S) + ABSENT_S - monotonic()
     if left_s <= 0:
         raise ClusterReplaced(
-            f"the nodes at {', '.join(foreign)} belong to another cluster now: it was restored or replaced; open a new"
-            " client, or start the command again, with the configuration of that cluster; if a variable such as"
-            " ZRAFT_APP_NAME gives the nodes another cluster.name or cluster.id, set it here too"
+            f"the nodes at {', '.join(foreign)} belong to another cluster now: if it was restored or replaced, open a"
+            " new client, or start the command again, with its configuration. If you have edited cluster.name or"
+            " cluster.id, undo that. If a variable such as ZRAFT_APP_NAME sets either for the nodes, set it here too"
         )
     if waits:
         time.sleep(left_s)
