@@ -188,3 +188,27 @@ def test_update_reads_another_distdict_in_one_request(cluster, client):
 
 def test_client_package_exports_distdict():
     assert zraft.client.DistDict is DistDict
+
+
+@plain_and_cached
+def test_clear_keeps_the_keys_that_a_subclass_hides(client, cached):
+    class Visible(DistDict):
+        def __iter__(self):
+            return (key for key in super().__iter__() if key != "c")
+
+    data = Visible(client, encoding="json", cached=cached)
+    data.update(ITEMS)
+    data.clear()
+    assert data.copy() == {"c": 1}
+
+
+def test_update_reads_a_subclass_through_its_methods(client):
+    class Doubling(DistDict):
+        def __getitem__(self, key):
+            return 2 * super().__getitem__(key)
+
+    source = Doubling(client, "source/", encoding="json")
+    source["a"] = 1
+    target = DistDict(client, "target/", encoding="json")
+    target.update(source)
+    assert target.copy() == {"a": 2}

@@ -56,9 +56,9 @@ class BulkWrite:
                 break
         self._raise_error()
 
-    def delete(self, entries: Iterable[KeyValue]) -> None:
-        """Delete the keys of the entries by name."""
-        self.run(_removal(entry.key) for entry in entries)
+    def delete(self, keys: Iterable[bytes]) -> None:
+        """Delete keys by name."""
+        self.run(map(_removal, keys))
 
     def delete_ranges(self, ranges: Iterable[list[KeyValue]]) -> None:
         """Delete the keys of the entries and no others, at a lower cost than `delete`.
@@ -71,7 +71,7 @@ class BulkWrite:
                 if len(window) < RANGE_COUNT_MIN or not self._delete_if_unchanged(window):
                     remaining += window
                 self._raise_error()
-        self.delete(remaining)
+        self.delete(entry.key for entry in remaining)
 
     def _delete_if_unchanged(self, entries: list[KeyValue]) -> bool:
         """Delete a range unless it has a newer key, which may be that of a lock; return whether it was deleted."""

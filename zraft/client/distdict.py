@@ -282,7 +282,7 @@ class DistDict(MutableMapping[str, Any]):
         and the error is `Unavailable` only if no key was written. If the cluster refuses some keys, this writes the
         others and then raises the first refusal.
         """
-        items = dict(other.copy() if isinstance(other, DistDict) else other, **more)
+        items = dict(other.copy() if type(other) is DistDict else other, **more)  # A subclass may convert values.
         entries = [(self._full_key(key), self._encoding.encode(value)) for key, value in items.items()]
         caller = self._client._caller
         if entries and caller.limits is None:
@@ -295,15 +295,17 @@ class DistDict(MutableMapping[str, Any]):
         """Remove all keys of this dict; keys that are added meanwhile may stay. Errors are raised as by `update`."""
         caller = self._client._caller
         if self._mirror is None:
-            items = [entry for _, entry in self._entries("")]
-            BulkWrite(caller, len(items), self._note).delete(items)
+            names = [raw(self._full_key(key)) for key in self]  # A subclass may hide keys, which then stay.
+            BulkWrite(caller, len(names), self._note).delete(names)
         elif self._prefix:
             revision = self._kv.transaction(then=[Delete(self._prefix, prefix=True)]).revision
             self._mirror.note_empty(revision)
         else:
             self._mirror.reload()
-            groups = groupby(self._mirror.consistent_entries(), partial(is_item, self._prefix))
-            between_locks = [[*entries] for are_items, entries in groups if are_items]
+            keys = set(self)
+            entries = self._mirror.consistent_entries()
+            groups = groupby(entries, lambda entry: is_item(self._prefix, entry) and self._key(entry) in keys)
+            between_locks = [[*group] for are_items, group in groups if are_items]
             BulkWrite(caller, sum(map(len, between_locks)), self._note).delete_ranges(between_locks)
 
     def watch(self, key: str | None = None, *, initial: bool = False) -> "DictWatch":
