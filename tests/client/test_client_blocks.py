@@ -7,6 +7,7 @@ import pickle
 import weakref
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import AsyncExitStack, ExitStack
+from itertools import permutations
 from random import Random
 
 import pytest
@@ -312,9 +313,69 @@ def test_popped_stack_frees_its_own_slot_also_in_a_child_context(connect):
         assert [each.lost.is_set() for each in (other, own, enclosing)] == [False, True, False]
 
 
-def test_popped_stacks_of_one_context_release_together(connect):
+@pytest.mark.parametrize("order", list(permutations(range(3))))
+def test_popped_stacks_of_one_context_close_in_any_order(connect, order, caplog):
+    client = connect()
+    semaphore = client.semaphore("job", 3, 600)
+    blocks = dict(enumerate(popped(semaphore) for _ in range(3)))
+    for number in order:
+        blocks.pop(number)[1].close()
+        assert tokens(client) == [slot.token for slot, _ in blocks.values()]
+    assert not caplog.records
+
+
+def test_popped_stack_of_another_thread_leaves_the_own_block_alone(connect):
     client = connect()
     semaphore = client.semaphore("job", 2, 600)
-    for (_, stack), holders in [(popped(semaphore), 2), (popped(semaphore), 0)]:
-        stack.close()
-        assert len(tokens(client)) == holders
+    with ThreadPoolExecutor(1) as thread:
+        _, handed = thread.submit(popped, semaphore).result(PATIENCE_S)
+    with ExitStack() as stack:
+        own = stack.enter_context(semaphore)
+        handed.close()
+        assert tokens(client) == [own.token]
+
+
+def test_tasks_that_get_popped_stacks_free_their_own_slots(cluster):
+    async def main():
+        async with AsyncClient(cluster.config) as client:
+            semaphore = client.semaphore("job", 3, 600)
+            slots, stacks = [], []
+            for _ in range(3):
+                async with AsyncExitStack() as stack:
+                    slots.append(await stack.enter_async_context(semaphore))
+                    stacks.append(stack.pop_all())
+            await asyncio.create_task(stacks[1].aclose())
+            assert [each.lost.is_set() for each in slots] == [False, True, False]
+
+    asyncio.run(main())
+
+
+def test_pushed_block_ends_inside_another_one(connect):
+    client = connect()
+    semaphore = client.semaphore("job", 3, 600)
+    with semaphore as outer:
+        with ExitStack() as stack:
+            semaphore.__enter__()
+            stack.push(semaphore)
+            newer, _ = popped(semaphore)
+        with ExitStack() as stack:
+            semaphore.acquire()
+            stack.push(semaphore)
+        assert tokens(client) == [outer.token, newer.token]
+
+
+def test_abandoned_stack_does_not_keep_a_lock_taken(connect):
+    client = connect()
+    lock = client.lock("job", 600)
+    popped(lock)
+    lock.release()
+    popped(lock)[1].close()
+    assert tokens(client) == []
+
+
+def test_shared_wrapper_frees_the_slot_of_the_block_that_ends(connect):
+    wrapper = Wrapper(connect().semaphore("job", 2, 600))
+    requests = [plain(wrapper), plain(wrapper)]
+    slots = [next(each) for each in requests]
+    requests[0].close()
+    assert [each.lost.is_set() for each in slots] == [True, False]

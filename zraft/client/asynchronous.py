@@ -24,7 +24,7 @@ from zraft.client.kv import KeyValueClient
 from zraft.client.leases import Lease, awaiting_end, logging_failed_release
 from zraft.client.locks import Election, Lock
 from zraft.client.patterns.asynchronous import AsyncOnce, AsyncSemaphore, AsyncSingleton, close_in_thread
-from zraft.client.patterns.blocks import call_site
+from zraft.client.patterns.blocks import call_site, exit_method
 from zraft.client.patterns.otherwork import leaving
 from zraft.client.patterns.runs import Callbacks
 from zraft.client.proxy import Proxy, RemoteMethod, target_of
@@ -519,10 +519,16 @@ class AsyncLock(_AsyncCandidate):
         await perform(self._part._caller, self._part._begin_block(call_site()))
         return self
 
+    @exit_method
     async def __aexit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
+        self,
+        kind: type[BaseException] | None,
+        error: BaseException | None,
+        trace: TracebackType | None,
+        *,
+        lookup: object = None,
     ) -> None:
-        await perform(self._part._caller, self._part._end_block(call_site(), is_unwinding=error is not None))
+        await perform(self._part._caller, self._part._end_block(call_site(lookup), is_unwinding=error is not None))
 
 
 class AsyncElection(_AsyncCandidate):

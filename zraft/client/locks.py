@@ -29,7 +29,7 @@ from zraft.client.kv import KeyValueClient
 from zraft.client.leaseclient import LeaseClient
 from zraft.client.leases import Lease, Loss, awaiting_end, lock_log, logging_failed_release
 from zraft.client.lockholders import is_lock_key, own_note, with_note
-from zraft.client.patterns.blocks import CallSite, OpenBlocks, call_site
+from zraft.client.patterns.blocks import CallSite, OpenBlocks, call_site, exit_method
 from zraft.client.patterns.deadlocks import check_endless_wait
 from zraft.client.transactions import Compare, Get, Nested, Put, end_of_prefix, raw
 from zraft.client.watches import Watch
@@ -588,10 +588,16 @@ class Lock(_Candidate):
         self._caller.perform(self._begin_block(call_site()))
         return self
 
+    @exit_method
     def __exit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
+        self,
+        kind: type[BaseException] | None,
+        error: BaseException | None,
+        trace: TracebackType | None,
+        *,
+        lookup: object = None,
     ) -> None:
-        self._caller.perform(self._end_block(call_site(), is_unwinding=error is not None))
+        self._caller.perform(self._end_block(call_site(lookup), is_unwinding=error is not None))
 
     def _begin_block(self, site: CallSite | None) -> Program[None]:
         waiter = yield from described(self.join)(b"", self._wait_s, threading.Event(), in_block=True)

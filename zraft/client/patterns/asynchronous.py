@@ -15,7 +15,7 @@ from zraft.client.calls.awaiting import awaited, call, perform
 from zraft.client.calls.caller import Caller
 from zraft.client.calls.operations import described
 from zraft.client.locks import Lock
-from zraft.client.patterns.blocks import call_site
+from zraft.client.patterns.blocks import call_site, exit_method
 from zraft.client.patterns.locktimes import LockTimes
 from zraft.client.patterns.once import Once, is_failure
 from zraft.client.patterns.otherwork import leaving
@@ -337,10 +337,16 @@ class AsyncOnce(_Holder):
     async def __aenter__(self) -> bool:
         return cast(bool, await perform(self._part._caller, self._part._begin_block(call_site())))
 
+    @exit_method
     async def __aexit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
+        self,
+        kind: type[BaseException] | None,
+        error: BaseException | None,
+        trace: TracebackType | None,
+        *,
+        lookup: object = None,
     ) -> None:
-        await perform(self._part._caller, self._part._end_block(call_site(), has_failed=is_failure(error)))
+        await perform(self._part._caller, self._part._end_block(call_site(lookup), has_failed=is_failure(error)))
 
 
 class AsyncSlot(_Holder):
@@ -384,7 +390,13 @@ class AsyncSemaphore(_Holder):
     async def __aenter__(self) -> AsyncSlot:
         return AsyncSlot(await perform(self._part._caller, self._part._begin_block(call_site())))
 
+    @exit_method
     async def __aexit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
+        self,
+        kind: type[BaseException] | None,
+        error: BaseException | None,
+        trace: TracebackType | None,
+        *,
+        lookup: object = None,
     ) -> None:
-        await perform(self._part._caller, self._part._end_block(call_site(), is_unwinding=error is not None))
+        await perform(self._part._caller, self._part._end_block(call_site(lookup), is_unwinding=error is not None))

@@ -3,7 +3,7 @@
 Python does not tell `__exit__` which call of `__enter__` it belongs to, and the thread is no guide: FastAPI runs the
 two halves of a dependency in different threads, each with its own copy of the context. So a block is identified by:
 
-1. the ``with`` statement in the calling frame, or the `ExitStack` or wrapping context manager that makes the call;
+1. its caller: the ``with`` statement, the exit stack's callback, or the context manager that passes the call on;
 2. the context in which it began;
 3. being the only open block.
 
@@ -15,18 +15,45 @@ import contextlib
 import inspect
 import logging
 import threading
-import weakref
+from collections.abc import Callable
 from contextvars import ContextVar
-from types import CodeType
-from typing import Generic, NamedTuple, TypeVar
+from functools import partial
+from types import CodeType, FrameType
+from typing import Any, Generic, NamedTuple, TypeVar, cast
 
 from zraft.system.host import this_process
 
 Held = TypeVar("Held")
+_Method = TypeVar("_Method", bound=Callable[..., Any])
 _CONTEXT_PROBE: ContextVar[None] = ContextVar("zraft block")
-_STACKED: ContextVar[tuple[weakref.ref[object], ...]] = ContextVar("zraft stacked blocks", default=())
-"""The blocks that exit stacks have begun in this context, or in the one that it was copied from."""
 _WRAPPER_METHODS = frozenset({"__enter__", "__exit__", "__aenter__", "__aexit__"})
+
+
+class _ThreadState(threading.local):
+    lookup: object = None
+    """Stands for this thread's newest lookup of an `exit_method`, until the next block begins or ends."""
+
+
+_thread = _ThreadState()
+
+
+class _ExitDescriptor:
+    def __init__(self, method: Callable[..., object]) -> None:
+        self._method = method
+
+    def __get__(self, instance: object, owner: type | None = None) -> Callable[..., object]:
+        _thread.lookup = object()
+        receiver = () if instance is None else (instance,)
+        return partial(self._method, *receiver, lookup=_thread.lookup)
+
+
+def exit_method(method: _Method) -> _Method:
+    """Decorate `__exit__` or `__aexit__`, so that it gets a `lookup` that differs each time the method is looked up.
+
+    An exit stack looks the method up just before it enters a block, and keeps the result as its callback. So `lookup`
+    identifies that block, even after `pop_all` has moved it to another stack.
+    """
+    return cast(_Method, _ExitDescriptor(method))
 
 
 class CallSite(NamedTuple):
@@ -35,26 +62,38 @@ class CallSite(NamedTuple):
     statement: tuple[int, CodeType, int | None]
     """The id, the code and the line of the calling frame."""
     instruction: int
-    stack: weakref.ref[object] | None = None
-    """The exit stack that makes the call, if any."""
+    callback: object = None
+    """If an exit stack makes the call: the `lookup` of its callback; see `exit_method`."""
     wrapper: int | None = None
     """The id of the context manager that passes the call on, if any."""
+    outer: "CallSite | None" = None
+    """Where that context manager was called from."""
 
-    def ends(self, beginning: "CallSite") -> bool:
+    def ends(self, beginning: "CallSite | None") -> bool:
         """Return whether this call certainly ends the block that began at `beginning`, unless it ends a newer one.
 
         A ``with`` statement enters and exits with two different instructions. The worker of a thread pool makes all its
         calls with the same one, and says nothing about the block.
         """
-        if self.stack is not None:
-            return self.stack == beginning.stack
-        return self.statement == beginning.statement and self.instruction != beginning.instruction
+        if beginning is None:
+            return False
+        if self.callback is not None:
+            return self.callback is beginning.callback
+        if self.statement == beginning.statement and self.instruction != beginning.instruction:
+            return True
+        return self.outer is not None and self.wrapper == beginning.wrapper and self.outer.ends(beginning.outer)
 
 
-def call_site() -> CallSite | None:
-    """Return where the calling method was called from; None if that was not Python code."""
+def call_site(lookup: object = None) -> CallSite | None:
+    """Return where the calling method was called from; None if that was not Python code. An exit gives its `lookup`."""
+    lookup = lookup or _thread.lookup
+    _thread.lookup = None
     frame = inspect.currentframe()
-    frame = frame and frame.f_back and frame.f_back.f_back
+    frame = frame and frame.f_back and frame.f_back.f_back  # A frame that refers to itself would outlive its call.
+    return _site_of(frame, lookup)
+
+
+def _site_of(frame: FrameType | None, lookup: object) -> CallSite | None:
     if frame is None:
         return None
     code = frame.f_code
@@ -64,8 +103,8 @@ def call_site() -> CallSite | None:
         return site
     receiver = frame.f_locals.get(code.co_varnames[0])
     if isinstance(receiver, contextlib.ExitStack | contextlib.AsyncExitStack):
-        return site._replace(stack=weakref.ref(receiver))
-    return site._replace(wrapper=id(receiver))
+        return site._replace(callback=lookup)
+    return site._replace(wrapper=id(receiver), outer=_site_of(frame.f_back, None))
 
 
 class _Block(Generic[Held]):
@@ -74,8 +113,6 @@ class _Block(Generic[Held]):
         self.held = held
         self.process = this_process()
         self._token = _CONTEXT_PROBE.set(None)
-        if site is not None and site.stack is not None:
-            _STACKED.set((*(each for each in _STACKED.get() if each() is not None), weakref.ref(self)))
 
     def leave_context(self) -> bool:
         """Return whether the block began in the current context. A copy, such as a child task has, does not count."""
@@ -115,33 +152,20 @@ class OpenBlocks(Generic[Held]):
         process = this_process()
         with self._mutexes.setdefault(process, threading.RLock()):
             unmatched = self._unmatched.setdefault(process, [])
-            if (block := self._identify(site)) is not None:
+            blocks = list(self._open)
+            candidates = [each for each in blocks if each.process == process]
+            if any(each.held is acquired for each in candidates):
+                acquired = None
+            if (block := _identify(site, blocks, has_acquired=acquired is not None)) is not None:
                 del self._open[block]
                 return [*self._settle(unmatched), block.held] if unmatched else [block.held]
-            candidates = [each for each in self._open.copy() if each.process == process]
-            if acquired is not None and all(each.held is not acquired for each in candidates):
+            if acquired is not None:
                 return [acquired]
             unmatched.append(candidates)
             released = self._settle(unmatched)
         if candidates and not released:
             self._warn()
         return released
-
-    def _identify(self, site: CallSite | None) -> _Block[Held] | None:
-        blocks = list(self._open)
-        for block in reversed(blocks):
-            if site is not None and block.site is not None and site.ends(block.site):
-                return block
-        if site is not None and site.stack is not None:
-            # `pop_all` has moved the block to another stack, often for a child task. Such stacks close in any order.
-            inherited = [each for each in blocks if weakref.ref(each) in _STACKED.get()]
-            return inherited[0] if len(inherited) == 1 else None
-        if site is not None and site.wrapper is not None:
-            wrapped = [each for each in blocks if each.site is not None and each.site.wrapper == site.wrapper]
-            if len(wrapped) == 1:
-                return wrapped[0]
-            blocks = wrapped or blocks
-        return next((block for block in reversed(blocks) if block.leave_context()), None)
 
     def _settle(self, unmatched: list[list[_Block[Held]]]) -> list[Held]:
         """Close the blocks that must have ended, and return what they hold.
@@ -167,3 +191,20 @@ class OpenBlocks(Generic[Held]):
                 self._kind,
                 self._name,
             )
+
+
+def _identify(site: CallSite | None, blocks: list[_Block[Held]], *, has_acquired: bool) -> _Block[Held] | None:
+    """Return the block that ends at `site`, by its caller or else by its context."""
+    for block in reversed(blocks):
+        if site is not None and site.ends(block.site):
+            return block
+    if site is not None and site.callback is not None:  # `push` has added this callback, and not `enter_context`.
+        if has_acquired:
+            return None
+        blocks = [each for each in blocks if each.site is None or each.site.callback is None]
+    if site is not None and site.wrapper is not None:
+        wrapped = [each for each in blocks if each.site is not None and each.site.wrapper == site.wrapper]
+        if len(wrapped) == 1:
+            return wrapped[0]
+        blocks = wrapped or blocks
+    return next((block for block in reversed(blocks) if block.leave_context()), None)

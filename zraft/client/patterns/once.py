@@ -15,7 +15,7 @@ from zraft.client.calls.operations import Program, operation, steps
 from zraft.client.kv import KeyValueClient
 from zraft.client.lockholders import ONCE, own_note
 from zraft.client.locks import Lock, Waiter
-from zraft.client.patterns.blocks import CallSite, OpenBlocks, call_site
+from zraft.client.patterns.blocks import CallSite, OpenBlocks, call_site, exit_method
 from zraft.client.transactions import Compare, Get, Nested, Put, encoded, expiring, milliseconds, raw
 from zraft.errors import LockLost, OutcomeUnknown, SessionExpired, Unavailable
 from zraft.machines.kv import commands
@@ -66,10 +66,16 @@ class Once:
     def __enter__(self) -> bool:
         return self._caller.perform(self._begin_block(call_site()))
 
+    @exit_method
     def __exit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
+        self,
+        kind: type[BaseException] | None,
+        error: BaseException | None,
+        trace: TracebackType | None,
+        *,
+        lookup: object = None,
     ) -> None:
-        self._caller.perform(self._end_block(call_site(), has_failed=is_failure(error)))
+        self._caller.perform(self._end_block(call_site(lookup), has_failed=is_failure(error)))
 
     @operation
     def is_done(self) -> Program[bool]:

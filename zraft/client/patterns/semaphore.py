@@ -17,7 +17,7 @@ from zraft.client.leases import Lease, logging_failed_release
 from zraft.client.lockholders import SEMAPHORE, own_note, read_note
 from zraft.client.locks import Lock, Waiter, checked_wait, waiting_time
 from zraft.client.patterns import owners
-from zraft.client.patterns.blocks import CallSite, OpenBlocks, call_site
+from zraft.client.patterns.blocks import CallSite, OpenBlocks, call_site, exit_method
 from zraft.client.transactions import end_of_prefix, raw
 from zraft.client.watches import Watch
 from zraft.errors import InvalidRequest, LockTimeout
@@ -224,10 +224,16 @@ class Semaphore:
     def __enter__(self) -> Slot:
         return self._caller.perform(self._begin_block(call_site()))
 
+    @exit_method
     def __exit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
+        self,
+        kind: type[BaseException] | None,
+        error: BaseException | None,
+        trace: TracebackType | None,
+        *,
+        lookup: object = None,
     ) -> None:
-        self._caller.perform(self._end_block(call_site(), is_unwinding=error is not None))
+        self._caller.perform(self._end_block(call_site(lookup), is_unwinding=error is not None))
 
     def _begin_block(self, site: CallSite | None) -> Program[Slot]:
         slot = yield from steps(self.take)(self._wait_s)
