@@ -99,6 +99,25 @@ def test_script_behind_a_link_needs_its_directory_there(tmp_path, script, cwd, m
     assert [each.endswith(f"--cwd {tmp_path}/current") for each in found] == [True] * warns
 
 
+@pytest.mark.parametrize(
+    ("script", "warns"),
+    [
+        (["/bin/sh", "-c", "{app}/current/stop --fast"], True),
+        (["/bin/sh", "-c", "sh {app}/current/stop"], True),
+        (["/bin/sh", "{app}/current/stop"], True),
+        (["{app}/current/stop", "--fast"], False),
+        (["/bin/sh", "-c", "./stop --fast"], False),
+        (["/bin/sh", "-c", "{app}/1/stop --fast"], False),
+    ],
+)
+def test_absolute_path_in_a_command_follows_the_link_despite_its_directory(tmp_path, script, warns):
+    (tmp_path / "1").mkdir()
+    (tmp_path / "current").symlink_to("1")
+    hook = {"run": [each.format(app=tmp_path) for each in script], "cwd": f"{tmp_path}/current"}
+    found = scripts_behind_link(load({"leader": hook | {"mode": "oneshot"}, "follower": hook}))
+    assert [f"absolute path {tmp_path}/current/stop," in each for each in found] == [True] * warns
+
+
 @pytest.mark.processes
 def test_start_and_change_print_their_notes_on_standard_error():
     with temporary_cluster("zn") as cluster:
@@ -113,6 +132,9 @@ def test_start_and_change_print_their_notes_on_standard_error():
         assert f"--cwd {cluster.place}/current" in changed.stderr
         assert json.loads(changed.stdout)["restarted"]
         assert "behind the link" not in cluster.run("job", "set", "--dry-run", "--cwd", "current").stderr
+        cluster.run("cluster", "down")
+        restarted = cluster.run(*cluster.up_words("-d", nodes=2))
+        assert "behind the link" in restarted.stdout + restarted.stderr
 
 
 @pytest.mark.processes

@@ -529,6 +529,7 @@ def _notes(settings: Config, options: UpOptions, environment: dict[str, str], wa
     found += [*warnings, *unread_variables(settings, options.edit.flags_with_lines, os.environ)]
     found += jobshell.start_warnings(settings, environment)
     found += startnotes.different_directories(settings)
+    found += startnotes.scripts_behind_link(settings)
     found += search_warnings(settings, options.own_line)
     if options.http is not None:
         found += [

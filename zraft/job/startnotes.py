@@ -106,9 +106,10 @@ def different_directories(settings: Config) -> list[str]:
 
 
 def scripts_behind_link(settings: Config) -> list[str]:
-    """Return a warning if a script of a pair is behind a link, such as ``current``, and its directory is not.
+    """Return a warning if a script of a pair is behind a link, such as ``current``, and would follow its switch.
 
-    Only the links of the working directory keep a cleanup in the release of its run.
+    Only the links of the working directory keep a cleanup in the release of its run, and only for its program and for
+    relative paths.
     """
     job = Job.of(settings.hooks)
     cleaners = [each for each in (job.follower, job.stop) if each is not None and bundled.is_own(each)]
@@ -117,14 +118,22 @@ def scripts_behind_link(settings: Config) -> list[str]:
     if mode_of(job.leader) not in (None, Mode.ONESHOT):
         return []
     links = (_link_outside_of_directory(each, settings) for each in (*cleaners, job.leader))
-    link = next(filter(None, links), None)
-    if link is None:
-        return []
-    warning = (
-        f"a hook is behind the link {link}, but its working directory is not. After a switch of that link, the new"
-        f" release's follower hook would have to stop the old service. To prevent that, add --cwd {shlex.quote(link)}"
-    )
-    return [warning]
+    harm = "After a switch of that link, the new release's follower hook would have to stop the old service."
+    if link := next(filter(None, links), None):
+        fix = f"To prevent that, add --cwd {shlex.quote(link)}"
+        return [f"a hook is behind the link {link}, but its working directory is not. {harm} {fix}"]
+    if path := next(filter(None, map(_absolute_path_behind_link, cleaners)), None):
+        fix = "To prevent that, write the path relative to --cwd"
+        return [f"a hook's command has the absolute path {path}, which leads through a link. {harm} {fix}"]
+    return []
+
+
+def _absolute_path_behind_link(hook: Hook) -> str | None:
+    """Return the path of a hook's script if it has a link, and is absolute but only an argument or in a shell line."""
+    files = [] if hook.command is None else code_files(hook.command)
+    if not files or not os.path.isabs(files[0]) or files[0] == hook.argv[0]:
+        return None
+    return files[0] if _links_on_way_to(Path(files[0]).parent) else None
 
 
 def _link_outside_of_directory(hook: Hook, settings: Config) -> str | None:
