@@ -19,6 +19,8 @@ CLUSTER_STOPS = signal.SIGUSR2
 
 `ALONE` cannot mean this, because a stray SIGUSR1, as from logrotate, must stay harmless.
 """
+CLUSTER_STOPS_MS = 3_000
+"""How long that signal counts, so that a stray one cannot keep the job down. The supervisor repeats it."""
 
 
 def name_of(number: int) -> str:
@@ -41,7 +43,7 @@ class StopSignals:
         self.alone = False
         """Whether `ALONE` was received; only after `catch_alone`."""
         self.cluster_stops = False
-        """Whether `CLUSTER_STOPS` was received; only after `catch_alone`."""
+        """Whether `CLUSTER_STOPS` was received since this was last reset; only after `catch_alone`."""
         self._fd, self._waker = pipe()
         self._before: dict[int, Any] = {}
 

@@ -8,6 +8,7 @@ import pytest
 
 from zraft.node.cleanstop import EXTEND_EVERY_MS, SAME_SIGNAL_MS, CleanStop
 from zraft.node.reporting import servicemanager
+from zraft.signals import CLUSTER_STOPS_MS
 
 
 class Node:
@@ -79,6 +80,18 @@ def test_only_a_supervisor_can_bar_the_job(is_supervised):
     node.signals.cluster_stops = True
     assert node.waits()
     assert node.replica.placement.expect_cluster_stop.called == is_supervised
+
+
+def test_bar_lapses_unless_it_is_repeated():
+    node = Node(is_supervised=True)
+    node.signals.numbers.clear()
+    forget = node.replica.placement.forget_cluster_stop
+    for _ in range(3):
+        node.signals.cluster_stops = True
+        assert node.waits() and node.waits(CLUSTER_STOPS_MS - 1)
+    assert not forget.called
+    assert node.waits(1) and node.waits(CLUSTER_STOPS_MS)
+    assert forget.call_count == 1
 
 
 def test_systemd_is_asked_for_more_time_repeatedly(monkeypatch):

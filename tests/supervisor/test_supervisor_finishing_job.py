@@ -80,6 +80,7 @@ def test_shutdown_bars_the_standbys_and_stops_only_the_node_with_the_job():
     exit_now(restarting)
     assert not first.advance(100_000)
     assert (signals(starting), restarting.state) == ([CLUSTER_STOPS, ALONE], State.STOPPED)
+    assert (signals(standby)[2:], signals(holder)[3:]) == ([CLUSTER_STOPS], []), "only a standby is told again"
     exit_now(holder)
     assert first.advance(100_000)
 

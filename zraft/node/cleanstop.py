@@ -10,7 +10,7 @@ from zraft.hooks.running.guardprocess import GuardProcess
 from zraft.node.reporting import servicemanager
 from zraft.replica.environment import Clock
 from zraft.replica.replica import Replica
-from zraft.signals import StopSignals
+from zraft.signals import CLUSTER_STOPS_MS, StopSignals
 from zraft.system.descriptors import is_readable
 from zraft.wire.event_types import StoppingEvent
 from zraft.wire.events import Publisher
@@ -55,6 +55,7 @@ class CleanStop:
         self._is_supervised = is_supervised
         self._waits_since_ms = math.inf
         self._extend_at_ms = -math.inf
+        self._cluster_stops_until_ms: float | None = None
         self.deadline = math.inf
         """When to stop even if the leadership transfer has not finished."""
 
@@ -64,8 +65,8 @@ class CleanStop:
         It is over when this node has sent its vote, which the successor may need. A second signal ends the waiting.
         """
         numbers = self.signals.numbers
-        if self.signals.cluster_stops and self._is_supervised and not numbers:
-            self._replica.placement.expect_cluster_stop()
+        if self._is_supervised and not numbers:
+            self._follow_cluster_stop()
         if not numbers and self._guard.closed is None:
             return False
         if not self._stopping and self._waits_for_job():
@@ -81,6 +82,16 @@ class CleanStop:
         self._replica.stop_hooks()
         writes_vote = raft.leader is None and raft.writing_since < math.inf
         return not (waits and writes_vote)
+
+    def _follow_cluster_stop(self) -> None:
+        """Start no job for as long as the supervisor keeps saying that the cluster is shutting down."""
+        if self.signals.cluster_stops:
+            self.signals.cluster_stops = False
+            self._cluster_stops_until_ms = self._clock.now_ms() + CLUSTER_STOPS_MS
+            self._replica.placement.expect_cluster_stop()
+        elif self._cluster_stops_until_ms is not None and self._clock.now_ms() >= self._cluster_stops_until_ms:
+            self._cluster_stops_until_ms = None
+            self._replica.placement.forget_cluster_stop()
 
     def _waits_for_job(self) -> bool:
         """Let the job finish; return whether it still runs. A second signal leaves it only the short grace period.

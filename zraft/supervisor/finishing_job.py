@@ -5,6 +5,7 @@ from collections.abc import Callable, Iterable, Mapping
 
 from zraft.job.state.finishing import finishing_sentence
 from zraft.raft.types import NodeId
+from zraft.signals import CLUSTER_STOPS_MS
 from zraft.supervisor.nodestate import ManagedNode, State
 from zraft.wire.scriptlease import Finishing
 
@@ -12,6 +13,7 @@ POLL_MS = 250
 """Time between two status requests to a node while a shutdown waits for the job."""
 ANSWER_MS = 2_000
 """How long a shutdown waits for all nodes to say whether they run the job. Then their last answers count."""
+_REPEAT_MS = CLUSTER_STOPS_MS / 6
 _FIRST_REPORT_MS = 1_000
 _REPORT_EVERY_MS = 10_000
 
@@ -35,14 +37,14 @@ class JobFirst:
         self._answered_since = answered_since
         self._is_whole_cluster = is_whole_cluster
         self._began_ms = now_ms
-        self._told: set[NodeId] = set()
+        self._told_ms: dict[NodeId, float] = {}
         self._awaited: set[NodeId] = set()
 
     def advance(self, now_ms: float) -> bool:
         """Take the next step; return whether the remaining nodes may stop."""
         running = [node for node in self._nodes.values() if node.process is not None]
         if self._is_whole_cluster:
-            self._bar_job(running)
+            self._bar_job(running, now_ms)
         for node in running:
             if node.is_restarting:
                 node.stop(now_ms)
@@ -56,12 +58,18 @@ class JobFirst:
                 node.stop(now_ms)
         return not any(node.id in self._awaited for node in running)
 
-    def _bar_job(self, running: Iterable[ManagedNode]) -> None:
+    def _bar_job(self, running: Iterable[ManagedNode], now_ms: float) -> None:
         for node in running:
-            if node.answered and node.id not in self._told:  # The signal would kill a node that is still starting.
-                self._told.add(node.id)
+            if not node.answered:  # The signals would kill a node that is still starting.
+                continue
+            told_ms = self._told_ms.get(node.id)
+            if told_ms is None:
+                self._told_ms[node.id] = now_ms
                 node.bar_job()
                 node.skip_transfer()
+            elif now_ms >= told_ms + _REPEAT_MS and not node.is_ending:
+                self._told_ms[node.id] = now_ms
+                node.bar_job()
 
 
 class FinishingLines:

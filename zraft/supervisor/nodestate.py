@@ -166,6 +166,11 @@ class ManagedNode:
         return None if self.process is None or status is None else status.script
 
     @property
+    def is_ending(self) -> bool:
+        """Whether the process was told to stop, or killed."""
+        return self._ending is not None
+
+    @property
     def is_restarting(self) -> bool:
         """Whether the process is stopping, and another one will follow it."""
         return self._ending is _Ending.RESTART
@@ -241,7 +246,7 @@ class ManagedNode:
             self.process.signal(stopsignals.ALONE)
 
     def bar_job(self) -> None:
-        """Tell the node that the cluster is shutting down, so that it no longer starts the job."""
+        """Tell the node that the cluster is shutting down, so that it starts no job for a while."""
         if self.process is not None:
             self.process.signal(stopsignals.CLUSTER_STOPS)
 

@@ -246,6 +246,12 @@ class Placement:
             self.is_cluster_stopping = True
             self.is_stale = True
 
+    def forget_cluster_stop(self) -> None:
+        """Undo `expect_cluster_stop`."""
+        self._log("INFO", "the cluster has not shut down, so this node may start the job again")
+        self.is_cluster_stopping = False
+        self.is_stale = True
+
     def expect_stop(self) -> None:
         """Note that the node stops once it no longer leads."""
         self._scheduler.is_stopping = self.is_stale = True

@@ -49,7 +49,7 @@ class ScriptStatus(msgspec.Struct):
 
     def _waits_for(self, now: float) -> str:  # noqa: PLR0911 - a return for each reason
         if self.placement.is_cluster_stopping and not self.lease.holds_lease:
-            return "its own restart, since SIGUSR2 has told it that the cluster is shutting down"
+            return "its own stop, since the cluster is shutting down"
         lease_state, trouble = self.machines.lease_state, self.scheduler.retry_text(now)
         held, left_ms, is_cleaning = lease_state.held, self.lease.free_from() - now, self.scheduler.is_cleaning
         if self.lease.holds_lease or lease_state.is_stopped:  # Older commands know of a stop only by this text.
