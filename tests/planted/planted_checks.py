@@ -379,6 +379,7 @@ CHECKS = {
         _failed_test,
     ),
     "guesses": Check(_pytest("tests/cli/test_cli_guesses.py"), _failed_test),
+    "edited-file": Check(_pytest("tests/cluster/test_cluster_edited_file.py"), _failed_test),
     "edit": Check(_pytest("tests/job/test_job_hooklist.py"), _failed_test),
     "keys": Check(_pytest("tests/replica/requests/test_replica_access.py"), _failed_test),
     "eventfile": Check(_pytest("tests/node/reporting/test_node_eventfile.py"), _failed_test),
