@@ -9,6 +9,7 @@ import pytest
 
 from tests.client.fake_cluster import SERVE, FakeCluster
 from tests.client.typed_commands import TypedCommands
+from tests.support.awaiting import ANSWER_S
 from zraft.raft.types import Endpoints
 from zraft.wire import requests
 from zraft.wire.requests import Joining, Member, Members, MembershipChange, MembersRequest, Outcome, Reply
@@ -206,5 +207,5 @@ def test_missing_endpoints_are_refused(shell: Shell) -> None:
 )
 def test_exit_code_reports_the_outcome(shell: Shell, outcome: Outcome, code: int) -> None:
     shell.answer = Reply(0, outcome, None, None, "of the 2 voters that it would leave")
-    assert shell.run("promote n4 --timeout 0.3", code=code) == ""
+    assert shell.run(f"promote n4 --timeout {ANSWER_S}", code=code) == ""
     assert "of the 2 voters that it would leave" in shell.said
