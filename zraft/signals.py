@@ -43,7 +43,7 @@ class StopSignals:
         self.alone = False
         """Whether `ALONE` was received; only after `catch_alone`."""
         self.cluster_stops = False
-        """Whether `CLUSTER_STOPS` was received since this was last reset; only after `catch_alone`."""
+        """Whether `CLUSTER_STOPS` was received since this was last reset; only after `catch_cluster_stop`."""
         self._fd, self._waker = pipe()
         self._before: dict[int, Any] = {}
 
@@ -62,8 +62,11 @@ class StopSignals:
         os.close(self._waker)
 
     def catch_alone(self) -> None:
-        """Start to catch `ALONE` and `CLUSTER_STOPS` too; only nodes use them."""
+        """Start to catch `ALONE` too; only nodes use it."""
         signal.signal(ALONE, self._left_alone)
+
+    def catch_cluster_stop(self) -> None:
+        """Start to catch `CLUSTER_STOPS` too; only supervised nodes use it."""
         signal.signal(CLUSTER_STOPS, self._note_cluster_stop)
 
     def _note_cluster_stop(self, *_: object) -> None:

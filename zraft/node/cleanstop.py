@@ -52,7 +52,7 @@ class CleanStop:
         self._patience_ms = patience_ms
         self._stopping = False
         self._scripts_ms = scripts_ms
-        self._is_supervised = is_supervised
+        self.is_supervised = is_supervised
         self._waits_since_ms = math.inf
         self._extend_at_ms = -math.inf
         self._cluster_stops_until_ms: float | None = None
@@ -65,7 +65,7 @@ class CleanStop:
         It is over when this node has sent its vote, which the successor may need. A second signal ends the waiting.
         """
         numbers = self.signals.numbers
-        if self._is_supervised and not numbers:
+        if self.is_supervised and not numbers:
             self._follow_cluster_stop()
         if not numbers and self._guard.closed is None:
             return False
@@ -102,7 +102,7 @@ class CleanStop:
             return False
         now_ms = self._clock.now_ms()
         self._waits_since_ms = min(self._waits_since_ms, now_ms)
-        if self._is_supervised or now_ms - self._waits_since_ms <= SAME_SIGNAL_MS:
+        if self.is_supervised or now_ms - self._waits_since_ms <= SAME_SIGNAL_MS:
             del self.signals.numbers[1:]
         elif len(self.signals.numbers) > 1:
             return False

@@ -126,6 +126,8 @@ def _start(node: Node) -> None:
     # A terminal that closes sends SIGHUP; nohup makes its programs ignore it, and that stays so.
     signals.catch(() if signal.getsignal(signal.SIGHUP) is signal.SIG_IGN else (signal.SIGHUP,))
     signals.catch_alone()
+    if actor.stop.is_supervised:
+        signals.catch_cluster_stop()
     for source in (actor.disk, node.event_file, actor.guard, actor.clients.restarts, signals):
         actor.transport.poller.register(source)
     gc.freeze()  # Recovered objects live long. Without this, collecting them would delay heartbeats.
