@@ -28,7 +28,7 @@ from tests.planted import planted_checks
 from tests.planted.planted_bug import ROOT, Bug, Misplaced, all_bugs
 from tests.planted.planted_checks import CHECKS, Verdict
 
-COPIED = ["zraft", "tests", "scripts", "config", "pyproject.toml", "README.md"]
+COPIED = ["zraft", "tests", "scripts", "config", "pyproject.toml", "Procfile", "README.md"]
 
 
 @contextmanager
