@@ -30,7 +30,8 @@ def in_wheel(tmp_path_factory):
 @pytest.mark.processes
 def test_wheel_has_the_pages_and_no_pictures(in_wheel):
     pages = {str(page.relative_to(ROOT)) for page in PAGES[1:]}
-    assert {name for name in in_wheel if name.startswith("zraft/docs/")} == pages
+    reference = "zraft/docs/reference/configuration.yaml"
+    assert {name for name in in_wheel if name.startswith("zraft/docs/")} == {*pages, reference}
 
 
 @pytest.mark.processes

@@ -393,7 +393,8 @@ def run(place: Sandbox, seed: int, steps: int, zraft: Path | None = None) -> Non
             witness.take(step)
         except AssertionError as error:
             raise AssertionError(f"{error}\nreplay: {COMMAND} --seed {seed} --steps {number}{flags}") from error
-    cluster.control("down")
+    last = cluster.run("cluster", "down", code=None)  # A cleanup that has failed may not have been retried yet.
+    assert last.returncode == 0 or "the service may still be up" in last.stderr, last
     place.gone(5)
 
 
