@@ -43,7 +43,7 @@ if TYPE_CHECKING:
     from zraft.machines.replicated.base import Replicated, command, query
     from zraft.orderedset import OrderedSet
 
-__version__ = "0.19.0"
+__version__ = "0.20.0"
 __all__ = [
     "AccessDenied",
     "Applied",
