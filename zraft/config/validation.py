@@ -203,8 +203,9 @@ def _stop_grace(settings: Settings) -> Iterator[str]:
     grace_ms = settings.values[_GRACE]
     if isinstance(leader, HookProgram) and leader.mode == "oneshot":
         yield (
-            f"{place}: does not work in oneshot mode, since zraft cannot kill that service after a fault; {removal}."
-            " To give the follower hook more time, raise its timeout"
+            f"{place}: does not work in oneshot mode, since it is only for a job that keeps running, and a oneshot"
+            f" hook exits after its start; {removal}. To give a daemon that the leader hook has started more time,"
+            f" raise --grace ({_GRACE}). To give the follower hook more time, raise its timeout"
         )
     elif stop_grace_ms < grace_ms:
         grace = settings.origins.get(_GRACE, _GRACE)
