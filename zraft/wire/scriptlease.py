@@ -119,6 +119,8 @@ class CleanupResult(msgspec.Struct, frozen=True):
     has_succeeded: bool
     has_timed_out: bool = False
     """Whether any try to undo that run has timed out. A later success then proves little."""
+    has_left_processes: bool = False
+    """Whether the hook itself had exited with 0 in time, so that only processes which it left ran into the timeout."""
 
 
 class PairRestart(msgspec.Struct, frozen=True):
@@ -219,6 +221,8 @@ class ScriptRun(msgspec.Struct, frozen=True):
     """The newest run that was told to finish. After a restart, that is the run before this one."""
     stop_result: str = ""
     """A `StopResult`, once that run has ended."""
+    daemon_crash: str = ""
+    """With `has_lost_processes`: how the daemon has crashed, such as ``exit code 3``; empty if it has not."""
 
 
 _encode = msgspec.msgpack.Encoder().encode

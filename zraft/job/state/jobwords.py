@@ -18,6 +18,8 @@ from zraft.wording import for_display
 
 _EARLIER_RUN = re.compile(r"the script of (\S+) \(term \d+\) to end, ([\d.]+) s at most")
 """The commonest value of `LeaseView.waits_for`, which has no fields for the node and the time."""
+_LONG_BACKOFF_MS = 10_000
+"""If the next try is further away, the advice says how to end the wait."""
 _IN_FOREGROUND = "Run the program in the foreground"
 
 
@@ -118,8 +120,7 @@ def _explain(fault: Fault, facts: Facts) -> Words:  # noqa: PLR0911, PLR0912 - a
         case Cause.SLOW_HANDOVER:
             return handover(facts)
         case Cause.LOST_PROCESSES:
-            text = f"the job may be down, since all processes that the leader hook started on {node} are gone"
-            return Words(text, "A health check would fail over in this case. Run: zraft job restart")
+            return _lost_processes(node, facts)
         case Cause.UNWATCHED_DAEMON:
             text = f"the job put itself into the background on {node}, so zraft cannot watch it"
             return Words(text, f"{_IN_FOREGROUND}, or add a health check.")
@@ -147,6 +148,13 @@ def _finishing(facts: Facts) -> Words:
     return Words(finishing_text(facts.finishing_run), advice)
 
 
+def _lost_processes(node: NodeId, facts: Facts) -> Words:
+    text = f"the job may be down, since all processes that the leader hook started on {node} are gone"
+    if crash := facts.runs[node].told.daemon_crash:
+        text = f"the job may be down, since the daemon that the leader hook started on {node} crashed ({crash})"
+    return Words(text, "A health check would fail over in this case. Run: zraft job restart")
+
+
 def _stuck_cleanup(fault: Fault, facts: Facts) -> Words:
     own = conditions_of(facts.nodes.known.values())[fault.node]
     may_run = f"The service may still run on {listed(fault.others)}."
@@ -166,14 +174,18 @@ def _failed_run(fault: Fault, facts: Facts) -> Words:
     where = "every node" if len(fault.others) == len(facts.nodes.voters.names) > 1 else listed(fault.others)
     waits_ms = [run.told.retry_ms for run in facts.runs_of_voters if run.told.retry_ms is not None]
     again = ""
+    hurry = ""
     if waits_ms and facts.leader.node in facts.runs:
         again = f" Next try in {spoken(math.ceil(min(waits_ms) / 1_000))}."
+        if min(waits_ms) > _LONG_BACKOFF_MS:
+            hurry = "After a repair, you need not wait for the next try. Run: zraft job restart"
     why = newest.output and LAST_OUTPUT + newest.output
     if broken := [name for name in fault.others if facts.runs[name].is_broken]:
         why = f"It cannot be run on {listed(broken)}. Repair it, then restart the {'nodes' if broken[1:] else 'node'}."
     drained = [f"{name} is drained. Run: zraft member undrain {name}" for name in facts.leader.drained[:1]]
     text = f"the job fails on {where}: {for_display(newest.ending)}"
-    return Words(text, joined(why, sentence(for_display(newest.advice)), *(drained or ["Run: zraft job logs"])), again)
+    advice = joined(why, sentence(for_display(newest.advice)), *(drained or ["Run: zraft job logs"]), hurry)
+    return Words(text, advice, again)
 
 
 def _about_address(text: str, node: NodeId, facts: Facts) -> Words:
