@@ -11,6 +11,11 @@ ON_PATH = ("/usr/bin/env", PROGRAM)
 EVENTS = ("leader", "follower", "stop", "candidate", "leader_changed")
 SETTING = "_ZRAFT_COMMAND"
 """The variable in which a node passes the `user`, `cwd` and `env` of the command, and how that may end."""
+STOP_SETTING = "_ZRAFT_STOP"
+"""The variable in which a node tells any script with ``sigterm: main`` how it is stopped, in the form of `SETTING`.
+
+It is for a holder that a script starts by itself. That holder gets the stop signal alone, so it must pass it on.
+"""
 _PIECE = 100_000
 """Linux refuses a variable of over 128 KiB (MAX_ARG_STRLEN). So a long `SETTING` goes on in numbered variables."""
 PREFIX = "floating-ip: "
@@ -22,6 +27,7 @@ EXITED = f"{PREFIX}the addresses stay; the command has ended with exit code "
 SUCCEEDED = f"{PREFIX}the command has exited with 0 after "
 """For a service. The line goes on with the milliseconds, and with `WITH_PROCESSES` if it has left any."""
 WITH_PROCESSES = ", and has left processes"
+CRASHED = f"{PREFIX}the command's daemon has crashed: "
 RUN_AGAIN = 75
 """Exit code of a script that asks to be run again (EX_TEMPFAIL of sysexits)."""
 CANNOT_RUN = (126, 127)

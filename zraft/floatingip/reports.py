@@ -11,7 +11,18 @@ import re
 from collections.abc import Mapping
 from typing import Any
 
-from zraft.floatingip.commandline import EXITED, KILLED, LEFT, NONE_LEFT, STARTED, SUCCEEDED, WITH_PROCESSES, said
+from zraft.floatingip.commandline import (
+    CRASHED,
+    EXITED,
+    KILLED,
+    LEFT,
+    NONE_LEFT,
+    STARTED,
+    SUCCEEDED,
+    WITH_PROCESSES,
+    said,
+)
+from zraft.system.processtree import describe_crash
 
 CHANNEL = "_ZRAFT_REPORTS"
 _NUMBER = "[0-9]{1,15}"
@@ -55,7 +66,7 @@ class Receiver:
         return _from_sentence(of_guard["line"])
 
 
-def sentence(report: Report) -> str:
+def sentence(report: Report) -> str:  # noqa: PLR0911 - a return for each report
     """Return a report in words."""
     match report["kind"]:
         case "started":
@@ -67,6 +78,8 @@ def sentence(report: Report) -> str:
             return f"{SUCCEEDED}{report['duration_ms']} ms{rest}"
         case "left":
             return LEFT + ", ".join(map(str, report["pids"]))
+        case "crashed":
+            return CRASHED + describe_crash(report["daemon_crash"])
         case "lost":
             return "floating-ip: an address was lost, so the command gets only the short grace period"
         case _:

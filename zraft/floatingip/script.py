@@ -18,6 +18,7 @@ A stop grace does not change this bound. The addresses stay during a planned sto
 fault the keeper or the guard kills this program as usual. The program also has its own timer for SIGKILL, in case both
 freeze. The keeper's SIGTERM sets that to the stop grace. At any end other than a planned stop, the keeper also sends
 SIGURG, which sets it to the short grace period. A holder without a stop grace ignores SIGURG, as any process does.
+A holder that a script starts by itself gets no SIGURG, so after a fault only the keeper or the guard kills it in time.
 """
 
 import os
@@ -32,7 +33,7 @@ from zraft.errors import ConfigError, ZraftError
 from zraft.floatingip.address import FloatingIp, parse_all, remove
 from zraft.floatingip.commandline import PROGRAM, Call
 from zraft.floatingip.holder import FIRST_ANNOUNCEMENTS, RENEW_EVERY_S, Holder
-from zraft.floatingip.service import Service
+from zraft.floatingip.service import Service, stop_setting
 from zraft.system.execute import NOT_RUNNABLE
 from zraft.system.signalqueue import SignalQueue
 
@@ -55,7 +56,8 @@ Options:
   --help     Show this text.
 
 See: zraft help floating-ip"""
-_STOP = {signal.SIGTERM, signal.SIGINT, signal.SIGHUP}
+_FROM_KEEPER = signal.Signals(stop_setting().get("stop_signal", signal.SIGTERM))
+_STOP = {signal.SIGTERM, signal.SIGINT, signal.SIGHUP, _FROM_KEEPER}
 
 
 def run() -> NoReturn:

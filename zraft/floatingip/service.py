@@ -10,16 +10,16 @@ import signal
 import sys
 from collections.abc import Sequence
 from math import inf
-from typing import NoReturn
+from typing import Any, NoReturn
 
-from zraft.floatingip.commandline import CANNOT_RUN, RUN_AGAIN, setting_text
+from zraft.floatingip.commandline import CANNOT_RUN, RUN_AGAIN, STOP_SETTING, setting_text
 from zraft.floatingip.reports import Sender
 from zraft.system import family
 from zraft.system.clock import boot_ms
 from zraft.system.execute import NOT_RUNNABLE, become, become_user, inherited_environment
 from zraft.system.links import SNAPSHOT, pinned
 from zraft.system.parent import die_with_parent
-from zraft.system.processtree import LEFT_AFTER_MS, Exit, ProcessTree
+from zraft.system.processtree import LEFT_AFTER_MS, Exit, ProcessTree, SignalTo
 from zraft.system.procfs import status_fields
 
 GRACE_MS = 5_000
@@ -27,6 +27,12 @@ GRACE_MS = 5_000
 TIMED_OUT = 124
 """The exit code after the time limit, as that of timeout(1)."""
 _TIMEOUT_LINE = "floating-ip: the command timed out; if it needs more time, raise hooks.leader.timeout_ms"
+
+
+def stop_setting() -> dict[str, Any]:
+    """Return how the keeper stops a script that has started this program by itself; empty without ``sigterm: main``."""
+    setting: dict[str, Any] = json.loads(os.environ.get(STOP_SETTING) or "{}")
+    return setting
 
 
 class Service:
@@ -38,6 +44,7 @@ class Service:
     _timeout_at = inf
     _report_at = inf
     _has_reported = False
+    _has_reported_crash = False
     _is_ending = False
     _is_terminated = False
 
@@ -45,13 +52,13 @@ class Service:
         self._command, self._addresses = command, addresses
         self._reports = Sender()
         self._setting = json.loads(setting_text(os.environ) or "{}")
-        self._stop_signal: int = self._setting.get("stop_signal", signal.SIGTERM)
+        stop = self._setting or stop_setting()
+        self._stop_signal: int = stop.get("stop_signal", signal.SIGTERM)
         self._grace_ms = int(os.environ.get("ZRAFT_GRACE_MS", GRACE_MS))
-        self._stop_grace_ms: int = self._setting.get("stop_grace_ms", self._grace_ms)
-        self.has_stop_grace = "stop_grace_ms" in self._setting
-        self._signals_group = bool(self._setting.get("signals_group"))
-        """Whether processes outside the command's process group are signalled only once that is empty."""
-        self._has_own_group = self._signals_group or "stop_signal" in self._setting
+        self._stop_grace_ms: int = stop.get("stop_grace_ms", self._grace_ms)
+        self.has_stop_grace = "stop_grace_ms" in stop
+        self._signal_to = SignalTo.of(stop)
+        self._has_own_group = self._signal_to is not SignalTo.ALL or "stop_signal" in stop
         """Whether the command has a process group of its own, so that only this program signals it."""
         self._daemon_within_ms: int | None = self._setting.get("daemon_within_ms")
         """For a service, see `zraft.hooks.deciding.restartpolicy`; None in other modes, and under version 0.15."""
@@ -67,7 +74,8 @@ class Service:
         if pid == 0:
             self._begin_as_child(parent)
         family.follow(pid)
-        self._tree = ProcessTree(pid, self._stop_signal, group_first=self._signals_group)
+        watches_daemon = self._setting.get("watches_daemon", False)
+        self._tree = ProcessTree(pid, self._stop_signal, self._signal_to, watches_daemon=watches_daemon)
         if timeout_ms and self._setting.get("may_exit"):  # The guard's limit would also end the addresses.
             self._timeout_at = boot_ms() + timeout_ms
 
@@ -120,7 +128,7 @@ class Service:
         return found | {b"ZRAFT_FLOATING_IPS": " ".join(self._addresses).encode()}
 
     def is_from_keeper(self, sender: int) -> bool:
-        """Return whether a signal comes from the node's keeper, which sends it to the command too."""
+        """Return whether a signal comes from the node's keeper, which also signals a command without its own group."""
         return sender == self._keeper
 
     def end(self, *, has_signal: bool = False, may_finish: bool = False) -> None:
@@ -190,6 +198,10 @@ class Service:
 
     def _report(self, now: float) -> None:
         """Tell the node what its guard cannot see: the exit of the command, and what becomes of leftovers."""
+        is_being_stopped = signal.SIGTERM in signal.sigpending()  # The keeper may have signalled the daemon too.
+        if self._tree.daemon_crash is not None and not (self._has_reported_crash or is_being_stopped):
+            self._has_reported_crash = True
+            self._reports.send({"kind": "crashed", "daemon_crash": self._tree.daemon_crash})
         if now >= self._report_at:
             self._report_at, self._has_reported = inf, self.has_processes
             if self._setting.get("may_exit"):

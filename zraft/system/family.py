@@ -96,6 +96,32 @@ def own_descendants() -> list[int]:
         time.sleep(_SEARCH_AGAIN_S)  # Nothing tells when a shortage is over.
 
 
+def own_children() -> list[int]:
+    """Return the children of a subreaper, with those that it has adopted. This is cheaper than `own_descendants`."""
+    if _own_children is not None:
+        with suppress(OSError, MemoryError):
+            _own_children.seek(0)
+            return [int(pid) for pid in _own_children.readall().split()]
+    with suppress(OSError, MemoryError):  # The caller looks again, and a shortage passes.
+        return procfs.children(os.getpid())
+    return []
+
+
+def ended_children_with_sessions() -> Iterator[tuple[int | None, int, int]]:
+    """Yield as `ended_children` does, and add the session that each child had at its exit. For Linux."""
+    while True:
+        try:
+            ended = os.waitid(os.P_ALL, 0, os.WEXITED | os.WNOHANG | os.WNOWAIT)
+        except ChildProcessError:
+            return
+        if ended is None:
+            yield None, 0, 0
+            return
+        session = os.getsid(ended.si_pid)  # A process keeps its session until it is collected.
+        pid, status = os.waitpid(ended.si_pid, 0)
+        yield pid, status, session
+
+
 def ended_children(also: int = 0) -> Iterator[tuple[int | None, int]]:
     """Yield (process id, wait status) of each child that has exited; finally (None, 0) if other children are left.
 

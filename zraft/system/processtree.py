@@ -6,17 +6,18 @@ tree consists of all descendants of the calling process; see `family`. Times are
 
 import os
 import signal
-from collections.abc import Container
+from collections.abc import Container, Iterator, Mapping
+from enum import StrEnum, auto
 from math import inf
 from typing import NamedTuple
 
-from zraft.system import family
+from zraft.system import family, procfs
 from zraft.system.clock import boot_ms
 
 LEFT_AFTER_MS = 100.0
 """The processes of a pipeline exit one after the other, so they count as left only this long after the command."""
-GROUP_LOOK_MS = 20.0
-"""How often to look whether the command's group is empty. The caller is not the parent of all its members."""
+LOOK_MS = 20.0
+"""How often to look for processes whose turn for the stop signal has come. Only the exit of a child causes SIGCHLD."""
 KILL_PAUSE_LOWER_MS = 20.0
 KILL_PAUSE_UPPER_MS = 1_000.0
 """Pause between two rounds of SIGKILL; doubles from the lower to the upper value."""
@@ -25,6 +26,23 @@ STUCK_AFTER_MS = 1_000.0
 KILL_WALKS_MAX = 8
 """Limit of searches in one round of SIGKILL.
 A search is repeated while it finds new processes, which have just been forked."""
+
+
+class SignalTo(StrEnum):
+    """Which processes get the stop signal first. SIGKILL always goes to all of them."""
+
+    ALL = auto()
+    GROUP = auto()
+    """The command's process group, and the other processes once that is empty."""
+    MAIN = auto()
+    """The command, or the daemons that it has left. Any other process gets the signal once its parent has exited."""
+
+    @classmethod
+    def of(cls, order: Mapping[str, object]) -> "SignalTo":
+        """Return what the order of a keeper or of a holder asks for."""
+        if order.get("signals_main"):
+            return cls.MAIN
+        return cls.GROUP if order.get("signals_group") else cls.ALL
 
 
 class Exit(NamedTuple):
@@ -39,14 +57,27 @@ class Exit(NamedTuple):
         return self.code == 0 and self.lasted_ms < within_ms
 
 
+def describe_crash(code: int) -> str:
+    """Return how a daemon has ended, given a code as in `Exit.code`."""
+    return f"killed by signal {-code}" if code < 0 else f"exit code {code}"
+
+
 class ProcessTree:
     """The child `pid`, which has just been forked, and its descendants.
 
-    With `group_first`, processes outside the child's process group get `stop_signal` only once that group is empty.
-    Until then, a worker could wait for its task. No method waits: call `act` and `reap` at `due_ms` and after SIGCHLD.
+    Unless `signal_to` is ``ALL``, some processes get `stop_signal` late, so that a worker can wait for its task.
+    With `watches_daemon`, the tree notes a `daemon_crash`. No method waits: call `act` and `reap` at `due_ms` and after
+    SIGCHLD.
     """
 
-    def __init__(self, pid: int, stop_signal: int = signal.SIGTERM, *, group_first: bool = False) -> None:
+    def __init__(
+        self,
+        pid: int,
+        stop_signal: int = signal.SIGTERM,
+        signal_to: SignalTo = SignalTo.ALL,
+        *,
+        watches_daemon: bool = False,
+    ) -> None:
         self.pid = pid
         self.stop_signal = stop_signal
         self.started_ms = boot_ms()
@@ -54,9 +85,19 @@ class ProcessTree:
         """None until `reap` has collected the command itself."""
         self.is_gone = False
         """Whether `reap` has found that no process is left."""
-        self._group_first = group_first
+        self.daemon_crash: int | None = None
+        """How the daemon has crashed, as in `Exit.code`; None if it has not.
+
+        A daemon has crashed if it was the last process of a command that had exited with 0, had a session of its own,
+        and ended with an error or by a signal before this tree had sent any.
+        """
+        self._signal_to = signal_to
+        self._watches_daemon = watches_daemon and not family.knows_only_groups()
+        self._is_terminated = False
         self._has_spared_others = False
-        """Whether the processes outside the command's group still have to get the stop signal."""
+        """Whether some processes may still have to get the stop signal."""
+        self._signalled: set[int] = set()
+        """With `SignalTo.MAIN`: the children that have got the stop signal, and have not been collected yet."""
         self._rounds = KillRounds()
 
     @property
@@ -70,23 +111,43 @@ class ProcessTree:
         if self.is_gone:
             return inf
         due_ms = inf if self._rounds.due_ms is None else self._rounds.due_ms
-        if self.exit is not None and self._has_spared_others:
-            return min(due_ms, boot_ms() + GROUP_LOOK_MS)
+        if self._awaits_others:
+            return min(due_ms, boot_ms() + LOOK_MS)
         if self.exit is not None and family.knows_only_groups():
             return min(due_ms, boot_ms() + family.LOOK_EVERY_MS)
         return due_ms
+
+    @property
+    def _awaits_others(self) -> bool:
+        """Whether the turn of a spared process may come at any moment."""
+        if not self._has_spared_others:
+            return False
+        if self._signal_to is SignalTo.MAIN and not family.knows_only_groups():
+            return not self.is_killed
+        return self.exit is not None
 
     def pids(self) -> list[int]:
         """Return the processes; where these cannot be found, the number of their group."""
         return [abs(pid) for pid in family.own_descendants()]
 
+    def programs(self) -> list[str]:
+        """Return the names of the topmost processes, sorted; none where processes cannot be found."""
+        if family.knows_only_groups():
+            return []
+        names = {procfs.status_fields(pid).get("Name", "") for pid in family.own_children()}
+        return sorted(names - {""})
+
     def terminate(self) -> None:
-        """Send the stop signal to the command's group, and to the other processes unless the group comes first."""
+        """Send the stop signal to the processes that get it first. `act` sends it to the others."""
+        self._is_terminated = True
+        if self._signal_to is SignalTo.MAIN:
+            self._terminate_main()
+            return
         found = family.own_descendants()
         outside = [pid for pid in found if family.group_of(pid) != -self.pid]
         # While a descendant is in the group, the group belongs to the command. One signal reaches all members at once.
         group = [-self.pid] if len(outside) < len(found) else []
-        self._has_spared_others = self._group_first and bool(group)
+        self._has_spared_others = self._signal_to is SignalTo.GROUP and bool(group)
         self._signal(group if self._has_spared_others else group + outside)
 
     def kill_at(self, deadline_ms: float) -> None:
@@ -98,7 +159,9 @@ class ProcessTree:
         if self.is_gone:
             return []
         stuck = self._rounds.act(now_ms)
-        if self._has_spared_others and self.exit is not None:
+        if self._awaits_others and self._signal_to is SignalTo.MAIN:
+            self._terminate_main()
+        elif self._awaits_others:
             self._terminate_others_after_group()
         return stuck
 
@@ -106,14 +169,45 @@ class ProcessTree:
         """Collect the processes that have exited; return the exit of the command if it is among them."""
         found = None
         has_children = False
-        for pid, status in family.ended_children():
+        crash = None
+        for pid, status, is_daemon in self._ended_children():
             if pid is None:
                 has_children = True
-            elif pid == self.pid and self.exit is None:  # Later, another descendant may have its number.
-                found = Exit(os.waitstatus_to_exitcode(status), boot_ms() - self.started_ms)
+                continue
+            self._signalled.discard(pid)
+            code = os.waitstatus_to_exitcode(status)
+            if pid == self.pid and self.exit is None:  # Later, another descendant may have its number.
+                found = Exit(code, boot_ms() - self.started_ms)
                 self.exit = found
+            elif is_daemon and code != 0:
+                crash = code
         self.is_gone = not has_children and not family.living_groups()
+        has_succeeded = self.exit is not None and self.exit.code == 0
+        was_signalled = self._is_terminated or self.is_killed
+        if crash is not None and self.is_gone and has_succeeded and not was_signalled:
+            self.daemon_crash = crash
         return found
+
+    def _ended_children(self) -> Iterator[tuple[int | None, int, bool]]:
+        """Yield as `family.ended_children` does, and add whether the child is a watched daemon."""
+        if not self._watches_daemon:
+            for pid, status in family.ended_children():
+                yield pid, status, False
+            return
+        sessions_of_command = (self.pid, os.getsid(0))  # It leads a session, or shares that of this process.
+        for pid, status, session in family.ended_children_with_sessions():
+            yield pid, status, session not in sessions_of_command
+
+    def _terminate_main(self) -> None:
+        """Signal the children that have not got the signal yet. An orphan becomes a child of this process."""
+        if family.knows_only_groups():
+            self._has_spared_others = self.exit is None
+            self._signal([self.pid] if self.exit is None else family.own_descendants())
+            return
+        self._has_spared_others = True
+        new = [pid for pid in family.own_children() if pid not in self._signalled]
+        self._signalled.update(new)
+        self._signal(new)
 
     def _terminate_others_after_group(self) -> None:
         found = family.own_descendants()

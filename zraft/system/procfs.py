@@ -29,18 +29,24 @@ def control_groups(pid: int) -> str:
 
 def descendants(root: int) -> list[int]:
     """Return all running descendants of process `root`, in any process group or session; parents come first."""
-    children: dict[int, list[int]] = defaultdict(list)
+    by_parent: dict[int, list[int]] = defaultdict(list)
     for name in os.listdir("/proc"):
         if name.isdigit():
-            children[_parent(int(name))].append(int(name))
+            by_parent[_parent(int(name))].append(int(name))
     # With the mount option hidepid, /proc hides processes of other users, such as init and those started with sudo.
     hides = not os.access("/proc/1/stat", os.R_OK)
     found = [root]
     for pid in found:  # The list grows during the loop, so that each generation follows the previous one.
-        found += children[pid]
+        found += by_parent[pid]
         if hides:
             found += {*listed_children(pid)} - {*found}
     return found[1:]
+
+
+def children(parent: int) -> list[int]:
+    """Return the children of a process, also on a kernel without the lists that `listed_children` reads."""
+    pids = [int(name) for name in os.listdir("/proc") if name.isdigit()]
+    return [pid for pid in pids if _parent(pid) == parent]
 
 
 def listed_children(pid: int, threads_max: int | None = None) -> list[int]:

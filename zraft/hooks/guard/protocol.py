@@ -8,7 +8,8 @@ Orders, from the node to the guard. Times are in milliseconds of `zraft.system.c
 
 =======  =====================================================================================================
 run      seq, event, argv, env, cwd, user, timeout_ms, grace_ms, deadline_ms, office, follows, afterwards, retries,
-         is_service, daemon_within_ms, signals_group, stop_signal:
+         is_service, daemon_within_ms, signals_group, signals_main, stop_signal, ends_at_failure, watches_daemon,
+         names_programs:
          run `argv` once no earlier script is left. These may be null: `user` (the user
          of the node), `timeout_ms`, and `follows`, the ``leader`` run that this run cleans up after. The following
          belong to ``leader`` runs, and are null for all others. `deadline_ms`: when the script lease ends. `office`:
@@ -18,7 +19,10 @@ run      seq, event, argv, env, cwd, user, timeout_ms, grace_ms, deadline_ms, of
          node dies. These may be left out: `retries`, whether this run is repeated if it fails, so that a lease waits
          for the retries of its cleanup; `is_service`, whether the exit of the script ends its other processes, unless
          it exits with 0 before `daemon_within_ms`; `signals_group`, whether processes outside its process group are
-         signalled only once that is empty; and `stop_signal`, the number of the signal in place of SIGTERM
+         signalled only once that is empty; `signals_main`, whether a process is signalled only once its parent has
+         exited; `stop_signal`, the number of the signal in place of SIGTERM; `ends_at_failure`, whether an exit with
+         an error ends the other processes; and `watches_daemon` and `names_programs`, which ask for the fields
+         `daemon_crash` and `programs` in reports
 renew    seq, n, deadline_ms, order: extend the lease of that ``leader`` run to the deadline, or remove the deadline
          if it is null. `order` lists the nodes that should campaign if this node dies, the preferred one first
 end      no fields: end the ``leader`` script and its lease, and drop a waiting ``leader`` run
@@ -46,12 +50,14 @@ started   seq, pid, links, at_ms: of the script; the pid is also its process gro
 output    seq, stream, line, cut, holder, at_ms: a line of ``stdout`` or ``stderr``, and how many bytes were cut off
           its end. With `holder`, one of `HOLDER_REPORTS`, the line is the text of that report, and is never dropped
 dropped   seq, lines, at_ms: so many lines of output were dropped at this point
-exited    seq, exit_code, signal, duration_ms, left, at_ms: the script has exited, but these of its processes are left
+exited    seq, exit_code, signal, duration_ms, left, programs, at_ms: the script has exited, but these of its
+          processes are left. `programs` has the names of the topmost ones; if those change, the report is repeated
 stuck     seq, pids, at_ms: processes of the script that SIGKILL has not ended yet; `ended` waits for them
-ended     seq, exit_code, signal, duration_ms, reason, late_ms, cut_short, at_ms: no process of the script is left. Exit
-          code or signal is null, or both if unknown. `reason` is exit, or why the script was killed: end, replaced,
-          timeout, deadline, stop, node_died, keeper_died, finish, fault. `late_ms`: how long after its deadline it was
-          ended. `cut_short` is present only if another reason has replaced finish
+ended     seq, exit_code, signal, duration_ms, reason, late_ms, cut_short, daemon_crash, at_ms: no process of the
+          script is left. Exit code or signal is null, or both if unknown. `reason` is exit, or why the script was
+          killed: end, replaced, timeout, deadline, stop, node_died, keeper_died, finish, fault. `late_ms`: how long
+          after its deadline it was ended. `cut_short` is present only if another reason has replaced finish, and
+          `daemon_crash` only if the script's daemon has crashed: it is the exit code, or the negative signal
 skipped   seq, reason, at_ms: the run was never started: newer, end, deadline, stop, or done (by the guard itself)
 failed    seq, exit_code, reason, at_ms: the script could not be started. Exit code 127: not found; 126: not
           executable; null: neither
@@ -61,6 +67,9 @@ rejected  reason: an order was invalid, and was ignored
 
 `at_ms` is the time of the event in milliseconds since 1970, since a suspended node reads the report later. Guard and
 keeper use the same format, with the messages in `KEEPER_ORDERS` and `KEEPER_REPORTS`.
+
+After an upgrade of the package, a running guard starts keepers of the new version, and fails on a field that it does
+not know. So a keeper or holder does or reports something new only if its order asks for it.
 """
 
 import json
@@ -101,7 +110,11 @@ class RunOrder(TypedDict):
     is_service: NotRequired[bool]
     daemon_within_ms: NotRequired[int]
     signals_group: NotRequired[bool]
+    signals_main: NotRequired[bool]
     stop_signal: NotRequired[int]
+    ends_at_failure: NotRequired[bool]
+    watches_daemon: NotRequired[bool]
+    names_programs: NotRequired[bool]
 
 
 class EndOrder(TypedDict):
@@ -144,9 +157,18 @@ _SECRET_DIGITS = 64
 _NICE = range(-20, 20)
 _LEADERS_ALONE = ("deadline_ms", "office", "afterwards")
 """Fields that only ``leader`` runs have."""
-SCRIPT_OPTIONS = ("is_service", "daemon_within_ms", "signals_group", "stop_signal")
+SCRIPT_OPTIONS = (
+    "is_service",
+    "daemon_within_ms",
+    "signals_group",
+    "signals_main",
+    "stop_signal",
+    "ends_at_failure",
+    "watches_daemon",
+    "names_programs",
+)
 """The optional fields of a run that the guard passes on to the keeper."""
-_OPTIONAL = {"retries", "links", "cut_short", *SCRIPT_OPTIONS}
+_OPTIONAL = {"retries", "links", "cut_short", "daemon_crash", *SCRIPT_OPTIONS}
 """Fields that may be left out, as by an older node. That may start a guard after the package was upgraded."""
 HOLDER_CHANNEL = "_ZRAFT_REPORTS"
 """If a run has this variable, the keeper sets it to the descriptor of a pipe for `HOLDER_REPORTS`.
@@ -163,6 +185,10 @@ def _is_integer(value: object) -> bool:
 
 def _is_integer_or_null(value: object) -> bool:
     return value is None or _is_integer(value)
+
+
+def _is_exit_status(value: object) -> bool:
+    return isinstance(value, int) and not isinstance(value, bool) and abs(value) < _INTEGER_MAX
 
 
 def _is_text(value: object) -> bool:
@@ -261,14 +287,16 @@ _OF_A_HOLDER: Kinds = {
     "succeeded": {"duration_ms": _is_integer, "has_processes": _is_flag},
     "left": {"pids": _is_pids},
     "gone": {"were_killed": _is_flag},
+    "crashed": {"daemon_crash": _is_exit_status},
     "lost": {},
 }
 HOLDER_REPORTS: Kinds = {kind: {**fields, "line": _is_line} for kind, fields in _OF_A_HOLDER.items()}
 """The fields of each report from the holder of floating IPs to its keeper, about the user's command.
 
 `exited` says that the addresses outlast the command, and `succeeded` that a service has exited with 0. `left` and
-`gone` are about the processes that outlive it. The keeper moves `line`, the text for the log, into the report `output`.
-`lost` says that an address cannot be held, so a stop grace no longer applies. Only its line goes on to the guard.
+`gone` are about the processes that outlive it, and `crashed` says that the last of them was a daemon that has crashed.
+The keeper moves `line`, the text for the log, into the report `output`. `lost` says that an address cannot be held, so
+a stop grace no longer applies. Only its line goes on to the guard.
 """
 
 
@@ -280,9 +308,15 @@ _OF_A_RUN: Kinds = {
     "started": {"seq": _is_integer, "pid": _is_integer, "links": _is_text},
     "output": {"seq": _is_integer, "stream": _is_text, "line": _is_line, "cut": _is_integer, "holder": _is_of_a_holder},
     "dropped": {"seq": _is_integer, "lines": _is_integer},
-    "exited": {**_RESULT, "left": _is_pids},
+    "exited": {**_RESULT, "left": _is_pids, "programs": _is_texts},
     "stuck": {"seq": _is_integer, "pids": _is_pids},
-    "ended": {**_RESULT, "reason": _is_text, "late_ms": _is_integer, "cut_short": _is_flag},
+    "ended": {
+        **_RESULT,
+        "reason": _is_text,
+        "late_ms": _is_integer,
+        "cut_short": _is_flag,
+        "daemon_crash": _is_exit_status,
+    },
     "failed": {"seq": _is_integer, "exit_code": _is_integer_or_null, "reason": _is_line},
     "skipped": {"seq": _is_integer, "reason": _is_text},
 }
@@ -309,7 +343,11 @@ ORDERS: Kinds = {
         "is_service": _is_flag,
         "daemon_within_ms": _is_integer,
         "signals_group": _is_flag,
+        "signals_main": _is_flag,
         "stop_signal": _is_integer,
+        "ends_at_failure": _is_flag,
+        "watches_daemon": _is_flag,
+        "names_programs": _is_flag,
     },
     "renew": {"seq": _is_integer, "n": _is_integer, "deadline_ms": _is_integer_or_null, "order": _is_texts},
     "end": {},
@@ -379,7 +417,7 @@ def flaw(message: object, kinds: Kinds) -> str | None:
         return f"unknown kind {str(kind)[:40]!r}"
     fields = kinds[kind]
     if message.keys() != {"kind", *fields}:
-        optional = {"at_ms", "holder"} if kind in DURING_A_RUN else _OPTIONAL
+        optional = {"at_ms", "holder", "programs"} if kind in DURING_A_RUN else _OPTIONAL
         if missing := fields.keys() - message.keys() - optional:
             return f"{kind} without {', '.join(sorted(missing))}"
         if unknown := message.keys() - fields.keys() - {"kind"}:

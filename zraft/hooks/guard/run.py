@@ -3,9 +3,10 @@
 The script leads its own session and process group. The keeper is a subreaper: all processes that the script leaves
 behind, in any group or session, stay descendants of the keeper. So the run has ended when the keeper has no children,
 and the processes to kill are its descendants. If a hook has exited but descendants are left, the run continues. Its
-timeout still applies, unless it is the leader hook and has exited with 0, since that hook may start a daemon. A service
-is its main process, so its descendants are ended when it exits. The exception is a daemon that puts itself into the
-background; see `zraft.hooks.deciding.restartpolicy`.
+timeout still applies, unless it is the leader hook and has exited with 0, since that hook may start a daemon. If the
+leader hook has failed, its descendants are ended at once. A service is its main process, so its descendants are ended
+whenever it exits. The exception is a daemon that puts itself into the background; see
+`zraft.hooks.deciding.restartpolicy`.
 
 Where the keeper cannot be a subreaper, the process group stands for the descendants. A process that has left the group
 cannot be ended. The keeper reports that one is left if it still holds the tether, a pipe that the script has inherited.
@@ -25,7 +26,7 @@ from zraft.hooks.guard.protocol import FINISH, HOLDER_REPORTS, KEEPER_WAIT_MS, D
 from zraft.hooks.guard.spawn import NOT_NOW, read_start, spawn
 from zraft.system import family
 from zraft.system.clock import boot_ms
-from zraft.system.processtree import LEFT_AFTER_MS, Exit, ProcessTree
+from zraft.system.processtree import LEFT_AFTER_MS, Exit, ProcessTree, SignalTo, describe_crash
 
 READ_BYTES = 1 << 16
 DRAIN_BYTES_MAX = 1 << 20
@@ -36,6 +37,8 @@ PAUSE_MS = 10.0
 """Pause after each read of a pipe. A pipe holds 64 KiB, so a script can still print 6 MB a second."""
 HELD_LINES_MS = 50.0
 """How often lines that the rate limit has held back are tried again."""
+PROGRAMS_EVERY_MS = 1_000.0
+"""How often to look whether leftover processes run other programs. At first, a process has its parent's name."""
 
 
 class Run:
@@ -57,11 +60,14 @@ class Run:
         self._is_service: bool = order.get("is_service", False)
         self._daemon_within_ms: float = order.get("daemon_within_ms", inf)  # A node of version 0.15 sets no limit.
         self._is_leader_hook: bool = order["env"].get("ZRAFT_EVENT") == "leader"
+        self._ends_at_failure: bool = order.get("ends_at_failure", False)
+        self._names_programs: bool = order.get("names_programs", False)
         self._writer = writer
         self._poll = poll
         spawned = spawn(order)
         stop_signal = order.get("stop_signal", signal.SIGTERM)
-        self._tree = ProcessTree(spawned.pid, stop_signal, group_first=order.get("signals_group", False))
+        watches_daemon = order.get("watches_daemon", False)
+        self._tree = ProcessTree(spawned.pid, stop_signal, SignalTo.of(order), watches_daemon=watches_daemon)
         self._timeout_at = None if order["timeout_ms"] is None else self._tree.started_ms + order["timeout_ms"]
         self._start_pipe: int | None = spawned.failure
         """The pipe for an exec error; open until it is known whether the script could be started."""
@@ -77,6 +83,8 @@ class Run:
         """Output pipes that are not read now, and when they will be read again."""
         self._left_at: float | None = None
         """When to report the remaining processes of an exited script."""
+        self._programs: list[str] | None = None
+        """The names of those processes, as they were last reported."""
         self._tether = spawned.tether
         self._was_stuck = False
         self._has_killed_leftovers = False
@@ -188,6 +196,8 @@ class Run:
             if ended.code == 0 and not self._tree.is_gone:  # The node must know of them, however fast they end.
                 self._report_leftovers()
             self.end("exit", self._grace_ms)
+        if self._ends_at_failure and ended.code != 0 and self.reason is None:
+            self.end("exit", self._grace_ms)
         was_unexpected = not self._tree.is_killed and (ended.code == -signal.SIGKILL or not self._tree.is_gone)
         if self._is_holder and self.reason == FINISH and was_unexpected:  # No process renews the addresses now.
             self.end("fault", self._grace_ms)
@@ -195,8 +205,18 @@ class Run:
     def _report_leftovers(self) -> None:
         """Report that the script itself has exited, after its last lines."""
         self._left_at = None
+        names = {}
+        if self._names_programs and self.reason is None:
+            self._left_at = boot_ms() + PROGRAMS_EVERY_MS
+            programs = self._tree.programs()
+            if programs == self._programs:
+                return
+            self._programs = programs
+            names = {"programs": programs}
+        elif self._programs is not None:  # They were reported, and are being ended now.
+            return
         self._catch_up()
-        self._writer.put({"kind": "exited", "seq": self.seq, **self._result(), "left": self._tree.pids()})
+        self._writer.put({"kind": "exited", "seq": self.seq, **self._result(), "left": self._tree.pids(), **names})
 
     def finish(self) -> None:
         """Report the end of the run. No process of the script is left."""
@@ -220,6 +240,9 @@ class Run:
             if reason != "exit" and result["signal"] == self._tree.stop_signal and self._has_killed_leftovers:
                 # A shell dies of SIGTERM at once. Its status would hide that the cleanup of its job was cut short.
                 result["signal"] = signal.SIGKILL.value
+            if (crash := self._tree.daemon_crash) is not None:
+                self._pass_on([("guard", Line(f"(the hook's daemon has crashed: {describe_crash(crash)})", 0))])
+                result["daemon_crash"] = crash
             self._writer.put({"kind": "ended", "seq": self.seq, **result, "reason": reason, "late_ms": self._late_ms})
 
     def _has_escaped(self) -> bool:
