@@ -182,7 +182,7 @@ def test_processes_that_outlive_a_service_get_a_warning():
         ({"kind": "left", "pids": [7]}, True),
         ({"kind": "gone", "were_killed": False}, False),
     ):
-        leftovers.reported("leader", Program(("/job",), mode=Mode.SERVICE), report, is_past_timeout=False)
+        leftovers.reported("leader", Program(("/job",), mode=Mode.SERVICE), report, is_held=True, is_past_timeout=False)
         assert ("left process 7," in leftovers.warning) is warns
 
 

@@ -135,6 +135,23 @@ def test_old_processes_keep_a_job_running(cluster: Cluster) -> None:
     end_without_errors(cluster)
 
 
+def test_old_guard_runs_a_pair_with_new_keepers_as_before(cluster: Cluster) -> None:
+    """The old guard would fail on a report of the crashed daemon, or of the program that the follower hook leaves."""
+    leader = write_script(cluster.place / "start.sh", 'setsid sleep 1000 >/dev/null 2>&1 & echo "$! 1 a b" >> runs')
+    pair = ("--leader-script", str(leader), "--follower-script", "sleep 0.3 &", "--leader-mode", "oneshot")
+    start(cluster, "--wait", "--cwd", ".", *pair)
+    daemon = running_job(cluster, release=1)
+    guard = cluster.status()["n1"]["guard_pid"]
+    install_over(cluster.place / "code")
+    for is_killed in (False, True, False):  # The first restart still uses a keeper that was started in advance.
+        if is_killed:
+            os.kill(daemon, signal.SIGKILL)
+        cluster.run("job", "restart", "--watch", "0")
+        daemon = running_job(cluster, release=1, after=daemon)
+    assert cluster.status()["n1"]["guard_pid"] == guard
+    end_without_errors(cluster)
+
+
 def test_old_processes_go_on_without_a_job(cluster: Cluster) -> None:
     start(cluster)
     node = cluster.status()["n1"]["pid"]

@@ -50,3 +50,13 @@ def test_result_is_that_of_the_newest_try_to_undo_the_run():
 def test_result_remembers_a_timeout_only_for_its_own_run():
     assert LastCleanup(scheduler().settings, [RUN, TIMEOUT, FAILS, OK]).result == CleanupResult(3, True, True)
     assert LastCleanup(scheduler().settings, [RUN, TIMEOUT, OK, RUN, OK]).result == CleanupResult(3, True, False)
+
+
+@pytest.mark.parametrize(("lasted_ms", "is_too_slow"), [(20, False), (60_003, True)])
+def test_longer_timeout_is_not_advised_for_a_process_that_the_hook_left(lasted_ms, is_too_slow):
+    """A slow hook can exit with 0 too, if it traps the stop signal."""
+    end = hook_event("killed", "follower", exit_code=0, reason="timeout", duration_ms=lasted_ms)
+    watch = LastCleanup(scheduler().settings, [RUN, end, OK])
+    assert ("--follower-timeout" in watch.warning) is is_too_slow
+    assert ("left a process" in watch.warning) is not is_too_slow
+    assert watch.result == CleanupResult(3, True, has_timed_out=True, has_left_processes=not is_too_slow)

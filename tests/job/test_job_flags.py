@@ -13,6 +13,7 @@ from tests.support.executables import write_script
 from zraft import config
 from zraft.cli import commands
 from zraft.cluster.launch import UpOptions, prepare
+from zraft.config.upoptions import Additions, steps_of
 from zraft.errors import ConfigError
 from zraft.floatingip.commandline import Call, setting_text
 from zraft.hooks.deciding.healthcheck import CheckSettings, CheckState
@@ -317,3 +318,27 @@ def test_leader_check_is_a_check_until_a_plain_one_replaces_it():
     assert not up(check="./job y").settings.hooks.check.only_leader and "only_leader" not in saved()["check"]
     with pytest.raises(ConfigError, match="exclude each other"):
         parse_flags(None, None, None, None, "./job", leader_check="./job")
+
+
+@pytest.mark.parametrize(
+    ("signal_to", "value", "origin"),
+    [("Main", "main", "--signal-to"), ("all", "all", "--signal-to"), (None, "group", "-- CMD")],
+)
+def test_signal_to_reaches_nodes_whose_file_is_not_changed(signal_to, value, origin):
+    Path("own.yaml").write_text("nodes: [{id: n1, peer: 'ipc://p', client: 'ipc://c', events: 'ipc://e'}]\n")
+    edit = parse_flags(None, None, None, None, job=("./job",), signal_to=signal_to)
+    settings = config.load(Path("own.yaml"), env=Additions(steps_of(edit)).added_to({}))
+    assert settings.hooks.program("leader").sigterm == value
+    assert settings.origins["hooks.leader.sigterm"] == origin
+
+
+def test_start_with_a_stop_grace_alone_names_signal_to():
+    edit = parse_flags(None, None, None, None, job=("./job",), stop_grace="30", run_directory=RUN)
+    launch = prepare(UpOptions(edit=edit, directory=RUN), {}, lambda _: True)
+    launch.lock.release()
+    assert sum("--signal-to main" in note for note in launch.notes) == 1
+
+
+def test_signal_to_refuses_other_words():
+    with pytest.raises(ConfigError, match="--signal-to: must be main, group or all|--signal-to: must be main or group"):
+        parse_flags(None, None, None, None, signal_to="mixed")

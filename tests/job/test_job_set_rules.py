@@ -336,7 +336,7 @@ def test_stop_grace_is_saved_kept_and_removed(job, removal):
         ("--stop-grace 0", "must be from"),
         ("--grace 31", "add --stop-grace none"),
         ("--leader-mode oneshot", "add --stop-grace none"),
-        ("--leader-mode oneshot --stop-grace 60", "does not work in oneshot mode"),
+        ("--leader-mode oneshot --stop-grace 60", "does not work in oneshot mode.* raise --grace"),
     ],
 )
 def test_refused_stop_grace_changes_no_file(job, flags, error):
@@ -368,3 +368,37 @@ def test_new_stop_grace_does_not_apply_to_the_current_run(stop_grace, count):
     change = jobchange.draft(FILE.absolute(), flags, (), {}, os.environ)
     assert "".join(old_grace_notes(change, report_of(change.before))).count("old grace of 5 s") == count
     assert not [*old_grace_notes(change, report_of(change.after))]
+
+
+def sigterm():
+    return load(FILE).hooks.program("leader").sigterm
+
+
+def test_signal_to_is_saved_kept_by_a_start_and_reset_with_a_new_program(job, capsys):
+    up("./a", signal_to="main")
+    up("./b")
+    job("set", "--grace", "3")
+    assert sigterm() == "main"
+    assert commands.run(["job", "set", "--", "./a"]) == 0
+    assert "--signal-to group (was main)" in capsys.readouterr().out
+    assert sigterm() == "group"
+    job("set", "--signal-to", "all", "--", "./a")
+    assert sigterm() == "all"
+
+
+@pytest.mark.parametrize(
+    ("saved", "flags", "has_note"),
+    [
+        (None, "--stop-grace 30", True),
+        (None, "--stop-grace 30 --signal-to group", False),
+        (None, "--stop-grace none", False),
+        (None, "--grace 30", False),
+        ("main", "--stop-grace 30", False),
+        ("main", "--stop-grace 30 -- ./b", True),
+    ],
+)
+def test_stop_grace_alone_gets_one_note_if_children_are_signalled(capsys, saved, flags, has_note):
+    up("./a", signal_to=saved)
+    capsys.readouterr()
+    assert commands.run(["job", "set", *flags.split()]) == 0
+    assert capsys.readouterr().err.count("add --signal-to main") == has_note

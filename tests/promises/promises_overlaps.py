@@ -4,6 +4,7 @@
     scripts/overlaps --trials 20 --seed 7      with other modes of the scripts
     scripts/overlaps --job                     as `--on-success restart -- CMD`, with a worker that recycles itself
     scripts/overlaps --long-stops              as `--stop-grace 300 -- CMD`, with faults while the job is finishing
+    scripts/overlaps --signal-to main          with that flag for the job; it goes with any of the above
     scripts/overlaps --dir DIR                 in this directory (with a short path), which is kept
 
 All leader scripts take the same lock without waiting. Their children inherit it, so it is free when no process of the
@@ -222,10 +223,13 @@ def main(arguments: list[str]) -> int:
         ("--long-stops", LONG_STOPS, "a job with a stop grace, and faults while it is finishing"),
     ):
         setups.add_argument(flag, dest="setup", action="store_const", const=setup, default=SCRIPT, help=text)
+    parser.add_argument("--signal-to", choices=("main", "group", "all"), help="which processes get the stop signal")
     parser.add_argument("--dir", type=Path, help="a new directory, which is kept")
     asked = parser.parse_args(arguments)
     if asked.trials < 1:
         parser.error("--trials: at least 1")
+    if asked.signal_to is not None:
+        asked.setup = asked.setup._replace(flags=("--signal-to", asked.signal_to, *asked.setup.flags))
     if asked.dir is not None:
         asked.dir.mkdir()
     path = asked.dir or Path(tempfile.mkdtemp(prefix="zo", dir="/tmp"))

@@ -100,6 +100,18 @@ def test_scripts_end_by_their_group_and_nodes_with_supervisor(system):
     eventually("nodes and scripts end", lambda: not system.left())
 
 
+def test_main_process_is_signalled_first_and_its_group_after_its_exit(system):
+    system.environment["ZRAFT_HOOKS_GRACE_MS"] = "600000"
+    text = (
+        "trap 'sleep 0.5; kill -0 $child && touch spared; exit' TERM; sleep 600 & child=$!; echo $child >> pids; wait"
+    )
+    system.ready("--nodes", "1", "--signal-to", "main", "--leader-script", script(system, text))
+    (child,) = noted(system, 1)
+    system.run("job", "stop")
+    assert (system.place / "spared").exists()
+    assert not alive(child)
+
+
 @pytest.mark.parametrize("harm", ["none", "leaves its group", pytest.param("keeper dies", marks=pytest.mark.thorough)])
 def test_next_leader_waits_unless_there_is_proof(system, harm):
     child = "setsid sleep 600 > /dev/null 2>&1" if harm == "leaves its group" else "sleep 600"

@@ -12,6 +12,7 @@ from zraft.hooks.programs import HookSettings, Program
 from zraft.job import bundled
 from zraft.job.hooknames import hook_name, name_in
 from zraft.job.state.commandwords import command_text
+from zraft.system.processtree import SignalTo
 
 _PAIR = ("leader", "follower")
 _MODES = {Mode.ANY: "may exit or keep running", Mode.ONESHOT: "oneshot", Mode.SERVICE: "must keep running"}
@@ -90,8 +91,10 @@ def _surroundings(script: Hook | Check, directory: str | None) -> Iterator[str]:
 
 
 def _signals(hook: Hook, program: Program) -> Iterator[str]:
-    if program.signals_group:
+    if program.signal_to is SignalTo.GROUP:
         yield f"SIG{hook.stop_signal} goes to its process group first"
+    elif program.signal_to is SignalTo.MAIN:
+        yield f"SIG{hook.stop_signal} goes to its main process first"
     elif hook.stop_signal != "TERM":
         yield f"stopped with SIG{hook.stop_signal}"
 

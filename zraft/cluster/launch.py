@@ -530,6 +530,7 @@ def _notes(settings: Config, options: UpOptions, environment: dict[str, str], wa
     found += jobshell.start_warnings(settings, environment)
     found += startnotes.different_directories(settings)
     found += startnotes.scripts_behind_link(settings)
+    found += startnotes.signalled_children(settings, options.edit)
     found += search_warnings(settings, options.own_line)
     if options.http is not None:
         found += [

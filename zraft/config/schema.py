@@ -145,6 +145,7 @@ class Storage(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """Size of the log between two snapshots of a node; raised in steps until the newest snapshot is not larger."""
 
 
+SignalTo = Literal["main", "group", "all"]
 OnSuccess = Literal["fail", "restart"]
 StopSignal = Literal["TERM", "INT", "QUIT", "HUP", "USR1", "USR2", "WINCH", "ALRM", "ABRT", "KILL"]
 
@@ -173,10 +174,11 @@ class HookProgram(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """A file with more of them, as ``KEY=VALUE`` lines; `env` beats it. Read at the start, and by ``job restart``."""
     inherit_env: bool = False
     """Whether the program gets the node's environment, except zraft's own variables. ``-- CMD`` sets it to True."""
-    sigterm: Literal["all", "group"] = "all"
-    """Who gets the stop signal: by default, all descendants of the program at once.
+    sigterm: SignalTo = "all"
+    """As ``--signal-to``: who gets the stop signal. By default, all descendants of the program get it at once.
 
     With ``"group"``, which ``-- CMD`` sets, its process group gets the signal first, and the others when that is empty.
+    With ``"main"``, the program or its daemon gets it, and any other process only once its parent has exited.
     """
     on_success: OnSuccess = "fail"
     """As ``--on-success``: whether a `leader` service that exits with 0 has failed, or starts again on its node."""

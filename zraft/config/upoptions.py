@@ -20,6 +20,9 @@ VARIABLE = "_ZRAFT_UP"
 DEFAULT_OF_UP = "default of zraft cluster up"
 """The origin of such a default."""
 _FIELDS = {flag.key: field for field, flag in FLAGS.items()}
+_SIGTERM = FLAGS["signal_to"].key
+_GIVEN_SIGTERM = "hooks.leader.signal_to"
+"""The key of ``--signal-to`` in `VARIABLE`. There, `_SIGTERM` stands for the value that ``-- CMD`` implies."""
 
 
 class Step(NamedTuple):
@@ -51,7 +54,7 @@ class Step(NamedTuple):
     @classmethod
     def decoded(cls, key: str, value: str | list[Any]) -> "Step":
         """Return the step for one key in `VARIABLE`."""
-        field = _FIELDS.get(key, key.rpartition(".")[2])
+        field = "sigterm" if key == _SIGTERM else _FIELDS.get(key, key.rpartition(".")[2])
         if not isinstance(value, str):
             return cls(field, TypedLine(*value))
         if field == "inherit_env":
@@ -67,7 +70,7 @@ def steps_of(edit: JobEdit) -> dict[str, Step]:
     if edit.implied_mode:
         steps.setdefault(FLAGS["mode"].key, Step("implied_mode", edit.implied_mode))
     if edit.sigterm:
-        steps["hooks.leader.sigterm"] = Step("sigterm", edit.sigterm)
+        steps.setdefault(_SIGTERM, Step("sigterm", edit.sigterm))
     return steps | {f"hooks.{event}.inherit_env": Step("inherit_env", (event,)) for event in edit.inherit_env}
 
 
@@ -85,11 +88,16 @@ class Additions(NamedTuple):
     def of(cls, env: Mapping[str, str]) -> "Additions":
         """Return the additions that an environment carries."""
         flags, *rest = json.loads(env.get(VARIABLE) or "[{}]")
-        return cls({key: Step.decoded(key, value) for key, value in flags.items()}, *rest)
+        steps = {key: Step.decoded(key, value) for key, value in flags.items()}
+        if _GIVEN_SIGTERM in steps:
+            steps[_SIGTERM] = steps.pop(_GIVEN_SIGTERM)
+        return cls(steps, *rest)
 
     def added_to(self, env: Mapping[str, str]) -> dict[str, str]:
         """Return an environment that carries these additions, and no others."""
         flags = {key: step.encoded() for key, step in self.flags.items()}
+        if _SIGTERM in flags and self.flags[_SIGTERM].field == "signal_to":
+            flags[_GIVEN_SIGTERM] = flags.pop(_SIGTERM)
         return {**env, VARIABLE: json.dumps([flags, self.defaults, self.env_file])}
 
     def put_flags(self, settings: Settings) -> None:

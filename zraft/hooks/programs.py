@@ -4,6 +4,7 @@ A script is any executable file that the configuration names under `hooks`. It g
 a time limit.
 """
 
+import json
 import os
 import signal
 from collections.abc import Mapping
@@ -16,7 +17,7 @@ from zraft.config.endpoints import host_of
 from zraft.config.job.definition import Command, Hook, Job, Mode, Script, mode_of
 from zraft.config.schema import RETRIED_EVENTS
 from zraft.errors import ConfigError
-from zraft.floatingip.commandline import Call
+from zraft.floatingip.commandline import STOP_SETTING, Call
 from zraft.hooks.deciding.debts import Debt
 from zraft.hooks.deciding.restartpolicy import OnFailure, RestartPolicy
 from zraft.hooks.guard.protocol import RunOrder
@@ -25,6 +26,7 @@ from zraft.hooks.running.addressorder import for_addresses
 from zraft.job import bundled
 from zraft.job.scriptenv import ScriptEnvironment, inherited, with_all_variables
 from zraft.raft.types import NodeId, Term
+from zraft.system.processtree import SignalTo
 
 HOOK_API = 1
 """Version of the interface between node and script. It rises when a variable or argument changes its meaning."""
@@ -93,8 +95,7 @@ class Program(msgspec.Struct, frozen=True):
     addresses: Call | None = None
     """The floating IPs that a script holds or removes, and the command behind them; None for any other script."""
     inherits_env: bool = False
-    signals_group: bool = False
-    """Whether processes outside the script's process group get the stop signal only once that group is empty."""
+    signal_to: SignalTo = SignalTo.ALL
     stop_signal: int = signal.SIGTERM.value
     restarts_on_success: bool = False
     file: str = ""
@@ -263,7 +264,7 @@ def _program(config: Config, event: str, found: Hook) -> Program:
         is_mode_given=mode is not None,
         addresses=found.floating_ips and found.floating_ips._replace(command=found.words),
         inherits_env=found.inherit_env,
-        signals_group=found.sigterm == "group",
+        signal_to=SignalTo(found.sigterm),
         stop_signal=signal.Signals[f"SIG{found.stop_signal}"].value,
         restarts_on_success=found.on_success == "restart",
     )
@@ -322,12 +323,19 @@ def run_order(settings: HookSettings, event: str, seq: int, now: RunContext, *, 
         "retries": settings.retries(event),
         "is_service": event == "leader" and program.is_service,
     }
-    if program.signals_group:
+    if program.signal_to is SignalTo.GROUP:
         order["signals_group"] = True
+    if program.signal_to is SignalTo.MAIN:
+        order["signals_main"] = True
     if program.stop_signal != signal.SIGTERM:
         order["stop_signal"] = program.stop_signal
     if event == "leader" and program.mode is Mode.SERVICE:
         order["daemon_within_ms"] = settings.restart_policy.daemon_within_ms
+    elif event == "leader":
+        order["watches_daemon"] = True
+        order["ends_at_failure"] = program.on_failure is not OnFailure.IGNORE
+    else:
+        order["names_programs"] = True
     if program.addresses is None:
         return order
     may_exit = event == "leader" and program.mode is not Mode.SERVICE
@@ -360,9 +368,18 @@ def _environment(settings: HookSettings, event: str, seq: int, now: RunContext) 
         "ZRAFT_CONFIG": settings.config_path,
     }
     passed = base_environment(settings.base_env, inherits=program.inherits_env)
+    if event == "leader" and program.signal_to is SignalTo.MAIN:
+        passed[STOP_SETTING] = _stop_setting(program, settings.stop_grace_ms)
     if settings.base_env.get(FINDING[0]):
         passed |= {name: settings.base_env[name] for name in FINDING if name in settings.base_env}
     return passed | dict(program.env) | dict(program.path_env) | {name: str(value) for name, value in own.items()}
+
+
+def _stop_setting(program: Program, stop_grace_ms: int) -> str:
+    setting = {"signals_main": True, "stop_signal": program.stop_signal}
+    if stop_grace_ms:
+        setting["stop_grace_ms"] = stop_grace_ms
+    return json.dumps(setting)
 
 
 def base_environment(of_node: Mapping[str, str], *, inherits: bool = False) -> dict[str, str]:

@@ -10,7 +10,7 @@ from typing import Literal
 
 from zraft.config.job.edit import JOB, NONE, Given, JobEdit, TypedLine
 from zraft.config.projectpaths import typed_directory, typed_path
-from zraft.config.schema import OnSuccess, StopSignal
+from zraft.config.schema import OnSuccess, SignalTo, StopSignal
 from zraft.config.settings import convert, signal_name
 from zraft.config.upoptions import Step
 from zraft.errors import ConfigError
@@ -37,6 +37,7 @@ def parse_flags(
     follower_timeout_s: float | None = None,
     on_success: str | None = None,
     stop_signal: str | None = None,
+    signal_to: str | None = None,
     cwd: str | None = None,
     job: Sequence[str] | None = None,
     run_directory: Path | None = None,
@@ -65,6 +66,7 @@ def parse_flags(
         follower_timeout_s=_seconds(follower_timeout_s, "--follower-timeout", 0.001),
         on_success=None if on_success is None else _keyword(on_success, OnSuccess, "--on-success"),
         stop_signal=None if stop_signal is None else _stop_signal(stop_signal),
+        signal_to=None if signal_to is None else _keyword(signal_to, SignalTo, "--signal-to"),
         cwd=None if cwd is None else Path(here),
     ).with_implied()
 

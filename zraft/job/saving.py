@@ -24,6 +24,7 @@ _NAMES = {
     "cwd": "cwd of the scripts",
     "on_success": "on_success of the leader hook",
     "stop_signal": "stop_signal of the leader hook",
+    "signal_to": "sigterm of the leader hook",
 }
 
 

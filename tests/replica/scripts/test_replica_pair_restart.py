@@ -4,15 +4,19 @@ from types import SimpleNamespace
 
 import pytest
 from msgspec import convert
+from msgspec.structs import replace
 
 from tests.replica.virtual_service import Service
 from zraft.client.job.pair_restart import PairWait
+from zraft.client.job.readywait import awaited_run
+from zraft.client.observe.verdict import judge
 from zraft.config.job.definition import Mode
 from zraft.errors import ZraftError
 from zraft.hooks.deciding.restartpolicy import OnFailure
 from zraft.hooks.programs import Program
 from zraft.node.scriptrestart import Release, Releases
-from zraft.wire.requests import HooksRestart, Outcome
+from zraft.wire.readiness import Readiness
+from zraft.wire.requests import DrainRequest, HooksRestart, Outcome
 from zraft.wire.scriptlease import CleanupResult, PairRestart
 
 ONESHOT = Program(("/start",), 30_000, Mode.ONESHOT)
@@ -164,3 +168,56 @@ def test_start_script_without_a_follower_hook_is_refused(leader):
     term = pair.first.term
     reply = pair.ask(pair.first)
     assert reply.outcome == Outcome.INVALID and "--follower-script" in reply.message and pair.first.term == term
+
+
+@pytest.mark.parametrize("drained", [0, 2])
+def test_failed_follower_hook_is_retried_although_no_other_node_can_take_over(drained):
+    pair = Pair(1 + drained)
+    for node in {*pair.ids} - {pair.first.id}:
+        pair.answered(Service.ask(pair, pair.led(), DrainRequest(0, node, True)))
+    guard = pair.first.guard
+    before = len(guard.orders)
+    guard.failing = ("follower",)
+    pair.begin()
+    pair.run(100)
+    guard.failing = ()
+    pair.run(1_000)
+    assert [each for each in guard.told[before:] if each != "leader_changed"] == ["follower", "follower", "leader"]
+
+
+def test_long_backoff_makes_the_status_name_the_restart():
+    pair = Pair(1, code=1)
+    seen = set()
+    while (retry_ms := pair.first.scheduler.last_run(pair.now).retry_ms or 0) < 30_000:
+        if retry_ms:
+            seen.add((retry_ms > 10_000, "zraft job restart" in " ".join(judge(pair.statuses()).lines())))
+        pair.step()
+    assert seen == {(False, False), (True, True)}
+
+
+def crashed_daemon(pair, has_check):
+    """Return the statuses as they are after a crash of the daemon."""
+    statuses = pair.statuses()
+    own = statuses[pair.first.id]
+    run = replace(own.script, has_lost_processes=True, daemon_crash="exit code 3")
+    outage = replace(own.outage, allowed_ms=own.outage.allowed_ms + 3_000 * has_check)
+    return statuses | {own.node: replace(own, script=run, outage=outage)}
+
+
+@pytest.mark.parametrize(("has_check", "readiness"), [(False, Readiness.FAILED), (True, Readiness.STARTING)])
+def test_crashed_daemon_fails_a_wait_unless_a_check_may_still_pass(has_check, readiness):
+    statuses = crashed_daemon(Pair(), has_check)
+    found = awaited_run(statuses, 0)
+    assert found.readiness is readiness and "crashed (exit code 3)" in found.text
+    assert "crashed (exit code 3)" in " ".join(judge(statuses).lines())
+
+
+def test_process_that_the_follower_hook_left_gets_no_advice_to_raise_the_timeout():
+    pair = Pair()
+    term = pair.first.term
+    wait = pair.begin()
+    pair.run(1_000)
+    pair.first.replica.placement.last_cleanup.result = CleanupResult(term, True, True, has_left_processes=True)
+    with pytest.raises(ZraftError, match="left a process") as raised:
+        pair.finish(wait)
+    assert "--follower-timeout" not in str(raised.value)

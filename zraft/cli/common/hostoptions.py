@@ -73,6 +73,8 @@ def note_scripts(settings: Config, edit: JobEdit) -> None:
         print_note(line)
     for line in (*startnotes.different_directories(settings), *startnotes.old_project(Path(settings.path), settings)):
         print_note(line)
+    for line in startnotes.signalled_children(settings, edit):
+        print_note(line)
 
 
 def start_lines(settings: Config) -> list[str]:

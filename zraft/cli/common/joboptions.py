@@ -106,6 +106,14 @@ OnSuccess = Annotated[
 StopSignal = Annotated[
     str | None, typer.Option(metavar="NAME", help="Signal that asks the job to stop. Default: TERM.")
 ]
+SignalTo = Annotated[
+    str | None,
+    typer.Option(
+        metavar="main|group|all",
+        help="Which processes get the stop signal first. main: only the main process or daemon, which stops its"
+        " children itself. group (default for CMD): the job's process group. all (default for a hook): every process.",
+    ),
+]
 FloatingIp = Annotated[
     list[str] | None,
     typer.Option(
@@ -138,6 +146,7 @@ class JobFlags(NamedTuple):
     stop_grace: StopGrace = None
     on_success: OnSuccess = None
     stop_signal: StopSignal = None
+    signal_to: SignalTo = None
     script_env_file: ScriptEnvFile = None
     cwd: Cwd = None
 
@@ -158,6 +167,7 @@ class JobFlags(NamedTuple):
             follower_timeout_s=self.follower_timeout,
             on_success=self.on_success,
             stop_signal=self.stop_signal,
+            signal_to=self.signal_to,
             cwd=self.cwd,
             job=job,
             run_directory=run_directory,

@@ -13,7 +13,7 @@ _JOB = {
         "--floating-ip",
     ),
     "Health checks": ("--check", "--leader-check", "--start-period"),
-    "Job shutdown": ("--stop-signal", "--grace", "--stop-grace", "--follower-timeout"),
+    "Job shutdown": ("--stop-signal", "--signal-to", "--grace", "--stop-grace", "--follower-timeout"),
 }
 _GROUPS = {
     "cluster up": {

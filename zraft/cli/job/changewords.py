@@ -88,6 +88,9 @@ def _line(difference: Difference, change: Change) -> str:
         return f"the program is now {new} (was {old})" if is_moved else ""
     event, _, setting = key.partition(".")
     command = f"{event}.command"
+    is_chosen = change.edit.signal_to is not None or old == "main"
+    if key == "leader.sigterm" and is_chosen and command in change.new:
+        return f"--signal-to {new or 'all'}" + (f" (was {old or 'all'})" if command in change.old else "")
     if key == "path" or setting in _IMPLIED or (setting and command not in change.new):
         return ""
     was = "" if old is None else f" (was {_text(key, old)})"

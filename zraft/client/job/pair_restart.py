@@ -62,6 +62,11 @@ class PairWait:
         """Return why the old service may still be up; empty if it was stopped, or if there was none."""
         if not self._restart.ended_term:
             return ""
+        if self._cleanup is not None and self._cleanup.has_left_processes:
+            return (
+                f"the follower hook on {self._node} left a process, for which the job waited until the hook's timeout."
+                " Start that program outside of the hook"
+            )
         if self._cleanup is not None and self._cleanup.has_timed_out:
             return (
                 f"the follower hook timed out on {self._node}, so the old service may still be up there."

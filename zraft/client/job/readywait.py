@@ -60,11 +60,13 @@ def awaited_run(statuses: Statuses, waited_ms: float, but: NodeId = "") -> Await
     if job.run is None or job.node == but or not job.run.is_current:
         waits = f": it waits for {for_display(job.facts.lease.waits_for)}" if job.facts.lease.waits_for else ""
         return Awaited(None, f"the job has not started{waits}")
-    return _progress(job.run)
+    return _progress(job.run, job.facts.nodes.known[job.run.node])
 
 
-def _progress(run: Run) -> Awaited:
-    """Return how far the current run has come."""
+def _progress(run: Run, status: Status) -> Awaited:
+    """Return how far the current run has come, given the status of its node."""
+    if run.told.daemon_crash:
+        return _after_daemon_crash(run, status)
     if run.readiness is not Readiness.READY:
         text = f"the job is still starting on {run.node}: {for_display(run.why_not_ready)}"
         return Awaited(Readiness.STARTING, text, run.node)
@@ -73,6 +75,15 @@ def _progress(run: Run) -> Awaited:
             Readiness.FAILED, f"the job is not ready on {run.node}: {for_display(run.why_not_ready)}", run.node
         )
     return Awaited(Readiness.READY, f"the job is ready on {run.node}", run.node)
+
+
+def _after_daemon_crash(run: Run, status: Status) -> Awaited:
+    """Return the failure of a run whose daemon has crashed, unless a health check may still pass."""
+    crash = f"its daemon crashed ({run.told.daemon_crash})"
+    if status.outage is not None and status.outage.has_check:
+        text = f"the job is not ready on {run.node}: {crash}, and its health check has not passed since"
+        return Awaited(Readiness.STARTING, text, run.node)
+    return Awaited(Readiness.FAILED, f"the job failed on {run.node}: {crash}", run.node)
 
 
 def _has_failed_within(run: Run, waited_ms: float) -> bool:

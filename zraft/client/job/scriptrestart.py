@@ -150,7 +150,8 @@ def why_not_restarted(before: Status, seq: int, now: Status, note: Callable[[str
         report = drift.reports({now.node: now}).get(now.node)
         for line in report.script_lines if report else ():
             note(f"{now.node} | {one_line(line)}")
-        raise ZraftError(f"the restarted job failed on {now.node}: {for_display(run.why_not_ready)}")
+        why = for_display(run.why_not_ready) or f"its daemon crashed ({run.daemon_crash})"
+        raise ZraftError(f"the restarted job failed on {now.node}: {why}")
     if (now.pid, now.term, now.leader) != (before.pid, before.term, before.node):
         raise ZraftError(f"{now.node} has stopped leading during the restart; see zraft status")
     return "" if found.readiness == Readiness.READY else found.text

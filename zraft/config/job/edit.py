@@ -66,6 +66,7 @@ FLAGS = {
     "follower_timeout_s": Flag("--follower-timeout", "hooks.follower.timeout_ms"),
     "on_success": Flag("--on-success", "hooks.leader.on_success"),
     "stop_signal": Flag("--stop-signal", "hooks.leader.stop_signal"),
+    "signal_to": Flag("--signal-to", "hooks.leader.sigterm"),
     "cwd": Flag("--cwd", "hooks.*.cwd"),
 }
 
@@ -90,6 +91,7 @@ class JobEdit(msgspec.Struct, frozen=True):
     floating_ips: tuple[str, ...] | None = None
     """Empty to remove them."""
     stop_grace_s: float | Literal["none"] | None = None
+    signal_to: str | None = None
 
     # What ``-- CMD`` is short for; see `with_implied`.
     implied_mode: str | None = None
@@ -165,7 +167,8 @@ class JobEdit(msgspec.Struct, frozen=True):
             mode = mode or mode_of(new)
             if old is not None and mode != old.mode:
                 new = _reset(new, _OF_THE_MODE)
-        signals = _given(stop_signal=self.stop_signal, sigterm=self.sigterm)
+        implied_sigterm = None if new.sigterm == "main" else self.sigterm  # A saved choice beats a default.
+        signals = _given(stop_signal=self.stop_signal, sigterm=self.signal_to or implied_sigterm)
         return replace(new, **_given(mode=mode and str(mode), on_success=self.on_success), **signals)
 
     def _follower(self, job: Job, leader: Hook | None, rules: Rules, directory: str | None) -> Hook | None:

@@ -180,7 +180,7 @@ storage:
 #                                           # and by zraft job restart
 #     inherit_env: true                     # first the node's whole environment, without ZRAFT_*; default: false
 #     sigterm: group                        # signal its process group first, and its other descendants once that is
-#                                           # empty; default: all, at once
+#                                           # empty; main: each process only after its parent's exit; default: all, at once
 #     stop_signal: QUIT                     # the signal that asks it to end; default: TERM
 #
 # In a variable, write the map as YAML in one line: ZRAFT_HOOKS_LEADER='{run: /srv/lead, mode: service}'.

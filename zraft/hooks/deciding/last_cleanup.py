@@ -8,6 +8,7 @@ long enough. No I/O.
 from collections.abc import Iterable
 
 from zraft.hooks.cleanup import cleaners_of
+from zraft.hooks.deciding.leftovers import START_IT_ELSEWHERE
 from zraft.hooks.programs import HookSettings
 from zraft.raft.types import Term
 from zraft.wire.event_types import HookEvent, HookState
@@ -22,6 +23,7 @@ class LastCleanup:
 
     def __init__(self, settings: HookSettings, past: Iterable[HookEvent] = ()) -> None:
         self._cleaners = cleaners_of(settings)
+        self._timeouts_ms = {event: settings.programs[event].timeout_ms or 0 for event in self._cleaners}
         self.result: CleanupResult | None = None
         """How the newest cleanup that had a run to undo has ended."""
         self._uncleaned_term: Term = 0
@@ -29,6 +31,8 @@ class LastCleanup:
         self._is_first_try = False
         self._timed_out = ""
         """The event of the hook that has timed out; empty once the cleanup of a later run succeeds at its first try."""
+        self._has_left_processes = False
+        """Whether that hook had exited with 0 in time, and only processes that it left were still running."""
         for event in past:
             self.observe(event)
 
@@ -44,11 +48,19 @@ class LastCleanup:
         has_succeeded = result_of(event) is Result.SUCCEEDED
         is_timeout = event.reason == ExitReason.TIMEOUT
         had_timed_out = not self._is_first_try and self.result is not None and self.result.has_timed_out
-        self.result = CleanupResult(self._uncleaned_term, has_succeeded, is_timeout or had_timed_out)
         if is_timeout:
             self._timed_out = event.event
+            has_exited_in_time = event.duration_ms is not None and event.duration_ms < self._timeouts_ms[event.event]
+            self._has_left_processes = event.exit_code == 0 and has_exited_in_time
         elif has_succeeded and self._is_first_try:
             self._timed_out = ""
+        has_timed_out = is_timeout or had_timed_out
+        self.result = CleanupResult(
+            term=self._uncleaned_term,
+            has_succeeded=has_succeeded,
+            has_timed_out=has_timed_out,
+            has_left_processes=has_timed_out and self._has_left_processes,
+        )
         if has_succeeded:
             self._uncleaned_term = 0
         self._is_first_try = False
@@ -58,6 +70,11 @@ class LastCleanup:
         """For ``zraft status``; empty unless a cleanup has timed out."""
         if not self._timed_out:
             return ""
+        if self._has_left_processes:
+            return (
+                f"the {self._timed_out} hook exited with 0, but left a process, for which the job waited until the"
+                f" hook's timeout. {START_IT_ELSEWHERE}. To see which program it was, run: zraft job logs"
+            )
         return (
             f"the {self._timed_out} hook timed out, so the job may have run on two nodes at once."
             f" If the service needs more time to stop, raise {_SETTINGS[self._timed_out]}"

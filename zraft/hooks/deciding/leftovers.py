@@ -3,11 +3,16 @@
 The leader hook may start a daemon, which runs until the node stops leading. The guard ends what other hooks leave.
 """
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from typing import Any
 
 from zraft.config.job.definition import Mode
+from zraft.hooks.guard.scriptlease import CLEANERS
 from zraft.hooks.programs import Program
+from zraft.system.processtree import describe_crash
+from zraft.text import one_line
+
+START_IT_ELSEWHERE = "Start that program outside of the hook, for example through the service manager"
 
 
 class Leftovers:
@@ -18,29 +23,60 @@ class Leftovers:
     warning = ""
     """For ``zraft status``; empty unless a script should not have left those processes."""
     lost_run = 0
-    """The newest `leader` run whose daemon is gone. Processes that exit within the hook's timeout are only helpers."""
+    """The newest `leader` run whose daemon is gone: it has crashed, or has exited after the hook's timeout.
 
-    def reported(self, event: str, program: Program, report: Mapping[str, Any], *, is_past_timeout: bool) -> None:
+    Other processes that exit within that timeout are only helpers.
+    """
+    has_outlived_timeout = False
+    """Whether the processes of `lost_run` have lasted longer than the hook's timeout."""
+    crash = ""
+    """How the daemon of `lost_run` has crashed, such as ``exit code 3``; empty if it has not."""
+
+    def reported(
+        self, event: str, program: Program, report: Mapping[str, Any], *, is_held: bool, is_past_timeout: bool
+    ) -> None:
         """Handle a report about a run of the script of `event`, from the guard or from the holder of floating IPs.
 
-        `is_past_timeout` says that this is the `leader` run in effect, and that it began longer ago than its timeout.
+        `is_held` says that this is the `leader` run in effect, and `is_past_timeout` that it began longer ago than its
+        timeout.
         """
+        if is_held and "daemon_crash" in report:
+            self._lose(report["seq"])
+            self.crash = describe_crash(report["daemon_crash"])
         match report:
             case {"kind": "exited", "exit_code": 0, "left": pids} | {"kind": "left", "pids": pids} if pids:
                 self.has_processes = True
-                self.warning = _warning(event, program, pids)
+                self.warning = _warning(event, program, processes_text(pids, report.get("programs", ())))
             case {"kind": "ended" | "gone"}:
-                if event == "leader" and self.has_processes and is_past_timeout:
-                    self.lost_run = report["seq"]
+                if is_held and self.has_processes and is_past_timeout:
+                    self._lose(report["seq"])
+                    self.has_outlived_timeout = True
                 self.has_processes = False
                 self.warning = ""
 
+    def _lose(self, seq: int) -> None:
+        if seq != self.lost_run:
+            self.lost_run = seq
+            self.has_outlived_timeout = False
+            self.crash = ""
 
-def _warning(event: str, program: Program, pids: list[int]) -> str:
+
+def processes_text(pids: Sequence[int], programs: Sequence[str]) -> str:
+    """Return processes as in ``process 7, 8 (sleep)``."""
+    text = f"process {', '.join(map(str, pids))}"
+    return f"{text} ({one_line(', '.join(programs))})" if programs else text
+
+
+def _warning(event: str, program: Program, processes: str) -> str:
     if event == "leader" and program.mode is not Mode.SERVICE:
         return ""
+    if event in CLEANERS:
+        return (
+            f"the {event} hook has exited, but left {processes}. At a start or a handover, the job waits for that"
+            f" until zraft ends it at the hook's timeout. {START_IT_ELSEWHERE}"
+        )
     when = "when this node stops leading" if event == "leader" else "at the script's timeout"
     return (
-        f"the {event} script has exited, but left process {', '.join(map(str, pids))}, which zraft"
+        f"the {event} script has exited, but left {processes}, which zraft"
         f" ends {when}; run a daemon in the foreground, or start it through the service manager"
     )

@@ -22,7 +22,7 @@ from zraft.hooks.deciding.debts import Debt, Debts
 from zraft.hooks.deciding.following import Following
 from zraft.hooks.deciding.healthcheck import CheckContext, CheckResult, Recovery
 from zraft.hooks.deciding.lastrun import LastRun, ending
-from zraft.hooks.deciding.leftovers import Leftovers
+from zraft.hooks.deciding.leftovers import Leftovers, processes_text
 from zraft.hooks.deciding.lifecycle import (
     HOLDING,
     IN_SERVICE,
@@ -301,7 +301,8 @@ class HookScheduler:
         """Whether the `leader` script only starts a service: it is a oneshot, or has exited with 0 and left nothing."""
         if self.settings.programs["leader"].mode is Mode.ONESHOT:
             return True
-        has_left_processes = self.leftovers.has_processes or self.has_lost_processes
+        had_lasting_daemon = self.has_lost_processes and self.leftovers.has_outlived_timeout
+        has_left_processes = self.leftovers.has_processes or had_lasting_daemon
         return self._life.state is State.SERVING and self.last.has_done_its_work and not has_left_processes
 
     @property
@@ -380,6 +381,7 @@ class HookScheduler:
         return msgspec.structs.replace(
             run,
             is_unwatched_daemon=is_unwatched,
+            daemon_crash=self.leftovers.crash if self.has_lost_processes else "",
             grace_ms=max(self.settings.grace_ms, self.settings.stop_grace_ms),
             stop_grace_ms=self.settings.stop_grace_ms,
             finishing=self.finishing(now_ms),
@@ -595,7 +597,7 @@ class HookScheduler:
         if of_holder is not None:
             report = {**of_holder, "seq": report["seq"]}
         timeout_at = self.last.started_at + (program.timeout_ms or math.inf)
-        self.leftovers.reported(event, program, report, is_past_timeout=is_held and now_ms >= timeout_at)
+        self.leftovers.reported(event, program, report, is_held=is_held, is_past_timeout=now_ms >= timeout_at)
 
     def _follow_debts(self, event: HookEvent) -> HookEvent:
         """Bring the debts up to date, and return the event with what it must record of them."""
@@ -642,7 +644,8 @@ class HookScheduler:
 
     def _next_retry(self, now: NodeRole, now_ms: float) -> list[ScriptOrder]:
         """Return the order that repeats a failed role script, if that is due and holds up no other script."""
-        if self._is_holder or self._active or (now.role == Role.LEADER and now.may_start):
+        could_start_job = now.role == Role.LEADER and now.may_start and now.holds_lease
+        if self._is_holder or self._active or could_start_job:
             return []
         events = RETRIED_EVENTS if now.leader not in (None, self.settings.node) else ("follower",)
         event = min(events, key=lambda each: self._retries[each].due_at)
@@ -800,9 +803,10 @@ def _report_text(report: Mapping[str, Any], stop_signal: int) -> str:
     """Return the text of a report that is neither output of the script nor its end."""
     if report["kind"] == "dropped":
         return dropped_text(report["lines"])
-    pids = ", ".join(map(str, report["left"] if report["kind"] == "exited" else report["pids"]))
+    pids = report["left"] if report["kind"] == "exited" else report["pids"]
+    processes = processes_text(pids, report.get("programs", ()))
     if report["kind"] == "exited" and report.get("signal") == stop_signal:  # A shell ends before its command does.
-        return f"(waiting for process {pids} to end)"
+        return f"(waiting for {processes} to end)"
     if report["kind"] == "exited":
-        return f"(the script has exited; still running: process {pids})"
-    return f"(not ended by SIGKILL yet: process {pids})"
+        return f"(the script has exited; still running: {processes})"
+    return f"(not ended by SIGKILL yet: {processes})"

@@ -33,6 +33,11 @@ def for_addresses(
         setting: dict[str, object] = {"user": order["user"], "cwd": order["cwd"], "env": env}
         setting |= {"may_exit": may_exit, "may_fail": may_fail}
         setting["signals_group"] = order.get("signals_group", False)
+        if order.get("signals_main"):
+            setting["signals_main"] = True
+            setting["signals_group"] = True  # So that a holder of an older installation passes the signal on too.
+        if order.pop("watches_daemon", False):  # The command's processes are children of the holder.
+            setting["watches_daemon"] = True
         if stop_grace_ms and order["event"] == "leader":
             setting["stop_grace_ms"] = stop_grace_ms
         if "daemon_within_ms" in order:

@@ -28,5 +28,7 @@ def start_lines(config: Config, *, is_for_log: bool = False) -> list[str]:
         mode = f"; mode: {mode_of(script) or 'not given'}" if event == "leader" else ""
         if script.stop_signal != "TERM":
             mode += f"; stop signal: {script.stop_signal}"
+        if script.sigterm == "main":
+            mode += "; only the main process is signalled"
         return [one_line(f"{name_in(job, event).capitalize()}: {what}; in {directory}; variables: {sources}{mode}")]
     return []

@@ -1,0 +1,155 @@
+"""A leader hook that fails after it has started a daemon, and a daemon that crashes at its start."""
+
+import os
+import sys
+
+import pytest
+
+from tests.hooks.holder_rig import HOLDER
+from tests.hooks.hooks_rig import await_gone
+from tests.hooks.scheduler_rig import BOTH, cleaned, established, following, scheduler
+from tests.support.awaiting import alive
+from zraft.config.job.definition import Mode
+from zraft.floatingip.commandline import Call
+from zraft.hooks.deciding.healthcheck import CheckResult
+from zraft.hooks.deciding.restartpolicy import OnFailure
+from zraft.hooks.programs import Program, RunContext, run_order
+
+LAUNCH = "setsid sleep 600 >/dev/null 2>&1 & echo $!"
+LEAVES = """
+import os, sys, time
+if os.fork():
+    os._exit(0)
+exec(sys.argv[1])
+time.sleep(float(sys.argv[2]))
+exec(sys.argv[3])
+"""
+DAEMON = "os.setsid()"
+TWICE_FORKED = "os.setsid(); os.fork() and os._exit(0)"
+
+
+def order(*words, event="leader", has_address=False, **changed):
+    addresses = Call(("10.0.0.9/24",), words, program=HOLDER) if has_address else None
+    program = Program((*HOLDER, *words) if has_address else words, addresses=addresses, **changed)
+    settings = scheduler({event: program}, base_env={"PATH": os.environ["PATH"]}, cwd="/", grace_ms=300).settings
+    return run_order(settings, event, 1, RunContext("leader", "follower", 1, "election", "n1", None, 1))
+
+
+@pytest.mark.processes
+@pytest.mark.parametrize(("ending", "result"), [("exit 3", {"exit_code": 3}), ("kill -SEGV $$", {"signal": 11})])
+@pytest.mark.parametrize("mode", [Mode.ONESHOT, Mode.ANY])
+def test_failed_hook_ends_its_daemon_at_once(guard, mode, ending, result):
+    """pg_ctl gave up while its server lived on in patroni/patroni#295."""
+    guard.process.tell(order("/bin/sh", "-c", f"ulimit -c 0; {LAUNCH}; {ending}", mode=mode))
+    guard.until("ended", seq=1, reason="exit", **result)
+    await_gone(int(guard.lines(1)[0]), 1)
+
+
+@pytest.mark.processes
+def test_ignored_failure_leaves_the_daemon(guard):
+    guard.process.tell(order("/bin/sh", "-c", f"{LAUNCH}; exit 3", on_failure=OnFailure.IGNORE))
+    guard.until("exited", seq=1, exit_code=3)
+    guard.never("ended", 0.6)
+    assert alive(int(guard.lines(1)[0]))
+
+
+@pytest.mark.processes
+@pytest.mark.parametrize("has_address", [False, True])
+@pytest.mark.parametrize(
+    ("start", "ending", "crash"),
+    [
+        (DAEMON, "os._exit(3)", 3),
+        (TWICE_FORKED, "os._exit(3)", 3),
+        (DAEMON, "os.kill(os.getpid(), 9)", -9),
+        (DAEMON, "os._exit(0)", None),
+        ("pass", "os._exit(7)", None),
+        ("os.setpgid(0, 0)", "os._exit(7)", None),
+        (f"{DAEMON}; os.fork() and os._exit(3)", "os._exit(0)", None),
+    ],
+    ids=["error", "forked twice", "killed", "success", "helper", "helper in a group", "not the last"],
+)
+def test_only_the_failure_of_a_last_daemon_is_a_crash(guard, start, ending, crash, has_address):
+    """Gunicorn --daemon exits with 0 although the application cannot load (benoitc/gunicorn#78)."""
+    guard.process.tell(order(sys.executable, "-S", "-c", LEAVES, start, "0.6", ending, has_address=has_address))
+    if has_address:
+        guard.until("output", holder={"kind": "gone", "were_killed": False})
+        reports = [each["holder"] for each in guard.reports if "holder" in each]
+    else:
+        reports = [guard.until("ended", seq=1, exit_code=0)]
+    assert [each["daemon_crash"] for each in reports if "daemon_crash" in each] == ([] if crash is None else [crash])
+
+
+@pytest.mark.processes
+def test_daemon_that_zraft_ends_has_not_crashed(guard):
+    guard.process.tell(order("/bin/sh", "-c", LAUNCH))
+    guard.until("exited", seq=1)
+    guard.end()
+    assert "daemon_crash" not in guard.until("ended", seq=1)
+
+
+@pytest.mark.processes
+def test_keeper_reports_nothing_new_to_an_older_guard(guard):
+    """After an upgrade of the package, a guard of 0.19 starts new keepers, and fails on a field that it does not know."""
+    guard.run(1, "follower", sys.executable, "-S", "-c", LEAVES, DAEMON, "0.6", "os._exit(3)")
+    assert "daemon_crash" not in guard.until("ended", seq=1)
+    assert "programs" not in guard.until("exited", seq=1)
+
+
+@pytest.mark.processes
+def test_keeper_names_the_program_that_a_follower_hook_leaves(guard, tmp_path):
+    """A stop command starts pm2's daemon (Unitech/pm2#937). The process runs another program at first."""
+    os.mkfifo(tmp_path / "go")
+    line = f"(read _ < {tmp_path}/go; exec sleep 600) >/dev/null 2>&1 &"
+    guard.process.tell(order("/bin/sh", "-c", line, event="follower", timeout_ms=60_000))
+    guard.until("exited", seq=1, programs=["sh"])
+    (tmp_path / "go").write_text("\n")
+    guard.until("exited", seq=1, programs=["sleep"])
+    guard.never("ended", 1.2)
+    assert [kind for kind, _ in guard.kinds()].count("exited") == 2
+
+
+def started(**changed):
+    hooks = cleaned(scheduler(BOTH | {"leader": Program(("/start",), **changed)}))
+    hooks.see(established(1))
+    hooks.hear(kind="started", seq=2, pid=1)
+    return hooks
+
+
+def daemon_crashes(hooks):
+    hooks.hear(kind="ended", seq=2, exit_code=0, signal=None, duration_ms=1, reason="exit", daemon_crash=-9)
+
+
+def test_crashed_daemon_is_lost_until_a_check_passes():
+    hooks = started(timeout_ms=60_000, mode=Mode.ONESHOT)
+    daemon_crashes(hooks)
+    run = hooks.last_run(0)
+    assert (run.has_lost_processes, run.daemon_crash) == (True, "killed by signal 9")
+    hooks.check_changed(CheckResult(passed_after_loss=2))
+    run = hooks.last_run(0)
+    assert (run.has_lost_processes, run.daemon_crash) == (False, "")
+
+
+def test_crash_of_a_run_that_the_node_has_given_up_does_not_count():
+    hooks = started()
+    hooks.see(following(2))
+    daemon_crashes(hooks)
+    assert not hooks.last_run(0).has_lost_processes
+
+
+@pytest.mark.parametrize(("lasts_ms", "runs_follower_hook"), [(10, True), (60_000, False)])
+def test_crash_does_not_change_how_a_restart_stops_the_service(lasts_ms, runs_follower_hook):
+    hooks = started(timeout_ms=60_000, is_mode_given=False)
+    hooks.hear(kind="exited", seq=2, exit_code=0, signal=None, left=[7])
+    hooks.now_ms += lasts_ms
+    daemon_crashes(hooks)
+    assert hooks.last_run(0).has_lost_processes
+    assert hooks.is_start_script is runs_follower_hook
+
+
+def test_warning_names_the_program_that_the_job_waits_for():
+    hooks = scheduler()
+    hooks.see(following(0))
+    event = hooks.hear(kind="exited", seq=1, exit_code=0, signal=None, left=[7, 8], programs=["PM2"])
+    assert "process 7, 8 (PM2)" in event.line
+    assert "process 7, 8 (PM2)" in hooks.leftovers.warning
+    assert "the job waits" in hooks.leftovers.warning
