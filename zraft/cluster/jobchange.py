@@ -14,7 +14,7 @@ from zraft.client.observe import drift
 from zraft.cluster import fileflags, floatingip, launch
 from zraft.cluster.note import Note
 from zraft.cluster.oldservices import Fate, OldService, left_behind
-from zraft.cluster.restart import NothingRestarted, restart
+from zraft.cluster.restart import NothingRestarted, OutdatedSupervisor, restart
 from zraft.config import Config, effective
 from zraft.config.edit import UnusualLayout
 from zraft.config.environment import read_text
@@ -115,6 +115,7 @@ def draft(
             f"a failover still allows for the longer timeout of the stop hook; set its timeout_ms in {file}"
         )
     warnings += startnotes.scripts_behind_link(after)
+    warnings += startnotes.signalled_children(after, edit)
     old_record = _saved_record(before)
     new_record = old_record
     if (record := record_of(shell, edit)) is not None:
@@ -243,6 +244,8 @@ def save_and_restart(
         try:
             yield from restart(settings, None, launch.patience_s(settings), progress=progress)
             left = outdated(change, drift.local_reports(settings, drift.running(settings)))
+        except OutdatedSupervisor:
+            raise
         except NothingRestarted as error:
             raise NothingRestarted(f"{error}, and nothing was saved") from error
         except ZraftError as error:

@@ -20,15 +20,16 @@ from zraft.cli.job.progress import Restarts
 from zraft.client.job.jobstart import StartWait, await_start
 from zraft.client.job.readywait import Awaited, await_run
 from zraft.client.observe import drift
-from zraft.cluster import jobchange, restartcheck, scriptnotes
+from zraft.cluster import jobchange, newer_settings, restartcheck, scriptnotes
 from zraft.cluster.faults import rows_of
 from zraft.cluster.jobchange import Change
 from zraft.cluster.note import Note
 from zraft.cluster.oldservices import Fate, OldService, replaces_pair
-from zraft.cluster.restart import NothingRestarted
+from zraft.cluster.restart import NothingRestarted, OutdatedSupervisor
 from zraft.cluster.rundirectory import packaged_scripts, with_recorded_control
 from zraft.config.effective import Report, report_of
 from zraft.config.endpoints import is_private
+from zraft.config.job.definition import Job
 from zraft.config.job.edit import JobEdit
 from zraft.config.members import with_members
 from zraft.config.upoptions import Additions
@@ -125,12 +126,9 @@ class Editor:
         why = restartcheck.why_stuck(nodes, states, self._where)
         if not (why or self._force):
             why = restartcheck.why_needed(nodes, states)
-        has_older_nodes = any("hooks.stop_grace_ms" not in each.settings for each in outcome.reports.values())
-        if has_older_nodes and outcome.change.after.hooks.stop_grace_ms is not None:
-            why = (
-                "this host still runs a version of zraft without --stop-grace. First run:"
-                f" zraft cluster down{self._where} && {self._start_command}"
-            )
+        versions = [status.version for name in outcome.reports if (status := outcome.answers.get(name))]
+        if unknown := newer_settings.unknown_to_nodes(Job.of(outcome.change.after.hooks), versions):
+            why = newer_settings.upgrade_advice("the nodes of this host", unknown, self._where)
         if why and not self._dry_run:
             raise ConfigError(f"nothing was saved: {why}")
         if why:
@@ -180,6 +178,8 @@ class Editor:
     def _apply(self, outcome: Outcome, states: restartcheck.States) -> Outcome:
         try:
             self._restart(outcome, states)
+        except OutdatedSupervisor as error:
+            raise NothingRestarted(f"nothing was saved: {error.advice(self._where)}") from error
         except NothingRestarted:
             raise
         except (ZraftError, KeyboardInterrupt):
