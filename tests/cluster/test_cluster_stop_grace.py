@@ -84,3 +84,13 @@ def test_kill_ends_the_wait_of_stop_and_down(cluster, worker):
             assert "it stays stopped" in cluster.say("kill", run.node)
             assert (stop.wait(COMMAND_S), down.wait(COMMAND_S)) == (0, 0)
     assert (worker.runs("start"), worker.runs("done")) == ([run], [])
+
+
+def test_start_of_a_node_that_is_still_stopping_fails(cluster, worker):
+    run = start(cluster, worker)
+    with cluster.sandbox.running("cluster", "stop", run.node) as stop:
+        await_progress(stop, run)
+        assert f"{run.node} is still stopping" in cluster.run("cluster", "start", run.node, code=3).stderr
+        worker.finish(run)
+        assert stop.wait(COMMAND_S) == 0
+    assert f"{run.node} started" in cluster.say("start", run.node)

@@ -8,7 +8,10 @@ from unittest.mock import Mock
 import pytest
 
 from zraft.cluster.stop_request import ask_to_stop
+from zraft.errors import Unavailable
 from zraft.signals import ALONE, CLUSTER_STOPS
+from zraft.supervisor.commands import steps
+from zraft.supervisor.control import Request
 from zraft.supervisor.finishing_job import ANSWER_MS, FinishingLines, JobFirst
 from zraft.supervisor.nodestate import Backoff, ManagedNode, State
 from zraft.wire.scriptlease import Finishing, RunState, ScriptRun
@@ -98,6 +101,16 @@ def test_shutdown_of_one_host_lets_the_node_hand_over():
     answer(node, run=JOB)
     assert not JobFirst({"n1": node}, lambda *_: True, is_whole_cluster=False, now_ms=0).advance(0)
     assert signals(node) == [SIGTERM]
+
+
+@pytest.mark.parametrize(("verb", "advice"), [("stop", "zraft cluster start n1"), ("restart", "starts by itself")])
+@pytest.mark.parametrize("stop_grace_ms", [0, GRACE_MS])
+def test_start_refuses_a_node_that_is_still_stopping(verb, advice, stop_grace_ms):
+    node = started(stop_grace_ms=stop_grace_ms)
+    getattr(node, verb)(0)
+    cluster = SimpleNamespace(nodes={"n1": node}, stopping=False)
+    with pytest.raises(Unavailable, match=f"n1 is still stopping.*{advice}"):
+        next(steps(cluster, Request(1, "start", "n1")))
 
 
 def test_progress_is_reported_every_ten_seconds():

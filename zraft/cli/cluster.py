@@ -37,7 +37,7 @@ from zraft.client.observe.roles import resolve_role, resolve_roles, role_word
 from zraft.cluster import faults, launch, scriptnotes
 from zraft.cluster.jobplace import JobPlace
 from zraft.cluster.rundirectory import FILE, RunDirectory, with_recorded_control
-from zraft.cluster.stop_request import ask_to_stop
+from zraft.cluster.stop_request import ask_to_start, ask_to_stop
 from zraft.config import Config
 from zraft.config.job.edit import NONE
 from zraft.config.loading import refuse_discovery
@@ -394,6 +394,8 @@ def start(node: OwnNodes = None, directory: Directory = None, config_file: Confi
     """Start a node that was stopped or has failed.
 
     A node that waits for its next automatic start is started at once.
+
+    Exit code 3: the node is still stopping, or did not come up.
     """
     _request("start", node, directory, config_file, strict=True)
 
@@ -478,7 +480,11 @@ def _request(
         if names and names[1:]:
             names = _names_of(control, settings, names)
         for name in names or [""]:
-            print(control.ask(verb, name or None, timeout_s=launch.patience_s(settings)).message, flush=True)
+            if verb == "start":
+                reply = ask_to_start(control, name or None, launch.patience_s(settings))
+            else:
+                reply = control.ask(verb, name or None, timeout_s=launch.patience_s(settings))
+            print(reply.message, flush=True)
 
 
 def _names_of(control: ControlClient, settings: Config, words: list[str] | None) -> list[str]:

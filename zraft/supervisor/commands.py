@@ -230,11 +230,20 @@ def _start(cluster: SupervisedCluster, request: Request) -> Steps:
     node = yield from _node(cluster, request)
     if node.state is State.PAUSED:
         raise NotFound(f"{node.id} is paused, not stopped; resume it with: zraft cluster resume {node.id}")
+    if node.is_restarting:
+        raise Unavailable(f"{node.id} is still stopping for a restart, and then starts by itself")
+    if node.is_ending:
+        raise Unavailable(still_stopping(node.id))
     if node.process is not None:
         return Answer(f"{node.id} is already running (pid {_pid(node)}){_meant(cluster, request, State.STOPPED)}")
     node.start(cluster.now_ms())
     yield from _until_answered(cluster, node, request)
     return Answer(f"{node.id} started (pid {_pid(node)})")
+
+
+def still_stopping(node: NodeId) -> str:
+    """Return why a node cannot be started yet."""
+    return f"{node} is still stopping; once it has stopped, run: zraft cluster start {node}"
 
 
 def _restart(cluster: SupervisedCluster, request: Request) -> Steps:
