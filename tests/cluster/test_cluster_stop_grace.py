@@ -8,6 +8,7 @@ import pytest
 from tests.cluster.cluster_rig import COMMAND_S, temporary_cluster
 from tests.job.finishing_worker import FLAGS, FinishingWorker
 from tests.support.ports import free_ports_in_a_row
+from zraft.signals import CLUSTER_STOPS_MS
 
 pytestmark = pytest.mark.processes
 
@@ -94,3 +95,82 @@ def test_start_of_a_node_that_is_still_stopping_fails(cluster, worker):
         worker.finish(run)
         assert stop.wait(COMMAND_S) == 0
     assert f"{run.node} started" in cluster.say("start", run.node)
+
+
+def others(run):
+    return [node for node in ("n1", "n2", "n3") if node != run.node]
+
+
+def stopped_nodes(output):
+    return [line.split()[0] for line in output.splitlines() if ") stopped;" in line]
+
+
+def test_stop_of_all_nodes_lets_the_job_finish_first(cluster, worker):
+    """The job takes longer than one bar lasts."""
+    run = start(cluster, worker)
+    with cluster.sandbox.running("cluster", "stop", *others(run), run.node) as stop:
+        await_progress(stop, run)
+        worker.keeps_working(run, CLUSTER_STOPS_MS / 1_000 + 1)
+        worker.finish(run)
+        assert stop.wait(COMMAND_S) == 0
+        assert stopped_nodes(stop.stdout.read()) == [run.node, *others(run)]
+    assert worker.runs("start") == [run]
+    logs = cluster.run("cluster", "logs").stdout
+    assert logs.count("no longer starts the job") == 3
+    assert "may start the job again" not in logs
+
+
+def test_node_that_was_not_named_runs_the_job_once_the_quorum_is_back(cluster, worker):
+    run = start(cluster, worker)
+    named, spared = others(run)
+    with cluster.sandbox.running("cluster", "stop", named, run.node) as stop:
+        await_progress(stop, run)
+        worker.finish(run)
+        assert stop.wait(COMMAND_S) == 0
+    assert worker.runs("start") == [run]
+    cluster.say("start", named)
+    second = worker.started(run)
+    if second.node != spared:
+        with cluster.sandbox.running("leader", "--transfer", spared) as transfer:
+            worker.keeps_working(second)
+            worker.finish(second)
+            assert transfer.wait(COMMAND_S) == 0
+        assert worker.started(second).node == spared
+
+
+def test_killed_stop_command_leaves_no_node_barred(cluster, worker):
+    run = start(cluster, worker)
+    with cluster.sandbox.running("cluster", "stop", *others(run), run.node) as stop:
+        await_progress(stop, run)
+        stop.kill()
+    worker.finish(run)
+    assert worker.started(run).node in others(run)
+
+
+def test_stop_of_a_majority_without_the_job_keeps_the_order_and_warns(cluster, worker):
+    run = start(cluster, worker)
+    names = others(run)[::-1]
+    done = cluster.run("cluster", "stop", *names)
+    assert stopped_nodes(done.stdout) == names
+    assert f"the job on {run.node} does not get its stop grace" in done.stderr
+    assert cluster.status()[run.node]["state"] == "running"
+
+
+def test_stop_of_a_majority_does_not_warn_in_a_pause_since_the_job_keeps_running(cluster, worker):
+    run = start(cluster, worker)
+    cluster.run("hooks", "pause")
+    assert "stop grace" not in cluster.run("cluster", "stop", *others(run)).stderr
+    assert worker.runs("signal") == []
+
+
+def test_stop_of_a_minority_keeps_the_order_and_lets_the_job_move(cluster, worker):
+    cluster.ready("--nodes", "5", *FLAGS, "--", *worker.command)
+    run = worker.started()
+    standby = others(run)[0]
+    with cluster.sandbox.running("cluster", "stop", standby, run.node) as stop:
+        await_progress(stop, run)
+        assert cluster.status()[standby]["state"] == "stopped"
+        worker.finish(run)
+        assert stop.wait(COMMAND_S) == 0
+    worker.started(run)
+    assert "no longer starts the job" not in cluster.run("cluster", "logs").stdout

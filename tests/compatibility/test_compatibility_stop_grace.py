@@ -1,4 +1,4 @@
-"""A job with a stop grace on a host of this version, while the other hosts run version 0.18."""
+"""A job with a stop grace on a host of this version, while other hosts or its supervisor run an older one."""
 
 import json
 from concurrent.futures import ThreadPoolExecutor
@@ -6,7 +6,7 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from tests.cluster.cluster_rig import temporary_cluster
-from tests.compatibility.released_versions import NEW, V0_18, unpack
+from tests.compatibility.released_versions import NEW, V0_18, V0_19, unpack
 from tests.job.finishing_worker import FLAGS, GRACE_S, FinishingWorker
 from tests.support.awaiting import eventually
 from tests.support.ports import free_ports_in_a_row
@@ -79,3 +79,27 @@ def test_job_finishes_among_nodes_of_the_last_release():
         assert len(causes["old"]) == len(causes["new"]) and "crash" not in causes["old"]
         for words in ("status", "hooks history", "leaders", "events"):
             assert "failed" not in hosts.on("old", *words.split()).lower()
+
+
+def test_stop_of_a_majority_lets_the_job_finish_under_a_supervisor_of_0_19():
+    """That supervisor cannot bar nodes, and calls a stopping node running."""
+    with temporary_cluster("zy") as cluster, ThreadPoolExecutor() as pool:
+        old_code = str(unpack(V0_19, cluster.place / "code"))
+        worker = FinishingWorker(cluster.place)
+        cluster.run("cluster", "up", "--detach", "--nodes", "3", *FLAGS, "--", *worker.command, PYTHONPATH=old_code)
+        cluster.remember()
+        run = worker.started()
+        standby = "n2" if run.node == "n1" else "n1"
+        stop = pool.submit(cluster.run, "cluster", "stop", standby, run.node, **NEW)
+        worker.keeps_working(run)
+        assert "is still stopping" in cluster.run("cluster", "start", run.node, code=3, **NEW).stderr
+        worker.finish(run)
+
+        def has_stopped():
+            for later in worker.runs("start"):
+                (cluster.place / f"finish-{later.pid}").touch()
+            return stop.done()
+
+        eventually("both nodes have stopped", has_stopped)
+        assert stop.result().stdout.startswith(f"{run.node} ")
+        assert "the supervisor runs an older release" in stop.result().stderr

@@ -11,7 +11,7 @@ from zraft.cluster.stop_request import ask_to_stop
 from zraft.errors import Unavailable
 from zraft.signals import ALONE, CLUSTER_STOPS
 from zraft.supervisor.commands import steps
-from zraft.supervisor.control import Request
+from zraft.supervisor.control import BAR_JOB, Request
 from zraft.supervisor.finishing_job import ANSWER_MS, FinishingLines, JobFirst
 from zraft.supervisor.nodestate import Backoff, ManagedNode, State
 from zraft.wire.scriptlease import Finishing, RunState, ScriptRun
@@ -111,6 +111,15 @@ def test_start_refuses_a_node_that_is_still_stopping(verb, advice, stop_grace_ms
     cluster = SimpleNamespace(nodes={"n1": node}, stopping=False)
     with pytest.raises(Unavailable, match=f"n1 is still stopping.*{advice}"):
         next(steps(cluster, Request(1, "start", "n1")))
+
+
+def test_bar_reaches_only_nodes_that_handle_it_and_keeps_their_transfers():
+    nodes = {name: started(name) for name in ("standby", "starting", "stopping")}
+    answer(nodes["standby"])
+    answer(nodes["stopping"])
+    nodes["stopping"].stop(0)
+    assert list(steps(SimpleNamespace(nodes=nodes, stopping=False), Request(1, BAR_JOB))) == []
+    assert [*map(signals, nodes.values())] == [[CLUSTER_STOPS], [], [SIGTERM]]
 
 
 def test_progress_is_reported_every_ten_seconds():

@@ -406,15 +406,22 @@ def stop(node: OwnNodes = None, directory: Directory = None, config_file: Config
 
     It stays stopped until zraft cluster start.
 
+    Nodes stop in the given order. If that ends the quorum and the job has a stop grace, the job's node stops first.
+
     Exit code 1: its follower hook failed or did not finish, so your service may still be up there.
     """
     settings = _load_running(directory, config_file)
     from zraft.cluster.pending_cleanups import CleanupCheck  # noqa: PLC0415 - as in `down`
+    from zraft.cluster.stop_order import stop_order  # noqa: PLC0415 - as in `down`
 
     check = CleanupCheck(settings)
     stopped: list[str] = []
-    with _reporting_services(partial(check.after_stop, stopped)), ControlClient.of(settings) as control:
-        for name in _names_of(control, settings, node):
+    with (
+        _reporting_services(partial(check.after_stop, stopped)),
+        ControlClient.of(settings) as control,
+        stop_order(settings, _names_of(control, settings, node), print_note) as names,
+    ):
+        for name in names:
             reply = ask_to_stop(control, settings, "stop", name, launch.patience_s(settings))
             stopped.append(name)
             print(reply.message, flush=True)

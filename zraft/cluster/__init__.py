@@ -7,6 +7,7 @@
 * `jobchange`: the steps of ``zraft job set``, which restarts nodes. `oldservices`: what that leaves behind.
 * `resize`, `restart`, `rolling`, `faults`: ``zraft cluster add``, ``remove``, ``restart`` and ``partition``.
   `note` is a remark among the lines of a restart.
+* `stop_order`, `stop_request`: which node ``zraft cluster stop`` stops first, and the wait for a stop grace.
 * `pending_cleanups`: the services that a stop, a restart or a removal of nodes may leave up.
 * `host`, `firstnode`, `joining`, `moving`: a run directory with one node of a cluster on several hosts.
 * `backup`, `recovery`, `othersides`: a new cluster from a backup, or from one surviving data directory.

@@ -12,7 +12,7 @@ from zraft.client.transport.status import Elected
 from zraft.config import Config, nodelist
 from zraft.errors import InvalidRequest, NotFound, Unavailable, ZraftError
 from zraft.raft.types import NodeId, Role
-from zraft.supervisor.control import ReceivedRequest, Request
+from zraft.supervisor.control import BAR_JOB, ReceivedRequest, Request
 from zraft.supervisor.nodestate import ManagedNode, State
 from zraft.wire.requests import Status
 
@@ -142,7 +142,7 @@ def steps(cluster: SupervisedCluster, request: Request) -> Steps:
         raise InvalidRequest(f"{request.verb}: no such command; this supervisor has {', '.join(COMMANDS)}")
     has_long_stop = any(node.is_in_long_stop for node in cluster.nodes.values())
     cuts_stop_short = has_long_stop and request.verb in ("kill", "which")
-    if cluster.stopping and request.verb not in ("status", "down") and not cuts_stop_short:
+    if cluster.stopping and request.verb not in ("status", "down", BAR_JOB) and not cuts_stop_short:
         raise Unavailable("the cluster is stopping")
     return command(cluster, request)
 
@@ -224,6 +224,19 @@ def _stop(cluster: SupervisedCluster, request: Request) -> Steps:
     pid = _pid(node)
     yield from _stop_process(cluster, node)
     return Answer(f"{node.id} (pid {pid}) stopped; start it with: zraft cluster start {node.id}")
+
+
+def _bar_job(cluster: SupervisedCluster, request: Request) -> Steps:
+    """Keep the nodes from starting the job for `signals.CLUSTER_STOPS_MS`.
+
+    Unlike a shutdown, this leaves their transfers alone: a node never forgets that signal, and some nodes keep running.
+    """
+    for node in cluster.nodes.values():
+        handles_signal = node.answered and not node.is_ending  # It would kill a node that is starting or exiting.
+        if handles_signal:
+            node.bar_job()
+    yield from ()
+    return Answer("")
 
 
 def _start(cluster: SupervisedCluster, request: Request) -> Steps:
@@ -357,6 +370,7 @@ COMMANDS: dict[str, Callable[[SupervisedCluster, Request], Steps]] = {
     "down": _down,
     "kill": _kill,
     "stop": _stop,
+    BAR_JOB: _bar_job,
     "start": _start,
     "restart": _restart,
     "reload": _reload,

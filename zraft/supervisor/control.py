@@ -32,6 +32,8 @@ STARTING_GRACE_S = 20.0
 """The same for a supervisor that is still starting: its time begins when it has read the request."""
 QUESTIONS = ("status", "wait", "answering", "gateways", "which")
 """The verbs that change nothing."""
+BAR_JOB = "bar-job"
+"""The verb that keeps the nodes from starting the job for a few seconds. A command repeats it, so it is not logged."""
 _SERVER: SocketOptions = {
     zmq.ROUTER_MANDATORY: 1,
     zmq.LINGER: 1_000,

@@ -13,7 +13,8 @@ POLL_MS = 250
 """Time between two status requests to a node while a shutdown waits for the job."""
 ANSWER_MS = 2_000
 """How long a shutdown waits for all nodes to say whether they run the job. Then their last answers count."""
-_REPEAT_MS = CLUSTER_STOPS_MS / 6
+REPEAT_BAR_MS = CLUSTER_STOPS_MS / 6
+"""Time between two signals that bar a node from starting the job."""
 _FIRST_REPORT_MS = 1_000
 _REPORT_EVERY_MS = 10_000
 
@@ -67,7 +68,7 @@ class JobFirst:
                 self._told_ms[node.id] = now_ms
                 node.bar_job()
                 node.skip_transfer()
-            elif now_ms >= told_ms + _REPEAT_MS and not node.is_ending:
+            elif now_ms >= told_ms + REPEAT_BAR_MS and not node.is_ending:
                 self._told_ms[node.id] = now_ms
                 node.bar_job()
 

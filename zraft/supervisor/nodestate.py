@@ -155,10 +155,7 @@ class ManagedNode:
     @property
     def has_job_to_finish(self) -> bool:
         """Whether the node runs a job with a stop grace, by its last answer."""
-        run = self._run
-        if run is None or not run.stop_grace_ms:
-            return False
-        return run.state == RunState.RUNS or run.finishing is not None
+        return has_job_to_finish(self._run)
 
     @property
     def _run(self) -> ScriptRun | None:
@@ -246,7 +243,7 @@ class ManagedNode:
             self.process.signal(stopsignals.ALONE)
 
     def bar_job(self) -> None:
-        """Tell the node that the cluster is shutting down, so that it starts no job for a while."""
+        """Tell the node that the cluster or its quorum is stopping, so that it starts no job for a while."""
         if self.process is not None:
             self.process.signal(stopsignals.CLUSTER_STOPS)
 
@@ -363,6 +360,13 @@ class ManagedNode:
             self.process.signal(number)
         self.process.signal(signal.SIGCONT)  # A suspended process reacts to SIGTERM only after this.
         self.state = State.RUNNING
+
+
+def has_job_to_finish(run: ScriptRun | None) -> bool:
+    """Return whether a node that reports this run has a job with a stop grace."""
+    if run is None or not run.stop_grace_ms:
+        return False
+    return run.state == RunState.RUNS or run.finishing is not None
 
 
 def describe_exit(code: int, error: str) -> str:

@@ -26,7 +26,7 @@ from zraft.raft.types import NodeId
 from zraft.signals import Wakeup
 from zraft.supervisor import passedconfig, status, unlisted_members
 from zraft.supervisor.commands import Task, steps
-from zraft.supervisor.control import QUESTIONS, ControlServer, ReceivedRequest
+from zraft.supervisor.control import BAR_JOB, QUESTIONS, ControlServer, ReceivedRequest
 from zraft.supervisor.finishing_job import POLL_MS, FinishingLines, JobFirst
 from zraft.supervisor.gateways import Announcement, Gateways, gateway_command
 from zraft.supervisor.nodestate import Backoff, ManagedNode, State
@@ -378,7 +378,7 @@ class Supervisor:
 
     def _start_task(self, received: ReceivedRequest) -> None:
         request = received.request
-        if request.verb not in QUESTIONS:
+        if request.verb not in (*QUESTIONS, BAR_JOB):
             self._printer.event(f"command: {request.verb} {request.node or ''}".rstrip())
         leave_deleted_directory(self.config)
         try:
