@@ -348,6 +348,8 @@ CHECKS = {
     "long-shutdown": Check(
         _pytest("tests/supervisor/test_supervisor_finishing_job.py", "tests/node/test_node_clean_stop.py"), _failed_test
     ),
+    "stop-order": Check(_pytest("tests/cluster/test_cluster_stop_order.py"), _failed_test),
+    "samples": Check(_pytest("tests/compatibility/test_compatibility_samples.py", "-m", "not processes"), _failed_test),
     "reload": Check(_pytest("tests/supervisor/test_supervisor_reload.py"), _failed_test),
     "cleanup": Check(_pytest("tests/hooks/test_hooks_scriptlease.py"), _failed_test),
     "stop": Check(_pytest("tests/node/test_node_run.py", "-k", "clean_stop"), _failed_test),
