@@ -1,4 +1,4 @@
-"""Processes of 0.17 go on working when this version is installed over them, so that new files meet old modules."""
+"""Processes of the last release go on working when this version is installed over them, and new files meet old modules."""
 
 import os
 import signal
@@ -49,7 +49,7 @@ __import__("sys").addaudithook(_record)
 
 @pytest.fixture
 def cluster() -> Iterator[Cluster]:
-    """Yield a node of 0.17 that is not started yet. It has a file of its own, so flags reach it in ``_ZRAFT_UP``."""
+    """Yield an old node that is not started yet. It has a file of its own, so flags reach it in ``_ZRAFT_UP``."""
     with temporary_cluster("zi") as made:
         made.directory = made.place
         made.file = made.place / "own.yaml"

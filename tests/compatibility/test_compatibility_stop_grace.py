@@ -52,7 +52,7 @@ class Hosts:
             command.result()
 
 
-def test_job_finishes_among_nodes_of_the_last_release():
+def test_job_finishes_among_nodes_of_0_18():
     with temporary_cluster("zy") as cluster:
         hosts = Hosts(cluster)
         hosts.start()
