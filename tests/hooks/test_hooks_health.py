@@ -131,3 +131,41 @@ def test_log_gets_the_last_line_of_a_failed_check() -> None:
     health.reported({"kind": "output", "seq": 1, "line": "replica is stale"})
     line = health.reported({"kind": "ended", "seq": 1, "exit_code": 1, "reason": "exit"})
     assert line.endswith("exit code 1: replica is stale") and health.result.failure == "exit code 1"
+
+
+@pytest.mark.parametrize("is_required", [True, False])
+def test_job_start_runs_only_a_required_check_at_once(is_required: bool) -> None:
+    health = Checked(is_required=is_required)
+    health.run(0)
+    health.observe(CheckContext(job_starts=1), 100)
+    assert (health.tick(100) is not None) is is_required
+    assert health.tick(101) is None
+
+
+def test_run_that_began_before_job_start_does_not_count_for_it() -> None:
+    health = Checked(is_required=True)
+    passed = {"kind": "ended", "exit_code": 0, "reason": "exit"}
+    assert health.tick(0) is not None
+    health.observe(CheckContext(job_starts=1), 100)
+    assert health.deadline == 2_000, "no run can begin beside the active one"
+    health.reported({**passed, "seq": 1})
+    assert health.result.passed_after_start == 0
+    assert health.tick(100) is not None
+    health.reported({**passed, "seq": 2})
+    assert health.result.passed_after_start == 1
+
+
+@pytest.mark.parametrize(
+    ("is_required", "leader_run", "codes", "is_fit"),
+    [(True, 0, [1], False), (True, 0, [0, 1], True), (False, 0, [1], True), (True, 2, [1], True)],
+    ids=["first run", "later run", "not required", "beside the job"],
+)
+def test_first_failure_after_job_start_decides_alone_if_the_job_waits_for_it(
+    is_required: bool, leader_run: int, codes: list[int], is_fit: bool
+) -> None:
+    health = Checked(is_required=is_required)
+    health.run(0)
+    health.context = CheckContext(leader_run=leader_run, job_starts=1)
+    for code in codes:
+        health.run(code)
+    assert health.fit is is_fit

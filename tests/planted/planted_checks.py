@@ -433,6 +433,7 @@ CHECKS = {
     "supervisor": Check(_pytest("tests/supervisor", "tests/cluster", "-m", "not processes"), _failed_test),
     "coordination": Check(_pytest("tests/coordination", f"--ignore={_LOCK_GUARD}"), _failed_test),
     "simulated-service": Check(_pytest("tests/simulation/test_simulation_service.py"), _failed_test),
+    "health": Check(_pytest("tests/hooks/test_hooks_health.py"), _failed_test),
     "stop-proof": Check(_pytest("tests/replica/scripts/test_replica_jobstop.py"), _failed_test),
     "simulated-stops": Check(_pytest("tests/simulation/test_simulation_stops.py"), _failed_test),
     "simulated-long-stops": Check(_pytest("tests/simulation/test_simulation_long_stops.py"), _failed_test),

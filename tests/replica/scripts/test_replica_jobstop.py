@@ -144,6 +144,47 @@ def test_running_follower_script_is_no_proof():
     assert view(service).awaits == "cleanup"
 
 
+def test_slow_cleanup_moves_leadership_only_once_the_job_waits():
+    service = Service(1, 1, 1)
+    service.until(service.holders, "a node serves", 20_000)
+    service.run(300)
+    holder = service.led()
+    holder.guard.cleaning = True
+    stop(service)
+    service.run(10_000)
+    assert service.led() is holder
+    start(service)
+    service.until(lambda: service.led() is not holder, "another node leads", 10_000)
+
+
+@pytest.mark.parametrize("is_required", [True, False])
+def test_start_waits_only_for_a_required_check_to_pass_again(is_required):
+    service = pair()
+    stop(service)
+    proved(service)
+    service["n1"].set_check(is_required=is_required, passed_after_start=0)
+    start(service)
+    service.run(2_000)
+    assert service.holders() == ([] if is_required else ["n1"])
+    assert ("health check" in service.status(service["n1"]).office.waits_for) is is_required
+    service["n1"].set_check(is_required=is_required, passed_after_start=1)
+    assert service.served_by("n1") < 200
+
+
+def test_successor_also_waits_for_its_check_after_a_start():
+    service = pair()
+    stop(service)
+    proved(service)
+    for id in ("n1", "n2"):
+        service[id].set_check(is_required=True, passed_after_start=0)
+    start(service)
+    service["n1"].set_check(**REQUIRED, passed_after_start=0)
+    service.run(5_000)
+    assert (service.led().id, service.holders()) == ("n2", [])
+    service["n2"].set_check(is_required=True, passed_after_start=1)
+    service.served_by("n2")
+
+
 def test_time_never_proves_the_end_of_an_unbounded_lease():
     service = without_follower_script("n1", "n2", "n3")
     service.call(service.led(), HooksPause(0, True))

@@ -88,6 +88,8 @@ class CheckContext(NamedTuple):
     """Whether the leader script is being ended for a restart. No run of the check counts then."""
     leader_run_at: float = 0
     """When `leader_run` has started."""
+    job_starts: int = 0
+    """How often this process has seen ``zraft job start`` end a stop. A required check runs again after each."""
 
 
 class Recovery(IntEnum):
@@ -135,6 +137,8 @@ class CheckResult(NamedTuple):
     """The `CheckContext.lost_run` of the newest run that has passed."""
     round_ms: int = 0
     """One interval and one timeout."""
+    passed_after_start: float = inf
+    """The `CheckContext.job_starts` of the newest run that has passed."""
 
     @property
     def has_passed(self) -> bool:
@@ -248,13 +252,22 @@ class CheckState:
         self._proven_run = 0
         """The `CheckContext.leader_run` of the newest run that has passed."""
         self._passed_after_loss = 0
+        self._passed_after_start = 0
         self._failures_left = 0
         """How many more failures show that the leader script has failed, if it has started on an unfit node."""
 
     @property
     def deadline(self) -> float:
         """When the next run is due, so that `tick` must be called."""
+        if self._is_due_after_start:
+            return self._now_ms
         return min(self._due_at, self._probe_at)
+
+    @property
+    def _is_due_after_start(self) -> bool:
+        """Whether the job waits for a run that begins after ``zraft job start``, and that run can begin now."""
+        has_begun = self._run_context.job_starts == self._context.job_starts
+        return self._settings.is_required and not has_begun and not self._running
 
     @property
     def result(self) -> CheckResult:
@@ -273,6 +286,7 @@ class CheckState:
             is_failure_old=self._failures_left > 0,
             passed_after_loss=self._passed_after_loss,
             round_ms=self._settings.interval_ms + self._settings.timeout_ms,
+            passed_after_start=self._passed_after_start,
         )
 
     def observe(self, context: CheckContext, now_ms: float) -> None:
@@ -303,7 +317,8 @@ class CheckState:
         """Return the order for the next run if one is due and no run is active."""
         if now_ms < self.deadline:
             return None
-        settings, is_regular = self._settings, now_ms >= self._due_at
+        settings = self._settings
+        is_regular = now_ms >= self._due_at or self._is_due_after_start
         if is_regular:
             self._due_at, self._is_probe = now_ms + settings.interval_ms, False  # An extra run may take its place.
         if now_ms >= self._probe_at:
@@ -358,13 +373,13 @@ class CheckState:
         if self._context.is_restarting or self._run_context.is_restarting:
             return ""
         self._streak = 0 if good is self.fit else self._streak + 1
-        needed = self._settings.fall if self.fit else 1 if before.is_starting else self._settings.rise
-        changes = before.is_unchecked or self._streak >= needed
+        changes = before.is_unchecked or self._streak >= self._streak_needed(before)
         self._classify(good=good)
         self._recoveries += good and (changes or self._confirmed_run < 0)
         self._confirmed_run, self._start_period_until = self._run_context.role_run if good else -1, -inf
         if good:
             self._proven_run, self._passed_after_loss = self._context.leader_run, self._run_context.lost_run
+            self._passed_after_start = self._run_context.job_starts
         else:
             self._failures_left -= 1
             self._last_failure, self._failed_output = _failure_text(end), self._output
@@ -378,6 +393,15 @@ class CheckState:
         output = self._output and f": {self._output}"
         public = f"health check failed: this node is not fit to lead: {self._last_failure}"
         return Confidential(public + output, public)
+
+    def _streak_needed(self, before: CheckResult) -> int:
+        """Return how many runs in a row change the node's fitness."""
+        if not self.fit:
+            return 1 if before.is_starting else self._settings.rise
+        # After `job start`, the job waits for this node. So a single failure must pass it on to another one.
+        is_first_verdict = self._run_context.job_starts > self._passed_after_start
+        holds_job_back = self._settings.is_required and is_first_verdict and not self._context.leader_run
+        return 1 if holds_job_back else self._settings.fall
 
     def _classify(self, *, good: bool) -> None:
         """Record the result of a run, and the kind of the recovery if it is one."""

@@ -298,12 +298,25 @@ class Placement:
         return is_leaving or has_proposed or lease.has_called_core
 
     def _follow_start(self) -> None:
-        """After a stop, forget the backoff, and give the job the time of an ordinary start."""
+        """After a stop, forget the backoff, give the job the time of an ordinary start, and tell the health check."""
         is_stopped = self._machines.lease_state.is_stopped
         if self._was_stopped and not is_stopped:
             self._scheduler.end_backoff()
             self._history.unready_since = inf
+            context = self._scheduler.check_context
+            self._scheduler.check_context = context._replace(job_starts=context.job_starts + 1)
         self._was_stopped = is_stopped
+
+    @property
+    def awaits_check(self) -> bool:
+        """Whether a required check has yet to pass in a run that began after ``zraft job start``.
+
+        The service may have changed during the stop. A job that was still finishing has kept its lease, and only
+        restarts. Its check could not pass, because it would test the job that has just exited.
+        """
+        check = self._check()
+        is_outdated = check.passed_after_start < self._scheduler.check_context.job_starts
+        return check.is_required and is_outdated and not self._scheduler.lease_term
 
     def _may_restart(self) -> bool:
         """Return whether a job that has finished or exited with 0 may start again here. A pause keeps it here."""
@@ -324,7 +337,8 @@ class Placement:
         """Return from when on another node should lead, because this node's cleanup takes long."""
         if not (self._scheduler.is_cleaning or self._scheduler.lease_term):
             self._is_restarting_pair = False
-        counts = self._scheduler.is_cleaning and not self._is_restarting_pair
+        is_job_waiting = not (self._is_restarting_pair or self._machines.lease_state.is_stopped)
+        counts = self._scheduler.is_cleaning and is_job_waiting
         self._cleanup_since = since = min(self._cleanup_since, now) if counts else inf
         if isinstance(self._raft.role, Leader):
             since = max(since, self._lease.elected[1])
@@ -364,7 +378,7 @@ class Placement:
         raft, role, self.may_start = self._raft, self._raft.role, False
         if not isinstance(role, Leader) or not raft.is_established:  # Until then it may not know of its own drain.
             return
-        if self._machines.lease_state.is_stopped or self.is_cluster_stopping:
+        if self._machines.lease_state.is_stopped or self.is_cluster_stopping or self.awaits_check:
             return
         rank = rank_of(self.condition)
         if rank > Rank.BARRED and not self._scheduler.is_cleaning:  # The cleanup may still fail.

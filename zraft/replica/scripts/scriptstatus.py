@@ -58,6 +58,8 @@ class ScriptStatus(msgspec.Struct):
             return f"another node that can lead: {unfit}"
         if lease_state.paused:
             return "scripts are paused: zraft hooks resume"
+        if self.placement.awaits_check and not is_cleaning:
+            return "its health check, which must pass again after zraft job start"
         if not self.raft.is_established or is_cleaning or held is None or left_ms <= 0:
             return trouble or (self._cleanup_text(now) if is_cleaning else "its log entry to be committed")
         node = held.lease.node
