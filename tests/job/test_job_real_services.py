@@ -10,6 +10,8 @@ from tests.cluster.cluster_rig import Cluster, temporary_cluster
 from tests.job.job_trials import job
 from tests.job.real_services import NODES, Nginx, Redis, Service, commands_for, copies, observing, save_files, shell
 from tests.support.awaiting import eventually
+from tests.support.executables import write_script
+from tests.support.manual import blocks
 
 pytestmark = [pytest.mark.processes, pytest.mark.timeout(300)]
 
@@ -89,6 +91,28 @@ def test_pair_keeps_one_copy_up(cluster: Cluster, kind: Callable[[Cluster], Serv
         cluster.control("down")
         assert copies(service) == []
     assert max(map(len, seen)) == 1, seen
+
+
+@needs_redis
+def test_check_of_the_manual_reports_a_copy_on_a_standby(cluster: Cluster) -> None:
+    redis = Redis(cluster)
+    (check,) = (block for block in blocks("sh") if "# check-copy.sh" in block)
+    write_script(cluster.place / "check-copy.sh", check)
+    cluster.up(nodes=3)
+    shell(cluster, commands_for(redis.leader_hook))
+    shell(cluster, "zraft job set --wait --check check-copy.sh")
+    eventually("the status is OK", lambda: cluster.run("status", "--strict", code=None).returncode == 0)
+    standby = standby_of(settled(cluster, redis))
+
+    shell(cluster, f"supervisorctl -c supervisord.conf start redis:{standby}")
+    eventually("the copy is reported", lambda: f"{standby} is unfit" in cluster.run("status").stdout)
+    status = " ".join(cluster.run("status", "--strict", code=1).stdout.split())
+    assert status.startswith("DEGRADED")
+    assert "Redis is up on a standby" in status
+    assert "Either a copy of the service runs on a standby, or the check can pass only beside the job" in status
+
+    shell(cluster, f"supervisorctl -c supervisord.conf stop redis:{standby}")
+    eventually("the status is OK again", lambda: cluster.run("status", "--strict", code=None).returncode == 0)
 
 
 @needs_redis

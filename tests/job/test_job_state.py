@@ -121,7 +121,9 @@ def test_check_that_has_failed_beside_the_job_gets_no_advice_to_run_only_there(f
     statuses = situations.running()
     condition = replace(statuses["n2"].condition, check_failure="exit code 22", check_failed_term=failed_term)
     statuses["n2"] = replace(statuses["n2"], condition=condition)
-    assert ("--leader-check" in judge(statuses).advice) is is_advised
+    advice = judge(statuses).advice
+    assert ("--leader-check" in advice) is is_advised
+    assert ("a copy of the service runs on a standby" in advice) is is_advised, "that flag would hide a copy"
 
 
 def test_state_says_since_when():

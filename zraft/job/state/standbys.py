@@ -85,7 +85,8 @@ def unfit_nodes(nodes: VoterCount, leader: Status) -> str:
     ]
     own = voters.get(leader.node)
     if own is not None and _fails_only_on_standbys(own, voters.values()):
-        found.append("If the check can pass only beside the job, give it with --leader-check.")
+        found.append("Either a copy of the service runs on a standby, or the check can pass only beside the job.")
+        found.append("Stop such a copy. Only if there is none, give the check with --leader-check.")
     is_finishing = leader.script is not None and leader.script.finishing is not None
     needs_successor = not is_finishing and any(each.has_script for each in voters.values())
     if own is not None and rank_of(own) is Rank.NEVER and needs_successor:
