@@ -46,6 +46,8 @@ PROVEN = (
     "ETCDCTL_ENDPOINTS",
     "10.0.0.3:7100 --floating-ip",
     "service redis-server",
+    "zraft member remove b",
+    "# check-copy.sh",
     "service.sh",
     "pauses about",
     "zraft member drain",

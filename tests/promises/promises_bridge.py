@@ -146,6 +146,12 @@ class Bridge:
         """Pull a machine's cable, or plug it in again."""
         self.switch.run("ip", "link", "set", _port(machine), "up" if is_up else "down")
 
+    def limit_rate(self, machine: Machine, rate: str) -> None:
+        """Slow down all traffic to a machine, to a rate such as ``8mbit``."""
+        self.switch.run(
+            "tc", *f"qdisc replace dev {_port(machine)} root tbf rate {rate} burst 32k latency 100ms".split()
+        )
+
     def cut_one_way(self, senders: Iterable[Machine], receivers: Iterable[Machine]) -> None:
         """Lose all packets from these machines to those, in addition to earlier cuts."""
         self._lose(itertools.product(senders, receivers))

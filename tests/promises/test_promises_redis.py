@@ -4,6 +4,7 @@
 """
 
 import itertools
+import operator
 import os
 import random
 import re
@@ -82,6 +83,12 @@ def kill_redis(host: Machine) -> None:
     eventually("Redis is gone", lambda: "refused" in redis(host, "ping"), SOON_S)
 
 
+def break_saving(host: Machine) -> None:
+    host.run("sh", "-c", "rm -f /var/lib/redis/dump.rdb && mkdir /var/lib/redis/dump.rdb")
+    redis(host, "bgsave")
+    eventually("the save has failed", lambda: "rdb_last_bgsave_status:err" in redis(host, "info"), SOON_S)
+
+
 def start_nodes(*hosts: Machine) -> None:
     for host in hosts:
         host.power_on()
@@ -100,8 +107,10 @@ class Site:
         self.written: list[tuple[int, bool, float] | None] = []
         self.kept: set[int] = set()
         """The numbers that must never be lost."""
-        self._reader = Reader(self.a, self.b, self.c)
-        for number, host in enumerate((self.a, self.b, self.c), 1):
+        self.d = bridge.machine("d", "10.0.0.40")
+        """A spare host."""
+        self._reader = Reader(self.a, self.b, self.c, self.d)
+        for number, host in enumerate((self.a, self.b, self.c, self.d), 1):
             of_nodes.plug(host, f"10.0.1.{number}/24")
 
     def follow(self, block: str) -> str:
@@ -201,8 +210,7 @@ def dead_link(site: Site, host: Machine, other: Machine) -> None:
 
 
 def failed_save(site: Site, primary: Machine, replica: Machine) -> None:
-    primary.run("sh", "-c", "rm -f /var/lib/redis/dump.rdb && mkdir /var/lib/redis/dump.rdb")
-    redis(primary, "bgsave")
+    break_saving(primary)
     site.serves_alone(replica)
     primary.run("rmdir", "/var/lib/redis/dump.rdb")
     primary.run("service", "redis-server", "restart")  # As a replica that cannot save, Redis ends itself.
@@ -306,17 +314,18 @@ def draw(count: int) -> list[tuple[Fault, str]]:
 @pytest.fixture
 def site(bridge: Bridge, here: Host, place: Sandbox) -> Iterator[Site]:
     made = Site(bridge, Bridge(here))
-    for host in (made.a, made.b):
+    hosts = (made.a, made.b, made.d)
+    for host in hosts:
         host.run("sh", "-e", "-c", OWN_FILES)
         host.run("cp", "-r", ROOT / "scripts", ".")
     yield made
-    for host in (made.a, made.b):
+    for host in hosts:
         host.power_off()  # Redis has none of the variables by which the place finds its processes.
         print(host.run("tail", "-n", "60", "/var/log/redis/redis-server.log", f".zraft/log/{host.name}.log", code=None))
 
 
 def test_recipe_works_as_written_and_keeps_confirmed_writes(site: Site):
-    servers, nodes, failure, repair = blocks("redis", "sh")
+    servers, nodes, failure, repair, _ = blocks("redis", "sh")
     site.follow(servers + nodes)
     with site.client.repeating(writes) as site.written:
         site.settle()
@@ -352,6 +361,210 @@ def test_recipe_keeps_its_data_through_a_stop_and_a_start(site: Site):
             site.await_verdict("DEGRADED", "zraft job start")
             site.c.zraft("job", "start")
             site.settle()
+
+
+KEYS = 10_000
+"""Of 1 kB each, so that a slow replica lags by 10 MB."""
+
+
+def set_up(site: Site) -> None:
+    servers, nodes, *_ = blocks("redis", "sh")
+    site.follow(servers + nodes)
+    with site.client.repeating(writes) as site.written:
+        site.settle()
+    assert site.primary is site.a
+
+
+def record(site: Site) -> list[str]:
+    return site.c.zraft("kv", "get", "redis/current").split()
+
+
+def await_primary(host: Machine) -> None:
+    eventually(f"{host} is the primary", lambda: has_address(host) and "role:master" in redis(host, "info"), WAIT_S)
+
+
+def offsets(primary: Machine) -> tuple[int, int]:
+    """Return the replication offset of a primary, and the one that its replica has confirmed."""
+    found = re.search(r",offset=(\d+).*master_repl_offset:(\d+)", redis(primary, "info", "replication"), re.DOTALL)
+    assert found
+    return int(found[2]), int(found[1])
+
+
+def count_keys(host: Machine) -> int:
+    return len(redis(host, "keys", "key*").split())
+
+
+def import_keys(site: Site, *, rate: str) -> None:
+    """Slow down the link from the primary to the replica, and write `KEYS` keys."""
+    site.bridge.limit_rate(site.b, rate)
+    commands = "".join(f"SET key{number} {'x' * 1_000}\r\n" for number in range(KEYS))
+    answer = site.client.run("env", "REDISCLI_AUTH=PASSWORD", "redis-cli", "-h", ADDRESS, "--pipe", given=commands)
+    assert f"errors: 0, replies: {KEYS}" in answer
+    assert int(redis(site.b, "dbsize")) < KEYS / 2, "the replica lags"
+
+
+def begin_drain(site: Site) -> subprocess.Popen:
+    """Drain the primary; return the command once that Redis refuses writes."""
+    command = site.c.start("zraft", "member", "drain", "a", stdout=subprocess.PIPE, stderr=subprocess.STDOUT)
+    eventually("the primary is demoted", lambda: "role:slave" in redis(site.a, "info"), SOON_S)
+    return command
+
+
+@pytest.mark.parametrize(
+    "move", [["member drain a"], ["job stop", "leader --transfer b", "job start"]], ids=["drain", "stop"]
+)
+def test_planned_move_waits_for_a_replica_that_lags_by_10_mb(site: Site, move: list[str]):
+    set_up(site)
+    import_keys(site, rate="8mbit")
+    for command in move:
+        site.c.zraft(*command.split())
+    await_primary(site.b)
+    assert count_keys(site.b) == KEYS
+
+
+@pytest.mark.parametrize("trouble", ["too slow", "disconnected"])
+def test_replica_that_lacks_writes_is_struck_within_the_stop_grace(site: Site, trouble: str):
+    if trouble == "too slow":
+        for host in (site.a, site.b):
+            host.run("sed", "-i", "s/stop_grace_ms: 60000/stop_grace_ms: 12000/", "scripts/examples/redis/hooks.yaml")
+    set_up(site)
+    import_keys(site, rate="1mbit")
+    command = begin_drain(site)
+    if trouble == "disconnected":
+        redis(site.a, "client", "kill", "type", "replica")
+    output, _ = command.communicate(timeout=2 * WAIT_S)
+    assert command.returncode == 1 and "zraft member undrain a" in output, output
+    assert len(record(site)) == 2
+    assert "the replica lacks writes" in site.a.zraft("job", "logs")
+    assert "role:slave" in redis(site.b, "info")
+    assert f"master_host:{ADDRESS}" not in redis(site.a, "info"), "it would copy b whenever b has the address"
+    site.bridge.limit_rate(site.b, "1gbit")
+    site.c.zraft("member", "undrain", "a")
+    await_primary(site.a)
+    eventually("both hosts have all keys", lambda: count_keys(site.a) == count_keys(site.b) == KEYS, WAIT_S)
+
+
+def test_old_primary_follows_a_struck_replica_that_an_operator_chooses(site: Site):
+    set_up(site)
+    import_keys(site, rate="1mbit")
+    command = begin_drain(site)
+    redis(site.a, "client", "kill", "type", "replica")
+    command.communicate(timeout=WAIT_S)
+    assert len(record(site)) == 2
+    site.c.zraft("kv", "put", "redis/current", "b")
+    await_primary(site.b)
+    eventually("a follows b", lambda: "master_link_status:up" in redis(site.a, "info"), WAIT_S)
+
+
+def test_replica_that_lacks_only_pings_is_not_struck(site: Site):
+    set_up(site)
+    two_pings = 28
+    idle_from = offsets(site.a)[0] + two_pings
+    eventually("the replica has confirmed pings", lambda: offsets(site.a)[1] >= idle_from, SOON_S)
+    signal_redis(site.b, signal.SIGSTOP)
+    eventually("a ping is not confirmed", lambda: operator.gt(*offsets(site.a)), SOON_S)
+    site.c.zraft("job", "stop")
+    signal_redis(site.b, signal.SIGCONT)
+    assert len(record(site)) == 3
+
+
+@pytest.mark.parametrize("fault", ["dies", "hangs", "cannot save"])
+def test_primary_that_fails_during_a_drain_does_not_strike_the_replica(site: Site, fault: str):
+    set_up(site)
+    import_keys(site, rate="1mbit")
+    command = begin_drain(site)
+    if fault == "dies":
+        kill_redis(site.a)
+    elif fault == "hangs":
+        signal_redis(site.a, signal.SIGSTOP)
+    else:
+        break_saving(site.a)
+        redis(site.a, "client", "kill", "type", "replica")
+    await_primary(site.b)
+    command.communicate(timeout=WAIT_S)
+
+
+@pytest.mark.thorough
+@pytest.mark.parametrize("fault", ["dies", "hangs", "cannot save", "loses its link"])
+def test_failed_primary_fails_over_to_a_replica_that_lags(site: Site, fault: str):
+    set_up(site)
+    import_keys(site, rate="1mbit")
+    if fault == "dies":
+        kill_redis(site.a)
+    elif fault == "hangs":
+        signal_redis(site.a, signal.SIGSTOP)
+    elif fault == "cannot save":
+        break_saving(site.a)
+    else:
+        site.bridge.set_carrier(site.a, is_up=False)
+    await_primary(site.b)
+    assert count_keys(site.b) < KEYS, "the failover has not waited for the replica"
+
+
+def test_job_start_does_not_try_a_redis_that_has_just_become_stale(site: Site):
+    """With so high a `fall`, the host of the restarted Redis still counts as fit at the start."""
+    for host in (site.a, site.b):
+        host.run("sed", "-i", "s/fall: 2/fall: 100/", "scripts/examples/redis/hooks.yaml")
+    set_up(site)
+    site.c.zraft("job", "stop")
+    site.c.zraft("leader", "--transfer", "b")
+    site.b.run("service", "redis-server", "restart")
+    site.c.zraft("job", "start")
+    assert has_address(site.a)
+    assert not site.kept - numbers_of(site.a)
+
+
+@pytest.mark.parametrize("is_chosen_by_hand", [False, True], ids=["record of the hook", "record of an operator"])
+def test_restored_record_promotes_no_redis_until_one_is_chosen(site: Site, is_chosen_by_hand: bool):
+    set_up(site)
+    if is_chosen_by_hand:
+        site.c.zraft("job", "stop")
+        site.c.zraft("kv", "put", "redis/current", "a")
+    site.a.zraft("snapshot", "save", "backup.snap")
+    if is_chosen_by_hand:
+        site.c.zraft("job", "start")
+        with site.client.repeating(writes) as site.written:
+            site.settle()
+    site.a.run("service", "redis-server", "stop")
+    await_primary(site.b)
+    assert redis(site.b, "set", "motto", "newer") == "OK\n"
+    for host in (site.c, site.b, site.a):
+        host.zraft("cluster", "down")
+        host.run("mv", ".zraft", ".zraft.old")
+    start_redis(site.a)
+
+    site.follow(
+        """a$ zraft init --name redis --listen tcp://10.0.0.1:7100 --no-start > /dev/null
+a$ rm -r .zraft/data && zraft snapshot restore backup.snap --config .zraft/cluster.yaml
+a$ zraft cluster up --detach && zraft token create
+b$ zraft join TOKEN --listen tcp://10.0.0.2:7100
+c$ zraft join TOKEN --listen tcp://10.0.0.3:7100 --priority 0
+a,b$ cat /etc/zraft-redis/hooks.yaml >> .zraft/cluster.yaml
+b$ zraft job set --floating-ip 10.0.0.100/24"""
+    )
+    site.a.zraft("job", "set", "--floating-ip", f"{ADDRESS}/24", code=None)  # It may see the job fail.
+    if is_chosen_by_hand:
+        site.c.zraft("job", "start", code=1)
+    advice = "choose one with: zraft kv put redis/current NODE"
+    eventually("the leader hook refuses", lambda: advice in site.a.zraft("job", "logs"), WAIT_S)
+    eventually("b's check says why", lambda: advice in " ".join(site.c.zraft("status").split()), WAIT_S)
+    site.await_verdict("FAILING")
+    assert "role:slave" in redis(site.a, "info")
+
+    site.c.zraft("kv", "put", "redis/current", "b")
+    await_primary(site.b)
+    eventually("a has copied b", lambda: redis(site.a, "get", "motto") == "newer\n", WAIT_S)
+
+
+def test_dead_host_is_replaced_as_written(site: Site):
+    servers, *_, replacement = blocks("redis", "sh")
+    set_up(site)
+    site.b.power_off()
+    site.follow(servers.replace("a,b$", "d$") + replacement)
+    site.b = site.d
+    with site.client.repeating(writes) as site.written:
+        site.settle()
+        drain(site, site.a, site.d)
 
 
 def test_recipe_of_0_13_is_upgraded_as_written(site: Site, place: Sandbox):
