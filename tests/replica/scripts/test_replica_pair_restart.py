@@ -221,3 +221,14 @@ def test_process_that_the_follower_hook_left_gets_no_advice_to_raise_the_timeout
     with pytest.raises(ZraftError, match="left a process") as raised:
         pair.finish(wait)
     assert "--follower-timeout" not in str(raised.value)
+
+
+def test_failed_oneshot_without_a_follower_hook_is_tried_again_at_once():
+    """The status advises the restart for every job that waits long for its next try."""
+    pair = Pair(1, follower=Program(("/follower.sh",), is_bundled=True), code=1)
+    while (pair.first.scheduler.last_run(pair.now).retry_ms or 0) < 30_000:
+        pair.step()
+    runs = len(pair.leases())
+    assert pair.ask(pair.first).outcome == Outcome.DONE
+    pair.run(100)
+    assert len(pair.leases()) == runs + 1

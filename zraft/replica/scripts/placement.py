@@ -159,7 +159,7 @@ class Placement:
             return f"the job is finishing before a {cause}; try again afterwards"
         if not scheduler.has_script:
             return "it has no leader script of yours"
-        if scheduler.is_start_script and not scheduler.has_cleanup:
+        if scheduler.is_start_script and not (scheduler.has_cleanup or scheduler.last.has_crashed):
             return (
                 "the leader hook only starts the service, and no follower hook stops it; add one with --follower-script"
             )
@@ -176,7 +176,7 @@ class Placement:
         seq, self.is_stale = self._scheduler.next_seq, True
         self._log("INFO", "restarting the leader script by command")
         self._report_condition()  # So that a run which has just failed still counts.
-        if self._scheduler.is_start_script:
+        if self._scheduler.is_start_script and self._scheduler.has_cleanup:
             return self._restart_pair()
         if self.planned_stop.must_wait:
             self.planned_stop.finish()
