@@ -36,6 +36,8 @@ class Hooks(HookScheduler):
 
     def hear(self, **report: Any) -> HookEvent | None:
         """Take a report, now."""
+        if report["kind"] in ("exited", "ended"):
+            report = {"duration_ms": 1} | report
         return self.reported(report, self.now_ms)
 
     def ended(self, seq: int, exit_code: int | None = 0, reason: str = "exit") -> None:

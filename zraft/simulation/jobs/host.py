@@ -98,7 +98,9 @@ class JobGuard(SimulatedGuard):
             if run.version.forks:
                 self._say(order, {"kind": "left", "pids": [2]})
         elif run.version.forks:
-            self._report({"kind": "exited", "seq": order["seq"], "exit_code": 0, "left": [2]})
+            self._report(
+                {"kind": "exited", "seq": order["seq"], "exit_code": 0, "duration_ms": self._lasted_ms, "left": [2]}
+            )
         else:
             self._ended(order, "exit", 0)
         if run.version.forks:
