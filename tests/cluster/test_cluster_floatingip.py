@@ -22,6 +22,8 @@ from zraft.floatingip.commandline import Call
 from zraft.floatingip.watch import LinkJudge
 from zraft.hooks.deciding.leftovers import Leftovers
 from zraft.hooks.programs import Program, RunContext, hook_settings, run_order
+from zraft.hooks.running.guard_reports import Output
+from zraft.hooks.running.holder_reports import ProcessesGone, ProcessesLeft
 from zraft.job.checking.startcheck import check_hooks
 from zraft.job.flags import parse_flags
 
@@ -178,11 +180,11 @@ def test_typo_in_the_file_gets_a_warning(tmp_path, run, warning):
 def test_processes_that_outlive_a_service_get_a_warning():
     leftovers = Leftovers()
     for report, warns in (
-        ({"kind": "output", "line": "floating-ip: the command has exited, but left process 7"}, False),
-        ({"kind": "left", "pids": [7]}, True),
-        ({"kind": "gone", "were_killed": False}, False),
+        (Output(seq=1, stream="stdout", line="floating-ip: the command has exited, but left process 7"), False),
+        (ProcessesLeft([7]), True),
+        (ProcessesGone(were_killed=False), False),
     ):
-        leftovers.reported("leader", Program(("/job",), mode=Mode.SERVICE), report, is_held=True, is_past_timeout=False)
+        leftovers.reported("leader", Program(("/job",), mode=Mode.SERVICE), report)
         assert ("left process 7," in leftovers.warning) is warns
 
 

@@ -33,6 +33,12 @@ from zraft.simulation.run import run
 from zraft.wire.events import RECORDED, Event, Publisher, as_json, read_json
 from zraft.wire.requests import JobStopRequest
 
+try:
+    from tests.hooks.hooks_rig import as_message
+    from zraft.hooks.running.guard_reports import decode
+except ImportError:  # Up to 0.19, a node takes the reports of its guard as dictionaries.
+    as_message = decode = dict
+
 Report = dict[str, Any]
 
 _BEGIN_MS = 1_700_000_000_000
@@ -252,7 +258,8 @@ class _Trial:
         node.replica.guard_reported = partial(self._reported, node)
         node.guard.reports_starts = True
 
-    def _reported(self, node: virtual_cluster.VirtualNode, report: Report) -> None:
+    def _reported(self, node: virtual_cluster.VirtualNode, taken: Any) -> None:
+        report = as_message(taken)
         scripts = self._scripts[node.id]
         is_cleanup = report["kind"] == "ended" and not self._is_of_job(node, report)
         is_awaited = report["kind"] == "ended" and self._awaited == (node.id, "follower" if is_cleanup else "leader")
@@ -267,7 +274,7 @@ class _Trial:
         if is_cleanup and not (is_awaited and cannot_run):
             reports = [*_start(report["seq"]), *reports]
         for each in reports:
-            scripts.reported(each | {"at_ms": self.wall_ms()})
+            scripts.reported(decode(each | {"at_ms": self.wall_ms()}))
         if is_awaited and self._end.kind == "lost":
             scripts.guard_died(self.wall_ms())
             node.up = False

@@ -20,7 +20,7 @@ def start_guard(tmp_path: Path) -> Iterator[Callable[[], GuardUnderTest]]:
 
     yield start
     for guard in started:
-        guard.process.close(0, guard.reports.append)
+        guard.process.close(0, guard.take)
 
 
 @pytest.fixture

@@ -10,14 +10,21 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
+from msgspec.structs import asdict
+
 from tests.support.awaiting import eventually
+from tests.support.sandbox import ROOT
 from zraft import linux
+from zraft.hooks.running import holder_reports
+from zraft.hooks.running.guard_reports import GuardReport
 from zraft.hooks.running.guardprocess import GuardProcess
 from zraft.system import procfs
 
 PATIENCE_S = 15.0
 """How long a test waits for an event before it fails."""
 GRACE_MS = 300
+_OPTIONAL = ("at_ms", "links", "holder", "programs", "cut_short", "daemon_crash")
+_HOLDER_KINDS = {struct: kind for kind, struct in holder_reports._TYPES.items()}
 
 
 def run_order(seq: int, event: str, *argv: str, **changed: Any) -> dict[str, Any]:
@@ -53,6 +60,14 @@ def in_ms(delay_ms: int) -> int:
     return int(linux.boot_ms()) + delay_ms
 
 
+def as_message(report: GuardReport) -> dict[str, Any]:
+    """Return a report as the guard has sent it."""
+    fields = {name: value for name, value in asdict(report).items() if name not in _OPTIONAL or value}
+    if (holder := fields.get("holder")) is not None:
+        fields["holder"] = {"kind": _HOLDER_KINDS[type(holder)], **asdict(holder)}
+    return {"kind": type(report).__name__.lower(), **fields}
+
+
 class GuardUnderTest:
     """A real guard, started as by a node."""
 
@@ -75,7 +90,11 @@ class GuardUnderTest:
         """Return the next reports, or none after the timeout; like one turn of the node."""
         self.process.flush()
         if select.select([self.process], [], [], min(timeout_s, 0.05))[0]:
-            self.reports += self.process.receive()
+            self.reports += map(as_message, self.process.receive())
+
+    def take(self, report: GuardReport) -> None:
+        """Record a report that `GuardProcess.close` delivers."""
+        self.reports.append(as_message(report))
 
     def until(self, kind: str, **fields: Any) -> dict[str, Any]:
         """Wait for the first report with these fields, and return it."""
@@ -163,7 +182,9 @@ def await_gone(pid: int, timeout_s: float = PATIENCE_S) -> None:
 
 NODE = """
 import json, os, select, sys
+sys.path.append(sys.argv[2])
 from pathlib import Path
+from tests.hooks.hooks_rig import as_message
 from zraft.hooks.running.guardprocess import GuardProcess
 guard = GuardProcess({grace}, Path(sys.argv[1]))
 told = dict(kind="guard", pid=guard.pid)
@@ -179,7 +200,7 @@ while True:
             continue
         known = guard.ready
         for report in guard.receive():
-            print(json.dumps(report), flush=True)
+            print(json.dumps(as_message(report)), flush=True)
         if guard.ready and not known:
             told = dict(kind="ready", locked=guard.locked, nice=guard.nice)
 """
@@ -196,6 +217,7 @@ class NodeUnderTest:
             "-c",
             NODE.replace("{grace}", str(GRACE_MS)),
             directory / "hooks.lock",
+            ROOT,
         ]
         self.process = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, bufsize=0)
         self.reports: list[dict[str, Any]] = []

@@ -14,6 +14,7 @@ from pathlib import Path
 import msgspec
 import pytest
 
+from tests.hooks.scheduler_rig import scheduler
 from zraft.hooks.deciding.scheduler import HookScheduler
 from zraft.simulation.plan import Recipe
 from zraft.simulation.run import run
@@ -74,8 +75,6 @@ def main(file):
     record = Record()
     for name in CALLS:
         setattr(HookScheduler, name, recorded(record, name, getattr(HookScheduler, name)))
-    from tests.hooks.scheduler_rig import scheduler
-
     for name in ("condition", "last_run", "take_transfer_request", "is_unproven", "is_reluctant"):
         kind = next(each for each in type(owner_of(scheduler(), name)).__mro__ if name in vars(each))
         setattr(kind, name, recorded(record, name, getattr(kind, name)))

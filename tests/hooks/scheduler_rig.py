@@ -4,7 +4,9 @@ from typing import Any
 
 from zraft.config.job.definition import Mode
 from zraft.hooks.deciding.scheduler import HookScheduler, NodeRole
+from zraft.hooks.guard.protocol import REPORTS
 from zraft.hooks.programs import HookSettings, Program
+from zraft.hooks.running.guard_reports import GuardReport, decode
 from zraft.raft.types import Role
 from zraft.wire.event_types import HookEvent
 
@@ -25,6 +27,13 @@ BASE_ENV = {
 }
 
 
+def guard_report(message: dict[str, Any]) -> GuardReport:
+    """Return the struct for a report, in which a test may leave out or add what does not matter."""
+    defaults = {"exited": {"duration_ms": 1}, "ended": {"duration_ms": 1}, "output": {"stream": "stdout"}}
+    fields = {name: value for name, value in message.items() if name in ("kind", *REPORTS[message["kind"]])}
+    return decode(defaults.get(message["kind"], {}) | fields)
+
+
 class Hooks(HookScheduler):
     """A scheduler at a time of the test's choosing."""
 
@@ -36,9 +45,7 @@ class Hooks(HookScheduler):
 
     def hear(self, **report: Any) -> HookEvent | None:
         """Take a report, now."""
-        if report["kind"] in ("exited", "ended"):
-            report = {"duration_ms": 1} | report
-        return self.reported(report, self.now_ms)
+        return self.reported(guard_report(report), self.now_ms)
 
     def ended(self, seq: int, exit_code: int | None = 0, reason: str = "exit") -> None:
         """Hear that a run has ended."""

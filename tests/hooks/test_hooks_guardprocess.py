@@ -87,17 +87,17 @@ def test_clean_stop_ends_leader_and_waits_for_follower(guard: Any) -> None:
     guard.shell(1, "leader", "echo up; exec sleep 60")
     guard.until("output", seq=1)
     guard.shell(2, "follower", "sleep 0.3; echo cleaned")
-    guard.process.close(15, guard.reports.append)
+    guard.process.close(15, guard.take)
     assert guard.process.closed == "the guard was stopped"
     assert guard.lines(2) == ["cleaned"]
     assert guard.kinds() == [("started", 1), ("ended", 1), ("started", 2), ("ended", 2)]
-    guard.process.close(15, guard.reports.append)
+    guard.process.close(15, guard.take)
 
 
 def test_clean_stop_ends_leader_script_without_follower(guard: Any) -> None:
     guard.shell(1, "leader", "exec sleep 60")
     guard.until("started", seq=1)
-    guard.process.close(15, guard.reports.append)
+    guard.process.close(15, guard.take)
     assert guard.find("ended", seq=1)["reason"] == "stop"
 
 
@@ -114,7 +114,7 @@ def test_slow_cleanup_script_is_ended_at_stop(guard: Any, gone: Any) -> None:
     guard.shell(1, "follower", "trap '' TERM; echo up; while :; do sleep 0.1; done")
     guard.until("output", seq=1)
     pid = guard.find("started", seq=1)["pid"]
-    guard.process.close(0.1, guard.reports.append)
+    guard.process.close(0.1, guard.take)
     gone(pid, 0)
     assert guard.find("ended", seq=1)["reason"] == "stop"
 
@@ -159,7 +159,7 @@ def test_hung_guard_is_killed_with_its_script(guard: Any, gone: Any) -> None:
     pid = guard.find("started", seq=1)["pid"]
     os.kill(guard.process.pid, signal.SIGSTOP)
     guard.process.ping(linux.boot_ms())
-    guard.process.close(0.1, guard.reports.append)
+    guard.process.close(0.1, guard.take)
     assert guard.process.closed == "the guard did not stop, and was killed"
     gone(pid)
 

@@ -5,6 +5,7 @@ from typing import Any
 import msgspec
 import pytest
 
+from tests.hooks.scheduler_rig import guard_report
 from zraft.hooks.deciding.healthcheck import CheckContext, CheckSettings, CheckState
 from zraft.hooks.guard.protocol import ORDERS, flaw
 
@@ -28,7 +29,7 @@ class Checked(CheckState):
         assert order is not None
         signal = 9 if code is None else None
         ended = {"kind": "ended", "exit_code": code, "signal": signal, "duration_ms": 1, "reason": reason, "late_ms": 0}
-        return self.reported({"seq": order["seq"], **ended, **changed})
+        return self.reported(guard_report({"seq": order["seq"], **ended, **changed}))
 
 
 def test_check_runs_at_each_interval_and_never_twice() -> None:
@@ -49,7 +50,7 @@ def test_check_runs_at_each_interval_and_never_twice() -> None:
     assert health.deadline == 2_050
     assert health.tick(60) is None
     assert health.tick(2_050) is None, "the first has not ended"
-    health.reported({"kind": "failed", "seq": first["seq"], "exit_code": 127, "reason": "gone"})
+    health.reported(guard_report({"kind": "failed", "seq": first["seq"], "exit_code": 127, "reason": "gone"}))
     assert health.tick(4_050) is not None
 
 
@@ -87,8 +88,8 @@ def test_other_reports_are_ignored() -> None:
     health = Checked()
     order = health.tick(0)
     assert order is not None
-    assert health.reported({"kind": "output", "seq": order["seq"], "line": "x"}) == ""
-    assert health.reported({"kind": "ended", "seq": 99, "exit_code": 1, "reason": "exit"}) == ""
+    assert health.reported(guard_report({"kind": "output", "seq": order["seq"], "line": "x"})) == ""
+    assert health.reported(guard_report({"kind": "ended", "seq": 99, "exit_code": 1, "reason": "exit"})) == ""
     assert health.tick(2_000) is None
 
 
@@ -115,7 +116,7 @@ def test_run_that_began_in_another_role_does_not_count() -> None:
     health.run(0)
     order = health.tick(2_000)
     health.observe(CheckContext(leader_run=2), 2_010)
-    health.reported({"kind": "ended", "seq": order["seq"], "exit_code": 1, "reason": "exit"})
+    health.reported(guard_report({"kind": "ended", "seq": order["seq"], "exit_code": 1, "reason": "exit"}))
     assert health.fit
 
 
@@ -128,8 +129,8 @@ def test_pass_after_a_single_failure_is_a_recovery() -> None:
 def test_log_gets_the_last_line_of_a_failed_check() -> None:
     health = Checked()
     health.tick(0)
-    health.reported({"kind": "output", "seq": 1, "line": "replica is stale"})
-    line = health.reported({"kind": "ended", "seq": 1, "exit_code": 1, "reason": "exit"})
+    health.reported(guard_report({"kind": "output", "seq": 1, "line": "replica is stale"}))
+    line = health.reported(guard_report({"kind": "ended", "seq": 1, "exit_code": 1, "reason": "exit"}))
     assert line.endswith("exit code 1: replica is stale") and health.result.failure == "exit code 1"
 
 
@@ -148,10 +149,10 @@ def test_run_that_began_before_job_start_does_not_count_for_it() -> None:
     assert health.tick(0) is not None
     health.observe(CheckContext(job_starts=1), 100)
     assert health.deadline == 2_000, "no run can begin beside the active one"
-    health.reported({**passed, "seq": 1})
+    health.reported(guard_report({**passed, "seq": 1}))
     assert health.result.passed_after_start == 0
     assert health.tick(100) is not None
-    health.reported({**passed, "seq": 2})
+    health.reported(guard_report({**passed, "seq": 2}))
     assert health.result.passed_after_start == 1
 
 

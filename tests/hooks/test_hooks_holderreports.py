@@ -8,12 +8,14 @@ from tests.hooks.holder_rig import HOLDER
 from tests.hooks.hooks_rig import run_order
 from zraft.config.job.definition import Mode
 from zraft.floatingip.commandline import EXITED, STARTED, Call
-from zraft.floatingip.reports import CHANNEL, Receiver, sentence
+from zraft.floatingip.reports import CHANNEL, sentence
 from zraft.hooks.deciding.lastrun import LastRun
 from zraft.hooks.deciding.restartpolicy import RestartPolicy
 from zraft.hooks.guard.protocol import HOLDER_REPORTS, flaw
 from zraft.hooks.programs import Program
 from zraft.hooks.running.addressorder import for_addresses
+from zraft.hooks.running.guard_reports import Output, decode
+from zraft.hooks.running.holder_reports import CommandStarted, decode_of_holder
 
 CALL = Call(("10.0.0.9/24",), ("job",), program=HOLDER)
 SENTENCES_OF_0_16 = {
@@ -36,11 +38,15 @@ def oneshot(*command):
     return for_addresses(order, CALL, order["env"], may_exit=True, may_fail=True)
 
 
+def last_run():
+    return LastRun(Program(HOLDER, mode=Mode.ONESHOT, addresses=CALL), RestartPolicy(Mode.ONESHOT))
+
+
 def seen_by_node(guard):
-    last = LastRun(Program(HOLDER, mode=Mode.ONESHOT, addresses=CALL), RestartPolicy(Mode.ONESHOT))
+    last = last_run()
     for report in guard.reports:
         if "seq" in report:
-            last.reported(1, "leader", 1, report, 0, is_held=True)
+            last.reported("leader", 1, decode(report), 0, is_held=True)
     return last
 
 
@@ -49,14 +55,14 @@ def test_sentences_of_0_16_are_written_and_read(words, report):
     line = f"floating-ip: {words}"
     assert sentence(report) == line
     assert flaw(report | {"line": line}, HOLDER_REPORTS) is None
-    assert Receiver().find({"kind": "output", "seq": 1, "line": line}) == report
+    assert last_run().of_holder(Output(seq=1, stream="stdout", line=line)) == decode_of_holder(report)
 
 
 @pytest.mark.parametrize("words", SENTENCES_OF_0_16)
 def test_output_is_no_report_once_the_holder_has_a_channel(words):
-    receiver = Receiver()
-    receiver.find({"kind": "output", "seq": 1, "line": "", "holder": {"kind": "started", "pid": 5}})
-    assert receiver.find({"kind": "output", "seq": 1, "line": f"floating-ip: {words}"}) is None
+    last = last_run()
+    last.of_holder(Output(seq=1, stream="stdout", line="", holder=CommandStarted(5)))
+    assert last.of_holder(Output(seq=1, stream="stdout", line=f"floating-ip: {words}")) is None
 
 
 @pytest.mark.processes

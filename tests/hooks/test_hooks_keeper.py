@@ -92,7 +92,7 @@ def test_hung_guard_killed_by_node_leaves_no_process(guard: Any, gone: Any) -> N
     guard.process.renew(1, None, [], 1.0)
     guard.process.renew(1, None, [], 2.0)
     assert guard.process.misses(3.0) == 2
-    guard.process.close(0, guard.reports.append)
+    guard.process.close(0, guard.take)
     assert guard.process.closed == "the guard did not stop, and was killed"
     for pid in family:
         gone(pid, 1)
@@ -105,7 +105,7 @@ def test_stop_does_not_wait_long_for_a_hung_guard(guard: Any, gone: Any, monkeyp
     family = [int(line) for line in guard.until_lines(1, 2)]
     os.kill(guard.process.pid, signal.SIGSTOP)
     began = time.monotonic()
-    guard.process.close(60, guard.reports.append)
+    guard.process.close(60, guard.take)
     assert time.monotonic() - began < 20
     assert guard.process.closed == "the guard has not answered for 2 s, and was killed"
     for pid in family:
@@ -116,7 +116,7 @@ def test_stop_waits_for_a_silent_script(guard: Any, monkeypatch: pytest.MonkeyPa
     monkeypatch.setattr(guardprocess, "HANGING_S", 2.0)
     guard.shell(1, "follower", "echo up; sleep 3.5; echo done", timeout_ms=60_000)
     guard.until_lines(1, 1)
-    guard.process.close(60, guard.reports.append)
+    guard.process.close(60, guard.take)
     assert guard.lines(1) == ["up", "done"], guard.reports
 
 

@@ -3,7 +3,7 @@
 import pytest
 
 from zraft.hooks.deciding import lifecycle
-from zraft.hooks.deciding.lifecycle import Cleared, Ended, Lifecycle, Observed, State, Stop
+from zraft.hooks.deciding.lifecycle import Cleared, Lifecycle, Observed, RunEnded, State, Stop
 from zraft.hooks.deciding.restartpolicy import Outcome
 
 EVENTS = {
@@ -21,7 +21,7 @@ EVENTS = {
     "leads-stopping": Observed(0, 1, has_lease=True, is_stopping=True),
     "cleared": Cleared(),
     "stop": Stop(),
-} | {outcome.name.lower(): Ended(0, outcome) for outcome in Outcome}
+} | {outcome.name.lower(): RunEnded(0, outcome) for outcome in Outcome}
 
 
 @pytest.mark.parametrize(

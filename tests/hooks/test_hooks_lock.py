@@ -102,7 +102,7 @@ def test_order_expires_while_waiting_for_lock(start_guard: Any) -> None:
     second.process.renew(1, 1, [], 1)
     assert second.until("skipped", seq=1)["reason"] == "deadline"
     second.never("released", 0.3)
-    first.process.close(5, first.reports.append)
+    first.process.close(5, first.take)
     assert first.find("released", term=3)
     second.until("released", term=5)
 

@@ -2,6 +2,7 @@
 
 import pytest
 
+from tests.hooks.scheduler_rig import guard_report
 from zraft.hooks.deciding.healthcheck import CheckContext, CheckSettings, CheckState
 
 LEADS = CheckContext(leader_run=2)
@@ -19,7 +20,7 @@ def runs(state, context, since_ms, until_ms, passes_from_ms):
         if (order := state.tick(now_ms)) is not None:
             times.append(now_ms)
             code = int(now_ms < passes_from_ms)
-            state.reported({"kind": "ended", "seq": order["seq"], "exit_code": code, "reason": "exit"})
+            state.reported(guard_report({"kind": "ended", "seq": order["seq"], "exit_code": code, "reason": "exit"}))
     return times
 
 

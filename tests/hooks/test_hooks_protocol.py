@@ -10,6 +10,9 @@ from hypothesis import example, given
 from hypothesis import strategies as st
 
 from zraft.hooks.guard import protocol as wire
+from zraft.hooks.guard.protocol import HOLDER_REPORTS, REPORTS
+from zraft.hooks.running import guard_reports
+from zraft.hooks.running.holder_reports import decode_of_holder
 
 NUMBERS = st.integers(0, (1 << 63) - 1)
 WORDS = st.text(st.characters(exclude_characters="\0"))
@@ -206,3 +209,16 @@ def test_writer_keeps_order_and_limits_backlog() -> None:
     assert writer.broken
     assert writer.backlog_bytes == 0
     os.close(writing)
+
+
+@pytest.mark.parametrize("kind", REPORTS)
+def test_each_report_has_a_struct_with_exactly_its_fields(kind):
+    message = dict.fromkeys(REPORTS[kind].keys() - {"holder"}) | {"kind": kind}
+    report = guard_reports.decode(message)
+    assert (type(report).__name__.lower(), {*report.__struct_fields__}) == (kind, {*REPORTS[kind]})
+
+
+@pytest.mark.parametrize("kind", HOLDER_REPORTS)
+def test_each_report_of_a_holder_has_a_struct_with_exactly_its_fields(kind):
+    fields = HOLDER_REPORTS[kind].keys() - {"line"}
+    assert {*decode_of_holder(dict.fromkeys(fields) | {"kind": kind}).__struct_fields__} == fields

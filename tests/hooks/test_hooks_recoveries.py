@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.hooks.scheduler_rig import BOTH, following, scheduler
+from tests.hooks.scheduler_rig import BOTH, following, guard_report, scheduler
 from zraft.hooks.deciding.healthcheck import CheckContext, CheckResult, CheckSettings, CheckState, Recovery
 from zraft.hooks.deciding.scheduler import NodeRole
 from zraft.hooks.programs import Program
@@ -14,8 +14,8 @@ SETTINGS = CheckSettings(("/check",), "n1", "c", {}, "/", 1, 1, rise=2, fall=3, 
 def run(check: CheckState, context: CheckContext, *, passes: bool, line: str = "") -> None:
     check.observe(context, check.deadline)
     seq = check.tick(check.deadline)["seq"]
-    check.reported({"kind": "output", "seq": seq, "line": line})
-    check.reported({"kind": "ended", "seq": seq, "exit_code": int(not passes), "reason": "exit"})
+    check.reported(guard_report({"kind": "output", "seq": seq, "line": line}))
+    check.reported(guard_report({"kind": "ended", "seq": seq, "exit_code": int(not passes), "reason": "exit"}))
 
 
 @pytest.mark.parametrize(

@@ -7,7 +7,7 @@ from types import FunctionType, ModuleType
 import pytest
 from msgspec.structs import replace
 
-from tests.hooks.scheduler_rig import BOTH, established, exits, following, restart, scheduler, serving
+from tests.hooks.scheduler_rig import BOTH, established, exits, following, guard_report, restart, scheduler, serving
 from tests.simulation.job_trials import started
 from zraft import config
 from zraft.config.job.definition import Mode
@@ -71,7 +71,7 @@ class Worker:
     def pass_check(self):
         self.check.observe(self.hooks.check_context, self.hooks.now_ms)
         order = self.check.tick(self.hooks.now_ms)
-        self.check.reported({"kind": "ended", "seq": order["seq"], "exit_code": 0, "reason": "exit"})
+        self.check.reported(guard_report({"kind": "ended", "seq": order["seq"], "exit_code": 0, "reason": "exit"}))
         self.hooks.check_changed(self.check.result)
 
     def releases(self):

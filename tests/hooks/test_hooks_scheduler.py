@@ -4,7 +4,18 @@ from typing import Any
 
 import pytest
 
-from tests.hooks.scheduler_rig import BASE_ENV, BOTH, Hooks, cleaned, established, following, history, scheduler, told
+from tests.hooks.scheduler_rig import (
+    BASE_ENV,
+    BOTH,
+    Hooks,
+    cleaned,
+    established,
+    following,
+    guard_report,
+    history,
+    scheduler,
+    told,
+)
 from zraft import config
 from zraft.config.job.definition import Mode
 from zraft.hooks.deciding.handover import free_from
@@ -210,7 +221,7 @@ def ran(report: dict[str, Any]) -> dict[str, Any] | None:
     """Return the event that a report about the first `follower` run makes."""
     hooks = scheduler()
     hooks.see(following(4))
-    event = hooks.reported(report, 0)
+    event = hooks.reported(guard_report(report), 0)
     return event and data_of(event)
 
 
@@ -253,8 +264,14 @@ SAID = {"hook": "/hooks/follow", "seq": 1, "event": "follower", "term": 4}
             },
         ),
         (
-            {"kind": "exited", "seq": 1, "exit_code": None, "signal": 15, "left": [8]},
-            {"state": "output", "stream": "guard", "signal": 15, "line": "(waiting for process 8 to end)"},
+            {"kind": "exited", "seq": 1, "exit_code": None, "signal": 15, "duration_ms": 3, "left": [8]},
+            {
+                "state": "output",
+                "stream": "guard",
+                "signal": 15,
+                "duration_ms": 3,
+                "line": "(waiting for process 8 to end)",
+            },
         ),
         (
             {"kind": "stuck", "seq": 1, "pids": [8]},
@@ -275,8 +292,8 @@ def test_ended_run_is_forgotten() -> None:
     hooks = scheduler()
     hooks.see(following(4))
     skipped = {"kind": "skipped", "seq": 1, "reason": "newer"}
-    assert hooks.reported(skipped, 0) is not None
-    assert hooks.reported(skipped, 0) is None
+    assert hooks.reported(guard_report(skipped), 0) is not None
+    assert hooks.reported(guard_report(skipped), 0) is None
 
 
 # -- what belongs to a leader run --------------------------------------------------------------------------------------

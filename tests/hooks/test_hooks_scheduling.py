@@ -112,7 +112,7 @@ def test_guard_and_script_start_times(start_guard: Any, record_property: Any) ->
         guard.run(seq, "follower", "/bin/true")
         guard.until("started", seq=seq)
         took["started"].append(time.monotonic() - began)
-        guard.process.close(5, guard.reports.append)
+        guard.process.close(5, guard.take)
     for name, each in took.items():
         record_property(f"{name}_ms", [round(seconds * 1_000, 1) for seconds in each])
         assert min(each) < 1

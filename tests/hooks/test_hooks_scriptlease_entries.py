@@ -292,7 +292,7 @@ def test_journal_is_appended_and_has_failed_runs(start_node: Any) -> None:
 def test_nothing_is_recorded_while_node_lives(guard: Any) -> None:
     guard.run(1, "follower", "/bin/true")
     guard.until("ended", seq=1)
-    guard.process.close(5, guard.reports.append)
+    guard.process.close(5, guard.take)
     assert not (guard.directory / "hooks.orphan").exists()
 
 

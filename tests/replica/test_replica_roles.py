@@ -2,6 +2,7 @@
 
 import pytest
 
+from tests.hooks.scheduler_rig import guard_report
 from tests.replica.virtual_cluster import VirtualCluster, VirtualNode
 from tests.storage.crashfs import CrashFS
 from zraft.raft.types import Role
@@ -120,7 +121,7 @@ def test_script_reports_are_published_and_logged(cluster: VirtualCluster) -> Non
     leader.lines.clear()
     leader.events.clear()
     for report in reports:
-        leader.replica.guard_reported(report)
+        leader.replica.guard_reported(guard_report(report))
     events = [event.data for event in leader.events if event.kind == "hook"]
     assert [(event["state"], event["seq"], event["event"]) for event in events] == [
         ("started", seq, "leader"),

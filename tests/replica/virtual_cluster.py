@@ -17,6 +17,7 @@ from zraft.hooks.deciding.healthcheck import CheckResult
 from zraft.hooks.deciding.previousruns import NO_RUNS, PreviousRuns
 from zraft.hooks.deciding.scheduler import HookScheduler
 from zraft.hooks.programs import HookSettings, Program
+from zraft.hooks.running.guard_reports import decode
 from zraft.machines.kv.commands import Put, encode
 from zraft.machines.kv.store import KeyValueStore
 from zraft.machines.machine import StateMachine
@@ -214,7 +215,7 @@ class VirtualNode:
             elif (key := self.replica.pending.access.check(client, public, request, batch)) is not None:
                 self.replica.request(client, request, batch, key)
         while self.guard.reports:
-            self.replica.guard_reported(self.guard.reports.pop(0))
+            self.replica.guard_reported(decode(self.guard.reports.pop(0)))
         self.replica.turn()
 
 

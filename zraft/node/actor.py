@@ -16,10 +16,10 @@ Where to read on:
 """
 
 import math
-from typing import Any
 
 import msgspec
 
+from zraft.hooks.running.guard_reports import GuardReport
 from zraft.hooks.running.guardprocess import GuardProcess
 from zraft.node.cleanstop import CleanStop
 from zraft.node.disk.diskthread import DiskThread
@@ -105,7 +105,7 @@ class Actor(msgspec.Struct, frozen=True):
             self.stop.signals.take()
         self.housekeeping.turn(self.times.ended(now))
 
-    def _wait(self) -> tuple[set[Source] | None, list[dict[str, Any]]]:
+    def _wait(self) -> tuple[set[Source] | None, list[GuardReport]]:
         """Sleep until there is work; return what can be read, or None if no step is needed, and the guard's reports."""
         replica = self.replica
         guard = self.guard

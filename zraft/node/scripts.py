@@ -4,7 +4,6 @@ import math
 import os
 from collections.abc import Iterable, Mapping
 from pathlib import Path
-from typing import Any
 
 import msgspec
 from loguru import logger
@@ -24,6 +23,7 @@ from zraft.hooks.deciding.previousruns import (
 from zraft.hooks.deciding.scheduler import HookScheduler
 from zraft.hooks.guard.scriptlease import CLEANERS
 from zraft.hooks.programs import HookSettings, hook_settings
+from zraft.hooks.running.guard_reports import Failed, GuardReport, Started
 from zraft.job.checking.jobshell import node_warnings
 from zraft.node import bootstrap
 from zraft.node.reporting import logsinks
@@ -167,7 +167,7 @@ class Scripts(msgspec.Struct):
     _running: dict[int, HookEvent] = msgspec.field(default_factory=dict)
     """The first event of each run that has not ended."""
 
-    def take(self, reports: list[dict[str, Any]], now: float) -> None:
+    def take(self, reports: list[GuardReport], now: float) -> None:
         """Handle the reports of the guard, and run the checks that are due."""
         for report in reports:
             self.reported(report)
@@ -180,9 +180,9 @@ class Scripts(msgspec.Struct):
             self.replica.placement.fitness_changed()
         self.deadline = math.inf if checkup is None else checkup.deadline
 
-    def reported(self, report: dict[str, Any]) -> None:
+    def reported(self, report: GuardReport) -> None:
         """Handle one report of the guard."""
-        if self._previous_guard_may_run and report["kind"] in ("started", "failed"):  # This guard has the lock.
+        if self._previous_guard_may_run and isinstance(report, Started | Failed):  # This guard has the lock.
             self._previous_guard_may_run = False
             self._publish_late_reports()
         if (event := self.replica.guard_reported(report)) is not None:

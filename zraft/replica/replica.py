@@ -13,6 +13,7 @@ from typing import Any
 import msgspec
 
 from zraft.hooks.deciding.scheduler import HookScheduler
+from zraft.hooks.running.guard_reports import GuardReport
 from zraft.machines.keys.commands import Key
 from zraft.machines.kv.commands import CHANGES
 from zraft.machines.state import Result
@@ -265,7 +266,7 @@ class Replica:
             if place == 0 and write.touches_disk:  # The later ones may have shared its sync.
                 self.placement.written()
 
-    def guard_reported(self, report: dict[str, Any]) -> HookEvent | None:
+    def guard_reported(self, report: GuardReport) -> HookEvent | None:
         """Handle a report of the guard: publish, log and return the `hook` event that it describes, if any."""
         event = self.placement.reported(report)
         if event is not None:

@@ -4,7 +4,7 @@ from collections.abc import Callable
 from random import Random
 
 from zraft.hooks.deciding.healthcheck import CheckContext, CheckSettings, CheckState
-from zraft.hooks.guard.protocol import EndReport
+from zraft.hooks.running.guard_reports import Ended
 
 
 class SimulatedCheck:
@@ -31,7 +31,7 @@ class SimulatedCheck:
         self._state.observe(context, now_ms)
         if self._ends_at is not None and now_ms >= self._ends_at:
             self._ends_at, fails = None, self._fails(self._role)
-            self._state.reported(EndReport(kind="ended", seq=self._seq, exit_code=int(fails), reason="exit"))
+            self._state.reported(Ended(seq=self._seq, exit_code=int(fails), duration_ms=0, reason="exit"))
             if not fails:
                 self._passed()
         if (order := self._state.tick(now_ms)) is not None:

@@ -16,6 +16,7 @@ from zraft.errors import ProtocolError, StorageError
 from zraft.hooks.deciding.scheduler import HookScheduler
 from zraft.hooks.guard.reports import CHECK
 from zraft.hooks.programs import HookSettings
+from zraft.hooks.running.guard_reports import decode
 from zraft.machines.machine import Applied
 from zraft.machines.registry import DESCRIBERS
 from zraft.machines.state import OWN_SESSION, Machines, Result
@@ -565,7 +566,7 @@ class Process:
                 self._calls.popleft()()
                 self._check_commit()
             while self._reports:
-                replica.guard_reported(self._reports.popleft())
+                replica.guard_reported(decode(self._reports.popleft()))
             if self._check is not None and self._check.turn(self.clock.now_ms(), self._scheduler.check_context):
                 replica.placement.fitness_changed()
             replica.turn()

@@ -3,9 +3,8 @@
 Status, history, log level, monitor, page and metrics all start from `ScriptExit.result`, so they cannot disagree.
 """
 
-from collections.abc import Mapping
 from enum import Enum, StrEnum, auto
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
 from zraft.wire.event_types import HookEvent, HookState
 
@@ -75,16 +74,6 @@ class ScriptExit(NamedTuple):
             signal=event.signal,
             has_started=event.state != HookState.FAILED,
             must_keep_running=event.starts_again is False,
-        )
-
-    @classmethod
-    def of_report(cls, report: Mapping[str, Any]) -> "ScriptExit":
-        """Return the end in a guard's report ``exited``, ``ended`` or ``failed``. The guard knows of no modes."""
-        return cls(
-            reason=report.get("reason") or ExitReason.EXIT,
-            exit_code=report.get("exit_code"),
-            signal=report.get("signal"),
-            has_started=report["kind"] != "failed",
         )
 
     @property

@@ -7,6 +7,7 @@ import pytest
 from msgspec import to_builtins
 from msgspec.structs import replace
 
+from tests.hooks.scheduler_rig import guard_report
 from tests.replica.virtual_environment import ListGuard, ended
 from tests.replica.virtual_service import FAILS, Service, pair
 from zraft.client.job.readywait import await_run, awaited_run, drain_notes, is_standby
@@ -205,7 +206,7 @@ def test_check_that_passes_afterwards_excuses_a_lost_daemon():
         seq = check.tick(now)["seq"]
         report(node, "ended", exit_code=0, reason="exit")
         check.observe(node.scheduler.check_context, now)
-        check.reported(ended(seq, "exit"))
+        check.reported(guard_report(ended(seq, "exit")))
         node.set_check(**check.result._asdict())
         service.says(level)
 

@@ -5,7 +5,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from tests.hooks.scheduler_rig import following, scheduler
+from tests.hooks.scheduler_rig import following, guard_report, scheduler
 from tests.replica.virtual_environment import ended
 from tests.replica.virtual_service import REQUIRED, Service, pair
 from zraft import config
@@ -108,7 +108,7 @@ def test_old_run_neither_fails_nor_is_checked_while_it_ends():
 
     def fails(code):
         check.observe(hooks.check_context, check.deadline)
-        check.reported(ended(check.tick(check.deadline)["seq"], "exit") | {"exit_code": code})
+        check.reported(guard_report(ended(check.tick(check.deadline)["seq"], "exit") | {"exit_code": code}))
         return bool(check.result.failure)
 
     assert not fails(0)

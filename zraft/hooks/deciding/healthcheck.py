@@ -11,15 +11,16 @@ from typing import Any, NamedTuple
 
 import msgspec
 
-from zraft.hooks.guard.protocol import EndReport, RunOrder, as_end_report
+from zraft.hooks.guard.protocol import RunOrder
 from zraft.hooks.guard.reports import CHECK
 from zraft.hooks.programs import base_environment
+from zraft.hooks.running.guard_reports import Ended, Exited, Failed, GuardReport, Output
 from zraft.hooks.running.guardprocess import GuardProcess
 from zraft.job.scriptenv import with_all_variables
 from zraft.raft.types import NodeId
 from zraft.text import one_line, without_colours
 from zraft.wire.confidential import Confidential
-from zraft.wire.script_exit import Result, ScriptExit
+from zraft.wire.script_exit import ExitReason, Result, ScriptExit
 
 OUTPUT_MAX = 200
 """How many characters of the last line of output are kept."""
@@ -181,7 +182,7 @@ class HealthCheck:
             self._log("ERROR", f"guard of the health check failed: {self._guard.closed}")
             self._guard.close(0, lambda report: None)
             self._guard = None
-            lost = {"kind": "failed", "seq": self._run, "exit_code": None, "reason": "its guard has ended"}
+            lost = Failed(seq=self._run, exit_code=None, reason="its guard has ended")
             news = self._state.reported(lost) or news
         order = self._state.tick(now_ms)
         if order is not None:
@@ -204,7 +205,7 @@ class HealthCheck:
             self._guard = self._guard or GuardProcess(0, self._lock)
         except OSError as error:
             reason = f"cannot start a process: {error.strerror}"
-            return self._state.reported({"kind": "failed", "seq": self._run, "exit_code": None, "reason": reason})
+            return self._state.reported(Failed(seq=self._run, exit_code=None, reason=reason))
         self._guard.tell(order)
         return ""
 
@@ -329,7 +330,7 @@ class CheckState:
         self._seq += 1
         self._running, self._run_context, self._output, self._is_probe = True, self._context, "", not is_regular
         if settings.is_only_leader and not self._context.leader_run:
-            self.reported({"kind": "ended", "seq": self._seq, "exit_code": 0, "reason": "exit"})
+            self.reported(Ended(seq=self._seq, exit_code=0, duration_ms=0, reason=ExitReason.EXIT))
             return None
         env = base_environment(settings.base_env, inherits=settings.inherits_env) | dict(self.variables)
         env |= {
@@ -356,17 +357,20 @@ class CheckState:
             "afterwards": None,
         }
 
-    def reported(self, report: Mapping[str, Any]) -> str:
+    def reported(self, report: GuardReport) -> str:
         """Handle a report of the guard; return a log line if the fitness has changed, else an empty string."""
-        if report["kind"] == "output":
-            self._output = one_line(without_colours(report["line"]).strip()[:OUTPUT_MAX]) or self._output
-        elif report["kind"] == "exited":
-            self._output = "(the check has exited, but has left processes)"
-        end = as_end_report(report)
-        if end is None or end["seq"] != self._seq:
-            return ""
+        match report:
+            case Output():
+                self._output = one_line(without_colours(report.line).strip()[:OUTPUT_MAX]) or self._output
+            case Exited():
+                self._output = "(the check has exited, but has left processes)"
+            case Ended() | Failed() if report.seq == self._seq:
+                return self._ended(report.exit)
+        return ""
+
+    def _ended(self, end: ScriptExit) -> str:
         self._running, before = False, self.result
-        good = ScriptExit.of_report(end).result is Result.SUCCEEDED
+        good = end.result is Result.SUCCEEDED
         is_excused = not good and (before.is_starting or self._is_probe)
         if self._run_context.leader_run != self._context.leader_run or is_excused:
             return ""
@@ -419,9 +423,9 @@ class CheckState:
         return Recovery.SOON_AFTER_SCRIPT if self._passed_at < self._aftereffect_until else Recovery.BY_ITSELF
 
 
-def _failure_text(report: EndReport) -> str:
-    if report["kind"] == "failed":
-        return report["reason"]
-    if report["reason"] == "timeout":
+def _failure_text(end: ScriptExit) -> str:
+    if not end.has_started:
+        return end.reason
+    if end.reason == ExitReason.TIMEOUT:
         return "it exceeded its time limit"
-    return f"signal {report['signal']}" if report["exit_code"] is None else f"exit code {report['exit_code']}"
+    return f"signal {end.signal}" if end.exit_code is None else f"exit code {end.exit_code}"

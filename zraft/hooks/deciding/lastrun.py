@@ -1,19 +1,25 @@
 """Gathers the evidence on the newest `leader` run of a node, and judges it by `zraft.wire.readiness`. No I/O."""
 
-from collections.abc import Mapping
 from math import inf
-from typing import Any
+from typing import NamedTuple
 
 from msgspec.structs import replace
 
 from zraft.config.job.definition import Mode
 from zraft.floatingip.commandline import PREFIX, RUN_AGAIN
-from zraft.floatingip.reports import Receiver
 from zraft.hooks.deciding.daemonloop import DaemonLoop
 from zraft.hooks.deciding.healthcheck import OUTPUT_MAX, CheckResult
 from zraft.hooks.deciding.restartpolicy import Outcome, RestartPolicy
 from zraft.hooks.guard.output import LAST_LINES
 from zraft.hooks.programs import Program
+from zraft.hooks.running.guard_reports import Ended, Exited, Failed, Output, RunReport, Skipped, Started
+from zraft.hooks.running.holder_reports import (
+    CommandExited,
+    CommandStarted,
+    HolderReport,
+    ServiceSucceeded,
+    from_sentence,
+)
 from zraft.raft.types import Term
 from zraft.wire.readiness import READY_AFTER_MS, Course, Evidence, Readiness, readiness_of
 from zraft.wire.script_exit import ExitReason, Result, ScriptExit
@@ -25,6 +31,16 @@ _IN_DAEMON_LOOP = "it keeps exiting with 0 and leaving processes, which zraft en
 _MORE_TIME = "if the leader hook needs more time, raise hooks.leader.timeout_ms"
 LONG_RUN_MS = 10_000
 """A script without a mode that exits with 0 after this time is more likely a stopped worker than a start script."""
+
+
+class _CommandEnd(NamedTuple):
+    """The end of the user's command, whether the guard or the holder of floating IPs has reported it."""
+
+    exit: ScriptExit
+    duration_ms: int = 0
+    has_processes: bool = False
+    is_over: bool = False
+    """Whether the run has ended with it."""
 
 
 class LastRun:
@@ -56,37 +72,41 @@ class LastRun:
     _idle_since = inf
     """Since when the service waits for its automatic restart."""
     _advice = ""
+    _run_with_channel: int | None = None
+    """The newest run whose holder has used its channel. It does so before its command can print anything."""
     _ready_term: Term = 0
     """The newest term in which a run has been ready."""
 
     def __init__(self, program: Program, policy: RestartPolicy) -> None:
         self._program = program
         self._policy = policy
-        self._holder = Receiver()
         self._daemon_loop = DaemonLoop()
         self._lines: dict[int, str] = {}
         """The last non-empty line of output, by run number."""
 
-    def reported(
-        self, seq: int, event: str, term: Term, report: Mapping[str, Any], now_ms: float, *, is_held: bool
-    ) -> str:
+    def reported(self, event: str, term: Term, report: RunReport, now_ms: float, *, is_held: bool) -> str:
         """Handle a report; return the last line of output if the run has ended without success.
 
         `is_held` says that the node has not given that run up.
         """
-        kind, line = report["kind"], str(report.get("line", ""))
-        own_words = line.partition(PREFIX)[0] if self._program.addresses and report.get("stream") == "stdout" else line
+        seq = report.seq
+        own_words = self._own_words(report) if isinstance(report, Output) else ""
         if own_words.strip():
             self._lines[seq] = own_words.strip()[:OUTPUT_MAX]
-        if event == "leader" and kind != "skipped":
+        if event == "leader" and not isinstance(report, Skipped):
             if seq != self.course.seq:
                 self._begin(seq, term, now_ms, is_held=is_held)
-                self.pid = report.get("pid")
+                self.pid = report.pid if isinstance(report, Started) else None
             if own_words.strip():
                 self.last_lines = (*self.last_lines, own_words[:OUTPUT_MAX])[-LAST_LINES:]
             self._leader_reported(report, now_ms, is_held=is_held)
-        last = self._lines.pop(seq, "") if kind in ("ended", "failed", "skipped") else ""
-        return "" if report.get("exit_code") == 0 else last
+        last = self._lines.pop(seq, "") if isinstance(report, Ended | Failed | Skipped) else ""
+        return "" if isinstance(report, Ended) and report.exit_code == 0 else last
+
+    def _own_words(self, output: Output) -> str:
+        """Return a line without what the holder of floating IPs has appended to it."""
+        is_shared = self._program.addresses and output.stream == "stdout"
+        return output.line.partition(PREFIX)[0] if is_shared else output.line
 
     def continue_with(self, seq: int) -> None:
         """Record that the run of this number is an automatic restart."""
@@ -116,68 +136,79 @@ class LastRun:
         self._exit_ms = None
         self._idle_since = inf
 
-    def own_exit_after_ms(self, report: Mapping[str, Any]) -> int:
-        """Return how long the script of an end report has lasted; 0 if zraft has ended it, as at its timeout."""
-        if report.get("reason", "exit") != "exit":
+    def own_exit_after_ms(self, end: ScriptExit, duration_ms: int) -> int:
+        """Return how long the script of a run has lasted; 0 if zraft has ended it, as at its timeout."""
+        if end.reason != ExitReason.EXIT:
             return 0
-        return int(report.get("duration_ms", 0)) if self._exit_ms is None else self._exit_ms
+        return duration_ms if self._exit_ms is None else self._exit_ms
 
-    def of_holder(self, report: Mapping[str, Any]) -> Mapping[str, Any] | None:
+    def of_holder(self, report: RunReport) -> HolderReport | None:
         """Return what the holder of floating IPs says in a report about a `leader` run, if anything."""
-        return self._holder.find(report) if self._program.addresses else None
+        if not (self._program.addresses and isinstance(report, Output)):
+            return None
+        if report.holder is not None:
+            self._run_with_channel = report.seq
+        return report.holder if report.seq == self._run_with_channel else from_sentence(report.line)
 
-    def _leader_reported(self, report: Mapping[str, Any], now_ms: float, *, is_held: bool) -> None:
+    def _leader_reported(self, report: RunReport, now_ms: float, *, is_held: bool) -> None:
         may_exit = not self._program.is_service
-        match self.of_holder(report):
-            case {"kind": "started", "pid": pid}:
+        match self.of_holder(report) or report:
+            case CommandStarted(pid=pid):
                 self.pid = pid
-            case {"kind": "exited", "exit_code": exit_code}:
+                return
+            case CommandExited(exit_code=exit_code):
                 may_exit = True
-                report = {"kind": "exited", "exit_code": exit_code}
-            case {"kind": "succeeded", "duration_ms": lasted_ms, "has_processes": has_processes}:
-                report = {"kind": "exited", "exit_code": 0, "duration_ms": lasted_ms, "left": has_processes}
-        kind = report["kind"]
-        if kind not in ("exited", "ended", "failed"):  # After ``exited``, other processes of the script are left.
-            return
+                end = _CommandEnd(ScriptExit(exit_code=exit_code))
+            case ServiceSucceeded(duration_ms=duration_ms, has_processes=has_processes):
+                end = _CommandEnd(ScriptExit(exit_code=0), duration_ms, has_processes)
+            case Exited() as exited:
+                end = _CommandEnd(exited.exit, exited.duration_ms, bool(exited.left))
+            case Ended() | Failed() as ended:
+                end = _CommandEnd(ended.exit, ended.duration_ms, is_over=True)
+            case _:
+                return
+        self._command_ended(end, now_ms, is_held=is_held, may_exit=may_exit)
+
+    def _command_ended(self, end: _CommandEnd, now_ms: float, *, is_held: bool, may_exit: bool) -> None:
         self.pid = None
-        end = ScriptExit.of_report(report)
-        is_own_exit = is_held and end.result is not Result.STOPPED
-        is_clean = end.result is Result.SUCCEEDED
+        is_own_exit = is_held and end.exit.result is not Result.STOPPED
+        is_clean = end.exit.result is Result.SUCCEEDED
         self.is_daemon = False
         if is_own_exit and is_clean and self._program.mode is Mode.SERVICE:
-            self._service_exited(report, now_ms)
+            self._service_exited(end, now_ms)
             return
-        if is_own_exit and not (is_clean and (may_exit or kind == "exited")):
-            self._set("failed", report, now_ms)
-            self.course = self.course._replace(is_excused=end.exit_code == RUN_AGAIN)
-            self._advice = _MORE_TIME if end.reason == ExitReason.TIMEOUT else ""
+        if is_own_exit and not (is_clean and (may_exit or not end.is_over)):
+            self._set("failed", end.exit, now_ms)
+            self.course = self.course._replace(is_excused=end.exit.exit_code == RUN_AGAIN)
+            self._advice = _MORE_TIME if end.exit.reason == ExitReason.TIMEOUT else ""
             return
-        if kind != "exited":
-            self._set("done" if end.exit_code == 0 else "ended", report, now_ms)
+        if end.is_over:
+            self._set("done" if end.exit.exit_code == 0 else "ended", end.exit, now_ms)
             self._is_in_effect &= is_own_exit
         if is_own_exit and may_exit:
             self.course = self.course._replace(has_succeeded=True)
-            self.warning = "" if kind == "exited" else _mode_warning(self._program, now_ms - self.started_at)
+            self.warning = _mode_warning(self._program, now_ms - self.started_at) if end.is_over else ""
 
-    def _service_exited(self, report: Mapping[str, Any], now_ms: float) -> None:
+    def _service_exited(self, end: _CommandEnd, now_ms: float) -> None:
         """Judge an exit of the service with 0, and again the end of its last process."""
-        lasted_ms, is_over = self.own_exit_after_ms(report), report["kind"] == "ended"
-        if not is_over:
-            self._exit_ms, self._has_left_processes = lasted_ms, bool(report["left"])
-        if not is_over and self._has_left_processes and self._policy.is_daemon(lasted_ms):
+        lasted_ms = self.own_exit_after_ms(end.exit, end.duration_ms)
+        if not end.is_over:
+            self._exit_ms = lasted_ms
+            self._has_left_processes = end.has_processes
+        if end.has_processes and self._policy.is_daemon(lasted_ms):
             self.is_daemon = True
         elif self._policy.outcome(0, lasted_ms) is Outcome.RESTART:
-            self._set("done", report, now_ms)
+            self._set("done", end.exit, now_ms)
             if self._idle_since == inf:
                 self._idle_since = now_ms
                 self._daemon_loop.exited(lasted_ms, has_left_processes=self._has_left_processes)
         else:
-            self._set("failed", report, now_ms)
+            self._set("failed", end.exit, now_ms)
             self._advice = self._policy.advice(has_left_processes=self._has_left_processes)
 
-    def _set(self, state: str, report: Mapping[str, Any], now_ms: float) -> None:
+    def _set(self, state: str, end: ScriptExit, now_ms: float) -> None:
         line = "" if state == "done" else self._lines.get(self.course.seq, "")
-        self._run, self._changed_at = ScriptRun(state, self.course.term, 0, ending(report), line), now_ms
+        self._run, self._changed_at = ScriptRun(state, self.course.term, 0, ending(end), line), now_ms
 
     def give_up(self) -> None:
         """Record that the run is being ended for a restart, or for a planned stop."""
@@ -274,6 +305,6 @@ def _mode_warning(program: Program, lasted_ms: float) -> str:
     )
 
 
-def ending(report: Mapping[str, Any]) -> str:
-    """Return `ScriptExit.ending` for a report, short enough for a status."""
-    return ScriptExit.of_report(report).ending[:OUTPUT_MAX]
+def ending(end: ScriptExit) -> str:
+    """Return `ScriptExit.ending`, short enough for a status."""
+    return end.ending[:OUTPUT_MAX]

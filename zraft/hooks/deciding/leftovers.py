@@ -3,12 +3,13 @@
 The leader hook may start a daemon, which runs until the node stops leading. The guard ends what other hooks leave.
 """
 
-from collections.abc import Mapping, Sequence
-from typing import Any
+from collections.abc import Sequence
 
 from zraft.config.job.definition import Mode
 from zraft.hooks.guard.scriptlease import CLEANERS
 from zraft.hooks.programs import Program
+from zraft.hooks.running.guard_reports import Ended, Exited, RunReport
+from zraft.hooks.running.holder_reports import DaemonCrashed, HolderReport, ProcessesGone, ProcessesLeft
 from zraft.system.processtree import describe_crash
 from zraft.text import one_line
 
@@ -32,27 +33,25 @@ class Leftovers:
     crash = ""
     """How the daemon of `lost_run` has crashed, such as ``exit code 3``; empty if it has not."""
 
-    def reported(
-        self, event: str, program: Program, report: Mapping[str, Any], *, is_held: bool, is_past_timeout: bool
-    ) -> None:
-        """Handle a report about a run of the script of `event`, from the guard or from the holder of floating IPs.
-
-        `is_held` says that this is the `leader` run in effect, and `is_past_timeout` that it began longer ago than its
-        timeout.
-        """
-        if is_held and "daemon_crash" in report:
-            self._lose(report["seq"])
-            self.crash = describe_crash(report["daemon_crash"])
+    def reported(self, event: str, program: Program, report: RunReport | HolderReport) -> None:
+        """Handle a report about a run of the script of `event`, from the guard or from the holder of floating IPs."""
         match report:
-            case {"kind": "exited", "exit_code": 0, "left": pids} | {"kind": "left", "pids": pids} if pids:
+            case Exited(exit_code=0, left=pids) | ProcessesLeft(pids=pids) if pids:
+                programs = report.programs if isinstance(report, Exited) else ()
                 self.has_processes = True
-                self.warning = _warning(event, program, processes_text(pids, report.get("programs", ())))
-            case {"kind": "ended" | "gone"}:
-                if is_held and self.has_processes and is_past_timeout:
-                    self._lose(report["seq"])
-                    self.has_outlived_timeout = True
+                self.warning = _warning(event, program, processes_text(pids, programs))
+            case Ended() | ProcessesGone():
                 self.has_processes = False
                 self.warning = ""
+
+    def look_for_loss(self, seq: int, report: RunReport | HolderReport, *, is_past_timeout: bool) -> None:
+        """Note if a report about the `leader` run in effect says that its daemon is gone. Call it before `reported`."""
+        if isinstance(report, Ended | DaemonCrashed) and report.daemon_crash is not None:
+            self._lose(seq)
+            self.crash = describe_crash(report.daemon_crash)
+        if isinstance(report, Ended | ProcessesGone) and self.has_processes and is_past_timeout:
+            self._lose(seq)
+            self.has_outlived_timeout = True
 
     def _lose(self, seq: int) -> None:
         if seq != self.lost_run:
@@ -61,7 +60,7 @@ class Leftovers:
             self.crash = ""
 
 
-def processes_text(pids: Sequence[int], programs: Sequence[str]) -> str:
+def processes_text(pids: Sequence[int], programs: Sequence[str] = ()) -> str:
     """Return processes as in ``process 7, 8 (sleep)``."""
     text = f"process {', '.join(map(str, pids))}"
     return f"{text} ({one_line(', '.join(programs))})" if programs else text

@@ -64,7 +64,7 @@ class Observed(NamedTuple):
     """False on a node that is drained or hands over, and on one that may not start the script for its fitness."""
 
 
-class Ended(NamedTuple):
+class RunEnded(NamedTuple):
     """The `leader` script has ended by itself, or has finished."""
 
     now_ms: float
@@ -89,7 +89,7 @@ class Stop(NamedTuple):
     """The node shuts down."""
 
 
-Event = Observed | Ended | Cleared | Restart | Finish | Stop
+Event = Observed | RunEnded | Cleared | Restart | Finish | Stop
 
 
 class Lifecycle:
@@ -131,11 +131,11 @@ class Lifecycle:
         match self.state, event:
             case (State.STOPPED, _) | (_, Stop()):
                 return State.STOPPED
-            case State.SERVING, Ended() as ended:
+            case State.SERVING, RunEnded() as ended:
                 return self._after(ended)
             case State.SERVING, Finish():
                 return State.FINISHING
-            case State.FINISHING, Ended() as ended:
+            case State.FINISHING, RunEnded() as ended:
                 return self._after(ended._replace(outcome=Outcome.RESTART))
             case State.FINISHING | State.RESTARTING | State.RETRYING | State.FAILED, Restart():
                 return State.SERVING
@@ -158,7 +158,7 @@ class Lifecycle:
                 return State.SERVING
         return self.state
 
-    def _after(self, ended: Ended) -> State:
+    def _after(self, ended: RunEnded) -> State:
         self._backoff.served(ended.duration_ms)
         if ended.outcome is Outcome.DONE:
             self._backoff.reset()

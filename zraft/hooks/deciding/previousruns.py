@@ -15,6 +15,7 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 import msgspec
+from msgspec import UNSET
 
 from zraft.errors import StorageError
 from zraft.hooks.deciding.debts import Debt, Debts
@@ -37,7 +38,39 @@ LOCK = "hooks.lock"
 _NEVER_RAN = (HookState.SKIPPED, HookState.FAILED)
 _UNREADABLE = HookEvent(hook="", seq=0, event="leader", term=0, state=HookState.ENDED)
 """Stands for a record that cannot be decoded. Unlike a start, it replaces no pending cleanup that is known."""
-_EVENT_FIELDS = ("hook", "seq", "event", "term", "life")
+
+
+class _JournalLine(msgspec.Struct, frozen=True):
+    """A report in the file `ORPHAN`, with the facts about its run. `HookEvent` explains the fields, and checks them.
+
+    A missing field is ``UNSET``. Unlike a null, it is left out of the event.
+    """
+
+    kind: Any
+    hook: Any
+    seq: Any
+    event: Any
+    term: Any
+    life: Any
+    at_ms: Any = UNSET
+    printed_ms: Any = UNSET
+    cut_short: Any = UNSET
+    exit_code: Any = UNSET
+    signal: Any = UNSET
+    reason: Any = UNSET
+    duration_ms: Any = UNSET
+    links: Any = UNSET
+    stream: Any = None
+    line: Any = ""
+    lines: Any = 0
+    """How many lines of output were dropped."""
+    last_line: Any = ""
+    """The last line with any text that the run has printed."""
+    is_said: Any = False
+    """See `LateReport.is_said`."""
+
+
+_EVENT_FIELDS = ("hook", "seq", "event", "term", "life", "at_ms", "printed_ms")
 _RESULT_FIELDS = ("cut_short", "exit_code", "signal", "reason", "duration_ms", "links")
 
 
@@ -175,7 +208,7 @@ def _late_reports(content: bytes) -> list[LateReport]:
         event = _as_hook_event(data)
         nulls = tuple(name for name, value in data.items() if value is None)
         place = _end_of_run(event, late) if event.state == HookState.OUTPUT else len(late)
-        late.insert(place, LateReport(event, bool(report.get("is_said")), nulls))
+        late.insert(place, LateReport(event, bool(report.is_said), nulls))
     return late
 
 
@@ -234,30 +267,27 @@ def _read(path: Path, *, deletes: bool = False) -> bytes:
         raise StorageError(f"{path}: {error.strerror}; correct its permissions, or remove it") from error
 
 
-def _report(line: bytes) -> dict[str, Any] | None:
+def _report(line: bytes) -> _JournalLine | None:
     """Return the report in a line; None if a crash has cut the line off, or if it is meant for the next guard."""
     try:
-        report = json.loads(line)
-    except ValueError:
+        report = convert(json.loads(line), _JournalLine)
+    except (ValueError, msgspec.ValidationError):
         return None
-    if not isinstance(report, dict):
-        return None
-    time_field = "printed_ms" if report.get("kind") in PRINTED else "at_ms"
-    return report if report.keys() >= {"kind", time_field, *_EVENT_FIELDS} else None
+    time_ms = report.printed_ms if report.kind in PRINTED else report.at_ms
+    return None if time_ms is UNSET else report
 
 
-def _event_data(report: dict[str, Any]) -> dict[str, Any]:
+def _event_data(report: _JournalLine) -> dict[str, Any]:
     """Return a report of the guard as the data of a `hook` event."""
-    kind = report["kind"]
-    kept = {name: report[name] for name in (*_EVENT_FIELDS, "at_ms", "printed_ms", *_RESULT_FIELDS) if name in report}
-    common = {**kept, "by_guard": True}
-    if kind == "dropped":
-        return {**common, "state": "output", "stream": "guard", "line": dropped_text(report["lines"])}
-    if kind == "output":
-        return {**common, "state": "output", "stream": report["stream"], "line": without_colours(report["line"])}
-    state = "killed" if kind == "ended" and report.get("reason") != "exit" else kind
-    if report.get("last_line") and report.get("exit_code") != 0:
-        return {**common, "output": without_colours(report["last_line"])[:OUTPUT_MAX], "state": state}
+    fields = {name: getattr(report, name) for name in (*_EVENT_FIELDS, *_RESULT_FIELDS)}
+    common = {name: value for name, value in fields.items() if value is not UNSET} | {"by_guard": True}
+    if report.kind == "dropped":
+        return {**common, "state": "output", "stream": "guard", "line": dropped_text(report.lines)}
+    if report.kind == "output":
+        return {**common, "state": "output", "stream": report.stream, "line": without_colours(report.line)}
+    state = "killed" if report.kind == "ended" and report.reason != ExitReason.EXIT else report.kind
+    if report.last_line and report.exit_code != 0:
+        return {**common, "output": without_colours(report.last_line)[:OUTPUT_MAX], "state": state}
     return {**common, "state": state}
 
 

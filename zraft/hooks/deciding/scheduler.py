@@ -10,8 +10,9 @@ A failed `follower` or `leader_changed` script is repeated on followers.
 """
 
 import math
-from collections.abc import Callable, Mapping
-from typing import Any, NamedTuple, TypeVar
+from collections.abc import Callable
+from functools import partial
+from typing import NamedTuple, TypeVar
 
 import msgspec
 
@@ -27,11 +28,11 @@ from zraft.hooks.deciding.lifecycle import (
     HOLDING,
     IN_SERVICE,
     Cleared,
-    Ended,
     Finish,
     Lifecycle,
     Observed,
     Restart,
+    RunEnded,
     State,
     Stop,
 )
@@ -40,21 +41,32 @@ from zraft.hooks.deciding.rereading import Rereading
 from zraft.hooks.deciding.restartpolicy import OnFailure, Outcome
 from zraft.hooks.deciding.retries import Retry
 from zraft.hooks.guard.output import dropped_text
-from zraft.hooks.guard.protocol import EndReport, RunOrder, ScriptOrder, as_end_report
+from zraft.hooks.guard.protocol import RunOrder, ScriptOrder
 from zraft.hooks.guard.scriptlease import CLEANERS
 from zraft.hooks.programs import HookSettings, Program, RunContext, run_order
+from zraft.hooks.running.guard_reports import (
+    Dropped,
+    Ended,
+    Exited,
+    Failed,
+    GuardReport,
+    Output,
+    RunReport,
+    Skipped,
+    Started,
+    Stuck,
+)
 from zraft.raft.types import Index, NodeId, Role, Term
 from zraft.text import without_colours
 from zraft.wire.event_types import HookEvent, HookState, TransferEvent
 from zraft.wire.fitness import Condition
 from zraft.wire.jobstop import Cleanup
 from zraft.wire.readiness import Course, Readiness
-from zraft.wire.script_exit import ExitReason, Result, ScriptExit
+from zraft.wire.script_exit import ExitReason, Result
 from zraft.wire.scriptlease import Finishing, ScriptRun, StopCause, StopResult
 
 SERVED_AFTER_MS = 30_000
 """A `leader` script that fails sooner has never served, so no node is to blame for failing to follow its leader."""
-_STATES = {"started": "started", "output": "output", "exited": "output", "dropped": "output", "stuck": "output"}
 Explained = TypeVar("Explained", HookEvent, TransferEvent)
 
 
@@ -531,37 +543,39 @@ class HookScheduler:
             self.last.continue_with(order["seq"])
         return order
 
-    def reported(self, report: Mapping[str, Any], now_ms: float) -> HookEvent | None:
+    def reported(self, report: GuardReport, now_ms: float) -> HookEvent | None:
         """Handle a report of the guard; return the `hook` event for it, or None."""
-        seq = report.get("seq", 0)
+        if not isinstance(report, RunReport):
+            return None
+        seq = report.seq
         if seq in self._automatic_cleanup:
             self._active[seq] = self._automatic_cleanup.pop(seq)
         run = self._active.get(seq) or self._failed_cleanup.get(seq)
         if run is None:
             return None
-        kind = report["kind"]
         is_newest = run.term == self.lease_term and seq == self._leader_run
         is_held = is_newest and not self.is_finishing
-        if kind == "output":
-            report = {**report, "line": without_colours(report["line"])}
-        if kind == "started" and run.event == "leader":
+        if isinstance(report, Output):
+            report = msgspec.structs.replace(report, line=without_colours(report.line))
+        if isinstance(report, Started) and run.event == "leader":
             self.cleanup_failure = ""  # What was not undone is in use again.
             if not self.last.is_continued_by(seq) or self._check.has_passed:
                 self._set_leader_run(seq if self._is_holder else 0)
                 self.check_context = self.check_context._replace(leader_run_at=now_ms)
-        output = self.last.reported(seq, run.event, run.term, report, now_ms, is_held=is_held)
+        output = self.last.reported(run.event, run.term, report, now_ms, is_held=is_held)
         program = self.settings.programs[run.event]
-        if not (kind == "exited" and program.mode is Mode.SERVICE and not self.last.is_daemon):  # Those are ended.
+        are_being_ended = isinstance(report, Exited) and program.mode is Mode.SERVICE and not self.last.is_daemon
+        if not are_being_ended:
             self._follow_leftovers(run.event, report, now_ms, is_held=is_held)
         is_restarting = self.check_context.is_restarting and not is_held
         self.check_context = self.check_context._replace(lost_run=self.leftovers.lost_run, is_restarting=is_restarting)
-        if kind in ("ended", "skipped", "failed"):
+        if isinstance(report, Ended | Skipped | Failed):
             self._active.pop(seq, None)
         event = self._follow_debts(_hook_event(run, program, report, output))
-        if (end := as_end_report(report)) is not None and is_newest:
-            self._handle_leader_end(end, now_ms)
-        elif end is not None and run.event in RETRIED_EVENTS:
-            self._handle_role_script_end(run, end, now_ms)
+        if isinstance(report, Ended | Failed) and is_newest:
+            self._handle_leader_end(report, now_ms)
+        elif isinstance(report, Ended | Failed) and run.event in RETRIED_EVENTS:
+            self._handle_role_script_end(run, report, now_ms)
         event = self.with_planned_stop(event)
         if event.planned_stop:
             event = self._record_stop_result(event, now_ms)
@@ -590,14 +604,14 @@ class HookScheduler:
         self._finished = self._finished._replace(result=result)
         return msgspec.structs.replace(event, grace_expired=result is StopResult.GRACE_EXPIRED)
 
-    def _follow_leftovers(self, event: str, report: Mapping[str, Any], now_ms: float, *, is_held: bool) -> None:
+    def _follow_leftovers(self, event: str, report: RunReport, now_ms: float, *, is_held: bool) -> None:
         """Pass a report on to `leftovers`. Behind floating IPs, only their holder sees the command's processes."""
         program = self.settings.programs[event]
         of_holder = self.last.of_holder(report) if event == "leader" else None
-        if of_holder is not None:
-            report = {**of_holder, "seq": report["seq"]}
         timeout_at = self.last.started_at + (program.timeout_ms or math.inf)
-        self.leftovers.reported(event, program, report, is_held=is_held, is_past_timeout=now_ms >= timeout_at)
+        if is_held:
+            self.leftovers.look_for_loss(report.seq, of_holder or report, is_past_timeout=now_ms >= timeout_at)
+        self.leftovers.reported(event, program, of_holder or report)
 
     def _follow_debts(self, event: HookEvent) -> HookEvent:
         """Bring the debts up to date, and return the event with what it must record of them."""
@@ -623,20 +637,20 @@ class HookScheduler:
 
     # Failures
 
-    def _handle_role_script_end(self, run: _OrderedRun, report: EndReport, now_ms: float) -> None:
-        result = ScriptExit.of_report(report).result
+    def _handle_role_script_end(self, run: _OrderedRun, report: Ended | Failed, now_ms: float) -> None:
+        result = report.exit.result
         if result is Result.STOPPED:
             return
-        failure = ending(report) if result is Result.FAILED else ""
+        failure = ending(report.exit) if result is Result.FAILED else ""
         if run.event == "follower":
             self.cleanup_failure = failure
-            self._failed_cleanup = {report["seq"]: run} if failure else {}
+            self._failed_cleanup = {report.seq: run} if failure else {}
         elif run.leader != self._leader or run.leader == self.settings.node:
             return  # Such a run does not show whether this node follows the current leader.
         if not failure and run.event == "leader_changed":
             self.following.caught_up()
         if not failure and not self.settings.programs[run.event].is_bundled:
-            self.check_context = self.check_context._replace(role_run=report["seq"])
+            self.check_context = self.check_context._replace(role_run=report.seq)
         if self.settings.retries(run.event):
             self._retries[run.event].finished(failure, now_ms)
         if run.event == "follower" and not failure and self.has_cleanup and self._due_debts:
@@ -656,21 +670,21 @@ class HookScheduler:
         first = self._first_tries[event]
         return [self._order(event, self._context(first.previous, now._replace(reason=first.reason)), None)]
 
-    def _handle_leader_end(self, report: EndReport, now_ms: float) -> None:
+    def _handle_leader_end(self, report: Ended | Failed, now_ms: float) -> None:
         if self.is_finishing:
-            self._life.advance(Ended(now_ms, Outcome.RESTART, self.last.continued_ms + report.get("duration_ms", 0)))
+            self._life.advance(RunEnded(now_ms, Outcome.RESTART, self.last.continued_ms + report.duration_ms))
             return
-        if ScriptExit.of_report(report).result is Result.STOPPED:
+        if report.exit.result is Result.STOPPED:
             return
         outcome = self._outcome(report)
         if outcome not in (Outcome.DONE, Outcome.RESTART):
-            self.failure = ending(report)
-        lasted_ms = self.last.continued_ms + report.get("duration_ms", 0)
-        if self._life.advance(Ended(now_ms, outcome, lasted_ms)) and outcome is not Outcome.RESTART:
+            self.failure = ending(report.exit)
+        lasted_ms = self.last.continued_ms + report.duration_ms
+        if self._life.advance(RunEnded(now_ms, outcome, lasted_ms)) and outcome is not Outcome.RESTART:
             self._set_leader_run(0)
             self._wants_transfer = self._life.state is State.FAILED
 
-    def _outcome(self, report: EndReport) -> Outcome:
+    def _outcome(self, report: Ended | Failed) -> Outcome:
         """Return what the restart policy makes of the end of the `leader` script."""
         program, policy = self.settings.programs["leader"], self.settings.restart_policy
         if program.is_service and program.mode is not Mode.SERVICE:
@@ -678,9 +692,11 @@ class HookScheduler:
             # the command, it exits only when it has lost the addresses.
             on_failure = OnFailure.STEP_DOWN if program.may_fail_behind_addresses else policy.on_failure
             policy = policy._replace(mode=Mode.SERVICE, on_failure=on_failure)
-        end = ScriptExit.of_report(report)
+        end = report.exit
         was_cut_short = end.exit_code == 0 and end.reason != ExitReason.EXIT  # As by a trap, after its timeout.
-        return policy.outcome(None if was_cut_short else end.exit_code, self.last.own_exit_after_ms(report))
+        return policy.outcome(
+            None if was_cut_short else end.exit_code, self.last.own_exit_after_ms(end, report.duration_ms)
+        )
 
     def _set_leader_run(self, seq: int) -> None:
         self.check_context = self.check_context._replace(leader_run=seq)
@@ -768,45 +784,42 @@ def _role_in(state: State) -> str | None:
     return None if state is State.NEW else "leader" if state in HOLDING else "follower"
 
 
-def _hook_event(run: _OrderedRun, program: Program, report: Mapping[str, Any], output: str) -> HookEvent:
+def _hook_event(run: _OrderedRun, program: Program, report: RunReport, output: str) -> HookEvent:  # noqa: PLR0911
     """Return the event for a report. `output` is the last line of a script that has failed."""
-    is_remark = report["kind"] in ("exited", "dropped", "stuck")
-    return HookEvent(
+    event = partial(
+        HookEvent,
         hook=run.hook,
-        seq=report["seq"],
+        seq=report.seq,
         event=run.event,
         term=run.term,
-        state=_state(report),
-        line=_report_text(report, program.stop_signal) if is_remark else report.get("line"),
-        stream="guard" if is_remark else report.get("stream"),
-        exit_code=report.get("exit_code"),
-        signal=report.get("signal"),
-        reason=report.get("reason"),
-        duration_ms=report.get("duration_ms"),
-        at_ms=report.get("at_ms"),
-        links=report.get("links", ""),
+        at_ms=report.at_ms,
         is_bundled=program.is_bundled,
         output=output,
-        cut_short=report.get("cut_short", False),
     )
-
-
-def _state(report: Mapping[str, Any]) -> str:
-    """Return the state of the run for the `hook` event."""
-    kind: str = report["kind"]
-    if kind == "ended":
-        return "ended" if report["reason"] == "exit" else "killed"
-    return _STATES.get(kind, kind)
-
-
-def _report_text(report: Mapping[str, Any], stop_signal: int) -> str:
-    """Return the text of a report that is neither output of the script nor its end."""
-    if report["kind"] == "dropped":
-        return dropped_text(report["lines"])
-    pids = report["left"] if report["kind"] == "exited" else report["pids"]
-    processes = processes_text(pids, report.get("programs", ()))
-    if report["kind"] == "exited" and report.get("signal") == stop_signal:  # A shell ends before its command does.
-        return f"(waiting for {processes} to end)"
-    if report["kind"] == "exited":
-        return f"(the script has exited; still running: {processes})"
-    return f"(not ended by SIGKILL yet: {processes})"
+    remark = partial(event, state="output", stream="guard")
+    if isinstance(report, Exited | Ended):
+        result = {"exit_code": report.exit_code, "signal": report.signal, "duration_ms": report.duration_ms}
+        event = partial(event, **result)
+        remark = partial(remark, **result)
+    match report:
+        case Started():
+            return event(state="started", links=report.links)
+        case Output():
+            return event(state="output", line=report.line, stream=report.stream)
+        case Dropped():
+            return remark(line=dropped_text(report.lines))
+        case Stuck():
+            return remark(line=f"(not ended by SIGKILL yet: {processes_text(report.pids)})")
+        case Exited() if report.signal == program.stop_signal:  # A shell ends before its command does.
+            return remark(line=f"(waiting for {processes_text(report.left, report.programs)} to end)")
+        case Exited():
+            return remark(
+                line=f"(the script has exited; still running: {processes_text(report.left, report.programs)})"
+            )
+        case Ended():
+            state = "ended" if report.reason == ExitReason.EXIT else "killed"
+            return event(state=state, reason=report.reason, cut_short=report.cut_short)
+        case Failed():
+            return event(state="failed", exit_code=report.exit_code, reason=report.reason)
+    assert isinstance(report, Skipped), f"no event for {report}"
+    return event(state="skipped", reason=report.reason)

@@ -75,7 +75,7 @@ not know. So a keeper or holder does or reports something new only if its order 
 import json
 import os
 from collections.abc import Callable, Mapping
-from typing import Any, Literal, NotRequired, TypedDict, cast
+from typing import Any, Literal, NotRequired, TypedDict
 
 Message = dict[str, Any]
 """An order or report: `kind` and its fields."""
@@ -134,19 +134,6 @@ class FinishOrder(TypedDict):
 ScriptOrder = RunOrder | EndOrder | FinishOrder
 FINISH = "finish"
 """The reason of a planned stop. The lease still applies to such a run, and any other reason replaces this one."""
-
-
-class EndReport(TypedDict):
-    """The reports ``ended`` and ``failed``, which give the result of a run. Only ``ended`` has the optional fields."""
-
-    kind: Literal["ended", "failed"]
-    seq: int
-    exit_code: int | None
-    reason: str
-    signal: NotRequired[int | None]
-    duration_ms: NotRequired[int]
-    late_ms: NotRequired[int]
-    cut_short: NotRequired[bool]
 
 
 MESSAGE_BYTES_MAX = 1 << 20
@@ -426,11 +413,6 @@ def flaw(message: object, kinds: Kinds) -> str | None:
     if not wrong and "office" in fields and message["event"] != "leader":
         wrong = [name for name in _LEADERS_ALONE if message[name] is not None]
     return f"{kind} with a wrong {', '.join(wrong)}" if wrong else None
-
-
-def as_end_report(report: Mapping[str, Any]) -> EndReport | None:
-    """Return a valid report if it gives the result of a run; else None."""
-    return cast("EndReport", report) if report["kind"] in ("ended", "failed") else None
 
 
 _as_json = json.JSONEncoder(separators=(",", ":"), allow_nan=False).encode

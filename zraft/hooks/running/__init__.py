@@ -1,6 +1,7 @@
 """The node's side of running a script safely. The guard itself is in `zraft.hooks.guard`.
 
-1. `guardprocess`: the node's handle of its guard.
+1. `guardprocess`: the node's handle of its guard. It decodes the reports into the structs of `guard_reports` and
+   `holder_reports`.
 2. `addressorder`: the order for a script that holds floating IPs.
 3. `foreignprocesses` finds processes of a script that the guard could not kill.
 4. `echo` passes the output of scripts to a supervisor.

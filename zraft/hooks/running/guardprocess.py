@@ -13,6 +13,18 @@ from typing import Any, Protocol
 
 from zraft.hooks.guard.protocol import REPORTS, Decoder, Writer, encode
 from zraft.hooks.guard.scriptlease import CLEANERS
+from zraft.hooks.running.guard_reports import (
+    Ended,
+    Failed,
+    GuardReport,
+    Pong,
+    Ready,
+    Renewed,
+    Started,
+    Stuck,
+    Waiting,
+    decode,
+)
 from zraft.system import callrecord, family, resources
 from zraft.system.clock import boot_ms
 from zraft.system.links import SNAPSHOT
@@ -61,7 +73,7 @@ class GuardProcess:
         os.set_blocking(self._orders.fileno(), False)
         os.set_blocking(self._reports.fileno(), False)
         self._writer = Writer(self._orders.fileno(), BACKLOG_BYTES_MAX)
-        self._kept: deque[dict[str, Any]] = deque()
+        self._kept: deque[GuardReport] = deque()
         """Reports that were read, and are not returned yet."""
         self._decoder = Decoder(REPORTS)
         self._pings = 0
@@ -122,7 +134,7 @@ class GuardProcess:
         if self.closed is None:
             self._writer.flush()
 
-    def receive(self, count_max: int | None = None) -> list[dict[str, Any]]:
+    def receive(self, count_max: int | None = None) -> list[GuardReport]:
         """Read a limited amount from the guard; handle its acknowledgements here, and return the other reports.
 
         Reports beyond `count_max` are kept for the next call. The acknowledgements behind them count at once.
@@ -148,7 +160,7 @@ class GuardProcess:
         reports, errors = self._decoder.feed(data)
         if errors:
             self._kill(f"the guard sent an invalid report: {errors[0]}")
-        self._kept.extend(filter(self._is_for_node, reports))
+        self._kept.extend(filter(self._is_for_node, map(decode, reports)))
 
     def ping(self, now_ms: float) -> None:
         """Send a ping, unless one is unanswered."""
@@ -199,9 +211,7 @@ class GuardProcess:
         """
         return sum(sent_ms < now_ms for _, sent_ms in self._unanswered) if self._unanswered else 0
 
-    def close(
-        self, timeout_s: float, deliver: Callable[[dict[str, Any]], None], hurry: HurrySignal | None = None
-    ) -> None:
+    def close(self, timeout_s: float, deliver: Callable[[GuardReport], None], hurry: HurrySignal | None = None) -> None:
         """Stop the guard: a cleanup script may finish within `timeout_s`, then everything that still runs is ended.
 
         Returns when the guard has exited, and calls `deliver` with each report that arrives meanwhile. Further calls
@@ -232,7 +242,7 @@ class GuardProcess:
         self._owed.try_again()
 
     def _receive_until_closed(
-        self, timeout_s: float, deliver: Callable[[dict[str, Any]], None], hurry: HurrySignal | None
+        self, timeout_s: float, deliver: Callable[[GuardReport], None], hurry: HurrySignal | None
     ) -> None:
         until = time.monotonic() + timeout_s
         silent_s = 0.0
@@ -264,22 +274,26 @@ class GuardProcess:
         newest = max((sent_ms for _, sent_ms in self._unanswered), default=0.0)
         self._unanswered = deque((number, newest) for number, _ in self._unanswered)
 
-    def _is_for_node(self, report: dict[str, Any]) -> bool:
+    def _is_for_node(self, report: GuardReport) -> bool:
         self._owed.reported(report)
-        kind = report["kind"]
-        if kind == "pong":
-            self._pinged_ms = None if report["n"] == self._pings else self._pinged_ms
-        elif kind == "renewed":
-            self.late_ms = report["late_ms"]
-            while self._unanswered and self._unanswered[0][0] <= report["n"]:
-                self._unanswered.popleft()
-        elif kind in ("stuck", "ended"):
-            self._stuck = report["pids"] if kind == "stuck" else []
-        elif kind == "ready":
-            self.ready, self.locked, self.nice = True, report["locked"], report["nice"]
-        if kind != "ready" and not self.obeys:
+        match report:
+            case Pong(n=number) if number == self._pings:
+                self._pinged_ms = None
+            case Renewed():
+                self.late_ms = report.late_ms
+                while self._unanswered and self._unanswered[0][0] <= report.n:
+                    self._unanswered.popleft()
+            case Stuck():
+                self._stuck = report.pids
+            case Ended():
+                self._stuck = []
+            case Ready():
+                self.ready = True
+                self.locked = report.locked
+                self.nice = report.nice
+        if not (self.obeys or isinstance(report, Ready)):
             self._begin_to_obey()
-        return kind not in ("pong", "renewed", "ready")
+        return not isinstance(report, (Pong, Renewed, Ready))
 
     def _kill(self, why: str, *, cleans: bool = True) -> None:
         """Kill the guard, whose keeper then kills the script. With `cleans`, a new guard runs the cleanup script."""
@@ -315,13 +329,14 @@ class _OwedCleanup:
         elif self._order is not None and order.get("event") in CLEANERS:
             self._settling.add(order["seq"])
 
-    def reported(self, report: dict[str, Any]) -> None:
-        if report["kind"] == "ended" and report["seq"] in self._settling:
-            self._order = None
-        if self._order is not None and "links" in report:
-            self._order = self._order | {"env": self._order["env"] | {SNAPSHOT: report["links"]}}
-        if report["kind"] in ("waiting", "started", "ended", "failed"):
-            self.is_put_off = report["kind"] == "waiting" and self._order is not None
+    def reported(self, report: GuardReport) -> None:
+        match report:
+            case Ended() if report.seq in self._settling:
+                self._order = None
+            case Started() if report.links and self._order is not None:
+                self._order = self._order | {"env": self._order["env"] | {SNAPSHOT: report.links}}
+        if isinstance(report, (Waiting, Started, Ended, Failed)):
+            self.is_put_off = isinstance(report, Waiting) and self._order is not None
 
     def pass_on(self) -> None:
         """Start a new guard to run the cleanup script, if that is still owed. This guard outlives the node."""

@@ -5,7 +5,6 @@
 
 from collections.abc import Callable, Sequence
 from math import inf
-from typing import Any
 
 from msgspec.structs import replace
 
@@ -14,6 +13,7 @@ from zraft.hooks.deciding.last_cleanup import LastCleanup
 from zraft.hooks.deciding.runhistory import RunHistory
 from zraft.hooks.deciding.scheduler import HookScheduler
 from zraft.hooks.deciding.startstop import StartStopWatch
+from zraft.hooks.running.guard_reports import GuardReport
 from zraft.machines.state import Machines
 from zraft.raft.core import Raft
 from zraft.raft.leader import Leader
@@ -217,7 +217,7 @@ class Placement:
         self._report_condition()
         self.is_stale |= self._scheduler.is_finishing
 
-    def reported(self, report: dict[str, Any]) -> HookEvent | None:
+    def reported(self, report: GuardReport) -> HookEvent | None:
         """Handle a report of the guard; return the event that it describes, if any."""
         self.is_stale = True
         event = self._lease.reported(report)

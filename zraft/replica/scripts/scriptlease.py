@@ -15,18 +15,19 @@ the log gets their hashes. Its guard later reveals one in a *notice*: `released`
 
 from collections.abc import Callable
 from math import inf
-from typing import Any
 
 from zraft.hooks.deciding.handover import free_from
 from zraft.hooks.deciding.previousruns import NO_RUNS, PreviousRuns
 from zraft.hooks.deciding.scheduler import HookScheduler, NodeRole
 from zraft.hooks.guard.protocol import RunOrder, ScriptOrder
 from zraft.hooks.guard.scriptlease import CLEANERS
+from zraft.hooks.running.guard_reports import Ended, GuardReport, Released, RunReport, Skipped
 from zraft.raft.types import EntryKind, NodeId, Role, Term
 from zraft.replica.environment import Clock, Guard
 from zraft.replica.scripts.consensus import AppliedLog, Consensus
 from zraft.replica.scripts.leasenotices import LeaseNotices
 from zraft.wire.event_types import HookEvent, HookState
+from zraft.wire.script_exit import ExitReason
 from zraft.wire.scriptlease import SECRET_BYTES, Claim, Finishing, Notice, StopCause
 
 RENEWALS_PER_HEARTBEAT = 2
@@ -99,14 +100,14 @@ class LeaseHolder:
             # since.
             self.elected = (raft.term, self._clock.now_ms())
 
-    def reported(self, report: dict[str, Any]) -> HookEvent | None:
+    def reported(self, report: GuardReport) -> HookEvent | None:
         """Handle a report of the guard; return the event that it describes, if any."""
         if self._is_end_of_lease(report) and self._scheduler.lease_term == self._raft.term:
             # A leader without the lease steps down, so that the next leader can have both. It never gets the lease of
             # this term back.
             self._raft.step_down("quorum_lost", self._clock.now_ms())
-        if report["kind"] == "released":
-            self.notices.spread(Notice(report["term"], bytes.fromhex(report["secret"])))
+        if isinstance(report, Released):
+            self.notices.spread(Notice(report.term, bytes.fromhex(report.secret)))
             return None
         event = self._scheduler.reported(report, self._clock.now_ms())
         if self._unbounded is not None and event and event.event in CLEANERS and event.is_over:
@@ -115,12 +116,13 @@ class LeaseHolder:
             self._unbounded = None
         return event
 
-    def _is_end_of_lease(self, report: dict[str, Any]) -> bool:
-        if report["kind"] == "released":
-            return bool(report["term"] == self._raft.term)
-        by_deadline = report["kind"] in ("ended", "skipped") and report["reason"] == "deadline"
-        seq = report.get("seq", 0)
-        return (by_deadline and seq == self._leader_run) or self._scheduler.is_automatic_cleanup(seq)
+    def _is_end_of_lease(self, report: GuardReport) -> bool:
+        match report:
+            case Released():
+                return report.term == self._raft.term
+            case Ended() | Skipped() if report.reason == ExitReason.DEADLINE and report.seq == self._leader_run:
+                return True
+        return isinstance(report, RunReport) and self._scheduler.is_automatic_cleanup(report.seq)
 
     def restart(self) -> None:
         """Have the guard replace the `leader` script under its lease, if it has that of this term."""

@@ -3,7 +3,7 @@
 from collections.abc import Iterable, Mapping
 from enum import StrEnum
 from math import inf
-from typing import Any, NamedTuple, cast
+from typing import NamedTuple, cast
 
 from zraft.config.job.definition import Mode
 from zraft.hooks.deciding.restartpolicy import RESTART_AFTER_MS
@@ -11,6 +11,7 @@ from zraft.hooks.deciding.scheduler import HookScheduler
 from zraft.hooks.guard.protocol import FINISH, FinishOrder, LeaseClaim, RunOrder
 from zraft.hooks.guard.runqueue import End, Release, RunEnd, RunQueue, Skip, Start
 from zraft.hooks.programs import HookSettings, Program
+from zraft.hooks.running.guard_reports import Ended, GuardReport, Released, Skipped, Started
 from zraft.raft.state import EndedLeader, Settings
 from zraft.raft.types import EntryId, EntryKind, NodeId, Role, Term
 from zraft.replica.scripts.scriptlease import LeaseHolder
@@ -168,9 +169,9 @@ class Host:
         self.reached: frozenset[Situation] = frozenset()
         """What the last event has brought about. This is no part of the state."""
         self.is_frozen = False
-        self.late_reports: list[dict[str, Any]] | None = None
+        self.late_reports: list[GuardReport] | None = None
         """The reports that the node has not read; None while it reads each at once."""
-        self._reports: list[dict[str, Any]] = []
+        self._reports: list[GuardReport] = []
         self._queues: list[RunQueue] = []
         self.node: Node | None = None
         self.start()
@@ -273,8 +274,7 @@ class Host:
         assert self.script is not None, "no script runs"
         order, reason = self.script.order, self.script.reason or "exit"
         self._kill_script()
-        report = {"kind": "ended", "seq": order["seq"], "exit_code": exit_code, "reason": reason}
-        report["duration_ms"] = RESTART_AFTER_MS
+        report = Ended(seq=order["seq"], exit_code=exit_code, duration_ms=RESTART_AFTER_MS, reason=reason)
         self._report(self._queues[0], report)
         self._queues[0].ended(RunEnd(exit_code, reason == "exit", reason == "exit"), self._now_ms)
 
@@ -358,12 +358,12 @@ class Host:
                     self.script = Script(order, self._now_ms + (order["timeout_ms"] or inf))
                     self.is_in_effect |= order["event"] == "leader"
                     self.reached |= self._restarts_of(order)
-                    self._report(queue, {"kind": "started", "seq": order["seq"]})
+                    self._report(queue, Started(seq=order["seq"], pid=1))
                 case End(reason, grace_ms):
                     self.reached |= {Situation(reason)} if reason in ("deadline", "node_died") else set()
                     self._terminate(reason, grace_ms)
                 case Skip(seq, reason):
-                    self._report(queue, {"kind": "skipped", "seq": seq, "reason": reason})
+                    self._report(queue, Skipped(seq=seq, reason=reason))
                 case Release(claim):
                     self._release(queue, claim)
 
@@ -390,9 +390,9 @@ class Host:
 
     def _release(self, queue: RunQueue, claim: LeaseClaim) -> None:
         self.notices |= {Notice(claim["term"], bytes.fromhex(claim["died" if queue.closed else "released"]))}
-        self._report(queue, {"kind": "released", "term": claim["term"], "secret": claim["released"]})
+        self._report(queue, Released(claim["term"], claim["released"]))
 
-    def _report(self, queue: RunQueue, report: dict[str, Any]) -> None:
+    def _report(self, queue: RunQueue, report: GuardReport) -> None:
         if not queue.closed:
             (self._reports if self.late_reports is None else self.late_reports).append(report)
 
@@ -416,7 +416,7 @@ class Node:
             log=print,
         )
 
-    def turn(self, reports: list[dict[str, Any]]) -> None:
+    def turn(self, reports: list[GuardReport]) -> None:
         """Read the reports of the guard, and let the lease follow, as `Placement` does."""
         for report in reports:
             self.lease.reported(report)

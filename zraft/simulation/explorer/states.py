@@ -97,7 +97,7 @@ class HostStates:
         elif isinstance(item, Enum):
             return item
         elif isinstance(item, msgspec.Struct):
-            parts = [*msgspec.structs.astuple(item)]
+            parts = [kind.__name__, *msgspec.structs.astuple(item)]
         elif kind is MethodType:
             parts = [item.__self__]
         elif id(item) in seen:

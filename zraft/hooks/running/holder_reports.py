@@ -1,0 +1,89 @@
+"""What the holder of floating IPs says about the user's command, as the node sees it."""
+
+import re
+from collections.abc import Mapping
+from typing import Any
+
+import msgspec
+
+from zraft.floatingip.commandline import EXITED, KILLED, LEFT, NONE_LEFT, STARTED, SUCCEEDED, WITH_PROCESSES, said
+
+_NUMBER = "[0-9]{1,15}"
+
+
+class HolderReport(msgspec.Struct, frozen=True):
+    """The base of the holder's reports."""
+
+
+class CommandStarted(HolderReport, frozen=True):
+    """The command has started."""
+
+    pid: int
+    """Its process."""
+
+
+class CommandExited(HolderReport, frozen=True):
+    """The command has exited, and the addresses stay."""
+
+    exit_code: int
+    """As a shell gives it."""
+
+
+class ServiceSucceeded(HolderReport, frozen=True):
+    """The command is a service, and has exited with 0."""
+
+    duration_ms: int
+    """How long it has run."""
+    has_processes: bool
+    """Whether it has left any."""
+
+
+class ProcessesLeft(HolderReport, frozen=True):
+    """Processes outlive the command."""
+
+    pids: list[int]
+    """Those processes."""
+
+
+class ProcessesGone(HolderReport, frozen=True):
+    """Those processes have ended."""
+
+    were_killed: bool
+    """Whether the holder has ended them."""
+
+
+class DaemonCrashed(HolderReport, frozen=True):
+    """The last of those processes was a daemon, and has crashed."""
+
+    daemon_crash: int
+    """Its exit code, or the negative signal."""
+
+
+_TYPES: dict[str, type[HolderReport]] = {
+    "started": CommandStarted,
+    "exited": CommandExited,
+    "succeeded": ServiceSucceeded,
+    "left": ProcessesLeft,
+    "gone": ProcessesGone,
+    "crashed": DaemonCrashed,
+    "lost": HolderReport,  # Only the keeper acts on it.
+}
+
+
+def decode_of_holder(message: Mapping[str, Any]) -> HolderReport:
+    """Return the struct for a valid report of the holder."""
+    fields = dict(message)
+    return _TYPES[fields.pop("kind")](**fields)
+
+
+def from_sentence(line: str) -> HolderReport | None:
+    """Return the report that a holder without a channel has printed in a line, if any."""
+    if found := re.match(_NUMBER, said(STARTED, line)):
+        return CommandStarted(int(found[0]))
+    if found := re.match(_NUMBER, said(EXITED, line)):
+        return CommandExited(int(found[0]))
+    if found := re.match(f"({_NUMBER}) ms({WITH_PROCESSES})?", said(SUCCEEDED, line)):
+        return ServiceSucceeded(int(found[1]), bool(found[2]))
+    if pids := re.findall(_NUMBER, said(LEFT, line)):
+        return ProcessesLeft([int(pid) for pid in pids])
+    return ProcessesGone(KILLED in line) if NONE_LEFT in line else None
