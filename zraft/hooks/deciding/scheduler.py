@@ -11,7 +11,6 @@ A failed `follower` or `leader_changed` script is repeated on followers.
 
 import math
 from collections.abc import Callable
-from functools import partial
 from typing import NamedTuple, TypeVar
 
 import msgspec
@@ -22,8 +21,9 @@ from zraft.hooks.cleanup import cleaners_of, link_variables, new_debt, place_to_
 from zraft.hooks.deciding.debts import Debt, Debts
 from zraft.hooks.deciding.following import Following
 from zraft.hooks.deciding.healthcheck import CheckContext, CheckResult, Recovery
+from zraft.hooks.deciding.hook_events import hook_event
 from zraft.hooks.deciding.lastrun import LastRun, ending
-from zraft.hooks.deciding.leftovers import Leftovers, processes_text
+from zraft.hooks.deciding.leftovers import Leftovers
 from zraft.hooks.deciding.lifecycle import (
     HOLDING,
     IN_SERVICE,
@@ -40,12 +40,10 @@ from zraft.hooks.deciding.probation import Probation
 from zraft.hooks.deciding.rereading import Rereading
 from zraft.hooks.deciding.restartpolicy import OnFailure, Outcome
 from zraft.hooks.deciding.retries import Retry
-from zraft.hooks.guard.output import dropped_text
 from zraft.hooks.guard.protocol import RunOrder, ScriptOrder
 from zraft.hooks.guard.scriptlease import CLEANERS
 from zraft.hooks.programs import HookSettings, Program, RunContext, run_order
 from zraft.hooks.running.guard_reports import (
-    Dropped,
     Ended,
     Exited,
     Failed,
@@ -54,7 +52,6 @@ from zraft.hooks.running.guard_reports import (
     RunReport,
     Skipped,
     Started,
-    Stuck,
 )
 from zraft.raft.types import Index, NodeId, Role, Term
 from zraft.text import without_colours
@@ -98,7 +95,6 @@ class _OrderedRun(NamedTuple):
     """A run that was ordered and has not ended."""
 
     event: str
-    hook: str
     term: Term
     leader: NodeId | None
 
@@ -571,7 +567,7 @@ class HookScheduler:
         self.check_context = self.check_context._replace(lost_run=self.leftovers.lost_run, is_restarting=is_restarting)
         if isinstance(report, Ended | Skipped | Failed):
             self._active.pop(seq, None)
-        event = self._follow_debts(_hook_event(run, program, report, output))
+        event = self._follow_debts(hook_event(run.event, run.term, program, report, output))
         if isinstance(report, Ended | Failed) and is_newest:
             self._handle_leader_end(report, now_ms)
         elif isinstance(report, Ended | Failed) and run.event in RETRIED_EVENTS:
@@ -740,7 +736,7 @@ class HookScheduler:
         if event in CLEANERS and now.leader == self.settings.node:  # It leads no longer when this script runs.
             now = msgspec.structs.replace(now, leader=None, leader_before=now.leader)
         self._seq += 1
-        self._active[self._seq] = _OrderedRun(event, self.settings.programs[event].argv[0], now.term, now.leader)
+        self._active[self._seq] = _OrderedRun(event, now.term, now.leader)
         order = run_order(self.settings, event, self._seq, now, follows=follows)
         order["env"] |= link_variables(self.settings, event, self._debts.links)
         return order
@@ -782,44 +778,3 @@ class HookScheduler:
 def _role_in(state: State) -> str | None:
     """Return the role that scripts are told in a state; None before the first."""
     return None if state is State.NEW else "leader" if state in HOLDING else "follower"
-
-
-def _hook_event(run: _OrderedRun, program: Program, report: RunReport, output: str) -> HookEvent:  # noqa: PLR0911
-    """Return the event for a report. `output` is the last line of a script that has failed."""
-    event = partial(
-        HookEvent,
-        hook=run.hook,
-        seq=report.seq,
-        event=run.event,
-        term=run.term,
-        at_ms=report.at_ms,
-        is_bundled=program.is_bundled,
-        output=output,
-    )
-    remark = partial(event, state="output", stream="guard")
-    if isinstance(report, Exited | Ended):
-        result = {"exit_code": report.exit_code, "signal": report.signal, "duration_ms": report.duration_ms}
-        event = partial(event, **result)
-        remark = partial(remark, **result)
-    match report:
-        case Started():
-            return event(state="started", links=report.links)
-        case Output():
-            return event(state="output", line=report.line, stream=report.stream)
-        case Dropped():
-            return remark(line=dropped_text(report.lines))
-        case Stuck():
-            return remark(line=f"(not ended by SIGKILL yet: {processes_text(report.pids)})")
-        case Exited() if report.signal == program.stop_signal:  # A shell ends before its command does.
-            return remark(line=f"(waiting for {processes_text(report.left, report.programs)} to end)")
-        case Exited():
-            return remark(
-                line=f"(the script has exited; still running: {processes_text(report.left, report.programs)})"
-            )
-        case Ended():
-            state = "ended" if report.reason == ExitReason.EXIT else "killed"
-            return event(state=state, reason=report.reason, cut_short=report.cut_short)
-        case Failed():
-            return event(state="failed", exit_code=report.exit_code, reason=report.reason)
-    assert isinstance(report, Skipped), f"no event for {report}"
-    return event(state="skipped", reason=report.reason)

@@ -1,0 +1,53 @@
+"""Turns a report of the guard into the `hook` event that the node publishes. No I/O."""
+
+from msgspec.structs import replace
+
+from zraft.hooks.deciding.leftovers import processes_text
+from zraft.hooks.guard.output import dropped_text
+from zraft.hooks.programs import Program
+from zraft.hooks.running.guard_reports import Dropped, Ended, Exited, Failed, Output, RunReport, Skipped, Started, Stuck
+from zraft.raft.types import Term
+from zraft.wire.event_types import HookEvent, HookState
+from zraft.wire.script_exit import ExitReason
+
+
+def hook_event(name: str, term: Term, program: Program, report: RunReport, output: str) -> HookEvent:
+    """Return the event for a report about the hook `name`. `output` is the last line of a script that has failed."""
+    event = HookEvent(
+        hook=program.argv[0],
+        seq=report.seq,
+        event=name,
+        term=term,
+        state=HookState.OUTPUT.value,
+        at_ms=report.at_ms,
+        is_bundled=program.is_bundled,
+        output=output,
+    )
+    if isinstance(report, Exited | Ended):
+        event = replace(event, exit_code=report.exit_code, signal=report.signal, duration_ms=report.duration_ms)
+    match report:
+        case Started():
+            event = replace(event, state=HookState.STARTED.value, links=report.links)
+        case Output():
+            event = replace(event, stream=report.stream, line=report.line)
+        case Dropped() | Stuck() | Exited():
+            event = replace(event, stream="guard", line=_remark(report, program.stop_signal))
+        case Ended():
+            state = HookState.ENDED if report.reason == ExitReason.EXIT else HookState.KILLED
+            event = replace(event, state=state.value, reason=report.reason, cut_short=report.cut_short)
+        case Failed():
+            event = replace(event, state=HookState.FAILED.value, exit_code=report.exit_code, reason=report.reason)
+        case Skipped():
+            event = replace(event, state=HookState.SKIPPED.value, reason=report.reason)
+    return event
+
+
+def _remark(report: Dropped | Stuck | Exited, stop_signal: int) -> str:
+    if isinstance(report, Dropped):
+        return dropped_text(report.lines)
+    if isinstance(report, Stuck):
+        return f"(not ended by SIGKILL yet: {processes_text(report.pids)})"
+    processes = processes_text(report.left, report.programs)
+    if report.signal == stop_signal:  # A shell ends before its command does.
+        return f"(waiting for {processes} to end)"
+    return f"(the script has exited; still running: {processes})"
