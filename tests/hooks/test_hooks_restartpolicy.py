@@ -79,7 +79,7 @@ def test_worker_that_recycles_itself_starts_again_under_its_lease():
         exits(hooks, seq, 1_000)
         seq = restart(hooks)
         assert hooks.check_context.leader_run == 2, "the check's failures and start period carry over"
-    assert not (hooks.take_transfer_request() or hooks.failure or hooks.is_reluctant(hooks.now_ms))
+    assert not (hooks.life.take_transfer_request() or hooks.life.failure or hooks.life.is_reluctant(hooks.now_ms))
     assert hooks.last_run(hooks.now_ms).restarts == 28
 
 
@@ -106,21 +106,21 @@ def test_readiness_carries_over_until_a_restart_is_late():
 def test_other_exit_with_0_is_a_failure_with_advice(restarts, after_ms, advice):
     hooks = serving(restarts_on_success=restarts)
     exits(hooks, 2, after_ms)
-    assert history(hooks, established(1)) == [] and hooks.take_transfer_request()
+    assert history(hooks, established(1)) == [] and hooks.life.take_transfer_request()
     assert advice in hooks.last_run(hooks.now_ms).advice
 
 
 def test_exit_with_0_at_the_timeout_is_no_restart():
     hooks = serving(restarts_on_success=True)
     exits(hooks, 2, 9_000, reason="timeout")
-    assert history(hooks, established(1)) == [] and hooks.take_transfer_request()
+    assert history(hooks, established(1)) == [] and hooks.life.take_transfer_request()
 
 
 def test_time_in_which_helpers_end_does_not_make_a_run_long_enough():
     hooks = serving(restarts_on_success=True)
     hooks.hear(kind="exited", seq=2, exit_code=0, duration_ms=10, left=[7])
     exits(hooks, 2, 5_010)
-    assert history(hooks, established(1)) == [] and hooks.take_transfer_request()
+    assert history(hooks, established(1)) == [] and hooks.life.take_transfer_request()
 
 
 def test_restart_in_a_pause_keeps_the_old_term_on_a_node_that_follows():

@@ -401,8 +401,8 @@ def leading(**changed: Any) -> Hooks:
 def test_failed_script_requests_transfer_and_delays_node() -> None:
     hooks = leading()
     hooks.ended(2, 3)
-    assert (hooks.take_transfer_request(), hooks.take_transfer_request()) == (True, False)
-    assert hooks.is_reluctant(BACKOFF_FIRST_MS - 1) and not hooks.is_reluctant(BACKOFF_FIRST_MS)
+    assert (hooks.life.take_transfer_request(), hooks.life.take_transfer_request()) == (True, False)
+    assert hooks.life.is_reluctant(BACKOFF_FIRST_MS - 1) and not hooks.life.is_reluctant(BACKOFF_FIRST_MS)
     assert "in 1.0 s" in hooks.retry_text(0)
     assert not hooks.wants_lease(waiting(2), 0)
 
@@ -422,27 +422,27 @@ def test_follower_gets_reason_of_failure() -> None:
 def test_other_exit_codes_signals_and_timeouts_are_failures(code: int | None, reason: str) -> None:
     hooks = leading()
     hooks.ended(2, code, reason)
-    assert hooks.take_transfer_request()
+    assert hooks.life.take_transfer_request()
 
 
 @pytest.mark.parametrize("reason", ["end", "replaced", "stop", "deadline", "node_died"])
 def test_ended_script_has_not_failed(reason: str) -> None:
     hooks = leading()
     hooks.ended(2, None, reason)
-    assert not hooks.take_transfer_request() and not hooks.is_reluctant(0)
+    assert not hooks.life.take_transfer_request() and not hooks.life.is_reluctant(0)
 
 
 def test_exit_of_service_is_failure() -> None:
     for mode, fails in ((Mode.SERVICE, True), (Mode.ONESHOT, False), (Mode.ANY, False)):
         hooks = leading(mode=mode)
         hooks.ended(2, 0)
-        assert hooks.take_transfer_request() is fails
+        assert hooks.life.take_transfer_request() is fails
 
 
 def test_retry_runs_script_again_after_growing_delay() -> None:
     for hooks, code in ((leading(on_failure=OnFailure.RETRY), 1), (leading(), 75)):
         hooks.ended(2, code)
-        assert not hooks.take_transfer_request()
+        assert not hooks.life.take_transfer_request()
         assert hooks.deadline == BACKOFF_FIRST_MS
         assert history(hooks, established(1)) == []
         hooks.now_ms = hooks.deadline
@@ -498,14 +498,14 @@ def test_script_that_cannot_run_hands_over_and_is_tried_again(code: int) -> None
     for on_failure in OnFailure:
         hooks = leading(on_failure=on_failure)
         hooks.hear(kind="failed", seq=2, exit_code=code, reason="/hooks/lead: no")
-        assert hooks.take_transfer_request()
-        assert hooks.is_reluctant(999) and hooks.deadline == 1_000 and not hooks.last_run(0).is_broken
+        assert hooks.life.take_transfer_request()
+        assert hooks.life.is_reluctant(999) and hooks.deadline == 1_000 and not hooks.last_run(0).is_broken
 
 
 def test_on_failure_ignore_does_nothing() -> None:
     hooks = leading(on_failure=OnFailure.IGNORE)
     hooks.ended(2, 1)
-    assert not hooks.take_transfer_request() and hooks.deadline == float("inf")
+    assert not hooks.life.take_transfer_request() and hooks.deadline == float("inf")
 
 
 def test_failed_follower_script_is_remembered_until_one_works() -> None:
@@ -519,7 +519,7 @@ def test_failed_follower_script_changes_nothing() -> None:
     hooks = scheduler()
     history(hooks, following(0))
     hooks.ended(1, 1)
-    assert not hooks.take_transfer_request() and hooks.wants_lease(waiting(1), 0)
+    assert not hooks.life.take_transfer_request() and hooks.wants_lease(waiting(1), 0)
 
 
 # -- news and pauses ---------------------------------------------------------------------------------------------------

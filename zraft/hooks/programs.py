@@ -162,6 +162,11 @@ class HookSettings(msgspec.Struct, frozen=True):
     """How long the job may take to finish at a planned stop; 0 if it is stopped as after a fault."""
 
     @property
+    def has_script(self) -> bool:
+        """Whether there is a `leader` script other than the bundled one."""
+        return "leader" in self.programs and not self.programs["leader"].is_bundled
+
+    @property
     def restart_policy(self) -> RestartPolicy:
         """What follows an exit of the `leader` script."""
         leader = self.programs.get("leader") or Program(())

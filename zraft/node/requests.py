@@ -92,7 +92,7 @@ class ClientRequests:
                 case CountersRequest():
                     self._transport.reply(client, Reply(request.id, Outcome.DONE, self._counted()))
                 case StatusRequest(settings=True) if key is None or not rights.SETTINGS.refusal(key):
-                    has_job = self._scripts.scheduler.has_script
+                    has_job = self._scripts.scheduler.settings.has_script
                     if not (has_job and self.release_link.hold(client, request, self._clock.now_ms())):
                         self._transport.reply(client, self._status_with_settings(request))
                 case Hello(unlisted=(node, boot_id)) if key is None and self._connections.name_watch is not None:

@@ -104,7 +104,7 @@ class Releases(NamedTuple):
 
     def _accept(self, release: Release) -> None:
         self.scheduler.change_variables(lambda: self._use(release))
-        if self.checks.preflight is not None and release.job is not None and self.scheduler.has_script:
+        if self.checks.preflight is not None and release.job is not None and self.scheduler.settings.has_script:
             self.checks.preflight.follow(release.job)
 
     def _use(self, release: Release) -> None:

@@ -81,7 +81,7 @@ def test_node_leads_and_renews_until_its_job_has_finished(cause, code, reason):
     cluster.let_job_exit(code, reason)
     assert cluster.starts == STARTS_AFTER[cause]
     cluster.run(3_000)
-    assert (cluster.starts, cluster.finishing, node.scheduler.failure) == (STARTS_AFTER[cause], None, "")
+    assert (cluster.starts, cluster.finishing, node.scheduler.life.failure) == (STARTS_AFTER[cause], None, "")
 
 
 @each_cause

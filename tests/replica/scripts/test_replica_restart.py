@@ -116,7 +116,7 @@ def test_old_run_neither_fails_nor_is_checked_while_it_ends():
     hooks.hear(kind="exited", seq=1, exit_code=None, signal=15, left=[6])
     assert not fails(1)
     hooks.ended(1, 1)
-    assert not hooks.take_transfer_request() and hooks.last_run(0).state == "ended"
+    assert not hooks.life.take_transfer_request() and hooks.last_run(0).state == "ended"
     hooks.hear(kind="started", seq=2, pid=7)
     assert fails(1) and hooks.last.pid == 7
 

@@ -49,6 +49,13 @@ HOLDING = (*IN_SERVICE, State.RETRYING, State.FAILED)
 """The states in which the guard holds a script lease for the node."""
 
 
+def role_in(state: State) -> str | None:
+    """Return the role that scripts are told in a state; None before the first."""
+    if state is State.NEW:
+        return None
+    return "leader" if state in HOLDING else "follower"
+
+
 class Observed(NamedTuple):
     """The event that recurs: what the node knows of its role now."""
 
@@ -71,6 +78,8 @@ class RunEnded(NamedTuple):
     outcome: Outcome
     duration_ms: float = 0
     """With the runs before it that an automatic restart has continued."""
+    how: str = ""
+    """How it has ended, such as ``exit code 1``."""
 
 
 class Cleared(NamedTuple):
@@ -101,7 +110,35 @@ class Lifecycle:
         """The newest term in which the node has served."""
         self.retry_at: float | None = None
         """When the backoff of the failed script ends; None if there is none."""
+        self.failure = ""
+        """How the script failed last, such as ``exit code 1``."""
+        self._wants_transfer = False
         self._backoff = Backoff(backoff_max_ms)
+
+    @property
+    def is_holder(self) -> bool:
+        """Whether the guard holds a script lease for this node."""
+        return self.state in HOLDING
+
+    @property
+    def lease_term(self) -> Term:
+        """The term whose script runs here, or may run again; 0 if there is none."""
+        return self.term if self.is_holder else 0
+
+    @property
+    def is_finishing(self) -> bool:
+        """Whether the job has got its stop signal for a planned stop, and has not exited yet."""
+        return self.state is State.FINISHING
+
+    @property
+    def awaits_restart(self) -> bool:
+        """Whether the job has finished or exited with 0, and the node may not start it again at the moment."""
+        return self.state is State.RESTARTING
+
+    @property
+    def is_stopped(self) -> bool:
+        """Whether the node has ordered its last script."""
+        return self.state is State.STOPPED
 
     def advance(self, event: Event) -> bool:
         """Make at most one transition; return whether the state has changed."""
@@ -110,7 +147,13 @@ class Lifecycle:
             self._backoff.reset()
         elif isinstance(event, Observed) and not self.is_delayed(event.now_ms):
             self.retry_at = None
+        if isinstance(event, Restart):
+            self._wants_transfer = False
+        if isinstance(event, RunEnded) and event.outcome not in (Outcome.DONE, Outcome.RESTART):
+            self.failure = event.how
         before, self.state = self.state, self._next(event)
+        if isinstance(event, RunEnded) and before is State.SERVING and self.state in (State.RETRYING, State.FAILED):
+            self._wants_transfer = self.state is State.FAILED
         return self.state is not before
 
     def would_start(self, seen: Observed) -> bool:
@@ -126,6 +169,20 @@ class Lifecycle:
     def is_delayed(self, now_ms: float) -> bool:
         """Return whether the backoff of a failed script lasts."""
         return self.retry_at is not None and now_ms < self.retry_at
+
+    def is_reluctant(self, now_ms: float) -> bool:
+        """Return whether another node should lead, because the script failed here recently."""
+        return self.is_delayed(now_ms) and self.state is not State.RETRYING
+
+    def end_backoff(self) -> None:
+        """Let a failed script run again at once, and its next backoff begin at the first value."""
+        self.advance(Cleared())
+
+    def take_transfer_request(self) -> bool:
+        """Return whether to transfer leadership because the script has failed; true only once per failure."""
+        wants_transfer = self._wants_transfer
+        self._wants_transfer = False
+        return wants_transfer
 
     def _next(self, event: Event) -> State:  # noqa: PLR0911 - a return for each transition
         match self.state, event:

@@ -27,7 +27,6 @@ from zraft.hooks.deciding.leftovers import Leftovers
 from zraft.hooks.deciding.lifecycle import (
     HOLDING,
     IN_SERVICE,
-    Cleared,
     Finish,
     Lifecycle,
     Observed,
@@ -35,6 +34,7 @@ from zraft.hooks.deciding.lifecycle import (
     RunEnded,
     State,
     Stop,
+    role_in,
 )
 from zraft.hooks.deciding.probation import Probation
 from zraft.hooks.deciding.rereading import Rereading
@@ -142,7 +142,7 @@ class HookScheduler:
         self.leftovers = Leftovers()
         self.following = Following()
         self.rereading = Rereading()
-        self._life = Lifecycle(settings.restart_policy.backoff_max_ms)
+        self.life = Lifecycle(settings.restart_policy.backoff_max_ms)
         self._leader_run: int | None = None
         """Number of the newest `leader` run, until its `follower` run is ordered."""
         self._leader: NodeId | None = None
@@ -164,10 +164,6 @@ class HookScheduler:
         """The newest term in which `candidate` was due."""
         self.is_stopping = False
         """Whether the node is stepping down to shut down. The `stop` script then runs when its leadership ends."""
-        self._wants_transfer = False
-        """The script has failed, and leadership should be transferred."""
-        self.failure = ""
-        """How the `leader` script failed last, such as ``exit code 1``."""
         self.cleanup_failure = ""
         """How the newest `follower` script failed, such as ``exit code 1``; empty if it did not."""
         self.last = LastRun(settings.programs.get("leader") or Program(("",)), settings.restart_policy)
@@ -182,14 +178,14 @@ class HookScheduler:
 
     def condition(self, check: CheckResult, priority: int, *, is_drained: bool) -> Condition:
         """Return what decides whether this node may run the `leader` script."""
-        follower, is_holder = self._retries["follower"], self._is_holder
+        follower, is_holder = self._retries["follower"], self.life.is_holder
         unfinished = {*self._notifications, *(run.event for run in self._active.values())}
         awaits_leader = self._leader is None and "leader_changed" in self.settings.programs
         is_unconfirmed = check.confirmed_run < self.check_context.role_run
         is_busy = not unfinished.isdisjoint(RETRIED_EVENTS)
         has_fault = bool(self.probation.cause or check.link_failure)
         # A deployment may be half done, so the preflight check never ends a running job.
-        job_failure = "" if self._life.state in IN_SERVICE else check.job_failure
+        job_failure = "" if self.life.state in IN_SERVICE else check.job_failure
         return Condition(
             priority=priority,
             is_drained=is_drained,
@@ -209,20 +205,20 @@ class HookScheduler:
             is_cleanup_stuck=self._is_cleanup_stuck,
             is_pending=is_busy or awaits_leader or is_unconfirmed or has_fault or bool(job_failure),
             is_holder=is_holder,
-            has_script=self.has_script,
-            has_addresses=self.settings.programs["leader"].addresses is not None if self.has_script else None,
+            has_script=self.settings.has_script,
+            has_addresses=self.settings.programs["leader"].addresses is not None if self.settings.has_script else None,
             is_cleaning=self.is_cleaning,
             cleanup=self._cleanup() if self.has_cleanup else "",
             owes_cleanup=self._owes_cleanup,
             to_repair=self.to_repair,
-            lacks_cleanup=self._lacks_cleanup if self.has_script else None,
-            has_unfinished_run=self.has_script and "leader" in unfinished and not is_holder,
+            lacks_cleanup=self._lacks_cleanup if self.settings.has_script else None,
+            has_unfinished_run=self.settings.has_script and "leader" in unfinished and not is_holder,
         )
 
     @property
     def _due_debts(self) -> list[Debt]:
         """The debts apart from that of the run in effect."""
-        return self._debts.owed[:-1] if self._is_holder else self._debts.owed
+        return self._debts.owed[:-1] if self.life.is_holder else self._debts.owed
 
     @property
     def _owes_cleanup(self) -> bool:
@@ -230,7 +226,7 @@ class HookScheduler:
 
     @property
     def _is_cleanup_stuck(self) -> bool:
-        if self._is_holder:  # A retry could stop the new service, so there is none.
+        if self.life.is_holder:  # A retry could stop the new service, so there is none.
             return bool(self._due_debts)
         return bool(self._due_debts) and self._retries["follower"].count > 1
 
@@ -249,7 +245,7 @@ class HookScheduler:
         return [place_to_repair(self.settings, each.links) for each in self._debts.owed[:-1]]
 
     def _cleanup(self) -> Cleanup:
-        if self._is_holder or any(run.event == "leader" for run in self._active.values()):
+        if self.life.is_holder or any(run.event == "leader" for run in self._active.values()):
             return Cleanup.OWED
         if not self._owes_cleanup:  # After a power loss, a holder may not know that it owes one.
             return Cleanup.FAILED if self.cleanup_failure else Cleanup.DONE
@@ -260,20 +256,20 @@ class HookScheduler:
         before, self._check = self._check, check
         passes_again = before.confirmed_run < 0 <= check.confirmed_run and not before.is_unchecked
         has_followed = "leader_changed" in self._first_tries and self.settings.retries("leader_changed")
-        if self._is_holder:
-            self._check_failed_term = self._life.term if check.failure else 0
+        if self.life.is_holder:
+            self._check_failed_term = self.life.term if check.failure else 0
             self._check_as_holder = check
         elif passes_again and check.is_required and has_followed and self.following.check_recovered(check.recovery):
             self._retries["leader_changed"].due_at = -math.inf
         if (before.link_failure and not check.link_failure) or (before.job_failure and not check.job_failure):
             self.probation.check_recovered(Recovery.BY_ITSELF)
-            self.end_backoff()
+            self.life.end_backoff()
         if check.recoveries != before.recoveries or (before.failure and not check.failure):
             for retry in self._retries.values():
                 retry.hurry()
             self.probation.check_recovered(check.recovery)
             if check.recovery is not Recovery.OTHER_QUESTION:
-                self.end_backoff()
+                self.life.end_backoff()
 
     def with_failed_check(self, event: Explained, term: Term) -> Explained:
         """Return an event with how the check has failed under the script of `term`, if it has."""
@@ -285,19 +281,15 @@ class HookScheduler:
     def change_variables(self, use: Callable[[], None]) -> None:
         """Call `use`, which gives the scripts new variables, once no run needs the old ones for check and cleanup."""
         self.rereading.keep(use)
-        if not (self._is_holder and self.has_script):
+        if not (self.life.is_holder and self.settings.has_script):
             self.rereading.use_newest()
-
-    def end_backoff(self) -> None:
-        """Let a failed `leader` script run again at once, and its next backoff begin anew."""
-        self._life.advance(Cleared())
 
     def is_unproven(self, term: Term) -> bool:
         """Return whether this node, as the leader of `term`, has a script of the user that has not served so far."""
         run = self.last.course
         has_crashed_early = self.last.has_crashed and run.lasted_ms < SERVED_AFTER_MS
         has_served = run.has_succeeded or (run.ready_until_ms is not None and not has_crashed_early)
-        return self.has_script and not (run.term == term and has_served) and self._served_term != term
+        return self.settings.has_script and not (run.term == term and has_served) and self._served_term != term
 
     @property
     def is_cleaning(self) -> bool:
@@ -311,70 +303,43 @@ class HookScheduler:
             return True
         had_lasting_daemon = self.has_lost_processes and self.leftovers.has_outlived_timeout
         has_left_processes = self.leftovers.has_processes or had_lasting_daemon
-        return self._life.state is State.SERVING and self.last.has_done_its_work and not has_left_processes
-
-    @property
-    def awaits_restart(self) -> bool:
-        """Whether the job has finished or exited with 0, and the node may not start it again at the moment."""
-        return self._life.state is State.RESTARTING
+        return self.life.state is State.SERVING and self.last.has_done_its_work and not has_left_processes
 
     @property
     def can_finish(self) -> bool:
         """Whether the job is running, and has a stop grace. A service that a hook only starts cannot be killed."""
-        if not self.settings.stop_grace_ms or self._life.state is not State.SERVING:
+        if not self.settings.stop_grace_ms or self.life.state is not State.SERVING:
             return False
         is_running = self._leader_run in self._active and self._leader_run == self.last.course.seq
-        return is_running and self.has_script and not (self.is_start_script or self.last.has_crashed)
-
-    @property
-    def is_finishing(self) -> bool:
-        """Whether the job has got its stop signal for a planned stop, and has not exited yet."""
-        return self._life.state is State.FINISHING
+        return is_running and self.settings.has_script and not (self.is_start_script or self.last.has_crashed)
 
     def finishing(self, now_ms: float) -> Finishing | None:
         """Return the progress of the planned stop; None if the job is not finishing."""
-        if not self.is_finishing:
+        if not self.life.is_finishing:
             return None
         run = self._finished
         return Finishing(run.cause, max(0, int(now_ms - run.signalled_at)), round(run.killed_at - run.signalled_at))
-
-    @property
-    def lease_term(self) -> Term:
-        """The term whose `leader` script runs here, or may run again; 0 if there is none."""
-        return self._life.term if self._is_holder else 0
 
     def wants_lease(self, now: NodeRole, now_ms: float) -> bool:
         """Return whether this node should acquire the script lease as soon as it is free.
 
         Not while its own last script is left, as after a pause: a new lease would hide it from the next leader.
         """
-        is_left = self._is_holder or self.is_cleaning or any(run.event == "leader" for run in self._active.values())
-        leads = now.role == Role.LEADER and now.established and not now.paused and not self._is_stopped
-        able = "leader" in self.settings.programs and not is_left and not self._life.is_delayed(now_ms)
-        return leads and able and now.may_start and now.term > self._life.term
-
-    def is_reluctant(self, now_ms: float) -> bool:
-        """Return whether another node should lead, because the `leader` script failed here recently."""
-        return self._life.is_delayed(now_ms) and self._life.state is not State.RETRYING
-
-    @property
-    def _is_holder(self) -> bool:
-        return self._life.state in HOLDING
-
-    @property
-    def _is_stopped(self) -> bool:
-        return self._life.state is State.STOPPED
+        is_left = self.life.is_holder or self.is_cleaning or any(run.event == "leader" for run in self._active.values())
+        leads = now.role == Role.LEADER and now.established and not now.paused and not self.life.is_stopped
+        able = "leader" in self.settings.programs and not is_left and not self.life.is_delayed(now_ms)
+        return leads and able and now.may_start and now.term > self.life.term
 
     def retry_text(self, now_ms: float) -> str:
         """Return what must happen before the `leader` script runs again, as text; empty if nothing must."""
-        retry_at = self._life.retry_at
-        if self.is_finishing:
+        retry_at = self.life.retry_at
+        if self.life.is_finishing:
             return f"its job to finish before the {self._finished.cause}"
-        if self.awaits_restart and self._leader_run == self._finished.seq:
+        if self.life.awaits_restart and self._leader_run == self._finished.seq:
             return "the next leader, since its job has finished, and this node may not start it again"
         if self.check_context.is_restarting:
             return "the end of its last run, for a restart"
-        if self.awaits_restart:
+        if self.life.awaits_restart:
             return "the next leader, since its job has exited with 0, and this node may not start it again"
         if retry_at is None or retry_at <= now_ms:
             return ""
@@ -382,10 +347,10 @@ class HookScheduler:
 
     def last_run(self, now_ms: float) -> ScriptRun | None:
         """Return the newest run of the `leader` script at this node, for people; None if there was none."""
-        run = self.last.view(now_ms, self._life.retry_at, has_lost_processes=self.has_lost_processes)
+        run = self.last.view(now_ms, self.life.retry_at, has_lost_processes=self.has_lost_processes)
         if run is None:
             return None
-        is_unwatched = self.last.is_daemon and self._is_holder and not self._check.has_passed
+        is_unwatched = self.last.is_daemon and self.life.is_holder and not self._check.has_passed
         return msgspec.structs.replace(
             run,
             is_unwatched_daemon=is_unwatched,
@@ -402,17 +367,6 @@ class HookScheduler:
         """See `ScriptRun.has_lost_processes`."""
         return self.last.course.seq == self.leftovers.lost_run != self._check.passed_after_loss
 
-    @property
-    def has_script(self) -> bool:
-        """Whether there is a `leader` script other than the bundled one."""
-        program = self.settings.programs.get("leader")
-        return program is not None and not program.is_bundled
-
-    def take_transfer_request(self) -> bool:
-        """Return whether to transfer leadership because the `leader` script has failed; true only once per failure."""
-        wants_transfer, self._wants_transfer = self._wants_transfer, False
-        return wants_transfer
-
     def is_automatic_cleanup(self, seq: int) -> bool:
         """Return whether this is the cleanup run that the guard starts by itself when the lease has ended."""
         return seq in self._automatic_cleanup
@@ -420,29 +374,29 @@ class HookScheduler:
     @property
     def deadline(self) -> float:
         """When the backoff of a failed script ends, so that `observe` must be called; otherwise infinite."""
-        leader_retry_at = math.inf if self._life.retry_at is None else self._life.retry_at
-        return math.inf if self._is_stopped else min(leader_retry_at, self._role_retry_at)
+        leader_retry_at = math.inf if self.life.retry_at is None else self.life.retry_at
+        return math.inf if self.life.is_stopped else min(leader_retry_at, self._role_retry_at)
 
     def observe(self, now: NodeRole, now_ms: float) -> list[ScriptOrder]:
         """Return the guard's orders to run or end scripts for this role: none after `stop`, hardly any in a pause."""
-        if self._is_stopped:
+        if self.life.is_stopped:
             return []
         self._observe_leader(now)
         self._role_retry_at = math.inf
         has_lease = now.holds_lease if "leader" in self.settings.programs else now.established
         led_term = now.term if now.role == Role.LEADER else 0
         event = Observed(now_ms, led_term, has_lease, now.may_start, now.paused, self.is_stopping, now.may_restart)
-        if not (self._is_holder or self.is_cleaning or self.cleanup_failure):
+        if not (self.life.is_holder or self.is_cleaning or self.cleanup_failure):
             self.rereading.use_newest()
-        if self.rereading.holds_back(is_needed=self.last.has_failed and self._life.would_start(event)):
+        if self.rereading.holds_back(is_needed=self.last.has_failed and self.life.would_start(event)):
             event = event._replace(may_start=False)
         orders: list[ScriptOrder] = []
-        before = self._life.state
-        while self._life.advance(event):
+        before = self.life.state
+        while self.life.advance(event):
             self._judge_service(before, now_ms)
             orders += self._enter(before, now)
-            before = self._life.state
-        if now.paused or self._is_stopped:
+            before = self.life.state
+        if now.paused or self.life.is_stopped:
             return orders
         return orders or self._next_notification(now) or self._next_retry(now, now_ms)
 
@@ -451,11 +405,10 @@ class HookScheduler:
 
         The order has the same lease, as a retry has. The order ``end`` would release the lease.
         """
-        if now.role != Role.LEADER or now.term != self.lease_term or now.paused:
+        if now.role != Role.LEADER or now.term != self.life.lease_term or now.paused:
             return []
-        self._life.advance(Restart())
+        self.life.advance(Restart())
         self._judge_service(State.SERVING, 0)
-        self._wants_transfer = False
         self.last.give_up()
         self.check_context = self.check_context._replace(is_restarting=True)
         return [self._run("leader", "leader", now._replace(reason="restart"))]
@@ -467,7 +420,7 @@ class HookScheduler:
             self._finished = self._finished._replace(cause=cause, plan=plan)
             return []
         grace_ms = self.settings.stop_grace_ms
-        self._life.advance(Finish())
+        self.life.advance(Finish())
         self._finished = _FinishedRun(self.last.course.seq, cause, now_ms, now_ms + grace_ms, plan=cause)
         self.last.give_up()
         self.check_context = self.check_context._replace(is_restarting=True)
@@ -476,7 +429,7 @@ class HookScheduler:
     def cut_stop_short(self, now_ms: float) -> list[ScriptOrder]:
         """Return the order that leaves a finishing job only the short grace period, unless it has no more left."""
         killed_at = now_ms + self.settings.grace_ms
-        if not self.is_finishing or killed_at >= self._finished.killed_at:
+        if not self.life.is_finishing or killed_at >= self._finished.killed_at:
             return []
         self._finished = self._finished._replace(killed_at=killed_at)
         return [{"kind": "finish", "seq": self._finished.seq, "grace_ms": None}]
@@ -491,22 +444,22 @@ class HookScheduler:
 
         Only one of them runs, because the guard skips all waiting runs but the newest.
         """
-        before = self._life.state
-        if not self._life.advance(Stop()):
+        before = self.life.state
+        if not self.life.advance(Stop()):
             return []
         self._observe_leader(now)
         return self._enter(before, now)
 
     def _judge_service(self, before: State, now_ms: float) -> None:
         """Put this node on probation if it has given the script up by its own fault; give a slow start more time."""
-        if self._life.state is State.SERVING:
-            if before in HOLDING and not self.is_unproven(self._life.term):
-                self._served_term = self._life.term
+        if self.life.state is State.SERVING:
+            if before in HOLDING and not self.is_unproven(self.life.term):
+                self._served_term = self.life.term
             self.probation.serves()
         elif before in HOLDING:
             fault = "script" if before in (State.RETRYING, State.FAILED) else "check" if self._check.failure else ""
-            self._failed_term = self._life.term if fault else 0
-            run = self.last.course if self.last.course.term == self._life.term else Course()
+            self._failed_term = self.life.term if fault else 0
+            run = self.last.course if self.last.course.term == self.life.term else Course()
             self.probation.served(run.ready_until_ms or 0, fault)
             if run.readiness is Readiness.FAILED and fault == "check" and self._check.is_unproven:
                 self.check_context = self.check_context._replace(too_short_ms=now_ms - self.check_context.leader_run_at)
@@ -515,7 +468,7 @@ class HookScheduler:
 
     def _enter(self, before: State, now: NodeRole) -> list[ScriptOrder]:
         """Return the orders for the transition from `before` to the present state."""
-        previous, state = _role_in(before), self._life.state
+        previous, state = role_in(before), self.life.state
         if state is State.STOPPED:
             now = now._replace(reason="shutdown")
         elif before is State.NEW:
@@ -534,7 +487,7 @@ class HookScheduler:
     def _continue_service(self, now: NodeRole) -> RunOrder:
         """Return the order of an automatic restart. In a pause the node may follow by now, under the same lease."""
         has_finished = self._leader_run == self._finished.seq
-        order = self._run("leader", "leader", now._replace(term=self._life.term, reason="restart"))
+        order = self._run("leader", "leader", now._replace(term=self.life.term, reason="restart"))
         if not has_finished:  # After a planned stop, the new run must show that it is ready.
             self.last.continue_with(order["seq"])
         return order
@@ -549,14 +502,14 @@ class HookScheduler:
         run = self._active.get(seq) or self._failed_cleanup.get(seq)
         if run is None:
             return None
-        is_newest = run.term == self.lease_term and seq == self._leader_run
-        is_held = is_newest and not self.is_finishing
+        is_newest = run.term == self.life.lease_term and seq == self._leader_run
+        is_held = is_newest and not self.life.is_finishing
         if isinstance(report, Output):
             report = msgspec.structs.replace(report, line=without_colours(report.line))
         if isinstance(report, Started) and run.event == "leader":
             self.cleanup_failure = ""  # What was not undone is in use again.
             if not self.last.is_continued_by(seq) or self._check.has_passed:
-                self._set_leader_run(seq if self._is_holder else 0)
+                self._set_leader_run(seq if self.life.is_holder else 0)
                 self.check_context = self.check_context._replace(leader_run_at=now_ms)
         output = self.last.reported(run.event, run.term, report, now_ms, is_held=is_held)
         program = self.settings.programs[run.event]
@@ -628,7 +581,7 @@ class HookScheduler:
                 return self.with_failed_check(event, event.term)
             case HookEvent(event="leader", state=HookState.ENDED, exit_code=0) if is_held:
                 is_service = self.settings.programs["leader"].is_service
-                return msgspec.structs.replace(event, starts_again=self.awaits_restart if is_service else None)
+                return msgspec.structs.replace(event, starts_again=self.life.awaits_restart if is_service else None)
         return event
 
     # Failures
@@ -655,7 +608,7 @@ class HookScheduler:
     def _next_retry(self, now: NodeRole, now_ms: float) -> list[ScriptOrder]:
         """Return the order that repeats a failed role script, if that is due and holds up no other script."""
         could_start_job = now.role == Role.LEADER and now.may_start and now.holds_lease
-        if self._is_holder or self._active or could_start_job:
+        if self.life.is_holder or self._active or could_start_job:
             return []
         events = RETRIED_EVENTS if now.leader not in (None, self.settings.node) else ("follower",)
         event = min(events, key=lambda each: self._retries[each].due_at)
@@ -667,18 +620,18 @@ class HookScheduler:
         return [self._order(event, self._context(first.previous, now._replace(reason=first.reason)), None)]
 
     def _handle_leader_end(self, report: Ended | Failed, now_ms: float) -> None:
-        if self.is_finishing:
-            self._life.advance(RunEnded(now_ms, Outcome.RESTART, self.last.continued_ms + report.duration_ms))
+        if self.life.is_finishing:
+            self.life.advance(RunEnded(now_ms, Outcome.RESTART, self.last.continued_ms + report.duration_ms))
             return
         if report.exit.result is Result.STOPPED:
             return
         outcome = self._outcome(report)
-        if outcome not in (Outcome.DONE, Outcome.RESTART):
-            self.failure = ending(report.exit)
         lasted_ms = self.last.continued_ms + report.duration_ms
-        if self._life.advance(RunEnded(now_ms, outcome, lasted_ms)) and outcome is not Outcome.RESTART:
+        if (
+            self.life.advance(RunEnded(now_ms, outcome, lasted_ms, ending(report.exit)))
+            and outcome is not Outcome.RESTART
+        ):
             self._set_leader_run(0)
-            self._wants_transfer = self._life.state is State.FAILED
 
     def _outcome(self, report: Ended | Failed) -> Outcome:
         """Return what the restart policy makes of the end of the `leader` script."""
@@ -743,7 +696,7 @@ class HookScheduler:
 
     def _context(self, previous: str | None, now: NodeRole, role: str | None = None) -> RunContext:
         before = self._leader_before if now.leader else self._leader
-        new_role = role or _role_in(self._life.state) or "follower"
+        new_role = role or role_in(self.life.state) or "follower"
         return RunContext(new_role, previous, now.term, now.reason, now.leader, before, now.commit_index)
 
     # Notifications: `candidate` and `leader_changed`
@@ -764,8 +717,8 @@ class HookScheduler:
             self._add_notification("candidate", now)
 
     def _add_notification(self, event: str, now: NodeRole) -> None:
-        if event in self.settings.programs and self._life.state is not State.NEW:
-            self._notifications[event] = self._context(_role_in(self._life.state), now)
+        if event in self.settings.programs and self.life.state is not State.NEW:
+            self._notifications[event] = self._context(role_in(self.life.state), now)
 
     def _next_notification(self, now: NodeRole) -> list[ScriptOrder]:
         """Return the order for a `candidate` or `leader_changed` script, but only if it would replace no run."""
@@ -773,8 +726,3 @@ class HookScheduler:
         if event is None or self._active:
             return []
         return [self._first_try(event, self._notifications.pop(event), None)]
-
-
-def _role_in(state: State) -> str | None:
-    """Return the role that scripts are told in a state; None before the first."""
-    return None if state is State.NEW else "leader" if state in HOLDING else "follower"

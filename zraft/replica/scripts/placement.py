@@ -81,7 +81,7 @@ class Placement:
         self._publisher = environment.publisher
         self.stop_proof = StopProof(raft, machines, lease, environment.clock)
         self.planned_stop = PlannedStop(raft, machines, scheduler, lease, environment.log)
-        self._history = RunHistory(raft.id, has_script=scheduler.has_script)
+        self._history = RunHistory(raft.id, has_script=scheduler.settings.has_script)
         self._paused_check = PausedCheck()
         self._handover: tuple[Term, str] = (0, "")
         """The term that the newest transfer from this node begins, and the reason that its scripts get for that."""
@@ -145,7 +145,7 @@ class Placement:
 
     def asked_to_lead(self) -> None:
         """Handle an operator's transfer to this node, or restart, which ends the backoff of a failed script."""
-        self._scheduler.end_backoff()
+        self._scheduler.life.end_backoff()
         self.is_stale = True
 
     def why_no_restart(self, term: Term) -> str:  # noqa: PLR0911 - a return for each reason
@@ -157,7 +157,7 @@ class Placement:
             return "leadership is moving; try again"
         if (cause := self.planned_stop.cause) is not None:
             return f"the job is finishing before a {cause}; try again afterwards"
-        if not scheduler.has_script:
+        if not scheduler.settings.has_script:
             return "it has no leader script of yours"
         if scheduler.is_start_script and not (scheduler.has_cleanup or scheduler.last.has_crashed):
             return (
@@ -191,7 +191,7 @@ class Placement:
         term = self._raft.term
         stop_ms = waits_ms(settings) + (settings.programs["follower"].timeout_ms or 0)
         start_ms = (settings.programs["leader"].timeout_ms or 0) + settings.start_period_ms
-        if scheduler.lease_term != term:
+        if scheduler.life.lease_term != term:
             return PairRestart(first_term=term, ended_term=0, had_failed=False, limit_ms=stop_ms + start_ms)
         had_failed = scheduler.last.has_crashed and scheduler.last.course.term == term
         self._publisher.publish(JobEvent(what=JobChange.RESTARTED))
@@ -215,7 +215,7 @@ class Placement:
         """Record whether this node's state differs from the majority's."""
         self.differs = differs
         self._report_condition()
-        self.is_stale |= self._scheduler.is_finishing
+        self.is_stale |= self._scheduler.life.is_finishing
 
     def reported(self, report: GuardReport) -> HookEvent | None:
         """Handle a report of the guard; return the event that it describes, if any."""
@@ -280,17 +280,19 @@ class Placement:
         self._follow_start()
         slow_from = self._cleanup_slow_from(now)
         self.deadline = inf if now >= slow_from else slow_from
-        self._is_reluctant = scheduler.is_reluctant(now) or scheduler.is_stopping
+        self._is_reluctant = scheduler.life.is_reluctant(now) or scheduler.is_stopping
         self._report_condition()
         self._judge_fitness(now)
-        is_interim = not (self.may_start or (raft.is_established and scheduler.lease_term == raft.term))
+        is_interim = not (self.may_start or (raft.is_established and scheduler.life.lease_term == raft.term))
         raft.set_policy(replace(raft.policy, is_busy=now >= slow_from, is_interim=is_interim))
         is_leaving = isinstance(raft.role, Leader) and self._leave_if_unable(raft.role, now)
         self.planned_stop.advance()
         lease.advance(now, may_start=self.may_start, may_restart=self._may_restart())
         self._report_condition()
         has_proposed = self.stop_proof.record(now)
-        if scheduler.awaits_restart or self.stop_proof.is_sought:  # No event tells of a failed transfer, or a report.
+        if (
+            scheduler.life.awaits_restart or self.stop_proof.is_sought
+        ):  # No event tells of a failed transfer, or a report.
             self.deadline = min(self.deadline, now + raft.settings.heartbeat_interval_ms)
         self.deadline = min(self.deadline, lease.deadline, self._run_changes_at(now), self._paused_check.deadline)
         is_paused = self._machines.lease_state.paused
@@ -301,7 +303,7 @@ class Placement:
         """After a stop, forget the backoff, give the job the time of an ordinary start, and tell the health check."""
         is_stopped = self._machines.lease_state.is_stopped
         if self._was_stopped and not is_stopped:
-            self._scheduler.end_backoff()
+            self._scheduler.life.end_backoff()
             self._history.unready_since = inf
             context = self._scheduler.check_context
             self._scheduler.check_context = context._replace(job_starts=context.job_starts + 1)
@@ -316,7 +318,7 @@ class Placement:
         """
         check = self._check()
         is_outdated = check.passed_after_start < self._scheduler.check_context.job_starts
-        return check.is_required and is_outdated and not self._scheduler.lease_term
+        return check.is_required and is_outdated and not self._scheduler.life.lease_term
 
     def _may_restart(self) -> bool:
         """Return whether a job that has finished or exited with 0 may start again here. A pause keeps it here."""
@@ -335,7 +337,7 @@ class Placement:
 
     def _cleanup_slow_from(self, now: float) -> float:
         """Return from when on another node should lead, because this node's cleanup takes long."""
-        if not (self._scheduler.is_cleaning or self._scheduler.lease_term):
+        if not (self._scheduler.is_cleaning or self._scheduler.life.lease_term):
             self._is_restarting_pair = False
         is_job_waiting = not (self._is_restarting_pair or self._machines.lease_state.is_stopped)
         counts = self._scheduler.is_cleaning and is_job_waiting
@@ -347,7 +349,7 @@ class Placement:
     def _report_condition(self) -> None:
         """Tell the core the drains, and the rank that follows from this node's check and scripts."""
         raft, drained = self._raft, self._machines.lease_state.drained or ()
-        self._scheduler.last.judge(self._check(), self._scheduler.lease_term, self._clock.now_ms())
+        self._scheduler.last.judge(self._check(), self._scheduler.life.lease_term, self._clock.now_ms())
         self._history.follow(
             self._scheduler.last.course,
             has_lost_processes=self._scheduler.has_lost_processes,
@@ -389,8 +391,8 @@ class Placement:
     def _leave_if_unable(self, role: Leader, now: float) -> bool:
         """Transfer leadership if the script has just failed, or the cleanup takes long; return whether that began."""
         raft, successor = self._raft, None
-        if self._scheduler.take_transfer_request() and (better := role.transfer.better_successors()):
-            successor = raft.transfer(better[0], now, f"leader script failed ({self._scheduler.failure})")
+        if self._scheduler.life.take_transfer_request() and (better := role.transfer.better_successors()):
+            successor = raft.transfer(better[0], now, f"leader script failed ({self._scheduler.life.failure})")
         if (idle := self._idle_peer(role, now)) and raft.policy.is_busy and role.transfer.current is None:
             successor = raft.transfer(idle, now, "cleanup script takes long")
         return successor is not None
@@ -411,6 +413,6 @@ class Placement:
     def _publish_progress(self, publish_status: Callable[[], None]) -> None:
         """Publish the status when the leader's wait changes. Otherwise monitors show the old one for up to a second."""
         progress = self._raft.term, self._lease.holds_lease, self._history.newest, self._machines.lease_state.stop
-        if self._raft.is_established and self._scheduler.has_script and progress != self._published:
+        if self._raft.is_established and self._scheduler.settings.has_script and progress != self._published:
             self._published = progress
             publish_status()

@@ -54,12 +54,12 @@ class PlannedStop(msgspec.Struct):
     @property
     def must_wait(self) -> bool:
         """Whether a job is running that a planned stop must wait for."""
-        return (self.scheduler.can_finish or self.scheduler.is_finishing) and not self._has_fault
+        return (self.scheduler.can_finish or self.scheduler.life.is_finishing) and not self._has_fault
 
     @property
     def delays_transfer(self) -> bool:
         """Whether a transfer must wait too. During a pause, a transfer leaves the job running."""
-        return self.must_wait and (self.scheduler.is_finishing or not self.machines.lease_state.paused)
+        return self.must_wait and (self.scheduler.life.is_finishing or not self.machines.lease_state.paused)
 
     def observe(self, condition: Condition) -> None:
         """Note whether this node has a fault, because of which its job gets only the short grace period."""
@@ -67,9 +67,9 @@ class PlannedStop(msgspec.Struct):
 
     def advance(self) -> None:
         """Let the job finish if a stop is planned, or cut its stop short after a fault."""
-        if self.scheduler.is_finishing and self._has_fault:
+        if self.scheduler.life.is_finishing and self._has_fault:
             self.lease.cut_stop_short()
-        elif self.must_wait and (self.cause is not None or self.scheduler.is_finishing):
+        elif self.must_wait and (self.cause is not None or self.scheduler.life.is_finishing):
             self.finish()
 
     def finish(self) -> None:

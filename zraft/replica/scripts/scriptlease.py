@@ -102,7 +102,7 @@ class LeaseHolder:
 
     def reported(self, report: GuardReport) -> HookEvent | None:
         """Handle a report of the guard; return the event that it describes, if any."""
-        if self._is_end_of_lease(report) and self._scheduler.lease_term == self._raft.term:
+        if self._is_end_of_lease(report) and self._scheduler.life.lease_term == self._raft.term:
             # A leader without the lease steps down, so that the next leader can have both. It never gets the lease of
             # this term back.
             self._raft.step_down("quorum_lost", self._clock.now_ms())
@@ -175,7 +175,7 @@ class LeaseHolder:
         if self._machines.lease_state.is_stopped:
             may_start = False
             may_restart = False
-        if self.must_end_term and not self._scheduler.is_finishing:
+        if self.must_end_term and not self._scheduler.life.is_finishing:
             self.end_term(now)
         if self._leads and self._guard_has_lease:
             self._keep_lease(now)
@@ -201,7 +201,7 @@ class LeaseHolder:
     def _node_role(self, *, may_start: bool) -> NodeRole:
         raft = self._raft
         lease_state = self._machines.lease_state
-        term = self._scheduler.lease_term
+        term = self._scheduler.life.lease_term
         is_ousted = raft.is_removed and term > 0  # A removed node never learns that the pause has ended.
         # The lease ended before the pause.
         is_over = term == self._guard_claim.term > 0 and not lease_state.keeps_script_running(term)
@@ -225,7 +225,7 @@ class LeaseHolder:
     @property
     def _guard_has_lease(self) -> bool:
         """Whether the guard holds a lease of the current term for this node."""
-        return self._scheduler.lease_term == self._guard_claim.term == self._raft.term
+        return self._scheduler.life.lease_term == self._guard_claim.term == self._raft.term
 
     @property
     def holds_lease(self) -> bool:

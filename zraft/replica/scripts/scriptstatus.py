@@ -33,7 +33,7 @@ class ScriptStatus(msgspec.Struct):
         A wait is reported only for a script of the user: the bundled one just prints a line.
         """
         lease_state, role = self.machines.lease_state, self.raft.role
-        waits_for = self._waits_for(now) if isinstance(role, Leader) and self.scheduler.has_script else ""
+        waits_for = self._waits_for(now) if isinstance(role, Leader) and self.scheduler.settings.has_script else ""
         held, paused = lease_state.held, lease_state.paused
         stop = self.placement.stop_proof.view()
         if held is None:

@@ -226,9 +226,9 @@ class Host:
             raft.lease_state.apply(data, entry_term, 0)
             raft.proposal = None if data == raft.proposal else raft.proposal
         raft.applied = len(log)
-        if self.node.scheduler.is_finishing and was_stopped and not raft.lease_state.is_stopped:
+        if self.node.scheduler.life.is_finishing and was_stopped and not raft.lease_state.is_stopped:
             self.reached |= {Situation.START_DURING_FINISH}
-        if self.node.scheduler.is_finishing and raft.lease_state.paused:
+        if self.node.scheduler.life.is_finishing and raft.lease_state.paused:
             self.reached |= {Situation.PAUSE_DURING_FINISH}
 
     def confirm(self, is_quiet: bool) -> None:
@@ -426,7 +426,7 @@ class Node:
             self.lease.finish(StopCause.STOP)
             self._host.reached |= {Situation.FINISH_FOR_STOP}
         self.lease.advance(self._host.now_ms(), may_start=True, may_restart=not self.is_leaving)
-        if not (self.scheduler.is_finishing or self.scheduler.awaits_restart):
+        if not (self.scheduler.life.is_finishing or self.scheduler.life.awaits_restart):
             self.is_leaving = False
         if held is not None and held.lease.node != self.raft.id and self.raft.proposal not in (None, proposal):
             self._host.reached |= {Situation.NOTICE if self.lease.notices.shown == held.lease.term else Situation.WAIT}

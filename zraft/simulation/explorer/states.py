@@ -141,7 +141,7 @@ def _view_of(host: Host) -> View:
     )
     if node is None:
         return view
-    raft, is_holder = node.raft, bool(node.scheduler.lease_term)
+    raft, is_holder = node.raft, bool(node.scheduler.life.lease_term)
     return view._replace(
         term=raft.term,
         leads=raft.is_established,
@@ -151,6 +151,6 @@ def _view_of(host: Host) -> View:
         proposal=raft.proposal,
         stop_proof=node.stop_proof(),
         can_finish=node.scheduler.can_finish,
-        is_finishing=node.scheduler.is_finishing,
-        has_finished=node.is_leaving and node.scheduler.awaits_restart,
+        is_finishing=node.scheduler.life.is_finishing,
+        has_finished=node.is_leaving and node.scheduler.life.awaits_restart,
     )
