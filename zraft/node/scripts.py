@@ -196,7 +196,7 @@ class Scripts(msgspec.Struct):
         """Publish the end of the runs whose guard can no longer report it."""
         for event in self._running.values():
             end = replace(event, state=HookState.KILLED, reason=ExitReason.GUARD_DIED, at_ms=at_ms)
-            self.publisher.publish(self.scheduler.with_planned_stop(end))
+            self.publisher.publish(self.scheduler.stop_progress.with_cause(end))
 
     def _publish_late_reports(self) -> None:
         """Publish what the previous guard did after this process had started, such as the end of a slow script."""

@@ -40,6 +40,7 @@ from zraft.hooks.deciding.probation import Probation
 from zraft.hooks.deciding.rereading import Rereading
 from zraft.hooks.deciding.restartpolicy import OnFailure, Outcome
 from zraft.hooks.deciding.retries import Retry
+from zraft.hooks.deciding.stop_progress import StopProgress
 from zraft.hooks.guard.protocol import RunOrder, ScriptOrder
 from zraft.hooks.guard.scriptlease import CLEANERS
 from zraft.hooks.programs import HookSettings, Program, RunContext, run_order
@@ -60,7 +61,7 @@ from zraft.wire.fitness import Condition
 from zraft.wire.jobstop import Cleanup
 from zraft.wire.readiness import Course, Readiness
 from zraft.wire.script_exit import ExitReason, Result
-from zraft.wire.scriptlease import Finishing, ScriptRun, StopCause, StopResult
+from zraft.wire.scriptlease import ScriptRun, StopCause
 
 SERVED_AFTER_MS = 30_000
 """A `leader` script that fails sooner has never served, so no node is to blame for failing to follow its leader."""
@@ -99,18 +100,6 @@ class _OrderedRun(NamedTuple):
     leader: NodeId | None
 
 
-class _FinishedRun(NamedTuple):
-    """A `leader` run that was ordered to finish."""
-
-    seq: int = 0
-    cause: StopCause = StopCause.RESTART
-    signalled_at: float = 0
-    killed_at: float = 0
-    plan: StopCause = StopCause.RESTART
-    """The same as `cause`, unless that has become a restart because this plan was called off."""
-    result: StopResult | None = None
-
-
 class HookScheduler:
     """Turns roles of the node into orders for its guard, and reports of the guard into events.
 
@@ -133,8 +122,6 @@ class HookScheduler:
     """When the next retry of a `follower` or `leader_changed` script is due, if only time holds it back."""
     _served_term: Term = 0
     """The newest term in which a `leader` script has served here, and then failed."""
-    _finished = _FinishedRun()
-    """The newest run that was ordered to finish."""
 
     def __init__(self, settings: HookSettings) -> None:
         self.settings = settings
@@ -143,6 +130,7 @@ class HookScheduler:
         self.following = Following()
         self.rereading = Rereading()
         self.life = Lifecycle(settings.restart_policy.backoff_max_ms)
+        self.stop_progress = StopProgress(self.life)
         self._leader_run: int | None = None
         """Number of the newest `leader` run, until its `follower` run is ordered."""
         self._leader: NodeId | None = None
@@ -313,13 +301,6 @@ class HookScheduler:
         is_running = self._leader_run in self._active and self._leader_run == self.last.course.seq
         return is_running and self.settings.has_script and not (self.is_start_script or self.last.has_crashed)
 
-    def finishing(self, now_ms: float) -> Finishing | None:
-        """Return the progress of the planned stop; None if the job is not finishing."""
-        if not self.life.is_finishing:
-            return None
-        run = self._finished
-        return Finishing(run.cause, max(0, int(now_ms - run.signalled_at)), round(run.killed_at - run.signalled_at))
-
     def wants_lease(self, now: NodeRole, now_ms: float) -> bool:
         """Return whether this node should acquire the script lease as soon as it is free.
 
@@ -334,8 +315,8 @@ class HookScheduler:
         """Return what must happen before the `leader` script runs again, as text; empty if nothing must."""
         retry_at = self.life.retry_at
         if self.life.is_finishing:
-            return f"its job to finish before the {self._finished.cause}"
-        if self.life.awaits_restart and self._leader_run == self._finished.seq:
+            return f"its job to finish before the {self.stop_progress.cause}"
+        if self.life.awaits_restart and self._leader_run == self.stop_progress.seq:
             return "the next leader, since its job has finished, and this node may not start it again"
         if self.check_context.is_restarting:
             return "the end of its last run, for a restart"
@@ -357,9 +338,9 @@ class HookScheduler:
             daemon_crash=self.leftovers.crash if self.has_lost_processes else "",
             grace_ms=max(self.settings.grace_ms, self.settings.stop_grace_ms),
             stop_grace_ms=self.settings.stop_grace_ms,
-            finishing=self.finishing(now_ms),
-            stopped_seq=self._finished.seq,
-            stop_result=self._finished.result or "",
+            finishing=self.stop_progress.finishing(now_ms),
+            stopped_seq=self.stop_progress.seq,
+            stop_result=self.stop_progress.result or "",
         )
 
     @property
@@ -416,23 +397,20 @@ class HookScheduler:
     def finish(self, cause: StopCause, now_ms: float) -> list[ScriptOrder]:
         """Return the order that lets the job finish under its lease. If it is finishing, only the cause changes."""
         if not self.can_finish:
-            plan = self._finished.plan if cause is StopCause.RESTART else cause
-            self._finished = self._finished._replace(cause=cause, plan=plan)
+            self.stop_progress.change_cause(cause)
             return []
         grace_ms = self.settings.stop_grace_ms
         self.life.advance(Finish())
-        self._finished = _FinishedRun(self.last.course.seq, cause, now_ms, now_ms + grace_ms, plan=cause)
+        self.stop_progress.begin(self.last.course.seq, cause, now_ms, grace_ms)
         self.last.give_up()
         self.check_context = self.check_context._replace(is_restarting=True)
-        return [{"kind": "finish", "seq": self._finished.seq, "grace_ms": grace_ms}]
+        return [{"kind": "finish", "seq": self.stop_progress.seq, "grace_ms": grace_ms}]
 
     def cut_stop_short(self, now_ms: float) -> list[ScriptOrder]:
         """Return the order that leaves a finishing job only the short grace period, unless it has no more left."""
-        killed_at = now_ms + self.settings.grace_ms
-        if not self.life.is_finishing or killed_at >= self._finished.killed_at:
+        if not self.stop_progress.shorten(now_ms + self.settings.grace_ms):
             return []
-        self._finished = self._finished._replace(killed_at=killed_at)
-        return [{"kind": "finish", "seq": self._finished.seq, "grace_ms": None}]
+        return [{"kind": "finish", "seq": self.stop_progress.seq, "grace_ms": None}]
 
     @property
     def next_seq(self) -> int:
@@ -486,7 +464,7 @@ class HookScheduler:
 
     def _continue_service(self, now: NodeRole) -> RunOrder:
         """Return the order of an automatic restart. In a pause the node may follow by now, under the same lease."""
-        has_finished = self._leader_run == self._finished.seq
+        has_finished = self._leader_run == self.stop_progress.seq
         order = self._run("leader", "leader", now._replace(term=self.life.term, reason="restart"))
         if not has_finished:  # After a planned stop, the new run must show that it is ready.
             self.last.continue_with(order["seq"])
@@ -525,33 +503,8 @@ class HookScheduler:
             self._handle_leader_end(report, now_ms)
         elif isinstance(report, Ended | Failed) and run.event in RETRIED_EVENTS:
             self._handle_role_script_end(run, report, now_ms)
-        event = self.with_planned_stop(event)
-        if event.planned_stop:
-            event = self._record_stop_result(event, now_ms)
+        event = self.stop_progress.follow(event, now_ms)
         return self._with_why_job_ends(event, is_held=is_held)
-
-    def with_planned_stop(self, event: HookEvent) -> HookEvent:
-        """Return an event with the cause of the planned stop, if it ends a run that was told to finish."""
-        run = self._finished
-        if not (event.is_over and event.event == "leader" and event.seq == run.seq):
-            return event
-        return msgspec.structs.replace(
-            event,
-            planned_stop=run.plan.value,
-            called_off=run.plan is not run.cause,
-            cut_short=event.reason not in (ExitReason.FINISH, ExitReason.EXIT),
-        )
-
-    def _record_stop_result(self, event: HookEvent, now_ms: float) -> HookEvent:
-        """Note how a planned stop has ended. The exit status cannot tell, since SIGKILL may hit only a child."""
-        if event.cut_short:
-            result = StopResult.CUT_SHORT
-        elif now_ms >= self._finished.killed_at:
-            result = StopResult.GRACE_EXPIRED
-        else:
-            result = StopResult.FINISHED
-        self._finished = self._finished._replace(result=result)
-        return msgspec.structs.replace(event, grace_expired=result is StopResult.GRACE_EXPIRED)
 
     def _follow_leftovers(self, event: str, report: RunReport, now_ms: float, *, is_held: bool) -> None:
         """Pass a report on to `leftovers`. Behind floating IPs, only their holder sees the command's processes."""

@@ -142,7 +142,7 @@ class LeaseHolder:
     @property
     def finishing(self) -> Finishing | None:
         """The progress of the planned stop; None if the job is not finishing."""
-        return self._scheduler.finishing(self._clock.now_ms())
+        return self._scheduler.stop_progress.finishing(self._clock.now_ms())
 
     def end_term(self, now: float) -> None:
         """Give up this term, and stand for the next. `advance` then ends the lease, as at any handover."""
