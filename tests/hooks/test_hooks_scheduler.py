@@ -464,7 +464,7 @@ def test_retry_delay_is_limited_and_reset_by_success() -> None:
             seq = hooks.see(established(1))[0]["seq"]
     assert pauses[:3] == [1_000, 2_000, 4_000] and pauses[-1] == OTHER_BACKOFF_MAX_MS
     history(hooks, established(2))
-    hooks.ended(hooks._seq - 1, 1)
+    hooks.ended(hooks.runs.next_seq - 1 - 1, 1)
     assert hooks.deadline == hooks.now_ms + BACKOFF_FIRST_MS
 
 

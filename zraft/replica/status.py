@@ -108,7 +108,7 @@ class StatusReporter(msgspec.Struct):
             stays_out=self.generations.stays_out(),
             condition=self.scripts.placement.condition,
             drained=raft.policy.excluded,
-            is_cleaning=scheduler.is_cleaning,
+            is_cleaning=scheduler.runs.is_cleaning,
             outage=self.scripts.placement.outage(clock.now_ms()),
             last_cleanup=self.scripts.placement.last_cleanup.result,
             shows_data=with_values,

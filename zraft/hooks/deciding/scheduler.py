@@ -17,7 +17,7 @@ import msgspec
 
 from zraft.config.job.definition import Mode
 from zraft.config.schema import RETRIED_EVENTS
-from zraft.hooks.cleanup import cleaners_of, link_variables, new_debt, place_to_repair
+from zraft.hooks.cleanup import cleaners_of, new_debt, place_to_repair
 from zraft.hooks.deciding.debts import Debt, Debts
 from zraft.hooks.deciding.following import Following
 from zraft.hooks.deciding.healthcheck import CheckContext, CheckResult, Recovery
@@ -36,6 +36,7 @@ from zraft.hooks.deciding.lifecycle import (
     Stop,
     role_in,
 )
+from zraft.hooks.deciding.ordered_runs import OrderedRun, OrderedRuns
 from zraft.hooks.deciding.probation import Probation
 from zraft.hooks.deciding.rereading import Rereading
 from zraft.hooks.deciding.restartpolicy import OnFailure, Outcome
@@ -43,7 +44,7 @@ from zraft.hooks.deciding.retries import Retry
 from zraft.hooks.deciding.stop_progress import StopProgress
 from zraft.hooks.guard.protocol import RunOrder, ScriptOrder
 from zraft.hooks.guard.scriptlease import CLEANERS
-from zraft.hooks.programs import HookSettings, Program, RunContext, run_order
+from zraft.hooks.programs import HookSettings, Program, RunContext
 from zraft.hooks.running.guard_reports import (
     Ended,
     Exited,
@@ -92,14 +93,6 @@ class NodeRole(NamedTuple):
     """See `Observed.may_restart`."""
 
 
-class _OrderedRun(NamedTuple):
-    """A run that was ordered and has not ended."""
-
-    event: str
-    term: Term
-    leader: NodeId | None
-
-
 class HookScheduler:
     """Turns roles of the node into orders for its guard, and reports of the guard into events.
 
@@ -131,18 +124,11 @@ class HookScheduler:
         self.rereading = Rereading()
         self.life = Lifecycle(settings.restart_policy.backoff_max_ms)
         self.stop_progress = StopProgress(self.life)
-        self._leader_run: int | None = None
-        """Number of the newest `leader` run, until its `follower` run is ordered."""
+        self.runs = OrderedRuns()
         self._leader: NodeId | None = None
         """The last known leader."""
         self._leader_before: NodeId | None = None
         """The leader before the last known one."""
-        self._seq = 0
-        """Number of the last ordered run."""
-        self._active: dict[int, _OrderedRun] = {}
-        """Ordered runs that the guard has not reported as ended: the active one and those that wait."""
-        self._automatic_cleanup: dict[int, _OrderedRun] = {}
-        """The cleanup run that the guard may start by itself after the newest `leader` run."""
         self._notifications: dict[str, RunContext] = {}
         """The newest pending run of the `candidate` and `leader_changed` scripts, by event.
 
@@ -158,8 +144,6 @@ class HookScheduler:
         self._retries = {event: Retry() for event in RETRIED_EVENTS}
         self._first_tries: dict[str, RunContext] = {}
         """The context of the newest run of each script that is no retry. Retries keep its reason and previous role."""
-        self._failed_cleanup: dict[int, _OrderedRun] = {}
-        """The newest failed `follower` run. The guard of a stopping node repeats it under the same number."""
         self._debts = Debts(new_debt(settings), settings.debts, ignores_failures=not settings.retries("follower"))
         self.has_cleanup = "follower" in cleaners_of(settings)
         """Whether there is a `follower` script that does more than the bundled one, or than removing floating IPs."""
@@ -167,7 +151,7 @@ class HookScheduler:
     def condition(self, check: CheckResult, priority: int, *, is_drained: bool) -> Condition:
         """Return what decides whether this node may run the `leader` script."""
         follower, is_holder = self._retries["follower"], self.life.is_holder
-        unfinished = {*self._notifications, *(run.event for run in self._active.values())}
+        unfinished = {*self._notifications, *(run.event for run in self.runs.active.values())}
         awaits_leader = self._leader is None and "leader_changed" in self.settings.programs
         is_unconfirmed = check.confirmed_run < self.check_context.role_run
         is_busy = not unfinished.isdisjoint(RETRIED_EVENTS)
@@ -195,7 +179,7 @@ class HookScheduler:
             is_holder=is_holder,
             has_script=self.settings.has_script,
             has_addresses=self.settings.programs["leader"].addresses is not None if self.settings.has_script else None,
-            is_cleaning=self.is_cleaning,
+            is_cleaning=self.runs.is_cleaning,
             cleanup=self._cleanup() if self.has_cleanup else "",
             owes_cleanup=self._owes_cleanup,
             to_repair=self.to_repair,
@@ -233,11 +217,11 @@ class HookScheduler:
         return [place_to_repair(self.settings, each.links) for each in self._debts.owed[:-1]]
 
     def _cleanup(self) -> Cleanup:
-        if self.life.is_holder or any(run.event == "leader" for run in self._active.values()):
+        if self.life.is_holder or self.runs.has_any("leader"):
             return Cleanup.OWED
         if not self._owes_cleanup:  # After a power loss, a holder may not know that it owes one.
             return Cleanup.FAILED if self.cleanup_failure else Cleanup.DONE
-        return Cleanup.FAILED if self.cleanup_failure and not self.is_cleaning else Cleanup.OWED
+        return Cleanup.FAILED if self.cleanup_failure and not self.runs.is_cleaning else Cleanup.OWED
 
     def check_changed(self, check: CheckResult) -> None:
         """Follow the health check. When it recovers, repeat failed role scripts at once: their service may be up."""
@@ -280,11 +264,6 @@ class HookScheduler:
         return self.settings.has_script and not (run.term == term and has_served) and self._served_term != term
 
     @property
-    def is_cleaning(self) -> bool:
-        """Whether a cleanup script runs here, or waits to run."""
-        return any(run.event in ("follower", "stop") for run in self._active.values())
-
-    @property
     def is_start_script(self) -> bool:
         """Whether the `leader` script only starts a service: it is a oneshot, or has exited with 0 and left nothing."""
         if self.settings.programs["leader"].mode is Mode.ONESHOT:
@@ -298,7 +277,7 @@ class HookScheduler:
         """Whether the job is running, and has a stop grace. A service that a hook only starts cannot be killed."""
         if not self.settings.stop_grace_ms or self.life.state is not State.SERVING:
             return False
-        is_running = self._leader_run in self._active and self._leader_run == self.last.course.seq
+        is_running = self.runs.leader_run in self.runs.active and self.runs.leader_run == self.last.course.seq
         return is_running and self.settings.has_script and not (self.is_start_script or self.last.has_crashed)
 
     def wants_lease(self, now: NodeRole, now_ms: float) -> bool:
@@ -306,7 +285,7 @@ class HookScheduler:
 
         Not while its own last script is left, as after a pause: a new lease would hide it from the next leader.
         """
-        is_left = self.life.is_holder or self.is_cleaning or any(run.event == "leader" for run in self._active.values())
+        is_left = self.life.is_holder or self.runs.is_cleaning or self.runs.has_any("leader")
         leads = now.role == Role.LEADER and now.established and not now.paused and not self.life.is_stopped
         able = "leader" in self.settings.programs and not is_left and not self.life.is_delayed(now_ms)
         return leads and able and now.may_start and now.term > self.life.term
@@ -316,7 +295,7 @@ class HookScheduler:
         retry_at = self.life.retry_at
         if self.life.is_finishing:
             return f"its job to finish before the {self.stop_progress.cause}"
-        if self.life.awaits_restart and self._leader_run == self.stop_progress.seq:
+        if self.life.awaits_restart and self.runs.leader_run == self.stop_progress.seq:
             return "the next leader, since its job has finished, and this node may not start it again"
         if self.check_context.is_restarting:
             return "the end of its last run, for a restart"
@@ -348,10 +327,6 @@ class HookScheduler:
         """See `ScriptRun.has_lost_processes`."""
         return self.last.course.seq == self.leftovers.lost_run != self._check.passed_after_loss
 
-    def is_automatic_cleanup(self, seq: int) -> bool:
-        """Return whether this is the cleanup run that the guard starts by itself when the lease has ended."""
-        return seq in self._automatic_cleanup
-
     @property
     def deadline(self) -> float:
         """When the backoff of a failed script ends, so that `observe` must be called; otherwise infinite."""
@@ -367,7 +342,7 @@ class HookScheduler:
         has_lease = now.holds_lease if "leader" in self.settings.programs else now.established
         led_term = now.term if now.role == Role.LEADER else 0
         event = Observed(now_ms, led_term, has_lease, now.may_start, now.paused, self.is_stopping, now.may_restart)
-        if not (self.life.is_holder or self.is_cleaning or self.cleanup_failure):
+        if not (self.life.is_holder or self.runs.is_cleaning or self.cleanup_failure):
             self.rereading.use_newest()
         if self.rereading.holds_back(is_needed=self.last.has_failed and self.life.would_start(event)):
             event = event._replace(may_start=False)
@@ -411,11 +386,6 @@ class HookScheduler:
         if not self.stop_progress.shorten(now_ms + self.settings.grace_ms):
             return []
         return [{"kind": "finish", "seq": self.stop_progress.seq, "grace_ms": None}]
-
-    @property
-    def next_seq(self) -> int:
-        """The number that the next ordered run gets."""
-        return self._seq + 1
 
     def stop(self, now: NodeRole) -> list[ScriptOrder]:
         """Return the orders of a clean stop: `leader` is ended, then `stop` runs, or `follower` if there is no `stop`.
@@ -464,7 +434,7 @@ class HookScheduler:
 
     def _continue_service(self, now: NodeRole) -> RunOrder:
         """Return the order of an automatic restart. In a pause the node may follow by now, under the same lease."""
-        has_finished = self._leader_run == self.stop_progress.seq
+        has_finished = self.runs.leader_run == self.stop_progress.seq
         order = self._run("leader", "leader", now._replace(term=self.life.term, reason="restart"))
         if not has_finished:  # After a planned stop, the new run must show that it is ready.
             self.last.continue_with(order["seq"])
@@ -475,12 +445,10 @@ class HookScheduler:
         if not isinstance(report, RunReport):
             return None
         seq = report.seq
-        if seq in self._automatic_cleanup:
-            self._active[seq] = self._automatic_cleanup.pop(seq)
-        run = self._active.get(seq) or self._failed_cleanup.get(seq)
+        run = self.runs.reported(seq, is_last_report=isinstance(report, Ended | Skipped | Failed))
         if run is None:
             return None
-        is_newest = run.term == self.life.lease_term and seq == self._leader_run
+        is_newest = run.term == self.life.lease_term and seq == self.runs.leader_run
         is_held = is_newest and not self.life.is_finishing
         if isinstance(report, Output):
             report = msgspec.structs.replace(report, line=without_colours(report.line))
@@ -496,8 +464,6 @@ class HookScheduler:
             self._follow_leftovers(run.event, report, now_ms, is_held=is_held)
         is_restarting = self.check_context.is_restarting and not is_held
         self.check_context = self.check_context._replace(lost_run=self.leftovers.lost_run, is_restarting=is_restarting)
-        if isinstance(report, Ended | Skipped | Failed):
-            self._active.pop(seq, None)
         event = self._follow_debts(hook_event(run.event, run.term, program, report, output))
         if isinstance(report, Ended | Failed) and is_newest:
             self._handle_leader_end(report, now_ms)
@@ -539,14 +505,14 @@ class HookScheduler:
 
     # Failures
 
-    def _handle_role_script_end(self, run: _OrderedRun, report: Ended | Failed, now_ms: float) -> None:
+    def _handle_role_script_end(self, run: OrderedRun, report: Ended | Failed, now_ms: float) -> None:
         result = report.exit.result
         if result is Result.STOPPED:
             return
         failure = ending(report.exit) if result is Result.FAILED else ""
         if run.event == "follower":
             self.cleanup_failure = failure
-            self._failed_cleanup = {report.seq: run} if failure else {}
+            self.runs.failed_cleanup = {report.seq: run} if failure else {}
         elif run.leader != self._leader or run.leader == self.settings.node:
             return  # Such a run does not show whether this node follows the current leader.
         if not failure and run.event == "leader_changed":
@@ -561,7 +527,7 @@ class HookScheduler:
     def _next_retry(self, now: NodeRole, now_ms: float) -> list[ScriptOrder]:
         """Return the order that repeats a failed role script, if that is due and holds up no other script."""
         could_start_job = now.role == Role.LEADER and now.may_start and now.holds_lease
-        if self.life.is_holder or self._active or could_start_job:
+        if self.life.is_holder or self.runs.active or could_start_job:
             return []
         events = RETRIED_EVENTS if now.leader not in (None, self.settings.node) else ("follower",)
         event = min(events, key=lambda each: self._retries[each].due_at)
@@ -570,7 +536,8 @@ class HookScheduler:
             return []
         self._retries[event].ordered(is_retry=True)
         first = self._first_tries[event]
-        return [self._order(event, self._context(first.previous, now._replace(reason=first.reason)), None)]
+        context = self._context(first.previous, now._replace(reason=first.reason))
+        return [self.runs.order(self.settings, event, context, self._debts.links)]
 
     def _handle_leader_end(self, report: Ended | Failed, now_ms: float) -> None:
         if self.life.is_finishing:
@@ -618,34 +585,20 @@ class HookScheduler:
     def _run(self, event: str, previous: str | None, now: NodeRole) -> RunOrder:
         if event == "leader":
             self.rereading.use_newest()
-        follows, self._leader_run = self._leader_run, None
+        follows = self.runs.leader_run
+        self.runs.leader_run = None
         order = self._first_try(event, self._context(previous, now), follows)
         if event == "leader":
-            self._leader_run = self._seq
+            self.runs.leader_run = order["seq"]
             self._retries["follower"].ordered(is_retry=False)
             if "follower" in self.settings.programs:
-                order["afterwards"] = self._afterwards(now)
-        return order
-
-    def _afterwards(self, now: NodeRole) -> RunOrder:
-        """Return the cleanup run that the guard starts by itself if this node dies or loses its quorum as leader."""
-        order = self._order("follower", self._context("leader", now, role="follower"), self._leader_run)
-        del order["env"]["ZRAFT_REASON"]  # The guard adds the reason.
-        self._automatic_cleanup = {order["seq"]: self._active.pop(order["seq"])}
+                context = self._context("leader", now, role="follower")
+                order["afterwards"] = self.runs.order_afterwards(self.settings, context, self._debts.links)
         return order
 
     def _first_try(self, event: str, now: RunContext, follows: int | None) -> RunOrder:
         self._first_tries[event] = now
-        return self._order(event, now, follows)
-
-    def _order(self, event: str, now: RunContext, follows: int | None) -> RunOrder:
-        if event in CLEANERS and now.leader == self.settings.node:  # It leads no longer when this script runs.
-            now = msgspec.structs.replace(now, leader=None, leader_before=now.leader)
-        self._seq += 1
-        self._active[self._seq] = _OrderedRun(event, now.term, now.leader)
-        order = run_order(self.settings, event, self._seq, now, follows=follows)
-        order["env"] |= link_variables(self.settings, event, self._debts.links)
-        return order
+        return self.runs.order(self.settings, event, now, self._debts.links, follows)
 
     def _context(self, previous: str | None, now: NodeRole, role: str | None = None) -> RunContext:
         before = self._leader_before if now.leader else self._leader
@@ -676,6 +629,6 @@ class HookScheduler:
     def _next_notification(self, now: NodeRole) -> list[ScriptOrder]:
         """Return the order for a `candidate` or `leader_changed` script, but only if it would replace no run."""
         event = next((each for each in self._notifications if each == "candidate" or now.leader is not None), None)
-        if event is None or self._active:
+        if event is None or self.runs.active:
             return []
         return [self._first_try(event, self._notifications.pop(event), None)]

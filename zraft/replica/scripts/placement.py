@@ -173,7 +173,7 @@ class Placement:
 
         For a restart under the same lease, return the lowest number that the new run can have.
         """
-        seq, self.is_stale = self._scheduler.next_seq, True
+        seq, self.is_stale = self._scheduler.runs.next_seq, True
         self._log("INFO", "restarting the leader script by command")
         self._report_condition()  # So that a run which has just failed still counts.
         if self._scheduler.is_start_script and self._scheduler.has_cleanup:
@@ -337,10 +337,10 @@ class Placement:
 
     def _cleanup_slow_from(self, now: float) -> float:
         """Return from when on another node should lead, because this node's cleanup takes long."""
-        if not (self._scheduler.is_cleaning or self._scheduler.life.lease_term):
+        if not (self._scheduler.runs.is_cleaning or self._scheduler.life.lease_term):
             self._is_restarting_pair = False
         is_job_waiting = not (self._is_restarting_pair or self._machines.lease_state.is_stopped)
-        counts = self._scheduler.is_cleaning and is_job_waiting
+        counts = self._scheduler.runs.is_cleaning and is_job_waiting
         self._cleanup_since = since = min(self._cleanup_since, now) if counts else inf
         if isinstance(self._raft.role, Leader):
             since = max(since, self._lease.elected[1])
@@ -383,7 +383,7 @@ class Placement:
         if self._machines.lease_state.is_stopped or self.is_cluster_stopping or self.awaits_check:
             return
         rank = rank_of(self.condition)
-        if rank > Rank.BARRED and not self._scheduler.is_cleaning:  # The cleanup may still fail.
+        if rank > Rank.BARRED and not self._scheduler.runs.is_cleaning:  # The cleanup may still fail.
             self.may_start = rank is Rank.FIT or role.transfer.is_last_resort()
         if Rank.BARRED < rank < Rank.FIT:  # The answers to each heartbeat may change the decision.
             self.deadline = min(self.deadline, now + raft.settings.heartbeat_interval_ms)
@@ -403,7 +403,7 @@ class Placement:
         At a cold start all nodes run the follower script, and end it at about the same time.
         """
         settings, idle = self._raft.settings, []
-        if self._raft.is_established and self._scheduler.is_cleaning:
+        if self._raft.is_established and self._scheduler.runs.is_cleaning:
             able = filter(role.transfer.is_as_good, role.transfer.successors())
             idle = [peer for peer in able if not condition_in(role.progress[peer].report or {}).is_cleaning]
             self.deadline = min(self.deadline, now + settings.heartbeat_interval_ms)

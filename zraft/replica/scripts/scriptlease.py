@@ -122,7 +122,7 @@ class LeaseHolder:
                 return report.term == self._raft.term
             case Ended() | Skipped() if report.reason == ExitReason.DEADLINE and report.seq == self._leader_run:
                 return True
-        return isinstance(report, RunReport) and self._scheduler.is_automatic_cleanup(report.seq)
+        return isinstance(report, RunReport) and report.seq in self._scheduler.runs.automatic_cleanup
 
     def restart(self) -> None:
         """Have the guard replace the `leader` script under its lease, if it has that of this term."""

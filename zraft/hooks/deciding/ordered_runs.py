@@ -1,0 +1,71 @@
+"""Numbers the runs of scripts, and remembers each until the guard has reported its end. No I/O."""
+
+from typing import NamedTuple
+
+from msgspec.structs import replace
+
+from zraft.hooks.cleanup import link_variables
+from zraft.hooks.guard.protocol import RunOrder
+from zraft.hooks.guard.scriptlease import CLEANERS
+from zraft.hooks.programs import HookSettings, RunContext, run_order
+from zraft.raft.types import NodeId, Term
+
+
+class OrderedRun(NamedTuple):
+    """What a run was ordered for."""
+
+    event: str
+    term: Term
+    leader: NodeId | None
+
+
+class OrderedRuns:
+    """The runs that the guard may still report on."""
+
+    def __init__(self) -> None:
+        self.next_seq = 1
+        """The number that the next run gets."""
+        self.leader_run: int | None = None
+        """The number of the newest `leader` run, until its cleanup is ordered."""
+        self.active: dict[int, OrderedRun] = {}
+        """The run that the guard is running, and those that wait."""
+        self.automatic_cleanup: dict[int, OrderedRun] = {}
+        """The cleanup that the guard may start by itself after the newest `leader` run."""
+        self.failed_cleanup: dict[int, OrderedRun] = {}
+        """The newest failed `follower` run. The guard of a stopping node repeats it under the same number."""
+
+    def has_any(self, *events: str) -> bool:
+        """Return whether the script of one of these events runs here, or waits to run."""
+        return any(run.event in events for run in self.active.values())
+
+    @property
+    def is_cleaning(self) -> bool:
+        """Whether a cleanup script runs here, or waits to run."""
+        return self.has_any(*CLEANERS)
+
+    def order(
+        self, settings: HookSettings, event: str, context: RunContext, owed_links: str, follows: int | None = None
+    ) -> RunOrder:
+        """Return the order for a new run. A cleanup `follows` a `leader` run, and gets the `owed_links` of that."""
+        if event in CLEANERS and context.leader == settings.node:  # It no longer leads when this script runs.
+            context = replace(context, leader=None, leader_before=context.leader)
+        seq = self.next_seq
+        self.next_seq += 1
+        self.active[seq] = OrderedRun(event, context.term, context.leader)
+        order = run_order(settings, event, seq, context, follows=follows)
+        order["env"] |= link_variables(settings, event, owed_links)
+        return order
+
+    def order_afterwards(self, settings: HookSettings, context: RunContext, owed_links: str) -> RunOrder:
+        """Return the cleanup that the guard starts by itself if this node dies or loses its quorum as leader."""
+        order = self.order(settings, "follower", context, owed_links, self.leader_run)
+        del order["env"]["ZRAFT_REASON"]  # The guard adds the reason.
+        self.automatic_cleanup = {order["seq"]: self.active.pop(order["seq"])}
+        return order
+
+    def reported(self, seq: int, *, is_last_report: bool) -> OrderedRun | None:
+        """Return the run that a report is about; None if it is over."""
+        if seq in self.automatic_cleanup:
+            self.active[seq] = self.automatic_cleanup.pop(seq)
+        run = self.active.pop(seq, None) if is_last_report else self.active.get(seq)
+        return run or self.failed_cleanup.get(seq)
