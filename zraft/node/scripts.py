@@ -64,8 +64,8 @@ def new_scheduler(
         debts.append(replace(debt, cleanup=new.cleanup) if is_repaired and not releases else debt)
     scheduler = HookScheduler(replace(settings, interrupted=past.interrupted, debts=tuple(debts)))
     if lost:
-        scheduler.lost_service = f"{lost}; stop it yourself. This warning ends when the node restarts"
-        logger.warning("{}", scheduler.lost_service)
+        scheduler.cleanups.lost_service = f"{lost}; stop it yourself. This warning ends when the node restarts"
+        logger.warning("{}", scheduler.cleanups.lost_service)
     return scheduler
 
 

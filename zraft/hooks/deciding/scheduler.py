@@ -17,8 +17,7 @@ import msgspec
 
 from zraft.config.job.definition import Mode
 from zraft.config.schema import RETRIED_EVENTS
-from zraft.hooks.cleanup import cleaners_of, new_debt, place_to_repair
-from zraft.hooks.deciding.debts import Debt, Debts
+from zraft.hooks.deciding.cleanups import Cleanups
 from zraft.hooks.deciding.following import Following
 from zraft.hooks.deciding.healthcheck import CheckContext, CheckResult, Recovery
 from zraft.hooks.deciding.hook_events import hook_event
@@ -43,7 +42,6 @@ from zraft.hooks.deciding.restartpolicy import OnFailure, Outcome
 from zraft.hooks.deciding.retries import Retry
 from zraft.hooks.deciding.stop_progress import StopProgress
 from zraft.hooks.guard.protocol import RunOrder, ScriptOrder
-from zraft.hooks.guard.scriptlease import CLEANERS
 from zraft.hooks.programs import HookSettings, Program, RunContext
 from zraft.hooks.running.guard_reports import (
     Ended,
@@ -101,8 +99,6 @@ class HookScheduler:
 
     check_context = CheckContext()
     """What the health check must know of the other scripts."""
-    lost_service = ""
-    """A warning if the node has started with a debt that its changed scripts cannot settle."""
     _check = CheckResult(is_unchecked=True)
     """The last known result of the health check."""
     _check_failed_term: Term = 0
@@ -144,9 +140,7 @@ class HookScheduler:
         self._retries = {event: Retry() for event in RETRIED_EVENTS}
         self._first_tries: dict[str, RunContext] = {}
         """The context of the newest run of each script that is no retry. Retries keep its reason and previous role."""
-        self._debts = Debts(new_debt(settings), settings.debts, ignores_failures=not settings.retries("follower"))
-        self.has_cleanup = "follower" in cleaners_of(settings)
-        """Whether there is a `follower` script that does more than the bundled one, or than removing floating IPs."""
+        self.cleanups = Cleanups(settings, self.life)
 
     def condition(self, check: CheckResult, priority: int, *, is_drained: bool) -> Condition:
         """Return what decides whether this node may run the `leader` script."""
@@ -180,46 +174,23 @@ class HookScheduler:
             has_script=self.settings.has_script,
             has_addresses=self.settings.programs["leader"].addresses is not None if self.settings.has_script else None,
             is_cleaning=self.runs.is_cleaning,
-            cleanup=self._cleanup() if self.has_cleanup else "",
-            owes_cleanup=self._owes_cleanup,
-            to_repair=self.to_repair,
-            lacks_cleanup=self._lacks_cleanup if self.settings.has_script else None,
+            cleanup=self._cleanup() if self.cleanups.has_hook else "",
+            owes_cleanup=self.cleanups.is_owed,
+            to_repair=self.cleanups.to_repair,
+            lacks_cleanup=self.cleanups.lacks_hook if self.settings.has_script else None,
             has_unfinished_run=self.settings.has_script and "leader" in unfinished and not is_holder,
         )
 
     @property
-    def _due_debts(self) -> list[Debt]:
-        """The debts apart from that of the run in effect."""
-        return self._debts.owed[:-1] if self.life.is_holder else self._debts.owed
-
-    @property
-    def _owes_cleanup(self) -> bool:
-        return any(each.is_lasting or self.has_cleanup for each in self._due_debts)
-
-    @property
     def _is_cleanup_stuck(self) -> bool:
         if self.life.is_holder:  # A retry could stop the new service, so there is none.
-            return bool(self._due_debts)
-        return bool(self._due_debts) and self._retries["follower"].count > 1
-
-    @property
-    def _lacks_cleanup(self) -> bool:
-        return not self.has_cleanup and any(each.is_lasting for each in (self._debts.new, *self._debts.owed))
-
-    @property
-    def to_repair(self) -> str:
-        """See `Condition.to_repair`."""
-        failed = [each for each in self._due_debts if each.has_failed]
-        return place_to_repair(self.settings, failed[-1].links) if failed else ""
-
-    def uncleaned_releases(self) -> list[str]:
-        """Return where a cleanup is owed for runs before the newest one, as `place_to_repair` names it."""
-        return [place_to_repair(self.settings, each.links) for each in self._debts.owed[:-1]]
+            return bool(self.cleanups.due)
+        return bool(self.cleanups.due) and self._retries["follower"].count > 1
 
     def _cleanup(self) -> Cleanup:
         if self.life.is_holder or self.runs.has_any("leader"):
             return Cleanup.OWED
-        if not self._owes_cleanup:  # After a power loss, a holder may not know that it owes one.
+        if not self.cleanups.is_owed:  # After a power loss, a holder may not know that it owes one.
             return Cleanup.FAILED if self.cleanup_failure else Cleanup.DONE
         return Cleanup.FAILED if self.cleanup_failure and not self.runs.is_cleaning else Cleanup.OWED
 
@@ -464,7 +435,8 @@ class HookScheduler:
             self._follow_leftovers(run.event, report, now_ms, is_held=is_held)
         is_restarting = self.check_context.is_restarting and not is_held
         self.check_context = self.check_context._replace(lost_run=self.leftovers.lost_run, is_restarting=is_restarting)
-        event = self._follow_debts(hook_event(run.event, run.term, program, report, output))
+        event = hook_event(run.event, run.term, program, report, output)
+        event = self.cleanups.follow(event, has_leader_hook_succeeded=self.last.course.has_succeeded)
         if isinstance(report, Ended | Failed) and is_newest:
             self._handle_leader_end(report, now_ms)
         elif isinstance(report, Ended | Failed) and run.event in RETRIED_EVENTS:
@@ -480,16 +452,6 @@ class HookScheduler:
         if is_held:
             self.leftovers.look_for_loss(report.seq, of_holder or report, is_past_timeout=now_ms >= timeout_at)
         self.leftovers.reported(event, program, of_holder or report)
-
-    def _follow_debts(self, event: HookEvent) -> HookEvent:
-        """Bring the debts up to date, and return the event with what it must record of them."""
-        self._debts.observe(event)
-        lacks_mode = event.event == "leader" and not self.settings.programs["leader"].is_mode_given
-        if lacks_mode and self.last.course.has_succeeded:
-            self._debts.script_exited()
-        if event.event in CLEANERS and event.is_over and event.exit_code != 0:
-            event = msgspec.structs.replace(event, to_repair=self.to_repair)
-        return self._debts.for_record(event)
 
     def _with_why_job_ends(self, event: HookEvent, *, is_held: bool) -> HookEvent:
         """Return an event with what explains the end of the job, beyond the guard's report."""
@@ -521,7 +483,7 @@ class HookScheduler:
             self.check_context = self.check_context._replace(role_run=report.seq)
         if self.settings.retries(run.event):
             self._retries[run.event].finished(failure, now_ms)
-        if run.event == "follower" and not failure and self.has_cleanup and self._due_debts:
+        if run.event == "follower" and not failure and self.cleanups.has_hook and self.cleanups.due:
             self._retries["follower"].due_at = now_ms  # An earlier release is next.
 
     def _next_retry(self, now: NodeRole, now_ms: float) -> list[ScriptOrder]:
@@ -537,7 +499,7 @@ class HookScheduler:
         self._retries[event].ordered(is_retry=True)
         first = self._first_tries[event]
         context = self._context(first.previous, now._replace(reason=first.reason))
-        return [self.runs.order(self.settings, event, context, self._debts.links)]
+        return [self.runs.order(self.settings, event, context, self.cleanups.debts.links)]
 
     def _handle_leader_end(self, report: Ended | Failed, now_ms: float) -> None:
         if self.life.is_finishing:
@@ -593,12 +555,12 @@ class HookScheduler:
             self._retries["follower"].ordered(is_retry=False)
             if "follower" in self.settings.programs:
                 context = self._context("leader", now, role="follower")
-                order["afterwards"] = self.runs.order_afterwards(self.settings, context, self._debts.links)
+                order["afterwards"] = self.runs.order_afterwards(self.settings, context, self.cleanups.debts.links)
         return order
 
     def _first_try(self, event: str, now: RunContext, follows: int | None) -> RunOrder:
         self._first_tries[event] = now
-        return self.runs.order(self.settings, event, now, self._debts.links, follows)
+        return self.runs.order(self.settings, event, now, self.cleanups.debts.links, follows)
 
     def _context(self, previous: str | None, now: NodeRole, role: str | None = None) -> RunContext:
         before = self._leader_before if now.leader else self._leader

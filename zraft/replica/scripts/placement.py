@@ -159,7 +159,7 @@ class Placement:
             return f"the job is finishing before a {cause}; try again afterwards"
         if not scheduler.settings.has_script:
             return "it has no leader script of yours"
-        if scheduler.is_start_script and not (scheduler.has_cleanup or scheduler.last.has_crashed):
+        if scheduler.is_start_script and not (scheduler.cleanups.has_hook or scheduler.last.has_crashed):
             return (
                 "the leader hook only starts the service, and no follower hook stops it; add one with --follower-script"
             )
@@ -176,7 +176,7 @@ class Placement:
         seq, self.is_stale = self._scheduler.runs.next_seq, True
         self._log("INFO", "restarting the leader script by command")
         self._report_condition()  # So that a run which has just failed still counts.
-        if self._scheduler.is_start_script and self._scheduler.has_cleanup:
+        if self._scheduler.is_start_script and self._scheduler.cleanups.has_hook:
             return self._restart_pair()
         if self.planned_stop.must_wait:
             self.planned_stop.finish()
@@ -353,7 +353,7 @@ class Placement:
         self._history.follow(
             self._scheduler.last.course,
             has_lost_processes=self._scheduler.has_lost_processes,
-            has_cleanup=self._scheduler.has_cleanup,
+            has_cleanup=self._scheduler.cleanups.has_hook,
         )
         found = self._scheduler.condition(self._check(), raft.settings.priority, is_drained=raft.id in drained)
         found = replace(found, runs=self._history.newest if any(self._history.newest.version) else None)

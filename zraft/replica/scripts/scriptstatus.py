@@ -89,7 +89,7 @@ class ScriptStatus(msgspec.Struct):
             found.append(f"the follower script that must succeed is in {health.to_repair}")
         found += [
             f"the service of an earlier release may still be up, until the cleanup in {place} has run: zraft job stop"
-            for place in scheduler.uncleaned_releases()
+            for place in scheduler.cleanups.uncleaned_releases()
         ]
         found += [f"it cannot hold its floating IP: {health.link_failure}"] if health.link_failure else []
         is_fault = health.is_holder or not health.is_check_only_one
@@ -97,5 +97,5 @@ class ScriptStatus(msgspec.Struct):
         if is_fault and (line := check_output):
             found.append(Confidential(f"its health check has printed: {line}", "its health check has printed a line"))
         found += [scheduler.leftovers.warning, scheduler.following.warning, self.placement.start_stop.warning(now)]
-        found += [scheduler.last.warning, scheduler.lost_service, self.placement.last_cleanup.warning]
+        found += [scheduler.last.warning, scheduler.cleanups.lost_service, self.placement.last_cleanup.warning]
         return [each for each in found if each]
