@@ -3,7 +3,8 @@
 from typing import Any
 
 from zraft.config.job.definition import Mode
-from zraft.hooks.deciding.scheduler import HookScheduler, NodeRole
+from zraft.hooks.deciding.lifecycle import NodeRole
+from zraft.hooks.deciding.scheduler import HookScheduler
 from zraft.hooks.guard.protocol import REPORTS
 from zraft.hooks.programs import HookSettings, Program
 from zraft.hooks.running.guard_reports import GuardReport, decode

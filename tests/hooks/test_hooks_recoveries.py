@@ -4,7 +4,7 @@ import pytest
 
 from tests.hooks.scheduler_rig import BOTH, following, guard_report, scheduler
 from zraft.hooks.deciding.healthcheck import CheckContext, CheckResult, CheckSettings, CheckState, Recovery
-from zraft.hooks.deciding.scheduler import NodeRole
+from zraft.hooks.deciding.lifecycle import NodeRole
 from zraft.hooks.programs import Program
 from zraft.raft.types import Role
 
@@ -79,7 +79,7 @@ def test_leader_changed_that_acts_with_a_delay_comes_to_rest_and_says_so() -> No
         for order in hooks.see(following(1, "n2")):
             hooks.ended(order["seq"])
             repointed.append(second)
-    assert repointed[1:] == [0, 6] and "no longer repeated" in hooks.following.warning
+    assert repointed[1:] == [0, 6] and "no longer repeated" in hooks.role_hooks.following.warning
 
 
 def test_leader_changed_that_has_failed_for_the_node_itself_is_not_blamed_under_the_next_leader() -> None:

@@ -20,8 +20,8 @@ from zraft import config
 from zraft.config.job.definition import Mode
 from zraft.hooks.deciding.handover import free_from
 from zraft.hooks.deciding.healthcheck import CheckResult
+from zraft.hooks.deciding.lifecycle import NodeRole
 from zraft.hooks.deciding.restartpolicy import BACKOFF_FIRST_MS, OTHER_BACKOFF_MAX_MS, OnFailure
-from zraft.hooks.deciding.scheduler import NodeRole
 from zraft.hooks.programs import REASONS, VARIABLES, Program
 from zraft.raft.types import Role
 from zraft.wire.event_types import data_of
@@ -512,7 +512,7 @@ def test_failed_follower_script_is_remembered_until_one_works() -> None:
     hooks = scheduler()
     hooks.observe(established(1), 0)
     hooks.ended(1, 9)
-    assert hooks.cleanup_failure == "exit code 9"
+    assert hooks.role_hooks.cleanup_failure == "exit code 9"
 
 
 def test_failed_follower_script_changes_nothing() -> None:

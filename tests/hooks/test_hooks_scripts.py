@@ -6,7 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from zraft.hooks.deciding.scheduler import HookScheduler, NodeRole
+from zraft.hooks.deciding.lifecycle import NodeRole
+from zraft.hooks.deciding.scheduler import HookScheduler
 from zraft.hooks.programs import HookSettings, Program
 from zraft.raft.types import Role
 

@@ -14,7 +14,7 @@ from zraft.client.observe.verdict import Level
 from zraft.config.job.definition import Mode
 from zraft.errors import ZraftError
 from zraft.hooks.deciding.healthcheck import CheckSettings, CheckState
-from zraft.hooks.deciding.scheduler import NodeRole
+from zraft.hooks.deciding.lifecycle import NodeRole
 from zraft.hooks.programs import Program
 from zraft.node import scriptrestart
 from zraft.node.scriptrestart import Releases, read_release

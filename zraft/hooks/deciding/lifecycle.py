@@ -18,7 +18,7 @@ from enum import Enum, auto
 from typing import NamedTuple
 
 from zraft.hooks.deciding.restartpolicy import OTHER_BACKOFF_MAX_MS, Backoff, Outcome
-from zraft.raft.types import Term
+from zraft.raft.types import Index, NodeId, Role, Term
 
 
 class State(Enum):
@@ -54,6 +54,30 @@ def role_in(state: State) -> str | None:
     if state is State.NEW:
         return None
     return "leader" if state in HOLDING else "follower"
+
+
+class NodeRole(NamedTuple):
+    """Role and term of a node, and what else decides which script is due."""
+
+    role: Role | None
+    term: Term
+    leader: NodeId | None
+    """The leader of `term`, if it is known and no interim leader."""
+    established: bool
+    """This node leads `term` and has applied its no-op of that term."""
+    commit_index: Index
+    reason: str
+    """Reason for the current role and term, from the last `RoleChange`."""
+    holds_lease: bool = False
+    """This node holds the script lease of `term`: the entry is committed and applied here."""
+    paused: bool = False
+    """Scripts are paused: no script is started or ended for a change of role."""
+    may_start: bool = True
+    """As leader, this node may start the `leader` script, by the rule of `zraft.wire.fitness`."""
+    is_leader_unproven: bool = False
+    """The leader says that its `leader` script has not served in this term."""
+    may_restart: bool = True
+    """See `Observed.may_restart`."""
 
 
 class Observed(NamedTuple):

@@ -11,14 +11,13 @@ A failed `follower` or `leader_changed` script is repeated on followers.
 
 import math
 from collections.abc import Callable
-from typing import NamedTuple, TypeVar
+from typing import TypeVar
 
 import msgspec
 
 from zraft.config.job.definition import Mode
 from zraft.config.schema import RETRIED_EVENTS
 from zraft.hooks.deciding.cleanups import Cleanups
-from zraft.hooks.deciding.following import Following
 from zraft.hooks.deciding.healthcheck import CheckContext, CheckResult, Recovery
 from zraft.hooks.deciding.hook_events import hook_event
 from zraft.hooks.deciding.lastrun import LastRun, ending
@@ -28,6 +27,7 @@ from zraft.hooks.deciding.lifecycle import (
     IN_SERVICE,
     Finish,
     Lifecycle,
+    NodeRole,
     Observed,
     Restart,
     RunEnded,
@@ -35,14 +35,14 @@ from zraft.hooks.deciding.lifecycle import (
     Stop,
     role_in,
 )
-from zraft.hooks.deciding.ordered_runs import OrderedRun, OrderedRuns
+from zraft.hooks.deciding.ordered_runs import OrderedRuns
 from zraft.hooks.deciding.probation import Probation
 from zraft.hooks.deciding.rereading import Rereading
 from zraft.hooks.deciding.restartpolicy import OnFailure, Outcome
-from zraft.hooks.deciding.retries import Retry
+from zraft.hooks.deciding.role_hooks import RoleHooks
 from zraft.hooks.deciding.stop_progress import StopProgress
 from zraft.hooks.guard.protocol import RunOrder, ScriptOrder
-from zraft.hooks.programs import HookSettings, Program, RunContext
+from zraft.hooks.programs import HookSettings, Program
 from zraft.hooks.running.guard_reports import (
     Ended,
     Exited,
@@ -53,7 +53,7 @@ from zraft.hooks.running.guard_reports import (
     Skipped,
     Started,
 )
-from zraft.raft.types import Index, NodeId, Role, Term
+from zraft.raft.types import Role, Term
 from zraft.text import without_colours
 from zraft.wire.event_types import HookEvent, HookState, TransferEvent
 from zraft.wire.fitness import Condition
@@ -65,30 +65,6 @@ from zraft.wire.scriptlease import ScriptRun, StopCause
 SERVED_AFTER_MS = 30_000
 """A `leader` script that fails sooner has never served, so no node is to blame for failing to follow its leader."""
 Explained = TypeVar("Explained", HookEvent, TransferEvent)
-
-
-class NodeRole(NamedTuple):
-    """Role and term of a node, and what else decides which script is due."""
-
-    role: Role | None
-    term: Term
-    leader: NodeId | None
-    """The leader of `term`, if it is known and no interim leader."""
-    established: bool
-    """This node leads `term` and has applied its no-op of that term."""
-    commit_index: Index
-    reason: str
-    """Reason for the current role and term, from the last `RoleChange`."""
-    holds_lease: bool = False
-    """This node holds the script lease of `term`: the entry is committed and applied here."""
-    paused: bool = False
-    """Scripts are paused: no script is started or ended for a change of role."""
-    may_start: bool = True
-    """As leader, this node may start the `leader` script, by the rule of `zraft.wire.fitness`."""
-    is_leader_unproven: bool = False
-    """The leader says that its `leader` script has not served in this term."""
-    may_restart: bool = True
-    """See `Observed.may_restart`."""
 
 
 class HookScheduler:
@@ -107,8 +83,6 @@ class HookScheduler:
     """The last result of the health check under the `leader` script."""
     _failed_term: Term = 0
     """See `Condition.failed_term`."""
-    _role_retry_at = math.inf
-    """When the next retry of a `follower` or `leader_changed` script is due, if only time holds it back."""
     _served_term: Term = 0
     """The newest term in which a `leader` script has served here, and then failed."""
 
@@ -116,37 +90,21 @@ class HookScheduler:
         self.settings = settings
         self.probation = Probation()
         self.leftovers = Leftovers()
-        self.following = Following()
         self.rereading = Rereading()
         self.life = Lifecycle(settings.restart_policy.backoff_max_ms)
         self.stop_progress = StopProgress(self.life)
         self.runs = OrderedRuns()
-        self._leader: NodeId | None = None
-        """The last known leader."""
-        self._leader_before: NodeId | None = None
-        """The leader before the last known one."""
-        self._notifications: dict[str, RunContext] = {}
-        """The newest pending run of the `candidate` and `leader_changed` scripts, by event.
-
-        They have the lowest priority, and wait until no run is active.
-        """
-        self._campaigned: Term = 0
-        """The newest term in which `candidate` was due."""
         self.is_stopping = False
         """Whether the node is stepping down to shut down. The `stop` script then runs when its leadership ends."""
-        self.cleanup_failure = ""
-        """How the newest `follower` script failed, such as ``exit code 1``; empty if it did not."""
         self.last = LastRun(settings.programs.get("leader") or Program(("",)), settings.restart_policy)
-        self._retries = {event: Retry() for event in RETRIED_EVENTS}
-        self._first_tries: dict[str, RunContext] = {}
-        """The context of the newest run of each script that is no retry. Retries keep its reason and previous role."""
         self.cleanups = Cleanups(settings, self.life)
+        self.role_hooks = RoleHooks(settings, self.life, self.runs, self.cleanups)
 
     def condition(self, check: CheckResult, priority: int, *, is_drained: bool) -> Condition:
         """Return what decides whether this node may run the `leader` script."""
-        follower, is_holder = self._retries["follower"], self.life.is_holder
-        unfinished = {*self._notifications, *(run.event for run in self.runs.active.values())}
-        awaits_leader = self._leader is None and "leader_changed" in self.settings.programs
+        follower, is_holder = self.role_hooks.retries["follower"], self.life.is_holder
+        unfinished = {*self.role_hooks.notifications, *(run.event for run in self.runs.active.values())}
+        awaits_leader = self.role_hooks.leader is None and "leader_changed" in self.settings.programs
         is_unconfirmed = check.confirmed_run < self.check_context.role_run
         is_busy = not unfinished.isdisjoint(RETRIED_EVENTS)
         has_fault = bool(self.probation.cause or check.link_failure)
@@ -166,7 +124,7 @@ class HookScheduler:
             check_failed_term=self._check_failed_term,
             failed_term=self._failed_term if self.probation.cause else 0,
             follower_failure=follower.failure,
-            leader_changed_failure=self.following.blame(self._retries["leader_changed"].failure),
+            leader_changed_failure=self.role_hooks.following.blame(self.role_hooks.retries["leader_changed"].failure),
             probation=self.probation.cause,
             is_cleanup_stuck=self._is_cleanup_stuck,
             is_pending=is_busy or awaits_leader or is_unconfirmed or has_fault or bool(job_failure),
@@ -185,30 +143,29 @@ class HookScheduler:
     def _is_cleanup_stuck(self) -> bool:
         if self.life.is_holder:  # A retry could stop the new service, so there is none.
             return bool(self.cleanups.due)
-        return bool(self.cleanups.due) and self._retries["follower"].count > 1
+        return bool(self.cleanups.due) and self.role_hooks.retries["follower"].count > 1
 
     def _cleanup(self) -> Cleanup:
         if self.life.is_holder or self.runs.has_any("leader"):
             return Cleanup.OWED
         if not self.cleanups.is_owed:  # After a power loss, a holder may not know that it owes one.
-            return Cleanup.FAILED if self.cleanup_failure else Cleanup.DONE
-        return Cleanup.FAILED if self.cleanup_failure and not self.runs.is_cleaning else Cleanup.OWED
+            return Cleanup.FAILED if self.role_hooks.cleanup_failure else Cleanup.DONE
+        return Cleanup.FAILED if self.role_hooks.cleanup_failure and not self.runs.is_cleaning else Cleanup.OWED
 
     def check_changed(self, check: CheckResult) -> None:
         """Follow the health check. When it recovers, repeat failed role scripts at once: their service may be up."""
         before, self._check = self._check, check
         passes_again = before.confirmed_run < 0 <= check.confirmed_run and not before.is_unchecked
-        has_followed = "leader_changed" in self._first_tries and self.settings.retries("leader_changed")
         if self.life.is_holder:
             self._check_failed_term = self.life.term if check.failure else 0
             self._check_as_holder = check
-        elif passes_again and check.is_required and has_followed and self.following.check_recovered(check.recovery):
-            self._retries["leader_changed"].due_at = -math.inf
+        elif passes_again and check.is_required:
+            self.role_hooks.follow_again(check.recovery)
         if (before.link_failure and not check.link_failure) or (before.job_failure and not check.job_failure):
             self.probation.check_recovered(Recovery.BY_ITSELF)
             self.life.end_backoff()
         if check.recoveries != before.recoveries or (before.failure and not check.failure):
-            for retry in self._retries.values():
+            for retry in self.role_hooks.retries.values():
                 retry.hurry()
             self.probation.check_recovered(check.recovery)
             if check.recovery is not Recovery.OTHER_QUESTION:
@@ -302,30 +259,32 @@ class HookScheduler:
     def deadline(self) -> float:
         """When the backoff of a failed script ends, so that `observe` must be called; otherwise infinite."""
         leader_retry_at = math.inf if self.life.retry_at is None else self.life.retry_at
-        return math.inf if self.life.is_stopped else min(leader_retry_at, self._role_retry_at)
+        return math.inf if self.life.is_stopped else min(leader_retry_at, self.role_hooks.retry_at)
 
     def observe(self, now: NodeRole, now_ms: float) -> list[ScriptOrder]:
         """Return the guard's orders to run or end scripts for this role: none after `stop`, hardly any in a pause."""
         if self.life.is_stopped:
             return []
         self._observe_leader(now)
-        self._role_retry_at = math.inf
         has_lease = now.holds_lease if "leader" in self.settings.programs else now.established
         led_term = now.term if now.role == Role.LEADER else 0
-        event = Observed(now_ms, led_term, has_lease, now.may_start, now.paused, self.is_stopping, now.may_restart)
-        if not (self.life.is_holder or self.runs.is_cleaning or self.cleanup_failure):
+        seen = Observed(now_ms, led_term, has_lease, now.may_start, now.paused, self.is_stopping, now.may_restart)
+        if not (self.life.is_holder or self.runs.is_cleaning or self.role_hooks.cleanup_failure):
             self.rereading.use_newest()
-        if self.rereading.holds_back(is_needed=self.last.has_failed and self.life.would_start(event)):
-            event = event._replace(may_start=False)
+        if self.rereading.holds_back(is_needed=self.last.has_failed and self.life.would_start(seen)):
+            seen = seen._replace(may_start=False)
         orders: list[ScriptOrder] = []
         before = self.life.state
-        while self.life.advance(event):
+        while self.life.advance(seen):
             self._judge_service(before, now_ms)
             orders += self._enter(before, now)
             before = self.life.state
-        if now.paused or self.life.is_stopped:
+        if orders or now.paused or self.life.is_stopped:
             return orders
-        return orders or self._next_notification(now) or self._next_retry(now, now_ms)
+        if (due := self.role_hooks.take_due(now, now_ms)) is None:
+            return []
+        event, context = due
+        return [self.runs.order(self.settings, event, context, self.cleanups.debts.links)]
 
     def restart(self, now: NodeRole) -> list[ScriptOrder]:
         """Return the order that replaces the `leader` script by a new run, if this node leads and has that script.
@@ -424,7 +383,7 @@ class HookScheduler:
         if isinstance(report, Output):
             report = msgspec.structs.replace(report, line=without_colours(report.line))
         if isinstance(report, Started) and run.event == "leader":
-            self.cleanup_failure = ""  # What was not undone is in use again.
+            self.role_hooks.cleanup_failure = ""  # What was not undone is in use again.
             if not self.last.is_continued_by(seq) or self._check.has_passed:
                 self._set_leader_run(seq if self.life.is_holder else 0)
                 self.check_context = self.check_context._replace(leader_run_at=now_ms)
@@ -440,7 +399,9 @@ class HookScheduler:
         if isinstance(report, Ended | Failed) and is_newest:
             self._handle_leader_end(report, now_ms)
         elif isinstance(report, Ended | Failed) and run.event in RETRIED_EVENTS:
-            self._handle_role_script_end(run, report, now_ms)
+            has_done_its_work = self.role_hooks.ended(seq, run, report.exit, now_ms)
+            if has_done_its_work:
+                self.check_context = self.check_context._replace(role_run=seq)
         event = self.stop_progress.follow(event, now_ms)
         return self._with_why_job_ends(event, is_held=is_held)
 
@@ -466,40 +427,6 @@ class HookScheduler:
         return event
 
     # Failures
-
-    def _handle_role_script_end(self, run: OrderedRun, report: Ended | Failed, now_ms: float) -> None:
-        result = report.exit.result
-        if result is Result.STOPPED:
-            return
-        failure = ending(report.exit) if result is Result.FAILED else ""
-        if run.event == "follower":
-            self.cleanup_failure = failure
-            self.runs.failed_cleanup = {report.seq: run} if failure else {}
-        elif run.leader != self._leader or run.leader == self.settings.node:
-            return  # Such a run does not show whether this node follows the current leader.
-        if not failure and run.event == "leader_changed":
-            self.following.caught_up()
-        if not failure and not self.settings.programs[run.event].is_bundled:
-            self.check_context = self.check_context._replace(role_run=report.seq)
-        if self.settings.retries(run.event):
-            self._retries[run.event].finished(failure, now_ms)
-        if run.event == "follower" and not failure and self.cleanups.has_hook and self.cleanups.due:
-            self._retries["follower"].due_at = now_ms  # An earlier release is next.
-
-    def _next_retry(self, now: NodeRole, now_ms: float) -> list[ScriptOrder]:
-        """Return the order that repeats a failed role script, if that is due and holds up no other script."""
-        could_start_job = now.role == Role.LEADER and now.may_start and now.holds_lease
-        if self.life.is_holder or self.runs.active or could_start_job:
-            return []
-        events = RETRIED_EVENTS if now.leader not in (None, self.settings.node) else ("follower",)
-        event = min(events, key=lambda each: self._retries[each].due_at)
-        if now_ms < self._retries[event].due_at:
-            self._role_retry_at = self._retries[event].due_at
-            return []
-        self._retries[event].ordered(is_retry=True)
-        first = self._first_tries[event]
-        context = self._context(first.previous, now._replace(reason=first.reason))
-        return [self.runs.order(self.settings, event, context, self.cleanups.debts.links)]
 
     def _handle_leader_end(self, report: Ended | Failed, now_ms: float) -> None:
         if self.life.is_finishing:
@@ -538,7 +465,7 @@ class HookScheduler:
         self.check_context = self.check_context._replace(is_restarting=False)
         self._set_leader_run(now.term if role == "leader" and role not in self.settings.programs else 0)
         if role == "leader":
-            self._retries["leader_changed"], self.following = Retry(), Following()
+            self.role_hooks.forget_leaders()
         if role in self.settings.programs:
             return [self._run(role, previous, now)]
         # No run replaces the leader script, so it is ended explicitly.
@@ -549,48 +476,19 @@ class HookScheduler:
             self.rereading.use_newest()
         follows = self.runs.leader_run
         self.runs.leader_run = None
-        order = self._first_try(event, self._context(previous, now), follows)
+        context = self.role_hooks.context(previous, now)
+        self.role_hooks.first_tries[event] = context
+        order = self.runs.order(self.settings, event, context, self.cleanups.debts.links, follows)
         if event == "leader":
             self.runs.leader_run = order["seq"]
-            self._retries["follower"].ordered(is_retry=False)
+            self.role_hooks.retries["follower"].ordered(is_retry=False)
             if "follower" in self.settings.programs:
-                context = self._context("leader", now, role="follower")
+                context = self.role_hooks.context("leader", now, role="follower")
                 order["afterwards"] = self.runs.order_afterwards(self.settings, context, self.cleanups.debts.links)
         return order
-
-    def _first_try(self, event: str, now: RunContext, follows: int | None) -> RunOrder:
-        self._first_tries[event] = now
-        return self.runs.order(self.settings, event, now, self.cleanups.debts.links, follows)
-
-    def _context(self, previous: str | None, now: NodeRole, role: str | None = None) -> RunContext:
-        before = self._leader_before if now.leader else self._leader
-        new_role = role or role_in(self.life.state) or "follower"
-        return RunContext(new_role, previous, now.term, now.reason, now.leader, before, now.commit_index)
-
-    # Notifications: `candidate` and `leader_changed`
 
     def _observe_leader(self, now: NodeRole) -> None:
         if (now.leader or "") != self.check_context.leader:
             host = self.settings.host_of(now.leader)
             self.check_context = self.check_context._replace(leader=now.leader or "", leader_host=host)
-        if now.leader not in (None, self.settings.node):
-            failure = self._retries["leader_changed"].failure
-            self.following.observe(now.term, failure, has_served=not now.is_leader_unproven)
-        if now.leader is not None and now.leader != self._leader:
-            self._retries["leader_changed"].ordered(is_retry=False)
-            self._leader_before, self._leader = self._leader, now.leader
-            self._add_notification("leader_changed", now)
-        if now.role == Role.CANDIDATE and now.term > self._campaigned:
-            self._campaigned = now.term
-            self._add_notification("candidate", now)
-
-    def _add_notification(self, event: str, now: NodeRole) -> None:
-        if event in self.settings.programs and self.life.state is not State.NEW:
-            self._notifications[event] = self._context(role_in(self.life.state), now)
-
-    def _next_notification(self, now: NodeRole) -> list[ScriptOrder]:
-        """Return the order for a `candidate` or `leader_changed` script, but only if it would replace no run."""
-        event = next((each for each in self._notifications if each == "candidate" or now.leader is not None), None)
-        if event is None or self.runs.active:
-            return []
-        return [self._first_try(event, self._notifications.pop(event), None)]
+        self.role_hooks.observe(now)

@@ -17,8 +17,9 @@ from collections.abc import Callable
 from math import inf
 
 from zraft.hooks.deciding.handover import free_from
+from zraft.hooks.deciding.lifecycle import NodeRole
 from zraft.hooks.deciding.previousruns import NO_RUNS, PreviousRuns
-from zraft.hooks.deciding.scheduler import HookScheduler, NodeRole
+from zraft.hooks.deciding.scheduler import HookScheduler
 from zraft.hooks.guard.protocol import RunOrder, ScriptOrder
 from zraft.hooks.guard.scriptlease import CLEANERS
 from zraft.hooks.running.guard_reports import Ended, GuardReport, Released, RunReport, Skipped

@@ -81,11 +81,11 @@ class ScriptStatus(msgspec.Struct):
     def warnings(self, now: float, check_output: str) -> list[str]:
         """Return the warnings about this node's scripts, such as a failed cleanup."""
         health, scheduler = self.placement.condition, self.scheduler
-        failures = {"follower": scheduler.cleanup_failure, "leader_changed": health.leader_changed_failure}
+        failures = {"follower": scheduler.role_hooks.cleanup_failure, "leader_changed": health.leader_changed_failure}
         found = [
             f"the {event} script has failed ({how}): zraft hooks history" for event, how in failures.items() if how
         ]
-        if scheduler.cleanup_failure and health.to_repair:
+        if scheduler.role_hooks.cleanup_failure and health.to_repair:
             found.append(f"the follower script that must succeed is in {health.to_repair}")
         found += [
             f"the service of an earlier release may still be up, until the cleanup in {place} has run: zraft job stop"
@@ -96,6 +96,10 @@ class ScriptStatus(msgspec.Struct):
         found += [f"its health check fails: {health.check_failure}"] if health.check_failure and is_fault else []
         if is_fault and (line := check_output):
             found.append(Confidential(f"its health check has printed: {line}", "its health check has printed a line"))
-        found += [scheduler.leftovers.warning, scheduler.following.warning, self.placement.start_stop.warning(now)]
+        found += [
+            scheduler.leftovers.warning,
+            scheduler.role_hooks.following.warning,
+            self.placement.start_stop.warning(now),
+        ]
         found += [scheduler.last.warning, scheduler.cleanups.lost_service, self.placement.last_cleanup.warning]
         return [each for each in found if each]

@@ -1,0 +1,118 @@
+"""Decides when the hooks beside the leader hook run without a change of role, and judges their ends. No I/O.
+
+A failed `follower` or `leader_changed` hook is repeated. `candidate` and `leader_changed` only notify, so they wait
+until no other hook runs.
+"""
+
+from math import inf
+
+from zraft.config.schema import RETRIED_EVENTS
+from zraft.hooks.deciding.cleanups import Cleanups
+from zraft.hooks.deciding.following import Following
+from zraft.hooks.deciding.healthcheck import Recovery
+from zraft.hooks.deciding.lastrun import ending
+from zraft.hooks.deciding.lifecycle import Lifecycle, NodeRole, State, role_in
+from zraft.hooks.deciding.ordered_runs import OrderedRun, OrderedRuns
+from zraft.hooks.deciding.retries import Retry
+from zraft.hooks.programs import HookSettings, RunContext
+from zraft.raft.types import NodeId, Role, Term
+from zraft.wire.script_exit import Result, ScriptExit
+
+
+class RoleHooks:
+    """Knows the leaders that hooks are told of, and which retry or notification is due."""
+
+    def __init__(self, settings: HookSettings, life: Lifecycle, runs: OrderedRuns, cleanups: Cleanups) -> None:
+        self._settings = settings
+        self._life = life
+        self._runs = runs
+        self._cleanups = cleanups
+        self.leader: NodeId | None = None
+        """The last known leader."""
+        self._leader_before: NodeId | None = None
+        self._campaigned: Term = 0
+        """The newest term in which `candidate` was due."""
+        self.notifications: dict[str, RunContext] = {}
+        """The newest pending run of the `candidate` and `leader_changed` hooks, by event."""
+        self.first_tries: dict[str, RunContext] = {}
+        """The context of the newest run of each hook that is no retry. Retries keep its reason and previous role."""
+        self.retries = {event: Retry() for event in RETRIED_EVENTS}
+        self.retry_at = inf
+        """When the next retry is due, if only time holds it back."""
+        self.following = Following()
+        self.cleanup_failure = ""
+        """How the newest `follower` hook failed, such as ``exit code 1``; empty if it did not."""
+
+    def context(self, previous: str | None, now: NodeRole, role: str | None = None) -> RunContext:
+        """Return what a hook is told. By default, its `role` is that of the lifecycle."""
+        before = self._leader_before if now.leader else self.leader
+        new_role = role or role_in(self._life.state) or "follower"
+        return RunContext(new_role, previous, now.term, now.reason, now.leader, before, now.commit_index)
+
+    def observe(self, now: NodeRole) -> None:
+        """Note a new leader or a new campaign."""
+        self.retry_at = inf
+        if now.leader not in (None, self._settings.node):
+            failure = self.retries["leader_changed"].failure
+            self.following.observe(now.term, failure, has_served=not now.is_leader_unproven)
+        if now.leader is not None and now.leader != self.leader:
+            self.retries["leader_changed"].ordered(is_retry=False)
+            self._leader_before = self.leader
+            self.leader = now.leader
+            self._notify("leader_changed", now)
+        if now.role == Role.CANDIDATE and now.term > self._campaigned:
+            self._campaigned = now.term
+            self._notify("candidate", now)
+
+    def _notify(self, event: str, now: NodeRole) -> None:
+        if event in self._settings.programs and self._life.state is not State.NEW:
+            self.notifications[event] = self.context(role_in(self._life.state), now)
+
+    def forget_leaders(self) -> None:
+        """Forget how this node has followed other leaders, since it takes the job itself."""
+        self.retries["leader_changed"] = Retry()
+        self.following = Following()
+
+    def take_due(self, now: NodeRole, now_ms: float) -> tuple[str, RunContext] | None:
+        """Return the notification or the retry to order now, if one is due and holds up no other hook."""
+        if self._runs.active:
+            return None
+        for event in self.notifications:
+            if event == "candidate" or now.leader is not None:
+                self.first_tries[event] = self.notifications.pop(event)
+                return event, self.first_tries[event]
+        could_start_job = now.role == Role.LEADER and now.may_start and now.holds_lease
+        if self._life.is_holder or could_start_job:
+            return None
+        events = RETRIED_EVENTS if now.leader not in (None, self._settings.node) else ("follower",)
+        event = min(events, key=lambda each: self.retries[each].due_at)
+        if now_ms < self.retries[event].due_at:
+            self.retry_at = self.retries[event].due_at
+            return None
+        self.retries[event].ordered(is_retry=True)
+        first = self.first_tries[event]
+        return event, self.context(first.previous, now._replace(reason=first.reason))
+
+    def ended(self, seq: int, run: OrderedRun, end: ScriptExit, now_ms: float) -> bool:
+        """Judge the end of a `follower` or `leader_changed` hook; return whether the user's hook has done its work."""
+        if end.result is Result.STOPPED:
+            return False
+        failure = ending(end) if end.result is Result.FAILED else ""
+        if run.event == "follower":
+            self.cleanup_failure = failure
+            self._runs.failed_cleanup = {seq: run} if failure else {}
+        elif run.leader != self.leader or run.leader == self._settings.node:
+            return False  # Such a run does not show whether this node follows the current leader.
+        if not failure and run.event == "leader_changed":
+            self.following.caught_up()
+        if self._settings.retries(run.event):
+            self.retries[run.event].finished(failure, now_ms)
+        if run.event == "follower" and not failure and self._cleanups.has_hook and self._cleanups.due:
+            self.retries["follower"].due_at = now_ms  # An earlier release is next.
+        return not failure and not self._settings.programs[run.event].is_bundled
+
+    def follow_again(self, recovery: Recovery) -> None:
+        """Repeat `leader_changed` if a required check passes again, since the service may have lost its leader."""
+        has_followed = "leader_changed" in self.first_tries and self._settings.retries("leader_changed")
+        if has_followed and self.following.check_recovered(recovery):
+            self.retries["leader_changed"].due_at = -inf
