@@ -60,12 +60,12 @@ def launched():
 def test_processes_count_as_lost_only_if_they_outlived_the_timeout(lasts_ms, is_lost):
     hooks = launched()
     hooks.hear(kind="exited", seq=2, exit_code=0, signal=None, left=[7])
-    assert not hooks.leftovers.warning
+    assert not hooks.leader_hook.leftovers.warning
     hooks.now_ms += lasts_ms
     hooks.ended(2)
-    assert hooks.has_lost_processes is is_lost
+    assert hooks.leader_hook.has_lost_processes is is_lost
     hooks.check_changed(CheckResult(passed_after_loss=2))
-    assert not hooks.has_lost_processes
+    assert not hooks.leader_hook.has_lost_processes
 
 
 def test_daemon_that_a_handover_ends_is_not_lost():
@@ -74,7 +74,7 @@ def test_daemon_that_a_handover_ends_is_not_lost():
     hooks.now_ms += 10 * TIMEOUT_MS
     hooks.see(following(2))
     hooks.ended(2, 0, "replaced")
-    assert not hooks.has_lost_processes
+    assert not hooks.leader_hook.has_lost_processes
 
 
 def test_timeout_of_the_leader_hook_names_its_key():

@@ -143,7 +143,7 @@ def test_crash_does_not_change_how_a_restart_stops_the_service(lasts_ms, runs_fo
     hooks.now_ms += lasts_ms
     daemon_crashes(hooks)
     assert hooks.last_run(0).has_lost_processes
-    assert hooks.is_start_script is runs_follower_hook
+    assert hooks.leader_hook.is_start_script is runs_follower_hook
 
 
 def test_warning_names_the_program_that_the_job_waits_for():
@@ -151,5 +151,5 @@ def test_warning_names_the_program_that_the_job_waits_for():
     hooks.see(following(0))
     event = hooks.hear(kind="exited", seq=1, exit_code=0, signal=None, left=[7, 8], programs=["PM2"])
     assert "process 7, 8 (PM2)" in event.line
-    assert "process 7, 8 (PM2)" in hooks.leftovers.warning
-    assert "the job waits" in hooks.leftovers.warning
+    assert "process 7, 8 (PM2)" in hooks.leader_hook.leftovers.warning
+    assert "the job waits" in hooks.leader_hook.leftovers.warning

@@ -64,7 +64,9 @@ class Worker:
             self.hooks.hear(kind="output", seq=seq, stream="stdout", line="a task is done")
             if self.has_check:
                 self.pass_check()
-            self.hooks.last.judge(self.check.result if self.has_check else CheckResult(), 1, self.hooks.now_ms)
+            self.hooks.leader_hook.last.judge(
+                self.check.result if self.has_check else CheckResult(), 1, self.hooks.now_ms
+            )
             exits(self.hooks, seq, RUN_MS)
             self.queue.ended(RunEnd(0, is_done=True, has_exited=True), self.hooks.now_ms)
 
@@ -139,6 +141,6 @@ def test_run_that_never_passes_earns_no_time_from_the_good_runs_before_it():
     hooks.now_ms += 5_000
     failed = CheckResult("exit code 1", is_unproven=True, round_ms=1)
     hooks.check_changed(failed)
-    hooks.last.judge(failed, 1, hooks.now_ms)
+    hooks.leader_hook.last.judge(failed, 1, hooks.now_ms)
     hooks.see(following(2))
     assert hooks.check_context.too_short_ms == 5_000

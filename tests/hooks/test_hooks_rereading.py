@@ -56,7 +56,7 @@ def test_run_after_a_failure_waits_for_one_read_after_the_backoff(found, value):
 
 def test_failure_by_the_check_counts_and_a_read_is_not_saved_for_later():
     node = Node()
-    node.hooks.last.judge(CheckResult(failure="exit code 1"), 1, 0)
+    node.hooks.leader_hook.last.judge(CheckResult(failure="exit code 1"), 1, 0)
     node.hands_over()
     assert not node.reads and not node.hooks.see(established(3))
     node.releases.start_run(release("early"))

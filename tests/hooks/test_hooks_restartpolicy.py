@@ -88,8 +88,8 @@ def test_readiness_carries_over_until_a_restart_is_late():
 
     def readiness(after_ms=0):
         hooks.now_ms += after_ms
-        hooks.last.judge(CheckResult(), 1, hooks.now_ms)
-        return hooks.last.course.readiness
+        hooks.leader_hook.last.judge(CheckResult(), 1, hooks.now_ms)
+        return hooks.leader_hook.last.course.readiness
 
     assert readiness(1_200) is Readiness.READY
     exits(hooks, 2, 1_200)

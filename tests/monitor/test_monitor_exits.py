@@ -68,7 +68,7 @@ def test_all_displays_agree_on_a_failure(name, mode):
     service.served_by("n1")
     service.run(2_000)
     whole = {"kind": "ended", "exit_code": None, "signal": None, "reason": "exit", "duration_ms": 2_000} | report
-    event = node.replica.guard_reported(guard_report(whole | {"seq": node.scheduler.last.course.seq}))
+    event = node.replica.guard_reported(guard_report(whole | {"seq": node.scheduler.leader_hook.last.course.seq}))
     events = [each for each in node.events if each.boot_id == node.events[-1].boot_id]
     status = replace(events[-1], kind="status", data=data_of(service.status(node)))
     recorded = [each for each in events if each.kind != "status"]

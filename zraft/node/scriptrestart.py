@@ -85,7 +85,7 @@ class Releases(NamedTuple):
         if request.term and not why:
             cannot_start = release.job_failure and f"the job could not start again: {release.job_failure}"
             why = self.placement.why_no_restart(request.term) or cannot_start
-            if not why and self.scheduler.is_start_script and not request.allows_new_term:
+            if not why and self.scheduler.leader_hook.is_start_script and not request.allows_new_term:
                 why = "restarting a service that hooks start and stop needs the command of zraft 0.19 or later"
         if why:
             return Reply(request.id, Outcome.INVALID, message=why)

@@ -172,7 +172,7 @@ def test_health_check_does_not_count_until_the_next_run():
     cluster = Worker()
     scheduler = cluster.first.scheduler
     cluster.plan("restart")
-    line = {"kind": "output", "seq": scheduler.last.course.seq, "stream": "stdout", "line": "warm shutdown"}
+    line = {"kind": "output", "seq": scheduler.leader_hook.last.course.seq, "stream": "stdout", "line": "warm shutdown"}
     cluster.first.guard.reports.append(line)
     cluster.run(500)
     assert scheduler.check_context.is_restarting

@@ -43,7 +43,7 @@ def running(service):
 
 
 def report(node, kind, **fields):
-    node.guard.reports.append({"kind": kind, "seq": node.scheduler.last.course.seq, **fields})
+    node.guard.reports.append({"kind": kind, "seq": node.scheduler.leader_hook.last.course.seq, **fields})
     node.turn()
 
 

@@ -118,7 +118,7 @@ def test_old_run_neither_fails_nor_is_checked_while_it_ends():
     hooks.ended(1, 1)
     assert not hooks.life.take_transfer_request() and hooks.last_run(0).state == "ended"
     hooks.hear(kind="started", seq=2, pid=7)
-    assert fails(1) and hooks.last.pid == 7
+    assert fails(1) and hooks.leader_hook.last.pid == 7
 
 
 def test_checks_count_again_after_a_handover_during_the_restart():
@@ -145,9 +145,9 @@ def test_start_script_without_a_process_has_nothing_to_restart(left, is_refused)
     hooks = scheduler({"leader": Program(("/start",))})
     (order,) = hooks.see(LEADS)
     hooks.hear(kind="started", seq=order["seq"], pid=1)
-    assert not hooks.is_start_script
+    assert not hooks.leader_hook.is_start_script
     hooks.hear(kind="exited" if left else "ended", seq=order["seq"], exit_code=0, reason="exit", left=left)
-    assert hooks.is_start_script is is_refused
+    assert hooks.leader_hook.is_start_script is is_refused
 
 
 def test_file_system_that_hangs_refuses_the_restart_and_blocks_nothing(monkeypatch):

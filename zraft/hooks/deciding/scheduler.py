@@ -15,13 +15,11 @@ from typing import TypeVar
 
 import msgspec
 
-from zraft.config.job.definition import Mode
 from zraft.config.schema import RETRIED_EVENTS
 from zraft.hooks.deciding.cleanups import Cleanups
 from zraft.hooks.deciding.healthcheck import CheckContext, CheckResult, Recovery
 from zraft.hooks.deciding.hook_events import hook_event
-from zraft.hooks.deciding.lastrun import LastRun, ending
-from zraft.hooks.deciding.leftovers import Leftovers
+from zraft.hooks.deciding.leader_hook import LeaderHook
 from zraft.hooks.deciding.lifecycle import (
     HOLDING,
     IN_SERVICE,
@@ -30,7 +28,6 @@ from zraft.hooks.deciding.lifecycle import (
     NodeRole,
     Observed,
     Restart,
-    RunEnded,
     State,
     Stop,
     role_in,
@@ -38,14 +35,12 @@ from zraft.hooks.deciding.lifecycle import (
 from zraft.hooks.deciding.ordered_runs import OrderedRuns
 from zraft.hooks.deciding.probation import Probation
 from zraft.hooks.deciding.rereading import Rereading
-from zraft.hooks.deciding.restartpolicy import OnFailure, Outcome
 from zraft.hooks.deciding.role_hooks import RoleHooks
 from zraft.hooks.deciding.stop_progress import StopProgress
 from zraft.hooks.guard.protocol import RunOrder, ScriptOrder
-from zraft.hooks.programs import HookSettings, Program
+from zraft.hooks.programs import HookSettings
 from zraft.hooks.running.guard_reports import (
     Ended,
-    Exited,
     Failed,
     GuardReport,
     Output,
@@ -59,7 +54,6 @@ from zraft.wire.event_types import HookEvent, HookState, TransferEvent
 from zraft.wire.fitness import Condition
 from zraft.wire.jobstop import Cleanup
 from zraft.wire.readiness import Course, Readiness
-from zraft.wire.script_exit import ExitReason, Result
 from zraft.wire.scriptlease import ScriptRun, StopCause
 
 SERVED_AFTER_MS = 30_000
@@ -89,14 +83,13 @@ class HookScheduler:
     def __init__(self, settings: HookSettings) -> None:
         self.settings = settings
         self.probation = Probation()
-        self.leftovers = Leftovers()
         self.rereading = Rereading()
         self.life = Lifecycle(settings.restart_policy.backoff_max_ms)
         self.stop_progress = StopProgress(self.life)
         self.runs = OrderedRuns()
         self.is_stopping = False
         """Whether the node is stepping down to shut down. The `stop` script then runs when its leadership ends."""
-        self.last = LastRun(settings.programs.get("leader") or Program(("",)), settings.restart_policy)
+        self.leader_hook = LeaderHook(settings, self.life)
         self.cleanups = Cleanups(settings, self.life)
         self.role_hooks = RoleHooks(settings, self.life, self.runs, self.cleanups)
 
@@ -155,6 +148,7 @@ class HookScheduler:
     def check_changed(self, check: CheckResult) -> None:
         """Follow the health check. When it recovers, repeat failed role scripts at once: their service may be up."""
         before, self._check = self._check, check
+        self.leader_hook.passed_after_loss = check.passed_after_loss
         passes_again = before.confirmed_run < 0 <= check.confirmed_run and not before.is_unchecked
         if self.life.is_holder:
             self._check_failed_term = self.life.term if check.failure else 0
@@ -186,27 +180,24 @@ class HookScheduler:
 
     def is_unproven(self, term: Term) -> bool:
         """Return whether this node, as the leader of `term`, has a script of the user that has not served so far."""
-        run = self.last.course
-        has_crashed_early = self.last.has_crashed and run.lasted_ms < SERVED_AFTER_MS
+        run = self.leader_hook.last.course
+        has_crashed_early = self.leader_hook.last.has_crashed and run.lasted_ms < SERVED_AFTER_MS
         has_served = run.has_succeeded or (run.ready_until_ms is not None and not has_crashed_early)
         return self.settings.has_script and not (run.term == term and has_served) and self._served_term != term
-
-    @property
-    def is_start_script(self) -> bool:
-        """Whether the `leader` script only starts a service: it is a oneshot, or has exited with 0 and left nothing."""
-        if self.settings.programs["leader"].mode is Mode.ONESHOT:
-            return True
-        had_lasting_daemon = self.has_lost_processes and self.leftovers.has_outlived_timeout
-        has_left_processes = self.leftovers.has_processes or had_lasting_daemon
-        return self.life.state is State.SERVING and self.last.has_done_its_work and not has_left_processes
 
     @property
     def can_finish(self) -> bool:
         """Whether the job is running, and has a stop grace. A service that a hook only starts cannot be killed."""
         if not self.settings.stop_grace_ms or self.life.state is not State.SERVING:
             return False
-        is_running = self.runs.leader_run in self.runs.active and self.runs.leader_run == self.last.course.seq
-        return is_running and self.settings.has_script and not (self.is_start_script or self.last.has_crashed)
+        is_running = (
+            self.runs.leader_run in self.runs.active and self.runs.leader_run == self.leader_hook.last.course.seq
+        )
+        return (
+            is_running
+            and self.settings.has_script
+            and not (self.leader_hook.is_start_script or self.leader_hook.last.has_crashed)
+        )
 
     def wants_lease(self, now: NodeRole, now_ms: float) -> bool:
         """Return whether this node should acquire the script lease as soon as it is free.
@@ -235,25 +226,22 @@ class HookScheduler:
 
     def last_run(self, now_ms: float) -> ScriptRun | None:
         """Return the newest run of the `leader` script at this node, for people; None if there was none."""
-        run = self.last.view(now_ms, self.life.retry_at, has_lost_processes=self.has_lost_processes)
+        run = self.leader_hook.last.view(
+            now_ms, self.life.retry_at, has_lost_processes=self.leader_hook.has_lost_processes
+        )
         if run is None:
             return None
-        is_unwatched = self.last.is_daemon and self.life.is_holder and not self._check.has_passed
+        is_unwatched = self.leader_hook.last.is_daemon and self.life.is_holder and not self._check.has_passed
         return msgspec.structs.replace(
             run,
             is_unwatched_daemon=is_unwatched,
-            daemon_crash=self.leftovers.crash if self.has_lost_processes else "",
+            daemon_crash=self.leader_hook.leftovers.crash if self.leader_hook.has_lost_processes else "",
             grace_ms=max(self.settings.grace_ms, self.settings.stop_grace_ms),
             stop_grace_ms=self.settings.stop_grace_ms,
             finishing=self.stop_progress.finishing(now_ms),
             stopped_seq=self.stop_progress.seq,
             stop_result=self.stop_progress.result or "",
         )
-
-    @property
-    def has_lost_processes(self) -> bool:
-        """See `ScriptRun.has_lost_processes`."""
-        return self.last.course.seq == self.leftovers.lost_run != self._check.passed_after_loss
 
     @property
     def deadline(self) -> float:
@@ -271,7 +259,7 @@ class HookScheduler:
         seen = Observed(now_ms, led_term, has_lease, now.may_start, now.paused, self.is_stopping, now.may_restart)
         if not (self.life.is_holder or self.runs.is_cleaning or self.role_hooks.cleanup_failure):
             self.rereading.use_newest()
-        if self.rereading.holds_back(is_needed=self.last.has_failed and self.life.would_start(seen)):
+        if self.rereading.holds_back(is_needed=self.leader_hook.last.has_failed and self.life.would_start(seen)):
             seen = seen._replace(may_start=False)
         orders: list[ScriptOrder] = []
         before = self.life.state
@@ -295,7 +283,7 @@ class HookScheduler:
             return []
         self.life.advance(Restart())
         self._judge_service(State.SERVING, 0)
-        self.last.give_up()
+        self.leader_hook.last.give_up()
         self.check_context = self.check_context._replace(is_restarting=True)
         return [self._run("leader", "leader", now._replace(reason="restart"))]
 
@@ -306,8 +294,8 @@ class HookScheduler:
             return []
         grace_ms = self.settings.stop_grace_ms
         self.life.advance(Finish())
-        self.stop_progress.begin(self.last.course.seq, cause, now_ms, grace_ms)
-        self.last.give_up()
+        self.stop_progress.begin(self.leader_hook.last.course.seq, cause, now_ms, grace_ms)
+        self.leader_hook.last.give_up()
         self.check_context = self.check_context._replace(is_restarting=True)
         return [{"kind": "finish", "seq": self.stop_progress.seq, "grace_ms": grace_ms}]
 
@@ -337,7 +325,7 @@ class HookScheduler:
         elif before in HOLDING:
             fault = "script" if before in (State.RETRYING, State.FAILED) else "check" if self._check.failure else ""
             self._failed_term = self.life.term if fault else 0
-            run = self.last.course if self.last.course.term == self.life.term else Course()
+            run = self.leader_hook.last.course if self.leader_hook.last.course.term == self.life.term else Course()
             self.probation.served(run.ready_until_ms or 0, fault)
             if run.readiness is Readiness.FAILED and fault == "check" and self._check.is_unproven:
                 self.check_context = self.check_context._replace(too_short_ms=now_ms - self.check_context.leader_run_at)
@@ -367,7 +355,7 @@ class HookScheduler:
         has_finished = self.runs.leader_run == self.stop_progress.seq
         order = self._run("leader", "leader", now._replace(term=self.life.term, reason="restart"))
         if not has_finished:  # After a planned stop, the new run must show that it is ready.
-            self.last.continue_with(order["seq"])
+            self.leader_hook.last.continue_with(order["seq"])
         return order
 
     def reported(self, report: GuardReport, now_ms: float) -> HookEvent | None:
@@ -384,35 +372,26 @@ class HookScheduler:
             report = msgspec.structs.replace(report, line=without_colours(report.line))
         if isinstance(report, Started) and run.event == "leader":
             self.role_hooks.cleanup_failure = ""  # What was not undone is in use again.
-            if not self.last.is_continued_by(seq) or self._check.has_passed:
+            if not self.leader_hook.last.is_continued_by(seq) or self._check.has_passed:
                 self._set_leader_run(seq if self.life.is_holder else 0)
                 self.check_context = self.check_context._replace(leader_run_at=now_ms)
-        output = self.last.reported(run.event, run.term, report, now_ms, is_held=is_held)
+        output = self.leader_hook.reported(run, report, now_ms, is_held=is_held)
         program = self.settings.programs[run.event]
-        are_being_ended = isinstance(report, Exited) and program.mode is Mode.SERVICE and not self.last.is_daemon
-        if not are_being_ended:
-            self._follow_leftovers(run.event, report, now_ms, is_held=is_held)
         is_restarting = self.check_context.is_restarting and not is_held
-        self.check_context = self.check_context._replace(lost_run=self.leftovers.lost_run, is_restarting=is_restarting)
+        self.check_context = self.check_context._replace(
+            lost_run=self.leader_hook.leftovers.lost_run, is_restarting=is_restarting
+        )
         event = hook_event(run.event, run.term, program, report, output)
-        event = self.cleanups.follow(event, has_leader_hook_succeeded=self.last.course.has_succeeded)
+        event = self.cleanups.follow(event, has_leader_hook_succeeded=self.leader_hook.last.course.has_succeeded)
         if isinstance(report, Ended | Failed) and is_newest:
-            self._handle_leader_end(report, now_ms)
+            if self.leader_hook.ended(report, now_ms):
+                self._set_leader_run(0)
         elif isinstance(report, Ended | Failed) and run.event in RETRIED_EVENTS:
             has_done_its_work = self.role_hooks.ended(seq, run, report.exit, now_ms)
             if has_done_its_work:
                 self.check_context = self.check_context._replace(role_run=seq)
         event = self.stop_progress.follow(event, now_ms)
         return self._with_why_job_ends(event, is_held=is_held)
-
-    def _follow_leftovers(self, event: str, report: RunReport, now_ms: float, *, is_held: bool) -> None:
-        """Pass a report on to `leftovers`. Behind floating IPs, only their holder sees the command's processes."""
-        program = self.settings.programs[event]
-        of_holder = self.last.of_holder(report) if event == "leader" else None
-        timeout_at = self.last.started_at + (program.timeout_ms or math.inf)
-        if is_held:
-            self.leftovers.look_for_loss(report.seq, of_holder or report, is_past_timeout=now_ms >= timeout_at)
-        self.leftovers.reported(event, program, of_holder or report)
 
     def _with_why_job_ends(self, event: HookEvent, *, is_held: bool) -> HookEvent:
         """Return an event with what explains the end of the job, beyond the guard's report."""
@@ -427,34 +406,6 @@ class HookScheduler:
         return event
 
     # Failures
-
-    def _handle_leader_end(self, report: Ended | Failed, now_ms: float) -> None:
-        if self.life.is_finishing:
-            self.life.advance(RunEnded(now_ms, Outcome.RESTART, self.last.continued_ms + report.duration_ms))
-            return
-        if report.exit.result is Result.STOPPED:
-            return
-        outcome = self._outcome(report)
-        lasted_ms = self.last.continued_ms + report.duration_ms
-        if (
-            self.life.advance(RunEnded(now_ms, outcome, lasted_ms, ending(report.exit)))
-            and outcome is not Outcome.RESTART
-        ):
-            self._set_leader_run(0)
-
-    def _outcome(self, report: Ended | Failed) -> Outcome:
-        """Return what the restart policy makes of the end of the `leader` script."""
-        program, policy = self.settings.programs["leader"], self.settings.restart_policy
-        if program.is_service and program.mode is not Mode.SERVICE:
-            # A holder of floating IPs outlasts such a command, so its own exit is a failure. If it ignores failures of
-            # the command, it exits only when it has lost the addresses.
-            on_failure = OnFailure.STEP_DOWN if program.may_fail_behind_addresses else policy.on_failure
-            policy = policy._replace(mode=Mode.SERVICE, on_failure=on_failure)
-        end = report.exit
-        was_cut_short = end.exit_code == 0 and end.reason != ExitReason.EXIT  # As by a trap, after its timeout.
-        return policy.outcome(
-            None if was_cut_short else end.exit_code, self.last.own_exit_after_ms(end, report.duration_ms)
-        )
 
     def _set_leader_run(self, seq: int) -> None:
         self.check_context = self.check_context._replace(leader_run=seq)

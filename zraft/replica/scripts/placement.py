@@ -159,7 +159,9 @@ class Placement:
             return f"the job is finishing before a {cause}; try again afterwards"
         if not scheduler.settings.has_script:
             return "it has no leader script of yours"
-        if scheduler.is_start_script and not (scheduler.cleanups.has_hook or scheduler.last.has_crashed):
+        if scheduler.leader_hook.is_start_script and not (
+            scheduler.cleanups.has_hook or scheduler.leader_hook.last.has_crashed
+        ):
             return (
                 "the leader hook only starts the service, and no follower hook stops it; add one with --follower-script"
             )
@@ -176,7 +178,7 @@ class Placement:
         seq, self.is_stale = self._scheduler.runs.next_seq, True
         self._log("INFO", "restarting the leader script by command")
         self._report_condition()  # So that a run which has just failed still counts.
-        if self._scheduler.is_start_script and self._scheduler.cleanups.has_hook:
+        if self._scheduler.leader_hook.is_start_script and self._scheduler.cleanups.has_hook:
             return self._restart_pair()
         if self.planned_stop.must_wait:
             self.planned_stop.finish()
@@ -193,7 +195,7 @@ class Placement:
         start_ms = (settings.programs["leader"].timeout_ms or 0) + settings.start_period_ms
         if scheduler.life.lease_term != term:
             return PairRestart(first_term=term, ended_term=0, had_failed=False, limit_ms=stop_ms + start_ms)
-        had_failed = scheduler.last.has_crashed and scheduler.last.course.term == term
+        had_failed = scheduler.leader_hook.last.has_crashed and scheduler.leader_hook.last.course.term == term
         self._publisher.publish(JobEvent(what=JobChange.RESTARTED))
         self._is_restarting_pair = True
         self._lease.end_term(self._clock.now_ms())
@@ -331,7 +333,7 @@ class Placement:
 
     def _run_changes_at(self, now: float) -> float:
         """Return when time alone makes the run ready, or ends a crash loop."""
-        last, crashes = self._scheduler.last, self._history.newest.crashes
+        last, crashes = self._scheduler.leader_hook.last, self._history.newest.crashes
         times = last.changes_at, last.started_at + crashes.outlasted_ms if crashes.is_loop else inf
         return min((each + ROUNDING_MS for each in times if each + ROUNDING_MS > now), default=inf)
 
@@ -349,10 +351,10 @@ class Placement:
     def _report_condition(self) -> None:
         """Tell the core the drains, and the rank that follows from this node's check and scripts."""
         raft, drained = self._raft, self._machines.lease_state.drained or ()
-        self._scheduler.last.judge(self._check(), self._scheduler.life.lease_term, self._clock.now_ms())
+        self._scheduler.leader_hook.last.judge(self._check(), self._scheduler.life.lease_term, self._clock.now_ms())
         self._history.follow(
-            self._scheduler.last.course,
-            has_lost_processes=self._scheduler.has_lost_processes,
+            self._scheduler.leader_hook.last.course,
+            has_lost_processes=self._scheduler.leader_hook.has_lost_processes,
             has_cleanup=self._scheduler.cleanups.has_hook,
         )
         found = self._scheduler.condition(self._check(), raft.settings.priority, is_drained=raft.id in drained)

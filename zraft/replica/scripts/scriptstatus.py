@@ -97,9 +97,13 @@ class ScriptStatus(msgspec.Struct):
         if is_fault and (line := check_output):
             found.append(Confidential(f"its health check has printed: {line}", "its health check has printed a line"))
         found += [
-            scheduler.leftovers.warning,
+            scheduler.leader_hook.leftovers.warning,
             scheduler.role_hooks.following.warning,
             self.placement.start_stop.warning(now),
         ]
-        found += [scheduler.last.warning, scheduler.cleanups.lost_service, self.placement.last_cleanup.warning]
+        found += [
+            scheduler.leader_hook.last.warning,
+            scheduler.cleanups.lost_service,
+            self.placement.last_cleanup.warning,
+        ]
         return [each for each in found if each]

@@ -243,7 +243,7 @@ class Host:
     def restart_script(self) -> None:
         """Let the operator restart the `leader` script, as `Placement` does it."""
         assert self.node is not None, "the node is down"
-        if self.node.scheduler.is_start_script:
+        if self.node.scheduler.leader_hook.is_start_script:
             self.node.lease.end_term(self._now_ms)
         else:
             self.node.lease.restart()
@@ -371,7 +371,7 @@ class Host:
         """Return the kinds of restart that the start of this order is."""
         if order["env"]["ZRAFT_REASON"] != "restart":
             return set()
-        if self.node is None or not self.node.scheduler.last.is_continued_by(order["seq"]):
+        if self.node is None or not self.node.scheduler.leader_hook.last.is_continued_by(order["seq"]):
             return {Situation.RESTART}
         return {Situation.AUTOMATIC_RESTART if self.node.raft.is_established else Situation.RESTART_OF_A_FOLLOWER}
 

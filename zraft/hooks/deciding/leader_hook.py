@@ -1,0 +1,80 @@
+"""Follows the runs of the leader hook, and tells the lifecycle what the end of one asks for. No I/O."""
+
+from math import inf
+
+from zraft.config.job.definition import Mode
+from zraft.hooks.deciding.lastrun import LastRun, ending
+from zraft.hooks.deciding.leftovers import Leftovers
+from zraft.hooks.deciding.lifecycle import Lifecycle, RunEnded, State
+from zraft.hooks.deciding.ordered_runs import OrderedRun
+from zraft.hooks.deciding.restartpolicy import OnFailure, Outcome
+from zraft.hooks.programs import HookSettings, Program
+from zraft.hooks.running.guard_reports import Ended, Exited, Failed, RunReport
+from zraft.wire.script_exit import ExitReason, Result
+
+
+class LeaderHook:
+    """What the newest run of the leader hook has done, and which processes hooks have left."""
+
+    passed_after_loss = 0
+    """See `CheckResult.passed_after_loss`."""
+
+    def __init__(self, settings: HookSettings, life: Lifecycle) -> None:
+        self._settings = settings
+        self._life = life
+        self.last = LastRun(settings.programs.get("leader") or Program(("",)), settings.restart_policy)
+        self.leftovers = Leftovers()
+
+    @property
+    def has_lost_processes(self) -> bool:
+        """See `ScriptRun.has_lost_processes`."""
+        return self.last.course.seq == self.leftovers.lost_run != self.passed_after_loss
+
+    @property
+    def is_start_script(self) -> bool:
+        """Whether the hook only starts a service: it is a oneshot, or has exited with 0 and left nothing."""
+        if self._settings.programs["leader"].mode is Mode.ONESHOT:
+            return True
+        had_lasting_daemon = self.has_lost_processes and self.leftovers.has_outlived_timeout
+        has_left_processes = self.leftovers.has_processes or had_lasting_daemon
+        return self._life.state is State.SERVING and self.last.has_done_its_work and not has_left_processes
+
+    def reported(self, run: OrderedRun, report: RunReport, now_ms: float, *, is_held: bool) -> str:
+        """Handle a report about any hook; return its last line of output if it has ended without success."""
+        output = self.last.reported(run.event, run.term, report, now_ms, is_held=is_held)
+        program = self._settings.programs[run.event]
+        if isinstance(report, Exited) and program.mode is Mode.SERVICE and not self.last.is_daemon:
+            return output  # The keeper is ending the processes that the service has left.
+        # Behind floating IPs, only their holder sees the command's processes.
+        of_holder = self.last.of_holder(report) if run.event == "leader" else None
+        if is_held:
+            is_past_timeout = now_ms >= self.last.started_at + (program.timeout_ms or inf)
+            self.leftovers.look_for_loss(report.seq, of_holder or report, is_past_timeout=is_past_timeout)
+        self.leftovers.reported(run.event, program, of_holder or report)
+        return output
+
+    def ended(self, report: Ended | Failed, now_ms: float) -> bool:
+        """Handle the end of the run that has the lease; return whether the job is down because it has failed."""
+        lasted_ms = self.last.continued_ms + report.duration_ms
+        if self._life.is_finishing:
+            outcome = Outcome.RESTART
+        elif report.exit.result is Result.STOPPED:
+            return False
+        else:
+            outcome = self._outcome(report)
+        has_changed_state = self._life.advance(RunEnded(now_ms, outcome, lasted_ms, ending(report.exit)))
+        return has_changed_state and outcome is not Outcome.RESTART
+
+    def _outcome(self, report: Ended | Failed) -> Outcome:
+        """Return what the restart policy makes of the end of the hook."""
+        program = self._settings.programs["leader"]
+        policy = self._settings.restart_policy
+        if program.is_service and program.mode is not Mode.SERVICE:
+            # A holder of floating IPs outlasts such a command, so its own exit is a failure. If it ignores failures of
+            # the command, it exits only when it has lost the addresses.
+            on_failure = OnFailure.STEP_DOWN if program.may_fail_behind_addresses else policy.on_failure
+            policy = policy._replace(mode=Mode.SERVICE, on_failure=on_failure)
+        end = report.exit
+        was_cut_short = end.exit_code == 0 and end.reason != ExitReason.EXIT  # As by a trap, after its timeout.
+        lasted_ms = self.last.own_exit_after_ms(end, report.duration_ms)
+        return policy.outcome(None if was_cut_short else end.exit_code, lasted_ms)
