@@ -1,0 +1,171 @@
+"""Gathers what decides whether this node may run the job, and what its health check must know of the hooks. No I/O.
+
+`zraft.wire.fitness` has the rule that judges the resulting `Condition`.
+"""
+
+from typing import Any, TypeVar
+
+from msgspec.structs import replace
+
+from zraft.config.schema import RETRIED_EVENTS
+from zraft.hooks.deciding.cleanups import Cleanups
+from zraft.hooks.deciding.healthcheck import CheckContext, CheckResult, Recovery
+from zraft.hooks.deciding.leader_hook import LeaderHook
+from zraft.hooks.deciding.lifecycle import HOLDING, IN_SERVICE, Lifecycle, State
+from zraft.hooks.deciding.ordered_runs import OrderedRuns
+from zraft.hooks.deciding.probation import Probation
+from zraft.hooks.deciding.role_hooks import RoleHooks
+from zraft.hooks.programs import HookSettings
+from zraft.raft.types import Term
+from zraft.wire.event_types import HookEvent, TransferEvent
+from zraft.wire.fitness import Condition
+from zraft.wire.jobstop import Cleanup
+from zraft.wire.readiness import Course, Readiness
+
+SERVED_AFTER_MS = 30_000
+"""A `leader` script that fails sooner has never served, so no node is to blame for failing to follow its leader."""
+Explained = TypeVar("Explained", HookEvent, TransferEvent)
+
+
+class ConditionTracker:
+    """Follows the health check, and remembers the faults for which this node has given the job up."""
+
+    check_context = CheckContext()
+    """What the health check must know of the other scripts."""
+    check = CheckResult(is_unchecked=True)
+    """The last known result of the health check."""
+    _check_failed_term: Term = 0
+    """See `Condition.check_failed_term`."""
+    _check_as_holder = CheckResult()
+    """The last result of the health check under the `leader` script."""
+    _failed_term: Term = 0
+    """See `Condition.failed_term`."""
+    _served_term: Term = 0
+    """The newest term in which a `leader` script has served here, and then failed."""
+
+    def __init__(
+        self,
+        settings: HookSettings,
+        life: Lifecycle,
+        runs: OrderedRuns,
+        *,
+        cleanups: Cleanups,
+        role_hooks: RoleHooks,
+        leader_hook: LeaderHook,
+    ) -> None:
+        self._settings = settings
+        self._life = life
+        self._runs = runs
+        self._cleanups = cleanups
+        self._role_hooks = role_hooks
+        self._leader_hook = leader_hook
+        self.probation = Probation()
+
+    def tell_check(self, **fields: Any) -> None:
+        """Change these fields of `check_context`."""
+        self.check_context = self.check_context._replace(**fields)
+
+    def condition(self, check: CheckResult, priority: int, *, is_drained: bool) -> Condition:
+        """Return what decides whether this node may run the `leader` script."""
+        retries = self._role_hooks.retries
+        is_holder = self._life.is_holder
+        has_script = self._settings.has_script
+        unfinished = {*self._role_hooks.notifications, *(run.event for run in self._runs.active.values())}
+        awaits_leader = self._role_hooks.leader is None and "leader_changed" in self._settings.programs
+        is_unconfirmed = check.confirmed_run < self.check_context.role_run
+        is_busy = not unfinished.isdisjoint(RETRIED_EVENTS)
+        has_fault = bool(self.probation.cause or check.link_failure)
+        # A deployment may be half done, so the preflight check never ends a running job.
+        job_failure = "" if self._life.state in IN_SERVICE else check.job_failure
+        return Condition(
+            priority=priority,
+            is_drained=is_drained,
+            is_unchecked=check.is_unchecked,
+            check_failure=check.failure,
+            is_check_required=check.is_required,
+            is_check_only_one=check.is_only_one,
+            link_failure=check.link_failure,
+            job_failure=job_failure,
+            is_starting=check.is_starting,
+            is_unproven=check.is_unproven,
+            check_failed_term=self._check_failed_term,
+            failed_term=self._failed_term if self.probation.cause else 0,
+            follower_failure=retries["follower"].failure,
+            leader_changed_failure=self._role_hooks.following.blame(retries["leader_changed"].failure),
+            probation=self.probation.cause,
+            is_cleanup_stuck=self._is_cleanup_stuck,
+            is_pending=is_busy or awaits_leader or is_unconfirmed or has_fault or bool(job_failure),
+            is_holder=is_holder,
+            has_script=has_script,
+            has_addresses=self._settings.programs["leader"].addresses is not None if has_script else None,
+            is_cleaning=self._runs.is_cleaning,
+            cleanup=self._cleanup() if self._cleanups.has_hook else "",
+            owes_cleanup=self._cleanups.is_owed,
+            to_repair=self._cleanups.to_repair,
+            lacks_cleanup=self._cleanups.lacks_hook if has_script else None,
+            has_unfinished_run=has_script and "leader" in unfinished and not is_holder,
+        )
+
+    @property
+    def _is_cleanup_stuck(self) -> bool:
+        if self._life.is_holder:  # A retry could stop the new service, so there is none.
+            return bool(self._cleanups.due)
+        return bool(self._cleanups.due) and self._role_hooks.retries["follower"].count > 1
+
+    def _cleanup(self) -> Cleanup:
+        if self._life.is_holder or self._runs.has_any("leader"):
+            return Cleanup.OWED
+        if not self._cleanups.is_owed:  # After a power loss, a holder may not know that it owes one.
+            return Cleanup.FAILED if self._role_hooks.cleanup_failure else Cleanup.DONE
+        return Cleanup.FAILED if self._role_hooks.cleanup_failure and not self._runs.is_cleaning else Cleanup.OWED
+
+    def check_changed(self, check: CheckResult) -> None:
+        """Follow the health check. When it recovers, repeat failed role scripts at once: their service may be up."""
+        before = self.check
+        self.check = check
+        self._leader_hook.passed_after_loss = check.passed_after_loss
+        passes_again = before.confirmed_run < 0 <= check.confirmed_run and not before.is_unchecked
+        if self._life.is_holder:
+            self._check_failed_term = self._life.term if check.failure else 0
+            self._check_as_holder = check
+        elif passes_again and check.is_required:
+            self._role_hooks.follow_again(check.recovery)
+        if (before.link_failure and not check.link_failure) or (before.job_failure and not check.job_failure):
+            self.probation.check_recovered(Recovery.BY_ITSELF)
+            self._life.end_backoff()
+        if check.recoveries != before.recoveries or (before.failure and not check.failure):
+            for retry in self._role_hooks.retries.values():
+                retry.hurry()
+            self.probation.check_recovered(check.recovery)
+            if check.recovery is not Recovery.OTHER_QUESTION:
+                self._life.end_backoff()
+
+    def with_failed_check(self, event: Explained, term: Term) -> Explained:
+        """Return an event with how the check has failed under the script of `term`, if it has."""
+        check = self._check_as_holder
+        if term != self._check_failed_term or not check.failure:
+            return event
+        return replace(event, check_failure=check.failure, check_output=check.output)
+
+    def state_changed(self, before: State, now_ms: float) -> None:
+        """Put this node on probation if it has given the script up by its own fault; give a slow start more time."""
+        if self._life.state is State.SERVING:
+            if before in HOLDING and not self.is_unproven(self._life.term):
+                self._served_term = self._life.term
+            self.probation.serves()
+        elif before in HOLDING:
+            fault = "script" if before in (State.RETRYING, State.FAILED) else "check" if self.check.failure else ""
+            self._failed_term = self._life.term if fault else 0
+            run = self._leader_hook.last.course if self._leader_hook.last.course.term == self._life.term else Course()
+            self.probation.served(run.ready_until_ms or 0, fault)
+            if run.readiness is Readiness.FAILED and fault == "check" and self.check.is_unproven:
+                self.tell_check(too_short_ms=now_ms - self.check_context.leader_run_at)
+            elif run.ready_until_ms is not None:
+                self.tell_check(too_short_ms=0)
+
+    def is_unproven(self, term: Term) -> bool:
+        """Return whether this node, as the leader of `term`, has a script of the user that has not served so far."""
+        run = self._leader_hook.last.course
+        has_crashed_early = self._leader_hook.last.has_crashed and run.lasted_ms < SERVED_AFTER_MS
+        has_served = run.has_succeeded or (run.ready_until_ms is not None and not has_crashed_early)
+        return self._settings.has_script and not (run.term == term and has_served) and self._served_term != term
