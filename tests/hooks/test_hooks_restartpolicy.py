@@ -16,6 +16,7 @@ from zraft.config.job.definition import Mode
 from zraft.hooks.deciding.healthcheck import CheckResult
 from zraft.hooks.deciding.restartpolicy import Backoff, OnFailure, Outcome, RestartPolicy
 from zraft.wire.readiness import Readiness
+from zraft.wire.script_exit import ScriptExit
 
 
 def by_the_manual(mode, on_failure, restarts, code, lasted_ms):
@@ -32,7 +33,7 @@ def by_the_manual(mode, on_failure, restarts, code, lasted_ms):
 
 def test_policy_is_the_table_of_the_manual():
     for case in product(Mode, OnFailure, (False, True), (0, 1, 75, 126, 127, None), (0, 999, 1_000, 10**7)):
-        assert RestartPolicy(*case[:3]).outcome(*case[3:]) is by_the_manual(*case), case
+        assert RestartPolicy(*case[:3]).outcome(ScriptExit(exit_code=case[3]), case[4]) is by_the_manual(*case), case
 
 
 @pytest.mark.parametrize(

@@ -6,6 +6,7 @@ Status, history, log level, monitor, page and metrics all start from `ScriptExit
 from enum import Enum, StrEnum, auto
 from typing import NamedTuple
 
+from zraft.floatingip.commandline import CANNOT_RUN, RUN_AGAIN
 from zraft.wire.event_types import HookEvent, HookState
 
 
@@ -85,6 +86,21 @@ class ScriptExit(NamedTuple):
             return Result.STOPPED
         is_clean = self.reason == ExitReason.EXIT and self.exit_code == 0
         return Result.SUCCEEDED if is_clean and not self.must_keep_running else Result.FAILED
+
+    @property
+    def has_code_0(self) -> bool:
+        """Whether the script itself has exited with 0. Unlike a success, that includes an exit after a stop signal."""
+        return self.exit_code == 0
+
+    @property
+    def asks_again(self) -> bool:
+        """Whether the exit code asks for another run on the same node."""
+        return self.exit_code == RUN_AGAIN
+
+    @property
+    def cannot_run(self) -> bool:
+        """Whether the exit code says that the script, or a program of it, cannot be run at all."""
+        return self.exit_code in CANNOT_RUN
 
     @property
     def is_lost(self) -> bool:

@@ -8,6 +8,7 @@ from zraft.hooks.deciding.lifecycle import Lifecycle
 from zraft.hooks.guard.scriptlease import CLEANERS
 from zraft.hooks.programs import HookSettings
 from zraft.wire.event_types import HookEvent
+from zraft.wire.script_exit import ScriptExit
 
 
 class Cleanups:
@@ -54,6 +55,7 @@ class Cleanups:
         lacks_mode = event.event == "leader" and not self._settings.programs["leader"].is_mode_given
         if lacks_mode and has_leader_hook_succeeded:
             self.debts.script_exited()
-        if event.event in CLEANERS and event.is_over and event.exit_code != 0:
+        end = ScriptExit.of_event(event)
+        if event.event in CLEANERS and end is not None and not end.has_code_0:
             event = replace(event, to_repair=self.to_repair)
         return self.debts.for_record(event)

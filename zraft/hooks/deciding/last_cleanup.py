@@ -12,7 +12,7 @@ from zraft.hooks.deciding.leftovers import START_IT_ELSEWHERE
 from zraft.hooks.programs import HookSettings
 from zraft.raft.types import Term
 from zraft.wire.event_types import HookEvent, HookState
-from zraft.wire.script_exit import ExitReason, Result, result_of
+from zraft.wire.script_exit import ExitReason, Result, ScriptExit
 from zraft.wire.scriptlease import CleanupResult
 
 _SETTINGS = {"follower": "--follower-timeout", "stop": "hooks.stop.timeout_ms"}
@@ -41,17 +41,17 @@ class LastCleanup:
         if event.event == "leader" and event.state in (HookState.STARTED, HookState.FAILED):
             self._uncleaned_term = event.term
             self._is_first_try = True
-        elif event.event in self._cleaners and event.is_over and self._uncleaned_term:
-            self._cleanup_ended(event)
+        elif event.event in self._cleaners and self._uncleaned_term and (end := ScriptExit.of_event(event)):
+            self._cleanup_ended(event, end)
 
-    def _cleanup_ended(self, event: HookEvent) -> None:
-        has_succeeded = result_of(event) is Result.SUCCEEDED
-        is_timeout = event.reason == ExitReason.TIMEOUT
+    def _cleanup_ended(self, event: HookEvent, end: ScriptExit) -> None:
+        has_succeeded = end.result is Result.SUCCEEDED
+        is_timeout = end.reason == ExitReason.TIMEOUT
         had_timed_out = not self._is_first_try and self.result is not None and self.result.has_timed_out
         if is_timeout:
             self._timed_out = event.event
             has_exited_in_time = event.duration_ms is not None and event.duration_ms < self._timeouts_ms[event.event]
-            self._has_left_processes = event.exit_code == 0 and has_exited_in_time
+            self._has_left_processes = end.has_code_0 and has_exited_in_time
         elif has_succeeded and self._is_first_try:
             self._timed_out = ""
         has_timed_out = is_timeout or had_timed_out

@@ -6,7 +6,7 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from zraft.config.job.definition import Mode
-from zraft.floatingip.commandline import PREFIX, RUN_AGAIN
+from zraft.floatingip.commandline import PREFIX
 from zraft.hooks.deciding.daemonloop import DaemonLoop
 from zraft.hooks.deciding.healthcheck import OUTPUT_MAX, CheckResult
 from zraft.hooks.deciding.restartpolicy import Outcome, RestartPolicy
@@ -101,7 +101,7 @@ class LastRun:
                 self.last_lines = (*self.last_lines, own_words[:OUTPUT_MAX])[-LAST_LINES:]
             self._leader_reported(report, now_ms, is_held=is_held)
         last = self._lines.pop(seq, "") if isinstance(report, Ended | Failed | Skipped) else ""
-        return "" if isinstance(report, Ended) and report.exit_code == 0 else last
+        return "" if isinstance(report, Ended) and report.exit.has_code_0 else last
 
     def _own_words(self, output: Output) -> str:
         """Return a line without what the holder of floating IPs has appended to it."""
@@ -179,11 +179,11 @@ class LastRun:
             return
         if is_own_exit and not (is_clean and (may_exit or not end.is_over)):
             self._set("failed", end.exit, now_ms)
-            self.course = self.course._replace(is_excused=end.exit.exit_code == RUN_AGAIN)
+            self.course = self.course._replace(is_excused=end.exit.asks_again)
             self._advice = _MORE_TIME if end.exit.reason == ExitReason.TIMEOUT else ""
             return
         if end.is_over:
-            self._set("done" if end.exit.exit_code == 0 else "ended", end.exit, now_ms)
+            self._set("done" if end.exit.has_code_0 else "ended", end.exit, now_ms)
             self._is_in_effect &= is_own_exit
         if is_own_exit and may_exit:
             self.course = self.course._replace(has_succeeded=True)
@@ -197,7 +197,7 @@ class LastRun:
             self._has_left_processes = end.has_processes
         if end.has_processes and self._policy.is_daemon(lasted_ms):
             self.is_daemon = True
-        elif self._policy.outcome(0, lasted_ms) is Outcome.RESTART:
+        elif self._policy.outcome(end.exit, lasted_ms) is Outcome.RESTART:
             self._set("done", end.exit, now_ms)
             if self._idle_since == inf:
                 self._idle_since = now_ms

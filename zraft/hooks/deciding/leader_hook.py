@@ -10,7 +10,7 @@ from zraft.hooks.deciding.ordered_runs import OrderedRun
 from zraft.hooks.deciding.restartpolicy import OnFailure, Outcome
 from zraft.hooks.programs import HookSettings, Program
 from zraft.hooks.running.guard_reports import Ended, Exited, Failed, RunReport
-from zraft.wire.script_exit import ExitReason, Result
+from zraft.wire.script_exit import Result
 
 
 class LeaderHook:
@@ -74,7 +74,4 @@ class LeaderHook:
             # the command, it exits only when it has lost the addresses.
             on_failure = OnFailure.STEP_DOWN if program.may_fail_behind_addresses else policy.on_failure
             policy = policy._replace(mode=Mode.SERVICE, on_failure=on_failure)
-        end = report.exit
-        was_cut_short = end.exit_code == 0 and end.reason != ExitReason.EXIT  # As by a trap, after its timeout.
-        lasted_ms = self.last.own_exit_after_ms(end, report.duration_ms)
-        return policy.outcome(None if was_cut_short else end.exit_code, lasted_ms)
+        return policy.outcome(report.exit, self.last.own_exit_after_ms(report.exit, report.duration_ms))

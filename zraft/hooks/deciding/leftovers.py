@@ -36,10 +36,12 @@ class Leftovers:
     def reported(self, event: str, program: Program, report: RunReport | HolderReport) -> None:
         """Handle a report about a run of the script of `event`, from the guard or from the holder of floating IPs."""
         match report:
-            case Exited(exit_code=0, left=pids) | ProcessesLeft(pids=pids) if pids:
-                programs = report.programs if isinstance(report, Exited) else ()
+            case Exited() if report.left and report.exit.has_code_0:
                 self.has_processes = True
-                self.warning = _warning(event, program, processes_text(pids, programs))
+                self.warning = _warning(event, program, processes_text(report.left, report.programs))
+            case ProcessesLeft() if report.pids:
+                self.has_processes = True
+                self.warning = _warning(event, program, processes_text(report.pids))
             case Ended() | ProcessesGone():
                 self.has_processes = False
                 self.warning = ""

@@ -23,8 +23,8 @@ from enum import Enum, StrEnum, auto
 from typing import NamedTuple
 
 from zraft.config.job.definition import Mode
-from zraft.floatingip.commandline import CANNOT_RUN, RUN_AGAIN
 from zraft.system.processtree import Exit
+from zraft.wire.script_exit import Result, ScriptExit
 
 RESTART_AFTER_MS = 1_000
 """A service that exits with 0 sooner has failed, also with ``on_success: restart``. That prevents a tight loop."""
@@ -83,15 +83,16 @@ class RestartPolicy(NamedTuple):
         """Return whether a service that exits with 0 after this time goes on in the processes that it has left."""
         return Exit(0, lasted_ms).allows_daemon(self.daemon_within_ms)
 
-    def outcome(self, exit_code: int | None, lasted_ms: float) -> Outcome:
-        """Return what follows once no process of a run is left. `exit_code` is None for the end by a signal."""
-        if exit_code == 0 and self.mode is not Mode.SERVICE:
+    def outcome(self, end: ScriptExit, lasted_ms: float) -> Outcome:
+        """Return what follows once no process of a run is left."""
+        has_succeeded = end.result is Result.SUCCEEDED
+        if has_succeeded and self.mode is not Mode.SERVICE:
             return Outcome.DONE
-        if exit_code == 0 and self.restarts_on_success and lasted_ms >= RESTART_AFTER_MS:
+        if has_succeeded and self.restarts_on_success and lasted_ms >= RESTART_AFTER_MS:
             return Outcome.RESTART
-        if exit_code in CANNOT_RUN:
+        if end.cannot_run:
             return Outcome.TRANSFER
-        if exit_code == RUN_AGAIN or self.on_failure is OnFailure.RETRY:
+        if end.asks_again or self.on_failure is OnFailure.RETRY:
             return Outcome.RETRY
         return Outcome.IGNORED if self.on_failure is OnFailure.IGNORE else Outcome.TRANSFER
 
