@@ -24,6 +24,7 @@ from zraft.hooks.deciding.lifecycle import NodeRole
 from zraft.hooks.deciding.restartpolicy import BACKOFF_FIRST_MS, OTHER_BACKOFF_MAX_MS, OnFailure
 from zraft.hooks.programs import REASONS, VARIABLES, Program
 from zraft.raft.types import Role
+from zraft.replica.scripts.scriptstatus import retry_text
 from zraft.wire.event_types import data_of
 from zraft.wire.scriptlease import HeldLease, ScriptLease
 
@@ -403,7 +404,7 @@ def test_failed_script_requests_transfer_and_delays_node() -> None:
     hooks.ended(2, 3)
     assert (hooks.life.take_transfer_request(), hooks.life.take_transfer_request()) == (True, False)
     assert hooks.life.is_reluctant(BACKOFF_FIRST_MS - 1) and not hooks.life.is_reluctant(BACKOFF_FIRST_MS)
-    assert "in 1.0 s" in hooks.retry_text(0)
+    assert "in 1.0 s" in retry_text(hooks, 0)
     assert not hooks.wants_lease(waiting(2), 0)
 
 

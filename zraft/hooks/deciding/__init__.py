@@ -1,15 +1,25 @@
-"""Decides when a script runs, and what follows its end. The simulator runs these rules too.
+"""Decides when a hook runs, and what follows its end. The simulator runs these rules too.
 
-Read in this order:
+Start with `scheduler`, which reads as the story of a role change. `handover` proves that two leader hooks never run at
+once. The scheduler has these parts. A part may read those above it, and none refers back to the scheduler.
 
-1. `handover`: why two `leader` scripts never run at once.
-2. `lifecycle`: the states of that script. `restartpolicy`: what follows its exit.
-3. `scheduler`: which script is due. `retries`: when a failed `follower` or `leader_changed` script runs again.
-   `rereading`: when the scripts get new values from an `env_file`.
-4. `healthcheck`: the script that decides whether the node is fit to lead.
-5. What the scripts have done: `lastrun` judges the newest run on this node, and `runhistory` the runs on all nodes.
-   `probation` remembers a fault, `following` a missed leader, and `leftovers` processes that outlive their script.
-   `startstop` notices start and stop scripts that lack a mode, and `last_cleanup` a cleanup that failed or timed out.
-   `zraft.wire.script_exit` says whether a run has failed.
-6. `previousruns`: what earlier processes of the node have left.
+================  ==================================================  ================================================
+part              answers                                             with
+================  ==================================================  ================================================
+`lifecycle`       Which state is the leader hook in?                  `restartpolicy`: what follows its exit
+`ordered_runs`    Which run is a report about?
+`cleanups`        Is a cleanup still owed?                            `debts`: the runs that nothing has undone
+`role_hooks`      When is a failed follower hook repeated, and when   `retries`: the backoff; `following`: a missed
+                  does a notification run?                            leader
+`leader_hook`     Is the job ready, and has it failed?                `lastrun`: the evidence; `leftovers` and
+                                                                      `daemonloop`: processes that outlive their hook
+`stop_progress`   How far has a planned stop come?
+`node_condition`  Is this node fit to run the job?                    `healthcheck`; `probation`: an earlier fault
+`rereading`       When do hooks get new values from an `env_file`?
+================  ==================================================  ================================================
+
+`hook_events` turns a report of the guard into an event; `zraft.hooks.running.guard_reports` has those reports, and
+`zraft.wire.script_exit` says whether a run has failed. Three modules only watch: `startstop` for a pair that lacks a
+mode, `last_cleanup` for a cleanup that failed or timed out, and `runhistory` for the runs on all nodes. `previousruns`
+reads what earlier processes of the node have left.
 """

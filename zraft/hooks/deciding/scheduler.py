@@ -1,18 +1,21 @@
-"""Decides which script is due, and when a leader may acquire the script lease. No I/O.
+"""Turns a change of role into orders for the guard, and the guard's reports into events. No I/O.
 
-For scripts, a node leads or follows. A lost election, or a new leader elsewhere, changes nothing. `follower` is due
-when the node starts and whenever it stops leading. `leader` is due when the node leads and holds the script lease, once
-per term. A term has one leader, and a node that leads again does so in a newer term. So only one node starts the
-script in a term, and only a retry or a restart repeats it.
-A failed `follower` or `leader_changed` script is repeated on followers.
+For hooks, a node either leads or follows. A lost election, or a new leader elsewhere, changes nothing.
 
-`lifecycle` has the states of the `leader` script, and `handover` proves that two of them never run at once.
+1. **A node starts, or stops leading.** `observe` orders the follower hook.
+2. **It is elected.** `wants_lease` lets it request the script lease. Once that is committed, `observe` orders the
+   leader hook. A term has one leader, so only one node starts that hook in a term.
+3. **The guard reports**, and `reported` passes that to the parts. If the leader hook has failed, the lifecycle asks for
+   a transfer. If the follower hook has failed, a later `observe` orders it again.
+4. **An operator steps in**, with `restart`, `finish` or `stop`.
+
+The package's docstring explains the parts, and `handover` proves that two leader hooks never run at once.
 """
 
 import math
 from collections.abc import Callable
 
-import msgspec
+from msgspec.structs import replace
 
 from zraft.config.schema import RETRIED_EVENTS
 from zraft.hooks.deciding.cleanups import Cleanups
@@ -30,7 +33,7 @@ from zraft.hooks.deciding.lifecycle import (
     role_in,
 )
 from zraft.hooks.deciding.node_condition import ConditionTracker
-from zraft.hooks.deciding.ordered_runs import OrderedRuns
+from zraft.hooks.deciding.ordered_runs import OrderedRun, OrderedRuns
 from zraft.hooks.deciding.rereading import Rereading
 from zraft.hooks.deciding.role_hooks import RoleHooks
 from zraft.hooks.deciding.stop_progress import StopProgress
@@ -52,22 +55,19 @@ from zraft.wire.scriptlease import ScriptRun, StopCause
 
 
 class HookScheduler:
-    """Turns roles of the node into orders for its guard, and reports of the guard into events.
-
-    `observe` may be called at any time. It returns only orders that were not given before.
-    """
+    """Decides which hook runs when. Callers put their other questions to its parts."""
 
     def __init__(self, settings: HookSettings) -> None:
         self.settings = settings
-        self.rereading = Rereading()
-        self.life = Lifecycle(settings.restart_policy.backoff_max_ms)
-        self.stop_progress = StopProgress(self.life)
-        self.runs = OrderedRuns()
+        """The variables of the hooks can change, so the parts get these settings with each order."""
         self.is_stopping = False
         """Whether the node is stepping down to shut down. The `stop` script then runs when its leadership ends."""
-        self.leader_hook = LeaderHook(settings, self.life)
+        self.life = Lifecycle(settings.restart_policy.backoff_max_ms)
+        self.runs = OrderedRuns()
         self.cleanups = Cleanups(settings, self.life)
         self.role_hooks = RoleHooks(settings, self.life, self.runs, self.cleanups)
+        self.leader_hook = LeaderHook(settings, self.life)
+        self.stop_progress = StopProgress(self.life)
         self.fitness = ConditionTracker(
             settings,
             self.life,
@@ -76,26 +76,36 @@ class HookScheduler:
             role_hooks=self.role_hooks,
             leader_hook=self.leader_hook,
         )
+        self.rereading = Rereading()
 
-    def change_variables(self, use: Callable[[], None]) -> None:
-        """Call `use`, which gives the scripts new variables, once no run needs the old ones for check and cleanup."""
-        self.rereading.keep(use)
-        if not (self.life.is_holder and self.settings.has_script):
-            self.rereading.use_newest()
+    # -- the role changes ----------------------------------------------------------------------------------------------
+
+    def observe(self, now: NodeRole, now_ms: float) -> list[ScriptOrder]:
+        """Return the orders that this role calls for, and that were not given before. It may be called at any time."""
+        life = self.life
+        if life.is_stopped:
+            return []
+        self._observe_leader(now)
+        seen = self._observed(now, now_ms)
+        orders: list[ScriptOrder] = []
+        before = life.state
+        while life.advance(seen):
+            self.fitness.state_changed(before, now_ms)
+            orders += self._enter(before, now)
+            before = life.state
+        if orders or now.paused or life.is_stopped:
+            return orders
+        retry_or_notification = self.role_hooks.take_due(now, now_ms)
+        if retry_or_notification is None:
+            return []
+        event, context = retry_or_notification
+        return [self.runs.order(self.settings, event, context, self.cleanups.debts.links)]
 
     @property
-    def can_finish(self) -> bool:
-        """Whether the job is running, and has a stop grace. A service that a hook only starts cannot be killed."""
-        if not self.settings.stop_grace_ms or self.life.state is not State.SERVING:
-            return False
-        is_running = (
-            self.runs.leader_run in self.runs.active and self.runs.leader_run == self.leader_hook.last.course.seq
-        )
-        return (
-            is_running
-            and self.settings.has_script
-            and not (self.leader_hook.is_start_script or self.leader_hook.last.has_crashed)
-        )
+    def deadline(self) -> float:
+        """When the backoff of a failed script ends, so that `observe` must be called; otherwise infinite."""
+        leader_retry_at = math.inf if self.life.retry_at is None else self.life.retry_at
+        return math.inf if self.life.is_stopped else min(leader_retry_at, self.role_hooks.retry_at)
 
     def wants_lease(self, now: NodeRole, now_ms: float) -> bool:
         """Return whether this node should acquire the script lease as soon as it is free.
@@ -107,70 +117,136 @@ class HookScheduler:
         able = "leader" in self.settings.programs and not is_left and not self.life.is_delayed(now_ms)
         return leads and able and now.may_start and now.term > self.life.term
 
-    def retry_text(self, now_ms: float) -> str:
-        """Return what must happen before the `leader` script runs again, as text; empty if nothing must."""
-        retry_at = self.life.retry_at
-        if self.life.is_finishing:
-            return f"its job to finish before the {self.stop_progress.cause}"
-        if self.life.awaits_restart and self.runs.leader_run == self.stop_progress.seq:
-            return "the next leader, since its job has finished, and this node may not start it again"
-        if self.fitness.check_context.is_restarting:
-            return "the end of its last run, for a restart"
-        if self.life.awaits_restart:
-            return "the next leader, since its job has exited with 0, and this node may not start it again"
-        if retry_at is None or retry_at <= now_ms:
-            return ""
-        return f"the next attempt to run its leader script, which has failed, in {(retry_at - now_ms) / 1_000:.1f} s"
+    def _observe_leader(self, now: NodeRole) -> None:
+        if (now.leader or "") != self.fitness.check_context.leader:
+            host = self.settings.host_of(now.leader)
+            self.fitness.tell_check(leader=now.leader or "", leader_host=host)
+        self.role_hooks.observe(now)
 
-    def last_run(self, now_ms: float) -> ScriptRun | None:
-        """Return the newest run of the `leader` script at this node, for people; None if there was none."""
-        run = self.leader_hook.last.view(
-            now_ms, self.life.retry_at, has_lost_processes=self.leader_hook.has_lost_processes
-        )
-        if run is None:
-            return None
-        is_unwatched = self.leader_hook.last.is_daemon and self.life.is_holder and not self.fitness.check.has_passed
-        return msgspec.structs.replace(
-            run,
-            is_unwatched_daemon=is_unwatched,
-            daemon_crash=self.leader_hook.leftovers.crash if self.leader_hook.has_lost_processes else "",
-            grace_ms=max(self.settings.grace_ms, self.settings.stop_grace_ms),
-            stop_grace_ms=self.settings.stop_grace_ms,
-            finishing=self.stop_progress.finishing(now_ms),
-            stopped_seq=self.stop_progress.seq,
-            stop_result=self.stop_progress.result or "",
-        )
-
-    @property
-    def deadline(self) -> float:
-        """When the backoff of a failed script ends, so that `observe` must be called; otherwise infinite."""
-        leader_retry_at = math.inf if self.life.retry_at is None else self.life.retry_at
-        return math.inf if self.life.is_stopped else min(leader_retry_at, self.role_hooks.retry_at)
-
-    def observe(self, now: NodeRole, now_ms: float) -> list[ScriptOrder]:
-        """Return the guard's orders to run or end scripts for this role: none after `stop`, hardly any in a pause."""
-        if self.life.is_stopped:
-            return []
-        self._observe_leader(now)
+    def _observed(self, now: NodeRole, now_ms: float) -> Observed:
+        """Return the role as an event of the lifecycle. After a failed run, the next one waits for fresh variables."""
         has_lease = now.holds_lease if "leader" in self.settings.programs else now.established
         led_term = now.term if now.role == Role.LEADER else 0
         seen = Observed(now_ms, led_term, has_lease, now.may_start, now.paused, self.is_stopping, now.may_restart)
-        if not (self.life.is_holder or self.runs.is_cleaning or self.role_hooks.cleanup_failure):
+        needs_old_variables = self.life.is_holder or self.runs.is_cleaning or self.role_hooks.cleanup_failure
+        if not needs_old_variables:
             self.rereading.use_newest()
-        if self.rereading.holds_back(is_needed=self.leader_hook.last.has_failed and self.life.would_start(seen)):
-            seen = seen._replace(may_start=False)
-        orders: list[ScriptOrder] = []
-        before = self.life.state
-        while self.life.advance(seen):
-            self.fitness.state_changed(before, now_ms)
-            orders += self._enter(before, now)
-            before = self.life.state
-        if orders or now.paused or self.life.is_stopped:
-            return orders
-        if (due := self.role_hooks.take_due(now, now_ms)) is None:
-            return []
-        event, context = due
-        return [self.runs.order(self.settings, event, context, self.cleanups.debts.links)]
+        starts_after_failure = self.leader_hook.last.has_failed and self.life.would_start(seen)
+        if self.rereading.holds_back(is_needed=starts_after_failure):
+            return seen._replace(may_start=False)
+        return seen
+
+    def _enter(self, before: State, now: NodeRole) -> list[ScriptOrder]:
+        """Return the orders for the transition from `before` to the present state."""
+        state = self.life.state
+        previous = role_in(before)
+        if state is State.STOPPED:
+            now = now._replace(reason="shutdown")
+        elif before is State.NEW:
+            now = now._replace(reason="recovery" if self.settings.interrupted else "startup")
+        elif before is State.FAILED and state is not State.SERVING:
+            now = now._replace(reason="hook_failed")
+        if state is State.STOPPED and "stop" in self.settings.programs:
+            return [self._run("stop", previous, now)]
+        if state is State.SERVING and before is State.RESTARTING:
+            return [self._continue_service(now)]
+        if state is State.SERVING and before in HOLDING:  # A retry under the same lease.
+            return [self._run("leader", previous, now)]
+        if state is State.SERVING:
+            return self._change_role("leader", previous, now)
+        has_started = before is State.NEW and state is State.STANDBY
+        if has_started or before in HOLDING:
+            return self._change_role("follower", previous, now)
+        return []
+
+    def _change_role(self, role: str, previous: str | None, now: NodeRole) -> list[ScriptOrder]:
+        leads_without_hook = role == "leader" and role not in self.settings.programs
+        self.fitness.tell_check(is_restarting=False, leader_run=now.term if leads_without_hook else 0)
+        if role == "leader":
+            self.role_hooks.forget_leaders()
+        if role in self.settings.programs:
+            return [self._run(role, previous, now)]
+        # No run replaces the leader hook, so it is ended explicitly.
+        return [{"kind": "end"}] if previous == "leader" and "leader" in self.settings.programs else []
+
+    def _continue_service(self, now: NodeRole) -> RunOrder:
+        """Return the order of an automatic restart. In a pause the node may follow by now, under the same lease."""
+        has_finished = self.runs.leader_run == self.stop_progress.seq
+        order = self._run("leader", "leader", now._replace(term=self.life.term, reason="restart"))
+        if not has_finished:  # After a planned stop, the new run must show that it is ready.
+            self.leader_hook.last.continue_with(order["seq"])
+        return order
+
+    def _run(self, event: str, previous: str | None, now: NodeRole) -> RunOrder:
+        """Return the order for the hook of a role. That of the leader hook includes the cleanup after it."""
+        if event == "leader":
+            self.rereading.use_newest()
+        follows = self.runs.leader_run
+        self.runs.leader_run = None
+        context = self.role_hooks.context(previous, now)
+        self.role_hooks.first_tries[event] = context
+        order = self.runs.order(self.settings, event, context, self.cleanups.debts.links, follows)
+        if event == "leader":
+            self.runs.leader_run = order["seq"]
+            self.role_hooks.retries["follower"].ordered(is_retry=False)
+            if "follower" in self.settings.programs:
+                context = self.role_hooks.context("leader", now, role="follower")
+                order["afterwards"] = self.runs.order_afterwards(self.settings, context, self.cleanups.debts.links)
+        return order
+
+    # -- the guard reports ---------------------------------------------------------------------------------------------
+
+    def reported(self, report: GuardReport, now_ms: float) -> HookEvent | None:
+        """Handle a report of the guard; return the `hook` event for it, or None."""
+        if not isinstance(report, RunReport):
+            return None
+        run = self.runs.reported(report.seq, is_last_report=isinstance(report, Ended | Skipped | Failed))
+        if run is None:
+            return None
+        has_lease = run.term == self.life.lease_term and report.seq == self.runs.leader_run
+        is_held = has_lease and not self.life.is_finishing
+        if isinstance(report, Output):
+            report = replace(report, line=without_colours(report.line))
+        if isinstance(report, Started) and run.event == "leader":
+            self._leader_hook_started(report.seq, now_ms)
+        output = self.leader_hook.reported(run, report, now_ms, is_held=is_held)
+        is_restarting = self.fitness.check_context.is_restarting and not is_held
+        self.fitness.tell_check(lost_run=self.leader_hook.leftovers.lost_run, is_restarting=is_restarting)
+        event = hook_event(run.event, run.term, self.settings.programs[run.event], report, output)
+        event = self.cleanups.follow(event, has_leader_hook_succeeded=self.leader_hook.last.course.has_succeeded)
+        if isinstance(report, Ended | Failed):
+            self._run_ended(run, report, now_ms, has_lease=has_lease)
+        event = self.stop_progress.follow(event, now_ms)
+        return self._with_why_job_ends(event, is_held=is_held)
+
+    def _leader_hook_started(self, seq: int, now_ms: float) -> None:
+        self.role_hooks.cleanup_failure = ""  # What was not undone is in use again.
+        if not self.leader_hook.last.is_continued_by(seq) or self.fitness.check.has_passed:
+            self.fitness.tell_check(leader_run=seq if self.life.is_holder else 0, leader_run_at=now_ms)
+
+    def _run_ended(self, run: OrderedRun, report: Ended | Failed, now_ms: float, *, has_lease: bool) -> None:
+        if has_lease:
+            has_failed = self.leader_hook.ended(report, now_ms)
+            if has_failed:
+                self.fitness.tell_check(leader_run=0)
+        elif run.event in RETRIED_EVENTS:
+            has_done_its_work = self.role_hooks.ended(report.seq, run, report.exit, now_ms)
+            if has_done_its_work:
+                self.fitness.tell_check(role_run=report.seq)
+
+    def _with_why_job_ends(self, event: HookEvent, *, is_held: bool) -> HookEvent:
+        """Return an event with what explains the end of the job, beyond the guard's report."""
+        match event:
+            case (
+                HookEvent(event="leader", state=HookState.KILLED) | HookEvent(event="follower", state=HookState.STARTED)
+            ):
+                return self.fitness.with_failed_check(event, event.term)
+            case HookEvent(event="leader", state=HookState.ENDED, exit_code=0) if is_held:
+                is_service = self.settings.programs["leader"].is_service
+                return replace(event, starts_again=self.life.awaits_restart if is_service else None)
+        return event
+
+    # -- an operator steps in ------------------------------------------------------------------------------------------
 
     def restart(self, now: NodeRole) -> list[ScriptOrder]:
         """Return the order that replaces the `leader` script by a new run, if this node leads and has that script.
@@ -184,6 +260,21 @@ class HookScheduler:
         self.leader_hook.last.give_up()
         self.fitness.tell_check(is_restarting=True)
         return [self._run("leader", "leader", now._replace(reason="restart"))]
+
+    def change_variables(self, use: Callable[[], None]) -> None:
+        """Call `use`, which gives the scripts new variables, once no run needs the old ones for check and cleanup."""
+        self.rereading.keep(use)
+        if not (self.life.is_holder and self.settings.has_script):
+            self.rereading.use_newest()
+
+    @property
+    def can_finish(self) -> bool:
+        """Whether the job is running, and has a stop grace. A service that a hook only starts cannot be killed."""
+        if not self.settings.stop_grace_ms or self.life.state is not State.SERVING:
+            return False
+        hook = self.leader_hook
+        is_running = self.runs.leader_run in self.runs.active and self.runs.leader_run == hook.last.course.seq
+        return is_running and self.settings.has_script and not (hook.is_start_script or hook.last.has_crashed)
 
     def finish(self, cause: StopCause, now_ms: float) -> list[ScriptOrder]:
         """Return the order that lets the job finish under its lease. If it is finishing, only the cause changes."""
@@ -214,109 +305,21 @@ class HookScheduler:
         self._observe_leader(now)
         return self._enter(before, now)
 
-    def _enter(self, before: State, now: NodeRole) -> list[ScriptOrder]:
-        """Return the orders for the transition from `before` to the present state."""
-        previous, state = role_in(before), self.life.state
-        if state is State.STOPPED:
-            now = now._replace(reason="shutdown")
-        elif before is State.NEW:
-            now = now._replace(reason="recovery" if self.settings.interrupted else "startup")
-        elif before is State.FAILED and state is not State.SERVING:
-            now = now._replace(reason="hook_failed")
-        if state is State.STOPPED and "stop" in self.settings.programs:
-            return [self._run("stop", previous, now)]
-        if state is State.SERVING and before is State.RESTARTING:
-            return [self._continue_service(now)]
-        if state is State.SERVING:
-            return [self._run("leader", previous, now)] if before in HOLDING else self._change("leader", previous, now)
-        is_due = before in HOLDING or (before is State.NEW and state is State.STANDBY)
-        return self._change("follower", previous, now) if is_due else []
+    # -- the status ----------------------------------------------------------------------------------------------------
 
-    def _continue_service(self, now: NodeRole) -> RunOrder:
-        """Return the order of an automatic restart. In a pause the node may follow by now, under the same lease."""
-        has_finished = self.runs.leader_run == self.stop_progress.seq
-        order = self._run("leader", "leader", now._replace(term=self.life.term, reason="restart"))
-        if not has_finished:  # After a planned stop, the new run must show that it is ready.
-            self.leader_hook.last.continue_with(order["seq"])
-        return order
-
-    def reported(self, report: GuardReport, now_ms: float) -> HookEvent | None:
-        """Handle a report of the guard; return the `hook` event for it, or None."""
-        if not isinstance(report, RunReport):
-            return None
-        seq = report.seq
-        run = self.runs.reported(seq, is_last_report=isinstance(report, Ended | Skipped | Failed))
+    def last_run(self, now_ms: float) -> ScriptRun | None:
+        """Return the newest run of the `leader` script at this node, for people; None if there was none."""
+        hook = self.leader_hook
+        run = hook.last.view(now_ms, self.life.retry_at, has_lost_processes=hook.has_lost_processes)
         if run is None:
             return None
-        is_newest = run.term == self.life.lease_term and seq == self.runs.leader_run
-        is_held = is_newest and not self.life.is_finishing
-        if isinstance(report, Output):
-            report = msgspec.structs.replace(report, line=without_colours(report.line))
-        if isinstance(report, Started) and run.event == "leader":
-            self.role_hooks.cleanup_failure = ""  # What was not undone is in use again.
-            if not self.leader_hook.last.is_continued_by(seq) or self.fitness.check.has_passed:
-                self.fitness.tell_check(leader_run=seq if self.life.is_holder else 0)
-                self.fitness.tell_check(leader_run_at=now_ms)
-        output = self.leader_hook.reported(run, report, now_ms, is_held=is_held)
-        program = self.settings.programs[run.event]
-        is_restarting = self.fitness.check_context.is_restarting and not is_held
-        self.fitness.tell_check(lost_run=self.leader_hook.leftovers.lost_run, is_restarting=is_restarting)
-        event = hook_event(run.event, run.term, program, report, output)
-        event = self.cleanups.follow(event, has_leader_hook_succeeded=self.leader_hook.last.course.has_succeeded)
-        if isinstance(report, Ended | Failed) and is_newest:
-            if self.leader_hook.ended(report, now_ms):
-                self.fitness.tell_check(leader_run=0)
-        elif isinstance(report, Ended | Failed) and run.event in RETRIED_EVENTS:
-            has_done_its_work = self.role_hooks.ended(seq, run, report.exit, now_ms)
-            if has_done_its_work:
-                self.fitness.tell_check(role_run=seq)
-        event = self.stop_progress.follow(event, now_ms)
-        return self._with_why_job_ends(event, is_held=is_held)
-
-    def _with_why_job_ends(self, event: HookEvent, *, is_held: bool) -> HookEvent:
-        """Return an event with what explains the end of the job, beyond the guard's report."""
-        match event:
-            case (
-                HookEvent(event="leader", state=HookState.KILLED) | HookEvent(event="follower", state=HookState.STARTED)
-            ):
-                return self.fitness.with_failed_check(event, event.term)
-            case HookEvent(event="leader", state=HookState.ENDED, exit_code=0) if is_held:
-                is_service = self.settings.programs["leader"].is_service
-                return msgspec.structs.replace(event, starts_again=self.life.awaits_restart if is_service else None)
-        return event
-
-    # Failures
-
-    # Orders
-
-    def _change(self, role: str, previous: str | None, now: NodeRole) -> list[ScriptOrder]:
-        self.fitness.tell_check(is_restarting=False)
-        self.fitness.tell_check(leader_run=now.term if role == "leader" and role not in self.settings.programs else 0)
-        if role == "leader":
-            self.role_hooks.forget_leaders()
-        if role in self.settings.programs:
-            return [self._run(role, previous, now)]
-        # No run replaces the leader script, so it is ended explicitly.
-        return [{"kind": "end"}] if previous == "leader" and "leader" in self.settings.programs else []
-
-    def _run(self, event: str, previous: str | None, now: NodeRole) -> RunOrder:
-        if event == "leader":
-            self.rereading.use_newest()
-        follows = self.runs.leader_run
-        self.runs.leader_run = None
-        context = self.role_hooks.context(previous, now)
-        self.role_hooks.first_tries[event] = context
-        order = self.runs.order(self.settings, event, context, self.cleanups.debts.links, follows)
-        if event == "leader":
-            self.runs.leader_run = order["seq"]
-            self.role_hooks.retries["follower"].ordered(is_retry=False)
-            if "follower" in self.settings.programs:
-                context = self.role_hooks.context("leader", now, role="follower")
-                order["afterwards"] = self.runs.order_afterwards(self.settings, context, self.cleanups.debts.links)
-        return order
-
-    def _observe_leader(self, now: NodeRole) -> None:
-        if (now.leader or "") != self.fitness.check_context.leader:
-            host = self.settings.host_of(now.leader)
-            self.fitness.tell_check(leader=now.leader or "", leader_host=host)
-        self.role_hooks.observe(now)
+        return replace(
+            run,
+            is_unwatched_daemon=hook.last.is_daemon and self.life.is_holder and not self.fitness.check.has_passed,
+            daemon_crash=hook.leftovers.crash if hook.has_lost_processes else "",
+            grace_ms=max(self.settings.grace_ms, self.settings.stop_grace_ms),
+            stop_grace_ms=self.settings.stop_grace_ms,
+            finishing=self.stop_progress.finishing(now_ms),
+            stopped_seq=self.stop_progress.seq,
+            stop_result=self.stop_progress.result or "",
+        )

@@ -50,7 +50,7 @@ class ScriptStatus(msgspec.Struct):
     def _waits_for(self, now: float) -> str:  # noqa: PLR0911 - a return for each reason
         if self.placement.is_cluster_stopping and not self.lease.holds_lease:
             return "its own stop, since the cluster is shutting down"
-        lease_state, trouble = self.machines.lease_state, self.scheduler.retry_text(now)
+        lease_state, trouble = self.machines.lease_state, retry_text(self.scheduler, now)
         held, left_ms, is_cleaning = lease_state.held, self.lease.free_from() - now, self.scheduler.runs.is_cleaning
         if self.lease.holds_lease or lease_state.is_stopped:  # Older commands know of a stop only by this text.
             return "zraft job start, since the job is stopped" if lease_state.is_stopped else trouble
@@ -107,3 +107,20 @@ class ScriptStatus(msgspec.Struct):
             self.placement.last_cleanup.warning,
         ]
         return [each for each in found if each]
+
+
+def retry_text(scheduler: HookScheduler, now_ms: float) -> str:
+    """Return what must happen before the `leader` script runs again, as text; empty if nothing must."""
+    life = scheduler.life
+    retry_at = life.retry_at
+    if life.is_finishing:
+        return f"its job to finish before the {scheduler.stop_progress.cause}"
+    if life.awaits_restart and scheduler.runs.leader_run == scheduler.stop_progress.seq:
+        return "the next leader, since its job has finished, and this node may not start it again"
+    if scheduler.fitness.check_context.is_restarting:
+        return "the end of its last run, for a restart"
+    if life.awaits_restart:
+        return "the next leader, since its job has exited with 0, and this node may not start it again"
+    if retry_at is None or retry_at <= now_ms:
+        return ""
+    return f"the next attempt to run its leader script, which has failed, in {(retry_at - now_ms) / 1_000:.1f} s"
