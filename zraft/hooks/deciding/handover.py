@@ -17,7 +17,8 @@ leadership moves within milliseconds, but a script needs seconds to end. Why the
    committed and applied.
 5. Only the last lease matters: its holder had waited for the one before. By induction this covers all earlier leases.
    A node does not wait for its own notice. So it requests no lease while its old script or that script's cleanup is
-   still ending (`HookScheduler.wants_lease`): the notice of an unused new lease would hide them.
+   still ending: the notice of an unused new lease would hide them. `HookScheduler.wants_lease` checks that, by the
+   runs whose end the guard has not reported (`OrderedRuns.active`).
 6. A notice ends the wait earlier. It proves that the guard has found no process of the script left, and it cannot be
    forged.
 7. A pause takes the deadline of step 1 away, but only after the log has marked the lease as *unbounded*. By step 4,

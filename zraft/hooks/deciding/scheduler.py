@@ -21,17 +21,7 @@ from zraft.config.schema import RETRIED_EVENTS
 from zraft.hooks.deciding.cleanups import Cleanups
 from zraft.hooks.deciding.hook_events import hook_event
 from zraft.hooks.deciding.leader_hook import LeaderHook
-from zraft.hooks.deciding.lifecycle import (
-    HOLDING,
-    Finish,
-    Lifecycle,
-    NodeRole,
-    Observed,
-    Restart,
-    State,
-    Stop,
-    role_in,
-)
+from zraft.hooks.deciding.lifecycle import HOLDING, Finish, Lifecycle, NodeRole, Observed, Restart, State, Stop, role_in
 from zraft.hooks.deciding.node_condition import ConditionTracker
 from zraft.hooks.deciding.ordered_runs import OrderedRun, OrderedRuns
 from zraft.hooks.deciding.rereading import Rereading
@@ -39,15 +29,7 @@ from zraft.hooks.deciding.role_hooks import RoleHooks
 from zraft.hooks.deciding.stop_progress import StopProgress
 from zraft.hooks.guard.protocol import RunOrder, ScriptOrder
 from zraft.hooks.programs import HookSettings
-from zraft.hooks.running.guard_reports import (
-    Ended,
-    Failed,
-    GuardReport,
-    Output,
-    RunReport,
-    Skipped,
-    Started,
-)
+from zraft.hooks.running.guard_reports import Ended, Failed, GuardReport, Output, RunReport, Skipped, Started
 from zraft.raft.types import Role
 from zraft.text import without_colours
 from zraft.wire.event_types import HookEvent, HookState
