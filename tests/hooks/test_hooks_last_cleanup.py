@@ -58,5 +58,6 @@ def test_longer_timeout_is_not_advised_for_a_process_that_the_hook_left(lasted_m
     end = hook_event("killed", "follower", exit_code=0, reason="timeout", duration_ms=lasted_ms)
     watch = LastCleanup(scheduler().settings, [RUN, end, OK])
     assert ("--follower-timeout" in watch.warning) is is_too_slow
+    assert "may have run on two nodes" in watch.warning
     assert ("left a process" in watch.warning) is not is_too_slow
     assert watch.result == CleanupResult(3, True, has_timed_out=True, has_left_processes=not is_too_slow)

@@ -218,7 +218,7 @@ def test_process_that_the_follower_hook_left_gets_no_advice_to_raise_the_timeout
     wait = pair.begin()
     pair.run(1_000)
     pair.first.replica.placement.last_cleanup.result = CleanupResult(term, True, True, has_left_processes=True)
-    with pytest.raises(ZraftError, match="left a process") as raised:
+    with pytest.raises(ZraftError, match="left a process.*may still be up") as raised:
         pair.finish(wait)
     assert "--follower-timeout" not in str(raised.value)
 

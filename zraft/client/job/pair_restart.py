@@ -64,8 +64,8 @@ class PairWait:
             return ""
         if self._cleanup is not None and self._cleanup.has_left_processes:
             return (
-                f"the follower hook on {self._node} left a process, for which the job waited until the hook's timeout."
-                " Start that program outside of the hook"
+                f"the follower hook on {self._node} left a process, which zraft ended at the hook's timeout, so the old"
+                " service may still be up there. Let the hook wait for the service's stop, and leave no process"
             )
         if self._cleanup is not None and self._cleanup.has_timed_out:
             return (

@@ -76,6 +76,8 @@ class ScriptStatus(msgspec.Struct):
     def _cleanup_text(self, now: float) -> str:
         left_ms = max(0.0, self.placement.cleanup_until - now)
         when = "at its time limit" if left_ms == inf else f"in {left_ms / 1_000:.0f} s"
+        if self.scheduler.leader_hook.leftovers.has_processes:
+            return "the processes that a hook has left to exit"
         return f"its follower script, which must exit; zraft ends that script {when}"
 
     def warnings(self, now: float, check_output: str) -> list[str]:
