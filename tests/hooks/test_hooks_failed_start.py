@@ -46,6 +46,14 @@ def test_failed_hook_ends_its_daemon_at_once(guard, mode, ending, result):
 
 
 @pytest.mark.processes
+def test_holder_reports_a_failed_hook_while_its_daemon_is_still_stopping(guard):
+    guard.process.tell(order("/bin/sh", "-c", f"trap '' TERM; {LAUNCH}; exit 3", has_address=True))
+    guard.until("ended", seq=1, exit_code=3)
+    reports = [each["holder"] for each in guard.reports if "holder" in each]
+    assert reports[1:] == [{"kind": "exited", "exit_code": 3}]
+
+
+@pytest.mark.processes
 def test_ignored_failure_leaves_the_daemon(guard):
     guard.process.tell(order("/bin/sh", "-c", f"{LAUNCH}; exit 3", on_failure=OnFailure.IGNORE))
     guard.until("exited", seq=1, exit_code=3)

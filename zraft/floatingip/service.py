@@ -173,6 +173,8 @@ class Service:
                 self._report_at = now + LEFT_AFTER_MS
             self._terminate()  # As in any hook, a script that has failed keeps its result.
         is_ignored = self._setting.get("may_fail") and self.code not in (RUN_AGAIN, *CANNOT_RUN)
+        if self.code and self.has_processes and not self._is_ending and self._setting.pop("reports_failure", False):
+            self._reports.send({"kind": "exited", "exit_code": self.code})  # The run ends only with its last process.
         if self._is_ending or (self.code and not is_ignored):
             return self.code
         if self._tree.exit is not None and self.code == 0 and self._daemon_within_ms is not None:

@@ -38,6 +38,8 @@ def for_addresses(
             setting["signals_group"] = True  # So that a holder of an older installation passes the signal on too.
         if order.pop("watches_daemon", False):  # The command's processes are children of the holder.
             setting["watches_daemon"] = True
+        if order.pop("ends_at_failure", False):
+            setting["reports_failure"] = True
         if stop_grace_ms and order["event"] == "leader":
             setting["stop_grace_ms"] = stop_grace_ms
         if "daemon_within_ms" in order:
