@@ -129,6 +129,12 @@ def test_daemon_that_crashes_at_its_start_fails_the_restart_and_degrades_the_sta
     assert status.startswith("DEGRADED") and "crashed (exit code 3)" in status
 
 
+def test_start_that_waits_fails_if_the_daemon_crashes_soon(cluster: Cluster) -> None:
+    start = "setsid sh -c 'sleep 1; exit 3' >/dev/null 2>&1 &"
+    words = cluster.up_words("--detach", "--wait", "--leader-script", start, nodes=1)
+    assert "crashed (exit code 3)" in cluster.run(*words, code=1).stderr
+
+
 def test_restart_retries_a_failed_follower_hook_on_a_single_node(cluster: Cluster) -> None:
     stop = "[ ! -e up ] || ! mkdir failed-once || exit 1; rm -f up"
     start = "[ ! -e up ] || touch twice; touch up"

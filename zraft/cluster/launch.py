@@ -369,9 +369,9 @@ def await_script(settings: Config, began: float, timeout_s: float, where: str) -
 
     `where` is what commands need to find this cluster.
     """
-    from zraft.client.job.readywait import await_run  # noqa: PLC0415 - other starts are faster without it
+    from zraft.client.job.readywait import await_daemon  # noqa: PLC0415 - other starts are faster without it
 
-    run, _ = await_run(lambda: ask_all(settings)[1], began, began + timeout_s)
+    run = await_daemon(lambda: ask_all(settings)[1], began, began + timeout_s)
     if run.readiness == Readiness.READY:
         return run.text
     late = "" if run.readiness == Readiness.FAILED or run.is_stopped else f"after the --timeout of {timeout_s:g} s, "

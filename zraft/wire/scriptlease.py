@@ -223,6 +223,8 @@ class ScriptRun(msgspec.Struct, frozen=True):
     """A `StopResult`, once that run has ended."""
     daemon_crash: str = ""
     """With `has_lost_processes`: how the daemon has crashed, such as ``exit code 3``; empty if it has not."""
+    has_daemon: bool = False
+    """Whether the leader hook has exited with 0, and processes that it has left are running."""
 
 
 _encode = msgspec.msgpack.Encoder().encode

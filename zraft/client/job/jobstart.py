@@ -4,7 +4,7 @@ import time
 from math import inf
 
 from zraft.client.job.jobstop import Note, set_stopped
-from zraft.client.job.readywait import POLL_S, Statuses, awaited_run, default_timeout_s
+from zraft.client.job.readywait import POLL_S, WATCH_S, Statuses, awaited_run, default_timeout_s
 from zraft.client.job.reread import ANSWER_S, reread_everywhere
 from zraft.client.observe.finish_watch import FinishWatch
 from zraft.client.transport.status import ask_all, ask_nodes
@@ -18,8 +18,6 @@ from zraft.wire.requests import HooksRestart, Outcome, Status
 from zraft.wire.scriptlease import RunState
 
 _OBSTACLES = (Cause.NO_FIT_NODE, Cause.SLOW_HANDOVER, Cause.UNBOUNDED_LEASE)
-WATCH_S = 5.0
-"""Without a health check, a run is ready after a second. But a release with a missing import may load for longer."""
 
 
 def start_job(config: Config, timeout_s: float | None, watch_s: float | None, note: Note) -> JobState:

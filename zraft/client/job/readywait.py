@@ -23,6 +23,8 @@ from zraft.wording import for_display
 
 POLL_S = 0.1
 TIMEOUT_S = 60
+WATCH_S = 5.0
+"""Without a health check, a run is ready after a second. But a release with a missing import may load for longer."""
 Statuses = Mapping[NodeId, Status | None]
 
 
@@ -110,6 +112,22 @@ def await_run(ask: Callable[[], Statuses], began: float, until: float, but: Node
         if is_done or run.is_stopped or run.readiness == Readiness.FAILED or monotonic() >= until:
             return run, statuses
         time.sleep(POLL_S)  # Readiness is part of the status, and no event tells of it.
+
+
+def await_daemon(ask: Callable[[], Statuses], began: float, until: float) -> Awaited:
+    """Do as `await_run`. If the leader hook has left a daemon that no check watches, also watch that for `WATCH_S`."""
+    while True:
+        run, statuses = await_run(ask, began, until)
+        own = statuses.get(run.node)
+        if run.readiness is not Readiness.READY or own is None or not _has_young_daemon(own) or monotonic() >= until:
+            return run
+        time.sleep(POLL_S)  # As above.
+
+
+def _has_young_daemon(status: Status) -> bool:
+    has_check = status.outage is not None and status.outage.has_check
+    run = status.script
+    return run is not None and run.has_daemon and not has_check and run.ago_ms < WATCH_S * 1_000
 
 
 def await_drain(

@@ -298,6 +298,7 @@ class HookScheduler:
         return replace(
             run,
             is_unwatched_daemon=hook.last.is_daemon and self.life.is_holder and not self.fitness.check.has_passed,
+            has_daemon=hook.last.has_done_its_work and hook.leftovers.has_processes,
             daemon_crash=hook.leftovers.crash if hook.has_lost_processes else "",
             grace_ms=max(self.settings.grace_ms, self.settings.stop_grace_ms),
             stop_grace_ms=self.settings.stop_grace_ms,
