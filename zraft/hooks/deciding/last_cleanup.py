@@ -72,7 +72,7 @@ class LastCleanup:
             return ""
         if self._has_left_processes:
             return (
-                f"the {self._timed_out} hook exited with 0, but left a process, which zraft ended at the hook's timeout."
+                f"the {self._timed_out} hook exited with 0, but left a process, which zraft ended at its timeout."
                 " If that process was stopping the service, the job may have run on two nodes at once."
                 f" {START_IT_ELSEWHERE}. To see which program it was, run: zraft job logs"
             )
