@@ -274,7 +274,7 @@ class _Trial:
         if is_cleanup and not (is_awaited and cannot_run):
             reports = [*_start(report["seq"]), *reports]
         for each in reports:
-            scripts.reported(decode(each | {"at_ms": self.wall_ms()}))
+            scripts.reported(decode(each | {"at_ms": self.wall_ms()} if "seq" in each else each))
         if is_awaited and self._end.kind == "lost":
             scripts.guard_died(self.wall_ms())
             node.up = False

@@ -11,6 +11,7 @@ import pytest
 from tests.hooks.hooks_rig import GRACE_MS, run_order
 from tests.support.awaiting import alive
 from zraft import linux
+from zraft.hooks.running.guard_reports import GuardReport, Output, decode
 from zraft.hooks.running.guardprocess import BACKLOG_BYTES_MAX
 from zraft.node.cleanstop import LOADING_MS_MAX, CleanStop
 
@@ -132,8 +133,8 @@ class Impatience:
     def wanted(self) -> bool:
         return self.asked
 
-    def grow(self, report: dict[str, Any]) -> None:
-        if report.get("line") == "no":
+    def grow(self, report: GuardReport) -> None:
+        if isinstance(report, Output) and report.line == "no":
             self.asked = True
             os.write(self.writing, b"x")
 
@@ -204,7 +205,7 @@ def test_guard_that_has_just_loaded_may_answer_the_rest(guard: Any) -> None:
     os.kill(guard.process.pid, signal.SIGSTOP)
     for now_ms in (1_000, 1_100, 1_800):
         guard.process.renew(1, None, [], now_ms)
-    assert not guard.process._is_for_node({"kind": "pong", "n": 1})
+    assert not guard.process._is_for_node(decode({"kind": "pong", "n": 1}))
     departure.look_after_guard(2_300, late_ms_max=500)
     assert guard.process.closed is None
     departure.look_after_guard(2_301, late_ms_max=500)

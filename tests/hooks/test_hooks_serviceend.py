@@ -4,7 +4,7 @@ import sys
 
 import pytest
 
-from tests.hooks.hooks_rig import await_gone
+from tests.hooks.hooks_rig import as_message, await_gone
 from tests.support.awaiting import eventually
 
 pytestmark = pytest.mark.processes
@@ -61,7 +61,7 @@ def test_node_takes_a_burst_in_small_parts_and_loses_nothing(guard):
 
     def turn():
         guard.process.flush()
-        turns.append(guard.process.receive(10))
+        turns.append([*map(as_message, guard.process.receive(10))])
 
     eventually("the end", lambda: turns and any(each["kind"] == "ended" for each in turns[-1]), step=turn)
     assert max(map(len, turns)) == 10
