@@ -64,7 +64,7 @@ def test_processes_count_as_lost_only_if_they_outlived_the_timeout(lasts_ms, is_
     hooks.now_ms += lasts_ms
     hooks.ended(2)
     assert hooks.leader_hook.has_lost_processes is is_lost
-    hooks.fitness.check_changed(CheckResult(passed_after_loss=2))
+    hooks.node_condition.check_changed(CheckResult(passed_after_loss=2))
     assert not hooks.leader_hook.has_lost_processes
 
 

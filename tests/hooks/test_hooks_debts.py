@@ -60,7 +60,7 @@ class Node:
 
     @property
     def condition(self):
-        return self.hooks.fitness.condition(CheckResult(), 1, is_drained=False)
+        return self.hooks.node_condition.condition(CheckResult(), 1, is_drained=False)
 
 
 @pytest.mark.parametrize("seed", range(20))
@@ -135,9 +135,9 @@ def test_job_without_a_follower_script_reports_its_unfinished_run():
     assert TAKE_SNAPSHOT not in order["env"]
     hooks.hear(kind="started", seq=order["seq"], pid=1)
     hooks.see(following(2))
-    assert hooks.fitness.condition(CheckResult(), 1, is_drained=False).has_unfinished_run
+    assert hooks.node_condition.condition(CheckResult(), 1, is_drained=False).has_unfinished_run
     hooks.ended(order["seq"], None, "end")
-    assert not hooks.fitness.condition(CheckResult(), 1, is_drained=False).has_unfinished_run
+    assert not hooks.node_condition.condition(CheckResult(), 1, is_drained=False).has_unfinished_run
 
 
 @pytest.mark.parametrize("name", ["1", "a b\n", os.fsdecode(b"\xff")])

@@ -132,7 +132,7 @@ def test_crashed_daemon_is_lost_until_a_check_passes():
     daemon_crashes(hooks)
     run = hooks.last_run(0)
     assert (run.has_lost_processes, run.daemon_crash) == (True, "killed by signal 9")
-    hooks.fitness.check_changed(CheckResult(passed_after_loss=2))
+    hooks.node_condition.check_changed(CheckResult(passed_after_loss=2))
     run = hooks.last_run(0)
     assert (run.has_lost_processes, run.daemon_crash) == (False, "")
 

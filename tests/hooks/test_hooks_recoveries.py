@@ -60,9 +60,9 @@ def test_leader_changed_is_repeated_after_a_restart_but_not_for_its_own_effect()
     repointed, broken_for = [], 0
     for second in range(40):
         broken_for = 1 if second == 20 else broken_for
-        run(check, hooks.fitness.check_context, passes=not broken_for)
+        run(check, hooks.node_condition.check_context, passes=not broken_for)
         broken_for = max(0, broken_for - 1)
-        hooks.fitness.check_changed(check.result)
+        hooks.node_condition.check_changed(check.result)
         for order in hooks.see(following(1, "n2")):
             hooks.ended(order["seq"])
             repointed, broken_for = [*repointed, second], 2
@@ -74,8 +74,8 @@ def test_leader_changed_that_acts_with_a_delay_comes_to_rest_and_says_so() -> No
     hooks.ended(hooks.see(following(1))[0]["seq"])
     repointed = [-100]
     for second in range(40):
-        run(check, hooks.fitness.check_context, passes=not 3 <= second - repointed[-1] < 6)
-        hooks.fitness.check_changed(check.result)
+        run(check, hooks.node_condition.check_context, passes=not 3 <= second - repointed[-1] < 6)
+        hooks.node_condition.check_changed(check.result)
         for order in hooks.see(following(1, "n2")):
             hooks.ended(order["seq"])
             repointed.append(second)
@@ -89,4 +89,4 @@ def test_leader_changed_that_has_failed_for_the_node_itself_is_not_blamed_under_
     assert order["event"] == "leader_changed"
     hooks.ended(order["seq"], exit_code=1)
     hooks.see(following(3, "n2"))
-    assert not hooks.fitness.condition(CheckResult(), 1, is_drained=False).leader_changed_failure
+    assert not hooks.node_condition.condition(CheckResult(), 1, is_drained=False).leader_changed_failure

@@ -71,10 +71,10 @@ class Worker:
             self.queue.ended(RunEnd(0, is_done=True, has_exited=True), self.hooks.now_ms)
 
     def pass_check(self):
-        self.check.observe(self.hooks.fitness.check_context, self.hooks.now_ms)
+        self.check.observe(self.hooks.node_condition.check_context, self.hooks.now_ms)
         order = self.check.tick(self.hooks.now_ms)
         self.check.reported(guard_report({"kind": "ended", "seq": order["seq"], "exit_code": 0, "reason": "exit"}))
-        self.hooks.fitness.check_changed(self.check.result)
+        self.hooks.node_condition.check_changed(self.check.result)
 
     def releases(self):
         self.queue.release()
@@ -135,12 +135,12 @@ def test_restart_that_cannot_start_leaves_the_cleanup_of_earlier_runs_due():
 
 def test_run_that_never_passes_earns_no_time_from_the_good_runs_before_it():
     hooks = serving(restarts_on_success=True)
-    hooks.fitness.check_changed(CheckResult(round_ms=1))
+    hooks.node_condition.check_changed(CheckResult(round_ms=1))
     exits(hooks, 2, 100_000)
     restart(hooks)
     hooks.now_ms += 5_000
     failed = CheckResult("exit code 1", is_unproven=True, round_ms=1)
-    hooks.fitness.check_changed(failed)
+    hooks.node_condition.check_changed(failed)
     hooks.leader_hook.last.judge(failed, 1, hooks.now_ms)
     hooks.see(following(2))
-    assert hooks.fitness.check_context.too_short_ms == 5_000
+    assert hooks.node_condition.check_context.too_short_ms == 5_000

@@ -79,7 +79,7 @@ def test_worker_that_recycles_itself_starts_again_under_its_lease():
     for _ in range(28):
         exits(hooks, seq, 1_000)
         seq = restart(hooks)
-        assert hooks.fitness.check_context.leader_run == 2, "the check's failures and start period carry over"
+        assert hooks.node_condition.check_context.leader_run == 2, "the check's failures and start period carry over"
     assert not (hooks.life.take_transfer_request() or hooks.life.failure or hooks.life.is_reluctant(hooks.now_ms))
     assert hooks.last_run(hooks.now_ms).restarts == 28
 
@@ -137,4 +137,4 @@ def test_node_that_hands_over_does_not_restart_unless_that_fails():
     assert history(hooks, established(1)._replace(may_restart=False)) == []
     exits(hooks, restart(hooks), 2_000)
     assert history(hooks, following(2, "n2", "transfer")) == ["follower@2 transfer"]
-    assert not hooks.fitness.probation.cause
+    assert not hooks.node_condition.probation.cause

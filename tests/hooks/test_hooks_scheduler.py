@@ -582,7 +582,7 @@ def test_failed_follower_script_counts_unless_ignored_or_replaced(
     hooks = scheduler({"follower": Program(("/hooks/follow",), on_failure=on_failure)})
     (order,) = hooks.see(following(0))
     hooks.ended(order["seq"], 1, reason)
-    assert bool(hooks.fitness.condition(CheckResult(), 1, is_drained=False).follower_failure) is is_unfit
+    assert bool(hooks.node_condition.condition(CheckResult(), 1, is_drained=False).follower_failure) is is_unfit
 
 
 def test_events_of_a_bundled_script_are_marked() -> None:

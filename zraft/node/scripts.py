@@ -172,7 +172,7 @@ class Scripts(msgspec.Struct):
         for report in reports:
             self.reported(report)
         checkup, links = self.checks.checkup, self.checks.links
-        if checkup is not None and checkup.turn(now, self.scheduler.fitness.check_context):
+        if checkup is not None and checkup.turn(now, self.scheduler.node_condition.check_context):
             self.replica.placement.fitness_changed()
         if links is not None and self.checks.take_link_state(links.state):
             self.replica.placement.fitness_changed()

@@ -567,7 +567,9 @@ class Process:
                 self._check_commit()
             while self._reports:
                 replica.guard_reported(decode(self._reports.popleft()))
-            if self._check is not None and self._check.turn(self.clock.now_ms(), self._scheduler.fitness.check_context):
+            if self._check is not None and self._check.turn(
+                self.clock.now_ms(), self._scheduler.node_condition.check_context
+            ):
                 replica.placement.fitness_changed()
             replica.turn()
         except StorageError as error:

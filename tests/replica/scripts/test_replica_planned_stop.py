@@ -175,10 +175,10 @@ def test_health_check_does_not_count_until_the_next_run():
     line = {"kind": "output", "seq": scheduler.leader_hook.last.course.seq, "stream": "stdout", "line": "warm shutdown"}
     cluster.first.guard.reports.append(line)
     cluster.run(500)
-    assert scheduler.fitness.check_context.is_restarting
+    assert scheduler.node_condition.check_context.is_restarting
     cluster.let_job_exit()
     cluster.run(500)
-    assert not scheduler.fitness.check_context.is_restarting
+    assert not scheduler.node_condition.check_context.is_restarting
 
 
 def test_job_that_fails_its_check_gets_no_stop_grace():

@@ -202,10 +202,10 @@ def test_check_that_passes_afterwards_excuses_a_lost_daemon():
     report(node, "exited", exit_code=0, left=[7])
     service.run(100)
     for now, level in enumerate((Level.DEGRADED, Level.OK)):  # The first check begins before the loss.
-        check.observe(node.scheduler.fitness.check_context, now)
+        check.observe(node.scheduler.node_condition.check_context, now)
         seq = check.tick(now)["seq"]
         report(node, "ended", exit_code=0, reason="exit")
-        check.observe(node.scheduler.fitness.check_context, now)
+        check.observe(node.scheduler.node_condition.check_context, now)
         check.reported(guard_report(ended(seq, "exit")))
         node.set_check(**check.result._asdict())
         service.says(level)
@@ -295,7 +295,7 @@ def test_only_a_check_that_never_passed_earns_time(has_passed):
     service.run(4_700)
     service["n1"].set_check(**FAILS, is_unproven=not has_passed)
     service.served_by("n2")
-    assert service["n1"].scheduler.fitness.check_context.too_short_ms == pytest.approx(
+    assert service["n1"].scheduler.node_condition.check_context.too_short_ms == pytest.approx(
         0 if has_passed else 5_000, abs=200
     )
     service["n1"].set_check()
@@ -303,7 +303,9 @@ def test_only_a_check_that_never_passed_earns_time(has_passed):
     service.run(1_000)
     crash(service)
     service.served_by("n2")
-    assert not service["n1"].scheduler.fitness.check_context.too_short_ms, "a run that has come up ends the extra time"
+    assert not service["n1"].scheduler.node_condition.check_context.too_short_ms, (
+        "a run that has come up ends the extra time"
+    )
 
 
 def test_cold_start_keeps_its_leader_and_names_the_follower_script(monkeypatch):

@@ -107,7 +107,7 @@ def test_old_run_neither_fails_nor_is_checked_while_it_ends():
     hooks, check = serving(), CheckState(CheckSettings(("/check",), "n1", "c", {}, "/", 1, 1, rise=1, fall=1))
 
     def fails(code):
-        check.observe(hooks.fitness.check_context, check.deadline)
+        check.observe(hooks.node_condition.check_context, check.deadline)
         check.reported(guard_report(ended(check.tick(check.deadline)["seq"], "exit") | {"exit_code": code}))
         return bool(check.result.failure)
 
@@ -124,7 +124,7 @@ def test_old_run_neither_fails_nor_is_checked_while_it_ends():
 def test_checks_count_again_after_a_handover_during_the_restart():
     hooks = serving()
     hooks.restart(LEADS)
-    assert hooks.see(following(2)) == [{"kind": "end"}] and not hooks.fitness.check_context.is_restarting
+    assert hooks.see(following(2)) == [{"kind": "end"}] and not hooks.node_condition.check_context.is_restarting
 
 
 def test_colours_are_dropped_and_other_escapes_stay():

@@ -1,7 +1,7 @@
 """Decides when a hook runs, and what follows its end. The simulator runs these rules too.
 
 Start with `scheduler`, which reads as the story of a role change. `handover` proves that two leader hooks never run at
-once. The scheduler has these parts. A part may read those above it, and none refers back to the scheduler.
+once. The scheduler has these parts. A part may use those above it, and none refers back to the scheduler.
 
 ================  ==================================================  ================================================
 part              answers                                             with

@@ -1,6 +1,6 @@
 """The states of the `leader` script on one node, and their one function of transitions. No I/O.
 
-::
+The main transitions are::
 
     NEW -> STANDBY <-> SERVING <-> FAILED or RETRYING        any state -> STOPPED
               ^         ^   |              |
@@ -203,7 +203,10 @@ class Lifecycle:
         self.advance(Cleared())
 
     def take_transfer_request(self) -> bool:
-        """Return whether to transfer leadership because the script has failed; true only once per failure."""
+        """Return whether to transfer leadership because the script has failed; true only once per failure.
+
+        `Placement._leave_if_unable` asks this, and carries the transfer out.
+        """
         wants_transfer = self._wants_transfer
         self._wants_transfer = False
         return wants_transfer

@@ -2,6 +2,9 @@
 
 A failed `follower` or `leader_changed` hook is repeated. `candidate` and `leader_changed` only notify, so they wait
 until no other hook runs.
+
+A failed follower hook also lowers the rank of the node (`zraft.wire.fitness`), and may delay the release of its lease
+(`zraft.hooks.guard.scriptlease`).
 """
 
 from math import inf

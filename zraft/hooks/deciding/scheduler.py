@@ -1,12 +1,14 @@
 """Turns a change of role into orders for the guard, and the guard's reports into events. No I/O.
 
-For hooks, a node either leads or follows. A lost election, or a new leader elsewhere, changes nothing.
+For hooks, a node either leads or follows. A lost election, or a new leader elsewhere, runs neither the leader hook
+nor the follower hook.
 
 1. **A node starts, or stops leading.** `observe` orders the follower hook.
 2. **It is elected.** `wants_lease` lets it request the script lease. Once that is committed, `observe` orders the
    leader hook. A term has one leader, so only one node starts that hook in a term.
-3. **The guard reports**, and `reported` passes that to the parts. If the leader hook has failed, the lifecycle asks for
-   a transfer. If the follower hook has failed, a later `observe` orders it again.
+3. **The guard reports**, and `reported` passes that to the parts. If the leader hook has failed, `restartpolicy` says
+   what follows. By default the lifecycle asks for a transfer, which `Placement._leave_if_unable` carries out. If the
+   follower hook has failed, a later `observe` repeats it, unless that failure is ignored.
 4. **An operator steps in**, with `restart`, `finish` or `stop`.
 
 The package's docstring explains the parts, and `handover` proves that two leader hooks never run at once.
@@ -50,7 +52,7 @@ class HookScheduler:
         self.role_hooks = RoleHooks(settings, self.life, self.runs, self.cleanups)
         self.leader_hook = LeaderHook(settings, self.life)
         self.stop_progress = StopProgress(self.life)
-        self.fitness = ConditionTracker(
+        self.node_condition = ConditionTracker(
             settings,
             self.life,
             self.runs,
@@ -72,7 +74,7 @@ class HookScheduler:
         orders: list[ScriptOrder] = []
         before = life.state
         while life.advance(seen):
-            self.fitness.state_changed(before, now_ms)
+            self.node_condition.state_changed(before, now_ms)
             orders += self._enter(before, now)
             before = life.state
         if orders or now.paused or life.is_stopped:
@@ -100,9 +102,9 @@ class HookScheduler:
         return leads and able and now.may_start and now.term > self.life.term
 
     def _observe_leader(self, now: NodeRole) -> None:
-        if (now.leader or "") != self.fitness.check_context.leader:
+        if (now.leader or "") != self.node_condition.check_context.leader:
             host = self.settings.host_of(now.leader)
-            self.fitness.tell_check(leader=now.leader or "", leader_host=host)
+            self.node_condition.tell_check(leader=now.leader or "", leader_host=host)
         self.role_hooks.observe(now)
 
     def _observed(self, now: NodeRole, now_ms: float) -> Observed:
@@ -135,15 +137,15 @@ class HookScheduler:
         if state is State.SERVING and before in HOLDING:  # A retry under the same lease.
             return [self._run("leader", previous, now)]
         if state is State.SERVING:
-            return self._change_role("leader", previous, now)
+            return self._orders_for_role("leader", previous, now)
         has_started = before is State.NEW and state is State.STANDBY
         if has_started or before in HOLDING:
-            return self._change_role("follower", previous, now)
+            return self._orders_for_role("follower", previous, now)
         return []
 
-    def _change_role(self, role: str, previous: str | None, now: NodeRole) -> list[ScriptOrder]:
+    def _orders_for_role(self, role: str, previous: str | None, now: NodeRole) -> list[ScriptOrder]:
         leads_without_hook = role == "leader" and role not in self.settings.programs
-        self.fitness.tell_check(is_restarting=False, leader_run=now.term if leads_without_hook else 0)
+        self.node_condition.tell_check(is_restarting=False, leader_run=now.term if leads_without_hook else 0)
         if role == "leader":
             self.role_hooks.forget_leaders()
         if role in self.settings.programs:
@@ -192,8 +194,8 @@ class HookScheduler:
         if isinstance(report, Started) and run.event == "leader":
             self._leader_hook_started(report.seq, now_ms)
         output = self.leader_hook.reported(run, report, now_ms, is_held=is_held)
-        is_restarting = self.fitness.check_context.is_restarting and not is_held
-        self.fitness.tell_check(lost_run=self.leader_hook.leftovers.lost_run, is_restarting=is_restarting)
+        is_restarting = self.node_condition.check_context.is_restarting and not is_held
+        self.node_condition.tell_check(lost_run=self.leader_hook.leftovers.lost_run, is_restarting=is_restarting)
         event = hook_event(run.event, run.term, self.settings.programs[run.event], report, output)
         event = self.cleanups.follow(event, has_leader_hook_succeeded=self.leader_hook.last.course.has_succeeded)
         if isinstance(report, Ended | Failed):
@@ -203,18 +205,18 @@ class HookScheduler:
 
     def _leader_hook_started(self, seq: int, now_ms: float) -> None:
         self.role_hooks.cleanup_failure = ""  # What was not undone is in use again.
-        if not self.leader_hook.last.is_continued_by(seq) or self.fitness.check.has_passed:
-            self.fitness.tell_check(leader_run=seq if self.life.is_holder else 0, leader_run_at=now_ms)
+        if not self.leader_hook.last.is_continued_by(seq) or self.node_condition.check.has_passed:
+            self.node_condition.tell_check(leader_run=seq if self.life.is_holder else 0, leader_run_at=now_ms)
 
     def _run_ended(self, run: OrderedRun, report: Ended | Failed, now_ms: float, *, has_lease: bool) -> None:
         if has_lease:
             has_failed = self.leader_hook.ended(report, now_ms)
             if has_failed:
-                self.fitness.tell_check(leader_run=0)
+                self.node_condition.tell_check(leader_run=0)
         elif run.event in RETRIED_EVENTS:
             has_done_its_work = self.role_hooks.ended(report.seq, run, report.exit, now_ms)
             if has_done_its_work:
-                self.fitness.tell_check(role_run=report.seq)
+                self.node_condition.tell_check(role_run=report.seq)
 
     def _with_why_job_ends(self, event: HookEvent, *, is_held: bool) -> HookEvent:
         """Return an event with what explains the end of the job, beyond the guard's report."""
@@ -222,7 +224,7 @@ class HookScheduler:
             case (
                 HookEvent(event="leader", state=HookState.KILLED) | HookEvent(event="follower", state=HookState.STARTED)
             ):
-                return self.fitness.with_failed_check(event, event.term)
+                return self.node_condition.with_failed_check(event, event.term)
             case HookEvent(event="leader", state=HookState.ENDED, exit_code=0) if is_held:
                 is_service = self.settings.programs["leader"].is_service
                 return replace(event, starts_again=self.life.awaits_restart if is_service else None)
@@ -238,9 +240,9 @@ class HookScheduler:
         if now.role != Role.LEADER or now.term != self.life.lease_term or now.paused:
             return []
         self.life.advance(Restart())
-        self.fitness.state_changed(State.SERVING, 0)
+        self.node_condition.state_changed(State.SERVING, 0)
         self.leader_hook.last.give_up()
-        self.fitness.tell_check(is_restarting=True)
+        self.node_condition.tell_check(is_restarting=True)
         return [self._run("leader", "leader", now._replace(reason="restart"))]
 
     def change_variables(self, use: Callable[[], None]) -> None:
@@ -267,7 +269,7 @@ class HookScheduler:
         self.life.advance(Finish())
         self.stop_progress.begin(self.leader_hook.last.course.seq, cause, now_ms, grace_ms)
         self.leader_hook.last.give_up()
-        self.fitness.tell_check(is_restarting=True)
+        self.node_condition.tell_check(is_restarting=True)
         return [{"kind": "finish", "seq": self.stop_progress.seq, "grace_ms": grace_ms}]
 
     def cut_stop_short(self, now_ms: float) -> list[ScriptOrder]:
@@ -297,7 +299,9 @@ class HookScheduler:
             return None
         return replace(
             run,
-            is_unwatched_daemon=hook.last.is_daemon and self.life.is_holder and not self.fitness.check.has_passed,
+            is_unwatched_daemon=hook.last.is_daemon
+            and self.life.is_holder
+            and not self.node_condition.check.has_passed,
             has_daemon=hook.last.has_done_its_work and hook.leftovers.has_processes,
             daemon_crash=hook.leftovers.crash if hook.has_lost_processes else "",
             grace_ms=max(self.settings.grace_ms, self.settings.stop_grace_ms),

@@ -106,7 +106,7 @@ class Placement:
         """Handle a new role or term."""
         raft, self.is_stale = self._raft, True
         if reason == "disk_stalled":
-            self._scheduler.fitness.probation.disk_stalled()
+            self._scheduler.node_condition.probation.disk_stalled()
         if reason == "higher_term" and raft.term == self._handover[0]:
             reason = self._handover[1]
         raft.set_policy(replace(raft.policy, is_interim=True))  # Until `turn` has judged the new role.
@@ -117,7 +117,7 @@ class Placement:
         next_term = self._lease.elected[0] + 1
         if note.kind == "disk_stalled":
             self._handover, self.is_stale = (next_term, note.kind), True
-            self._scheduler.fitness.probation.disk_stalled()
+            self._scheduler.node_condition.probation.disk_stalled()
         elif note.kind == "told_to_stand" and note.data["why"] == BY_COMMAND:
             self.asked_to_lead()
         elif note.kind == "transfer" and not note.data["done"]:
@@ -129,7 +129,7 @@ class Placement:
 
     def with_failed_check(self, event: TransferEvent) -> TransferEvent:
         """Return `ConditionTracker.with_failed_check` for the term that this node has led last."""
-        return self._scheduler.fitness.with_failed_check(event, self._lease.elected[0])
+        return self._scheduler.node_condition.with_failed_check(event, self._lease.elected[0])
 
     def heard(self, report: Report | None, term: Term) -> None:
         """Learn of runs from a heartbeat or its answer. An older leader has no report: its run counts as ready."""
@@ -205,12 +205,12 @@ class Placement:
         """Handle a completed write, which may show that a stalled disk has recovered."""
         if self.condition.probation == "disk":
             is_fast = FAST_WRITE_SHARE * self._raft.settings.disk_stall_ms > self._raft.write_ms
-            self._scheduler.fitness.probation.wrote(is_fast=is_fast)
+            self._scheduler.node_condition.probation.wrote(is_fast=is_fast)
             self.is_stale = True
 
     def fitness_changed(self) -> None:
         """Handle a change in the health check, which no report or message announces."""
-        self._scheduler.fitness.check_changed(self._check())
+        self._scheduler.node_condition.check_changed(self._check())
         self.is_stale = True
 
     def set_differs(self, *, differs: bool) -> None:
@@ -307,8 +307,8 @@ class Placement:
         if self._was_stopped and not is_stopped:
             self._scheduler.life.end_backoff()
             self._history.unready_since = inf
-            fitness = self._scheduler.fitness
-            fitness.tell_check(job_starts=fitness.check_context.job_starts + 1)
+            tracker = self._scheduler.node_condition
+            tracker.tell_check(job_starts=tracker.check_context.job_starts + 1)
         self._was_stopped = is_stopped
 
     @property
@@ -319,7 +319,7 @@ class Placement:
         restarts. Its check could not pass, because it would test the job that has just exited.
         """
         check = self._check()
-        is_outdated = check.passed_after_start < self._scheduler.fitness.check_context.job_starts
+        is_outdated = check.passed_after_start < self._scheduler.node_condition.check_context.job_starts
         return check.is_required and is_outdated and not self._scheduler.life.lease_term
 
     def _may_restart(self) -> bool:
@@ -357,13 +357,15 @@ class Placement:
             has_lost_processes=self._scheduler.leader_hook.has_lost_processes,
             has_cleanup=self._scheduler.cleanups.has_hook,
         )
-        found = self._scheduler.fitness.condition(self._check(), raft.settings.priority, is_drained=raft.id in drained)
+        found = self._scheduler.node_condition.condition(
+            self._check(), raft.settings.priority, is_drained=raft.id in drained
+        )
         found = replace(found, runs=self._history.newest if any(self._history.newest.version) else None)
         is_backing_off = self._is_reluctant and not (self.differs or self._scheduler.is_stopping)
         condition = replace(found, declines=self._is_reluctant or self.differs, is_backing_off=is_backing_off)
         for_leadership = self._for_leadership(condition)
         self.planned_stop.observe(for_leadership)
-        is_unproven = self._scheduler.fitness.is_unproven(raft.term)
+        is_unproven = self._scheduler.node_condition.is_unproven(raft.term)
         policy = replace(raft.policy, is_unproven=is_unproven, must_finish=self.planned_stop.delays_transfer)
         raft.set_policy(with_condition(policy, for_leadership, drained, differs=self.differs))
         self.condition = condition

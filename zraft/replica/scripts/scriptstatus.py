@@ -119,7 +119,7 @@ def retry_text(scheduler: HookScheduler, now_ms: float) -> str:
         return f"its job to finish before the {scheduler.stop_progress.cause}"
     if life.awaits_restart and scheduler.runs.leader_run == scheduler.stop_progress.seq:
         return "the next leader, since its job has finished, and this node may not start it again"
-    if scheduler.fitness.check_context.is_restarting:
+    if scheduler.node_condition.check_context.is_restarting:
         return "the end of its last run, for a restart"
     if life.awaits_restart:
         return "the next leader, since its job has exited with 0, and this node may not start it again"
