@@ -145,6 +145,7 @@ class Storage(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """Size of the log between two snapshots of a node; raised in steps until the newest snapshot is not larger."""
 
 
+OnPowerOffFailure = Literal["wait", "block"]
 SignalTo = Literal["main", "group", "all"]
 OnSuccess = Literal["fail", "restart"]
 StopSignal = Literal["TERM", "INT", "QUIT", "HUP", "USR1", "USR2", "WINCH", "ALRM", "ABRT", "KILL"]
@@ -243,6 +244,10 @@ class Hooks(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """The longest wait before a node runs its failed leader program again; None: 10 s for a service, else 5 min."""
     stop_grace_ms: Milliseconds | None = None
     """How long the job may take to exit at a planned stop; None: `grace_ms`. After a fault, `grace_ms` applies."""
+    power_off: str | HookProgram | None = None
+    """As ``--power-off-script``: turns off the last leader's host if that is silent, and its service may be up."""
+    on_power_off_failure: OnPowerOffFailure = "wait"
+    """What happens while that hook fails. With ``wait``, the job starts once the script lease has expired."""
 
     def program(self, event: str) -> HookProgram | None:
         """Return the program for `event`, one of `HOOK_EVENTS`, or None; a path becomes a `HookProgram` too."""
@@ -283,7 +288,7 @@ class Hooks(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
         return self.grace_ms + (sum(self.timeout_of(event) or 0 for event in cleaners) if cleaners else self.timeout_ms)
 
 
-HOOK_EVENTS = ("leader", "follower", "stop", "candidate", "leader_changed")
+HOOK_EVENTS = ("leader", "follower", "stop", "candidate", "leader_changed", "power_off")
 """Events for which a program can be configured."""
 PROGRAMS = (*HOOK_EVENTS, "check")
 """The keys under `hooks` whose value is a program."""

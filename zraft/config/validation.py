@@ -20,6 +20,7 @@ _HEARTBEAT, _LOWER = "heartbeat.interval_ms", "election.timeout_lower_ms"
 _CONTROL = "supervisor.control"
 _YIELD = "hooks.yield_after_ms"
 _GRACE = "hooks.grace_ms"
+_POWER_OFF = "hooks.power_off"
 _STOP_GRACE = "hooks.stop_grace_ms"
 
 
@@ -44,6 +45,7 @@ def conflicts(settings: Settings) -> Iterator[str]:
     yield from _timing(settings)
     yield from _hooks(settings)
     yield from _stop_grace(settings)
+    yield from _power_off(settings)
 
 
 def warnings(settings: Settings) -> Iterator[tuple[str, str]]:
@@ -213,6 +215,21 @@ def _stop_grace(settings: Settings) -> Iterator[str]:
             f"{place}: {stop_grace_ms / 1_000:.8g} s is below the grace period of {grace_ms / 1_000:.8g} s ({grace});"
             f" raise the stop grace, lower the grace period, or {removal}"
         )
+
+
+def _power_off(settings: Settings) -> Iterator[str]:
+    if settings.values[_POWER_OFF] is None:
+        return
+    place = settings.origins.get(_POWER_OFF) or f"{settings.sources[_POWER_OFF]}: {_POWER_OFF}"
+    leader = settings.values["hooks.leader"]
+    follower = settings.values["hooks.follower"]
+    removal = "or remove the power-off hook with --power-off-script none"
+    if not (isinstance(leader, HookProgram) and leader.mode == "oneshot"):
+        yield f"{place}: is for a leader hook that starts a service and exits; give --leader-mode oneshot, {removal}"
+    elif follower is None:
+        yield f"{place}: needs a follower hook that stops the service; give --follower-script, {removal}"
+    elif isinstance(follower, HookProgram) and follower.on_failure == "ignore":
+        yield f"{place}: needs a follower hook that is retried if it fails; remove its on_failure: ignore, {removal}"
 
 
 def _hook_warnings(settings: Settings) -> Iterator[tuple[str, str]]:

@@ -51,6 +51,8 @@ VARIABLES = (
     "ZRAFT_CONFIG",
 )
 """The variables that a script gets from the node. Of these, only ZRAFT_CONFIG is also read as configuration."""
+TARGET_VARIABLES = ("ZRAFT_TARGET", "ZRAFT_TARGET_HOST")
+"""The further variables of the `power_off` hook."""
 REASONS = (
     "startup",
     "election",
@@ -160,6 +162,13 @@ class HookSettings(msgspec.Struct, frozen=True):
     backoff_max_ms: int | None = None
     stop_grace_ms: int = 0
     """How long the job may take to finish at a planned stop; 0 if it is stopped as after a fault."""
+    must_power_off: bool = False
+    """Whether the job stays down while the `power_off` hook fails."""
+
+    @property
+    def has_power_off(self) -> bool:
+        """Whether there is a `power_off` hook. The configuration then has a ``oneshot`` with a follower hook."""
+        return "power_off" in self.programs
 
     @property
     def has_script(self) -> bool:
@@ -245,6 +254,7 @@ def hook_settings(config: Config, node_id: NodeId, endpoints: Mapping[NodeId, st
         start_period_ms=0 if hooks.check is None else hooks.check.start_period_ms,
         backoff_max_ms=hooks.backoff_max_ms,
         stop_grace_ms=hooks.stop_grace_ms or 0,
+        must_power_off=hooks.on_power_off_failure == "block",
     )
 
 
@@ -298,6 +308,8 @@ class RunContext(msgspec.Struct, frozen=True):
     leader: NodeId | None
     leader_before: NodeId | None
     commit_index: int
+    target: NodeId = ""
+    """For `power_off`: the node whose host it turns off."""
 
 
 def run_order(settings: HookSettings, event: str, seq: int, now: RunContext, *, follows: int | None = None) -> RunOrder:
@@ -328,6 +340,8 @@ def run_order(settings: HookSettings, event: str, seq: int, now: RunContext, *, 
         "retries": settings.retries(event),
         "is_service": event == "leader" and program.is_service,
     }
+    if event == "leader" and settings.has_power_off:
+        order["needs_clean_stop"] = True
     if program.signal_to is SignalTo.GROUP:
         order["signals_group"] = True
     if program.signal_to is SignalTo.MAIN:
@@ -372,6 +386,8 @@ def _environment(settings: HookSettings, event: str, seq: int, now: RunContext) 
         "ZRAFT_GRACE_MS": settings.grace_ms,
         "ZRAFT_CONFIG": settings.config_path,
     }
+    if now.target:
+        own |= dict(zip(TARGET_VARIABLES, (now.target, settings.host_of(now.target)), strict=True))
     passed = base_environment(settings.base_env, inherits=program.inherits_env)
     if event == "leader" and program.signal_to is SignalTo.MAIN:
         passed[STOP_SETTING] = _stop_setting(program, settings.stop_grace_ms)

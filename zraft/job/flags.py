@@ -10,7 +10,7 @@ from typing import Literal
 
 from zraft.config.job.edit import JOB, NONE, Given, JobEdit, TypedLine
 from zraft.config.projectpaths import typed_directory, typed_path
-from zraft.config.schema import OnSuccess, SignalTo, StopSignal
+from zraft.config.schema import OnPowerOffFailure, OnSuccess, SignalTo, StopSignal
 from zraft.config.settings import convert, signal_name
 from zraft.config.upoptions import Step
 from zraft.errors import ConfigError
@@ -38,6 +38,8 @@ def parse_flags(
     on_success: str | None = None,
     stop_signal: str | None = None,
     signal_to: str | None = None,
+    power_off: str | None = None,
+    on_power_off_failure: str | None = None,
     cwd: str | None = None,
     job: Sequence[str] | None = None,
     run_directory: Path | None = None,
@@ -47,7 +49,7 @@ def parse_flags(
         raise ConfigError(f"{JOB} and --leader-script exclude each other: a cluster has one job")
     if check is not None and leader_check is not None:
         raise ConfigError("--check and --leader-check exclude each other: a node has one health check")
-    has_paths = any((job, leader, follower, check, leader_check, env_file, cwd))
+    has_paths = any((job, leader, follower, check, leader_check, power_off, env_file, cwd))
     shell = typed_directory(run_directory) if has_paths else ""
     here = shell if cwd is None else _directory(cwd, shell)
     if cwd is not None and os.path.realpath(here) == os.path.realpath(shell):
@@ -67,6 +69,8 @@ def parse_flags(
         on_success=None if on_success is None else _keyword(on_success, OnSuccess, "--on-success"),
         stop_signal=None if stop_signal is None else _stop_signal(stop_signal),
         signal_to=None if signal_to is None else _keyword(signal_to, SignalTo, "--signal-to"),
+        power_off=None if power_off is None else _script(power_off, "--power-off-script", here),
+        on_power_off_failure=None if on_power_off_failure is None else _on_power_off_failure(on_power_off_failure),
         cwd=None if cwd is None else Path(here),
     ).with_implied()
 
@@ -147,6 +151,10 @@ def _keyword(text: str, kind: object, flag: str) -> str:
         return str(convert(text, kind, strict=False))
     except ValueError as error:
         raise ConfigError(f"{flag}: {error}") from None
+
+
+def _on_power_off_failure(text: str) -> str:
+    return _keyword(text, OnPowerOffFailure, "--on-power-off-failure")
 
 
 def _stop_signal(text: str) -> str:

@@ -5,7 +5,7 @@ from zraft.config.job.definition import Job, Mode, mode_of
 
 def hook_name(event: str) -> str:
     """Return the name of the script under a key of ``hooks``, such as ``follower hook``."""
-    return "health check" if event == "check" else f"{event} hook"
+    return {"check": "health check", "power_off": "power-off hook"}.get(event, f"{event} hook")
 
 
 def name_in(job: Job, event: str) -> str:

@@ -20,6 +20,7 @@ _NAMES = {
     "start_period_s": "start period in seconds",
     "follower_timeout_s": "timeout of the follower hook in seconds",
     "mode": "leader mode",
+    "on_power_off_failure": "on_power_off_failure",
     "env_file": "env_file of the scripts",
     "cwd": "cwd of the scripts",
     "on_success": "on_success of the leader hook",

@@ -28,6 +28,7 @@ from zraft.raft.messages import (
     Message,
     PreVote,
     RequestVote,
+    RequestVoteResponse,
 )
 from zraft.raft.ready import Note, Ready, RoleChange, Write
 from zraft.raft.types import STOPPING, Endpoints, Entry, EntryKind, Index, NodeId, Schemas
@@ -59,12 +60,15 @@ from zraft.wire.requests import (
     StatusRequest,
     VerifyRequest,
 )
-from zraft.wire.scriptlease import Notice, PeerMessage
+from zraft.wire.scriptlease import NO_SECRET, Notice, PeerMessage
 
 ROUNDS_LOST_EVERY_MS = 10_000.0
 """The minimum time between log lines about lost heartbeat rounds. A leader loses several before it steps down."""
 ENTRY_KEPT_BYTES_MAX = 16 << 10
 """The event text of a larger entry is made at once; otherwise the queued event would keep the whole entry in memory."""
+
+_IN_OWN_TERM = (Heartbeat, HeartbeatResponse, RequestVote, RequestVoteResponse)
+"""Messages whose term their sender has reached. That of a pre-vote is only a proposal."""
 
 
 class Replica:
@@ -147,8 +151,12 @@ class Replica:
     ) -> None:
         """Handle a message from a peer or from its guard. `address` is where the peer says that it is."""
         self._quiet.received(message, is_watched=self.pending.watches.is_waiting)
+        if self.lease_holder.power_off.is_enabled:
+            self.placement.heard_from(source, message.term if isinstance(message, _IN_OWN_TERM) else 0)
+            self._need_parts_if_stale()
         if isinstance(message, Notice):
-            self.lease_holder.notices.take(source, message)
+            if message.secret != NO_SECRET:
+                self.lease_holder.notices.take(source, message)
         elif isinstance(message, Presence):
             self.generations.receive(source, message, self._turn.now)
         elif generation != self.generations.mark.generation:
@@ -172,6 +180,8 @@ class Replica:
             return
         if isinstance(message, (PreVote, RequestVote)) and message.notice:
             self.lease_holder.notices.handle_attached(source, message.notice)
+        if self.lease_holder.power_off.is_enabled and isinstance(message, Heartbeat | HeartbeatResponse):
+            self._heard_condition(source, message)
         if isinstance(message, Heartbeat):
             self._heartbeat("received", source, message.round)
             confirms = 0 if message.is_interim else message.term
@@ -185,6 +195,16 @@ class Replica:
         if isinstance(message, AppendEntries) and self._parts.compaction.is_overrun and _has_commands(message):
             return  # Drop the message: the leader sends it again.
         self.raft.step(source, message, self._turn.now)
+
+    def _heard_condition(self, source: NodeId, message: Heartbeat | HeartbeatResponse) -> None:
+        answers_outdated_term = isinstance(message, HeartbeatResponse) and not message.round
+        if not answers_outdated_term:  # Such an answer has no report. Otherwise, only an old version sends none.
+            self.placement.heard_condition(source, message.term, message.report or {})
+            self._need_parts_if_stale()
+
+    def _need_parts_if_stale(self) -> None:
+        if self.placement.is_stale:
+            self._quiet.need_parts()
 
     def request(self, client: bytes, request: Any, batch: bytes | None, key: Key | None = None) -> None:
         """Handle a client's request. A `key` must have passed `Access.check`; None stands for the cluster secret."""

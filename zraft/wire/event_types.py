@@ -128,6 +128,8 @@ class HookEvent(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     """With `by_guard`: the `Event.boot_id` of that node."""
     printed_ms: int | None = None
     """With `by_guard`: when the line was printed, in milliseconds since 1970."""
+    target: str = ""
+    """For the hook ``power_off``: the node whose host it turns off."""
 
     @property
     def is_over(self) -> bool:

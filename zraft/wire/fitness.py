@@ -99,6 +99,8 @@ class Condition(msgspec.Struct, frozen=True, omit_defaults=True, gc=False):
     """Whether the leader script is a start script without a follower script; None without a script, and up to 0.17."""
     has_unfinished_run: bool = False
     """Whether processes are left of a leader script that the node has given up; False up to 0.17."""
+    has_power_off: bool = False
+    """Whether the node has a power-off hook. A node that reports none is never powered off."""
 
 
 def rank_of(node: Condition) -> Rank:

@@ -20,8 +20,11 @@ from zraft.wire.comparison import Inquiry, Report
 from zraft.wire.generations import Presence
 from zraft.wire.jobstop import StandingStop, Start, Stop, StopProved, StopView
 from zraft.wire.moves import AddressAnswer, AddressClaim
+from zraft.wire.power_off import PowerOffView
 
 SECRET_BYTES = 32
+NO_SECRET = bytes(SECRET_BYTES)
+"""A `Notice` with this secret proves nothing. It is a guard's sign of life while its host stops the service."""
 Hash = Annotated[bytes, msgspec.Meta(min_length=SECRET_BYTES, max_length=SECRET_BYTES)]
 Secret = Annotated[bytes, msgspec.Meta(min_length=SECRET_BYTES, max_length=SECRET_BYTES)]
 Span = Annotated[int, msgspec.Meta(ge=0, le=(1 << 63) - 1)]
@@ -101,6 +104,8 @@ class LeaseView(msgspec.Struct, frozen=True):
     """Whether a pause has taken the deadline from that node's script, and nothing proves its end; None up to 0.14."""
     stop: StopView | None = None
     """None unless the job is stopped."""
+    power_off: PowerOffView | None = None
+    """What a leader with a power-off hook knows of the last holder; None if there is nothing to say."""
 
 
 class HostLoss(msgspec.Struct, frozen=True):

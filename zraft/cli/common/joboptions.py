@@ -95,6 +95,22 @@ FollowerTimeout = Annotated[
         " Default: 60.",
     ),
 ]
+PowerOffScript = Annotated[
+    str | None,
+    typer.Option(
+        metavar="SCRIPT",
+        help="The power-off hook: a file or command that turns off the host of the node $ZRAFT_TARGET. A new leader"
+        " runs it if the last one is silent for about 2 s. Needs oneshot mode; none removes it.",
+    ),
+]
+OnPowerOffFailure = Annotated[
+    str | None,
+    typer.Option(
+        metavar="wait|block",
+        help="What happens while the power-off hook fails. wait (default): the job starts as late as it would without"
+        " that hook. block: the job does not start.",
+    ),
+]
 OnSuccess = Annotated[
     str | None,
     typer.Option(
@@ -147,6 +163,8 @@ class JobFlags(NamedTuple):
     on_success: OnSuccess = None
     stop_signal: StopSignal = None
     signal_to: SignalTo = None
+    power_off_script: PowerOffScript = None
+    on_power_off_failure: OnPowerOffFailure = None
     script_env_file: ScriptEnvFile = None
     cwd: Cwd = None
 
@@ -168,6 +186,8 @@ class JobFlags(NamedTuple):
             on_success=self.on_success,
             stop_signal=self.stop_signal,
             signal_to=self.signal_to,
+            power_off=self.power_off_script,
+            on_power_off_failure=self.on_power_off_failure,
             cwd=self.cwd,
             job=job,
             run_directory=run_directory,

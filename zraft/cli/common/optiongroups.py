@@ -14,6 +14,7 @@ _JOB = {
     ),
     "Health checks": ("--check", "--leader-check", "--start-period"),
     "Job shutdown": ("--stop-signal", "--signal-to", "--grace", "--stop-grace", "--follower-timeout"),
+    "Lost hosts": ("--power-off-script", "--on-power-off-failure"),
 }
 _GROUPS = {
     "cluster up": {

@@ -19,6 +19,7 @@ _PARTS = {
     "follower.command": "follower hook",
     "check.command": "health check",
     "stop.command": "stop hook",
+    "power_off.command": "power-off hook",
     "floating_ips": "floating IPs",
     "stop_grace_ms": "stop grace",
 }
@@ -47,7 +48,8 @@ def kept(change: Change) -> Values:
     if "leader" not in change.edit.new_scripts:
         return {}
     keys = [f"leader.{name}" for name in ("env_file", "user", "env", "timeout_ms", "on_failure")]
-    keys += ["follower.command", "check.command", "stop.command", "floating_ips", "grace_ms", "stop_grace_ms"]
+    keys += ["follower.command", "check.command", "stop.command", "power_off.command", "floating_ips"]
+    keys += ["grace_ms", "stop_grace_ms"]
     return {key: change.new[key] for key in keys if key in change.new and change.new[key] == change.old.get(key)}
 
 

@@ -25,7 +25,8 @@ def remove(
     from zraft.cli.job.editor import Editor  # noqa: PLC0415 - the other commands start faster without it
 
     editor = Editor(file_to_change(directory, config_file), directory, dry_run=dry_run, as_json=as_json, force=force)
-    outcome = editor.change(JobEdit(leader=NONE, follower=NONE, check=NONE, stop=NONE, stop_grace_s=NONE), [NONE])
+    edit = JobEdit(leader=NONE, follower=NONE, check=NONE, stop=NONE, stop_grace_s=NONE, power_off=NONE)
+    outcome = editor.change(edit, [NONE])
     hosts = {name: each.host for name, each in outcome.others.items() if each is not None and has_job(each)}
     silent = [name for name, each in outcome.others.items() if each is None]
     if hosts:

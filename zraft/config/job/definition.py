@@ -163,6 +163,9 @@ class Job(msgspec.Struct, frozen=True):
     clock_drift_max: float
     check_permissions: bool
     stop_grace_ms: int | None
+    power_off: Hook | None
+    """Turns off the host of a last leader that is silent."""
+    on_power_off_failure: str
 
     @classmethod
     def of(cls, hooks: Hooks) -> "Job":

@@ -56,6 +56,8 @@ FLAGS = {
     "leader": Flag("--leader-script", "hooks.leader"),
     "follower": Flag("--follower-script", "hooks.follower"),
     "stop": Flag("job remove", "hooks.stop"),
+    "power_off": Flag("--power-off-script", "hooks.power_off"),
+    "on_power_off_failure": Flag("--on-power-off-failure", "hooks.on_power_off_failure"),
     "mode": Flag("--leader-mode", "hooks.leader.mode"),
     "check": Flag("--check", "hooks.check"),
     "leader_check": Flag("--leader-check", "hooks.check.only_leader"),
@@ -92,6 +94,8 @@ class JobEdit(msgspec.Struct, frozen=True):
     """Empty to remove them."""
     stop_grace_s: float | Literal["none"] | None = None
     signal_to: str | None = None
+    power_off: Given | None = None
+    on_power_off_failure: str | None = None
 
     # What ``-- CMD`` is short for; see `with_implied`.
     implied_mode: str | None = None
@@ -113,6 +117,7 @@ class JobEdit(msgspec.Struct, frozen=True):
     def new_scripts(self) -> dict[str, Path | TypedLine]:
         """The files and lines that are given, by event."""
         found = {"leader": self.leader, "follower": self.follower, "check": self.check or self.leader_check}
+        found["power_off"] = self.power_off
         return {event: each for event, each in found.items() if isinstance(each, Path | TypedLine)}
 
     @property
@@ -147,6 +152,8 @@ class JobEdit(msgspec.Struct, frozen=True):
             check=self._check(job, leader, rules, directory),
             stop=None if self.stop else job.stop,
             stop_grace_ms=self._stop_grace_ms(job),
+            power_off=self._power_off(job, leader, rules, directory),
+            on_power_off_failure=self._on_power_off_failure(job),
             **_given(grace_ms=_ms(self.grace_s)),
         )
         return replace(job, **{event: replace(each, **self._shared(event)) for event, each in job.scripts.items()})
@@ -188,6 +195,17 @@ class JobEdit(msgspec.Struct, frozen=True):
             if rules is Rules.AFRESH:
                 new = _like_the_job(new, job.check, job, leader)
         return new and replace(new, **_given(start_period_ms=_ms(self.start_period_s)))
+
+    def _power_off(self, job: Job, leader: Hook | None, rules: Rules, directory: str | None) -> Hook | None:
+        new = _hook(job.power_off, self.power_off, rules, directory)
+        if new is not None and rules is Rules.AFRESH and "power_off" in self.new_scripts:
+            return _like_the_job(new, job.power_off, job, leader)
+        return new
+
+    def _on_power_off_failure(self, job: Job) -> str:
+        if self.on_power_off_failure is not None:
+            return self.on_power_off_failure
+        return "wait" if self.power_off == NONE else job.on_power_off_failure
 
     def _stop_grace_ms(self, job: Job) -> int | None:
         if self.stop_grace_s is None:

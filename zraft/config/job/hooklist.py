@@ -33,6 +33,10 @@ def with_scripts(text: str, before: Job, after: Job, file: Path) -> str:
         value = getattr(after, name)
         if value != getattr(before, name):
             text = _without_key(text, name) if value is None else with_value(text, ("hooks", name), value)
+    name = "on_power_off_failure"
+    policy = after.on_power_off_failure
+    if policy != before.on_power_off_failure:  # Without the key, an older version can read the file again.
+        text = _without_key(text, name) if policy == "wait" else with_value(text, ("hooks", name), policy)
     return text
 
 

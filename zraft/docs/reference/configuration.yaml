@@ -222,6 +222,11 @@ hooks:
   candidate: null
   # Runs on every node when the leader changes. ZRAFT_LEADER is the new leader. on_failure: as for follower.
   leader_changed: null
+  # For mode `oneshot`. Turns off the host of the node ZRAFT_TARGET, and exits with 0 once that is off. A new leader runs
+  # it if the last one is silent. With this hook, a failing follower hook blocks the takeover: zraft help power-off
+  power_off: null
+  # While that hook fails. wait: the job starts once the script lease has expired. block: it does not start.
+  on_power_off_failure: wait
   # Health check: exit code 0 means that this node is fit to lead. A path, or a map:
   #   {run: [PATH, ARG], interval_ms: 2000, timeout_ms: 1000, rise: 2, fall: 3, required: false, start_period_ms: 0,
   #    only_one: false, only_leader: false, user: NAME, cwd: PATH, env: {}, env_file: PATH, inherit_env: false}

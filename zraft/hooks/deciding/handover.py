@@ -53,6 +53,21 @@ leadership moves within milliseconds, but a script needs seconds to end. Why the
      they move SIGKILL forward to ``grace_ms`` from then. No order can move SIGKILL back.
      In a pause there is no deadline, and step 7 applies as to any running job.
    * A start may end a stop of the job meanwhile. That stop has no proof, because the holder still leads its term.
+10. Steps 1 to 3 rely on a running guard, and say nothing of a service whose follower hook fails. With a power-off hook,
+    the leader acquires the lease only once the service of the last lease is known to be down. It appends nothing until
+    then, so step 5 holds: however many elections follow, there is one holder to deal with. One of these shows that its
+    service is down (`LastHolder`):
+
+    * A notice. The guard of a node with this hook sends it only after a cleanup has succeeded.
+    * The holder's report, in a later term, that it has this hook and that its follower hook has succeeded. As in step
+      8, such a report is never outdated. A new process reports the cleanup as owed until its first one has succeeded.
+      The report has no secret, so **this assumes** that no other process has that node's name.
+    * A proved stop of the job, which includes such a report (step 8).
+    * A success of the hook, in a run that began for that lease, if the holder has been silent since that run's start.
+      **This assumes** that the hook tells the truth. No node resumes a lease after a restart.
+
+    Step 3 applies instead to a holder that reports no such hook or that an operator has removed, and with
+    ``on_power_off_failure: wait`` while the hook fails. `zraft.replica.scripts.power_off` says when the hook may run.
 
 This needs neither synchronised clocks nor leader leases. It does need votes to survive a crash (step 2).
 `zraft.simulation.explorer` checks the code against this proof, for every order of events within its bounds.

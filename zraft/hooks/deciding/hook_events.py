@@ -3,21 +3,22 @@
 from msgspec.structs import replace
 
 from zraft.hooks.deciding.leftovers import processes_text
+from zraft.hooks.deciding.ordered_runs import OrderedRun
 from zraft.hooks.guard.output import dropped_text
 from zraft.hooks.programs import Program
 from zraft.hooks.running.guard_reports import Dropped, Ended, Exited, Failed, Output, RunReport, Skipped, Started, Stuck
-from zraft.raft.types import Term
 from zraft.wire.event_types import HookEvent, HookState
 from zraft.wire.script_exit import ExitReason
 
 
-def hook_event(name: str, term: Term, program: Program, report: RunReport, output: str) -> HookEvent:
-    """Return the event for a report about the hook `name`. `output` is the last line of a script that has failed."""
+def hook_event(run: OrderedRun, program: Program, report: RunReport, output: str) -> HookEvent:
+    """Return the event for a report about a run. `output` is the last line of a script that has failed."""
     event = HookEvent(
         hook=program.argv[0],
         seq=report.seq,
-        event=name,
-        term=term,
+        event=run.event,
+        term=run.term,
+        target=run.target,
         state=HookState.OUTPUT.value,
         at_ms=report.at_ms,
         is_bundled=program.is_bundled,

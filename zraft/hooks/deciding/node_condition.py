@@ -103,6 +103,7 @@ class ConditionTracker:
             owes_cleanup=self._cleanups.is_owed,
             to_repair=self._cleanups.to_repair,
             lacks_cleanup=self._cleanups.lacks_hook if has_script else None,
+            has_power_off=self._settings.has_power_off,
             has_unfinished_run=has_script and "leader" in unfinished and not is_holder,
         )
 
@@ -112,8 +113,14 @@ class ConditionTracker:
             return bool(self._cleanups.due)
         return bool(self._cleanups.due) and self._role_hooks.retries["follower"].count > 1
 
+    @property
+    def is_clean(self) -> bool:
+        """Whether the follower hook has succeeded since this process began, and since its last leader hook."""
+        return self._cleanup() is Cleanup.DONE and not self._runs.is_cleaning
+
     def _cleanup(self) -> Cleanup:
-        if self._life.is_holder or self._runs.has_any("leader"):
+        awaits_first_run = self._life.state is State.NEW and self._settings.has_power_off
+        if self._life.is_holder or self._runs.has_any("leader") or awaits_first_run:
             return Cleanup.OWED
         if not self._cleanups.is_owed:  # After a power loss, a holder may not know that it owes one.
             return Cleanup.FAILED if self._role_hooks.cleanup_failure else Cleanup.DONE

@@ -5,7 +5,7 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from zraft.hooks.cleanup import link_variables
-from zraft.hooks.guard.protocol import RunOrder
+from zraft.hooks.guard.protocol import RunOrder, ScriptOrder
 from zraft.hooks.guard.scriptlease import CLEANERS
 from zraft.hooks.programs import HookSettings, RunContext, run_order
 from zraft.raft.types import NodeId, Term
@@ -17,6 +17,8 @@ class OrderedRun(NamedTuple):
     event: str
     term: Term
     leader: NodeId | None
+    target: NodeId = ""
+    """For `power_off`: the node whose host it turns off."""
 
 
 class OrderedRuns:
@@ -51,7 +53,7 @@ class OrderedRuns:
             context = replace(context, leader=None, leader_before=context.leader)
         seq = self.next_seq
         self.next_seq += 1
-        self.active[seq] = OrderedRun(event, context.term, context.leader)
+        self.active[seq] = OrderedRun(event, context.term, context.leader, context.target)
         order = run_order(settings, event, seq, context, follows=follows)
         order["env"] |= link_variables(settings, event, owed_links)
         return order
@@ -62,6 +64,12 @@ class OrderedRuns:
         del order["env"]["ZRAFT_REASON"]  # The guard adds the reason.
         self.automatic_cleanup = {order["seq"]: self.active.pop(order["seq"])}
         return order
+
+    def kill(self, *events: str) -> list[ScriptOrder]:
+        """Return the orders that kill the scripts of these events without a grace period."""
+        return [
+            {"kind": "finish", "seq": seq, "grace_ms": 0} for seq, run in self.active.items() if run.event in events
+        ]
 
     def reported(self, seq: int, *, is_last_report: bool) -> OrderedRun | None:
         """Return the run that a report is about; None if it is over."""

@@ -60,6 +60,7 @@ class _JournalLine(msgspec.Struct, frozen=True):
     reason: Any = UNSET
     duration_ms: Any = UNSET
     links: Any = UNSET
+    target: Any = UNSET
     stream: Any = None
     line: Any = ""
     lines: Any = 0
@@ -71,7 +72,7 @@ class _JournalLine(msgspec.Struct, frozen=True):
 
 
 _EVENT_FIELDS = ("hook", "seq", "event", "term", "life", "at_ms", "printed_ms")
-_RESULT_FIELDS = ("cut_short", "exit_code", "signal", "reason", "duration_ms", "links")
+_RESULT_FIELDS = ("cut_short", "exit_code", "signal", "reason", "duration_ms", "links", "target")
 
 
 class LateReport(NamedTuple):

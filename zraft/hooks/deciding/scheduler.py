@@ -32,7 +32,7 @@ from zraft.hooks.deciding.stop_progress import StopProgress
 from zraft.hooks.guard.protocol import RunOrder, ScriptOrder
 from zraft.hooks.programs import HookSettings
 from zraft.hooks.running.guard_reports import Ended, Failed, GuardReport, Output, RunReport, Skipped, Started
-from zraft.raft.types import Role
+from zraft.raft.types import NodeId, Role
 from zraft.text import without_colours
 from zraft.wire.event_types import HookEvent, HookState
 from zraft.wire.scriptlease import ScriptRun, StopCause
@@ -100,6 +100,11 @@ class HookScheduler:
         leads = now.role == Role.LEADER and now.established and not now.paused and not self.life.is_stopped
         able = "leader" in self.settings.programs and not is_left and not self.life.is_delayed(now_ms)
         return leads and able and now.may_start and now.term > self.life.term
+
+    def power_off(self, target: NodeId, now: NodeRole) -> RunOrder:
+        """Return the order for the hook that turns off the host of `target`, before this node requests the lease."""
+        context = replace(self.role_hooks.context("follower", now), target=target)
+        return self.runs.order(self.settings, "power_off", context, "")
 
     def _observe_leader(self, now: NodeRole) -> None:
         if (now.leader or "") != self.node_condition.check_context.leader:
@@ -196,7 +201,7 @@ class HookScheduler:
         output = self.leader_hook.reported(run, report, now_ms, is_held=is_held)
         is_restarting = self.node_condition.check_context.is_restarting and not is_held
         self.node_condition.tell_check(lost_run=self.leader_hook.leftovers.lost_run, is_restarting=is_restarting)
-        event = hook_event(run.event, run.term, self.settings.programs[run.event], report, output)
+        event = hook_event(run, self.settings.programs[run.event], report, output)
         event = self.cleanups.follow(event, has_leader_hook_succeeded=self.leader_hook.last.course.has_succeeded)
         if isinstance(report, Ended | Failed):
             self._run_ended(run, report, now_ms, has_lease=has_lease)

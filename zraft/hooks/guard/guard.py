@@ -14,7 +14,7 @@ advance.
 - A script lease (`scriptlease`) ends when its deadline passes, and its script is ended. A renewal that is read after
   the deadline is too late.
 - When nothing is left of the script of a lease, the guard sends the secret of the lease to the node and to its peers
-  (`notices`).
+  (`notices`). With a power-off hook, they get signs of life until then, so that they leave this host on.
 - When the node exits or its pipe closes, the guard ends a ``leader`` script and then runs the cleanup that is due. A
   cleanup script that runs already may finish. No other waiting run is started. Then the guard writes down what the
   scripts have printed meanwhile (`heldlines`), and exits.
@@ -166,6 +166,8 @@ class Guard:
         looks = self._orphaned and self._node is not None and not self._is_told_of_exit
         moments = [self._executor.due_ms(), notices_ms, self._exit_at, boot_ms() + NODE_LOOK_MS if looks else None]
         moments.append(None if self._watchdog is None else self._watchdog.due_ms)
+        if self._notices is not None and self._queue.stopping_term:
+            moments.append(self._notices.sign_of_life_ms)
         due_ms = min((moment for moment in moments if moment is not None), default=None)
         self._timer.set(due_ms)
         if not self._orphaned:
@@ -220,6 +222,8 @@ class Guard:
             self._notices.act(now_ms)
         self._executor.release(now_ms)
         self._executor.start_next(now_ms)
+        if self._notices is not None and (term := self._queue.stopping_term):
+            self._notices.give_sign_of_life(term, now_ms)
         self._reporter.write_journal()
         self._executor.prepare_keeper(now_ms)
 

@@ -15,11 +15,12 @@ from zraft.wire import sockets
 from zraft.wire.addressing import boot_id_towards, was_sent_back
 from zraft.wire.codec import SOURCE_BYTES_MAX, Codec
 from zraft.wire.link import ConnectionWatch
-from zraft.wire.scriptlease import Notice
+from zraft.wire.scriptlease import NO_SECRET, Notice
 
 REPEATS_MS = (0.0, 20.0, 50.0, 100.0, 200.0, 400.0, 800.0, 1_600.0)
 """When a notice is sent, counted from the end of the lease."""
 RENEW_MS = 200.0
+SIGN_OF_LIFE_MS = 200.0
 UNREACHED_MS = 810.0
 """Longest delay of the guard's exit for peers that have not accepted a notice: until its last repetition but one."""
 PATIENCE_MS = 1_000.0
@@ -66,6 +67,8 @@ class Notices:
         self._announcements: list[_Announcement] = []
         self._renew_ms = 0.0
         """When to look for failed handshakes next."""
+        self.sign_of_life_ms = 0.0
+        """When the next sign of life may be sent."""
 
     def set_peers(self, order: dict[str, Any]) -> None:
         """Connect to the peers of a `peers` order.
@@ -92,6 +95,12 @@ class Notices:
             notice = Notice(term, bytes.fromhex(secret), self._order)
             self._announcements.append(_Announcement(notice, self._peers, now_ms))
             self.act(now_ms)
+
+    def give_sign_of_life(self, term: int, now_ms: float) -> None:
+        """Tell the peers that this host is still stopping the service of `term`, unless they have just been told."""
+        if now_ms >= self.sign_of_life_ms:
+            self.sign_of_life_ms = now_ms + SIGN_OF_LIFE_MS
+            self._send(_Announcement(Notice(term, NO_SECRET), (), now_ms))
 
     def due_ms(self) -> float | None:
         """Return when the next notice must be resent with `act`; None if none is pending."""

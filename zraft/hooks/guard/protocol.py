@@ -9,7 +9,7 @@ Orders, from the node to the guard. Times are in milliseconds of `zraft.system.c
 =======  =====================================================================================================
 run      seq, event, argv, env, cwd, user, timeout_ms, grace_ms, deadline_ms, office, follows, afterwards, retries,
          is_service, daemon_within_ms, signals_group, signals_main, stop_signal, ends_at_failure, watches_daemon,
-         names_programs:
+         names_programs, needs_clean_stop:
          run `argv` once no earlier script is left. These may be null: `user` (the user
          of the node), `timeout_ms`, and `follows`, the ``leader`` run that this run cleans up after. The following
          belong to ``leader`` runs, and are null for all others. `deadline_ms`: when the script lease ends. `office`:
@@ -22,13 +22,15 @@ run      seq, event, argv, env, cwd, user, timeout_ms, grace_ms, deadline_ms, of
          signalled only once that is empty; `signals_main`, whether a process is signalled only once its parent has
          exited; `stop_signal`, the number of the signal in place of SIGTERM; `ends_at_failure`, whether an exit with
          an error ends the other processes; and `watches_daemon` and `names_programs`, which ask for the fields
-         `daemon_crash` and `programs` in reports
+         `daemon_crash` and `programs` in reports. With `needs_clean_stop`, the lease of a ``leader`` run is released
+         only after a cleanup has succeeded, and the peers get signs of life meanwhile
 renew    seq, n, deadline_ms, order: extend the lease of that ``leader`` run to the deadline, or remove the deadline
          if it is null. `order` lists the nodes that should campaign if this node dies, the preferred one first
 end      no fields: end the ``leader`` script and its lease, and drop a waiting ``leader`` run
 finish   seq, grace_ms: send that ``leader`` run its stop signal, and SIGKILL after `grace_ms`, but leave its lease
          open. Any other end of the run moves SIGKILL forward to the run's own grace period, without a second signal.
-         So does another `finish` whose `grace_ms` is null, which the node sends after a fault
+         So does another `finish` whose `grace_ms` is null, which the node sends after a fault. With 0, the node kills
+         a run of any event
 ping     n
 watch    limit_ms: from now on, kill the node if it sends no order for so long; 0 ends that, and so does `stop`
 stop     no fields: as `end`; then let other scripts finish, start the waiting run, and exit. A second `stop` ends all
@@ -115,6 +117,7 @@ class RunOrder(TypedDict):
     ends_at_failure: NotRequired[bool]
     watches_daemon: NotRequired[bool]
     names_programs: NotRequired[bool]
+    needs_clean_stop: NotRequired[bool]
 
 
 class EndOrder(TypedDict):
@@ -155,7 +158,7 @@ SCRIPT_OPTIONS = (
     "names_programs",
 )
 """The optional fields of a run that the guard passes on to the keeper."""
-_OPTIONAL = {"retries", "links", "cut_short", "daemon_crash", *SCRIPT_OPTIONS}
+_OPTIONAL = {"retries", "needs_clean_stop", "links", "cut_short", "daemon_crash", *SCRIPT_OPTIONS}
 """Fields that may be left out, as by an older node. That may start a guard after the package was upgraded."""
 HOLDER_CHANNEL = "_ZRAFT_REPORTS"
 """If a run has this variable, the keeper sets it to the descriptor of a pipe for `HOLDER_REPORTS`.
@@ -327,6 +330,7 @@ ORDERS: Kinds = {
         "follows": _is_integer_or_null,
         "afterwards": _is_afterwards_or_null,
         "retries": _is_flag,
+        "needs_clean_stop": _is_flag,
         "is_service": _is_flag,
         "daemon_within_ms": _is_integer,
         "signals_group": _is_flag,

@@ -50,6 +50,8 @@ class Reporter:
     def begin(self, order: RunOrder) -> None:
         """Remember the run that the next reports are about."""
         run = {"event": order["event"], "term": int(order["env"].get("ZRAFT_TERM", 0)), "hook": order["argv"][0]}
+        if order["event"] == "power_off":
+            run["target"] = order["env"].get("ZRAFT_TARGET", "")
         self._run = {"life": self.life, "seq": order["seq"], **run}
         self._last_line = ""
 

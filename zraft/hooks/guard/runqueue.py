@@ -13,7 +13,7 @@ from zraft.hooks.guard.scriptlease import CLEANERS, FailedCleanup, GuardLease, G
 
 _ROLE_EVENTS = ("leader", *CLEANERS)
 """Events for a role of the node: a run for one of them ends an earlier lease.
-The others, `candidate` and `leader_changed`, only notify."""
+The others, such as `candidate` and `leader_changed`, leave the lease alone."""
 NOTIFICATION_MS = 500.0
 """How long a `candidate` or `leader_changed` script may go on while a role's script waits. Most finish earlier."""
 ORPHAN_GRACE_MS_MAX = 4_000
@@ -123,6 +123,14 @@ class RunQueue:
     def idle(self) -> bool:
         """Whether no run is active, waiting or due."""
         return not (self.active or self.waiting or self._owed or self.leases.cleanup_is_due or self._own_retry)
+
+    @property
+    def stopping_term(self) -> int:
+        """The term for which the peers get signs of life, because this guard is still stopping its service; else 0.
+
+        A guard that has nothing left to try gives none, so that the host of a node that hangs is powered off.
+        """
+        return 0 if self.idle else self.leases.stopping_term
 
     @property
     def _own_retry(self) -> FailedCleanup | None:

@@ -14,6 +14,9 @@ itself when the deadline has passed or the node has died.
 A cleanup that exits with an error has undone nothing for certain. If it is to be repeated, the lease waits for a retry
 that succeeds, for the grace period at most. The node orders the retries, with current variables. Once the node has died
 or stops, the guard repeats the failed order by itself.
+
+A run with `needs_clean_stop` belongs to a node with a power-off hook. Its secret is published only after a cleanup has
+succeeded, however long that takes, and never if the guard exits before.
 """
 
 from zraft.hooks.guard.protocol import LeaseClaim, RunOrder
@@ -70,6 +73,8 @@ class GuardLeases:
         """The leases whose end is not announced yet, oldest first. The newest run of a term stands for all of it."""
         self._uncleaned: set[int] = set()
         """Numbers of the first and the last run with lasting effects that no script has cleaned up after."""
+        self._unstopped: set[int] = set()
+        """The same for runs with `needs_clean_stop`, which only a cleanup that succeeds removes."""
         self._escaped_term = 0
         """The newest term whose script may have left a process that cannot be ended."""
         self._was_cut_short = False
@@ -151,6 +156,8 @@ class GuardLeases:
             if self.current.claim is not None and self.current.claim["lasting"]:
                 self._await_cleanup(order["seq"])
                 self._was_cut_short = False  # No cleanup has started after this run.
+            if order.get("needs_clean_stop"):
+                self._unstopped = {min(self._unstopped, default=order["seq"]), order["seq"]}
         elif order["event"] in CLEANERS:
             self._set_pending(None)
             self._was_cut_short = False  # This cleanup has only started.
@@ -158,6 +165,7 @@ class GuardLeases:
     def failed(self, seq: int) -> None:
         """Record that a script could not be started. It has no effects, unless it had run before."""
         self._uncleaned.discard(seq)
+        self._unstopped.discard(seq)
         if seq == self._done_by:
             self._done = None  # The node may order this cleanup again.
         if self._pending is not None and self._pending.seq == seq and not self._pending.is_retry:
@@ -204,6 +212,8 @@ class GuardLeases:
 
     def finished(self, order: RunOrder, exit_code: int | None, now_ms: float, *, by_itself: bool) -> None:
         """Record the end of a run as `ended` does, unless it is a failed cleanup whose retries a lease waits for."""
+        if order["event"] in CLEANERS and by_itself and exit_code == 0:
+            self._unstopped.clear()
         has_failed = exit_code != 0 if by_itself else self.failed_cleanup is not None
         is_awaited = self._uncleaned and self.current is not None and not self.current.open
         if not (has_failed and is_awaited and order["event"] in CLEANERS and order.get("retries")):
@@ -244,13 +254,21 @@ class GuardLeases:
         return {**order, "env": {**order["env"], "ZRAFT_REASON": reason}}
 
     @property
+    def stopping_term(self) -> int:
+        """The term of a closed lease that waits for a cleanup to succeed; 0 if there is none."""
+        lease = self.current
+        if not self._unstopped or lease is None or lease.open or lease.claim is None:
+            return 0
+        return lease.claim["term"]
+
+    @property
     def has_unpublished(self) -> bool:
         """Whether there is a lease whose end is not announced yet."""
         return bool(self._held)
 
     def over(self, leader_runs: bool) -> list[GuardLease]:
         """Return the leases that have ended since the last call, one per term, oldest first."""
-        if leader_runs or self._uncleaned or any(lease.open for lease in self._held):
+        if leader_runs or self._uncleaned or self._unstopped or any(lease.open for lease in self._held):
             return []
         terms = {lease.claim["term"]: lease for lease in self._held if lease.claim is not None}
         self._held.clear()

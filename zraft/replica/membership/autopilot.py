@@ -153,7 +153,13 @@ class Pilot:
             self._spared = node
             fix = f"if its host is off: zraft member remove {node}"
             self._log("WARNING", f"keeping {node}, whose leader script has no deadline since a pause; {fix}")
-        return self._raft.is_established and node != self._lease.unbounded_holder
+        awaited = self._lease.last_holder.awaited
+        may_have_service = awaited is not None and awaited.node == node
+        if may_have_service and node != self._spared:
+            self._spared = node
+            fix = f"if its host is off: zraft member remove {node}"
+            self._log("WARNING", f"keeping {node}, whose service is not known to be down; {fix}")
+        return self._raft.is_established and node != self._lease.unbounded_holder and not may_have_service
 
     def _is_silent(self, leader: Leader, node: NodeId, now: float) -> bool:
         progress = leader.progress[node]

@@ -139,6 +139,18 @@ class Placement:
             self._heard = runs
             self.is_stale |= self._history.heard(condition_in(report).runs or RunSummary())
 
+    def heard_from(self, node: NodeId, term: Term) -> None:
+        """Note a sign of life of a node that has reached `term`, for the power-off hook."""
+        # The clock is read again, since this process may have been suspended during its turn.
+        self.is_stale |= self._lease.power_off.heard(node, term, self._clock.now_ms())
+
+    def heard_condition(self, node: NodeId, term: Term, report: Report) -> None:
+        """Note what a node has reported in `term`, for the power-off hook."""
+        holder = self._lease.last_holder
+        before = holder.awaited
+        holder.reported(node, term, report)
+        self.is_stale |= holder.awaited is not before
+
     def outage(self, now: float) -> Outage:
         """Return how long the cluster has lacked a ready run."""
         return Outage(int(max(0, now - self._history.unready_since)), START_WITHIN_MS + self._check().round_ms)

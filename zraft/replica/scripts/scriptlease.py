@@ -26,8 +26,11 @@ from zraft.hooks.running.guard_reports import Ended, GuardReport, Released, RunR
 from zraft.raft.types import EntryKind, NodeId, Role, Term
 from zraft.replica.environment import Clock, Guard
 from zraft.replica.scripts.consensus import AppliedLog, Consensus
+from zraft.replica.scripts.last_holder import LastHolder
 from zraft.replica.scripts.leasenotices import LeaseNotices
+from zraft.replica.scripts.power_off import PowerOff
 from zraft.wire.event_types import HookEvent, HookState
+from zraft.wire.power_off import PowerOffView
 from zraft.wire.script_exit import ExitReason
 from zraft.wire.scriptlease import SECRET_BYTES, Claim, Finishing, Notice, StopCause
 
@@ -61,6 +64,8 @@ class LeaseHolder:
         self._guard = guard
         self._draw_secret = draw_secret
         self.notices = LeaseNotices(raft=raft, machines=machines, clock=clock, send=send, log=log)
+        self.last_holder = LastHolder(raft, machines, scheduler, self.notices)
+        self.power_off = PowerOff(raft, scheduler, self.last_holder, log)
         self._reason = "startup"
         """ZRAFT_REASON for the current role and term."""
         self.elected: tuple[Term, float] = (0, inf)
@@ -111,6 +116,10 @@ class LeaseHolder:
             self.notices.spread(Notice(report.term, bytes.fromhex(report.secret)))
             return None
         event = self._scheduler.reported(report, self._clock.now_ms())
+        if event and event.event == "power_off":
+            self.power_off.reported(event, self._clock.now_ms())
+        if self.power_off.is_enabled and not self._scheduler.node_condition.is_clean:
+            return event  # Only a cleanup that has succeeded proves anything (step 10).
         if self._unbounded is not None and event and event.event in CLEANERS and event.is_over:
             # The cleanup script started when nothing was left of the scripts of earlier guards.
             self.notices.prove(self._unbounded, is_clean=event.state == HookState.ENDED)
@@ -184,13 +193,24 @@ class LeaseHolder:
         for order in self._scheduler.observe(role, now):
             self._send_order(order)
         # The orders may have ended a lease, so the role is taken anew.
-        if self._scheduler.wants_lease(self._node_role(may_start=may_start), now):
+        wants_lease = self._scheduler.wants_lease(self._node_role(may_start=may_start), now)
+        if wants_lease:
             self._request_lease(now)
+        if self.power_off.is_enabled:
+            self._deal_with_holder(role, now, wants_lease=wants_lease and self._claim is None)
         self._follow_pause()
         self._restore_deadline(now)
         self.deadline = min(self.deadline, self._scheduler.deadline)
         if self._leads and self._guard_has_lease:
             self.deadline = min(self.deadline, self._guard_deadline)
+
+    def _deal_with_holder(self, role: NodeRole, now: float, *, wants_lease: bool) -> None:
+        """Start or kill the power-off hook (step 10)."""
+        self.last_holder.follow_stop()
+        for order in self.power_off.advance(role, self.elected[1], now, wants_lease=wants_lease):
+            self._send_order(order)
+        if wants_lease and self.last_holder.awaited is not None:  # Each answer to a heartbeat may change the decision.
+            self.deadline = min(self.deadline, now + self._raft.settings.heartbeat_interval_ms)
 
     def _keep_lease(self, now: float) -> None:
         if now >= self._script_deadline() and not self._machines.lease_state.paused:
@@ -244,7 +264,19 @@ class LeaseHolder:
     # -- acquiring the lease -------------------------------------------------------------------------------------------
 
     def free_from(self) -> float:
-        """Return the time from which this leader may acquire the lease (steps 3 and 6 of the proof)."""
+        """Return the time from which this leader may acquire the lease (steps 3, 6 and 10 of the proof)."""
+        if self.last_holder.is_down:
+            return self.elected[1]
+        return inf if self.power_off.blocks(self._clock.now_ms()) else self._expires_at()
+
+    def power_off_view(self, now: float) -> PowerOffView | None:
+        """Return what this node knows of the last holder, if it leads and has a power-off hook."""
+        if not (self.power_off.is_enabled and self._raft.is_established):
+            return None
+        return self.power_off.view(self.elected[1], self._expires_at(), now)
+
+    def _expires_at(self) -> float:
+        """Return from when no `leader` script of the last lease runs, by its notice or by time."""
         held = self._machines.lease_state.held
         since = self.elected[1]
         shown = held is not None and held.lease.term == self.notices.shown
@@ -276,6 +308,7 @@ class LeaseHolder:
             self.deadline = min(self.deadline, now + self._raft.settings.heartbeat_interval_ms)
             return
         self._claim = claim
+        self.power_off.lease_requested(now)
         self.has_called_core = True
 
     def _release_unused_claim(self) -> None:
@@ -302,7 +335,7 @@ class LeaseHolder:
             return inf
         if held is not None and held.unbounded and held.lease.term != self.notices.shown:
             return inf
-        return self.free_from()
+        return self._expires_at()
 
     # -- the guard -----------------------------------------------------------------------------------------------------
 

@@ -13,6 +13,7 @@ from zraft.replica.scripts.placement import Placement
 from zraft.replica.scripts.scriptlease import LeaseHolder
 from zraft.wire.confidential import Confidential
 from zraft.wire.fitness import why_not_fit
+from zraft.wire.power_off import HolderState, PowerOffView
 from zraft.wire.scriptlease import LeaseView
 
 
@@ -45,7 +46,8 @@ class ScriptStatus(msgspec.Struct):
             since_ms = max(0, int(now - self._lease_seen[1]))
         holds = role.leader is not None and lease_state.is_held_by(role.leader, self.raft.term)
         is_unbounded = self.lease.unbounded_holder is not None
-        return LeaseView(held.lease.node, held.lease.term, since_ms, holds, waits_for, paused, is_unbounded, stop)
+        view = LeaseView(held.lease.node, held.lease.term, since_ms, holds, waits_for, paused, is_unbounded, stop)
+        return replace(view, power_off=self.lease.power_off_view(now))
 
     def _waits_for(self, now: float) -> str:  # noqa: PLR0911 - a return for each reason
         if self.placement.is_cluster_stopping and not self.lease.holds_lease:
@@ -60,6 +62,8 @@ class ScriptStatus(msgspec.Struct):
             return "scripts are paused: zraft hooks resume"
         if self.placement.awaits_check and not is_cleaning:
             return "its health check, which must pass again after zraft job start"
+        if (holder := self.lease.power_off_view(now)) is not None and holder.is_awaited:
+            return _holder_text(holder)
         if not self.raft.is_established or is_cleaning or held is None or left_ms <= 0:
             return trouble or (self._cleanup_text(now) if is_cleaning else "its log entry to be committed")
         node = held.lease.node
@@ -109,6 +113,16 @@ class ScriptStatus(msgspec.Struct):
             self.placement.last_cleanup.warning,
         ]
         return [each for each in found if each]
+
+
+def _holder_text(holder: PowerOffView) -> str:
+    """Return what the leader waits for, for commands that do not know `LeaseView.power_off`."""
+    failure = holder.failure and f", which has failed ({holder.failure})"
+    if holder.state in (HolderState.STOPPING, HolderState.STOP_FAILED):
+        return f"the follower hook on {holder.node}{failure}"
+    if holder.state == HolderState.SILENT:
+        return f"{holder.node} to answer, or to be powered off"
+    return f"the power-off hook for {holder.node}{failure}"
 
 
 def retry_text(scheduler: HookScheduler, now_ms: float) -> str:

@@ -1,0 +1,48 @@
+"""What a leader with a power-off hook reports of the last holder of the script lease."""
+
+from enum import StrEnum, auto
+
+import msgspec
+
+from zraft.raft.types import NodeId
+
+
+class HolderState(StrEnum):
+    """What the leader knows of that holder. In all but the last two states, the job waits for it."""
+
+    STOPPING = auto()
+    """Its host answers, and its follower hook has not succeeded yet."""
+    STOP_FAILED = auto()
+    """Its host answers, and its follower hook has failed."""
+    SILENT = auto()
+    """Its host is silent, but the power-off hook is not due yet."""
+    POWERING_OFF = auto()
+    """The power-off hook is running for the first time."""
+    POWER_OFF_FAILED = auto()
+    """The power-off hook has failed, and is being repeated."""
+    POWERED_OFF = auto()
+    """The power-off hook has succeeded, and the host has not been heard since."""
+    UNCONFIRMED = auto()
+    """The job was started although the power-off hook had not succeeded, and the host has not been heard since."""
+
+
+class PowerOffView(msgspec.Struct, frozen=True):
+    """The key ``power_off`` in the leader's view of the script lease."""
+
+    node: NodeId
+    """The holder."""
+    state: str
+    """A `HolderState`; later versions may send others."""
+    failure: str = ""
+    """How its follower hook or the power-off hook has failed, such as ``exit code 1``."""
+    due_in_ms: int | None = None
+    """With ``SILENT``: the time until the power-off hook runs; None if this leader is not about to start the job."""
+    starts_in_ms: int | None = None
+    """With ``POWER_OFF_FAILED``: the time until the job starts anyway; None if it does not."""
+    ago_ms: int = 0
+    """With ``POWERED_OFF`` and ``UNCONFIRMED``: how long ago that was."""
+
+    @property
+    def is_awaited(self) -> bool:
+        """Whether the job waits for the holder, since its service may still be up."""
+        return self.state not in (HolderState.POWERED_OFF, HolderState.UNCONFIRMED)
