@@ -1,4 +1,4 @@
-"""Runs the explorer of the script lease; exit code 1 if two leader scripts overlap, or one outlasts a stop."""
+"""Runs the explorer of the script lease; exit code 1 if leader scripts overlap or outlast a stop, or a power-off is needless."""
 
 import argparse
 import sys
@@ -16,6 +16,9 @@ def main() -> int:
         parser.add_argument(f"--{name}", type=int, default=default)
     parser.add_argument("--restarts", action="store_true", help="the service has on_success: restart")
     parser.add_argument("--finishes", type=int, help="the job has a stop grace, and so many planned stops may begin")
+    parser.add_argument(
+        "--power-off", choices=("wait", "block"), help="a oneshot has a power-off hook with this policy"
+    )
     given = parser.parse_args()
     form = LONG if given.long else SHORT
     chosen = Bounds(
@@ -27,6 +30,7 @@ def main() -> int:
         given.restarts,
         given.stops,
         given.finishes,
+        given.power_off,
     )
     for bounds in [chosen] if given.mode else form:
         began = time.process_time()
@@ -34,7 +38,7 @@ def main() -> int:
         named = ", ".join(f"{name} {value}" for name, value in bounds._asdict().items() if name != "purpose")
         print(f"{named}: {result.states:,} states, {time.process_time() - began:.0f} s of CPU time", flush=True)
         if result.trace:
-            print("a leader script is in effect that must not be, after:", *result.trace, sep="\n  ")
+            print("a script is in effect that must not be, after:", *result.trace, sep="\n  ")
             return 1
     return 0
 

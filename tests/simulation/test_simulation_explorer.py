@@ -6,6 +6,7 @@ import pytest
 from msgspec.structs import replace
 
 from zraft.config.job.definition import Mode
+from zraft.replica.scripts.power_off import PowerOff
 from zraft.replica.scripts.scriptlease import LeaseHolder
 from zraft.simulation.explorer.host import Host, Situation, settings_of
 from zraft.simulation.explorer.search import SHORT, Bounds, explore
@@ -83,6 +84,17 @@ def test_success_at_the_commit_of_a_stop_gives_the_shortest_trace(monkeypatch: p
     monkeypatch.setattr(LeaseHolder, "stopped_from", lambda self: 0 if self._machines.lease_state.is_stopped else inf)
     trace = [" ".join(line.split()) for line in explore(Bounds(Mode.SERVICE, ticks=0, faults=0, stops=1)).trace]
     assert trace[2:] == ["0 s a: the operator stops the job a runs leader, the stop is proved"]
+
+
+def test_no_service_starts_beside_one_whose_stop_has_failed() -> None:
+    purpose = Situation.NOTICE, Situation.REPORT, Situation.FAILED_STOP
+    assert explore(Bounds(Mode.ONESHOT, ticks=0, faults=1, terms=2, power_off="block", purpose=purpose)).trace == []
+
+
+def test_power_off_that_is_due_at_once_gives_the_shortest_trace(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(PowerOff, "_due_at", lambda self, lease, elected_at: elected_at)
+    trace = explore(Bounds(Mode.ONESHOT, ticks=0, faults=0, terms=2, power_off="block")).trace
+    assert trace[-1].endswith("b runs power_off, but no quorum has answered since the hook became due")
 
 
 def test_planned_stop_overlaps_with_nothing() -> None:

@@ -7,6 +7,11 @@ which a leader has the proof of a stop (`LeaseHolder.stopped_from`) until a star
 Searches with `Bounds.finishes` give the job a stop grace that outlasts the search. A planned stop may begin whenever
 the job runs, and a stop of the job begins one too. Every other event may happen meanwhile.
 
+Searches with `Bounds.power_off` give both hosts a power-off hook (`switched_host`). There, the service is in effect
+until a `follower` script has *succeeded* or the host is off. They also check that no run of the hook is needless: it
+starts only against the holder of the last lease, on a leader whose quorum has answered after the due time, and is
+killed when the holder is heard. With ``wait``, an overlap is allowed once a run of the hook has failed.
+
 There is no second model: `host` runs the product's `LeaseHolder`, `LeaseNotices`, `HookScheduler`, `Lifecycle`,
 `RunQueue` and `LeaseState`. `search` goes through the states breadth first, so the trace of an overlap is a shortest
 one. ``scripts/explore`` runs it.
@@ -18,21 +23,24 @@ time and the number of faults; `search.SHORT` and `search.LONG` have the values.
 
 **Events without a limit.** An election; a commit, also one that its leader learns of after the next election; an
 answered heartbeat; the arrival of a notice or of a newer term; the end of a script. Each may also not happen, for any
-time: that is a partition, or a slow script.
+time: that is a partition, or a slow script. With a power-off hook: the arrival of a report, also of an old one, or of a
+guard's sign of life; and the moment at which the hook turns the other host off.
 
 **Faults.** A node crashes, and may start again. A guard crashes. A node freezes, and may wake. The reports of a guard
 are late. A script fails. A service exits with 0, and ``on_success: restart`` starts it again. The operator restarts the
-script, or pauses scripts and may resume them. The node cuts a planned stop short.
+script, or pauses scripts and may resume them. The node cuts a planned stop short. With a power-off hook, a whole host
+loses power and may boot, or freezes and may resume.
 
 **Assumptions.**
 
 - Raft is an oracle that keeps its promises: one leader per term, each with all committed entries, and no quorum for a
   leader once the next has won. The simulator checks the real core against these.
-- Clocks have the same rate, no host is suspended, and a guard is never late. The simulator varies these.
+- Clocks have the same rate, and a guard is late only if its whole host is frozen. The simulator varies these.
 - There is no keeper. ``scripts/overlaps --long-stops`` checks that it ends the job of a frozen guard.
 - An order reaches the guard at once, and a killed process is gone at once.
 - Each node may always start the script. Fitness only withholds starts, so `Placement` does not run.
-- A ``oneshot`` script is in effect until a `follower` script has ended, with whatever result.
+- Without a power-off hook, a ``oneshot`` script is in effect until a `follower` script has ended, with whatever result.
+- The power-off hook exits with 0 only after it has turned its target off.
 
 **Branches left out.** By ``coverage run --branch``, the short form reaches 85 % of the lease, its notices and the
 queue. The tests of `zraft.hooks` and `zraft.replica` have the rest, which is:

@@ -58,6 +58,12 @@ class Situation(StrEnum):
     FINISH_FOR_STOP = "finish for a stop"
     START_DURING_FINISH = "start during a finish"
     PAUSE_DURING_FINISH = "pause during a finish"
+    POWER_OFF = "power-off"
+    REPORT = "report"
+    """A leader follows the other host: after a success of the power-off hook, or on the report of that host."""
+    FAILED_STOP = "failed stop"
+    FAILED_POWER_OFF = "failed power-off"
+    CANCELLED_POWER_OFF = "cancelled power-off"
 
 
 def settings_of(
@@ -337,6 +343,9 @@ class Host:
         """Send a notice. The search delivers it at any later time, or never."""
         self.notices |= {notice}
 
+    def log(self, level: str, text: str) -> None:
+        """Drop a line of the log; a trace has the events."""
+
     # -- the guards ----------------------------------------------------------------------------------------------------
 
     def _run_guards(self) -> None:
@@ -355,9 +364,7 @@ class Host:
         for action in queue.take_actions():
             match action:
                 case Start(order):
-                    self.script = Script(order, self._now_ms + (order["timeout_ms"] or inf))
-                    self.is_in_effect |= order["event"] == "leader"
-                    self.reached |= self._restarts_of(order)
+                    self._begin_script(order)
                     self._report(queue, Started(seq=order["seq"], pid=1))
                 case End(reason, grace_ms):
                     self.reached |= {Situation(reason)} if reason in ("deadline", "node_died") else set()
@@ -366,6 +373,11 @@ class Host:
                     self._report(queue, Skipped(seq=seq, reason=reason))
                 case Release(claim):
                     self._release(queue, claim)
+
+    def _begin_script(self, order: RunOrder) -> None:
+        self.script = Script(order, self._now_ms + (order["timeout_ms"] or inf))
+        self.is_in_effect |= order["event"] == "leader"
+        self.reached |= self._restarts_of(order)
 
     def _restarts_of(self, order: RunOrder) -> set[Situation]:
         """Return the kinds of restart that the start of this order is."""
@@ -413,7 +425,7 @@ class Node:
             send=host.send,
             guard=host,
             draw_secret=self._draw_secret,
-            log=print,
+            log=host.log,
         )
 
     def turn(self, reports: list[GuardReport]) -> None:
@@ -429,7 +441,14 @@ class Node:
         if not (self.scheduler.life.is_finishing or self.scheduler.life.awaits_restart):
             self.is_leaving = False
         if held is not None and held.lease.node != self.raft.id and self.raft.proposal not in (None, proposal):
-            self._host.reached |= {Situation.NOTICE if self.lease.notices.shown == held.lease.term else Situation.WAIT}
+            self._host.reached |= {self._end_of_wait(held.lease.term)}
+
+    def _end_of_wait(self, term: Term) -> Situation:
+        if self.lease.notices.shown == term:
+            return Situation.NOTICE
+        if self.lease.last_holder.powered_off_term == term:
+            return Situation.POWER_OFF
+        return Situation.REPORT if self.lease.last_holder.is_down else Situation.WAIT
 
     def stop_proof(self) -> Situation | None:
         """Return what proves to this node that the job is stopped; None if nothing does."""

@@ -2,14 +2,17 @@
 
 from collections import deque
 from collections.abc import Iterator
+from functools import cache
 from typing import NamedTuple
 
 from zraft.config.job.definition import Mode
-from zraft.raft.types import Term
+from zraft.config.schema import OnPowerOffFailure
+from zraft.raft.types import NodeId, Term
 from zraft.simulation.explorer.host import HOSTS, Host, Log, Situation, settings_of
 from zraft.simulation.explorer.states import Event, HostStates, View
+from zraft.simulation.explorer.switched_host import SwitchedHost, settings_with_power_off
 from zraft.wire.jobstop import Start, Stop
-from zraft.wire.scriptlease import Pause, entry_data
+from zraft.wire.scriptlease import LeaseState, Pause, entry_data
 
 _PAUSE, _RESUME = entry_data(Pause(paused=True)), entry_data(Pause(paused=False))
 _STOP = entry_data(Stop())
@@ -31,6 +34,8 @@ class Bounds(NamedTuple):
     """How often the operator may stop the job. A start may follow each stop."""
     finishes: int | None = None
     """How many planned stops may begin, apart from `stops`; None if the job has no stop grace."""
+    power_off: OnPowerOffFailure | None = None
+    """``on_power_off_failure`` of a ``oneshot`` with a power-off hook; None without that hook."""
     purpose: tuple[Situation, ...] = ()
     """What the search must reach."""
 
@@ -44,6 +49,9 @@ _STOPS = Situation.STOP_BY_NOTICE, Situation.START
 _CUTS = Situation.CUT_BY_CRASH, Situation.CUT_BY_FAULT, Situation.CUT_BY_NEXT_RUN, Situation.PAUSE_DURING_FINISH
 _LONG_STOPS = Situation.LONG_STOP, Situation.CUT_BY_DEADLINE, Situation.RESTART, *_HANDOVERS
 _FINISHED_STOPS = Situation.FINISH_FOR_STOP, Situation.START_DURING_FINISH, *_STOPS
+_CLEAN_STOPS = Situation.NOTICE, Situation.REPORT, Situation.FAILED_STOP
+_POWER_OFFS = Situation.POWER_OFF, Situation.CANCELLED_POWER_OFF
+_GIVING_UP = *_POWER_OFFS, Situation.FAILED_POWER_OFF, Situation.WAIT
 SHORT = (
     Bounds(Mode.SERVICE, ticks=2, faults=0, purpose=(*_HANDOVERS, Situation.DEADLINE)),
     Bounds(Mode.SERVICE, ticks=0, faults=1, purpose=(*_FAULTS, Situation.RESTART)),
@@ -56,6 +64,9 @@ SHORT = (
     Bounds(Mode.SERVICE, ticks=3, faults=0, terms=2, yield_ticks=2, finishes=1, purpose=(*_LONG_STOPS, *_RENEWALS)),
     Bounds(Mode.SERVICE, ticks=2, faults=1, terms=2, finishes=1, purpose=_CUTS),
     Bounds(Mode.SERVICE, ticks=2, faults=0, terms=2, stops=1, finishes=0, purpose=_FINISHED_STOPS),
+    Bounds(Mode.ONESHOT, ticks=0, faults=1, terms=2, power_off="block", purpose=_CLEAN_STOPS),
+    Bounds(Mode.ONESHOT, ticks=2, faults=0, terms=2, power_off="block", purpose=(*_CLEAN_STOPS, *_POWER_OFFS)),
+    Bounds(Mode.ONESHOT, ticks=1, faults=1, terms=2, power_off="block", purpose=_CLEAN_STOPS),
 )
 """The searches of continuous integration. The handover takes `yield_ticks` + 1 for a service, and + 3 for a oneshot."""
 LONG = (
@@ -72,6 +83,10 @@ LONG = (
     Bounds(Mode.SERVICE, ticks=2, faults=1, terms=2, stops=1, purpose=(*_STOPS, *_FAULTS, Situation.STOP_BY_TIME)),
     Bounds(Mode.SERVICE, ticks=3, faults=1, terms=2, yield_ticks=2, finishes=1, purpose=(*_LONG_STOPS, *_CUTS)),
     Bounds(Mode.SERVICE, ticks=2, faults=1, terms=2, stops=1, finishes=0, purpose=(*_FINISHED_STOPS, *_CUTS)),
+    Bounds(Mode.ONESHOT, ticks=0, faults=2, terms=2, power_off="block", purpose=_CLEAN_STOPS),
+    Bounds(Mode.ONESHOT, ticks=1, faults=0, power_off="block", purpose=_CLEAN_STOPS),
+    Bounds(Mode.ONESHOT, ticks=2, faults=1, terms=2, power_off="block", purpose=(*_CLEAN_STOPS, *_POWER_OFFS)),
+    Bounds(Mode.ONESHOT, ticks=4, faults=0, terms=2, power_off="wait", purpose=_GIVING_UP),
 )
 
 
@@ -82,7 +97,7 @@ class Result(NamedTuple):
     serving: frozenset[Term]
     """The terms in which a `leader` script has started in some state. A search without starts would prove nothing."""
     trace: list[str]
-    """A shortest way to two `leader` scripts at once, or to one in spite of a proved stop; empty if there is none."""
+    """A shortest way to two `leader` scripts, one despite a proved stop, or a needless power-off; else empty."""
 
 
 class World(NamedTuple):
@@ -113,20 +128,33 @@ def explore(bounds: Bounds) -> Result:
     return _Search(bounds).run()
 
 
+def _new_host(node: NodeId, bounds: Bounds) -> Host:
+    if bounds.power_off is not None:
+        return SwitchedHost(settings_with_power_off(node, bounds.power_off))
+    settings = settings_of(
+        node,
+        bounds.mode,
+        bounds.yield_ticks,
+        restarts_on_success=bounds.restarts,
+        has_stop_grace=bounds.finishes is not None,
+    )
+    return Host(settings)
+
+
+def _is_violation(world: World, views: list[View]) -> bool:
+    if any(each.power.needless_run for each in views):
+        return True
+    is_excused = any(each.power.has_failed_power_off for each in views)
+    return sum(each.is_in_effect for each in views) > (0 if world.is_promised else 1) and not is_excused
+
+
 class _Search:
     def __init__(self, bounds: Bounds) -> None:
         self._bounds = bounds
         self._reached: set[Situation] = set()
         self._states: list[HostStates] = []
         for node in HOSTS:
-            settings = settings_of(
-                node,
-                bounds.mode,
-                bounds.yield_ticks,
-                restarts_on_success=bounds.restarts,
-                has_stop_grace=bounds.finishes is not None,
-            )
-            host = Host(settings)
+            host = _new_host(node, bounds)
             host.settle()
             host.end_script(0)  # The search begins after the first `follower` script.
             host.settle()
@@ -145,7 +173,7 @@ class _Search:
                 waiting.append(after)
                 views = self._views(after)
                 serving |= {each.term for each in views if each.script == "leader" and each.leads}
-                if sum(each.is_in_effect for each in views) > (0 if after.is_promised else 1):
+                if _is_violation(after, views):
                     return Result(len(parents), frozenset(serving), self._trace(after, parents))
         missed = {*self._bounds.purpose}.difference(self._reached, *(each.reached for each in self._states))
         assert not missed, f"the search has not reached: {', '.join(sorted(missed))}"
@@ -163,6 +191,7 @@ class _Search:
             ]
             if world.is_promised:
                 scripts.append("the stop is proved")
+            scripts += [f"but {each.power.needless_run}" for each in self._views(world) if each.power.needless_run]
             lines.append(f"{self._bounds.ticks - world.ticks} s  {who + text:56}{', '.join(scripts)}".rstrip())
             world = before
         return lines[::-1]
@@ -194,6 +223,10 @@ class _Search:
             yield None, "a second passes", self._at(self._at(later, 0, ("tick",)), 1, ("tick",))
         views = self._views(world)
         for host, view in enumerate(views if world.term else views[:1]):  # The hosts are alike, so a leads first.
+            if self._bounds.power_off is not None:
+                yield from self._steps_of_power(world, host, view, views[1 - host])
+            if view.power.is_suspended:
+                continue
             if view.is_up and not view.is_frozen:
                 yield from self._steps_of_raft(world, host, view, views[1 - host])
                 yield from self._planned_stops(world, host, view)
@@ -201,6 +234,33 @@ class _Search:
                 yield host, text, self._at(world, host, event)
             for text, event in _faults(view, self._bounds) if world.faults else ():
                 yield host, text, self._at(world._replace(faults=world.faults - 1), host, event)
+
+    def _steps_of_power(self, world: World, host: int, view: View, other: View) -> Iterator[Step]:
+        """Yield the further events of a host with a power-off hook."""
+        spent = world._replace(faults=world.faults - 1)
+        has_part = view.is_in_effect or view.leads or view.is_holder
+        if world.faults and has_part:
+            yield host, "the host loses power", self._at(spent, host, ("lose_power",))
+        if view.power.is_suspended:
+            yield host, "the host resumes", self._at(world, host, ("resume",))
+            return
+        if world.faults and has_part:
+            yield host, "the host freezes", self._at(spent, host, ("suspend",))
+        if view.script == "power_off" and not view.power.has_switched:
+            switched = self._at(world, host, ("switch",))
+            yield host, "its hook turns the other host off", self._at(switched, 1 - host, ("lose_power",))
+        if view.is_up and not view.is_frozen and not view.is_holder:
+            yield from self._messages(world, host, other)
+
+    def _messages(self, world: World, host: int, other: View) -> Iterator[Step]:
+        """Yield what a node may hear of the other host. That matters only while the other has the last lease."""
+        if not _has_lease(world, 1 - host):
+            return
+        if other.power.gives_signs_of_life:
+            yield host, "hears the other host's guard", self._at(world, host, ("hear", None))
+        for each in sorted(other.power.heartbeats):
+            text = f"hears a report of term {each.term}: cleanup {each.cleanup}"
+            yield host, text, self._at(world, host, ("hear", each))
 
     def _planned_stops(self, world: World, host: int, view: View) -> Iterator[Step]:
         if view.can_finish and world.finishes:
@@ -224,6 +284,7 @@ class _Search:
         def commit(data: bytes) -> World:
             return world._replace(log=(*world.log, (world.term, data)), proposal=None)
 
+        must_report = self._bounds.power_off is not None and _has_lease(world, host)
         if world.term < self._bounds.terms:
             won = world._replace(term=world.term + 1, leader=host, proposal=None)
             yield host, f"wins term {won.term}", tell(won)
@@ -239,12 +300,25 @@ class _Search:
                 yield host, "its lease is committed", tell(commit(world.proposal))
             for text, after in _commands(world, self._bounds):
                 yield host, text, tell(after)
-        elif (view.leads or view.is_holder) and world.leader != host:
+        elif (view.leads or view.is_holder or must_report) and world.leader != host:
             yield host, f"hears the leader of term {world.term}", tell(world)
         own = tuple(entry for entry in world.log if entry[0] <= view.term)
         if view.leads and view.term < world.term and len(own) > view.applied:
             late = ("learn", view.term, HOSTS[host], own)
             yield host, "learns late that its lease is committed", self._at(world, host, late)
+
+
+def _has_lease(world: World, host: int) -> bool:
+    """Return whether the last committed lease is that of a host."""
+    return _holder_of(world.log) == HOSTS[host]
+
+
+@cache
+def _holder_of(log: Log) -> NodeId | None:
+    state = LeaseState()
+    for term, data in log:
+        state.apply(data, term, 0)
+    return None if state.held is None else state.held.lease.node
 
 
 def _commands(world: World, bounds: Bounds) -> Iterator[tuple[str, World]]:
@@ -271,6 +345,9 @@ def _commands(world: World, bounds: Bounds) -> Iterator[tuple[str, World]]:
 def _free_events(view: View, mode: Mode) -> Iterator[tuple[str, Event]]:
     if view.is_terminated:
         yield f"its {view.script} script ends by the signal", ("end_script", None)
+    elif view.script == "power_off":
+        if view.power.has_switched:
+            yield "its power_off script exits with 0", ("end_script", 0)
     elif view.script == "follower" or (view.script and mode is Mode.ONESHOT):
         yield f"its {view.script} script exits with 0", ("end_script", 0)
     if not view.is_up:

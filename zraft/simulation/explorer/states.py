@@ -19,6 +19,7 @@ from zraft.hooks.programs import HookSettings, RunContext
 from zraft.raft.state import Settings
 from zraft.raft.types import Term
 from zraft.simulation.explorer.host import Host, Situation
+from zraft.simulation.explorer.switched_host import Heartbeat, SwitchedHost
 from zraft.wire.scriptlease import LeaseState, Notice
 
 Event = tuple[str, *tuple[Hashable, ...]]
@@ -26,6 +27,18 @@ Event = tuple[str, *tuple[Hashable, ...]]
 _PLAIN = frozenset({int, float, bool, str, bytes, type(None), frozenset, msgspec.UnsetType})
 _WITHOUT_EFFECT = (HookSettings, Settings, BuiltinFunctionType, RunContext, CheckContext, LastRun, Probation, Following)
 """What is constant, or only told to scripts, people and `Placement`. States that differ only there count as one."""
+
+
+class PowerView(NamedTuple):
+    """What the search must know of a host with a power-off hook. See `SwitchedHost`."""
+
+    is_suspended: bool = False
+    has_switched: bool = False
+    has_failed_power_off: bool = False
+    needless_run: str = ""
+    heartbeats: frozenset[Heartbeat] = frozenset()
+    """What the other host may hear now."""
+    gives_signs_of_life: bool = False
 
 
 class View(NamedTuple):
@@ -39,6 +52,7 @@ class View(NamedTuple):
     is_up: bool
     is_frozen: bool
     has_late_reports: bool
+    power: PowerView
     term: Term = 0
     leads: bool = False
     is_holder: bool = False
@@ -128,6 +142,20 @@ def _copy(item: Any, made: dict[int, Any]) -> Any:
     return made[id(item)]
 
 
+def _power_view_of(host: Host) -> PowerView:
+    if not isinstance(host, SwitchedHost):
+        return PowerView()
+    heartbeat = host.heartbeat
+    return PowerView(
+        is_suspended=host.is_suspended,
+        has_switched=host.has_switched,
+        has_failed_power_off=host.has_failed_power_off,
+        needless_run=host.needless_run,
+        heartbeats=host.clean_heartbeats if heartbeat is None else host.clean_heartbeats | {heartbeat},
+        gives_signs_of_life=host.gives_signs_of_life,
+    )
+
+
 def _view_of(host: Host) -> View:
     script, node = host.script, host.node
     view = View(
@@ -138,6 +166,7 @@ def _view_of(host: Host) -> View:
         is_up=node is not None,
         is_frozen=host.is_frozen,
         has_late_reports=host.late_reports is not None,
+        power=_power_view_of(host),
     )
     if node is None:
         return view
