@@ -435,12 +435,19 @@ CHECKS = {
     "simulated-service": Check(_pytest("tests/simulation/test_simulation_service.py"), _failed_test),
     "health": Check(_pytest("tests/hooks/test_hooks_health.py"), _failed_test),
     "stop-proof": Check(_pytest("tests/replica/scripts/test_replica_jobstop.py"), _failed_test),
+    "power-off-rules": Check(
+        _pytest("tests/hooks/test_hooks_clean_stop.py", "tests/replica/scripts/test_replica_power_off.py"), _failed_test
+    ),
     "simulated-stops": Check(_pytest("tests/simulation/test_simulation_stops.py"), _failed_test),
     "simulated-long-stops": Check(_pytest("tests/simulation/test_simulation_long_stops.py"), _failed_test),
     "long-stop-overlaps": Check(_pytest("tests/promises/test_promises_overlaps.py", "-k", "long_stops"), _failed_test),
     "simulated-rest": Check(_pytest("tests/simulation/test_simulation_rest.py"), _failed_test),
     "explorer": Check(  # On a slow host, a search outlasts TEST_S, and that must not count as finding a bug.
         _pytest("tests/simulation/test_simulation_explorer.py", "-k", "not shortest", "--timeout=0"), _failed_test
+    ),
+    "explored-power-off": Check(
+        _pytest("tests/simulation/test_simulation_explorer.py", "-k", "short_form and block", "--timeout=0"),
+        _failed_test,
     ),
     "simulator": Check([sys.executable, "tests/planted/planted_simulator.py", str(BUDGET_S)], _failed_seed),
 }

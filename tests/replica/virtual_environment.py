@@ -220,6 +220,8 @@ class ListGuard:
     """Whether the other scripts never end."""
     failing: tuple[str, ...] = ()
     """The events whose scripts exit with 1."""
+    slow: tuple[str, ...] = ()
+    """The events whose scripts run until `script_ends`, or until they are killed."""
     reports_starts = False
 
     def __init__(self) -> None:
@@ -248,6 +250,17 @@ class ListGuard:
         self._end(reason, code)
         self._turn()
 
+    def script_ends(self, code: int) -> None:
+        """Let a `slow` script exit by itself."""
+        assert self.running in self.slow, "none runs"
+        self._end("exit", code)
+        self._turn()
+
+    @property
+    def running(self) -> str | None:
+        """The event of the script that runs."""
+        return self._queue.active and self._queue.active["event"]
+
     def _turn(self) -> None:
         while True:
             self._queue.tick(0)
@@ -262,9 +275,9 @@ class ListGuard:
         match action:
             case Start(order) if order["event"] == "leader":
                 self.reports += [{"kind": "started", "seq": order["seq"], "pid": 1}] * self.reports_starts
-            case Start(order) if not self.cleaning:
+            case Start(order) if not self.cleaning and order["event"] not in self.slow:
                 self._end("exit", int(order["event"] in self.failing))
-            case End(reason) if reason != "finish":
+            case End(reason, grace_ms) if reason != "finish" or grace_ms == 0:
                 self._end(reason, 0)
             case Skip(seq, reason):
                 self.reports.append({"kind": "skipped", "seq": seq, "reason": reason})

@@ -9,6 +9,7 @@ from tests.replica.virtual_cluster import VirtualCluster
 from tests.replica.virtual_environment import CLUSTER_ID
 from tests.replica.virtual_members import at, members_in
 from tests.replica.virtual_name import REMOVE_AFTER_MS, SURVEY_MS, NamedCluster, said
+from tests.replica.virtual_power_off import HOOK, PAIR
 from zraft.discovery.answers import RecentAnswers
 from zraft.discovery.lookup import Sighting
 from zraft.machines import featurelevel
@@ -483,6 +484,22 @@ def test_partial_answers_cost_only_the_member_that_is_gone():
     cluster[gone].kill()
     go_on([address for address, node in listed.items() if node != gone])
     assert {*cluster.membership.voters} == FIVE - {gone}
+
+
+def test_holder_that_is_not_known_to_be_powered_off_is_not_removed():
+    cluster = running(office=True)
+    cluster.programs = PAIR | HOOK
+    for node in cluster.running:
+        cluster.options[node.id] = {"hooks": {"must_power_off": True}}
+        node.kill()
+        node.start()
+        node.guard.failing = ("power_off",)
+    holder = cluster.until(lambda: next((node for node in cluster.running if "leader" in node.guard.told), None))
+    cluster.stop(holder.id)
+    cluster.launch("n4")
+    cluster.run(LONG_MS)
+    assert {*cluster.membership.voters} == THREE | {"n4"}
+    assert len(said(cluster.led(), f"keeping {holder.id}, whose service is not known to be down")) == 1
 
 
 def test_member_whose_script_has_no_deadline_is_neither_removed_nor_replaced():

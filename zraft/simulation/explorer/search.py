@@ -51,7 +51,7 @@ _LONG_STOPS = Situation.LONG_STOP, Situation.CUT_BY_DEADLINE, Situation.RESTART,
 _FINISHED_STOPS = Situation.FINISH_FOR_STOP, Situation.START_DURING_FINISH, *_STOPS
 _CLEAN_STOPS = Situation.NOTICE, Situation.REPORT, Situation.FAILED_STOP
 _POWER_OFFS = Situation.POWER_OFF, Situation.CANCELLED_POWER_OFF
-_GIVING_UP = *_POWER_OFFS, Situation.FAILED_POWER_OFF, Situation.WAIT
+_FAILED_POWER_OFFS = *_POWER_OFFS, Situation.FAILED_POWER_OFF
 SHORT = (
     Bounds(Mode.SERVICE, ticks=2, faults=0, purpose=(*_HANDOVERS, Situation.DEADLINE)),
     Bounds(Mode.SERVICE, ticks=0, faults=1, purpose=(*_FAULTS, Situation.RESTART)),
@@ -86,7 +86,7 @@ LONG = (
     Bounds(Mode.ONESHOT, ticks=0, faults=2, terms=2, power_off="block", purpose=_CLEAN_STOPS),
     Bounds(Mode.ONESHOT, ticks=1, faults=0, power_off="block", purpose=_CLEAN_STOPS),
     Bounds(Mode.ONESHOT, ticks=2, faults=1, terms=2, power_off="block", purpose=(*_CLEAN_STOPS, *_POWER_OFFS)),
-    Bounds(Mode.ONESHOT, ticks=4, faults=0, terms=2, power_off="wait", purpose=_GIVING_UP),
+    Bounds(Mode.ONESHOT, ticks=4, faults=0, terms=2, power_off="wait", purpose=_FAILED_POWER_OFFS),
 )
 
 

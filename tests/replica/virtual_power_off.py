@@ -1,0 +1,88 @@
+"""A virtual cluster with a pair of hooks and a power-off hook, whose runs last until a test ends them."""
+
+from tests.replica.virtual_cluster import VirtualCluster
+from zraft.config.job.definition import Mode
+from zraft.hooks.deciding.handover import waits_ms
+from zraft.hooks.deciding.healthcheck import CheckResult
+from zraft.hooks.deciding.previousruns import NO_RUNS
+from zraft.hooks.deciding.restartpolicy import OnFailure
+from zraft.hooks.programs import Program
+from zraft.wire.scriptlease import NO_SECRET, Notice
+
+PAIR = {
+    "leader": Program(("/start",), 30_000, Mode.ONESHOT),
+    "follower": Program(("/stop",), 5_000, on_failure=OnFailure.RETRY),
+}
+HOOK = {"power_off": Program(("/off",), 20_000)}
+
+
+class Hosts(VirtualCluster):
+    """n1 runs the service."""
+
+    def __init__(self, count=3, *, blocks=True, without_hook=()):
+        super().__init__(count, office=True)
+        standbys = self.ids[1:]
+        self.checks = dict.fromkeys(standbys, CheckResult(failure="exit code 1", is_required=True))
+        for id in self.ids:
+            self.options[id] = {"hooks": {"must_power_off": blocks}}
+            self.boot(id, has_hook=id not in without_hook)
+        self.until(lambda: self.starts == ["n1"], "n1 starts the service")
+        self["n1"].guard.leader_ends(0)
+        self["n1"].turn()
+        for id in standbys:
+            self[id].set_check()
+        self.run(1_000)
+        self.lease_wait_ms = waits_ms(self["n2"].scheduler.settings)
+
+    def boot(self, id, *, has_hook=True, failing=(), slow=(), runs=NO_RUNS):
+        def prepare():
+            guard = self[id].guard
+            guard.failing = failing
+            guard.slow = ("power_off", *slow)
+            guard.reports_starts = True
+
+        self.programs = PAIR | HOOK if has_hook else PAIR
+        self[id].start(prepare, runs)
+
+    def orders(self, event):
+        return [
+            (node.id, order)
+            for node in self.nodes.values()
+            for order in node.guard.orders
+            if order.get("event") == event
+        ]
+
+    @property
+    def starts(self):
+        """The nodes whose current process has ordered the leader hook."""
+        return [id for id, _ in self.orders("leader")]
+
+    @property
+    def power_offs(self):
+        """Each run of the power-off hook that a current process has ordered: its node, and its target."""
+        return [(id, order["env"]["ZRAFT_TARGET"]) for id, order in self.orders("power_off")]
+
+    def lose(self, id):
+        """Let a host fall silent; return the next leader."""
+        self[id].kill()
+        return self.led(other_than=id)
+
+    def until_hook_runs(self, node, within_ms=5_000):
+        """Return how long that took."""
+        began = self.now
+        self.until(lambda: node.guard.running == "power_off", f"{node.id} runs the power-off hook", within_ms)
+        return self.now - began
+
+    def end_script(self, node, code):
+        node.guard.script_ends(code)
+        node.turn()
+
+    def until_started(self, node, within_ms=500):
+        self.until(lambda: node.guard.running == "leader", f"{node.id} starts the service", within_ms)
+
+    def sign_of_life(self, source, term):
+        for node in self.running:
+            node.hear(source, Notice(term, NO_SECRET))
+
+    def view(self):
+        return self.status(self.led()).office.power_off
