@@ -8,6 +8,7 @@ from zraft.gateway.metrics import _from_service
 from zraft.job.state.jobstate import Cause, Fault, job_state
 from zraft.job.state.jobwords import explain
 from zraft.job.state.metric_reasons import reason_of
+from zraft.wire.power_off import HolderState, PowerOffView
 from zraft.wire.votercount import voter_count
 
 RELEASED = {
@@ -35,6 +36,8 @@ RELEASED = {
     Cause.LOST_PROCESSES: "the job may be down, since all processes that the leader hook started on n1 are gone",
     Cause.UNWATCHED_DAEMON: "the leader script has put itself into the background on n1, so zraft cannot watch it",
     Cause.NO_STANDBY: "no other node has the leader script and could take over",
+    Cause.TAKEOVER_BLOCKED: "the job cannot start, since the follower hook fails on n1.",
+    Cause.POWER_OFF_FAILED: "the job waits for the power-off of n1, which fails.",
 }
 
 
@@ -50,6 +53,8 @@ def job_with(cause, statuses, *, is_holder=False):
     changed = replace(own, condition=condition, script=replace(own.script, ending="exit code 3"))
     job = job_state(statuses | {"n1": changed})
     facts = job.facts._replace(runs=dict.fromkeys(statuses, job.facts.runs["n1"]))
+    holder = PowerOffView("n1", HolderState.STOP_FAILED, "signal 9")
+    facts = facts._replace(lease=replace(facts.lease, power_off=holder))
     return job._replace(facts=facts, fault=Fault(cause, "n1", ("n2", "n3"), "10.0.0.9"))
 
 

@@ -48,6 +48,8 @@ CAUSE_WORDS = {
     Cause.LOST_PROCESSES: "job lost its processes",
     Cause.UNWATCHED_DAEMON: "job is in the background",
     Cause.NO_STANDBY: "job has no standby",
+    Cause.TAKEOVER_BLOCKED: "job is blocked: follower hook failed on {node}",
+    Cause.POWER_OFF_FAILED: "job is blocked: power-off of {node} failed",
 }
 """What the leader's row says of each fault of the job."""
 

@@ -17,7 +17,13 @@ from zraft.wire.readiness import Readiness
 from zraft.wire.requests import HooksRestart, Outcome, Status
 from zraft.wire.scriptlease import RunState
 
-_OBSTACLES = (Cause.NO_FIT_NODE, Cause.SLOW_HANDOVER, Cause.UNBOUNDED_LEASE)
+_OBSTACLES = (
+    Cause.NO_FIT_NODE,
+    Cause.SLOW_HANDOVER,
+    Cause.UNBOUNDED_LEASE,
+    Cause.TAKEOVER_BLOCKED,
+    Cause.POWER_OFF_FAILED,
+)
 
 
 def start_job(config: Config, timeout_s: float | None, watch_s: float | None, note: Note) -> JobState:

@@ -12,7 +12,7 @@ from zraft.client.observe.causes import about_links, about_slow_nodes, connected
 from zraft.client.observe.findings import Finding, Kind, Level, Verdict, verdict_of
 from zraft.client.transport.status import differences, elected, is_removed
 from zraft.discovery.hostnames import hosts_of, telling, with_hosts
-from zraft.job.state import addresses
+from zraft.job.state import addresses, holderwords
 from zraft.job.state.finishing import finishing_text
 from zraft.job.state.jobstate import JobState, Phase, Severity, job_among
 from zraft.job.state.jobwords import explain, handover
@@ -142,6 +142,7 @@ def _notes(job: JobState, leader: Status) -> str:
     nodes = job.facts.nodes
     drained = leader.drained
     return joined(
+        holderwords.outcome_text(job.facts.lease.power_off),
         capitalized(addresses.difference(addresses.configured(job.facts.voters))),
         _failed_before(job, leader),
         _about_learners(nodes),

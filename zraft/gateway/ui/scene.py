@@ -17,11 +17,12 @@ from zraft.cluster import faults
 from zraft.config import Config
 from zraft.config.job.definition import Arguments, Script
 from zraft.gateway.ui.jobcard import OUTPUT_MAX, Line, NewestRun, NodeJob
-from zraft.job.state import jobstate
+from zraft.job.state import holderwords, jobstate
 from zraft.job.state.commandwords import arguments_text, program_text
 from zraft.job.state.jobstate import JobState, Phase, job_state
 from zraft.job.state.jobwords import explain
 from zraft.job.state.runs import Run
+from zraft.job.state.sentences import statements
 from zraft.monitor.drill import offers
 from zraft.monitor.election_words import leader_fate, vote_count
 from zraft.monitor.feed import Arrival
@@ -300,8 +301,10 @@ def script_state(nodes: Sequence[NodeRow]) -> tuple[NodeId, str, bool, str]:
     is_finishing = job.facts.finishing_run is not None
     has_finished = node in job.facts.runs and job.facts.runs[node].has_finished
     is_stranded = has_finished and job.cause is jobstate.Cause.NO_FIT_NODE
-    has_advice = job.phase in (Phase.STARTING, Phase.STOPPED) or is_finishing or is_stranded
-    sentences = [] if job.phase is Phase.STOPPED or is_stranded else [_phase_text(job)]
+    is_blocked = job.cause in (jobstate.Cause.TAKEOVER_BLOCKED, jobstate.Cause.POWER_OFF_FAILED)
+    has_advice = job.phase in (Phase.STARTING, Phase.STOPPED) or is_finishing or is_stranded or is_blocked
+    sentences = [] if job.phase is Phase.STOPPED or is_stranded or is_blocked else [_phase_text(job)]
+    sentences += statements(holderwords.outcome_text(job.facts.lease.power_off))
     if (words := explain(job)) is not None:
         text = words.line if has_advice else words.text.removesuffix(".")
         full_stop = "" if "Run: " in text else "."  # A command is there to be copied.
@@ -318,6 +321,8 @@ def _phase_text(job: JobState) -> str:
         is_starting = job.phase is Phase.STARTING and job.fault is None
         text = _present_run_text(job.run)
         return f"{text} The job is not ready yet." if is_starting else text
+    if facts.leader is not None and (power_off := holderwords.wait_text(facts.leader.node, facts.lease.power_off)):
+        return power_off
     if facts.last_node in facts.nodes.down:
         ends = (
             " It will stop there before it starts elsewhere." if facts.leader is not None and not job.is_paused else ""

@@ -17,6 +17,7 @@ from zraft.raft.policy import Rank
 from zraft.raft.types import NodeId
 from zraft.wire.fitness import Condition, rank_of
 from zraft.wire.jobstop import StopView
+from zraft.wire.power_off import HolderState
 from zraft.wire.readiness import START_WITHIN_MS, Crashes, Readiness
 from zraft.wire.requests import Status
 from zraft.wire.scriptlease import LeaseView, RunState
@@ -73,6 +74,10 @@ class Cause(StrEnum):
     LOST_PROCESSES = auto()
     UNWATCHED_DAEMON = auto()
     NO_STANDBY = auto()
+    TAKEOVER_BLOCKED = auto()
+    """With a power-off hook: the follower hook has failed on the job's last node, so no node starts the job."""
+    POWER_OFF_FAILED = auto()
+    """The job waits for the power-off of its last host, and that hook has failed."""
 
 
 class Severity(Enum):
@@ -114,6 +119,8 @@ _EFFECTS = {
     Cause.LOST_PROCESSES: _Effect(Severity.DEGRADED, Phase.DEGRADED),
     Cause.UNWATCHED_DAEMON: _Effect(Severity.DEGRADED),
     Cause.NO_STANDBY: _Effect(Severity.DEGRADED),
+    Cause.TAKEOVER_BLOCKED: _DOWN,
+    Cause.POWER_OFF_FAILED: _DOWN,
 }
 _PHASES = {Readiness.STARTING: Phase.STARTING, Readiness.READY: Phase.RUNNING, Readiness.FAILED: Phase.FAILING}
 
@@ -283,9 +290,19 @@ def _worst_fault(facts: Facts, run: Run | None) -> Fault | None:
     elif facts.lease.paused:
         rules = [_failed_holder, _down_in_pause, _crash_loop, _stuck_cleanup, _daemon_loop]
     else:
-        rules = [_failed_run, _failed_holder, _no_fit_node, _crash_loop, _stuck_cleanup]
+        rules = [_blocked_takeover, _failed_run, _failed_holder, _no_fit_node, _crash_loop, _stuck_cleanup]
         rules += [_ill_equipped_leader, _daemon_loop, _overdue_start, _leftovers, _no_standby]
     return next((fault for rule in rules if (fault := rule(facts, facts.leader)) is not None), finishing)
+
+
+def _blocked_takeover(facts: Facts, leader: Status) -> Fault | None:
+    """Find that the job waits for its last node, because a hook has failed to take the service down there."""
+    holder = facts.lease.power_off
+    if holder is None or not holder.is_awaited or not holder.failure:
+        return None
+    if holder.state == HolderState.POWER_OFF_FAILED:
+        return Fault(Cause.POWER_OFF_FAILED, holder.node)
+    return Fault(Cause.TAKEOVER_BLOCKED, holder.node)
 
 
 def _failed_run(facts: Facts, leader: Status) -> Fault | None:

@@ -4,7 +4,7 @@ import math
 import re
 from typing import NamedTuple, assert_never
 
-from zraft.job.state import addresses
+from zraft.job.state import addresses, holderwords
 from zraft.job.state.finishing import finishing_text
 from zraft.job.state.jobstate import Cause, Facts, Fault, JobState, Severity, has_fit_node
 from zraft.job.state.runs import check_cannot_start
@@ -56,6 +56,8 @@ def handover(facts: Facts) -> Words:
     """Return the words for a job that waits for its start on the leader."""
     waits_for = facts.lease.waits_for
     leader = "The leader" if facts.leader is None else facts.leader.node
+    if power_off := holderwords.wait_text(leader, facts.lease.power_off):
+        return Words("the job may be down", power_off)
     if earlier := _EARLIER_RUN.match(waits_for):
         within = spoken(math.ceil(float(earlier[2])))
         takeover = f"{leader} starts it within {within}, when it is certain to have stopped on {earlier[1]}."
@@ -128,8 +130,20 @@ def _explain(fault: Fault, facts: Facts) -> Words:  # noqa: PLR0911, PLR0912 - a
             differ = capitalized(addresses.difference(addresses.configured(facts.voters)))
             advice = f"Give the job to {others} too, or make a tie-breaker with priority 0."
             return Words("no other node has the job and could take over", differ or advice)
+        case Cause.TAKEOVER_BLOCKED | Cause.POWER_OFF_FAILED:
+            return _blocked_takeover(fault, facts)
         case _:
             assert_never(fault.cause)
+
+
+def _blocked_takeover(fault: Fault, facts: Facts) -> Words:
+    holder = facts.lease.power_off
+    assert holder is not None and facts.leader is not None, "only a leader that awaits the holder has this fault"
+    if fault.cause is Cause.POWER_OFF_FAILED:
+        return Words("the job is not running", holderwords.failed_power_off_advice(facts.leader.node, holder))
+    own = facts.conditions.get(holder.node)
+    text = f"the job cannot start, since the follower hook failed on {holder.node}: {for_display(holder.failure)}"
+    return Words(text, holderwords.failed_stop_advice(facts.leader.node, holder, own.to_repair if own else ""))
 
 
 def _stopped(facts: Facts) -> Words:

@@ -34,6 +34,8 @@ _REASONS = {
     Cause.LOST_PROCESSES: "the job may be down, since all processes that the leader hook started on {node} are gone",
     Cause.UNWATCHED_DAEMON: "the leader script has put itself into the background on {node}, so zraft cannot watch it",
     Cause.NO_STANDBY: "no other node has the leader script and could take over",
+    Cause.TAKEOVER_BLOCKED: "the job cannot start, since the follower hook fails on {node}.",
+    Cause.POWER_OFF_FAILED: "the job waits for the power-off of {node}, which fails.",
 }
 _EARLIER_RELEASE = "the follower script has not stopped an earlier release on {node}."
 
