@@ -22,6 +22,7 @@ from zraft.cli.hookstext import check_lines
 from zraft.cli.job.restart import restart
 from zraft.client.client import Client
 from zraft.client.history import HookRun, hook_runs
+from zraft.client.job.power_offs import PowerOff
 from zraft.client.job.reread import reread_everywhere
 from zraft.client.job.short_grace import resume_note
 from zraft.client.observe import drift
@@ -257,6 +258,9 @@ def history(
     when the node found its guard dead; the keeper kills the hook at that moment. With end_unknown, node and guard
     died together, as in a power cut: the run is over, but nobody recorded when.
 
+    For the power-off hook, REASON names the node that it was to turn off, and the result. The leader cancels a run if
+    that node answers, or if it no longer waits for the power-off.
+
     Each node keeps its newest 16 MiB of events, so older runs are missing.
     """
     found = find_config(config_file)
@@ -278,10 +282,15 @@ def _run_keys(run: HookRun) -> dict[str, Any]:
     keys = {**msgspec.structs.asdict(run), **times}
     if not (run.planned_stop or run.cut_short):
         del keys["planned_stop"], keys["cut_short"], keys["grace_expired"]
+    del keys["target"], keys["target_answered"]
+    if run.target:
+        keys["power_off"] = PowerOff.of(run)._asdict()
     return keys
 
 
 def _reason_text(run: HookRun) -> str:
+    if run.target:
+        return PowerOff.of(run).text
     plan = f"before {cause_text(run.planned_stop)}" if run.planned_stop else ""
     remark = end_remark(cut_short=run.cut_short, grace_expired=run.grace_expired)
     details = "; ".join(filter(None, (plan, remark)))

@@ -252,6 +252,10 @@ class HookRun(msgspec.Struct):
     """Whether a fault shortened that stop."""
     grace_expired: bool = False
     """Whether the job was killed at the end of its stop grace."""
+    target: NodeId = ""
+    """For the hook ``power_off``: the node whose host it turns off."""
+    target_answered: bool = False
+    """Whether that node answered while the hook ran."""
 
 
 def hook_runs(events: Iterable[Event]) -> list[HookRun]:
@@ -268,7 +272,7 @@ def hook_runs(events: Iterable[Event]) -> list[HookRun]:
         if not isinstance(body, HookEvent) or body.state not in (*_FINAL_STATES, HookState.STARTED):
             continue
         process = body.life or event.boot_id
-        fresh = HookRun(event.node, body.seq, body.event, body.term)
+        fresh = HookRun(event.node, body.seq, body.event, body.term, target=body.target)
         run = runs.setdefault((event.node, process, body.seq), fresh)
         _update(run, body, event.wall_ms if body.at_ms is None else body.at_ms)
         if body.state == HookState.STARTED:
@@ -288,6 +292,7 @@ def _update(run: HookRun, report: HookEvent, at_ms: int) -> None:
     run.signal = report.signal
     run.reason = report.reason
     run.planned_stop = report.planned_stop
+    run.target_answered = report.target_answered
     run.cut_short = report.cut_short
     run.grace_expired = report.grace_expired
     run.output = f"health check: {report.check_output}" if report.check_output else report.output

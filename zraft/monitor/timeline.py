@@ -8,6 +8,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from itertools import groupby
 from typing import NamedTuple
 
+from zraft.client.job.power_offs import PowerOff, PowerOffResult
 from zraft.client.observe.leaderperiods import LeaderPeriod, judged_periods
 from zraft.client.observe.verdict import brief, groups_of
 from zraft.config.job.definition import SHELL
@@ -148,11 +149,15 @@ def _of_scripts(events: Iterable[Decoded]) -> Iterator[Happening]:
     """Yield the ends of users' leader scripts, the starts of those that run for longer, and the failures of others."""
     running: dict[tuple[NodeId, str, int], Happening] = {}
     for event, run in events:
-        if not isinstance(run, HookEvent) or run.event not in ("leader", "follower", "stop"):
+        if not isinstance(run, HookEvent) or run.event not in ("leader", "follower", "stop", "power_off"):
             continue
         # The event can be later than what it reports, if a later process of the node publishes it.
         at_ms = event.wall_ms if run.at_ms is None else run.at_ms
         is_bad = result_of(run) is Result.FAILED
+        if text := _power_off_text(run):
+            yield Happening(at_ms, event.node, text, is_bad=is_bad or bool(run.not_powered_off))
+        if run.event == "power_off":
+            continue
         if run.event != "leader" or run.is_bundled:
             if is_bad and (text := _script_end(run)) is not None:
                 yield Happening(at_ms, event.node, text, is_bad=True)
@@ -167,6 +172,21 @@ def _of_scripts(events: Iterable[Decoded]) -> Iterator[Happening]:
         if (text := _script_end(run)) is not None:
             yield Happening(at_ms, event.node, text, "failed" if is_bad else "", is_bad)
     yield from running.values()
+
+
+def _power_off_text(run: HookEvent) -> str:
+    """Return the start or the end of a power-off, or that the job starts without one; empty for any other event."""
+    if run.not_powered_off:
+        return f"starting the job WITHOUT a power-off of {run.not_powered_off}"
+    if run.event != "power_off":
+        return ""
+    end = ScriptExit.of_event(run)
+    if end is None:
+        return f"powering off {run.target}" if run.state == HookState.STARTED else ""
+    power_off = PowerOff.of_end(run.target, end, target_answered=run.target_answered)
+    if power_off.result is PowerOffResult.FAILED:
+        return f"power-off of {run.target} FAILED: {power_off.failure}"
+    return power_off.text
 
 
 def _of_stop(event: Event, change: JobEvent) -> Happening:

@@ -20,7 +20,7 @@ from zraft.wire.event_types import (
 )
 from zraft.wire.jobstop import Start, Stop, StopProved
 from zraft.wire.requests import Batch, EntryView, OwnedSessionChange, Status
-from zraft.wire.script_exit import Result, result_of
+from zraft.wire.script_exit import ExitReason, Result, result_of
 from zraft.wire.scriptlease import Drain, LeaseChange, ScriptLease
 from zraft.wire.scriptlease import read_entry as read_lease_entry
 
@@ -129,8 +129,11 @@ def hook_line(event: HookEvent) -> tuple[str, str]:
     who = f"hook {event.event} #{event.seq}"
     if event.state == HookState.OUTPUT:
         return "INFO", f"{who} | {event.line}"
+    is_cancelled = bool(event.target) and event.reason == ExitReason.FINISH
+    reason = "cancelled" if is_cancelled else event.reason
     facts = {
-        "reason": None if event.reason == "exit" else event.reason,
+        "target": event.target or None,
+        "reason": None if reason == ExitReason.EXIT else reason,
         "exit code": event.exit_code,
         "signal": event.signal,
         "duration ms": event.duration_ms,
@@ -138,6 +141,7 @@ def hook_line(event: HookEvent) -> tuple[str, str]:
     }
     about = ", ".join(f"{name} {value}" for name, value in facts.items() if value is not None)
     about = "bundled script" if event.state == HookState.STARTED and event.is_bundled else about
+    about += f"; {event.target} answered" if event.target_answered else ""
     level = "ERROR" if result_of(event) is Result.FAILED else "INFO"
     return level, f"{who} {event.state}" + (f": {about}" if about else "")
 

@@ -130,6 +130,10 @@ class HookEvent(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     """With `by_guard`: when the line was printed, in milliseconds since 1970."""
     target: str = ""
     """For the hook ``power_off``: the node whose host it turns off."""
+    target_answered: bool = False
+    """At the end of that hook: whether its target answered while it ran."""
+    not_powered_off: str = ""
+    """At the start of the leader hook: a former holder whose host the power-off hook has failed to turn off."""
 
     @property
     def is_over(self) -> bool:

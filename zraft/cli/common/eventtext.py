@@ -24,6 +24,7 @@ from zraft.wire.event_types import (
     VoteEvent,
 )
 from zraft.wire.events import Event, as_json
+from zraft.wire.script_exit import ExitReason
 
 _NOT_SHOWN = frozenset(("status", "heartbeat"))
 """Kinds too frequent to print as text: a status each second, and up to hundreds of heartbeats."""
@@ -109,10 +110,19 @@ def _hook(run: HookEvent) -> str:
     text = f"{run.event} #{run.seq} {run.state}"
     if run.state == HookState.OUTPUT:
         return f"{text}: {run.line}"
-    details = {"reason": run.reason, "exit_code": run.exit_code, "signal": run.signal, "duration_ms": run.duration_ms}
+    is_cancelled = bool(run.target) and run.reason == ExitReason.FINISH
+    details = {
+        "target": run.target or None,
+        "reason": "cancelled" if is_cancelled else run.reason,
+        "exit_code": run.exit_code,
+        "signal": run.signal,
+        "duration_ms": run.duration_ms,
+        "not_powered_off": run.not_powered_off or None,
+    }
     about = [f"{name} {value}" for name, value in details.items() if value is not None]
     about += [f"planned_stop {run.planned_stop}"] if run.planned_stop else []
     marks = {"called_off": run.called_off, "cut_short": run.cut_short, "grace_expired": run.grace_expired}
+    marks["target_answered"] = run.target_answered
     about += [name for name, is_set in marks.items() if is_set]
     output = f": {run.output}" if run.output else ""
     return (f"{text}: {', '.join(about)}" if about else text) + output + _failed_check(run)

@@ -89,6 +89,7 @@ def _keys(run: JobRun, now_ms: int) -> dict[str, Any]:
         "output": run.output,
         "estimated": run.is_estimated,
         **{key: True for key, is_set in marks.items() if is_set},
+        **({} if run.power_off is None else {"power_off": run.power_off._asdict()}),
     }
 
 
@@ -96,7 +97,10 @@ def _line(run: JobRun, now_ms: int, *, has_answer: bool) -> Line:
     mark = "~" if run.is_estimated else ""
     duration = mark + spoken(run.duration_ms(now_ms) / 1_000)
     gap = "-" if run.gap_ms is None else mark + spoken(run.gap_ms / 1_000)
-    return Line((run.node, iso(run.started_ms), duration, gap, _reason(run, has_answer=has_answer)), "")
+    reason = _reason(run, has_answer=has_answer)
+    if run.power_off is not None:
+        reason += f"; {run.power_off.text}"
+    return Line((run.node, iso(run.started_ms), duration, gap, reason), "")
 
 
 def _reason(run: JobRun, *, has_answer: bool) -> str:

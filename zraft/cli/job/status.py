@@ -25,9 +25,11 @@ from zraft.config import Config
 from zraft.errors import AccessDenied, ZraftError
 from zraft.job import compare
 from zraft.job.hooknames import name_in
+from zraft.job.state import holderwords
 from zraft.job.state.commandwords import command_text
 from zraft.job.state.jobstate import Cause, JobState, Phase, job_state
 from zraft.job.state.jobwords import explain
+from zraft.job.state.sentences import statements
 from zraft.job.state.standbys import Standby, Takeover, standbys_of
 from zraft.raft.types import NodeId
 from zraft.text import iso, one_line, spoken
@@ -168,7 +170,9 @@ def as_lines(report: Report) -> Iterator[str]:
         return
     if problem := _problem(report):
         yield f"  {problem}"
-    yield from aligned([*_command_fields(report), *_move_fields(report.runs), *_standby_fields(report)])
+    yield from aligned(
+        [*_command_fields(report), *_move_fields(report.runs), *_power_off_fields(report), *_standby_fields(report)]
+    )
     for edit in report.edits:
         yield f"warning: {edit}"
     if not report.edits and (difference := drift.job_warning(job.facts.nodes.known)):
@@ -243,6 +247,17 @@ def _move_fields(runs: Sequence[JobRun]) -> Iterator[Field]:
         yield "", f"last output on {move.node}: {move.output}"
 
 
+def _power_off_fields(report: Report) -> Iterator[Field]:
+    """Yield how the power-off before the newest run has ended. `_problem` tells of one that the job waits for."""
+    holder = report.job.facts.lease.power_off
+    if holder is not None:
+        lines = statements(holderwords.outcome_text(holder))
+    else:
+        lines = [run.power_off.text for run in report.runs[-2:-1] if run.power_off is not None]
+    for at, line in enumerate(lines):
+        yield "" if at else "Power-off", line
+
+
 def _standby_fields(report: Report) -> Iterator[Field]:
     """Yield the nodes that could take over, and a line for each reason why others could not."""
     standbys = report.standbys
@@ -272,6 +287,8 @@ def _message(report: Report, *, with_details: bool = True) -> str:
         return "; ".join(report.edits) or f"no node has a job; {how_to_give(report.file)}"
     if job.phase is Phase.UNKNOWN:
         return "the job is not running on any reachable node. Run: zraft status"
+    if job.facts.leader and (power_off := holderwords.wait_text(job.facts.leader.node, job.facts.lease.power_off)):
+        return power_off
     return f"it waits for {job.facts.lease.waits_for or 'its start'}"
 
 
@@ -284,6 +301,7 @@ def as_keys(report: Report) -> dict[str, Any]:
     job = report.job
     command, pid = job_of(report.status)
     move = last_move(report.runs)
+    holder = job.facts.lease.power_off
     differences = compare.differences(drift.job_reports(job.facts.nodes.known))
     return {
         "phase": job.phase,
@@ -296,6 +314,7 @@ def as_keys(report: Report) -> dict[str, Any]:
         "restarts": report.restarts,
         "stop": None if job.stop is None else _stop_keys(job.stop),
         **_finishing_keys(job),
+        **({} if holder is None else {"power_off": asdict(holder)}),
         "last_move": None if move is None else _move_keys(move, report.runs[-1].node),
         "nodes": [_standby_keys(each) for each in report.standbys],
         "differences": [each._asdict() for each in differences],
@@ -317,7 +336,8 @@ def _stop_keys(stop: StopView) -> dict[str, Any]:
 def _move_keys(move: JobRun, to: NodeId) -> dict[str, Any]:
     ended = None if move.ended_ms is None else iso(move.ended_ms)
     reason = why_ended(move, with_output=True)
-    return {"from": move.node, "to": to, "time": ended, "ending": move.ending, "reason": reason}
+    power_off = {} if move.power_off is None else {"power_off": move.power_off._asdict()}
+    return {"from": move.node, "to": to, "time": ended, "ending": move.ending, "reason": reason, **power_off}
 
 
 def _standby_keys(standby: Standby) -> dict[str, Any]:

@@ -12,6 +12,7 @@ from math import inf
 from typing import NamedTuple
 
 from zraft.client.history import HookRun, hook_runs
+from zraft.client.job.power_offs import PowerOff, PowerOffResult
 from zraft.client.observe.endings import Ending, failure_in
 from zraft.client.observe.eventlog import Records, completed, merged, read_past
 from zraft.client.observe.leaderperiods import PERIOD_KINDS, SLACK_MS, JudgedPeriod, judged_periods
@@ -106,6 +107,8 @@ class JobRun(NamedTuple):
     """Whether a fault shortened its planned stop."""
     grace_expired: bool = False
     """Whether it was killed at the end of its stop grace."""
+    power_off: PowerOff | None = None
+    """How the power-off of its host has ended; None if no leader has tried one."""
 
     @property
     def is_estimated(self) -> bool:
@@ -196,6 +199,7 @@ def job_runs(events: Iterable[Event], *, has_job: bool = False, stop: StopView |
         unheard = [each for each in _unheard(periods.values(), known, runs) if not _is_interim(each)]
         runs += [part for each in unheard for part in _outside(_unrecorded(each), stops)]
     runs.sort(key=lambda run: run.term)  # Terms are in order even if the clocks of the hosts differ.
+    runs = _with_power_offs(runs, known)
     return [_with_gap(run, following) for run, following in zip_longest(runs, runs[1:])]
 
 
@@ -382,6 +386,26 @@ def _outside(run: JobRun, stops: Iterable[_Stop]) -> Iterator[JobRun]:
             return
         run = run._replace(started_ms=stop.to_ms)
     yield run
+
+
+def _with_power_offs(runs: Sequence[JobRun], events: Sequence[Decoded]) -> list[JobRun]:
+    """Return the runs, each with the last try to power its host off."""
+    reports = [(event, body) for event, body in events if isinstance(body, HookEvent)]
+    tries = hook_runs(event for event, body in reports if body.event == "power_off")
+    unconfirmed = {(body.not_powered_off, body.term) for _, body in reports if body.not_powered_off}
+    found = list(runs)
+    for each in sorted(tries, key=lambda each: (each.term, each.seq)):
+        earlier = [at for at, run in enumerate(runs) if run.node == each.target and run.term < each.term]
+        if not earlier:
+            continue
+        run = found[earlier[-1]]
+        power_off = PowerOff.of(each)
+        if (each.target, each.term) in unconfirmed:
+            # The leader kills a try that still runs when it goes on, so an earlier try may have the failure.
+            failure = power_off.failure or (run.power_off.failure if run.power_off else "")
+            power_off = PowerOff(each.target, PowerOffResult.STARTED_WITHOUT, failure)
+        found[earlier[-1]] = run._replace(power_off=power_off)
+    return found
 
 
 def _with_gap(run: JobRun, following: JobRun | None) -> JobRun:

@@ -55,6 +55,8 @@ def text_of(event: HookEvent) -> str | None:
     end = ScriptExit.of_event(event)
     if end is not None and end.result is Result.FAILED:
         script = "job" if event.event == "leader" else f"{event.event} hook"
+        if event.target:
+            script = f"power-off hook for {event.target}"
         return f"(the {script} failed: {end.describe() if end.is_lost else one_line(end.ending)})"
     return None
 

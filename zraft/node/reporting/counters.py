@@ -335,6 +335,8 @@ def _entry(table: dict[NodeId, Value], name: NodeId, make: Callable[[], Value]) 
 
 
 def _outcome(run: HookEvent) -> str:
+    if run.target and result_of(run) is Result.FAILED:  # Also after a timeout, so that `killed` means cancelled.
+        return "failed"
     if run.state != HookState.ENDED:
         return str(run.state)
     return "failed" if result_of(run) is Result.FAILED else "done"

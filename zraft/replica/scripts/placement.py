@@ -27,6 +27,7 @@ from zraft.replica.scripts.scriptlease import LeaseHolder
 from zraft.replica.scripts.stopproof import StopProof
 from zraft.wire.event_types import HookEvent, HookState, JobChange, JobEvent, TransferEvent
 from zraft.wire.fitness import BY_COMMAND, Condition, condition_in, rank_of, why_not_fit, with_condition
+from zraft.wire.power_off import HolderState
 from zraft.wire.readiness import START_WITHIN_MS, Outage, RunSummary
 from zraft.wire.scriptlease import PairRestart
 
@@ -243,6 +244,19 @@ class Placement:
             has_started = event.state == HookState.STARTED
             limit_ms = self._scheduler.settings.programs["follower"].timeout_ms if has_started else None
             self.cleanup_until = self._clock.now_ms() + (limit_ms or inf)
+        return self._with_power_off(event) if event and self._lease.power_off.is_enabled else event
+
+    def _with_power_off(self, event: HookEvent) -> HookEvent:
+        """Return an event with what the histories need to tell how a power-off has ended."""
+        now = self._clock.now_ms()
+        if event.target and event.is_over:
+            # The hook starts only after at least this much silence, so any later sign of life came during the run.
+            silent_since = now - (event.duration_ms or 0) - self._scheduler.settings.yield_after_ms
+            return replace(event, target_answered=self._lease.last_holder.contact(event.target).heard_at > silent_since)
+        if event.event == "leader" and event.state == HookState.STARTED:
+            holder = self._lease.power_off_view(now)
+            if holder is not None and holder.state == HolderState.UNCONFIRMED:
+                return replace(event, not_powered_off=holder.node)
         return event
 
     def finish_before_shutdown(self) -> bool:

@@ -1,0 +1,70 @@
+"""How the power-off of a job's host has ended, from the recorded runs of the power-off hook. No I/O."""
+
+from enum import StrEnum, auto
+from typing import NamedTuple
+
+from zraft.client.history import HookRun
+from zraft.raft.types import NodeId
+from zraft.wire.script_exit import ExitReason, Result, ScriptExit
+
+
+class PowerOffResult(StrEnum):
+    """How a power-off has ended. The values are those of ``zraft job history --json``."""
+
+    UNFINISHED = auto()
+    """The hook still runs, or no node has recorded its end."""
+    POWERED_OFF = auto()
+    FAILED = auto()
+    HOST_ANSWERED = auto()
+    """The host answered while the hook ran, so the leader killed the hook, or ignored its success."""
+    CANCELLED = auto()
+    """The leader killed the hook for another reason, for example because it stepped down."""
+    STARTED_WITHOUT = auto()
+    """The next run of the job started although the hook had not succeeded."""
+
+
+_WORDS = {
+    PowerOffResult.UNFINISHED: "power-off of {target} started",
+    PowerOffResult.POWERED_OFF: "powered off {target}",
+    PowerOffResult.FAILED: "power-off of {target} failed",
+    PowerOffResult.HOST_ANSWERED: "power-off of {target} cancelled, since it answered",
+    PowerOffResult.CANCELLED: "power-off of {target} cancelled",
+    PowerOffResult.STARTED_WITHOUT: "the next run started without a power-off of {target}",
+}
+
+
+class PowerOff(NamedTuple):
+    """The end of a run of the power-off hook."""
+
+    target: NodeId
+    result: PowerOffResult
+    failure: str = ""
+    """How the hook has failed, such as ``exit code 1``."""
+
+    @classmethod
+    def of(cls, run: HookRun) -> "PowerOff":
+        """Return the end of a recorded run."""
+        if run.ended is None:
+            return cls(run.target, PowerOffResult.UNFINISHED)
+        end = ScriptExit(run.reason or ExitReason.EXIT, run.exit_code, run.signal, has_started=run.started is not None)
+        was_skipped = not end.has_started and run.reason in tuple(ExitReason)
+        if was_skipped:
+            return cls(run.target, PowerOffResult.CANCELLED)
+        return cls.of_end(run.target, end, target_answered=run.target_answered)
+
+    @classmethod
+    def of_end(cls, target: NodeId, end: ScriptExit, *, target_answered: bool) -> "PowerOff":
+        """Return what an exit of the hook means."""
+        if end.result is Result.FAILED:
+            return cls(target, PowerOffResult.FAILED, end.describe())
+        if target_answered:
+            return cls(target, PowerOffResult.HOST_ANSWERED)
+        return cls(target, PowerOffResult.POWERED_OFF if end.result is Result.SUCCEEDED else PowerOffResult.CANCELLED)
+
+    @property
+    def text(self) -> str:
+        """The end as a clause, such as ``power-off of n1 failed (exit code 1)``."""
+        text = _WORDS[self.result].format(target=self.target)
+        if self.failure and self.result is PowerOffResult.STARTED_WITHOUT:
+            return f"{text}, which failed ({self.failure})"
+        return f"{text} ({self.failure})" if self.failure else text
