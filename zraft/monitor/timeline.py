@@ -154,8 +154,8 @@ def _of_scripts(events: Iterable[Decoded]) -> Iterator[Happening]:
         # The event can be later than what it reports, if a later process of the node publishes it.
         at_ms = event.wall_ms if run.at_ms is None else run.at_ms
         is_bad = result_of(run) is Result.FAILED
-        if text := _power_off_text(run):
-            yield Happening(at_ms, event.node, text, is_bad=is_bad or bool(run.not_powered_off))
+        if power_off := _power_off_text(run):
+            yield Happening(at_ms, event.node, power_off, is_bad=is_bad or bool(run.not_powered_off))
         if run.event == "power_off":
             continue
         if run.event != "leader" or run.is_bundled:

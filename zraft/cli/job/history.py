@@ -11,7 +11,7 @@ from zraft.cli.common.runwords import cause_text, detail_text, with_output
 from zraft.cli.common.streams import print_note, print_wrapped
 from zraft.cli.common.target import find_config
 from zraft.cli.common.terminal import Line
-from zraft.client.job.jobhistory import JobRun, read_job_runs, why_ended
+from zraft.client.job.jobhistory import Ending, JobRun, read_job_runs, why_ended
 from zraft.client.transport.status import ask_all
 from zraft.cluster.localrecords import LocalRecords
 from zraft.errors import Unavailable
@@ -99,7 +99,8 @@ def _line(run: JobRun, now_ms: int, *, has_answer: bool) -> Line:
     gap = "-" if run.gap_ms is None else mark + spoken(run.gap_ms / 1_000)
     reason = _reason(run, has_answer=has_answer)
     if run.power_off is not None:
-        reason += f"; {run.power_off.text}"
+        cause = "host lost" if run.ending is Ending.HOST_LOST else reason  # The table cuts long cells short.
+        reason = f"{cause}; {run.power_off.text}"
     return Line((run.node, iso(run.started_ms), duration, gap, reason), "")
 
 

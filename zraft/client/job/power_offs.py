@@ -29,7 +29,7 @@ _WORDS = {
     PowerOffResult.FAILED: "power-off of {target} failed",
     PowerOffResult.HOST_ANSWERED: "power-off of {target} cancelled, since it answered",
     PowerOffResult.CANCELLED: "power-off of {target} cancelled",
-    PowerOffResult.STARTED_WITHOUT: "the next run started without a power-off of {target}",
+    PowerOffResult.STARTED_WITHOUT: "the job started without a power-off of {target}",
 }
 
 

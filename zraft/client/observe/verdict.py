@@ -107,6 +107,8 @@ def _with_leader(job: JobState, processes: Processes, leader: Status, before: No
         yield from _job_fault(job)
         if job.fault is None:
             yield Finding(Kind.JOB_STATE, Level.OK, advice=_about_job(job))
+        if power_off := holderwords.outcome_text(job.facts.lease.power_off):
+            yield Finding(Kind.JOB_STATE, Level.OK, advice=power_off)
         yield Finding(Kind.NOTE, Level.OK, advice=_notes(job, leader))
 
 
@@ -142,7 +144,6 @@ def _notes(job: JobState, leader: Status) -> str:
     nodes = job.facts.nodes
     drained = leader.drained
     return joined(
-        holderwords.outcome_text(job.facts.lease.power_off),
         capitalized(addresses.difference(addresses.configured(job.facts.voters))),
         _failed_before(job, leader),
         _about_learners(nodes),

@@ -315,7 +315,7 @@ def script_state(nodes: Sequence[NodeRow]) -> tuple[NodeId, str, bool, str]:
     return node, " ".join(filter(None, sentences)), is_bad, ""
 
 
-def _phase_text(job: JobState) -> str:
+def _phase_text(job: JobState) -> str:  # noqa: PLR0911 - a return for each state
     facts = job.facts
     if job.run is not None:
         is_starting = job.phase is Phase.STARTING and job.fault is None
