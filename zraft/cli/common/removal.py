@@ -9,7 +9,7 @@ from functools import partial
 from zraft.cli.common.options import confirm_host_is_off, confirm_removal
 from zraft.cli.common.streams import print_note
 from zraft.client.job.readywait import POLL_S, is_involved
-from zraft.client.job.removal import has_ended_script, overlap_warning, unbounded_lease
+from zraft.client.job.removal import awaited_holder_warning, has_ended_script, overlap_warning, unbounded_lease
 from zraft.client.job.short_grace import removal_note
 from zraft.client.transport.status import ask_all, ask_statuses
 from zraft.cluster import pending_cleanups
@@ -44,7 +44,8 @@ def confirm(
     answering = {each.node: each.answers for each in members.members if each.node in nodes}
     lease = unbounded_lease(statuses, answering)
     holder = statuses.get(lease.node or "") if lease else None
-    if warning := overlap_warning(lease, answers=holder is not None and answering[holder.node], is_later=is_later):
+    overlap = overlap_warning(lease, answers=holder is not None and answering[holder.node], is_later=is_later)
+    if warning := overlap or awaited_holder_warning(statuses, answering):
         confirm_host_is_off("; ".join(filter(None, (warning, of_quorum))), yes=yes)
         return "", lambda: None
     return confirm_removal(of_quorum, yes=yes) if of_quorum else "", partial(_await_end, config, holder)

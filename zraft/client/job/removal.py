@@ -1,6 +1,6 @@
 """When the removal of a member could let two leader scripts run. No I/O.
 
-See step 7 in `zraft.hooks.deciding.handover`.
+See steps 7 and 10 in `zraft.hooks.deciding.handover`.
 """
 
 from collections.abc import Collection
@@ -10,7 +10,7 @@ from zraft.job.state.runs import newest_summary
 from zraft.raft.types import NodeId
 from zraft.wire.requests import Status
 from zraft.wire.scriptlease import LeaseView, RunState
-from zraft.wire.sides import main_side
+from zraft.wire.sides import leading, main_side
 
 
 def unbounded_lease(statuses: Statuses, removed: Collection[NodeId]) -> LeaseView | None:
@@ -40,6 +40,18 @@ def overlap_warning(lease: LeaseView | None, *, answers: bool, is_later: bool = 
         f"{lease.node} {what}."
         " That run has no deadline, because hooks were paused. Unless its host is off,"
         f" or {lease.node} learns of its removal, two instances of the job will run at once"
+    )
+
+
+def awaited_holder_warning(statuses: Statuses, removed: Collection[NodeId]) -> str:
+    """Return what the operator must confirm if the job waits for one of these members; empty if it does not."""
+    leader = leading({name: each for name, each in statuses.items() if each is not None})
+    holder = leader.office.power_off if leader is not None and leader.office is not None else None
+    if holder is None or not holder.is_awaited or holder.node not in removed:
+        return ""
+    return (
+        f"the service may still run on {holder.node}. After the removal, the job starts without a power-off."
+        " Unless that host is off, two instances of the job may run at once"
     )
 
 
