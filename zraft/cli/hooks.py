@@ -36,12 +36,14 @@ from zraft.config.job.definition import Job, settings_in
 from zraft.config.job.jobrecord import JobRecord
 from zraft.config.schema import HOOK_EVENTS
 from zraft.errors import ConfigError, Unavailable
+from zraft.hooks.checking.hostloss import power_off_ms
 from zraft.hooks.deciding.handover import parts, waits_ms
 from zraft.hooks.deciding.startstop import describe_bound
 from zraft.hooks.programs import HookSettings, Program, RunContext, hook_settings, run_order
 from zraft.job.checking.shellcheck import check_commands
 from zraft.job.checking.startcheck import check_hooks, with_bundled
 from zraft.job.state.finishing import cause_text, end_remark
+from zraft.job.state.sentences import capitalized
 from zraft.system import family
 from zraft.text import iso, one_line
 from zraft.wire.names import present
@@ -60,6 +62,12 @@ _ONLY_GROUPS = (
     " by its process group; a process that leaves the group, as a daemon does with setsid, is not ended and can run"
     " beside the script of the next leader;"
     " without proof that a script has ended, the next leader waits out the lease"
+)
+_NO_TARGET = "TARGET"
+"""Stands for the node to power off. A real name would let a copied example turn off a healthy host."""
+_BY_HAND = (
+    "to test a host's power switch, set ZRAFT_TARGET and ZRAFT_TARGET_HOST to that node and its host, and run the"
+    " program yourself. That turns the host off"
 )
 _COLUMNS = Columns(("NODE", "SEQ", "EVENT", "TERM", "STARTED", "ENDED", "EXIT", "REASON"), times=("STARTED", "ENDED"))
 _PREVIOUS_ROLES = {"leader": "follower", "follower": None, "stop": "leader"}
@@ -87,7 +95,9 @@ def check(config_file: ConfigFile = None, as_json: AsJson = False) -> None:
     settings = None if mistakes else hook_settings(found, found.nodes[0].id if found.nodes else "n1", {})
     warnings += [] if settings is None else _of_running_nodes(written, settings, as_json=as_json)
     if as_json:
-        checked = {} if settings is None else {"programs": _as_keys(found, settings), "handover": _handover(settings)}
+        checked = (
+            {} if settings is None else {"programs": _as_keys(found, settings), "handover": _handover(found, settings)}
+        )
         print(json.dumps({"mistakes": mistakes, "warnings": [*found.warnings, *warnings], **checked}))
     if settings is None:
         raise ConfigError(*mistakes)
@@ -153,12 +163,15 @@ def _file(path: str) -> dict[str, str]:
     return {"owner": owner, "permissions": f"{stat.S_IMODE(info.st_mode):04o}"}
 
 
-def _handover(settings: HookSettings) -> dict[str, Any]:
+def _handover(config: Config, settings: HookSettings) -> dict[str, Any]:
+    due_ms = power_off_ms(settings, config.election.timeout_upper_ms)
+    power_off = {"power_off_ms": due_ms, "on_power_off_failure": config.hooks.on_power_off_failure}
     return {
         "parts": [{"what": part.what, "ms": part.ms} for part in parts(settings)],
         "handover_ms": settings.handover_ms,
         "clock_drift_max": settings.clock_drift_max,
         "waits_ms": waits_ms(settings),
+        **({} if due_ms is None else power_off),
     }
 
 
@@ -182,7 +195,8 @@ def run(
     from its node, such as PATH and HOME, are shown as they are in this shell.
     """
     if not dry_run:
-        raise ConfigError("only nodes run hooks; add --dry-run to see what a node would run")
+        by_hand = f". {capitalized(_BY_HAND)}" if event == "power_off" else ""
+        raise ConfigError(f"only nodes run hooks; add --dry-run to see what a node would run{by_hand}")
     if event not in HOOK_EVENTS:
         raise ConfigError(f"EVENT: must be one of {', '.join(HOOK_EVENTS)}, not {event!r}")
     found = with_bundled(refreshed(config_to_check(config_file)))
@@ -204,6 +218,8 @@ def run(
         programs = {event: msgspec.structs.replace(program, path_env=own)}
         settings = msgspec.structs.replace(settings, base_env={}, programs=programs)
     order = run_order(settings, event, 1, _example(event, runs_on, leader))
+    if event == "power_off":
+        print_note(_BY_HAND)
     if as_json:
         print(json.dumps({name: order[name] for name in ("event", "argv", "env", "cwd", "user", "timeout_ms")}))
         return
@@ -220,7 +236,7 @@ def _current_leader(found: Config) -> Leader | None:
 
 def _example(event: str, node: str, leader: Leader | None) -> RunContext:
     """Return typical circumstances in which `node` runs the program of `event`."""
-    leads = node if event == "leader" else None if leader is None else leader.node
+    leads = node if event in ("leader", "power_off") else None if leader is None else leader.node
     return RunContext(
         role="leader" if event == "leader" else "follower",
         previous=_PREVIOUS_ROLES.get(event, "follower"),
@@ -229,6 +245,7 @@ def _example(event: str, node: str, leader: Leader | None) -> RunContext:
         leader=leads,
         leader_before=None,
         commit_index=0,
+        target=_NO_TARGET if event == "power_off" else "",
     )
 
 

@@ -6,6 +6,8 @@ from zraft.cli.common.fields import Field, aligned
 from zraft.config import Config
 from zraft.config.job.definition import Check, Hook, Job, Mode, Script
 from zraft.config.schema import HOOK_EVENTS
+from zraft.hooks.checking.hostloss import power_off_ms
+from zraft.hooks.checking.hostlossline import with_power_off
 from zraft.hooks.deciding.handover import waits_ms
 from zraft.hooks.deciding.restartpolicy import OnFailure
 from zraft.hooks.programs import HookSettings, Program
@@ -26,7 +28,7 @@ _FAILURES = {
 def check_lines(config: Config, settings: HookSettings) -> list[str]:
     """Return the result, what each hook runs, and how long a failover from a lost host waits."""
     job = Job.of(config.hooks)
-    return [f"OK  {_result(job)}", *aligned([*_fields(config, job, settings)]), *_wait_lines(settings)]
+    return [f"OK  {_result(job)}", *aligned([*_fields(config, job, settings)]), *_wait_lines(config, settings)]
 
 
 def _result(job: Job) -> str:
@@ -77,6 +79,8 @@ def _rules(config: Config, event: str, program: Program) -> Iterator[str]:
     yield "no timeout" if program.timeout_ms is None else f"timeout {_seconds(program.timeout_ms)}"
     if on_failure := config.hooks.on_failure_of(event):
         yield _FAILURES[OnFailure(on_failure)]
+    if event == "power_off":
+        yield _FAILURES[OnFailure.RETRY]
 
 
 def _surroundings(script: Hook | Check, directory: str | None) -> Iterator[str]:
@@ -113,8 +117,14 @@ def _check_fields(check: Check) -> Iterator[Field]:
         yield "", ", ".join(details)
 
 
-def _wait_lines(settings: HookSettings) -> Iterator[str]:
+def _wait_lines(config: Config, settings: HookSettings) -> Iterator[str]:
     """Yield the wait of the next leader, and its parts with the settings that change them."""
+    due_ms = power_off_ms(settings, config.election.timeout_upper_ms)
+    if due_ms is not None:
+        yield f"After the loss of the leader's host, the job pauses {with_power_off(due_ms)}."
+    if due_ms is not None and settings.must_power_off:
+        yield "While the power-off hook fails, the job does not start (--on-power-off-failure block)."
+        return
     end_ms = settings.grace_ms + settings.kill_margin_ms
     if settings.cleaner is None:
         shares = [(end_ms, "grace period, with a margin (--grace)")]
@@ -127,7 +137,8 @@ def _wait_lines(settings: HookSettings) -> Iterator[str]:
         ]
     total_ms = waits_ms(settings)
     shares.append((total_ms - sum(ms for ms, _ in shares), "detection and clock drift"))
-    yield f"If the leader's host is lost, the next leader waits {_seconds(round(total_ms, -2))}:"
+    case = "the leader's host is lost" if due_ms is None else "the power-off hook fails"
+    yield f"If {case}, the next leader waits {_seconds(round(total_ms, -2))}:"
     amounts = [_seconds(round(ms, -2)) for ms, _ in shares]
     width = max(map(len, amounts))
     for amount, (_, what) in zip(amounts, shares, strict=True):

@@ -17,7 +17,7 @@ class _Setting(NamedTuple):
 
 
 def _signals_main(job: Job) -> bool:
-    hooks = (job.leader, job.follower, job.stop, job.candidate, job.leader_changed)
+    hooks = (job.leader, job.follower, job.stop, job.candidate, job.leader_changed, job.power_off)
     return any(hook is not None and hook.sigterm == "main" for hook in hooks)
 
 
@@ -27,6 +27,13 @@ _SETTINGS = (
     ),
     _Setting(
         "--signal-to main", (0, 20), _signals_main, r"\.sigterm: (must be all or group, not 'main'|no such option)"
+    ),
+    _Setting("--power-off-script", (0, 20), lambda job: job.power_off is not None, r"hooks\.power_off: no such option"),
+    _Setting(
+        "--on-power-off-failure",
+        (0, 20),
+        lambda job: job.on_power_off_failure != "wait",
+        r"hooks\.on_power_off_failure: no such option",
     ),
 )
 

@@ -5,10 +5,11 @@ from pathlib import Path
 from shlex import quote
 
 from zraft.config import Config
-from zraft.config.environment import PREFIX
+from zraft.config.environment import PREFIX, TARGET_VARIABLES
 from zraft.config.job.definition import Check, Hook, Job, Mode, mode_of
 from zraft.config.job.edit import FLAGS
 from zraft.hooks.checking.hostloss import host_loss
+from zraft.hooks.checking.hostlossline import with_power_off
 from zraft.hooks.programs import VARIABLES, base_environment, hook_settings
 from zraft.job import bundled
 from zraft.job.scriptenv import ScriptEnvironment
@@ -50,6 +51,8 @@ def has_failover_note(settings: Config) -> bool:
 def _failover_note(settings: Config) -> str:
     loss = host_loss(hook_settings(settings, "", {}), settings.election.timeout_upper_ms)
     assert loss is not None, "the leader hook is the user's own"
+    if loss.power_off_ms is not None:
+        return f"after the loss of the leader's host, the job pauses {with_power_off(loss.power_off_ms)}."
     setting = next((flag.name for flag in FLAGS.values() if flag.key == loss.setting), loss.setting)
     follower = Job.of(settings.hooks).follower
     is_sample = follower is not None and bundled.is_default(follower) and follower.timeout_ms is None
@@ -100,6 +103,8 @@ def unread_variables(settings: Config, flags: Mapping[str, str], shell: Mapping[
         if any(each.words[:1] in (["."], ["eval"]) for each in simple_commands(line)):
             continue  # It may set any variable.
         given = {*VARIABLES, *_SET_ANYWAY, *base_environment(shell), *ScriptEnvironment.of(script, settings).env}
+        if event == "power_off":
+            given.update(TARGET_VARIABLES)
         used = [name for name, is_expanded in variables_read(line).items() if is_expanded or name in shell]
         lacking = [f"${name}" for name in used if name not in given]
         file = Path(script.cwd or "", ".env")

@@ -80,6 +80,8 @@ HOOK_VARIABLES = (
     *("ZRAFT_COMMIT_INDEX", "ZRAFT_HOOK_SEQ", "ZRAFT_TIMEOUT_MS", "ZRAFT_GRACE_MS"),
 )
 """Variables that zraft sets for hook scripts. zraft commands in a script must not read them as configuration."""
+TARGET_VARIABLES = ("ZRAFT_TARGET", "ZRAFT_TARGET_HOST")
+"""The further variables of the `power_off` hook."""
 _UNMISTAKABLE = (
     "ELECTION_TIMEOUT_",
     "ELECTION_FAILBACK_",
@@ -237,7 +239,9 @@ def _in_unit(name: str, text: str, factor: int, mistakes: list[str]) -> str | in
 
 def misspelt(env: Mapping[str, str]) -> Iterator[str]:
     """Yield a warning for each variable that is meant for zraft, but that zraft does not read."""
-    known = frozenset((*VARIABLES, *OTHER_VARIABLES, *CHANGE_VARIABLES, *HOOK_VARIABLES, *GATEWAY_VARIABLES))
+    known = frozenset(
+        (*VARIABLES, *OTHER_VARIABLES, *CHANGE_VARIABLES, *HOOK_VARIABLES, *TARGET_VARIABLES, *GATEWAY_VARIABLES)
+    )
     for name in sorted(env):
         if name.startswith(PREFIX) and name not in known:
             similar = nearest(name, (*VARIABLES, *GATEWAY_VARIABLES), PREFIX)

@@ -21,6 +21,7 @@ _CONTROL = "supervisor.control"
 _YIELD = "hooks.yield_after_ms"
 _GRACE = "hooks.grace_ms"
 _POWER_OFF = "hooks.power_off"
+_ON_POWER_OFF_FAILURE = "hooks.on_power_off_failure"
 _STOP_GRACE = "hooks.stop_grace_ms"
 
 
@@ -248,6 +249,9 @@ def _hook_warnings(settings: Settings) -> Iterator[tuple[str, str]]:
             " them, but hooks.follower is not set; set it, or use another mode"
         )
         yield at["hooks.leader"], text
+    if value[_ON_POWER_OFF_FAILURE] == "block" and value[_POWER_OFF] is None:
+        text = f"{_ON_POWER_OFF_FAILURE}: block has no effect without a power-off hook; add --power-off-script"
+        yield at[_ON_POWER_OFF_FAILURE], text
 
 
 def _nodes(nodes: list[dict[str, Any]], at: dict[str, str]) -> Iterator[str]:

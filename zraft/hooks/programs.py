@@ -14,6 +14,7 @@ import msgspec
 
 from zraft.config import Config
 from zraft.config.endpoints import host_of
+from zraft.config.environment import TARGET_VARIABLES
 from zraft.config.job.definition import Command, Hook, Job, Mode, Script, mode_of
 from zraft.config.schema import RETRIED_EVENTS
 from zraft.errors import ConfigError
@@ -51,8 +52,6 @@ VARIABLES = (
     "ZRAFT_CONFIG",
 )
 """The variables that a script gets from the node. Of these, only ZRAFT_CONFIG is also read as configuration."""
-TARGET_VARIABLES = ("ZRAFT_TARGET", "ZRAFT_TARGET_HOST")
-"""The further variables of the `power_off` hook."""
 REASONS = (
     "startup",
     "election",

@@ -138,7 +138,9 @@ def preflight_watch(config: Config) -> "PreflightWatch | None":
     from zraft.hooks.checking.preflight import Needs  # noqa: PLC0415 - other nodes start faster without these
     from zraft.node.preflightwatch import PreflightWatch  # noqa: PLC0415
 
-    return PreflightWatch(None if script is None else Needs.of(config, script), files)
+    job = None if script is None else Needs.of(config, script)
+    power_off = config.hooks.program("power_off")
+    return PreflightWatch(job, files, None if power_off is None else Needs.of(config, power_off))
 
 
 def every_second(log: Callable[[str], None], now_s: Callable[[], float] = time.monotonic) -> Callable[[str], None]:

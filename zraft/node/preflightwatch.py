@@ -15,11 +15,14 @@ _FAILURE_LENGTH_MAX = 400
 class PreflightWatch:
     """Knows whether this host could start `job`, and read `env_files`. The job's first check runs at once."""
 
-    def __init__(self, job: Needs | None, env_files: Sequence[str] = ()) -> None:
+    def __init__(self, job: Needs | None, env_files: Sequence[str] = (), power_off: Needs | None = None) -> None:
         self._job = job
         self._env_files = env_files
         self.file_errors: list[str] = []
         """These leave the node fit, since it still has the last good values."""
+        self._power_off = power_off
+        self.power_off_failure = ""
+        """Why the power-off hook could not start. The node stays fit, since it needs that only after a lost host."""
         self._is_due = threading.Event()
         self._is_closed = False
         self.failure = self._check()
@@ -44,4 +47,5 @@ class PreflightWatch:
             self._is_due.wait(EVERY_S)
             self._is_due.clear()
             self.failure = self._check()
+            self.power_off_failure = "" if self._power_off is None else one_line(why_cannot_run(self._power_off))
             self.file_errors = [one_line(error) for error in map(env_file_error, self._env_files) if error]

@@ -120,7 +120,9 @@ class HostChecks:
         cannot_start = self._job_failure and f"it cannot start the job: {self._job_failure}"
         errors = [] if self.preflight is None else self.preflight.file_errors
         files = [f"{each}. Repair the file before any restart: the node does not start without it" for each in errors]
-        return [*filter(None, (cannot_start, *files, *self.job_warnings))]
+        why = "" if self.preflight is None else self.preflight.power_off_failure
+        cannot_power_off = why and f"it cannot run the power-off hook: {why}"
+        return [*filter(None, (cannot_start, cannot_power_off, *files, *self.job_warnings))]
 
     def take_link_state(self, state: tuple[str, bool]) -> bool:
         """Record a state of `links`; return whether it is new."""

@@ -108,12 +108,14 @@ class LeaseView(msgspec.Struct, frozen=True):
     """What a leader with a power-off hook knows of the last holder; None if there is nothing to say."""
 
 
-class HostLoss(msgspec.Struct, frozen=True):
+class HostLoss(msgspec.Struct, frozen=True, omit_defaults=True):
     """How long the leader script of a node pauses after the loss of its host."""
 
     pause_ms: int
     setting: str
     """The configuration key with the largest share of that time."""
+    power_off_ms: int | None = None
+    """With a power-off hook: the time until that runs. `pause_ms` then applies only if it fails."""
 
 
 class CleanupResult(msgspec.Struct, frozen=True):

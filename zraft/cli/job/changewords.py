@@ -81,13 +81,15 @@ def old_grace_notes(change: Change, running: Report) -> Iterator[str]:
     yield f"the current run is still stopped with the old grace of {old_s:g} s; --stop-grace applies from the next run"
 
 
-def _line(difference: Difference, change: Change) -> str:
+def _line(difference: Difference, change: Change) -> str:  # noqa: PLR0911 - a return for each kind of key
     key, old, new = difference
     if key in _PARTS:
         return _part_line(difference, change)
     if key == "program":
         is_moved = old and new and os.path.basename(old) == os.path.basename(new)
         return f"the program is now {new} (was {old})" if is_moved else ""
+    if key == "on_power_off_failure":
+        return _policy_line(difference, change)
     event, _, setting = key.partition(".")
     command = f"{event}.command"
     is_chosen = change.edit.signal_to is not None or old == "main"
@@ -100,6 +102,13 @@ def _line(difference: Difference, change: Change) -> str:
         if fnmatch(f"hooks.{key}", FLAGS[field].key):
             return f"{FLAGS[field].name} {_text(key, new)}{was}"
     return f"{_name(key)} is now {_text(key, new)}{was}" if command in change.old or not setting else ""
+
+
+def _policy_line(difference: Difference, change: Change) -> str:
+    """Return the line for ``--on-power-off-failure``; empty if the setting only comes or goes with its hook."""
+    old = difference.old or "wait"
+    new = change.edit.on_power_off_failure
+    return "" if new in (None, old) else f"--on-power-off-failure {new} (was {old})"
 
 
 def _part_line(difference: Difference, change: Change) -> str:

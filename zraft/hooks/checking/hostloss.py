@@ -24,7 +24,12 @@ def host_loss(settings: HookSettings, election_ms: int) -> HostLoss | None:
     shares = Counter({_ELECTION: election_ms, "hooks.clock_drift_max": waits_ms(settings) - settings.handover_ms})
     for part in parts(settings):
         shares[keys.get(part.what, f"hooks.{part.what}.timeout_ms")] += part.ms
-    return HostLoss(shares.total(), shares.most_common(1)[0][0])
+    return HostLoss(shares.total(), shares.most_common(1)[0][0], power_off_ms(settings, election_ms))
+
+
+def power_off_ms(settings: HookSettings, election_ms: int) -> int | None:
+    """Return the time from the loss of a host to the start of the power-off hook; None without that hook."""
+    return election_ms + max(election_ms, settings.yield_after_ms) if settings.has_power_off else None
 
 
 def start_lines(config: Config) -> list[str]:

@@ -11,10 +11,17 @@ LONG_MS = 15_000
 
 def describe(loss: HostLoss) -> str:
     """Return the line for the start and for ``zraft status``."""
+    if loss.power_off_ms is not None:
+        return f"failover: the job pauses {with_power_off(loss.power_off_ms)}"
     flag = FLAGS["follower_timeout_s"]
     way = f"shorten it with {flag.name}" if loss.setting == flag.key else "zraft help failover"
     advice = f"; {loss.setting} counts most: {way}" if loss.pause_ms > LONG_MS else ""
     return f"failover: the job pauses about {loss.pause_ms / 1_000:.1f} s after the loss of its host{advice}"
+
+
+def with_power_off(power_off_ms: int) -> str:
+    """Return how long a failover takes with a power-off hook."""
+    return f"about {round(power_off_ms / 1_000, 1):g} s, and until its lost host is powered off"
 
 
 def is_worth_a_line(config: Config) -> bool:

@@ -24,6 +24,7 @@ class LastCleanup:
     def __init__(self, settings: HookSettings, past: Iterable[HookEvent] = ()) -> None:
         self._cleaners = cleaners_of(settings)
         self._timeouts_ms = {event: settings.programs[event].timeout_ms or 0 for event in self._cleaners}
+        self._has_power_off = settings.has_power_off
         self.result: CleanupResult | None = None
         """How the newest cleanup that had a run to undo has ended."""
         self._uncleaned_term: Term = 0
@@ -76,7 +77,12 @@ class LastCleanup:
                 " If that process was stopping the service, the job may have run on two nodes at once."
                 f" {START_IT_ELSEWHERE}. To see which program it was, run: zraft job logs"
             )
+        advice = f"If the service needs more time to stop, raise {_SETTINGS[self._timed_out]}"
+        if not self._has_power_off:
+            return f"the {self._timed_out} hook timed out, so the job may have run on two nodes at once. {advice}"
+        if self.result is not None and not self.result.has_succeeded:
+            return f"the {self._timed_out} hook timed out, and has not succeeded since. {advice}"
         return (
-            f"the {self._timed_out} hook timed out, so the job may have run on two nodes at once."
-            f" If the service needs more time to stop, raise {_SETTINGS[self._timed_out]}"
+            f"the {self._timed_out} hook timed out, and succeeded later. If the service was still stopping then,"
+            f" the job may have run on two nodes at once. {advice}"
         )

@@ -66,8 +66,23 @@ def check_hooks(config: Config) -> tuple[list[str], list[str]]:
         script = _Script(path, *_origin(config, f"hooks.{event}"), arguments=tuple(arguments))
         scripts.append(_check_environment(program, config, script, errors, warnings))
     script_errors, script_warnings = _check_scripts(scripts, checks_permissions=config.hooks.check_permissions)
+    errors += _power_off_errors(config)
     warnings += [] if errors else address_warnings(config)
     return errors + script_errors, script_warnings + warnings
+
+
+def _power_off_errors(config: Config) -> list[str]:
+    """Refuse a power-off hook beside a follower hook that succeeds without stopping anything."""
+    job = Job.of(config.hooks)
+    if job.power_off is None or bundled.is_own(job.follower):
+        return []
+    option, file = _origin(config, "hooks.power_off")
+    where = f" (in {file})" if file else ""
+    error = (
+        f"{option}: needs a follower hook that stops the service, which the sample does not; give --follower-script,"
+        f" or remove the power-off hook with --power-off-script none{where}"
+    )
+    return [error]
 
 
 def _lost_project(config: Config) -> str:
@@ -76,6 +91,7 @@ def _lost_project(config: Config) -> str:
     for event, script in Job.of(config.hooks).scripts.items():
         if any(path and path.startswith(LOST) for path in (script.program, script.cwd)):
             flags = {"leader": f"{JOB} or --leader-script", "follower": "--follower-script", "check": "--check"}
+            flags["power_off"] = FLAGS["power_off"].name
             fixes.append(flags.get(event, f"an absolute path in hooks.{event}"))
         if script.env_file and script.env_file.startswith(LOST):
             fixes.append(FLAGS["env_file"].name)
