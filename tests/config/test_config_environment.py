@@ -38,6 +38,8 @@ SAMPLES = {
     "hooks.candidate": ("/c.sh", "/c.sh"),
     "hooks.leader_changed": (" {run: [/n.sh, x]}", config.HookProgram(("/n.sh", "x"))),
     "hooks.check": ("{run: /h.sh, rise: 1}", config.HookCheck(("/h.sh",), rise=1)),
+    "hooks.power_off": ("/o.sh", "/o.sh"),
+    "hooks.on_power_off_failure": ("block", "block"),
     "hooks.grace_ms": ("1", 1),
     "hooks.backoff_max_ms": ("2000", 2_000),
     "hooks.stop_grace_ms": ("300000", 300_000),
@@ -57,6 +59,8 @@ SAMPLES = {
     "supervisor.backoff_lower_ms": ("300", 300),
     "supervisor.backoff_upper_ms": ("400", 400),
 }
+NEEDS = {"hooks.power_off": {"ZRAFT_HOOKS_LEADER": "{run: /l.sh, mode: oneshot}", "ZRAFT_HOOKS_FOLLOWER": "/f.sh"}}
+"""The variables without which a sample is refused."""
 
 
 def value(loaded: config.Config, key: str) -> object:
@@ -78,7 +82,7 @@ def test_every_option_has_a_variable(load, key):
     text, expected = SAMPLES[key]
     variable = "ZRAFT_" + key.replace(".", "_").upper()
     assert variable in config.VARIABLES
-    assert value(load(env={variable: text}), key) == expected
+    assert value(load(env={variable: text, **NEEDS.get(key, {})}), key) == expected
     assert value(load(), key) != expected
 
 

@@ -4,6 +4,7 @@ import pytest
 
 from tests.replica.virtual_power_off import Hosts
 from zraft.hooks.deciding.previousruns import PreviousRuns
+from zraft.hooks.running.guard_reports import decode
 from zraft.raft.messages import HeartbeatResponse
 from zraft.wire.power_off import HolderState
 from zraft.wire.requests import DrainRequest, HooksPause, JobStopRequest, MembershipChange, Outcome
@@ -132,6 +133,19 @@ def test_leader_that_was_frozen_does_not_fire_when_it_wakes(hosts):
     leader.paused = False
     hosts.run(5_000)
     assert hosts.power_offs == []
+
+
+def test_answers_from_before_a_freeze_are_no_fresh_quorum(hosts):
+    for id in ("n2", "n3"):
+        hosts[id].set_check(failure="exit code 1", is_required=True)
+    hosts.lose("n1")
+    hosts.run(5_000)
+    leader = hosts.led()
+    leader.paused = True
+    hosts.isolate(leader.id)
+    hosts.run(10_000)
+    leader.replica.lease_holder.advance(hosts.now, may_start=True)
+    assert leader.role == "leader" and hosts.power_offs == []
 
 
 def test_leader_that_is_cut_off_does_not_repeat_a_failed_run(hosts):
@@ -271,11 +285,14 @@ def test_cancelled_run_that_has_turned_the_host_off_is_repeated_soon(hosts):
     assert 990 <= hosts.until_hook_runs(leader) < 1_500
 
 
-def test_success_is_not_believed_if_the_target_was_heard_meanwhile(hosts):
+@pytest.mark.parametrize("is_success_read_first", [True, False])
+def test_success_is_not_believed_if_the_target_is_heard_before_the_lease(hosts, is_success_read_first):
     """An agent reports success although the host is still on, as in ClusterLabs/fence-agents#68."""
     leader = hosts.lose("n1")
     hosts.until_hook_runs(leader)
     leader.guard.script_ends(0)
+    if is_success_read_first:
+        leader.replica.guard_reported(decode(leader.guard.reports.pop()))
     hosts.sign_of_life("n1", 1)
     hosts.run(900)
     assert hosts.starts == ["n1"]

@@ -24,7 +24,7 @@ time and the number of faults; `search.SHORT` and `search.LONG` have the values.
 **Events without a limit.** An election; a commit, also one that its leader learns of after the next election; an
 answered heartbeat; the arrival of a notice or of a newer term; the end of a script. Each may also not happen, for any
 time: that is a partition, or a slow script. With a power-off hook: the arrival of a report, also of an old one, or of a
-guard's sign of life; and the moment at which the hook turns the other host off.
+guard's sign of life; the moment at which the hook turns the other host off; and a failure of that hook.
 
 **Faults.** A node crashes, and may start again. A guard crashes. A node freezes, and may wake. The reports of a guard
 are late. A script fails. A service exits with 0, and ``on_success: restart`` starts it again. The operator restarts the

@@ -50,8 +50,7 @@ _CUTS = Situation.CUT_BY_CRASH, Situation.CUT_BY_FAULT, Situation.CUT_BY_NEXT_RU
 _LONG_STOPS = Situation.LONG_STOP, Situation.CUT_BY_DEADLINE, Situation.RESTART, *_HANDOVERS
 _FINISHED_STOPS = Situation.FINISH_FOR_STOP, Situation.START_DURING_FINISH, *_STOPS
 _CLEAN_STOPS = Situation.NOTICE, Situation.REPORT, Situation.FAILED_STOP
-_POWER_OFFS = Situation.POWER_OFF, Situation.CANCELLED_POWER_OFF
-_FAILED_POWER_OFFS = *_POWER_OFFS, Situation.FAILED_POWER_OFF
+_POWER_OFFS = Situation.POWER_OFF, Situation.CANCELLED_POWER_OFF, Situation.FAILED_POWER_OFF
 SHORT = (
     Bounds(Mode.SERVICE, ticks=2, faults=0, purpose=(*_HANDOVERS, Situation.DEADLINE)),
     Bounds(Mode.SERVICE, ticks=0, faults=1, purpose=(*_FAULTS, Situation.RESTART)),
@@ -86,7 +85,7 @@ LONG = (
     Bounds(Mode.ONESHOT, ticks=0, faults=2, terms=2, power_off="block", purpose=_CLEAN_STOPS),
     Bounds(Mode.ONESHOT, ticks=1, faults=0, power_off="block", purpose=_CLEAN_STOPS),
     Bounds(Mode.ONESHOT, ticks=2, faults=1, terms=2, power_off="block", purpose=(*_CLEAN_STOPS, *_POWER_OFFS)),
-    Bounds(Mode.ONESHOT, ticks=4, faults=0, terms=2, power_off="wait", purpose=_FAILED_POWER_OFFS),
+    Bounds(Mode.ONESHOT, ticks=4, faults=0, terms=2, power_off="wait", purpose=(*_POWER_OFFS, Situation.WAIT)),
 )
 
 
@@ -346,6 +345,7 @@ def _free_events(view: View, mode: Mode) -> Iterator[tuple[str, Event]]:
     if view.is_terminated:
         yield f"its {view.script} script ends by the signal", ("end_script", None)
     elif view.script == "power_off":
+        yield "its power_off script fails", ("end_script", 1)  # The backoff limits the retries.
         if view.power.has_switched:
             yield "its power_off script exits with 0", ("end_script", 0)
     elif view.script == "follower" or (view.script and mode is Mode.ONESHOT):
@@ -360,7 +360,7 @@ def _free_events(view: View, mode: Mode) -> Iterator[tuple[str, Event]]:
 
 def _faults(view: View, bounds: Bounds) -> Iterator[tuple[str, Event]]:
     """Yield the faults of a host. One that neither leads nor runs a script just takes no part, as in a partition."""
-    if view.script and not view.is_terminated:
+    if view.script in ("leader", "follower") and not view.is_terminated:
         yield f"its {view.script} script fails", ("end_script", 1)
     if view.script == "leader" and not view.is_terminated and bounds.restarts:
         yield "its leader script exits with 0", ("end_script", 0)
