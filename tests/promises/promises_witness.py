@@ -2,6 +2,7 @@
 
     python -m tests.promises.promises_witness --seed 7 --steps 300
     python -m tests.promises.promises_witness --zraft PATH      with the command of another installation
+    python -m tests.promises.promises_witness --power-off       with a power-off hook
 
 Three real nodes run a pair: a start script that creates a file, and a stop script that removes it. The file is named
 after the node, the resolved directory and the pair. Once a step has settled, the node of each copy too many must be
@@ -10,6 +11,10 @@ none after ``job stop --strict`` or ``job remove``. Exit code 1 if that does not
 
 A command that stops, restarts or removes nodes must itself name each of them that keeps a copy, and no other. It must
 exit with 1 then, apart from ``member remove``. A ``job restart`` that succeeds must have run the start script again.
+
+With ``--power-off``, a step may also settle with a takeover that a broken stop script blocks. The hook may run only
+against a node that has kept a copy, and that is stopped or has just been killed. So a restart must never cause a run,
+and neither must any step that stops the service cleanly.
 
 The seed fixes the steps. They choose nodes by role, since the winner of an election differs between runs.
 """
@@ -36,6 +41,7 @@ from tests.support.executables import write_script
 from tests.support.sandbox import Sandbox
 from zraft.raft.types import NodeId
 from zraft.wire.jobstop import Cleanup
+from zraft.wire.power_off import HolderState
 from zraft.wire.requests import Status
 from zraft.wire.scriptlease import RunState
 
@@ -48,6 +54,8 @@ SETTINGS = {"ZRAFT_HOOKS_TIMEOUT_MS": "1500", "ZRAFT_SUPERVISOR_BACKOFF_UPPER_MS
 _NAME = 'copy=$ZRAFT_NODE.$(basename "$(pwd -P)").$1\n'
 START_SCRIPT = _NAME + 'echo "$copy" >> ../started; touch "../up/$copy"'
 STOP_SCRIPT = _NAME + 'if [ -e "../up/$copy" ]; then [ ! -e "../busy/$ZRAFT_NODE" ] && rm "../up/$copy"; fi'
+POWER_OFF_SCRIPT = 'echo "$ZRAFT_TARGET" >> ../powered-off'
+"""It only records its target. The witness removes the copies there, once it has judged the run."""
 
 
 class Action(StrEnum):
@@ -138,8 +146,11 @@ def _weight(action: Action, due: set[Action]) -> int:
 class Witness:
     """Takes steps on a cluster, which it starts and does not stop. A violation raises `AssertionError`."""
 
-    def __init__(self, cluster: Cluster) -> None:
+    def __init__(self, cluster: Cluster, *, has_power_off: bool = False) -> None:
         self._cluster = cluster
+        self._has_power_off = has_power_off
+        self._power_offs = 0
+        """How many runs of the power-off hook have been judged."""
         self._place = cluster.place
         self._number = 0
         """Number of the current step. New releases, pairs and follower scripts are named after it."""
@@ -153,6 +164,7 @@ class Witness:
         """Start the nodes with the first pair."""
         (self._place / "up").mkdir()
         (self._place / "busy").mkdir()
+        (self._place / "powered-off").touch()
         self._switch_link()
         self._cluster.environment |= SETTINGS
         self._cluster.up("--grace", "0.3", *self._new_pair(), nodes=len(NODES))
@@ -166,11 +178,13 @@ class Witness:
         leader = self._settle().node
         nodes = sorted(self._running, key=lambda node: node != leader)
         print(f"{self._number:3} {step.action} ({leader} leads)", flush=True)
-        done = self._act(step.action, nodes[step.target % len(nodes)])
+        node = nodes[step.target % len(nodes)]
+        done = self._act(step.action, node)
         if len(self._running) < len(NODES):  # A change of the job starts nodes too.
             self._find_running()
         if self._settle().office.stop is None:
             self._is_stop_strict = False
+        self._judge_power_offs(killed=node if step.action is Action.KILL_NODE else None)
         print(f"      up after {time.monotonic() - began:.1f} s: {_listed(self._copies())}", flush=True)
         error = done.stderr if done and done.returncode else ""
         eventually(lambda: self._violation(error), lambda: not self._violation(error), VERDICT_S)
@@ -279,7 +293,15 @@ class Witness:
 
     def _new_pair(self) -> list[str]:
         pair = f"pair{self._number}"
-        return ["--leader-mode", "oneshot", "--leader-script", f"sh start {pair}", *self._new_follower(pair)]
+        power_off = ["--power-off-script", "sh off"] if self._has_power_off else []
+        return [
+            "--leader-mode",
+            "oneshot",
+            "--leader-script",
+            f"sh start {pair}",
+            *self._new_follower(pair),
+            *power_off,
+        ]
 
     def _new_follower(self, pair: str) -> list[str]:
         return ["--follower-script", f"sh stop {pair} version{self._number}", "--cwd", "current"]
@@ -296,6 +318,7 @@ class Witness:
         release.mkdir()
         write_script(release / "start", START_SCRIPT)
         write_script(release / "stop", STOP_SCRIPT)
+        write_script(release / "off", POWER_OFF_SCRIPT)
         link = self._place / "next"
         link.symlink_to(release.name)
         link.replace(self._place / "current")
@@ -313,6 +336,18 @@ class Witness:
         for copy in self._copies():
             if copy in named:
                 print(f"      given up, so removed: {copy}")
+                (self._place / "up" / str(copy)).unlink()
+
+    def _judge_power_offs(self, killed: NodeId | None) -> None:
+        """Check that each new run of the power-off hook was needed, and end the copies of its target."""
+        for node in (self._place / "powered-off").read_text().split()[self._power_offs :]:
+            left = [copy for copy in self._copies() if copy.node == node]
+            was_silent = node == killed or node not in self._running
+            assert was_silent, f"{node} was powered off although its node is running"
+            assert left, f"{node} was powered off although it had stopped its service"
+            self._power_offs += 1
+            for copy in left:
+                print(f"      powered off, so removed: {copy}")
                 (self._place / "up" / str(copy)).unlink()
 
     # -- facts ---------------------------------------------------------------------------------------------------------
@@ -348,11 +383,20 @@ class Witness:
         if leader is None or leader.office is None:
             return None
         holders = [node for node, status in statuses.items() if status.has_script and status.condition.is_holder]
-        if leader.office.stop is not None or not leader.has_script:
+        if leader.office.stop is not None or not leader.has_script or self._is_blocked(leader):
             return None if holders else leader
         run = leader.script
         has_started = run is not None and run.term == leader.term and run.state == RunState.DONE
         return leader if has_started and holders == [leader.node] else None
+
+    def _is_blocked(self, leader: Status) -> bool:
+        """Return whether the leader waits for a stop script that will keep failing."""
+        holder = leader.office.power_off
+        if holder is None or holder.state != HolderState.STOP_FAILED:
+            return False
+        is_broken = (self._place / "busy" / holder.node).exists()
+        has_copy = any(copy.node == holder.node for copy in self._copies())
+        return is_broken and has_copy and holder.node in self._running
 
     def _status(self, *flags: str) -> str:
         return self._cluster.run("status", *flags).stdout
@@ -378,15 +422,15 @@ def _listed(copies: set[Copy]) -> str:
     return " ".join(map(str, sorted(copies))) or "nothing"
 
 
-def run(place: Sandbox, seed: int, steps: int, zraft: Path | None = None) -> None:
+def run(place: Sandbox, seed: int, steps: int, zraft: Path | None = None, *, has_power_off: bool = False) -> None:
     """Take the steps of a seed on a new cluster; raise `AssertionError` with the line that replays a violation."""
     cluster = Cluster(place)
-    flags = ""
+    flags = " --power-off" if has_power_off else ""
     if zraft is not None:
         cluster.command = [str(zraft.absolute())]
         del cluster.environment["PYTHONPATH"]
-        flags = f" --zraft {shlex.quote(str(zraft))}"
-    witness = Witness(cluster)
+        flags += f" --zraft {shlex.quote(str(zraft))}"
+    witness = Witness(cluster, has_power_off=has_power_off)
     witness.up()
     for number, step in enumerate(plan(seed, steps), 1):
         try:
@@ -404,13 +448,14 @@ def main(arguments: list[str]) -> int:
     parser.add_argument("--seed", type=int, default=1)
     parser.add_argument("--steps", type=int, default=300)
     parser.add_argument("--zraft", type=Path, help="the command to test; by default that of this checkout")
+    parser.add_argument("--power-off", action="store_true", help="set a power-off hook, and fail at a needless run")
     asked = parser.parse_args(arguments)
     if asked.steps < 1:
         parser.error("--steps: at least 1")
     place = Sandbox.with_tmp(Path(tempfile.mkdtemp(prefix="zw", dir="/tmp")).resolve())
     began = time.monotonic()
     try:
-        run(place, asked.seed, asked.steps, asked.zraft)
+        run(place, asked.seed, asked.steps, asked.zraft, has_power_off=asked.power_off)
     except AssertionError as error:
         print(f"FAILED: {error}\nlogs and copies: {place.path}")
         return 1

@@ -26,6 +26,13 @@ def test_each_copy_too_many_is_named(place: Sandbox, seed: int) -> None:
     promises_witness.run(place, seed, size(10, SOAK_STEPS))
 
 
+@pytest.mark.processes
+@pytest.mark.timeout(2 * LIMIT_S)
+@pytest.mark.parametrize("seed", size((6,), SOAK_SEEDS[:1]))
+def test_planned_operations_power_no_host_off(place: Sandbox, seed: int) -> None:
+    promises_witness.run(place, seed, size(10, SOAK_STEPS), has_power_off=True)
+
+
 def test_rule_excepts_only_the_allowed_copy() -> None:
     beside = NEW._replace(release="release0")
     assert unnamed([OLD, NEW, beside], NEW, "", status()) == [OLD, beside]
