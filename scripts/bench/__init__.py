@@ -5,6 +5,7 @@ The tables of ``zraft help speed`` come from these commands. Each script's docst
     scripts/bench/failover.py etcd --runs 3
     scripts/bench/failover.py supervisord --runs 3
     scripts/bench/failover.py jobs --runs 3
+    scripts/bench/failover.py power-off --runs 3
     scripts/bench/failover.py tuning
     scripts/soak tests/promises/test_promises_redis.py
     scripts/bench/failover.py keepalived --runs 3

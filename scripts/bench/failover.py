@@ -6,8 +6,9 @@
     keepalived   the floating IP, beside keepalived
     tuning       the settings that `zraft help failover` shows
     jobs         a job, one with --stop-grace, and a pair of hooks: after a crash, a freeze and a power cut
+    power-off    a pair of hooks with and without a power-off hook: after a power cut, and with a frozen host
 
-The last three need root, for network namespaces. failover_PART.py has the method of a part.
+The last four need root, for network namespaces. failover_PART.py has the method of a part.
 On Debian: apt install etcd-server etcd-client supervisor keepalived iproute2 nftables
 """
 
@@ -18,6 +19,7 @@ import platform
 import failover_etcd
 import failover_jobs
 import failover_keepalived
+import failover_power_off
 import failover_supervisord
 import failover_tuning
 
@@ -29,6 +31,7 @@ PARTS = {
     "keepalived": failover_keepalived.table,
     "tuning": failover_tuning.table,
     "jobs": failover_jobs.table,
+    "power-off": failover_power_off.table,
 }
 
 
@@ -40,7 +43,7 @@ def main() -> None:
     args = parser.parse_args()
     if args.runs < 1:
         parser.error("--runs must be at least 1")
-    if os.geteuid() and {*args.parts} & {"keepalived", "tuning", "jobs"}:
+    if os.geteuid() and {*args.parts} & {"keepalived", "tuning", "jobs", "power-off"}:
         parser.error("network namespaces need root")
     host = f"{platform.system()} {platform.release()}, {os.cpu_count()} cores, load {os.getloadavg()[0]:.1f}"
     print(f"zraft {zraft.__version__}, Python {platform.python_version()}, {host}")

@@ -67,13 +67,27 @@ class Machine(Host):
         """Kill all its processes without a last packet or script, and unplug it until `power_on`."""
         lines = ("line", "line2") if self.second_addresses else ("line",)
         self.run("ip", "-batch", "-", given="".join(f"link set {each} down\n" for each in lines))
+        while pids := self._pids():
+            _send(signal.SIGSTOP, pids)
+            _send(signal.SIGKILL, pids)
+        self.run("ip", "-batch", "-", given="".join(f"address flush dev {each}\n" for each in lines))
+
+    @contextmanager
+    def frozen(self) -> Iterator[None]:
+        """Stop all its processes during a block. Its kernel still answers, unless it is also unplugged."""
+        stopped: set[int] = set()
+        try:
+            while pids := self._pids() - stopped:
+                _send(signal.SIGSTOP, pids)
+                stopped |= pids
+            yield
+        finally:
+            _send(signal.SIGCONT, self._pids())
+
+    def _pids(self) -> set[int]:
         own = _network_of(self.pid)
         assert own not in (None, _network_of(os.getpid())), "it has no network of its own"
-        while pids := {int(x) for x in os.listdir("/proc") if x.isdigit() and _network_of(int(x)) == own} - {self.pid}:
-            for number, pid in itertools.product((signal.SIGSTOP, signal.SIGKILL), pids):
-                with suppress(ProcessLookupError):
-                    os.kill(pid, number)
-        self.run("ip", "-batch", "-", given="".join(f"address flush dev {each}\n" for each in lines))
+        return {int(x) for x in os.listdir("/proc") if x.isdigit() and _network_of(int(x)) == own} - {self.pid}
 
     def power_on(self) -> None:
         """Plug it in again, if it is off."""
@@ -185,6 +199,12 @@ def _hold(here: Host, *namespaces: str) -> int:
     if (said := holder.stdout.readline()) != "held\n":
         pytest.skip(f"NO NAMESPACE CAN BE MADE HERE: {said}")
     return holder.pid
+
+
+def _send(number: int, pids: Iterable[int]) -> None:
+    for pid in pids:
+        with suppress(ProcessLookupError):
+            os.kill(pid, number)
 
 
 def _port(machine: Machine) -> str:
