@@ -22,6 +22,8 @@ def found(query, **pages):
         ("Docker", "containers"),
         ("distdict", "python"),
         ("swagger", "gateway"),
+        ("fencing", "power-off"),
+        ("STONITH", "power-off"),
         ("env", "commands"),
         ("scale", "clusters"),
         ("partition", "clusters"),

@@ -61,6 +61,9 @@ PROVEN = (
     "# start-nginx.sh",
     "# stop-nginx.sh",
     "chmod +x start-nginx.sh",
+    "# power-off.sh",
+    "# ipmi-password.sh",
+    "--power-off-script",
 )
 """What tells the blocks `sh` apart. Each is run here, or by another test that reads its page."""
 WAIT_S = 30
