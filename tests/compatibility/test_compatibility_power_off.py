@@ -22,6 +22,21 @@ def holder_last(hosts: PairHosts) -> list[str]:
     return sorted(HOSTS, key=lambda host: host == holder)
 
 
+def stall_and_take_back(hosts: PairHosts, holder: str) -> None:
+    """Freeze the holder's node until the service has moved.
+
+    A node that shuts down may still answer the next leader, which then waits longer anyway. This one is surely silent.
+    """
+    before = len(hosts.events())
+    hosts.on(holder, "cluster", "pause", holder)
+    eventually("the service moves", lambda: len(hosts.events()) >= before + 2)
+    assert hosts.events()[before] == f"stop {holder}"
+    hosts.on(holder, "cluster", "resume", holder)
+    hosts.holder()
+    hosts.on(holder, "leader", "--transfer", holder)
+    eventually("the service is back", lambda: hosts.holder() == holder)
+
+
 def check_that_only_a_frozen_host_is_powered_off(hosts: PairHosts) -> None:
     """Check the record so far. Then freeze the holder, to show that the hook was in force."""
     holder = hosts.holder()
@@ -51,6 +66,8 @@ def test_hosts_of_0_19_are_upgraded_and_get_the_hook_one_by_one() -> None:
         hosts.code = dict.fromkeys(HOSTS, unpack(V0_19, hosts.cluster.place / "code"))
         hosts.start(STOP_S)
         for host in holder_last(hosts):
+            if host == hosts.holder():
+                stall_and_take_back(hosts, host)
             hosts.on(host, "cluster", "down")
             hosts.code[host] = ROOT
             hosts.on(host, "cluster", "up", "--detach", *HOOK)
