@@ -96,8 +96,11 @@ def test_first_screen_has_the_main_commands_and_the_demos_come_last(capsys: pyte
 @pytest.mark.parametrize(
     ("command", "headings"),
     [
-        ("cluster up", ["Cluster", "Startup and output", "Job and hooks", "Health checks", "Job shutdown"]),
-        ("job set", ["Job and hooks", "Health checks", "Job shutdown", "Rollout"]),
+        (
+            "cluster up",
+            ["Cluster", "Startup and output", "Job and hooks", "Health checks", "Job shutdown", "Lost hosts"],
+        ),
+        ("job set", ["Job and hooks", "Health checks", "Job shutdown", "Lost hosts", "Rollout"]),
     ],
 )
 def test_long_lists_of_options_have_headings(command: str, headings: list[str]) -> None:

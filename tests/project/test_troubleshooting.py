@@ -14,6 +14,7 @@ from zraft.cli.status import as_json
 from zraft.client.observe.verdict import Level, Verdict
 from zraft.wire.comparison import ANSWERS, Difference
 from zraft.wire.generations import Generation
+from zraft.wire.power_off import PowerOffView
 from zraft.wire.requests import EntryView, FloatingIpView, MachineView, Status
 from zraft.wire.scriptlease import LeaseView
 
@@ -95,7 +96,7 @@ def test_status_json_has_exactly_the_keys_that_are_explained() -> None:
         uptime_s=1.0,
         pid=4711,
         log=[EntryView(9, 1, "commands", "put a", committed=True)],
-        office=LeaseView("n1", 1, 0, held=True),
+        office=LeaseView("n1", 1, 0, held=True, power_off=PowerOffView("n2", "powered_off")),
         differences=[DIVERGENCE],
         machines={"jobs": MachineView(1, 1)},
         floating_ips=[FloatingIpView("10.0.0.100")],

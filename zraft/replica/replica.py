@@ -31,7 +31,7 @@ from zraft.raft.messages import (
     RequestVoteResponse,
 )
 from zraft.raft.ready import Note, Ready, RoleChange, Write
-from zraft.raft.types import STOPPING, Endpoints, Entry, EntryKind, Index, NodeId, Schemas
+from zraft.raft.types import STOPPING, Endpoints, Entry, EntryKind, Index, NodeId, Schemas, Term
 from zraft.replica import logtext
 from zraft.replica.assembly import assemble, schedules
 from zraft.replica.budget import IsLate, Job, Worker, by_clock
@@ -69,6 +69,16 @@ ENTRY_KEPT_BYTES_MAX = 16 << 10
 
 _IN_OWN_TERM = (Heartbeat, HeartbeatResponse, RequestVote, RequestVoteResponse)
 """Messages whose term their sender has reached. That of a pre-vote is only a proposal."""
+
+
+def _term_reached(message: object) -> Term:
+    """Return the term that the sender has reached; 0 if the message does not say.
+
+    A guard gives signs of life only after its lease has ended, so it counts as being past that term.
+    """
+    if isinstance(message, Notice) and message.secret == NO_SECRET:
+        return message.term + 1
+    return message.term if isinstance(message, _IN_OWN_TERM) else 0
 
 
 class Replica:
@@ -152,7 +162,7 @@ class Replica:
         """Handle a message from a peer or from its guard. `address` is where the peer says that it is."""
         self._quiet.received(message, is_watched=self.pending.watches.is_waiting)
         if self.lease_holder.power_off.is_enabled:
-            self.placement.heard_from(source, message.term if isinstance(message, _IN_OWN_TERM) else 0)
+            self.placement.heard_from(source, _term_reached(message))
             self._need_parts_if_stale()
         if isinstance(message, Notice):
             if message.secret != NO_SECRET:

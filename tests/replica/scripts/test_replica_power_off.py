@@ -265,6 +265,12 @@ def test_signs_of_life_of_a_guard_keep_its_host_on(hosts):
     hosts.until_hook_runs(hosts.led(), LONG_MS)
 
 
+def test_host_whose_guard_gave_up_before_the_election_has_a_lease_wait_to_restart_its_node(hosts):
+    hosts.sign_of_life("n1", hosts["n1"].term)
+    leader = hosts.lose("n1")
+    assert hosts.until_hook_runs(leader, LONG_MS) > hosts.lease_wait_ms - 1_000
+
+
 def test_hook_is_killed_when_its_target_is_heard(hosts):
     """A delayed action hits a host that has come back, as in kvaps/kube-fencing#21."""
     hosts.isolate("n1")
