@@ -3,8 +3,8 @@
 Like the real guard, it takes the orders and sends the reports of `hooks.guard.protocol`, and is independent of its
 node. It continues while the node is paused, and ends the script lease at its deadline by the host's clock. When the
 node has exited, it ends the running script and runs the cleanup script. When nothing of a script is left, it sends a
-notice to all other nodes. It may miss a deadline by as much as the configuration allows. The product's `RunQueue`
-makes all decisions; this module carries out its actions.
+notice to all other nodes; with a power-off hook, it sends signs of life until then. It may miss a deadline by as much
+as the configuration allows. The product's `RunQueue` makes all decisions; this module carries out its actions.
 
 Scripts run for a while and end by themselves, fail, or ignore SIGTERM until they are killed.
 """
@@ -14,6 +14,7 @@ from random import Random
 from typing import Any, cast
 
 from zraft.config.job.definition import Mode
+from zraft.hooks.guard.notices import SIGN_OF_LIFE_MS
 from zraft.hooks.guard.protocol import FINISH, LeaseClaim, RunOrder
 from zraft.hooks.guard.runqueue import End, Release, RunEnd, RunQueue, Skip, Start
 from zraft.raft.types import NodeId
@@ -22,7 +23,7 @@ from zraft.simulation.plan import KILL_MARGIN_MS
 from zraft.simulation.scriptchecker import ScriptChecker
 from zraft.simulation.timeline import STALE, Action, HostClock, log_uniform
 from zraft.wire.codec import Codec
-from zraft.wire.scriptlease import Notice
+from zraft.wire.scriptlease import NO_SECRET, Notice
 
 PIPE_MS = 0.2
 """Delay of an order or report."""
@@ -74,6 +75,8 @@ class SimulatedGuard:
         """When the running script has started."""
         self._candidates: tuple[NodeId, ...] = ()
         """Preferred next leaders if the node exits."""
+        self._has_given_sign = False
+        """Whether a sign of life was sent too recently for another."""
         self._orphaned = self._killed = False
         self._asleep = False
         """Whether the host is suspended."""
@@ -161,6 +164,7 @@ class SimulatedGuard:
             queue.release()
             queue.start_next(now_ms)
         self._carry_out()
+        self._give_sign_of_life()
         if (due_ms := queue.due_ms()) is not None and due_ms != self._planned_ms:
             self._planned_ms = due_ms
             self._at(due_ms, self._turn)
@@ -201,6 +205,20 @@ class SimulatedGuard:
         for delay in NOTICE_DELAYS_MS:
             self._after(delay, lambda: self._send(notice))
         self._report({"kind": "released", "term": lease["term"], "secret": lease["released"]})
+
+    def _give_sign_of_life(self) -> None:
+        """Tell the peers that this host is still stopping its service, if it is."""
+        term = self._queue.stopping_term
+        if not term or self._has_given_sign:
+            return
+        self._has_given_sign = True
+        self._context.hits["signs_of_life"] += 1
+        self._after(0, lambda: self._send(Notice(term, NO_SECRET)))
+        self._after(SIGN_OF_LIFE_MS, self._repeat_sign_of_life)
+
+    def _repeat_sign_of_life(self) -> object:
+        self._has_given_sign = False
+        return self._turn()
 
     def _send(self, notice: Notice) -> object:
         if self._killed:
