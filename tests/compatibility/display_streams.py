@@ -155,7 +155,7 @@ def _simulated(seed: int) -> Stream:
     arrivals = []
     plan = draw(seed, nodes=3)
     # These faults would only add further clusters, whose events are not recorded.
-    unseen = ("recover", "recover_by_mistake", "bad_deployment", "operator_commands", "long_stops")
+    unseen = ("recover", "recover_by_mistake", "bad_deployment", "operator_commands", "long_stops", "power_off")
     faults = {kind: rate for kind, rate in plan.faults.items() if kind not in unseen}
     short = msgspec.structs.replace(plan, events=5_000, clients=1, faults=faults)
     report = run(short, lambda at_ms, event: arrivals.append(Arrival(at_ms, at_ms, _as_received(event))))

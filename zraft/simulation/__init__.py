@@ -25,6 +25,7 @@ Reading order
 11. `own` tests a user's state machine.
 12. `rest` checks that scripts come to rest. `explorer` visits every order of events for the script lease.
 13. `jobs` compares the verdict with what a user's job really does.
+14. `power_off` has a cluster with a power-off hook.
 
 What is simulated
 =================

@@ -22,6 +22,7 @@ from zraft.simulation.plan import (
 from zraft.simulation.scriptchecker import drained_by
 from zraft.simulation.timeline import STALE, chance, log_uniform
 from zraft.wire.codec import Codec
+from zraft.wire.generations import ORIGINAL
 from zraft.wire.requests import DrainRequest, JobStopRequest, VerifyRequest
 from zraft.wire.scriptlease import SECRET_BYTES, Notice
 
@@ -331,7 +332,7 @@ class Nemesis:
         receivers = list(self._simulation.running())
         for process in receivers:
             source = self._random.choice(context.ids)
-            process.call_soon(partial(process.replica.receive, source, notice))
+            process.call_soon(partial(process.deliver, source, notice, "", ORIGINAL))
         return bool(receivers)
 
     # -- the service ---------------------------------------------------------------------------------------------------

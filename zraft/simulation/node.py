@@ -100,12 +100,15 @@ class SimulatedNode:
         Its name in the network. That is its id, unless it is a clone.
     hears : callable or None
         Decides which messages of peers reach the node; None for all.
+    on_power_loss : callable
+        Called when the host loses power while the process runs.
     """
 
     def __init__(self, context: Context, id: NodeId, address: str = "") -> None:
         self.context, self.id, self.address = context, id, address or id
         context.addresses += [address] if address else []
         self.hears: Callable[[PeerMessage], bool] | None = None
+        self.on_power_loss: Callable[[], None] = lambda: None
         self.random = context.random.of(f"node/{self.address}")
         self.clock = HostClock(context.timeline, self.random.uniform(0, 1e6))
         self.disk = Disk(id, context.hits)
@@ -250,6 +253,7 @@ class SimulatedNode:
         if self.process is None:
             return False
         self.process.guard.kill()
+        self.on_power_loss()
         self._end()
         self.disk = self.disk.after_power_loss(kind, self.random)
         self._restart()
@@ -613,9 +617,13 @@ class Process:
                 self.checker.check_received(self, addressee, received.message)
                 if received.generation == self.codec.generation:
                     self._admit_guest(received.source, str(source), received.message)
-                self.replica.receive(received.source, received.message, str(source), received.generation)
-                self._check_commit()
+                self.deliver(received.source, received.message, str(source), received.generation)
         return count
+
+    def deliver(self, source: NodeId, message: PeerMessage, address: str, generation: Generation) -> None:
+        """Let the replica handle the message of a peer."""
+        self.replica.receive(source, message, address, generation)
+        self._check_commit()
 
     def _admit_guest(self, node: NodeId, address: str, message: PeerMessage) -> None:
         if (

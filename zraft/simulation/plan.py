@@ -152,8 +152,9 @@ JOB_FAULTS: Final = {
     "bad_deployment": "the user's job crashes, hangs, or lacks its address or its program, on one host or on all",
     "operator_commands": "pauses, restarts of the script, drains, removals and other time limits, during partitions",
     "long_stops": "the job has a stop grace far above the handover time, and faults and commands meet its stops",
+    "power_off": "a pair of oneshot hooks has a power-off hook; hosts freeze or fail, and so do stops and switches",
 }
-"""Each of these too happens in a cluster of its own, and has no rate; see `jobs`."""
+"""Each of these too happens in a cluster of its own, and has no rate; see `jobs` and `power_off`."""
 KINDS: Final = FAULTS | CAPACITY_FAULTS | CLIENT_FAULTS | HOOK_FAULTS | DISASTER_FAULTS | JOB_FAULTS
 """Every kind of fault, with its description."""
 POWER_FAULTS: Final = ("lose_all", "keep_prefix", "keep_sectors", "torn", "zeros", "names_kept", "keep_all")

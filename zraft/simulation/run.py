@@ -14,6 +14,7 @@ from collections import Counter
 
 import msgspec
 
+from zraft.config.job.definition import Mode
 from zraft.machines.machine import StateMachine
 from zraft.raft.invariants import Broken
 from zraft.raft.types import NodeId
@@ -31,6 +32,8 @@ from zraft.simulation.observer import Record
 from zraft.simulation.own.steps import CommandCounts, Step
 from zraft.simulation.own.trial import Trial
 from zraft.simulation.plan import Plan
+from zraft.simulation.power_off.cluster import PowerOffCluster
+from zraft.simulation.power_off.faults import HolderNemesis
 from zraft.simulation.violation import INVARIANTS, Violation
 
 SESSION_CLIENTS_EVERY = 2
@@ -113,7 +116,9 @@ def _run_cluster(simulation: Simulation) -> Report:
             _run_beside(simulation, StopTrial(plan) if "job_stop" in plan.faults else CommandTrial(plan))
         if "long_stops" in plan.faults and not plan.machine:
             _run_beside(simulation, LongStopTrial(plan))
-            _run_beside(simulation, _FurtherCluster(long_stop_plan(plan)))
+            _run_beside(simulation, _FurtherCluster(Simulation(long_stop_plan(plan))))
+        if "power_off" in plan.faults and plan.leader_mode == Mode.ONESHOT and not plan.machine:
+            _run_beside(simulation, _FurtherCluster(PowerOffCluster(plan), HolderNemesis))
     except Violation as error:
         violation, broken = str(error), error.id
     except Broken as error:
@@ -138,7 +143,7 @@ def _run_cluster(simulation: Simulation) -> Report:
     )
 
 
-def live(simulation: Simulation, workload: Workload) -> None:
+def live(simulation: Simulation, workload: Workload, nemesis_type: type[Nemesis] = Nemesis) -> None:
     """Run the safety phase and the liveness phase.
 
     Raises
@@ -152,7 +157,7 @@ def live(simulation: Simulation, workload: Workload) -> None:
     for node in simulation.nodes.values():
         node.start_after(node.random.uniform(0, plan.election_upper_ms))
     workload.start()
-    nemesis = Nemesis(simulation)
+    nemesis = nemesis_type(simulation)
     nemesis.start()
     while timeline.events < plan.events and timeline.now < plan.safety_ms:
         timeline.step()
@@ -162,12 +167,13 @@ def live(simulation: Simulation, workload: Workload) -> None:
 class _FurtherCluster:
     """A cluster that goes through the same two phases, with another plan."""
 
-    def __init__(self, plan: Plan) -> None:
-        self._simulation = Simulation(plan)
+    def __init__(self, simulation: Simulation, nemesis_type: type[Nemesis] = Nemesis) -> None:
+        self._simulation = simulation
+        self._nemesis_type = nemesis_type
         self.context = self._simulation.context
 
     def run(self) -> None:
-        live(self._simulation, Workload(self.context))
+        live(self._simulation, Workload(self.context), self._nemesis_type)
 
 
 def _run_beside(simulation: Simulation, other: Disasters | JobTrial | CommandTrial | _FurtherCluster) -> None:

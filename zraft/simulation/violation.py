@@ -44,6 +44,8 @@ INVARIANTS: Final = {
     "I33": "no script names a node of priority 0 as the leader",
     "I34": "a lease is released only after its script, and after a due cleanup has succeeded or used up its retries",
     "I35": "from the proof of a stop until a start, no leader script runs, and the last holder has cleaned up",
+    "I36": "with a power-off hook, the service is up on one host at most, also after a freeze or a failed stop",
+    "I37": "the power-off hook runs only against the last holder, if that may have the hook and has long been silent",
     "L1": "after the last fault, a leader is elected in ten election timeouts, requests end, and nodes become equal",
     "L2": "a connected majority makes progress in twenty election timeouts, then changes its leader at most twice",
     "L3": "a leader whose disk stalls is replaced",
