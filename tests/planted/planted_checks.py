@@ -21,6 +21,8 @@ TEST_S = 60
 """Limit for one test. It finds bugs that make a test hang."""
 HISTORIES = 100
 """Number of random histories of Raft cores."""
+POWER_OFF_SEEDS = 60
+"""Number of simulated clusters with a power-off hook."""
 _FAILED = re.compile(r"^(?:FAILED|ERROR) (tests/\S+\.py(?:::\w+)*::test.*?)(?: - (.*))?$", re.MULTILINE)
 """A file or class that cannot be collected does not match, since none of its tests has run."""
 _HISTORY = re.compile(r"test_random_history\[(\d+)\]")
@@ -73,6 +75,11 @@ def _failed_test(output: str) -> Finding | None:
         return Finding(test, why, None, f"python -m pytest '{test}'")
     seed = int(history[1])
     return Finding(f"history {seed}", why, seed + 1, f"ZRAFT_SEED={seed} python -m pytest {test.split('::')[0]}")
+
+
+def _failed_power_off_seed(output: str) -> Finding | None:
+    finding = _failed_test(output)
+    return None if finding is None else finding._replace(replay=f"ZRAFT_SEEDS={POWER_OFF_SEEDS} {finding.replay}")
 
 
 def _failed_seed(output: str) -> Finding | None:
@@ -440,6 +447,11 @@ CHECKS = {
     ),
     "simulated-stops": Check(_pytest("tests/simulation/test_simulation_stops.py"), _failed_test),
     "simulated-long-stops": Check(_pytest("tests/simulation/test_simulation_long_stops.py"), _failed_test),
+    "simulated-power-off": Check(
+        _pytest("tests/simulation/test_simulation_power_off.py", "-k", "invariants"),
+        _failed_power_off_seed,
+        {"ZRAFT_SEEDS": str(POWER_OFF_SEEDS)},
+    ),
     "long-stop-overlaps": Check(_pytest("tests/promises/test_promises_overlaps.py", "-k", "long_stops"), _failed_test),
     "simulated-rest": Check(_pytest("tests/simulation/test_simulation_rest.py"), _failed_test),
     "explorer": Check(  # On a slow host, a search outlasts TEST_S, and that must not count as finding a bug.
