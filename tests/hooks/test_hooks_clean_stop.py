@@ -55,12 +55,21 @@ def test_leader_hook_that_could_not_be_started_needs_none():
 
 def test_signs_of_life_are_due_only_while_the_service_is_being_stopped():
     guard = leading()
-    assert guard.queue.stopping_term == 0
+    assert guard.queue.stopping_term is None
     guard.queue.orphan()
     guard.turn()
     assert guard.queue.stopping_term == TERM
     guard.finish()
-    assert (guard.queue.stopping_term, guard.released) == (0, [TERM])
+    assert (guard.queue.stopping_term, guard.released) == (None, [TERM])
+
+
+@pytest.mark.parametrize("has_hook", [True, False])
+def test_guard_without_a_lease_gives_signs_of_life_during_its_last_cleanup(has_hook):
+    guard = Guard()
+    guard.order(1, "follower", needs_clean_stop=has_hook)
+    assert guard.queue.stopping_term is None
+    guard.queue.stop(0)
+    assert guard.queue.stopping_term == (0 if has_hook else None)
 
 
 def test_guard_that_has_given_up_falls_silent_without_releasing_the_lease():
@@ -68,4 +77,4 @@ def test_guard_that_has_given_up_falls_silent_without_releasing_the_lease():
     guard.turn(2_000)
     guard.finish(FAILURE)
     guard.turn(HOUR_MS)
-    assert (guard.queue.stopping_term, guard.released) == (0, [])
+    assert (guard.queue.stopping_term, guard.released) == (None, [])

@@ -123,13 +123,14 @@ def test_root_runs_script_with_groups_and_home_of_user(load: Load, monkeypatch: 
 @pytest.mark.parametrize("option", [*(f"hooks.{event}" for event in HOOK_EVENTS), "hooks.check"])
 def test_all_scripts_are_checked(load: Load, tmp_path: Path, option: str) -> None:
     key = option.removeprefix("hooks.")
-    found = load(f"hooks: {{{key}: {{run: none.sh}}}}")
+    pair = "leader: {run: /bin/true, mode: oneshot}, follower: /bin/true, " if key == "power_off" else ""
+    found = load(f"hooks: {{{pair}{key}: {{run: none.sh}}}}")
     mistakes, _ = check_hooks(found)
     (mistake,) = mistakes
     assert mistake.startswith(
         f"{option}: {tmp_path}/none.sh (in {found.path}): there is no such file; correct the path"
     )
-    assert check_hooks(load(f"hooks: {{{key}: good.sh}}"))[0] == []
+    assert check_hooks(load(f"hooks: {{{pair}{key}: good.sh}}"))[0] == []
 
 
 def test_error_names_variable_instead_of_file(load: Load) -> None:

@@ -14,7 +14,12 @@ SCRIPTS = {
     "stop.sh": (
         "test -e up/$ZRAFT_NODE || exit 0\ntest ! -e broken || exit 1\ntest ! -e slow || sleep 4\nrm up/$ZRAFT_NODE\n"
     ),
-    "off.sh": 'echo "$ZRAFT_TARGET" >>targets; test ! -e pids || kill -KILL $(cat pids); rm -f up/$ZRAFT_TARGET\n',
+    "off.sh": (
+        'echo "$ZRAFT_TARGET" >>targets\n'
+        "test ! -e pids || kill -KILL $(cat pids)\n"
+        "rm -f up/$ZRAFT_TARGET\n"
+        "sleep 600 &\n"  # As the master of a shared SSH connection does.
+    ),
 }
 JOB = (
     *("--leader-mode", "oneshot", "--leader-script", "sh start.sh", "--follower-script", "sh stop.sh"),

@@ -35,7 +35,7 @@ from zraft.wire.power_off import HolderState, PowerOffView
 FAILURE = "exit code 1"
 PAIR = "  leader: {run: /bin/true, mode: oneshot}\n  follower: /bin/true\n"
 HOOK = "  power_off: /bin/true\n"
-GAP = "about 2 s, and until its lost host is powered off"
+GAP = "about 2 s, plus the time that the power-off takes"
 SUCCESS = {"state": "ended", "reason": "exit", "exit_code": 0}
 FAILED = {"state": "ended", "reason": "exit", "exit_code": 1}
 KILLED = {"state": "killed", "reason": "finish", "signal": 15}

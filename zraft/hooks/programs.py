@@ -339,8 +339,11 @@ def run_order(settings: HookSettings, event: str, seq: int, now: RunContext, *, 
         "retries": settings.retries(event),
         "is_service": event == "leader" and program.is_service,
     }
-    if event == "leader" and settings.has_power_off:
+    if event in ("leader", *CLEANERS) and settings.has_power_off:
         order["needs_clean_stop"] = True
+    if event == "power_off":  # Its exit is its result. A process that it has left, such as an SSH master, is ended.
+        order["is_service"] = True
+        order["daemon_within_ms"] = 0
     if program.signal_to is SignalTo.GROUP:
         order["signals_group"] = True
     if program.signal_to is SignalTo.MAIN:

@@ -209,7 +209,7 @@ class SimulatedGuard:
     def _give_sign_of_life(self) -> None:
         """Tell the peers that this host is still stopping its service, if it is."""
         term = self._queue.stopping_term
-        if not term or self._has_given_sign:
+        if term is None or self._has_given_sign:
             return
         self._has_given_sign = True
         self._context.hits["signs_of_life"] += 1

@@ -21,7 +21,7 @@ def describe(loss: HostLoss) -> str:
 
 def with_power_off(power_off_ms: int) -> str:
     """Return how long a failover takes with a power-off hook."""
-    return f"about {round(power_off_ms / 1_000, 1):g} s, and until its lost host is powered off"
+    return f"about {round(power_off_ms / 1_000, 1):g} s, plus the time that the power-off takes"
 
 
 def is_worth_a_line(config: Config) -> bool:

@@ -166,7 +166,7 @@ class Guard:
         looks = self._orphaned and self._node is not None and not self._is_told_of_exit
         moments = [self._executor.due_ms(), notices_ms, self._exit_at, boot_ms() + NODE_LOOK_MS if looks else None]
         moments.append(None if self._watchdog is None else self._watchdog.due_ms)
-        if self._notices is not None and self._queue.stopping_term:
+        if self._notices is not None and self._queue.stopping_term is not None:
             moments.append(self._notices.sign_of_life_ms)
         due_ms = min((moment for moment in moments if moment is not None), default=None)
         self._timer.set(due_ms)
@@ -222,7 +222,7 @@ class Guard:
             self._notices.act(now_ms)
         self._executor.release(now_ms)
         self._executor.start_next(now_ms)
-        if self._notices is not None and (term := self._queue.stopping_term):
+        if self._notices is not None and (term := self._queue.stopping_term) is not None:
             self._notices.give_sign_of_life(term, now_ms)
         self._reporter.write_journal()
         self._executor.prepare_keeper(now_ms)

@@ -23,7 +23,8 @@ run      seq, event, argv, env, cwd, user, timeout_ms, grace_ms, deadline_ms, of
          exited; `stop_signal`, the number of the signal in place of SIGTERM; `ends_at_failure`, whether an exit with
          an error ends the other processes; and `watches_daemon` and `names_programs`, which ask for the fields
          `daemon_crash` and `programs` in reports. With `needs_clean_stop`, the lease of a ``leader`` run is released
-         only after a cleanup has succeeded, and the peers get signs of life meanwhile
+         only after a cleanup has succeeded, and the peers get signs of life meanwhile. They also get them
+         while a cleanup with that field runs after the node has stopped
 renew    seq, n, deadline_ms, order: extend the lease of that ``leader`` run to the deadline, or remove the deadline
          if it is null. `order` lists the nodes that should campaign if this node dies, the preferred one first
 end      no fields: end the ``leader`` script and its lease, and drop a waiting ``leader`` run

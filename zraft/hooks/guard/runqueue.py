@@ -125,12 +125,17 @@ class RunQueue:
         return not (self.active or self.waiting or self._owed or self.leases.cleanup_is_due or self._own_retry)
 
     @property
-    def stopping_term(self) -> int:
-        """The term for which the peers get signs of life, because this guard is still stopping its service; else 0.
+    def stopping_term(self) -> int | None:
+        """The term for which the peers get signs of life, because this guard is still stopping a service; else None.
 
+        It is 0 for the last cleanup of a node without a lease, since an earlier process may have started the service.
         A guard that has nothing left to try gives none, so that the host of a node that hangs is powered off.
         """
-        return 0 if self.idle else self.leases.stopping_term
+        if self.idle:
+            return None
+        needs_clean_stop = self.active is not None and self.active.get("needs_clean_stop", False)
+        is_last_cleanup = self.closed and self._active_event in CLEANERS and needs_clean_stop
+        return self.leases.stopping_term or (0 if is_last_cleanup else None)
 
     @property
     def _own_retry(self) -> FailedCleanup | None:

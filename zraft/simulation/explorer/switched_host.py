@@ -165,7 +165,7 @@ class SwitchedHost(Host):
     @property
     def gives_signs_of_life(self) -> bool:
         """Whether a guard tells the other host that it is still stopping the service."""
-        return not self.is_suspended and any(queue.stopping_term for queue in self._queues)
+        return not self.is_suspended and any(queue.stopping_term is not None for queue in self._queues)
 
     # -- the guards ----------------------------------------------------------------------------------------------------
 
