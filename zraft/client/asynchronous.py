@@ -24,7 +24,8 @@ from zraft.client.kv import KeyValueClient
 from zraft.client.leases import Lease, awaiting_end, logging_failed_release
 from zraft.client.locks import Election, Lock
 from zraft.client.patterns.asynchronous import AsyncOnce, AsyncSemaphore, AsyncSingleton, close_in_thread
-from zraft.client.patterns.blocks import call_site, exit_method
+from zraft.client.patterns.call_sites import CallSite
+from zraft.client.patterns.exit_callbacks import AsyncBlockManager, entry_site
 from zraft.client.patterns.otherwork import leaving
 from zraft.client.patterns.runs import Callbacks
 from zraft.client.proxy import Proxy, RemoteMethod, target_of
@@ -504,7 +505,7 @@ class _AsyncCandidate:
         return self._part.lost
 
 
-class AsyncLock(_AsyncCandidate):
+class AsyncLock(_AsyncCandidate, AsyncBlockManager):
     """A lock that one program holds at a time; see `AsyncClient.lock`. A task that is cancelled leaves the queue."""
 
     _part: Lock
@@ -516,19 +517,11 @@ class AsyncLock(_AsyncCandidate):
     release = awaited(Lock.release)
 
     async def __aenter__(self) -> Self:
-        await perform(self._part._caller, self._part._begin_block(call_site()))
+        await perform(self._part._caller, self._part._begin_block(entry_site(self)))
         return self
 
-    @exit_method
-    async def __aexit__(
-        self,
-        kind: type[BaseException] | None,
-        error: BaseException | None,
-        trace: TracebackType | None,
-        *,
-        lookup: object = None,
-    ) -> None:
-        await perform(self._part._caller, self._part._end_block(call_site(lookup), is_unwinding=error is not None))
+    async def _exit(self, site: CallSite | None, error: BaseException | None) -> None:
+        await perform(self._part._caller, self._part._end_block(site, is_unwinding=error is not None))
 
 
 class AsyncElection(_AsyncCandidate):

@@ -27,7 +27,7 @@ class LeaseClient:
         """Create a lease that is not kept alive; return its number, which can be chosen, and its time to live."""
         if isinstance(ttl_s, bool) or not isinstance(ttl_s, int | float) or not 0 <= ttl_s <= commands.LEASE_S_MAX:
             raise InvalidRequest(f"{ttl_s!r} s: a lease lasts from 2 s to {commands.LEASE_S_MAX:,} s")
-        grant = Grant(number := number_of(number) or _new_number(), int(-(-ttl_s // 1)))
+        grant = Grant(number := number_of(number) or new_lease_number(), int(-(-ttl_s // 1)))
         return Call(MACHINE, encode(grant), lambda result: (number, commands.decode_done(result).seconds))
 
     @operation
@@ -63,7 +63,11 @@ class LeaseClient:
     @operation
     def grant(self, ttl_s: float) -> Program[Lease]:
         """Return a new lease that is kept alive."""
-        keeper, number, sent_ms = self._caller.keeper, _new_number(), boot_ms()
+        return self._grant(ttl_s, new_lease_number())
+
+    def _grant(self, ttl_s: float, number: int) -> Program[Lease]:
+        keeper = self._caller.keeper
+        sent_ms = boot_ms()
         try:
             _, seconds = yield from steps(self.create)(ttl_s, number)
         except BaseException as error:
@@ -100,5 +104,6 @@ class LeaseClient:
         self._caller.keeper.close()
 
 
-def _new_number() -> int:
+def new_lease_number() -> int:
+    """Return a random number for a lease."""
     return SystemRandom().getrandbits(62) + 1

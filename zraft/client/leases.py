@@ -78,6 +78,11 @@ class Loss(threading.Event):
         """Bind the event to `lease`: it counts as set once the lease may have expired, and in any forked child."""
         self._process, self._lease = this_process(), weakref.ref(lease)
 
+    @property
+    def has_lease(self) -> bool:
+        """Whether the event is bound to a lease, and so cannot serve another."""
+        return self._lease is not None
+
     def is_set(self) -> bool:
         """Return whether the lease may have ended."""
         if self._lease is not None and not self._has_expired:

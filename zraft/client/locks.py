@@ -18,22 +18,24 @@ from collections import deque
 from collections.abc import Callable, Iterator
 from concurrent.futures import Future
 from contextlib import contextmanager, suppress
+from functools import partial
 from math import inf
-from types import TracebackType
 from typing import NoReturn, Self
 
 from zraft.client.calls.caller import Caller
 from zraft.client.calls.future import Wakeup
 from zraft.client.calls.operations import Program, Wait, described, operation, steps
 from zraft.client.kv import KeyValueClient
-from zraft.client.leaseclient import LeaseClient
+from zraft.client.leaseclient import LeaseClient, new_lease_number
 from zraft.client.leases import Lease, Loss, awaiting_end, lock_log, logging_failed_release
 from zraft.client.lockholders import is_lock_key, own_note, with_note
-from zraft.client.patterns.blocks import CallSite, OpenBlocks, call_site, exit_method
+from zraft.client.patterns.blocks import OpenBlocks
+from zraft.client.patterns.call_sites import CallSite
 from zraft.client.patterns.deadlocks import check_endless_wait
+from zraft.client.patterns.exit_callbacks import BlockManager, entry_site
 from zraft.client.transactions import Compare, Get, Nested, Put, end_of_prefix, raw
 from zraft.client.watches import Watch
-from zraft.errors import AccessDenied, ClusterReplaced, Compacted, InvalidRequest, LockTimeout, Unavailable
+from zraft.errors import AccessDenied, ClusterReplaced, Compacted, InvalidRequest, LockTimeout, Unavailable, ZraftError
 from zraft.machines.kv.commands import Field, Found, KeyValue, Range, Read, TransactionResult, printable
 from zraft.system.clock import boot_ms, monotonic
 from zraft.system.host import this_process
@@ -78,6 +80,8 @@ class QueueEntry(ABC):
         self.token = 0
         self.behind = b""
         """The preceding key in the queue, as of the last position query."""
+        self.has_left = False
+        """Whether `leave` or `end` has run to its end, so that the lease is being revoked."""
         self._looked_at = 0
         """The store's revision at the last position query."""
         self._own: Watch | None = None
@@ -163,14 +167,19 @@ class QueueEntry(ABC):
     def leave(self) -> Future[None] | None:
         """Leave the queue without having acquired the lock; return the future of the lease's revocation, if any."""
         self._unwatch()
-        return self.lease.submit_revoke()
+        return self._revoke()
 
     def end(self) -> Future[None] | None:
         """Release the lock: delete the holder's key, and revoke its lease; return the revocation's future, if any."""
         self._unwatch()
         if self.lease.is_to_be_revoked:
             self._submit_delete(self.key)  # Revoking does not remove it if it was put again without the lease.
-        return self.lease.submit_revoke()
+        return self._revoke()
+
+    def _revoke(self) -> Future[None] | None:
+        revoked = self.lease.submit_revoke()
+        self.has_left = True
+        return revoked
 
     def _unwatch(self) -> None:
         if self._own is not None:
@@ -269,6 +278,9 @@ class Attempt:
         self.in_block = in_block
         """Whether the attempt comes from a ``with`` block, whose exit will release the lock."""
         self.woken = Wakeup()
+        self.waiter: Waiter | None = None
+        self.abandon_lease: Callable[[Callable[[], object] | None], None] | None = None
+        """`LeaseKeeper.abandon` for the attempt's lease, from before that is requested."""
 
     def prepare_sleep(self) -> bool:
         """Arm a new wakeup for the next sleep; return False if the attempt has timed out or was given up."""
@@ -435,7 +447,10 @@ class _Candidate:
         self, value: bytes, timeout_s: float | None, given_up: threading.Event, *, in_block: bool = False
     ) -> Program[Waiter | None]:
         """Queue for the lock, and return the `Waiter` once it holds; None after a timeout or `give_up`."""
-        attempt, waiter = Attempt(timeout_s, given_up, in_block), None
+        return self._join(value, Attempt(timeout_s, given_up, in_block))
+
+    def _join(self, value: bytes, attempt: Attempt) -> Program[Waiter | None]:
+        waiter = None
         try:
             self._attempts.append(attempt)
             if (yield from self._wait_for_earlier_attempts(attempt)):
@@ -486,6 +501,15 @@ class _Candidate:
             waiter.end()
             self._end_attempt(attempt)
 
+    def _abandon(self, attempt: Attempt) -> None:
+        """Undo an attempt that an exception has interrupted at any point. The garbage collector may call this."""
+        waiter = attempt.waiter
+        if waiter is not None:
+            self._holders.pop(waiter, None)
+        if attempt.abandon_lease is not None and (waiter is None or not waiter.has_left):
+            attempt.abandon_lease(None if waiter is None else waiter.end)
+        self._end_attempt(attempt)
+
     def _wait_for_earlier_attempts(self, attempt: Attempt) -> Program[bool]:
         """Wait until all earlier attempts on this object have ended; return False on timeout or `give_up`."""
         while True:
@@ -500,15 +524,17 @@ class _Candidate:
             yield attempt.sleep(LOOK_S)
 
     def _end_attempt(self, attempt: Attempt) -> None:
-        self._attempts.remove(attempt)
+        with suppress(ValueError):  # `_abandon` may have removed it.
+            self._attempts.remove(attempt)
         with suppress(IndexError):
             self._attempts[0].woken.ring()
 
     def _wait_in_queue(self, value: bytes, attempt: Attempt) -> Program[Waiter | None]:
-        if self.lost.is_set():
+        if self.lost.is_set() or self.lost.has_lease:
             self.lost = Loss()
-        waiter = self._new_waiter((yield from steps(LeaseClient(self._caller).grant)(self._ttl_s)))
+        waiter = self._new_waiter((yield from self._new_lease(attempt)))
         try:
+            attempt.waiter = waiter
             self._caller.keeper.before_joining(waiter.lease, raw(self._name))
             waiter.enqueued((yield from self._enqueue(waiter, value)))
             self.has_joined = True
@@ -525,6 +551,15 @@ class _Candidate:
         self.behind = waiter.behind
         yield from awaiting_end(waiter.leave())
         return None
+
+    def _new_lease(self, attempt: Attempt) -> Program[Lease]:
+        number = new_lease_number()
+        attempt.abandon_lease = partial(self._caller.keeper.abandon, number, raw(self._name))
+        try:
+            return (yield from LeaseClient(self._caller)._grant(self._ttl_s, number))
+        except ZraftError:  # No lease is kept alive.
+            attempt.abandon_lease = None
+            raise
 
     def _new_waiter(self, lease: Lease) -> Waiter:
         return Waiter(self._caller, self._name, lease)
@@ -552,7 +587,7 @@ class _Candidate:
         return (yield from steps(self.join)(value, timeout_s, threading.Event())) is not None
 
 
-class Lock(_Candidate):
+class Lock(_Candidate, BlockManager):
     """A lock that one program holds at a time; see `Client.lock`."""
 
     def __init__(
@@ -561,7 +596,7 @@ class Lock(_Candidate):
         super().__init__(caller, name, ttl_s, kind=kind)
         self._wait_s = checked_wait(wait_s)
         self._shown_name = printable(raw(name))
-        self._blocks: OpenBlocks[Waiter] = OpenBlocks("lock", self._shown_name)
+        self._blocks: OpenBlocks[Waiter] = OpenBlocks("lock", self._shown_name, _is_held)
 
     @operation
     def acquire(
@@ -574,7 +609,26 @@ class Lock(_Candidate):
         If no node answers, the call raises an error as other calls do, and does not return False even after `timeout_s`
         has passed.
         """
-        return self._acquire(b"", waiting_time(timeout_s, timeout, blocking))
+        return self._take(waiting_time(timeout_s, timeout, blocking))
+
+    def _take(self, timeout_s: float | None) -> Program[bool]:
+        """Acquire the lock. Inside a block that has released it, the new hold belongs to that block."""
+        block = self._blocks.own_vacant_block()
+        site = None if block is None else block.site
+        waiter = yield from self._join_for(site, Attempt(timeout_s, threading.Event(), in_block=False))
+        if waiter is not None:
+            self._blocks.acquired(waiter, block)
+        return waiter is not None
+
+    def _join_for(self, site: CallSite | None, attempt: Attempt) -> Program[Waiter | None]:
+        """Queue for the lock on behalf of the block that begins at `site`, if any."""
+        if site is not None and site.if_interrupted is not None:
+            site.if_interrupted(partial(self._abandon_block, site, attempt))
+        return self._join(b"", attempt)
+
+    def _abandon_block(self, site: CallSite, attempt: Attempt) -> None:
+        self._blocks.forget(site)
+        self._abandon(attempt)
 
     @operation
     def release(self) -> Program[None]:
@@ -585,22 +639,14 @@ class Lock(_Candidate):
         return steps(self.end)(self.holder)
 
     def __enter__(self) -> Self:
-        self._caller.perform(self._begin_block(call_site()))
+        self._caller.perform(self._begin_block(entry_site(self)))
         return self
 
-    @exit_method
-    def __exit__(
-        self,
-        kind: type[BaseException] | None,
-        error: BaseException | None,
-        trace: TracebackType | None,
-        *,
-        lookup: object = None,
-    ) -> None:
-        self._caller.perform(self._end_block(call_site(lookup), is_unwinding=error is not None))
+    def _exit(self, site: CallSite | None, error: BaseException | None) -> None:
+        self._caller.perform(self._end_block(site, is_unwinding=error is not None))
 
     def _begin_block(self, site: CallSite | None) -> Program[None]:
-        waiter = yield from described(self.join)(b"", self._wait_s, threading.Event(), in_block=True)
+        waiter = yield from self._join_for(site, Attempt(self._wait_s, threading.Event(), in_block=True))
         if waiter is None:
             raise LockTimeout(
                 f"lock {self._shown_name} was not free within {self._wait_s:g} s; to see its holder, run: zraft locks"
@@ -611,6 +657,10 @@ class Lock(_Candidate):
         for waiter in self._blocks.end(site, None if self._blocks else self.holder):
             with logging_failed_release(f"lock {self._shown_name}"):
                 yield from described(self.end)(waiter, is_unwinding=is_unwinding)
+
+
+def _is_held(waiter: Waiter) -> bool:
+    return not waiter.has_left
 
 
 class Election(_Candidate):

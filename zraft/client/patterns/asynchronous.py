@@ -15,7 +15,8 @@ from zraft.client.calls.awaiting import awaited, call, perform
 from zraft.client.calls.caller import Caller
 from zraft.client.calls.operations import described
 from zraft.client.locks import Lock
-from zraft.client.patterns.blocks import call_site, exit_method
+from zraft.client.patterns.call_sites import CallSite
+from zraft.client.patterns.exit_callbacks import AsyncBlockManager, entry_site
 from zraft.client.patterns.locktimes import LockTimes
 from zraft.client.patterns.once import Once, is_failure
 from zraft.client.patterns.otherwork import leaving
@@ -326,7 +327,7 @@ class _Holder:
         return self._part.lost
 
 
-class AsyncOnce(_Holder):
+class AsyncOnce(_Holder, AsyncBlockManager):
     """A block whose work succeeds once, for ``async with``; see `Client.once`."""
 
     _part: Once
@@ -335,18 +336,10 @@ class AsyncOnce(_Holder):
         return bool(self._part)
 
     async def __aenter__(self) -> bool:
-        return cast(bool, await perform(self._part._caller, self._part._begin_block(call_site())))
+        return cast(bool, await perform(self._part._caller, self._part._begin_block(entry_site(self))))
 
-    @exit_method
-    async def __aexit__(
-        self,
-        kind: type[BaseException] | None,
-        error: BaseException | None,
-        trace: TracebackType | None,
-        *,
-        lookup: object = None,
-    ) -> None:
-        await perform(self._part._caller, self._part._end_block(call_site(lookup), has_failed=is_failure(error)))
+    async def _exit(self, site: CallSite | None, error: BaseException | None) -> None:
+        await perform(self._part._caller, self._part._end_block(site, has_failed=is_failure(error)))
 
 
 class AsyncSlot(_Holder):
@@ -362,7 +355,7 @@ class AsyncSlot(_Holder):
         return self._part.slot
 
 
-class AsyncSemaphore(_Holder):
+class AsyncSemaphore(_Holder, AsyncBlockManager):
     """A distributed semaphore for ``async with``; see `Semaphore`."""
 
     _part: Semaphore
@@ -388,15 +381,7 @@ class AsyncSemaphore(_Holder):
         return await call(self._part.own_slot.wait_lost, timeout_s)
 
     async def __aenter__(self) -> AsyncSlot:
-        return AsyncSlot(await perform(self._part._caller, self._part._begin_block(call_site())))
+        return AsyncSlot(await perform(self._part._caller, self._part._begin_block(entry_site(self))))
 
-    @exit_method
-    async def __aexit__(
-        self,
-        kind: type[BaseException] | None,
-        error: BaseException | None,
-        trace: TracebackType | None,
-        *,
-        lookup: object = None,
-    ) -> None:
-        await perform(self._part._caller, self._part._end_block(call_site(lookup), is_unwinding=error is not None))
+    async def _exit(self, site: CallSite | None, error: BaseException | None) -> None:
+        await perform(self._part._caller, self._part._end_block(site, is_unwinding=error is not None))

@@ -9,140 +9,114 @@ two halves of a dependency in different threads, each with its own copy of the c
 
 If none of these works, nothing is released until all candidates have ended, since a guess could free what another
 block still uses.
+
+A program may release inside a block, and call `acquire` again. The end of a ``with`` statement then releases that hold
+too, if the same thread or task has acquired it. In a generator that proves nothing: its thread or task also runs other
+code while the block is open. A hold that may belong to someone else is kept, with a warning.
 """
 
-import contextlib
-import inspect
 import logging
 import threading
 from collections.abc import Callable
 from contextvars import ContextVar
-from functools import partial
-from types import CodeType, FrameType
-from typing import Any, Generic, NamedTuple, TypeVar, cast
+from typing import Generic, TypeVar
 
+from zraft.client.patterns.call_sites import CallSite
 from zraft.system.host import this_process
 
 Held = TypeVar("Held")
-_Method = TypeVar("_Method", bound=Callable[..., Any])
 _CONTEXT_PROBE: ContextVar[None] = ContextVar("zraft block")
-_WRAPPER_METHODS = frozenset({"__enter__", "__exit__", "__aenter__", "__aexit__"})
+_UNIDENTIFIED = (
+    "%s %s cannot tell which of its open blocks has ended, and delays the release until all of them have; "
+    "use it directly in a with statement, or create one object for each block"
+)
+_STILL_HELD = (
+    "%s %s is still held after a with block: it was released inside that block, and acquire() was called in a "
+    "generator, through an exit stack, or by another thread or task; that caller must call release()"
+)
 
 
-class _ThreadState(threading.local):
-    lookup: object = None
-    """Stands for this thread's newest lookup of an `exit_method`, until the next block begins or ends."""
+class Block(Generic[Held]):
+    """One open ``with`` block."""
 
-
-_thread = _ThreadState()
-
-
-class _ExitDescriptor:
-    def __init__(self, method: Callable[..., object]) -> None:
-        self._method = method
-
-    def __get__(self, instance: object, owner: type | None = None) -> Callable[..., object]:
-        _thread.lookup = object()
-        receiver = () if instance is None else (instance,)
-        return partial(self._method, *receiver, lookup=_thread.lookup)
-
-
-def exit_method(method: _Method) -> _Method:
-    """Decorate `__exit__` or `__aexit__`, so that it gets a `lookup` that differs each time the method is looked up.
-
-    An exit stack looks the method up just before it enters a block, and keeps the result as its callback. So `lookup`
-    identifies that block, even after `pop_all` has moved it to another stack.
-    """
-    return cast(_Method, _ExitDescriptor(method))
-
-
-class CallSite(NamedTuple):
-    """The origin of a call of `__enter__` or `__exit__`. It does not refer to the frame, which would keep it alive."""
-
-    statement: tuple[int, CodeType, int | None]
-    """The id, the code and the line of the calling frame."""
-    instruction: int
-    callback: object = None
-    """If an exit stack makes the call: the `lookup` of its callback; see `exit_method`."""
-    wrapper: int | None = None
-    """The id of the context manager that passes the call on, if any."""
-    outer: "CallSite | None" = None
-    """Where that context manager was called from."""
-
-    def ends(self, beginning: "CallSite | None") -> bool:
-        """Return whether this call certainly ends the block that began at `beginning`, unless it ends a newer one.
-
-        A ``with`` statement enters and exits with two different instructions. The worker of a thread pool makes all its
-        calls with the same one, and says nothing about the block.
-        """
-        if beginning is None:
-            return False
-        if self.callback is not None:
-            return self.callback is beginning.callback
-        if self.statement == beginning.statement and self.instruction != beginning.instruction:
-            return True
-        return self.outer is not None and self.wrapper == beginning.wrapper and self.outer.ends(beginning.outer)
-
-
-def call_site(lookup: object = None) -> CallSite | None:
-    """Return where the calling method was called from; None if that was not Python code. An exit gives its `lookup`."""
-    lookup = lookup or _thread.lookup
-    _thread.lookup = None
-    frame = inspect.currentframe()
-    frame = frame and frame.f_back and frame.f_back.f_back  # A frame that refers to itself would outlive its call.
-    return _site_of(frame, lookup)
-
-
-def _site_of(frame: FrameType | None, lookup: object) -> CallSite | None:
-    if frame is None:
-        return None
-    code = frame.f_code
-    site = CallSite((id(frame), code, frame.f_lineno), frame.f_lasti)
-    is_indirect = code.co_name in _WRAPPER_METHODS or frame.f_globals is vars(contextlib)
-    if not (is_indirect and code.co_argcount):
-        return site
-    receiver = frame.f_locals.get(code.co_varnames[0])
-    if isinstance(receiver, contextlib.ExitStack | contextlib.AsyncExitStack):
-        return site._replace(callback=lookup)
-    return site._replace(wrapper=id(receiver), outer=_site_of(frame.f_back, None))
-
-
-class _Block(Generic[Held]):
     def __init__(self, site: CallSite | None, held: Held) -> None:
         self.site = site
         self.held = held
+        self.retaken: Held | None = None
+        """What its thread or task has acquired after it had released `held`."""
+        self.taken_elsewhere: Held | None = None
+        """What other code has acquired meanwhile, perhaps on behalf of this block."""
         self.process = this_process()
         self._token = _CONTEXT_PROBE.set(None)
 
-    def leave_context(self) -> bool:
+    def began_in_this_context(self) -> bool:
         """Return whether the block began in the current context. A copy, such as a child task has, does not count."""
         try:
             _CONTEXT_PROBE.reset(self._token)
-        except ValueError:
+        except (ValueError, RuntimeError):  # Another context; or an interrupt has come before the next statement.
             return False
+        self._token = _CONTEXT_PROBE.set(None)
         return True
 
 
 class OpenBlocks(Generic[Held]):
-    """The open ``with`` blocks of one lock, semaphore or once, and what each of them holds."""
+    """The open ``with`` blocks of one lock, semaphore or once, and what each of them holds.
 
-    def __init__(self, kind: str, name: str) -> None:
+    `is_held` returns whether something that was acquired has not been released yet.
+    """
+
+    def __init__(self, kind: str, name: str, is_held: Callable[[Held], bool] = bool) -> None:
         self._kind = kind
         self._name = name
-        self._open: dict[_Block[Held], None] = {}
+        self._is_held = is_held
+        self._open: dict[Block[Held], None] = {}
         """The blocks that are not known to have ended, oldest first."""
-        self._unmatched: dict[int, list[list[_Block[Held]]]] = {}
+        self._unmatched: dict[int, list[list[Block[Held]]]] = {}
         """For each process, the exits that could not be identified, each as the list of its candidates."""
         self._mutexes: dict[int, threading.RLock] = {}
         """One for each process, because a forked child may inherit a mutex that is held."""
-        self._has_warned = False
+        self._warnings: set[str] = set()
 
     def __bool__(self) -> bool:
         return bool(self._open)
 
     def begin(self, site: CallSite | None, held: Held) -> None:
         """Record that a block has begun at `site`, and holds `held`."""
-        self._open[_Block(site, held)] = None
+        self._open[Block(site, held)] = None
+
+    def forget(self, site: CallSite | None) -> None:
+        """Drop the block that began at `site`, whose exit was interrupted. This takes no mutex."""
+        for each in list(self._open):
+            if each.site is site:
+                self._open.pop(each, None)
+
+    def own_vacant_block(self) -> Block[Held] | None:
+        """Return the newest block of the calling thread or task that holds nothing any more, unless it can yield."""
+        if not self._open:
+            return None
+        with self._mutex:
+            in_functions = (each for each in self._vacant() if each.site is not None and not each.site.is_in_generator)
+            return next((each for each in in_functions if each.began_in_this_context()), None)
+
+    def acquired(self, held: Held, own_block: Block[Held] | None) -> None:
+        """Record the result of an `acquire`. `own_block` is what `own_vacant_block` returned when that was called."""
+        if own_block is not None and own_block in self._vacant():
+            own_block.retaken = held
+            return
+        for each in self._vacant():
+            each.taken_elsewhere = held
+
+    def _vacant(self) -> list[Block[Held]]:
+        """Return the open blocks that have released what they held, newest first."""
+        return [each for each in list(self._open)[::-1] if not self._holds_any(each.held, each.retaken)]
+
+    def _holds_any(self, *holds: Held | None) -> bool:
+        return any(each is not None and self._is_held(each) for each in holds)
+
+    @property
+    def _mutex(self) -> threading.RLock:
+        process = this_process()
+        return self._mutexes.get(process) or self._mutexes.setdefault(process, threading.RLock())
 
     def end(self, site: CallSite | None, acquired: Held | None = None) -> list[Held]:
         """Record that a block has ended at `site`, and return all that can be released now.
@@ -150,24 +124,32 @@ class OpenBlocks(Generic[Held]):
         `acquired` is what the caller may have acquired without a block, as before `ExitStack.push`.
         """
         process = this_process()
-        with self._mutexes.setdefault(process, threading.RLock()):
+        with self._mutex:
             unmatched = self._unmatched.setdefault(process, [])
             blocks = list(self._open)
             candidates = [each for each in blocks if each.process == process]
             if any(each.held is acquired for each in candidates):
                 acquired = None
             if (block := _identify(site, blocks, has_acquired=acquired is not None)) is not None:
-                del self._open[block]
-                return [*self._settle(unmatched), block.held] if unmatched else [block.held]
+                self._open.pop(block, None)
+                return [*self._settle(unmatched), *self._holds_of(block, site)]
             if acquired is not None:
                 return [acquired]
             unmatched.append(candidates)
             released = self._settle(unmatched)
         if candidates and not released:
-            self._warn()
+            self._warn(_UNIDENTIFIED)
         return released
 
-    def _settle(self, unmatched: list[list[_Block[Held]]]) -> list[Held]:
+    def _holds_of(self, block: Block[Held], end: CallSite | None) -> list[Held]:
+        """Return what a block releases at its end."""
+        if block.retaken is not None and end is not None and end.ends_statement(block.site):
+            return [block.held, block.retaken]
+        if self._holds_any(block.retaken, block.taken_elsewhere):
+            self._warn(_STILL_HELD)
+        return [block.held]
+
+    def _settle(self, unmatched: list[list[Block[Held]]]) -> list[Held]:
         """Close the blocks that must have ended, and return what they hold.
 
         The candidates of an exit include those of all earlier exits. So if the first N exits have only N candidates
@@ -178,22 +160,17 @@ class OpenBlocks(Generic[Held]):
             if len(candidates) <= exits:
                 del unmatched[:exits]
                 for each in candidates:
-                    del self._open[each]
-                return [each.held for each in candidates]
+                    self._open.pop(each, None)
+                return [held for each in candidates for held in self._holds_of(each, None)]
         return []
 
-    def _warn(self) -> None:
-        if not self._has_warned:
-            self._has_warned = True
-            logging.getLogger(f"zraft.{self._kind}").warning(
-                "%s %s cannot tell which of its open blocks has ended, and delays the release until all of them have; "
-                "use it directly in a with statement, or create one object for each block",
-                self._kind,
-                self._name,
-            )
+    def _warn(self, text: str) -> None:
+        if text not in self._warnings:
+            self._warnings.add(text)
+            logging.getLogger(f"zraft.{self._kind}").warning(text, self._kind, self._name)
 
 
-def _identify(site: CallSite | None, blocks: list[_Block[Held]], *, has_acquired: bool) -> _Block[Held] | None:
+def _identify(site: CallSite | None, blocks: list[Block[Held]], *, has_acquired: bool) -> Block[Held] | None:
     """Return the block that ends at `site`, by its caller or else by its context."""
     for block in reversed(blocks):
         if site is not None and site.ends(block.site):
@@ -207,4 +184,6 @@ def _identify(site: CallSite | None, blocks: list[_Block[Held]], *, has_acquired
         if len(wrapped) == 1:
             return wrapped[0]
         blocks = wrapped or blocks
-    return next((block for block in reversed(blocks) if block.leave_context()), None)
+    if site is not None and any(site.is_same_call(each.site) for each in blocks):
+        return None  # The thread of a pool keeps one context for all its jobs.
+    return next((block for block in reversed(blocks) if block.began_in_this_context()), None)

@@ -6,7 +6,7 @@ the lock.
 
 import sys
 import threading
-from types import TracebackType
+from functools import partial
 from typing import NoReturn
 
 from zraft.client.calls.call import Call
@@ -14,8 +14,10 @@ from zraft.client.calls.caller import Caller
 from zraft.client.calls.operations import Program, operation, steps
 from zraft.client.kv import KeyValueClient
 from zraft.client.lockholders import ONCE, own_note
-from zraft.client.locks import Lock, Waiter
-from zraft.client.patterns.blocks import CallSite, OpenBlocks, call_site, exit_method
+from zraft.client.locks import Attempt, Lock, Waiter
+from zraft.client.patterns.blocks import OpenBlocks
+from zraft.client.patterns.call_sites import CallSite
+from zraft.client.patterns.exit_callbacks import BlockManager, entry_site
 from zraft.client.transactions import Compare, Get, Nested, Put, encoded, expiring, milliseconds, raw
 from zraft.errors import LockLost, OutcomeUnknown, SessionExpired, Unavailable
 from zraft.machines.kv import commands
@@ -30,7 +32,7 @@ def is_failure(error: BaseException | None) -> bool:
     return error is not None
 
 
-class Once:
+class Once(BlockManager):
     """A block whose work succeeds once; see `Client.once`.
 
     Attributes
@@ -64,18 +66,10 @@ class Once:
         raise TypeError("once decides at the beginning of its block; write: with client.once(name) as first")
 
     def __enter__(self) -> bool:
-        return self._caller.perform(self._begin_block(call_site()))
+        return self._caller.perform(self._begin_block(entry_site(self)))
 
-    @exit_method
-    def __exit__(
-        self,
-        kind: type[BaseException] | None,
-        error: BaseException | None,
-        trace: TracebackType | None,
-        *,
-        lookup: object = None,
-    ) -> None:
-        self._caller.perform(self._end_block(call_site(lookup), has_failed=is_failure(error)))
+    def _exit(self, site: CallSite | None, error: BaseException | None) -> None:
+        self._caller.perform(self._end_block(site, has_failed=is_failure(error)))
 
     @operation
     def is_done(self) -> Program[bool]:
@@ -93,8 +87,11 @@ class Once:
 
     def _begin_block(self, site: CallSite | None) -> Program[bool]:
         waiter = None
+        attempt = Attempt(self._wait_s, threading.Event(), in_block=True)
+        if site is not None and site.if_interrupted is not None:
+            site.if_interrupted(partial(self._abandon_block, site, attempt))
         if not (yield from steps(self.is_done)()):
-            waiter = yield from steps(self.lock.join)(b"", self._wait_s, threading.Event(), in_block=True)
+            waiter = yield from self.lock._join(b"", attempt)
         if waiter is not None:
             try:
                 is_done = yield from steps(self.is_done)()
@@ -106,6 +103,10 @@ class Once:
                 waiter = None
         self._blocks.begin(site, waiter)
         return waiter is not None
+
+    def _abandon_block(self, site: CallSite, attempt: Attempt) -> None:
+        self._blocks.forget(site)
+        self.lock._abandon(attempt)
 
     @operation
     def exit(self, *, has_failed: bool) -> Program[None]:

@@ -7,7 +7,7 @@ into its key. So all holders are at the front of the queue, and the next waiter 
 import logging
 import threading
 from collections.abc import Iterator
-from types import TracebackType
+from functools import partial
 
 import msgspec
 
@@ -15,9 +15,11 @@ from zraft.client.calls.caller import Caller
 from zraft.client.calls.operations import Program, operation, steps
 from zraft.client.leases import Lease, logging_failed_release
 from zraft.client.lockholders import SEMAPHORE, own_note, read_note
-from zraft.client.locks import Lock, Waiter, checked_wait, waiting_time
+from zraft.client.locks import Attempt, Lock, Waiter, checked_wait, waiting_time
 from zraft.client.patterns import owners
-from zraft.client.patterns.blocks import CallSite, OpenBlocks, call_site, exit_method
+from zraft.client.patterns.blocks import OpenBlocks
+from zraft.client.patterns.call_sites import CallSite
+from zraft.client.patterns.exit_callbacks import BlockManager, entry_site
 from zraft.client.transactions import end_of_prefix, raw
 from zraft.client.watches import Watch
 from zraft.errors import InvalidRequest, LockTimeout
@@ -116,7 +118,11 @@ class Slot(Lock):
         return self._newest
 
 
-class Semaphore:
+def _is_held(slot: Slot) -> bool:
+    return slot.holder is not None
+
+
+class Semaphore(BlockManager):
     """A distributed semaphore for `slots` holders, first come, first served; see `Client.semaphore`.
 
     Threads and tasks may share it, and each takes its own slot. `slot`, `token`, `lost` and `release` refer to the
@@ -134,7 +140,7 @@ class Semaphore:
         self._by_process: dict[int, dict[Slot, None]] = {}
         self._wait_s = checked_wait(wait_s)
         self._shown_name = printable(raw(name))
-        self._blocks: OpenBlocks[Slot] = OpenBlocks(SEMAPHORE, self._shown_name)
+        self._blocks: OpenBlocks[Slot] = OpenBlocks(SEMAPHORE, self._shown_name, _is_held)
 
     @property
     def _held(self) -> dict[Slot, None]:
@@ -173,9 +179,14 @@ class Semaphore:
     ) -> Program[bool]:
         """Wait for a slot; return False if none was free in time. The arguments are those of `Lock.acquire`."""
         own = owners.own_slots(self)
+        block = self._blocks.own_vacant_block()
+        site = None if block is None else block.site
 
         def acquiring() -> Program[bool]:
-            return (yield from self._take(own, waiting_time(timeout_s, timeout, blocking))) is not None
+            slot = yield from self._take(own, waiting_time(timeout_s, timeout, blocking), site)
+            if slot is not None:
+                self._blocks.acquired(slot, block)
+            return slot is not None
 
         return acquiring()
 
@@ -202,13 +213,22 @@ class Semaphore:
         """Acquire a slot, and return it; None on timeout."""
         return self._take(owners.own_slots(self), timeout_s)
 
-    def _take(self, own: list[Slot], timeout_s: float | None) -> Program[Slot | None]:
+    def _take(self, own: list[Slot], timeout_s: float | None, site: CallSite | None = None) -> Program[Slot | None]:
+        """Acquire a slot, on behalf of the block that begins at `site`, if any."""
         slot = Slot(self._caller, self._name, self._slots, self._ttl_s)
-        if not (yield from steps(slot.acquire)(timeout_s)):
+        attempt = Attempt(timeout_s, threading.Event(), in_block=False)
+        if site is not None and site.if_interrupted is not None:
+            site.if_interrupted(partial(self._abandon_block, site, slot, attempt))
+        if (yield from slot._join(b"", attempt)) is None:
             return None
         self._held[slot], self._last = None, slot
         own[:] = *(each for each in own if each.holder is not None), slot
         return slot
+
+    def _abandon_block(self, site: CallSite, slot: Slot, attempt: Attempt) -> None:
+        self._blocks.forget(site)
+        self._held.pop(slot, None)
+        slot._abandon(attempt)
 
     @operation
     def release_slot(self, slot: Slot, *, is_unwinding: bool = False) -> Program[None]:
@@ -222,21 +242,13 @@ class Semaphore:
     """The released name of `own_slot`."""
 
     def __enter__(self) -> Slot:
-        return self._caller.perform(self._begin_block(call_site()))
+        return self._caller.perform(self._begin_block(entry_site(self)))
 
-    @exit_method
-    def __exit__(
-        self,
-        kind: type[BaseException] | None,
-        error: BaseException | None,
-        trace: TracebackType | None,
-        *,
-        lookup: object = None,
-    ) -> None:
-        self._caller.perform(self._end_block(call_site(lookup), is_unwinding=error is not None))
+    def _exit(self, site: CallSite | None, error: BaseException | None) -> None:
+        self._caller.perform(self._end_block(site, is_unwinding=error is not None))
 
     def _begin_block(self, site: CallSite | None) -> Program[Slot]:
-        slot = yield from steps(self.take)(self._wait_s)
+        slot = yield from self._take(owners.own_slots(self), self._wait_s, site)
         if slot is None:
             raise LockTimeout(
                 f"semaphore {self._shown_name} had no free slot within {self._wait_s:g} s; "

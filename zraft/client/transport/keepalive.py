@@ -21,7 +21,7 @@ from typing import Any
 from zraft.client.calls.call import Call
 from zraft.client.calls.future import QuickFuture, Wakeup
 from zraft.client.calls.operations import read_nothing
-from zraft.client.leases import AGAIN_MS, Lease, Loss, Renewals
+from zraft.client.leases import AGAIN_MS, Lease, Loss, Renewals, lock_log
 from zraft.client.transport.connection import LAST_CALLS_S, Connection, closed_error, shutdown_error
 from zraft.errors import AccessDenied, ClusterReplaced, InvalidRequest, Unavailable
 from zraft.machines.kv import commands
@@ -149,6 +149,27 @@ class LeaseKeeper:
         self._submit(revoking(number), partial(self._revoked, number, revoked))
         return revoked
 
+    def abandon(self, number: int, name: bytes, leave_queue: Callable[[], object] | None) -> None:
+        """End the lease of the lock `name`, whose ``with`` statement an exception has interrupted at any point.
+
+        This only queues work, and takes no mutex: the garbage collector may call it in any thread.
+        """
+        if self._connection.is_inherited or self._is_closed or sys.is_finalizing():
+            return
+        self._retries.appendleft((0, partial(self._end_abandoned, number, name, leave_queue)))
+        self._woken.ring()
+        with suppress(Unavailable):  # The client is closed, which releases the lock.
+            self._connection.submit(revoking(number))
+
+    def _end_abandoned(self, number: int, name: bytes, leave_queue: Callable[[], object] | None) -> None:
+        if leave_queue is not None:
+            lock_log.warning("lock %s is released, because its with statement was interrupted", printable(name))
+            leave_queue()
+        with self._lock:
+            for lease in [each for each in self._renewals.names if each.number == number]:
+                self.forget(lease)
+        self.give_back(number)  # Unlike the first request, this one is repeated until it succeeds.
+
     def report_loss_to(self, lease: Lease, lost: threading.Event) -> None:
         """Make `lost` the event that is set when the lease is lost."""
         with self._lock:
@@ -182,7 +203,8 @@ class LeaseKeeper:
         return [] if self._connection.is_inherited else [*self._given_back.values()]
 
     def _wake_at(self, due_ms: float) -> None:
-        if self._thread is None and not self._is_closed:
+        has_started = self._thread is not None and self._thread.ident is not None  # An interrupt may have come between.
+        if not has_started and not self._is_closed:
             self._thread = own_thread("zraft-leases", self._run)
             self._thread.start()
         elif due_ms < self._wakes_ms:

@@ -1,0 +1,352 @@
+"""A plain ``with`` statement leaves nothing held, and nothing else is released early."""
+
+import asyncio
+import functools
+import gc
+import inspect
+import itertools
+import os
+import signal
+import sys
+import threading
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack, suppress
+from pathlib import Path
+from unittest import mock
+
+import pytest
+
+import zraft
+from tests.client.fake_store import fake_store
+from tests.client.test_client_blocks import KINDS, Wrapper, plain, tokens
+from tests.support.awaiting import PATIENCE_S, eventually
+from zraft import AsyncClient
+
+cluster = pytest.fixture(fake_store)
+ALL_KINDS = {**KINDS, "once": lambda client: client.once("job", ttl_s=600)}
+SOURCE = str(Path(zraft.__file__).parent)
+STILL_HELD = "job is still held after a with block"
+
+
+def is_still_held(client):
+    """Return whether a holder is left. The put is applied after any release that this client has queued."""
+    gc.collect()
+    client.kv.put("other", b"")
+    return bool(tokens(client))
+
+
+# -- acquired again inside the block -----------------------------------------------------------------------------------
+
+
+@pytest.mark.parametrize("wrap", [lambda guard: guard, Wrapper], ids=["plain", "wrapped"])
+@pytest.mark.parametrize("kind", KINDS)
+def test_block_releases_what_it_has_acquired_again(connect, kind, wrap, caplog):
+    """A lock that is taken again after a lost connection stays taken in python-zk/kazoo#282."""
+    client = connect()
+    guard = KINDS[kind](client)
+    with wrap(guard):
+        for _ in range(2):
+            guard.release()
+            assert guard.acquire()
+        assert tokens(client) == [guard.token]
+    assert tokens(client) == [] and not caplog.records
+
+
+@pytest.mark.parametrize("kind", KINDS)
+def test_coroutine_releases_what_it_has_acquired_again(cluster, kind):
+    async def main():
+        async with AsyncClient(cluster.config) as client:
+            guard = KINDS[kind](client)
+            async with guard:
+                await guard.release()
+                assert await guard.acquire()
+            assert await client.kv.list("job/") == []
+
+    asyncio.run(main())
+
+
+def test_condition_may_wait_inside_its_block(connect):
+    client = connect()
+    condition = threading.Condition(client.lock("job", 600))
+    with condition:
+        assert not condition.wait(0.01)
+        assert tokens(client)
+    assert tokens(client) == []
+
+
+@pytest.mark.parametrize("kind", KINDS)
+def test_generator_does_not_release_what_its_caller_has_acquired(connect, kind, caplog):
+    client = connect()
+    guard = KINDS[kind](client)
+    request = plain(guard)
+    next(request).release()
+    guard.acquire()
+    list(request)
+    assert tokens(client) == [guard.token] and STILL_HELD in caplog.text
+
+
+@pytest.mark.parametrize("kind", KINDS)
+def test_block_does_not_release_what_another_thread_has_acquired(connect, kind, caplog):
+    client = connect()
+    guard = KINDS[kind](client)
+    with ThreadPoolExecutor(1) as other, guard as held:
+        held.release()
+        assert other.submit(guard.acquire).result(PATIENCE_S)
+    assert len(tokens(client)) == 1 and STILL_HELD in caplog.text
+
+
+@pytest.mark.parametrize("kind", KINDS)
+def test_block_does_not_release_what_a_child_task_has_acquired(cluster, kind):
+    async def main():
+        async def child():
+            await guard.acquire()
+
+        async with AsyncClient(cluster.config) as client:
+            guard = KINDS[kind](client)
+            async with guard:
+                await guard.release()
+                await asyncio.create_task(child())
+            assert len(await client.kv.list("job/")) == 1
+
+    asyncio.run(main())
+
+
+def test_exit_stack_does_not_release_what_was_acquired_after_its_function_returned(connect, caplog):
+    client = connect()
+    lock = client.lock("job", 600)
+    stack = ExitStack()
+    stack.enter_context(lock).release()
+    lock.acquire()
+    stack.close()
+    assert tokens(client) == [lock.token] and STILL_HELD in caplog.text
+
+
+def test_further_slot_outlasts_the_block_in_which_it_was_acquired(connect, caplog):
+    client = connect()
+    semaphore = client.semaphore("job", 2, 600)
+    with semaphore:
+        semaphore.acquire()
+    assert tokens(client) == [semaphore.token] and not caplog.records
+
+
+# -- an exception from a signal handler --------------------------------------------------------------------------------
+
+
+class TimeLimitError(Exception):
+    pass
+
+
+@pytest.fixture
+def _has_handler():
+    """As in a Celery worker. Without a handler, the calling thread would run the client's event loop itself."""
+    before = signal.signal(signal.SIGUSR1, lambda *_: None)
+    yield
+    signal.signal(signal.SIGUSR1, before)
+
+
+def run_until_line(work, number):
+    """Raise an exception at that line of zraft's code that `work` runs; return whether it got so far."""
+    lines = itertools.count(1)
+    has_raised = False
+
+    def trace(frame, event, _):
+        nonlocal has_raised
+        if not frame.f_code.co_filename.startswith(SOURCE):
+            return None
+        if event == "line" and next(lines) == number:
+            has_raised = True
+            raise TimeLimitError
+        return trace
+
+    before = sys.gettrace()
+    gc.disable()
+    sys.settrace(trace)
+    try:
+        with suppress(TimeLimitError):
+            work()
+    finally:
+        sys.settrace(before)
+        gc.enable()
+    return has_raised
+
+
+def interrupt_exit(frame, event, _):
+    if frame.f_code.co_name == "__exit__":
+        raise TimeLimitError
+
+
+def empty_block(guard):
+    with guard:
+        pass
+
+
+@pytest.mark.long
+@pytest.mark.timeout(600)
+@pytest.mark.usefixtures("_has_handler")
+@pytest.mark.filterwarnings("ignore::pytest.PytestUnraisableExceptionWarning")
+@pytest.mark.parametrize("step", [pytest.param(1, marks=pytest.mark.thorough), 13])
+@pytest.mark.parametrize("kind", KINDS)
+def test_exception_at_any_line_leaves_nothing_held(cluster, connect, kind, step):
+    """A task that times out leaves its lock behind in ionelmc/python-redis-lock#73."""
+    gc.freeze()  # So that each of the many collections is quick.
+    try:
+        for number in itertools.count(1, step):
+            client = connect()
+            guard = KINDS[kind](client, wait_s=PATIENCE_S)
+            empty_block(guard)
+            if not run_until_line(functools.partial(empty_block, guard), number):
+                break
+            gc.collect()
+            eventually(f"no lease is left after line {number}", lambda: not cluster.store.space.leases, pause_s=0.001)
+            empty_block(guard)
+            client.close()
+    finally:
+        gc.unfreeze()
+    assert number > 300
+
+
+@pytest.mark.parametrize("kind", ALL_KINDS)
+def test_exit_that_never_begins_still_releases(connect, kind, caplog):
+    client = connect()
+    guard = ALL_KINDS[kind](client)
+    before = sys.gettrace()
+    with suppress(TimeLimitError), guard:
+        sys.settrace(interrupt_exit)
+    sys.settrace(before)
+    assert not is_still_held(client)
+    eventually("it is logged", lambda: "its with statement was interrupted" in caplog.text)
+    with guard:
+        assert not guard.lost.is_set()
+
+
+@pytest.mark.parametrize("kind", KINDS)
+def test_interrupted_exit_releases_although_its_traceback_is_kept(connect, kind):
+    client = connect()
+    guard = KINDS[kind](client)
+    interrupted = mock.patch.object(type(guard), "_exit", side_effect=TimeLimitError)
+    with interrupted, pytest.raises(TimeLimitError) as kept, guard:
+        guard.release()
+        guard.acquire()
+    assert not is_still_held(client) and kept.traceback
+
+
+def enter_by_stack(guard):
+    ExitStack().enter_context(guard)
+
+
+def enter_by_wrapper(guard):
+    Wrapper(guard).__enter__()
+
+
+def enter_directly(guard):
+    callback, _ = guard.__exit__, guard.__enter__()
+    del callback
+
+
+def enter_through_the_class(guard):
+    callback = type(guard).__exit__
+    type(guard).__enter__(guard)
+    del callback
+
+
+def enter_for_a_proxy(guard):
+    class Keeping:
+        __enter__ = staticmethod(lambda: guard.__enter__())  # noqa: PLW0108 - the lookup must come late
+        __exit__ = property(lambda _: (guard.__exit__, lambda *_: None)[1])
+
+    with Keeping():
+        pass
+
+
+@pytest.mark.parametrize(
+    "enter", [enter_by_stack, enter_by_wrapper, enter_directly, enter_through_the_class, enter_for_a_proxy]
+)
+@pytest.mark.parametrize("kind", ALL_KINDS)
+def test_only_a_plain_statement_releases_by_collection(connect, kind, enter):
+    client = connect()
+    guard = ALL_KINDS[kind](client)
+    enter(guard)
+    assert is_still_held(client) and not guard.lost.is_set()
+
+
+@pytest.mark.parametrize("kind", KINDS)
+def test_abandoned_generator_keeps_its_lock_during_its_cleanup(connect, kind):
+    client = connect()
+    seen = []
+
+    def request(cycle):
+        with KINDS[kind](client):
+            try:
+                yield
+            finally:
+                client.kv.put("other", b"")
+                seen.append(len(tokens(client)))
+
+    cycle = []
+    cycle.append(request(cycle))
+    next(cycle[0])
+    del cycle
+    assert not is_still_held(client) and seen == [1]
+
+
+@pytest.mark.filterwarnings("ignore:.*fork:DeprecationWarning")
+@pytest.mark.parametrize("kind", KINDS)
+def test_forked_child_releases_nothing_of_its_parent(connect, kind):
+    client = connect()
+    guard = KINDS[kind](client)
+    with suppress(TimeLimitError), guard:
+        pid = os.fork()
+        if pid == 0:
+            sys.settrace(interrupt_exit)
+        else:
+            assert os.waitpid(pid, 0)[1] == 0
+            assert is_still_held(client)
+    if pid == 0:
+        try:
+            is_still_held(client)  # This collects the callback, and sends all that the child has queued.
+            os._exit(0)
+        finally:
+            os._exit(1)
+
+
+# -- thread pools and mocks --------------------------------------------------------------------------------------------
+
+
+@pytest.mark.parametrize("wrap", [lambda guard: guard, Wrapper], ids=["plain", "wrapped"])
+def test_thread_of_a_pool_does_not_free_the_slot_of_another_job(connect, wrap, caplog):
+    """The two calls land in different threads of a pool in tox-dev/filelock#533."""
+    client = connect()
+    guard = wrap(client.semaphore("job", 2, 600))
+    with ThreadPoolExecutor(1) as thread:
+        slots = [thread.submit(guard.__enter__).result(PATIENCE_S) for _ in range(2)]
+        thread.submit(guard.__exit__, None, None, None).result(PATIENCE_S)
+        assert not any(each.lost.is_set() for each in slots)
+        assert "cannot tell which of its open blocks has ended" in caplog.text
+        thread.submit(guard.__exit__, None, None, None).result(PATIENCE_S)
+    assert tokens(client) == []
+
+
+@pytest.mark.parametrize("autospec", [None, True])
+@pytest.mark.parametrize("kind", ALL_KINDS)
+def test_exit_methods_can_be_patched(cluster, connect, kind, autospec):
+    def patched(guard, name):
+        return mock.patch.object(type(guard), name, autospec=autospec)
+
+    async def main():
+        async with AsyncClient(cluster.config) as client:
+            guard = ALL_KINDS[kind](client)
+            assert inspect.iscoroutinefunction(guard.__aexit__)
+            with patched(guard, "__aenter__"), patched(guard, "__aexit__") as leave:
+                async with guard:
+                    pass
+            leave.assert_awaited_once_with(*[guard] * bool(autospec), None, None, None)
+
+    asyncio.run(main())
+    client = connect()
+    guard = ALL_KINDS[kind](client)
+    with patched(guard, "__enter__"), patched(guard, "__exit__") as leave, guard:
+        pass
+    leave.assert_called_once_with(*[guard] * bool(autospec), None, None, None)
+    assert guard.__exit__.__name__ == "__exit__"
+    empty_block(guard)
+    assert tokens(client) == []

@@ -1,0 +1,180 @@
+"""The exit methods of locks, semaphores and `once`, and the safety net of a plain ``with`` statement.
+
+Whoever enters a block looks up the exit method first, and keeps the result as its callback: a ``with`` statement on its
+stack, an exit stack in its list. Each lookup here returns a new function, which thus stands for one block.
+
+A signal handler may raise an exception between any two instructions, so no ``try`` can protect all of `__enter__` and
+`__exit__`. But a ``with`` statement drops its callback when it is over. So if the callback is freed although it has not
+finished, what the block has acquired is released. That holds only for the statement itself. Other code may drop a
+callback and go on using the lock.
+"""
+
+import threading
+import weakref
+from collections.abc import Callable
+from types import MethodType, TracebackType
+from typing import TYPE_CHECKING, Any
+
+import msgspec
+
+from zraft.client.patterns.call_sites import CallSite, call_site
+
+
+class _Lifetime:
+    """Is freed with its `_ExitCallback`."""
+
+
+class _Lookup:
+    """One lookup of an exit method. It does not keep the callback alive."""
+
+    def __init__(self, instance: object, lifetime: _Lifetime) -> None:
+        self.statement_on: int | None = None if instance is None else id(instance)
+        """The id of the object, if a ``with`` statement may have made the lookup."""
+        self._lifetime = weakref.ref(lifetime)
+        self._finalizers: list[weakref.finalize[[], _Lifetime]] = []
+
+    def if_interrupted(self, release: Callable[[], None]) -> None:
+        """Have `release` called unless the callback runs to its end. It must not block, and may be called late."""
+        if (lifetime := self._lifetime()) is not None:
+            finalizer = weakref.finalize(lifetime, release)
+            finalizer.atexit = False  # A daemon thread may still be in its block.
+            self._finalizers.append(finalizer)
+
+    def exit_finished(self) -> None:
+        """Note that the callback has done its work."""
+        for each in self._finalizers:
+            each.detach()
+
+    def exit_failed(self) -> None:
+        """Release at once, since the exception's traceback may keep the callback alive for long."""
+        for each in self._finalizers:
+            each()
+
+
+class _ExitCallback(msgspec.Struct, gc=False):
+    """The state of the function that one lookup returns.
+
+    The cycle collector does not track it, so `lifetime` lasts until that function is really freed. Otherwise the
+    collector would run the finalizers before it closes an abandoned generator, whose block may still clean up.
+    """
+
+    lifetime: _Lifetime
+    lookup: _Lookup
+
+
+class _ThreadState(threading.local):
+    lookup: _Lookup | None = None
+    """This thread's newest lookup of an exit method, until the next block begins or ends."""
+
+
+_thread = _ThreadState()
+
+
+def _take_lookup() -> _Lookup | None:
+    lookup = _thread.lookup
+    _thread.lookup = None
+    return lookup
+
+
+def entry_site(manager: object) -> CallSite | None:
+    """Return where the calling `__enter__` or `__aenter__` of `manager` was called from."""
+    lookup = _take_lookup()
+    site = call_site(lookup, depth=2)
+    if site is None or lookup is None:
+        return site
+    is_direct = site.callback is None and site.wrapper is None
+    is_plain_with = is_direct and lookup.statement_on == id(manager)
+    return site._replace(if_interrupted=lookup.if_interrupted) if is_plain_with else site
+
+
+def _new_exit(callback: _ExitCallback) -> Callable[..., None]:
+    def __exit__(
+        self: "BlockManager", kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
+    ) -> None:
+        try:
+            _take_lookup()
+            self._exit(call_site(callback.lookup, depth=1), error)
+        except BaseException:
+            callback.lookup.exit_failed()
+            raise
+        callback.lookup.exit_finished()
+
+    return __exit__
+
+
+def _new_async_exit(callback: _ExitCallback) -> Callable[..., object]:
+    async def __aexit__(
+        self: "AsyncBlockManager",
+        kind: type[BaseException] | None,
+        error: BaseException | None,
+        trace: TracebackType | None,
+    ) -> None:
+        try:
+            _take_lookup()
+            await self._exit(call_site(callback.lookup, depth=1), error)
+        except BaseException:
+            callback.lookup.exit_failed()
+            raise
+        callback.lookup.exit_finished()
+
+    return __aexit__
+
+
+class _ExitDescriptor:
+    """Creates an exit method at each lookup.
+
+    It lives in a base class. `mock.patch` reads the patched class's own attributes directly, but finds inherited ones
+    by a lookup, and so gets an ordinary function.
+    """
+
+    def __init__(self, new_method: Callable[[_ExitCallback], Callable[..., object]]) -> None:
+        self._new_method = new_method
+
+    def __get__(self, instance: object, owner: type | None = None) -> Callable[..., object]:
+        lifetime = _Lifetime()
+        callback = _ExitCallback(lifetime, _Lookup(instance, lifetime))
+        _thread.lookup = callback.lookup
+        method = self._new_method(callback)
+        return method if instance is None else MethodType(method, instance)
+
+
+def _explicit_attribute(self: object, name: str) -> Any:
+    """Serve as `__getattribute__`. A ``with`` statement bypasses that method, so this lookup is not a statement's."""
+    found = object.__getattribute__(self, name)
+    if name in ("__exit__", "__aexit__") and _thread.lookup is not None:
+        _thread.lookup.statement_on = None
+    return found
+
+
+class BlockManager:
+    """The base of a context manager whose `__enter__` calls `entry_site`."""
+
+    def _exit(self, site: CallSite | None, error: BaseException | None) -> None:
+        raise NotImplementedError
+
+    if TYPE_CHECKING:
+
+        def __exit__(
+            self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
+        ) -> None: ...
+
+    else:
+        __exit__ = _ExitDescriptor(_new_exit)
+        __getattribute__ = _explicit_attribute
+
+
+class AsyncBlockManager:
+    """The base of an asynchronous context manager whose `__aenter__` calls `entry_site`."""
+
+    async def _exit(self, site: CallSite | None, error: BaseException | None) -> None:
+        raise NotImplementedError
+
+    if TYPE_CHECKING:
+
+        async def __aexit__(
+            self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
+        ) -> None: ...
+
+    else:
+        __aexit__ = _ExitDescriptor(_new_async_exit)
+        __getattribute__ = _explicit_attribute
