@@ -30,7 +30,9 @@ if TYPE_CHECKING:
     from zraft.config import Config
     from zraft.errors import (
         AccessDenied,
+        ClusterReplaced,
         InvalidRequest,
+        LockLost,
         LockTimeout,
         MachineFailed,
         OutcomeUnknown,
@@ -50,9 +52,11 @@ __all__ = [
     "AsyncClient",
     "ChildNode",
     "Client",
+    "ClusterReplaced",
     "Config",
     "DistDict",
     "InvalidRequest",
+    "LockLost",
     "LockTimeout",
     "MachineFailed",
     "OrderedSet",
@@ -80,7 +84,9 @@ _HOMES = {
     **dict.fromkeys(
         (
             "AccessDenied",
+            "ClusterReplaced",
             "InvalidRequest",
+            "LockLost",
             "LockTimeout",
             "MachineFailed",
             "OutcomeUnknown",
@@ -96,7 +102,7 @@ _HOMES = {
 }
 
 
-def __getattr__(name: str) -> Any:
+def _import_public_name(name: str) -> Any:
     """Import a public name when it is first used, so that `import zraft` alone is fast."""
     if name == "testing":
         return importlib.import_module("zraft.testing")
@@ -105,3 +111,7 @@ def __getattr__(name: str) -> Any:
     value = getattr(importlib.import_module(_HOMES[name]), name)
     globals()[name] = value
     return value
+
+
+if not TYPE_CHECKING:  # Type checkers would accept any name.
+    __getattr__ = _import_public_name

@@ -30,6 +30,26 @@ def test_address_in_another_form_gets_advice(kind, given, advised):
     assert str(raised.value).endswith(f"write endpoints={advised}")
 
 
+@pytest.mark.parametrize("key", ["q" * 42 + "A=", "0123456789abcdef" * 4])
+@pytest.mark.parametrize("name", ["config", "endpoints"])
+@pytest.mark.parametrize(
+    "wrap",
+    [
+        str,
+        str.encode,
+        lambda key: {"security": {"key": key}},
+        lambda key: ["tcp://localhost:7201", key],
+        lambda key: ("localhost", key),
+        lambda key: [("key", key)],
+        lambda key: f"security:\n  key: {key}\n",
+    ],
+)
+def test_error_never_shows_a_key(key, name, wrap):
+    with pytest.raises(ConfigError) as raised:
+        Client(**{name: wrap(key)})
+    assert key not in str(raised.value)
+
+
 def test_directory_may_look_like_an_address(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     (tmp_path / "run:1").mkdir()

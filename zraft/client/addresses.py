@@ -6,6 +6,7 @@ from collections.abc import Iterable
 
 from zraft.config import Config
 from zraft.errors import ConfigError
+from zraft.keys import is_secret
 
 _HOST_AND_PORT = r"(?:https?://)?((?:[\w.-]+|\[[\w:.%]+\]):\d+)/?"
 
@@ -16,18 +17,32 @@ def check_config(config: object) -> None:
         return
     if isinstance(config, str):
         is_address = ":" in config and all(re.fullmatch(_HOST_AND_PORT, each.strip()) for each in config.split(","))
-        if not is_address or os.path.exists(config):
+        if not (is_address or _has_key(config)) or os.path.exists(config):
             return
-    raise ConfigError(f"{config!r} is neither a configuration nor its path; {_advice(_listed(config))}")
+    raise ConfigError(f"{_shown(config)} is neither a configuration nor its path; {_advice(_listed(config))}")
 
 
 def checked_endpoints(endpoints: object) -> list[str]:
     """Return the argument `endpoints` as a list; raise `ConfigError` if it has a pair or a bare host and port."""
     given = _listed(endpoints)
     plausible = [each for each in given if isinstance(each, str) and not re.fullmatch(_HOST_AND_PORT, each)]
-    if len(plausible) < len(given):
-        raise ConfigError(f"not endpoints (tcp://host:port or ipc://path): {given!r}; {_advice(given)}")
+    if len(plausible) < len(given) or any(_has_key(each) and "://" not in each for each in plausible):
+        raise ConfigError(f"not endpoints (tcp://host:port or ipc://path): {_shown(given)}; {_advice(given)}")
     return plausible
+
+
+def _has_key(text: str) -> bool:
+    return any(map(is_secret, re.split(r"[\s\"',:{}]+", text)))
+
+
+def _shown(value: object) -> str:
+    """Return an argument for an error message. Anything but an address may be or contain a key, so it is not shown."""
+    if isinstance(value, list | tuple) and not _as_endpoints(value):
+        items = ", ".join(map(_shown, value))
+        return f"[{items}]" if isinstance(value, list) else f"({items})"
+    if isinstance(value, str) and _has_key(value):
+        return "<a text with a key>"
+    return repr(value) if isinstance(value, int) or _as_endpoints(value) else f"<{type(value).__name__}>"
 
 
 def _listed(addresses: object) -> list[object]:
@@ -46,8 +61,10 @@ def _advice(addresses: list[object]) -> str:
 
 def _as_endpoints(address: object) -> list[str]:
     match address:
-        case (str(host), int(port) | str(port)):
+        case (str(host), int(port) | str(port)) if str(port).isdecimal() and not _has_key(f"{host} {port}"):
             return [f"tcp://[{host.strip('[]')}]:{port}" if ":" in host else f"tcp://{host}:{port}"]
+        case str() if _has_key(address):
+            return []
         case str() if address.startswith(("tcp://", "ipc://")):
             return [address]
         case str():
