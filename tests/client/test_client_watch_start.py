@@ -6,10 +6,10 @@ import pytest
 
 from tests.client.fake_cluster import SERVE
 from tests.client.fake_store import FAILS, fake_store
-from tests.support.awaiting import PATIENCE_S, eventually
+from tests.support.awaiting import ANSWER_S, PATIENCE_S, eventually
 from zraft import AsyncClient
-from zraft.errors import InvalidRequest
-from zraft.machines.kv.commands import MACHINE
+from zraft.errors import InvalidRequest, Unavailable
+from zraft.machines.kv.commands import MACHINE, decode_query
 from zraft.wire.requests import Outcome, Queries, Reply
 
 cluster = pytest.fixture(fake_store)
@@ -58,6 +58,50 @@ def test_failed_start_holds_no_write_back_and_is_reported_once(cluster, client):
     with pytest.raises(InvalidRequest, match="not now"):
         run(watch.wait(0))
     assert not run(watch.wait(0))
+
+
+def refuse_entries(_, request, __):
+    """Answer only the queries that count keys. The client repeats the others."""
+    is_read = type(request) is Queries and request.machine == MACHINE
+    wants_entries = is_read and not all(getattr(decode_query(each), "count_only", False) for each in request.queries)
+    return Reply(0, Outcome.REFUSED, None, None, "busy") if wants_entries else SERVE
+
+
+def test_write_waits_neither_for_the_initial_entries_nor_for_other_reads(cluster, client):
+    run(client.kv.put("key", b"old"))
+    cluster.behaviour = refuse_entries
+    other_read = client._part.kv.submit_get("key")
+    watch = client.kv.watch("key", initial=True)
+    run(client.kv.put("key", b"new"))
+    assert not other_read.done()
+    cluster.serve()
+    assert [run(anext(watch)).entry.value for _ in range(2)] == [b"old", b"new"]
+
+
+def test_initial_entries_are_the_current_ones_if_their_revision_is_compacted(cluster, client, connect):
+    run(client.kv.put("key", b"old"))
+    cluster.behaviour = refuse_entries
+    watch = client.kv.watch("key", initial=True)
+    run(client.kv.compact(run(client.kv.put("key", b"new"))))
+    cluster.serve()
+    assert run(anext(watch)).entry.value == b"new"
+
+
+@pytest.mark.parametrize("initial", [True, False])
+def test_watch_that_was_made_while_the_cluster_was_down(cluster, connect, initial):
+    leader, cluster.leader = cluster.leader, None
+    client = AsyncClient(cluster.config, timeout_s=ANSWER_S)
+    watch = client.kv.watch("key", initial=initial)
+    with pytest.raises(Unavailable):
+        run(client.kv.get("key"))
+    cluster.leader = leader
+    if not initial:
+        with pytest.raises(Unavailable):
+            run(watch.wait(0))
+        run(watch.wait(0))
+    connect().kv.put("key", b"new")
+    assert run(anext(watch)).entry.value == b"new"
+    run(client.close())
 
 
 def test_watch_that_was_never_awaited_can_be_closed(client):

@@ -10,15 +10,15 @@ import threading
 import weakref
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Coroutine, Generator, Iterable
 from concurrent.futures import Future
-from contextlib import aclosing, nullcontext, suppress
+from contextlib import aclosing
 from pathlib import Path
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Self, cast
 
 from zraft.client.calls.arguments import checked
-from zraft.client.calls.awaiting import awaited, call, perform, real_timeout, start_before_writes
+from zraft.client.calls.awaiting import awaited, call, perform, start_before_writes, wait_at_most
 from zraft.client.calls.mailbox import Mailbox
-from zraft.client.calls.operations import Result, described
+from zraft.client.calls.operations import Result
 from zraft.client.client import Client, Machine
 from zraft.client.kv import KeyValueClient
 from zraft.client.leases import Lease, awaiting_end, logging_failed_release
@@ -32,7 +32,7 @@ from zraft.client.proxy import Proxy, RemoteMethod, target_of
 from zraft.client.querywatch import Following
 from zraft.client.watches import Backlog, Revisions, Watch
 from zraft.config import Config, Limits
-from zraft.errors import InvalidRequest
+from zraft.errors import InvalidRequest, Unavailable
 from zraft.machines.kv.commands import Change, KeyValue
 from zraft.raft.types import NodeId
 from zraft.system.host import this_process
@@ -251,11 +251,12 @@ class AsyncKeyValueClient:
         """Return an iterator for ``async for`` over the changes of `key`, or of all keys that begin with `prefix`.
 
         The call does not block, and errors appear at the first ``await``. Without `start_revision`, the watch starts as
-        soon as a node answers, and no later than this client's next write.
+        soon as a node answers, and no later than this client's next write. If no node answers in time, the first
+        ``await`` raises that error once, since changes may have been missed. With `initial`, it tries again instead.
         """
         caller = self._part._caller
         program = functools.partial(
-            described(self._part.watch),
+            self._part._watch,
             key,
             prefix=prefix,
             initial=initial,
@@ -267,8 +268,8 @@ class AsyncKeyValueClient:
             backlog=backlog,
             stale=stale,
         )
-        opening = None if start_revision else start_before_writes(caller, program())
-        return AsyncWatch(lambda: perform(caller, program()), opening)
+        opening = None if start_revision else start_before_writes(caller, program(asks_revision_first=True))
+        return AsyncWatch(lambda: perform(caller, program()), opening, can_start_late=initial)
 
 
 class AsyncWatch:
@@ -280,8 +281,16 @@ class AsyncWatch:
         Called in the event loop when `has_news` may have become true, once the watch has begun; it must be short.
     """
 
-    def __init__(self, start: Callable[[], Coroutine[Any, Any, Watch]], opening: Future[Watch] | None = None) -> None:
+    def __init__(
+        self,
+        start: Callable[[], Coroutine[Any, Any, Watch]],
+        opening: Future[Watch] | None = None,
+        *,
+        can_start_late: bool = False,
+    ) -> None:
         self._start = start
+        self._can_start_late = can_start_late
+        """Whether a later start misses nothing, because the watch begins with the entries that are there."""
         self._opening = {} if opening is None else {this_process(): opening}
         """The first attempt to open the watch, if it was made at the call. A forked child makes its own."""
         self.on_news: Callable[[], object] | None = None
@@ -308,7 +317,7 @@ class AsyncWatch:
 
     async def _open(self) -> Watch:
         opening = self._opening.get(this_process())
-        if opening is None:
+        if opening is None or (self._can_start_late and _has_found_no_node(opening)):
             return await self._start()
         try:
             return await Mailbox.here().awaitable(opening)
@@ -355,13 +364,17 @@ class AsyncWatch:
     async def wait(self, timeout_s: float | None = None) -> bool:
         """Wait until there is a change to take, or the watch has ended; return False if the time is over first."""
         watch = await self._begun()
-        with suppress(TimeoutError):
-            async with nullcontext() if timeout_s is None else real_timeout(timeout_s):
-                self._news.clear()
-                while not watch.has_news:
-                    await self._news.wait()
-                    self._news.clear()
+        if timeout_s is None:
+            await self._until_news(watch)
+        elif not watch.has_news:
+            await wait_at_most(asyncio.create_task(self._until_news(watch)), timeout_s)
         return watch.has_news
+
+    async def _until_news(self, watch: Watch) -> None:
+        self._news.clear()
+        while not watch.has_news:
+            await self._news.wait()
+            self._news.clear()
 
     async def take_revisions(self, until: int | None = None) -> Revisions:
         """Return the changes that have arrived, in whole revisions, as `Watch.take_revisions` does."""
@@ -393,6 +406,10 @@ class AsyncWatch:
 
 def _has_failed(starting: asyncio.Task[Watch] | Future[Watch]) -> bool:
     return starting.done() and (starting.cancelled() or starting.exception() is not None)
+
+
+def _has_found_no_node(opening: Future[Watch]) -> bool:
+    return opening.done() and isinstance(opening.exception(), Unavailable)
 
 
 def _close_started(starting: asyncio.Task[Watch] | Future[Watch]) -> None:

@@ -4,6 +4,8 @@ from collections.abc import Callable, Iterable
 from concurrent.futures import Future
 from functools import partial
 
+import msgspec
+
 from zraft.client.calls.call import Call, NextQuery
 from zraft.client.calls.caller import Caller
 from zraft.client.calls.operations import Program, described, operation, read_nothing, steps, submitting
@@ -275,6 +277,35 @@ class KeyValueClient:
             Begin without asking the leader, so also without a quorum. The watch then starts at `start_revision`,
             or else at the revision of whichever node answers.
         """
+        return self._watch(
+            key,
+            prefix=prefix,
+            initial=initial,
+            start_revision=start_revision,
+            previous=previous,
+            end=end,
+            puts=puts,
+            deletes=deletes,
+            backlog=backlog,
+            stale=stale,
+        )
+
+    def _watch(
+        self,
+        key: str | bytes | None,
+        *,
+        prefix: str | bytes | None,
+        initial: bool,
+        start_revision: int,
+        end: str | bytes | None,
+        previous: bool,
+        puts: bool,
+        deletes: bool,
+        backlog: Backlog | None,
+        stale: bool,
+        asks_revision_first: bool = False,
+    ) -> Program[Watch]:
+        """Begin a watch. With `asks_revision_first`, a cheap first query fixes the revision at which it starts."""
         start, end = _watched(key, prefix, end)
         if number(start_revision, "start_revision") and initial:
             raise InvalidRequest(
@@ -293,11 +324,23 @@ class KeyValueClient:
         )
         if start_revision and watcher.is_in_use:
             return begin(start_revision)
-        # This raises an error if the store cannot be watched.
-        found = yield from steps(self.read)(Range(start, end, count_only=not initial), stale=stale)
+        first_query = Range(start, end, count_only=asks_revision_first or not initial)
+        found = yield from steps(self.read)(first_query, stale=stale)  # This fails if the store cannot be watched.
+        if initial and asks_revision_first and found.count:
+            found = yield from self._read_as_of(found, Range(start, end), stale=stale)
         watch = begin(start_revision or found.revision + 1)
         watch.begin_with(found.entries)
         return watch
+
+    def _read_as_of(self, counted: Found, query: Range, *, stale: bool) -> Program[Found]:
+        """Return the entries that `counted` has counted; the current ones if that revision is no longer known."""
+        earlier = msgspec.structs.replace(query, revision=counted.revision)
+        read = _all_pages(earlier, counted.expired_ms)
+        try:
+            found = yield Call(_MACHINE, _encode(earlier), read, _source(False, stale))
+        except InvalidRequest:
+            return (yield from steps(self.read)(query, stale=stale))
+        return msgspec.structs.replace(counted, entries=found.entries)
 
     def _checked_key(self, key: str | bytes, value: bytes) -> bytes:
         """Return the key as bytes; raise `InvalidRequest` if key or value exceeds the limits, if these are known."""

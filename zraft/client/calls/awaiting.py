@@ -4,9 +4,8 @@ import asyncio
 import functools
 import threading
 import time
-from collections.abc import AsyncIterator, Callable, Coroutine
+from collections.abc import Callable, Coroutine
 from concurrent.futures import Future
-from contextlib import AbstractAsyncContextManager, asynccontextmanager, suppress
 from types import BuiltinFunctionType
 from typing import Any, Concatenate, cast
 
@@ -28,7 +27,7 @@ def _submitted(caller: Caller, call: Call[Result]) -> "asyncio.Future[Result]":
 def start_before_writes(caller: Caller, program: Program[Result]) -> Future[Result]:
     """Run a program that makes only queries in the background, and return its future, which also gets any error.
 
-    The client's later writes wait for the answer to the first query. This needs no event loop.
+    The client's later writes wait for the answer to the first query, so keep that cheap. This needs no event loop.
     """
     outcome: Future[Result] = QuickFuture()
     outcome.set_running_or_notify_cancel()
@@ -40,11 +39,17 @@ def _advance(
     caller: Caller, program: Program[Result], user: User | None, outcome: Future[Result], answered: Future[Any] | None
 ) -> None:
     try:
-        query = program.send(None if answered is None else answered.result())
+        if answered is not None and (failure := answered.exception()) is not None:
+            query = program.throw(failure)
+        else:
+            query = program.send(None if answered is None else answered.result())
         assert isinstance(query, Call), "a program in the background cannot wait"
         if user is not None:
             onbehalf.name_user(query, user)
-        caller.connection.submit_before_writes(query)
+        if answered is None:
+            caller.connection.submit_before_writes(query)
+        else:
+            caller.submit(query)
     except StopIteration as end:
         outcome.set_result(end.value)
     except Exception as error:  # noqa: BLE001 - the future passes it on
@@ -53,25 +58,36 @@ def _advance(
         query.add_done_callback(functools.partial(_advance, caller, program, user, outcome))
 
 
-def real_timeout(seconds: float | None) -> AbstractAsyncContextManager[object]:
-    """Return an `asyncio.timeout` that also ends while a test has frozen the event loop's clock."""
+async def wait_at_most(awaited: "asyncio.Future[Any]", seconds: float) -> None:
+    """Wait until a future is done, or cancel it after `seconds`; also while a test has frozen the event loop's clock.
+
+    `asyncio.timeout` cancels the waiting task, and before Python 3.11.3 it may let that cancellation escape.
+    """
     is_frozen = type(time.monotonic) is not BuiltinFunctionType
-    return _timeout_by_thread(seconds) if is_frozen and seconds is not None else asyncio.timeout(seconds)
+    try:
+        await (_wait_by_thread(awaited, seconds) if is_frozen else asyncio.wait([awaited], timeout=seconds))
+    finally:
+        awaited.cancel()
 
 
-@asynccontextmanager
-async def _timeout_by_thread(seconds: float) -> AsyncIterator[None]:
-    expired, loop, is_inside = Wakeup(), asyncio.get_running_loop(), True
+async def _wait_by_thread(awaited: "asyncio.Future[Any]", seconds: float) -> None:
+    expired = Wakeup()
     timer = threading.Timer(min(seconds, threading.TIMEOUT_MAX), expired.ring)
-    timer.name, timer.daemon = "zraft-timeout", True
-    async with asyncio.timeout(None) as limit:
-        asyncio.wrap_future(expired).add_done_callback(lambda _: limit.reschedule(loop.time()) if is_inside else None)
-        timer.start()
-        try:
-            yield
-        finally:
-            is_inside = False
-            timer.cancel()
+    timer.name = "zraft-timeout"
+    timer.daemon = True
+    timer.start()
+    try:
+        await asyncio.wait([awaited, Mailbox.here().awaitable(expired)], return_when=asyncio.FIRST_COMPLETED)
+    finally:
+        timer.cancel()
+
+
+async def _wait(wait: Wait) -> Any:
+    awaited = asyncio.wrap_future(wait.future)
+    if wait.seconds is None:
+        return await awaited
+    await wait_at_most(awaited, wait.seconds)
+    return None if awaited.cancelled() else awaited.result()
 
 
 async def perform(caller: Caller, work: Work[Result] | Wait) -> Any:
@@ -79,10 +95,7 @@ async def perform(caller: Caller, work: Work[Result] | Wait) -> Any:
     if isinstance(work, Call):
         return await _submitted(caller, work)
     if isinstance(work, Wait):
-        with suppress(TimeoutError):
-            async with real_timeout(work.seconds):
-                return await asyncio.wrap_future(work.future)
-        return None
+        return await _wait(work)
     go_on: Any = work.send
     outcome: Any = None
     while True:

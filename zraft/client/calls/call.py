@@ -63,6 +63,8 @@ class Call(QuickFuture[Result]):
     """Extra time that this call gets on top of the client's timeout."""
     waits_for: "tuple[Call[Any], ...]" = ()
     """The queries that must be answered before this command is sent, because they must not see its effect."""
+    holds_back_writes = False
+    """Whether later commands wait for this query. It then has a lane of its own, behind no other query."""
     _has_page = False
     is_wanted = True
     """False once the program no longer waits for a watched query, which is then not sent again."""

@@ -125,6 +125,7 @@ class Connection:
 
     def submit_before_writes(self, query: Call[Any]) -> None:
         """Submit a query, and hold back later commands until it is answered. Otherwise they could overtake it."""
+        query.holds_back_writes = True
         self.submit(query)
         self._before_writes[query.source] = weakref.ref(query)
 
@@ -139,7 +140,9 @@ class Connection:
         if self._before_writes and call.source is None:
             queries = [reference() for reference in self._before_writes.copy().values()]
             call.waits_for = tuple(filter(None, queries))
-        return self._session.writes if call.source is None else self._session.queue_of(call.machine, call.source)
+        if call.source is None:
+            return self._session.writes
+        return self._session.queue_of(call.machine, call.source, holds_back_writes=call.holds_back_writes)
 
     def check_open(self) -> None:
         """Raise `Unavailable` if the client is closed."""

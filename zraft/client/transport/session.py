@@ -90,8 +90,9 @@ class ClientSession:
         """Chooses the node to ask; replaced once the nodes are known."""
         self.writes: deque[Call[Any]] = deque()
         """Commands that wait for a batch. Any thread appends; only the thread that runs the event loop removes."""
-        self._lanes = Lane(), Lane(), Lane(), Lane()
-        self._keep_alives, self._reading, self._reading_any, self._reading_stale = self._lanes
+        self._lanes = tuple(Lane() for _ in range(6))
+        self._keep_alives, self._reading, self._reading_any, self._reading_stale = self._lanes[:4]
+        self._before_writes, self._stale_before_writes = self._lanes[4:]
         """Separate queues for keep-alives, other leader queries, queries for any node, and stale reads.
 
         Stale reads must not wait behind a read that needs a quorum. Threads use the queues as they use `writes`.
@@ -126,8 +127,10 @@ class ClientSession:
         """Set the nodes of the cluster, and its name for error messages. Nothing can be sent before this."""
         self.route = Route(nodes, self._patience_s, cluster)
 
-    def queue_of(self, machine: str, source: From) -> deque[Call[Any]]:
+    def queue_of(self, machine: str, source: From, *, holds_back_writes: bool = False) -> deque[Call[Any]]:
         """Return the queue for a query."""
+        if holds_back_writes:
+            return self._stale_before_writes.queue if source == From.STALE else self._before_writes.queue
         if machine == QUERY_WATCHES:
             return self._watching.queue
         if source != From.LEADER:
@@ -161,8 +164,12 @@ class ClientSession:
             order.sort(key=lambda node: node != self._renewed_by)  # A busy leader is silent to other requests only.
         return order
 
+    def _lane_of(self, request: PendingRequest) -> Lane | None:
+        return next((lane for lane in (*self._lanes, self._watching) if lane.request is request), None)
+
     def _is_for_any(self, request: PendingRequest) -> bool:
-        return request is self._reading_any.request or request is self._reading_stale.request
+        is_stale = request is self._reading_stale.request or request is self._stale_before_writes.request
+        return is_stale or request is self._reading_any.request
 
     def sent(self, request: PendingRequest, id: int, node: NodeId, now: float) -> None:
         """Record that an attempt was handed to ZeroMQ."""
@@ -177,7 +184,9 @@ class ClientSession:
 
     def oldest_attempt(self) -> tuple[float, NodeId] | None:
         """Return when and where the oldest attempt was sent that a leader should answer at once."""
+        prompt: tuple[PendingRequest | None, ...]
         prompt = (self._keep_alives.request, self._opening, self._writing, self._reading.request)
+        prompt += (self._before_writes.request,)
         return min(
             ((each.sent_at, each.attempts[each.current]) for each in prompt if each and each.current), default=None
         )
@@ -197,6 +206,7 @@ class ClientSession:
             self._reading.request,
         )
         slots += (self._reading_any.request, self._reading_stale.request, self._watching.request, self._closing)
+        slots += (self._before_writes.request, self._stale_before_writes.request)
         return list(filter(None, slots))
 
     @property
@@ -207,6 +217,8 @@ class ClientSession:
             self._reading.queue,
             self._reading_any.queue,
             self._reading_stale.queue,
+            self._before_writes.queue,
+            self._stale_before_writes.queue,
             self._watching.queue,
         )
 
@@ -278,13 +290,10 @@ class ClientSession:
                 send_due(now)
             self._settle_batch(request, node, reply)
             self._answered = []
-        elif request is self._reading.request:
-            self._settle_queries(request, node, reply, self._reading.queue, now)
-        elif request is self._keep_alives.request:
-            self._renewed_by = node
-            self._settle_queries(request, node, reply, self._keep_alives.queue, now)
-        elif request is self._watching.request:
-            self._settle_queries(request, node, reply, self._watching.queue, now)
+        elif (lane := self._lane_of(request)) is not None:
+            if lane is self._keep_alives:
+                self._renewed_by = node
+            self._settle_queries(request, node, reply, lane.queue, now)
         elif request is self._opening:
             self._opened(request, reply, now)
         else:
@@ -308,7 +317,8 @@ class ClientSession:
             self._denied(request, reply)
             return
         if reply.outcome != Outcome.REFUSED:
-            lane = self._reading_stale if request is self._reading_stale.request else self._reading_any
+            lane = self._lane_of(request)
+            assert lane is not None, "only queries go to any node"
             self._settle_queries(request, node, reply, lane.queue, now)
             return
         self.route.refused_any(node, reply.message)
