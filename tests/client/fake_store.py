@@ -9,6 +9,7 @@ import zmq
 
 from tests.client.fake_cluster import SERVE, FakeCluster, FakeNode
 from zraft.linux import boot_ms
+from zraft.machines import featurelevel
 from zraft.machines.kv import changes, commands
 from zraft.machines.machine import Applied
 from zraft.machines.work import finish
@@ -103,3 +104,10 @@ def fake_store() -> Iterator[FakeStore]:
     made = FakeStore()
     yield made
     made.close()
+
+
+def fake_store_for_once() -> Iterator[FakeStore]:
+    """Yield one whose feature level has the commands that `once` needs."""
+    for made in fake_store():
+        made.machines.feature_level = featurelevel.EXACT_DEADLINES
+        yield made

@@ -17,12 +17,12 @@ from unittest import mock
 import pytest
 
 import zraft
-from tests.client.fake_store import fake_store
+from tests.client.fake_store import fake_store_for_once
 from tests.client.test_client_blocks import KINDS, Wrapper, plain, tokens
 from tests.support.awaiting import PATIENCE_S, eventually
 from zraft import AsyncClient
 
-cluster = pytest.fixture(fake_store)
+cluster = pytest.fixture(fake_store_for_once)
 ALL_KINDS = {**KINDS, "once": lambda client: client.once("job", ttl_s=600)}
 SOURCE = str(Path(zraft.__file__).parent)
 STILL_HELD = "job is still held after a with block"

@@ -148,8 +148,10 @@ class Once(BlockManager):
         recording, may_be_written = Nested([holds, self._is_missing], [Put(self._key, value)], [Get(self._key)]), False
         lost = LockLost(f"the lock of once {self._name} was lost during the work, so another may repeat that")
         while True:
+            call = self._transaction(recording)
+            call.start()  # The work is done, so a cancellation must not withdraw the record.
             try:
-                result: TransactionResult = yield self._transaction(recording)
+                result: TransactionResult = yield call
             except (Unavailable, OutcomeUnknown, SessionExpired) as error:
                 may_be_written |= not isinstance(error, Unavailable)
                 if not (waiter.lease.lost.is_set() or sys.is_finalizing()):

@@ -29,7 +29,7 @@ from zraft.system.host import this_process
 
 SLOTS_MAX = 10_000
 SETTLE_MS = 2_000
-"""How long a non-blocking or timed-out acquire still waits for an earlier waiter to take its free slot."""
+"""How long a non-blocking or timed-out acquire, for which a slot is free, waits for an earlier waiter to take one."""
 _LOOK_S = 0.2
 _log = logging.getLogger(f"zraft.{SEMAPHORE}")
 
@@ -42,6 +42,8 @@ class _SlotWaiter(Waiter):
         self._slots, self.slot = slots, 0
         self._is_next = False
         """Whether all entries ahead of this waiter hold slots, so that it gets the next free slot."""
+        self._is_at_front = False
+        """Whether fewer entries are ahead of this waiter than there are slots."""
         self._seen: tuple[list[int], float] = [], 0.0
         """The revisions at the front of the queue, and since when they are the same."""
 
@@ -55,7 +57,8 @@ class _SlotWaiter(Waiter):
             return True
         taken = [self._slot_of(each) for each in found.entries[1:]]
         self._is_next = None not in taken
-        if not self._is_next or len(taken) >= self._slots:
+        self._is_at_front = len(taken) < self._slots
+        if not (self._is_next and self._is_at_front):
             return False
         self.slot = min(set(range(self._slots)).difference(taken))
         return True
@@ -65,8 +68,8 @@ class _SlotWaiter(Waiter):
         return own_note(kind, slots=self._slots, slot=self.slot if holds else None)
 
     def _overtime_s(self) -> Program[float]:
-        """Return how long to wait past the timeout while a slot is free: earlier waiters will take theirs, or leave."""
-        if self._is_next:
+        """Return how long to wait past the timeout for a slot that is free for this waiter, once it is its turn."""
+        if not self._is_at_front:
             return 0.0
         front = yield from self._front(self._slots)
         notes = [note for each in front if (note := read_note(each.value)) and note.slots == self._slots]
