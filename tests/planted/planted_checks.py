@@ -441,6 +441,10 @@ CHECKS = {
     "coordination": Check(_pytest("tests/coordination", f"--ignore={_LOCK_GUARD}"), _failed_test),
     "simulated-service": Check(_pytest("tests/simulation/test_simulation_service.py"), _failed_test),
     "health": Check(_pytest("tests/hooks/test_hooks_health.py"), _failed_test),
+    "block-ends": Check(
+        _pytest(*(f"tests/client/test_client_{name}.py" for name in ("block_ends", "time_limits")), "-m", "not long"),
+        _failed_test,
+    ),
     "stop-proof": Check(_pytest("tests/replica/scripts/test_replica_jobstop.py"), _failed_test),
     "power-off-rules": Check(
         _pytest("tests/hooks/test_hooks_clean_stop.py", "tests/replica/scripts/test_replica_power_off.py"), _failed_test
