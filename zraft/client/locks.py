@@ -524,10 +524,11 @@ class _Candidate:
             yield attempt.sleep(LOOK_S)
 
     def _end_attempt(self, attempt: Attempt) -> None:
+        attempts = self._attempts
         with suppress(ValueError):  # `_abandon` may have removed it.
-            self._attempts.remove(attempt)
+            attempts.remove(attempt)
         with suppress(IndexError):
-            self._attempts[0].woken.ring()
+            attempts[0].woken.ring()
 
     def _wait_in_queue(self, value: bytes, attempt: Attempt) -> Program[Waiter | None]:
         if self.lost.is_set() or self.lost.has_lease:
@@ -637,6 +638,10 @@ class Lock(_Candidate, BlockManager):
         If no node answers, the call raises an error, but the client keeps trying to release the lock in the background.
         """
         return steps(self.end)(self.holder)
+
+    def locked(self) -> bool:
+        """Return whether this object has acquired the lock, and not released it; `threading.Condition` needs this."""
+        return self.holder is not None
 
     def __enter__(self) -> Self:
         self._caller.perform(self._begin_block(entry_site(self)))

@@ -93,12 +93,14 @@ class ClientSession:
         self._lanes = tuple(Lane() for _ in range(6))
         self._keep_alives, self._reading, self._reading_any, self._reading_stale = self._lanes[:4]
         self._before_writes, self._stale_before_writes = self._lanes[4:]
-        """Separate queues for keep-alives, other leader queries, queries for any node, and stale reads.
+        """Separate queues for keep-alives, other leader queries, queries for any node, stale reads, and the queries for
+        which writes wait.
 
         Stale reads must not wait behind a read that needs a quorum. Threads use the queues as they use `writes`.
         """
         self._watching = Lane()
         """The queue and the long-poll request of the watched queries."""
+        self._queues = (self.writes, *(lane.queue for lane in self._lanes), self._watching.queue)
         self._replace_at = 0.0
         """The earliest time at which new watched queries may replace the long-poll request in flight."""
         self._renewed_by: NodeId | None = None
@@ -199,28 +201,19 @@ class ClientSession:
         return min(times, default=None)
 
     def _pending(self) -> list[PendingRequest]:
-        slots: tuple[PendingRequest | None, ...] = (
+        slots = (
             self._keep_alives.request,
             self._opening,
             self._writing,
             self._reading.request,
+            self._reading_any.request,
+            self._reading_stale.request,
+            self._before_writes.request,
+            self._stale_before_writes.request,
+            self._watching.request,
+            self._closing,
         )
-        slots += (self._reading_any.request, self._reading_stale.request, self._watching.request, self._closing)
-        slots += (self._before_writes.request, self._stale_before_writes.request)
         return list(filter(None, slots))
-
-    @property
-    def _queues(self) -> tuple[deque[Call[Any]], ...]:
-        return (
-            self.writes,
-            self._keep_alives.queue,
-            self._reading.queue,
-            self._reading_any.queue,
-            self._reading_stale.queue,
-            self._before_writes.queue,
-            self._stale_before_writes.queue,
-            self._watching.queue,
-        )
 
     def _next_batch(self) -> PendingRequest | None:
         calls = self._taken = []
@@ -522,7 +515,10 @@ class ClientSession:
             can_send = self._opening is None if self._session is None else not self.writes[0].is_held_back
             if can_send:
                 return True
-        return any(lane.queue and lane.request is None for lane in self._lanes)
+        for lane in self._lanes:  # Each call passes here, and a generator takes longer.
+            if lane.queue and lane.request is None:
+                return True
+        return False
 
     def sends_at_once(self, queue: deque[Call[Any]]) -> bool:
         """Whether a call that joins `queue` now is sent now, and not with the next batch."""
@@ -580,6 +576,7 @@ class ClientSession:
         fresh.writes, fresh._watching.queue = self.writes, self._watching.queue
         for lane, old in zip(fresh._lanes, self._lanes, strict=True):
             lane.queue = old.queue
+        fresh._queues = self._queues
         for queue in fresh._queues:
             for call in [call for call in queue if call.done()]:
                 queue.remove(call)
