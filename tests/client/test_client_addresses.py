@@ -1,5 +1,7 @@
 """An address that is written as for another client gets an error that says what to write."""
 
+from pathlib import Path
+
 import pytest
 
 from zraft import AsyncClient, Client
@@ -37,6 +39,8 @@ def test_address_in_another_form_gets_advice(kind, given, advised):
     [
         str,
         str.encode,
+        Path,
+        lambda key: f"ZRAFT_SECRET={key}",
         lambda key: {"security": {"key": key}},
         lambda key: ["tcp://localhost:7201", key],
         lambda key: ("localhost", key),
@@ -48,6 +52,11 @@ def test_error_never_shows_a_key(key, name, wrap):
     with pytest.raises(ConfigError) as raised:
         Client(**{name: wrap(key)})
     assert key not in str(raised.value)
+
+
+def test_key_in_place_of_a_node_is_not_shown(cluster):
+    with pytest.raises(ConfigError, match=r"^node= must be the name of a node, and not a key$"):
+        Client(cluster.config, node="q" * 42 + "A=")
 
 
 def test_directory_may_look_like_an_address(tmp_path, monkeypatch):

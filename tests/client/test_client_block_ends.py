@@ -98,14 +98,11 @@ def test_block_does_not_release_what_another_thread_has_acquired(connect, kind, 
 @pytest.mark.parametrize("kind", KINDS)
 def test_block_does_not_release_what_a_child_task_has_acquired(cluster, kind):
     async def main():
-        async def child():
-            await guard.acquire()
-
         async with AsyncClient(cluster.config) as client:
             guard = KINDS[kind](client)
             async with guard:
                 await guard.release()
-                await asyncio.create_task(child())
+                await asyncio.create_task(guard.acquire())
             assert len(await client.kv.list("job/")) == 1
 
     asyncio.run(main())
@@ -228,6 +225,16 @@ def test_interrupted_exit_releases_although_its_traceback_is_kept(connect, kind)
         guard.release()
         guard.acquire()
     assert not is_still_held(client) and kept.traceback
+
+
+@pytest.mark.parametrize("kind", KINDS)
+def test_block_finishes_a_release_that_was_interrupted_inside_it(connect, kind):
+    client = connect()
+    with KINDS[kind](client) as held:
+        with mock.patch.object(held.holder, "end", side_effect=TimeLimitError), pytest.raises(TimeLimitError):
+            held.release()
+        assert tokens(client)
+    assert not is_still_held(client)
 
 
 def enter_by_stack(guard):

@@ -9,15 +9,19 @@ from zraft.errors import ConfigError
 from zraft.keys import is_secret
 
 _HOST_AND_PORT = r"(?:https?://)?((?:[\w.-]+|\[[\w:.%]+\]):\d+)/?"
+_KEY_LENGTH_MIN = 40
+"""The length of a key in its shortest form, Z85."""
 
 
 def check_config(config: object) -> None:
     """Raise `ConfigError` if the first argument of a client is neither a configuration nor its path."""
-    if config is None or isinstance(config, Config | os.PathLike):
+    if config is None or isinstance(config, Config):
+        return
+    if isinstance(config, os.PathLike) and (os.path.exists(config) or not has_key(os.fsdecode(config))):
         return
     if isinstance(config, str):
         is_address = ":" in config and all(re.fullmatch(_HOST_AND_PORT, each.strip()) for each in config.split(","))
-        if not (is_address or _has_key(config)) or os.path.exists(config):
+        if not (is_address or has_key(config)) or os.path.exists(config):
             return
     raise ConfigError(f"{_shown(config)} is neither a configuration nor its path; {_advice(_listed(config))}")
 
@@ -26,13 +30,14 @@ def checked_endpoints(endpoints: object) -> list[str]:
     """Return the argument `endpoints` as a list; raise `ConfigError` if it has a pair or a bare host and port."""
     given = _listed(endpoints)
     plausible = [each for each in given if isinstance(each, str) and not re.fullmatch(_HOST_AND_PORT, each)]
-    if len(plausible) < len(given) or any(_has_key(each) and "://" not in each for each in plausible):
+    if len(plausible) < len(given) or any(has_key(each) and "://" not in each for each in plausible):
         raise ConfigError(f"not endpoints (tcp://host:port or ipc://path): {_shown(given)}; {_advice(given)}")
     return plausible
 
 
-def _has_key(text: str) -> bool:
-    return any(map(is_secret, re.split(r"[\s\"',:{}]+", text)))
+def has_key(text: str) -> bool:
+    """Return whether a text seems to contain a key, so that no message may show it."""
+    return any(map(is_secret, re.findall(r"[A-Za-z0-9+/]+=?", text)))
 
 
 def _shown(value: object) -> str:
@@ -40,9 +45,10 @@ def _shown(value: object) -> str:
     if isinstance(value, list | tuple) and not _as_endpoints(value):
         items = ", ".join(map(_shown, value))
         return f"[{items}]" if isinstance(value, list) else f"({items})"
-    if isinstance(value, str) and _has_key(value):
+    if isinstance(value, str) and has_key(value):
         return "<a text with a key>"
-    return repr(value) if isinstance(value, int) or _as_endpoints(value) else f"<{type(value).__name__}>"
+    is_harmless = value is None or isinstance(value, int) or (isinstance(value, str) and len(value) < _KEY_LENGTH_MIN)
+    return repr(value) if is_harmless or _as_endpoints(value) else f"<{type(value).__name__}>"
 
 
 def _listed(addresses: object) -> list[object]:
@@ -61,9 +67,9 @@ def _advice(addresses: list[object]) -> str:
 
 def _as_endpoints(address: object) -> list[str]:
     match address:
-        case (str(host), int(port) | str(port)) if str(port).isdecimal() and not _has_key(f"{host} {port}"):
+        case (str(host), int(port) | str(port)) if str(port).isdecimal() and not has_key(f"{host} {port}"):
             return [f"tcp://[{host.strip('[]')}]:{port}" if ":" in host else f"tcp://{host}:{port}"]
-        case str() if _has_key(address):
+        case str() if has_key(address):
             return []
         case str() if address.startswith(("tcp://", "ipc://")):
             return [address]

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any, Self, TypeVar, cast
 import zmq
 
 from zraft import config as configuration
-from zraft.client.addresses import check_config, checked_endpoints
+from zraft.client.addresses import check_config, checked_endpoints, has_key
 from zraft.client.calls.arguments import checked, checked_source
 from zraft.client.calls.call import Call
 from zraft.client.calls.caller import Caller
@@ -109,6 +109,8 @@ class Client:
             )
         if node is not None and config is None:
             raise ConfigError("node= names a node of config=, which is not given")
+        if isinstance(node, str) and has_key(node):
+            raise ConfigError("node= must be the name of a node, and not a key")
         if timeout_s <= 0:
             raise ConfigError(f"timeout_s is {timeout_s:g}; it must be above 0")
         topology, patience_s, seeds = None, _PATIENCE_UNKNOWN_S, []

@@ -31,8 +31,8 @@ _UNIDENTIFIED = (
     "use it directly in a with statement, or create one object for each block"
 )
 _STILL_HELD = (
-    "%s %s is still held after a with block: it was released inside that block, and acquire() was called in a "
-    "generator, through an exit stack, or by another thread or task; that caller must call release()"
+    "%s %s is still held after a with block that had released it: the block is in a generator or an exit stack, "
+    "or another thread or task has called acquire(); whoever has called acquire() must call release()"
 )
 
 
@@ -99,7 +99,7 @@ class OpenBlocks(Generic[Held]):
             return next((each for each in in_functions if each.began_in_this_context()), None)
 
     def acquired(self, held: Held, own_block: Block[Held] | None) -> None:
-        """Record the result of an `acquire`. `own_block` is what `own_vacant_block` returned when that was called."""
+        """Record the result of an `acquire`. `own_block` is what `own_vacant_block` returned before it."""
         if own_block is not None and own_block in self._vacant():
             own_block.retaken = held
             return

@@ -24,7 +24,7 @@ class CallSite(NamedTuple):
     outer: "CallSite | None" = None
     """Where that context manager was called from."""
     if_interrupted: Callable[[Callable[[], None]], None] | None = None
-    """For the entry of a plain ``with`` statement: takes a release to call if the statement's exit does not finish."""
+    """For the entry of a plain ``with`` statement: takes a function that releases what an interrupt has left held."""
 
     def ends(self, beginning: "CallSite | None") -> bool:
         """Return whether this call certainly ends the block that began at `beginning`, unless it ends a newer one."""

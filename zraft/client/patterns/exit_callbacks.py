@@ -4,8 +4,8 @@ Whoever enters a block looks up the exit method first, and keeps the result as i
 stack, an exit stack in its list. Each lookup here returns a new function, which thus stands for one block.
 
 A signal handler may raise an exception between any two instructions, so no ``try`` can protect all of `__enter__` and
-`__exit__`. But a ``with`` statement drops its callback when it is over. So if the callback is freed although it has not
-finished, what the block has acquired is released. That holds only for the statement itself. Other code may drop a
+`__exit__`. But a ``with`` statement drops its callback when it is over. So when the callback has ended or is freed,
+anything that the block still holds is released. That holds only for the statement itself. Other code may drop a
 callback and go on using the lock.
 """
 
@@ -34,19 +34,14 @@ class _Lookup:
         self._finalizers: list[weakref.finalize[[], _Lifetime]] = []
 
     def if_interrupted(self, release: Callable[[], None]) -> None:
-        """Have `release` called unless the callback runs to its end. It must not block, and may be called late."""
+        """Have `release` called when the callback has ended or is freed. It must do nothing if nothing is left."""
         if (lifetime := self._lifetime()) is not None:
             finalizer = weakref.finalize(lifetime, release)
             finalizer.atexit = False  # A daemon thread may still be in its block.
             self._finalizers.append(finalizer)
 
-    def exit_finished(self) -> None:
-        """Note that the callback has done its work."""
-        for each in self._finalizers:
-            each.detach()
-
-    def exit_failed(self) -> None:
-        """Release at once, since the exception's traceback may keep the callback alive for long."""
+    def exit_ended(self) -> None:
+        """Release what is left now, since the traceback of an exception may keep the callback alive for long."""
         for each in self._finalizers:
             each()
 
@@ -94,10 +89,8 @@ def _new_exit(callback: _ExitCallback) -> Callable[..., None]:
         try:
             _take_lookup()
             self._exit(call_site(callback.lookup, depth=1), error)
-        except BaseException:
-            callback.lookup.exit_failed()
-            raise
-        callback.lookup.exit_finished()
+        finally:
+            callback.lookup.exit_ended()
 
     return __exit__
 
@@ -112,10 +105,8 @@ def _new_async_exit(callback: _ExitCallback) -> Callable[..., object]:
         try:
             _take_lookup()
             await self._exit(call_site(callback.lookup, depth=1), error)
-        except BaseException:
-            callback.lookup.exit_failed()
-            raise
-        callback.lookup.exit_finished()
+        finally:
+            callback.lookup.exit_ended()
 
     return __aexit__
 

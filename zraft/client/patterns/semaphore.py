@@ -182,10 +182,10 @@ class Semaphore(BlockManager):
     ) -> Program[bool]:
         """Wait for a slot; return False if none was free in time. The arguments are those of `Lock.acquire`."""
         own = owners.own_slots(self)
-        block = self._blocks.own_vacant_block()
-        site = None if block is None else block.site
 
         def acquiring() -> Program[bool]:
+            block = self._blocks.own_vacant_block()  # Only now, since another task may await this call.
+            site = None if block is None else block.site
             slot = yield from self._take(own, waiting_time(timeout_s, timeout, blocking), site)
             if slot is not None:
                 self._blocks.acquired(slot, block)
