@@ -29,7 +29,8 @@ def status(name: str, leader: str | None = "n2", **more: Any) -> Status:
 
 def verdict(*down: str, leader: str | None = "n2", about: Any = None, **changed: Status) -> tuple[Level, str, str]:
     said = {name: changed.get(name) or (None if name in down else status(name, leader)) for name in NODES}
-    return judge(said, about)[:3]
+    found = judge(said, about)
+    return found.level, found.text, found.advice
 
 
 def test_whole_cluster_is_ok() -> None:
@@ -322,7 +323,7 @@ def test_silent_learner_does_not_count() -> None:
     assert judge({"n1": None, "n2": alone}) == (
         Level.OK,
         "Leader: n2 (12 min). 1 of 1 node up; one failure loses quorum.",
-        "The learner n1 is unreachable. Start it, or remove it. Run: zraft member remove n1",
+        ("The learner n1 is unreachable. Start it, or remove it. Run: zraft member remove n1",),
     )
 
 

@@ -95,7 +95,7 @@ def test_fault_of_the_cluster_does_not_hide_one_of_the_job(fault):
 
 def test_first_root_cause_replaces_symptoms_and_notes():
     kinds = (Kind.NOTE, Kind.CONFLICT, Kind.JOB_FAULT, Kind.DOWN, Kind.STRANGERS)
-    verdict = verdict_of(Finding(kind, Level.DEGRADED, advice=kind.name) for kind in kinds)
+    verdict = verdict_of(Finding(kind, Level.DEGRADED, advice=(kind.name,)) for kind in kinds)
     assert verdict.advice == "JOB_FAULT.  STRANGERS"
 
 

@@ -4,7 +4,8 @@ from zraft.client.observe.verdict import Level, Verdict
 from zraft.job.state.jobstate import Cause
 from zraft.supervisor.verdictlines import LASTING_MS, VerdictLines
 
-OK, BAD = Verdict(Level.OK, "n1 leads."), Verdict(Level.FAILING, "the leader script fails.", "mount: no such device")
+OK = Verdict(Level.OK, "n1 leads.")
+BAD = Verdict(Level.FAILING, "the leader script fails.", ("mount: no such device",))
 
 
 def test_lasting_change_is_shown_once() -> None:

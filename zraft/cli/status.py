@@ -224,6 +224,6 @@ def as_json(config: Config, answers: Answers, *, with_log: bool = False, verdict
     lease = newest_lease(answers)
     whole = {"cluster": config.cluster.name, "nodes": nodes, "office": lease and msgspec.to_builtins(lease)}
     if verdict is not None:
-        whole["verdict"] = {**verdict._asdict(), "serves": verdict.serves}
+        whole["verdict"] = {**verdict.as_keys(), "serves": verdict.serves}
     whole["differences"] = msgspec.to_builtins(differences(answers.values()))
     return ascii_json(msgspec.json.format(msgspec.json.encode(whole), indent=2))

@@ -105,7 +105,7 @@ class WatchedCluster:
 
 
 def _out_of_reach(why: str) -> Sight:
-    return Sight(Verdict(Level.NO_LEADER, "No node answers.", why), Stage.GONE)
+    return Sight(Verdict(Level.NO_LEADER, "No node answers.", (why,)), Stage.GONE)
 
 
 def _occasion(sight: Sight, message: str) -> Occasion:

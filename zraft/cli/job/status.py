@@ -29,7 +29,6 @@ from zraft.job.state import holderwords
 from zraft.job.state.commandwords import command_text
 from zraft.job.state.jobstate import Cause, JobState, Phase, job_state
 from zraft.job.state.jobwords import explain
-from zraft.job.state.sentences import statements
 from zraft.job.state.standbys import Standby, Takeover, standbys_of
 from zraft.raft.types import NodeId
 from zraft.text import iso, one_line, spoken
@@ -251,7 +250,7 @@ def _power_off_fields(report: Report) -> Iterator[Field]:
     """Yield how the power-off before the newest run has ended. `_problem` tells of one that the job waits for."""
     holder = report.job.facts.lease.power_off
     if holder is not None:
-        lines = statements(holderwords.outcome_text(holder))
+        lines = [*holderwords.outcome(holder)]
     else:
         lines = [run.power_off.text for run in report.runs[-2:-1] if run.power_off is not None]
     for at, line in enumerate(lines):

@@ -4,7 +4,7 @@ from collections.abc import Iterable
 from enum import Enum, StrEnum, auto
 from typing import NamedTuple
 
-from zraft.job.state.sentences import joined, statements
+from zraft.job.state.sentences import LAST_OUTPUT, joined
 from zraft.wire import splitbrain
 
 
@@ -34,8 +34,13 @@ class Verdict(NamedTuple):
     level: Level
     text: str
     """Who leads, and how many nodes are up."""
-    advice: str = ""
+    statements: tuple[str, ...] = ()
     """What to do, or what happens by itself; empty if there is nothing to say."""
+
+    @property
+    def advice(self) -> str:
+        """The statements as one text."""
+        return joined(*self.statements)
 
     @property
     def serves(self) -> bool:
@@ -44,7 +49,18 @@ class Verdict(NamedTuple):
 
     def lines(self) -> list[str]:
         """Format the verdict for display: a line with level and text, and a line for each statement of the advice."""
-        return [f"{self.level}  {self.text}", *(f"    {each}" for each in statements(self.advice))]
+        advice = [*map(_with_full_stop, self.statements[:-1]), *self.statements[-1:]]
+        return [f"{self.level}  {self.text}", *(f"    {each}" for each in advice)]
+
+    def as_keys(self) -> dict[str, str]:
+        """Return the verdict for JSON."""
+        return {"level": self.level, "text": self.text, "advice": self.advice}
+
+
+def _with_full_stop(statement: str) -> str:
+    """Return a statement with a full stop. A command or a line of output gets none, so that it can be copied."""
+    is_verbatim = "Run: " in statement or statement.startswith(LAST_OUTPUT)
+    return statement if is_verbatim or statement.endswith(".") else f"{statement}."
 
 
 class Kind(Enum):
@@ -130,7 +146,8 @@ class Finding(NamedTuple):
     level: Level
     text: str = ""
     """What it adds to the verdict's first line."""
-    advice: str = ""
+    advice: tuple[str, ...] = ()
+    """Whole statements. The verdict omits the empty ones."""
 
 
 def verdict_of(findings: Iterable[Finding]) -> Verdict:
@@ -151,4 +168,4 @@ def verdict_of(findings: Iterable[Finding]) -> Verdict:
             advised.append(finding)
         level = max(level, finding.level, key=list(Level).index)
     text = " ".join(finding.text for finding in ordered if finding.text)
-    return Verdict(level, text, joined(*(finding.advice for finding in advised)))
+    return Verdict(level, text, tuple(each for finding in advised for each in finding.advice if each))

@@ -7,7 +7,7 @@ from zraft.client.observe.findings import Level
 from zraft.client.observe.notices import Sight, Stage
 from zraft.client.observe.verdict import JOB_IS_UP
 from zraft.discovery.hostnames import with_hosts
-from zraft.job.state.sentences import joined, statements
+from zraft.job.state.sentences import joined
 from zraft.text import one_line
 
 
@@ -33,7 +33,7 @@ class Messages:
         if self._last_level is not Level.OK:  # The verdict may speak only of the earlier fault.
             parts.append(_faulty_nodes(sight))
         self._last_level = verdict.level
-        news = [each for each in statements(verdict.advice) if sight.node is None or not each.startswith(JOB_IS_UP)]
+        news = [each for each in verdict.statements if sight.node is None or not each.startswith(JOB_IS_UP)]
         return one_line("  ".join(filter(None, (*parts, verdict.text, joined(*news)))))
 
     def _why_moved(self, sight: Sight) -> str:

@@ -16,7 +16,7 @@ from zraft.job.state import addresses, holderwords
 from zraft.job.state.finishing import finishing_text
 from zraft.job.state.jobstate import JobState, Phase, Severity, job_among
 from zraft.job.state.jobwords import explain, handover
-from zraft.job.state.sentences import are, capitalized, joined, listed, sentence, statements
+from zraft.job.state.sentences import are, capitalized, listed, sentence
 from zraft.job.state.standbys import held_back, unfit_nodes
 from zraft.raft.types import NodeId
 from zraft.text import spoken
@@ -62,7 +62,7 @@ def judge(
     been no leader, if that is known.
     """
     if sides := split_brain(statuses):
-        return Verdict(Level.SPLIT_BRAIN, splitbrain.summary(sides), splitbrain.advice(sides))
+        return Verdict(Level.SPLIT_BRAIN, splitbrain.summary(sides), _split_brain_steps(splitbrain.advice(sides)))
     nodes = voter_count(statuses, members)
     is_supervised = any(name in (processes or ()) for name in nodes.down)  # Else they run elsewhere.
     processes = processes if processes and is_supervised else {}
@@ -77,37 +77,37 @@ def judge(
     findings += _nodes_out(nodes)
     findings += _strangers(nodes)
     findings += _unrecorded(nodes)
-    findings.append(Finding(Kind.SLOW, Level.OK, advice=about_slow_nodes(nodes)))
+    findings.append(Finding(Kind.SLOW, Level.OK, advice=(about_slow_nodes(nodes),)))
     verdict = verdict_of(findings)
     hosts = hosts_of(statuses.values())
-    advice = joined(*(with_hosts(each, hosts) for each in statements(verdict.advice)))
+    advice = tuple(with_hosts(each, hosts) for each in verdict.statements)
     return Verdict(verdict.level, with_hosts(verdict.text, hosts), advice)
 
 
 def _with_leader(job: JobState, processes: Processes, leader: Status, before: NodeId | None) -> Iterator[Finding]:
     nodes = job.facts.nodes
     who = _who_leads(leader, before)
-    tolerance = Finding(Kind.TOLERANCE, Level.OK, advice=f"Quorum is intact; {_tolerance(nodes)}.")
+    tolerance = Finding(Kind.TOLERANCE, Level.OK, advice=(f"Quorum is intact; {_tolerance(nodes)}.",))
     if job.severity is Severity.FAILING and (words := explain(job)):
         yield Finding(Kind.JOB_FAILS, Level.FAILING, sentence(words.text) + words.details, words.advice)
         yield tolerance
         if not words.names_silent_nodes:
-            yield from _degraded_by(Kind.DOWN, _about_down(nodes, processes))
+            yield from _degraded_by(Kind.DOWN, *_about_down(nodes, processes))
     elif job.is_paused:
         text = f"{who} Hooks are paused, so there is no failover."
         # The end of a pause would end the lease of a follower, and so cut its stop short.
         wait = "" if job.facts.finishing_run is None else "Resume them only after the job has finished."
-        yield Finding(Kind.PAUSED, Level.DEGRADED, text, wait or "Run: zraft hooks resume")
-        yield Finding(Kind.JOB_STATE, Level.OK, advice=_script(job))
-        yield from _degraded_by(Kind.DOWN, _about_down(nodes, processes))
+        yield Finding(Kind.PAUSED, Level.DEGRADED, text, (wait or "Run: zraft hooks resume",))
+        yield Finding(Kind.JOB_STATE, Level.OK, advice=(_script(job),))
+        yield from _degraded_by(Kind.DOWN, *_about_down(nodes, processes))
     else:
         yield from _serving(nodes, processes, leader, who)
         if job.phase is not Phase.STOPPED:  # Many checks fail without the job. The warnings of the nodes name them.
-            yield from _degraded_by(Kind.UNFIT, unfit_nodes(nodes, leader))
+            yield from _degraded_by(Kind.UNFIT, *unfit_nodes(nodes, leader))
         yield from _job_fault(job)
         if job.fault is None:
             yield Finding(Kind.JOB_STATE, Level.OK, advice=_about_job(job))
-        if power_off := holderwords.outcome_text(job.facts.lease.power_off):
+        if power_off := holderwords.outcome(job.facts.lease.power_off):
             yield Finding(Kind.JOB_STATE, Level.OK, advice=power_off)
         yield Finding(Kind.NOTE, Level.OK, advice=_notes(job, leader))
 
@@ -115,35 +115,35 @@ def _with_leader(job: JobState, processes: Processes, leader: Status, before: No
 def _job_fault(job: JobState) -> Iterator[Finding]:
     if words := explain(job):
         level = _JOB_LEVELS[job.severity]
-        yield Finding(Kind.JOB_FAULT, level, advice=f"{sentence(words.text)} {words.advice}".rstrip())
+        yield Finding(Kind.JOB_FAULT, level, advice=words.statements)
 
 
 def _serving(nodes: VoterCount, processes: Processes, leader: Status, who: str) -> Iterator[Finding]:
     """Yield the findings on the nodes of a cluster that serves."""
-    yield from _degraded_by(Kind.DOWN, _about_down(nodes, processes))
+    yield from _degraded_by(Kind.DOWN, *_about_down(nodes, processes))
     if cut := [name for name in nodes.answering if nodes.stalled.get(name) == CUT_OFF]:
         is_injected = any(nodes.known[name].cut_off_from for name in nodes.answering)
         how = BY_INJECTION if is_injected else f"from {leader.node}. Check the network."
         text = f"{who} {_how_many(nodes, 'connected')}; {_tolerance(nodes)}."
-        advice = joined(f"{are(cut)} partitioned {how}", about_links(nodes))
+        advice = (f"{are(cut)} partitioned {how}", about_links(nodes))
         yield Finding(Kind.NETWORK_CUT, Level.DEGRADED, text, advice)
         return
     yield Finding(Kind.SERVES, Level.OK, f"{who} {_how_many(nodes)}; {_tolerance(nodes)}.")
     yield from _degraded_by(Kind.STALLED, _about_stalled(nodes, nodes.answering))
     yield from _degraded_by(Kind.BROKEN_LINKS, about_links(nodes))
     if ill := [name for name in nodes.up if not nodes.known[name].healthy]:
-        yield Finding(Kind.UNHEALTHY, Level.DEGRADED, advice=f"{are(ill)} not healthy. Run: zraft status {ill[0]}")
+        yield Finding(Kind.UNHEALTHY, Level.DEGRADED, advice=(f"{are(ill)} not healthy. Run: zraft status {ill[0]}",))
 
 
-def _degraded_by(kind: Kind, advice: str) -> list[Finding]:
-    return [Finding(kind, Level.DEGRADED, advice=advice)] if advice else []
+def _degraded_by(kind: Kind, *advice: str) -> list[Finding]:
+    return [Finding(kind, Level.DEGRADED, advice=advice)] if any(advice) else []
 
 
-def _notes(job: JobState, leader: Status) -> str:
+def _notes(job: JobState, leader: Status) -> tuple[str, ...]:
     """Return what is worth knowing of a cluster that is well."""
     nodes = job.facts.nodes
     drained = leader.drained
-    return joined(
+    return (
         capitalized(addresses.difference(addresses.configured(job.facts.voters))),
         _failed_before(job, leader),
         _about_learners(nodes),
@@ -170,13 +170,13 @@ def _unseen_nodes(nodes: VoterCount, processes: Processes) -> Finding | None:
     if leader not in nodes.down:
         text = f"Leader: {leader}. It has quorum, but {are(nodes.down)} unreachable from here."
         advice = "Check their client endpoints and firewalls, or raise --timeout of status."
-        return Finding(Kind.UNSEEN_NODES, Level.DEGRADED, text, advice)
+        return Finding(Kind.UNSEEN_NODES, Level.DEGRADED, text, (advice,))
     text = f"Leader: {leader}, according to {listed(each.node for each in found)}. It is unreachable from here."
     lost = [name for name in nodes.answering if leader in nodes.known[name].unconnected]
     link = f"The link is broken between {leader} and {', '.join(lost)}." if lost else ""
     at = found[0].members.get(leader)
     advice = f"Check the load of {leader}, and the route to {at.client if at and at.client else 'its client endpoint'}."
-    return Finding(Kind.UNSEEN_NODES, Level.DEGRADED, text, joined(link, advice, about_links(nodes)))
+    return Finding(Kind.UNSEEN_NODES, Level.DEGRADED, text, (link, advice, about_links(nodes)))
 
 
 def _about_stalled(nodes: VoterCount, names: Iterable[NodeId]) -> str:
@@ -208,9 +208,9 @@ def _wrong_addresses(nodes: VoterCount, *, has_problem: bool) -> Iterator[Findin
     mistakes = [f"{other} leads to {name}" for name, status in nodes.known.items() for other in status.mistaken_for]
     advice = f"The address of {', that of '.join(sorted(mistakes))}. Correct the addresses." if mistakes else ""
     if conflict is not None:
-        yield Finding(Kind.CONFLICT, Level.DEGRADED, advice=joined(conflict, advice))
+        yield Finding(Kind.CONFLICT, Level.DEGRADED, advice=(conflict, advice))
     if mistakes and has_problem:
-        yield Finding(Kind.WRONG_ADDRESSES, Level.DEGRADED, advice=advice)
+        yield Finding(Kind.WRONG_ADDRESSES, Level.DEGRADED, advice=(advice,))
 
 
 def _nodes_out(nodes: VoterCount) -> Iterator[Finding]:
@@ -218,7 +218,12 @@ def _nodes_out(nodes: VoterCount) -> Iterator[Finding]:
     if out := [each for each in nodes.known.values() if each.stays_out]:
         kind = Kind.VOTER_OUT if any(each.node in nodes.voters.names for each in out) else Kind.OTHER_NODE_OUT
         text = f"{' '.join(each.node for each in out)} {'stays' if len(out) == 1 else 'stay'} out."
-        yield Finding(kind, Level.DEGRADED, text, out[0].stays_out)
+        yield Finding(kind, Level.DEGRADED, text, _split_brain_steps(out[0].stays_out))
+
+
+def _split_brain_steps(advice: str) -> tuple[str, ...]:
+    """Return the statements of a text of `splitbrain`, which nodes send and log whole. It quotes nothing of a user."""
+    return tuple(advice.split(".  "))
 
 
 def _strangers(nodes: VoterCount) -> Iterator[Finding]:
@@ -228,7 +233,7 @@ def _strangers(nodes: VoterCount) -> Iterator[Finding]:
             f"{' and '.join(leaders.values())} lead different clusters with one id, and each runs the job. "
             "Stop the nodes of the wrong one, and join them again. Run: zraft help backup"
         )
-        yield Finding(Kind.STRANGERS, Level.DEGRADED, advice=advice)
+        yield Finding(Kind.STRANGERS, Level.DEGRADED, advice=(advice,))
 
 
 def _unrecorded(nodes: VoterCount) -> Iterator[Finding]:
@@ -237,7 +242,7 @@ def _unrecorded(nodes: VoterCount) -> Iterator[Finding]:
     if failing := [each for each in known if each.unrecorded and not is_removed(each, known)]:
         others = [each.node for each in failing[1:]]
         more = f"{are(others)} losing records too. Run: zraft status" if others else ""
-        advice = joined(f"{failing[0].node} {failing[0].unrecorded[0]}", more)
+        advice = (f"{failing[0].node} {failing[0].unrecorded[0]}", more)
         yield Finding(Kind.UNRECORDED, Level.DEGRADED, advice=advice)
 
 
@@ -245,7 +250,7 @@ def _differences(nodes: VoterCount) -> Iterator[Finding]:
     """Yield the oldest difference between the nodes."""
     if found := differences(nodes.known.values()):
         more = f" ({len(found) - 1} more: zraft status)" if len(found) > 1 else ""
-        yield Finding(Kind.DIFFERENCE, Level.DEGRADED, f"{found[0].text}{more}.", found[0].advice)
+        yield Finding(Kind.DIFFERENCE, Level.DEGRADED, f"{found[0].text}{more}.", (found[0].advice,))
 
 
 def _failed_before(job: JobState, leader: Status) -> str:
@@ -264,19 +269,20 @@ def _without_leader(nodes: VoterCount, processes: Processes, leaderless_s: float
     groups = groups_of({name: frozenset({*answering} & {*nodes.known[name].cut_off_from}) for name in answering})
     if not answering:
         text = "No voter answers." if nodes.known else "No node answers."
-        advice = _about_heard_leader(nodes) or _to_start(nodes, processes)
+        heard = _about_heard_leader(nodes)
+        advice = (heard,) if heard else _to_start(nodes, processes)
     elif voters.has_majority(answering) and not any(map(voters.has_majority, groups)):
         text = f"No quorum: no side of the partition has {voters.majority} nodes."
         sides = " | ".join(map(" ".join, groups))
-        advice = joined(_about_down(nodes, processes), f"The nodes are split into {sides} {BY_INJECTION}")
+        advice = (*_about_down(nodes, processes), f"The nodes are split into {sides} {BY_INJECTION}")
     elif nodes.spare < 0 and not _is_deposed_soon(nodes):
         text = f"No quorum: {_how_many(nodes)}, {_are_needed(voters)}."
-        advice = joined(_about_stalled(nodes, answering), _to_start(nodes, processes))
+        advice = (_about_stalled(nodes, answering), *_to_start(nodes, processes))
     else:
         text = f"Election pending: {_how_many(nodes)}, {_are_needed(voters)}."
         takes = "longer on slow hosts" if about_slow_nodes(nodes) else "about a second"
         election = f"An election takes {takes}. If this lasts, see why. Run: zraft events"
-        advice = joined(about_links(nodes) or election, _about_down(nodes, processes))
+        advice = (about_links(nodes) or election, *_about_down(nodes, processes))
     return Finding(Kind.NO_LEADER, Level.NO_LEADER, f"{text} Writes {writes}.", advice)
 
 
@@ -296,23 +302,23 @@ def _is_deposed_soon(nodes: VoterCount) -> bool:
     return nodes.voters.has_majority(able)
 
 
-def _to_start(nodes: VoterCount, processes: Processes) -> str:
+def _to_start(nodes: VoterCount, processes: Processes) -> tuple[str, ...]:
     """Return what to do with the nodes that are down, so that there is a majority again."""
     down = nodes.down
     hosts = hosts_of(nodes.known.values())
     resort = capitalized(LAST_RESORT_OF_REPLICAS if hosts else LAST_RESORT)
     if not down:
-        return resort
+        return (resort,)
     if not processes and not nodes.known:
-        return "Start the nodes on their hosts, or start a local cluster. Run: zraft cluster up"
+        return ("Start the nodes on their hosts, or start a local cluster. Run: zraft cluster up",)
     if not processes:
         count = len(_needed(nodes, down))
         which = ("it" if count == 1 else "them") if count == len(down) else f"{count} of them"
         where = "" if hosts else " on its host" if count == 1 else " on their hosts"
-        return joined(f"{are(down)} unreachable. Start {which}{where}.", resort)
+        return (f"{are(down)} unreachable. Start {which}{where}.", resort)
     failed = {name for name in down if name in processes and processes[name].state == "failed"}
     is_hopeless = bool(failed) and not nodes.voters.has_majority({*nodes.up, *down} - failed)
-    return joined(_about_down(nodes, processes), resort if is_hopeless else "")
+    return (*_about_down(nodes, processes), resort if is_hopeless else "")
 
 
 def _needed(nodes: VoterCount, down: list[NodeId]) -> list[NodeId]:
@@ -321,13 +327,13 @@ def _needed(nodes: VoterCount, down: list[NodeId]) -> list[NodeId]:
     return next(enough, down)
 
 
-def _about_down(nodes: VoterCount, processes: Processes) -> str:
+def _about_down(nodes: VoterCount, processes: Processes) -> tuple[str, ...]:
     """Return what is known of each node that does not answer, and what to do; empty if all answer."""
     by_state: dict[str, list[NodeId]] = {}
     for name in nodes.down:
         state = processes[name].state if name in processes else ""
         by_state.setdefault("restarting" if state in ("backoff", "running") else state, []).append(name)
-    return joined(*(_about_state(state, names, nodes, processes) for state, names in by_state.items()))
+    return tuple(_about_state(state, names, nodes, processes) for state, names in by_state.items())
 
 
 def _about_state(state: str, names: list[NodeId], nodes: VoterCount, processes: Processes) -> str:
@@ -369,12 +375,11 @@ def brief(reason: str) -> str:
     return _DIRECTORIES.sub("", reason.partition("; ")[0])
 
 
-def _about_job(job: JobState) -> str:
+def _about_job(job: JobState) -> tuple[str, ...]:
     """Describe a job without a fault; empty if there is none."""
     if job.facts.lease.waits_for:
-        words = handover(job.facts)
-        return f"{sentence(words.text)} {words.advice}"
-    return _script(job)
+        return handover(job.facts).statements
+    return (_script(job),)
 
 
 def _script(job: JobState) -> str:

@@ -22,7 +22,6 @@ from zraft.job.state.commandwords import arguments_text, program_text
 from zraft.job.state.jobstate import JobState, Phase, job_state
 from zraft.job.state.jobwords import explain
 from zraft.job.state.runs import Run
-from zraft.job.state.sentences import statements
 from zraft.monitor.drill import offers
 from zraft.monitor.election_words import leader_fate, vote_count
 from zraft.monitor.feed import Arrival
@@ -149,7 +148,7 @@ class Picture:
             self._leaders = {period.term: period.node for period in periods}
         found = {
             "cluster": self._config.cluster.name,
-            "verdict": scene.verdict._asdict(),
+            "verdict": scene.verdict.as_keys(),
             "majority": scene.majority,
             "groups": scene.groups,
             "nodes": [node_part(node, wall_ms) for node in scene.nodes],
@@ -304,7 +303,7 @@ def script_state(nodes: Sequence[NodeRow]) -> tuple[NodeId, str, bool, str]:
     is_blocked = job.cause in (jobstate.Cause.TAKEOVER_BLOCKED, jobstate.Cause.POWER_OFF_FAILED)
     has_advice = job.phase in (Phase.STARTING, Phase.STOPPED) or is_finishing or is_stranded or is_blocked
     sentences = [] if job.phase is Phase.STOPPED or is_stranded or is_blocked else [_phase_text(job)]
-    sentences += statements(holderwords.outcome_text(job.facts.lease.power_off))
+    sentences += holderwords.outcome(job.facts.lease.power_off)
     if (words := explain(job)) is not None:
         text = words.line if has_advice else words.text.removesuffix(".")
         full_stop = "" if "Run: " in text else "."  # A command is there to be copied.

@@ -2,7 +2,6 @@
 
 import math
 
-from zraft.job.state.sentences import joined
 from zraft.raft.types import NodeId
 from zraft.text import spoken
 from zraft.wire.power_off import HolderState, PowerOffView
@@ -20,35 +19,35 @@ def wait_text(leader: NodeId, holder: PowerOffView | None) -> str:
     return ""
 
 
-def failed_stop_advice(leader: NodeId, holder: PowerOffView, to_repair: str) -> str:
+def failed_stop_advice(leader: NodeId, holder: PowerOffView, to_repair: str) -> tuple[str, ...]:
     """Return the ways out for a job that waits for a follower hook that has failed."""
     may_run = f"The service may still run on {holder.node}, so no node starts it."
     if holder.state == HolderState.SILENT:
         comeback = f"Repair the hook, and start {holder.node} again."
-        return joined(may_run, wait_text(leader, holder), comeback, _removal(holder.node))
+        return (may_run, wait_text(leader, holder), comeback, _removal(holder.node))
     place = f" in {to_repair}" if to_repair else ""
-    return joined(may_run, f"Repair the hook{place}; it is retried.", _removal(holder.node))
+    return (may_run, f"Repair the hook{place}; it is retried.", _removal(holder.node))
 
 
-def failed_power_off_advice(leader: NodeId, holder: PowerOffView) -> str:
+def failed_power_off_advice(leader: NodeId, holder: PowerOffView) -> tuple[str, ...]:
     """Return the failure of the power-off hook, what follows from it, and the ways out."""
     node = holder.node
     waits = f"{leader} waits for the power-off hook to turn off {node}, which failed: {for_display(holder.failure)}."
     repair = f"Repair the hook on {leader}; it is retried. The wait also ends if {node} returns."
     if holder.starts_in_ms is None:
-        return joined(waits, "The job does not start without it.", repair, _removal(node))
-    return joined(waits, f"The job starts without it in {_time_left(holder.starts_in_ms)}.", repair)
+        return (waits, "The job does not start without it.", repair, _removal(node))
+    return (waits, f"The job starts without it in {_time_left(holder.starts_in_ms)}.", repair)
 
 
-def outcome_text(holder: PowerOffView | None) -> str:
+def outcome(holder: PowerOffView | None) -> tuple[str, ...]:
     """Return how the last power-off has ended; empty if there was none, or its host is back."""
     if holder is None or holder.is_awaited:
-        return ""
+        return ()
     ago = spoken(holder.ago_ms / 1_000)
     if holder.state == HolderState.POWERED_OFF:
-        return f"The power-off hook turned off {holder.node} {ago} ago."
+        return (f"The power-off hook turned off {holder.node} {ago} ago.",)
     how = f"failed: {for_display(holder.failure)}" if holder.failure else "did not finish"
-    return joined(
+    return (
         f"The job was started {ago} ago without a power-off of {holder.node}, since that hook {how}.",
         f"The service may still run on {holder.node}, so make sure that its host is off.",
     )

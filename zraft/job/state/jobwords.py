@@ -8,7 +8,7 @@ from zraft.job.state import addresses, holderwords
 from zraft.job.state.finishing import finishing_text
 from zraft.job.state.jobstate import Cause, Facts, Fault, JobState, Severity, has_fit_node
 from zraft.job.state.runs import check_cannot_start
-from zraft.job.state.sentences import LAST_OUTPUT, are, capitalized, joined, listed, sentence, statements
+from zraft.job.state.sentences import LAST_OUTPUT, are, capitalized, listed, sentence
 from zraft.job.state.standbys import conditions_of
 from zraft.job.state.stopwords import awaited_text, since_text
 from zraft.raft.types import NodeId
@@ -28,8 +28,8 @@ class Words(NamedTuple):
 
     text: str
     """A clause that never begins with the name of a node, so that it can be capitalized."""
-    advice: str
-    """Whole sentences, made with `joined`."""
+    advice: tuple[str, ...] = ()
+    """Whole statements. Displays skip the empty ones."""
     details: str = ""
     """What the verdict adds to the text."""
     names_silent_nodes: bool = False
@@ -38,7 +38,13 @@ class Words(NamedTuple):
     @property
     def line(self) -> str:
         """Text and advice in one line."""
-        return ". ".join(filter(None, (self.text, *(each.removesuffix(".") for each in statements(self.advice)))))
+        return ". ".join(filter(None, (self.text, *(each.removesuffix(".") for each in self.advice))))
+
+    @property
+    def statements(self) -> tuple[str, ...]:
+        """The advice, with the text as a sentence at the start of its first statement."""
+        first, *others = [*filter(None, self.advice)] or [""]
+        return (f"{sentence(self.text)} {first}".rstrip(), *others)
 
 
 def explain(job: JobState) -> Words | None:
@@ -48,7 +54,7 @@ def explain(job: JobState) -> Words | None:
     words = _explain(job.fault, job.facts)
     finishing = finishing_text(job.facts.finishing_run)
     if finishing and job.severity is Severity.FAILING:
-        return words._replace(advice=joined(sentence(finishing), words.advice))
+        return words._replace(advice=(sentence(finishing), *words.advice))
     return words
 
 
@@ -57,12 +63,12 @@ def handover(facts: Facts) -> Words:
     waits_for = facts.lease.waits_for
     leader = "The leader" if facts.leader is None else facts.leader.node
     if power_off := holderwords.wait_text(leader, facts.lease.power_off):
-        return Words("the job may be down", power_off)
+        return Words("the job may be down", (power_off,))
     if earlier := _EARLIER_RUN.match(waits_for):
         within = spoken(math.ceil(float(earlier[2])))
         takeover = f"{leader} starts it within {within}, when it is certain to have stopped on {earlier[1]}."
-        return Words("the job may be down", takeover)
-    return Words("the job is not running", f"{leader} waits for {for_display(waits_for) or 'its start'}.")
+        return Words("the job may be down", (takeover,))
+    return Words("the job is not running", (f"{leader} waits for {for_display(waits_for) or 'its start'}.",))
 
 
 def _explain(fault: Fault, facts: Facts) -> Words:  # noqa: PLR0911, PLR0912 - a case for each cause
@@ -85,7 +91,7 @@ def _explain(fault: Fault, facts: Facts) -> Words:  # noqa: PLR0911, PLR0912 - a
             return _failed_check(node, facts)
         case Cause.CHECK_NOT_RECOVERED:
             text = f"the health check failed on {fault.others[0]}, and has not passed on the new leader {node} yet"
-            return Words(text, joined(_why_never_passed(fault.others[0], facts), "Run: zraft job history"))
+            return Words(text, (_why_never_passed(fault.others[0], facts), "Run: zraft job history"))
         case Cause.SILENT_IN_PAUSE:
             return _in_pause(f"the job may be down: its node {node} is unreachable")._replace(
                 names_silent_nodes=facts.nodes.down == [node]
@@ -103,33 +109,33 @@ def _explain(fault: Fault, facts: Facts) -> Words:  # noqa: PLR0911, PLR0912 - a
         case Cause.FINISHING:
             return _finishing(facts)
         case Cause.NO_LEADER:
-            return Words(f"the job is not running{' on any reachable node' if facts.nodes.down else ''}", "")
+            return Words(f"the job is not running{' on any reachable node' if facts.nodes.down else ''}")
         case Cause.LEADER_LACKS_JOB:
             text = f"the job is not running, since the leader {node} has none"
-            return Words(text, f"It is configured on {others}. Run: zraft help leader-scripts")
+            return Words(text, (f"It is configured on {others}. Run: zraft help leader-scripts",))
         case Cause.LEADER_LACKS_ADDRESS:
             differ = capitalized(addresses.difference(addresses.configured(facts.voters)))
             text = f"the leader {node} lacks the floating IP {fault.address}"
-            return Words(text, differ or "Run: zraft help floating-ip")
+            return Words(text, (differ or "Run: zraft help floating-ip",))
         case Cause.DAEMON_LOOP:
             text = f"the job keeps exiting with 0 on {node} and leaving processes, which zraft ends"
-            return Words(text, f"{_IN_FOREGROUND}. If they are only helpers, a health check must pass.")
+            return Words(text, (f"{_IN_FOREGROUND}. If they are only helpers, a health check must pass.",))
         case Cause.SLOW_START:
             return _slow_start(node, facts)
         case Cause.UNBOUNDED_LEASE:
             advice = f"The leader waits for {for_display(facts.lease.waits_for)}."
-            return Words(f"the job may still be running on {node}", advice)
+            return Words(f"the job may still be running on {node}", (advice,))
         case Cause.SLOW_HANDOVER:
             return handover(facts)
         case Cause.LOST_PROCESSES:
             return _lost_processes(node, facts)
         case Cause.UNWATCHED_DAEMON:
             text = f"the job put itself into the background on {node}, so zraft cannot watch it"
-            return Words(text, f"{_IN_FOREGROUND}, or add a health check.")
+            return Words(text, (f"{_IN_FOREGROUND}, or add a health check.",))
         case Cause.NO_STANDBY:
             differ = capitalized(addresses.difference(addresses.configured(facts.voters)))
             advice = f"Give the job to {others} too, or make a tie-breaker with priority 0."
-            return Words("no other node has the job and could take over", differ or advice)
+            return Words("no other node has the job and could take over", (differ or advice,))
         case Cause.TAKEOVER_BLOCKED | Cause.POWER_OFF_FAILED:
             return _blocked_takeover(fault, facts)
         case _:
@@ -153,20 +159,20 @@ def _stopped(facts: Facts) -> Words:
     reason = f" ({one_line(stop.reason)})" if stop.reason else ""
     when = f"An operator stopped it {spoken(stop.ago_ms / 1_000)} ago{reason}."
     if finishing := finishing_text(facts.finishing_run):
-        return Words(finishing, joined(when, "It then stays stopped until you start it. Run: zraft job start"))
-    return Words("the job is stopped", joined(when, doubt, "It stays stopped until you start it. Run: zraft job start"))
+        return Words(finishing, (when, "It then stays stopped until you start it. Run: zraft job start"))
+    return Words("the job is stopped", (when, doubt, "It stays stopped until you start it. Run: zraft job start"))
 
 
 def _finishing(facts: Facts) -> Words:
     advice = "" if has_fit_node(facts) else f"No node can run it afterwards. {_how_to_get_a_node(facts)}"
-    return Words(finishing_text(facts.finishing_run), advice)
+    return Words(finishing_text(facts.finishing_run), (advice,))
 
 
 def _lost_processes(node: NodeId, facts: Facts) -> Words:
     text = f"the job may be down, since all processes that the leader hook started on {node} are gone"
     if crash := facts.runs[node].told.daemon_crash:
         text = f"the job may be down, since the daemon that the leader hook started on {node} crashed ({crash})"
-    return Words(text, "A health check would fail over in this case. Run: zraft job restart")
+    return Words(text, ("A health check would fail over in this case. Run: zraft job restart",))
 
 
 def _stuck_cleanup(fault: Fault, facts: Facts) -> Words:
@@ -175,11 +181,11 @@ def _stuck_cleanup(fault: Fault, facts: Facts) -> Words:
     repair = f"Repair the hook in {own.to_repair}." if own.to_repair else ""
     if own.is_holder:
         text = f"the follower hook has not stopped an earlier release on {fault.node}"
-        return Words(text, joined(may_run, repair, "Run: zraft job stop && zraft job start"))
+        return Words(text, (may_run, repair, "Run: zraft job stop && zraft job start"))
     text = f"the follower hook keeps failing on the former leader {fault.node}: {for_display(own.follower_failure)}"
     stop = facts.lease.stop
     stopped = "" if stop is None else f"The job is stopped {since_text(stop)}, until zraft job start."
-    return Words(text, joined(may_run, repair, stopped, "See that node's log. Run: zraft help troubleshooting"))
+    return Words(text, (may_run, repair, stopped, "See that node's log. Run: zraft help troubleshooting"))
 
 
 def _failed_run(fault: Fault, facts: Facts) -> Words:
@@ -198,20 +204,21 @@ def _failed_run(fault: Fault, facts: Facts) -> Words:
         why = f"It cannot be run on {listed(broken)}. Repair it, then restart the {'nodes' if broken[1:] else 'node'}."
     drained = [f"{name} is drained. Run: zraft member undrain {name}" for name in facts.leader.drained[:1]]
     text = f"the job fails on {where}: {for_display(newest.ending)}"
-    advice = joined(why, sentence(for_display(newest.advice)), *(drained or ["Run: zraft job logs"]), hurry)
+    advice = (why, sentence(for_display(newest.advice)), *(drained or ["Run: zraft job logs"]), hurry)
     return Words(text, advice, again)
 
 
 def _about_address(text: str, node: NodeId, facts: Facts) -> Words:
-    return Words(text, _why_others_cannot(facts, but=node) or "Run: zraft help floating-ip", names_silent_nodes=True)
+    advice = _why_others_cannot(facts, but=node) or ("Run: zraft help floating-ip",)
+    return Words(text, advice, names_silent_nodes=True)
 
 
 def _failed_check(node: NodeId, facts: Facts) -> Words:
     own = facts.conditions[node]
-    advice = joined(
+    advice = (
         "Hooks are paused. Run: zraft hooks resume" if facts.lease.paused else f"Repair the service on {node}.",
         _why_never_passed(node, facts) if own.is_unproven else "",
-        _why_others_cannot(facts, but=node),
+        *_why_others_cannot(facts, but=node),
     )
     text = f"the health check fails on the leader {node}: {for_display(own.check_failure)}"
     return Words(text, advice, names_silent_nodes=True)
@@ -233,11 +240,11 @@ def _daemon_advice(node: NodeId, facts: Facts) -> str:
 
 
 def _in_pause(what: str) -> Words:
-    return Words(what, "Hooks are paused, so no node takes over. Run: zraft hooks resume")
+    return Words(what, ("Hooks are paused, so no node takes over. Run: zraft hooks resume",))
 
 
 def _no_fit_node(facts: Facts) -> Words:
-    advice = joined(_why_others_cannot(facts), _how_to_get_a_node(facts))
+    advice = (*_why_others_cannot(facts), _how_to_get_a_node(facts))
     return Words("no node can run the job", advice, names_silent_nodes=True)
 
 
@@ -247,29 +254,29 @@ def _how_to_get_a_node(facts: Facts) -> str:
 
 
 def _crash_loop(node: NodeId, facts: Facts) -> Words:
-    why = ""
+    why: tuple[str, ...] = ()
     if (last := facts.runs.get(node)) is not None:
-        why = joined(
+        why = (
             last.why_not_ready and f"Last failure on {node}: {for_display(last.why_not_ready)}.",
             last.told.output and LAST_OUTPUT + last.told.output,
             sentence(for_display(last.told.advice)) or _daemon_advice(node, facts),
         )
     ends = f"This clears once a run succeeds, or stays up for {math.ceil(facts.crashes.outlasted_ms / 1_000)} s."
     count = f" {facts.crashes.count} runs in a row failed."
-    return Words("the job is in a crash loop", joined(why, f"{ends} Run: zraft job history"), count)
+    return Words("the job is in a crash loop", (*why, f"{ends} Run: zraft job history"), count)
 
 
 def _slow_start(node: NodeId, facts: Facts) -> Words:
     is_starting = node in facts.conditions and facts.conditions[node].is_starting
     why = for_display(facts.runs[node].why_not_ready)
     patience = "Failures do not count within --start-period." if is_starting else ""
-    return Words(": ".join(filter(None, (f"the job is not ready on {node}", why))), patience)
+    return Words(": ".join(filter(None, (f"the job is not ready on {node}", why))), (patience,))
 
 
-def _why_others_cannot(facts: Facts, but: NodeId = "") -> str:
+def _why_others_cannot(facts: Facts, but: NodeId = "") -> tuple[str, ...]:
     """Return why each voter cannot take over; fit voters are left out."""
     reasons = {name: why_not_fit(each) for name, each in facts.conditions.items() if name != but}
     unfit = [f"{name}: {for_display(why)}." for name, why in reasons.items() if why]
     stalled = [f"{name} {for_display(why)}." for name, why in facts.nodes.stalled.items()]
-    down = f"{are(facts.nodes.down)} unreachable." if facts.nodes.down else ""
-    return joined(*unfit, *stalled, down)
+    down = [f"{are(facts.nodes.down)} unreachable."] if facts.nodes.down else []
+    return (*unfit, *stalled, *down)

@@ -1,4 +1,8 @@
-"""Builds the advice of a status: one text of several statements, each of which can get a line of its own."""
+"""Builds the sentences of a status.
+
+Advice is a sequence of statements, each of which can get a line of its own. It is joined only for printing or JSON, and
+never split again, because a statement can quote a path or the output of a job.
+"""
 
 from collections.abc import Iterable
 
@@ -10,13 +14,6 @@ def joined(*parts: str) -> str:
     """Return the statements as one text, without the empty ones."""
     *first, last = [*filter(None, parts)] or [""]
     return _BETWEEN.join([*(part.removesuffix(".") for part in first), last])
-
-
-def statements(text: str) -> list[str]:
-    """Split what `joined` has made. A command or a line of output gets no full stop, so that it can be copied."""
-    *first, last = text.split(_BETWEEN)
-    ended = [part if "Run: " in part or part.startswith(LAST_OUTPUT) else f"{part}." for part in first]
-    return [*filter(None, (*ended, last))]
 
 
 def capitalized(text: str) -> str:

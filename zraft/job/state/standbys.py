@@ -7,7 +7,7 @@ from typing import NamedTuple
 import msgspec
 
 from zraft.job.state.runs import run_of
-from zraft.job.state.sentences import joined, listed
+from zraft.job.state.sentences import listed
 from zraft.raft.policy import Rank
 from zraft.raft.types import NodeId
 from zraft.wire.fitness import Condition, rank_of, trouble_of, why_no_failback, why_not_fit
@@ -72,7 +72,7 @@ def troubles_of(statuses: Iterable[Status | None], *, is_terse: bool = False) ->
     return found
 
 
-def unfit_nodes(nodes: VoterCount, leader: Status) -> str:
+def unfit_nodes(nodes: VoterCount, leader: Status) -> list[str]:
     """Return which voters make the verdict DEGRADED, and why; empty if none does. A tie-breaker is no standby."""
     voters = conditions_of(nodes.known[name] for name in nodes.answering)
     names_by_fault: dict[str, list[NodeId]] = {}
@@ -91,7 +91,7 @@ def unfit_nodes(nodes: VoterCount, leader: Status) -> str:
     needs_successor = not is_finishing and any(each.has_script for each in voters.values())
     if own is not None and rank_of(own) is Rank.NEVER and needs_successor:
         found.append(f"{leader.node} leads only until another node can: {for_display(why_not_fit(own))}.")
-    return joined(*found)
+    return found
 
 
 def _fails_only_on_standbys(leader: Condition, voters: Iterable[Condition]) -> bool:
