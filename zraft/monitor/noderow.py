@@ -132,7 +132,7 @@ def _with_fitness(name: NodeId, mark: str, about: str, cluster: Cluster) -> tupl
         return mark, about
     if mark != "!" and (fault := troubles_of(cluster.statuses.values(), is_terse=True).get(name)):
         mark = "!"
-        about = f"unfit: {fault}"
+        about = f"unfit: {for_display(fault)}"
     priority = f"priority {own.priority}" if priorities_differ(conditions) else ""
     return mark, "; ".join(filter(None, ("drained" if own.is_drained else priority, about)))
 
@@ -214,7 +214,7 @@ def _fault_text(job: JobState, own: Run | None) -> str:
         return "job failed" if retry_ms is None else f"job failed; retry in {spoken(retry_ms / 1_000)}"
     return CAUSE_WORDS[job.fault.cause].format(
         node=job.fault.node,
-        why="" if job.run is None else job.run.why_not_ready,
+        why="" if job.run is None else for_display(job.run.why_not_ready),
         waits_for=for_display(job.facts.lease.waits_for or "the job to start"),
     )
 
@@ -224,7 +224,7 @@ def _about(status: Status, cluster: Cluster) -> str:
     if run is not None and run.told.finishing is not None:
         return f"finishing: {progress_text(run.told.finishing)}"
     if run is not None and run.state is RunState.FAILED and run.told.ago_ms < _FAILED_FOR_MS:
-        return f"job failed: {run.told.ending}"
+        return f"job failed: {for_display(run.told.ending)}"
     if status.role == Role.LEARNER:
         return "replicates the log, does not vote"
     # In a partition, the nodes on both sides warn of the cut links. Only the rows of the isolated ones show it.

@@ -52,8 +52,6 @@ _WIDE = ("ENDPOINT", "VOTED", "PID")
 """Columns that only --wide shows. Without them, the table fits 80 columns."""
 _PLAIN = "none"
 _INJECTED_PARTITION = "fault: cut off from "
-_QUOTING = ("its health check has printed: ", "runs with ", " differs ", "its file is invalid")
-"""Parts of the warnings that quote what a user has written."""
 
 Answers = Mapping[str, Status | None]
 
@@ -75,7 +73,7 @@ def table(
     rows = [_line(name, present(config.node(name).client), answer, hosts.get(name)) for name, answer in whole.items()]
     warned = {name: warnings_of(answer, answers) for name, answer in answers.items() if answer is not None}
     warnings = [
-        f"{names}: {one_line(_displayed(text))}"
+        f"{names}: {one_line(for_display(text))}"
         for text, names in drift.by_text(warned).items()
         if not (knows_partition and text.startswith(_INJECTED_PARTITION))
     ]
@@ -105,10 +103,6 @@ def table(
         *(with_hosts(capitalized(line), hosts) for line in scripts),
         *(with_hosts(f"warning: {warning}", hosts) for warning in warnings),
     ]
-
-
-def _displayed(warning: str) -> str:
-    return warning if any(part in warning for part in _QUOTING) else for_display(warning)
 
 
 def job_of(status: Status | None) -> tuple[str | None, int | None]:
@@ -231,7 +225,7 @@ def block(status: Status) -> list[str]:
         facts["fitness"] = f"{rank_word(rank)}: {for_display(why_not_fit(status.condition))}"
     width = max(map(len, facts))
     lines = [f"{status.node} {status.endpoint}", *(f"  {name:<{width}}  {value}" for name, value in facts.items())]
-    lines += [f"  warning: {_displayed(warning)}" for warning in status.warnings]
+    lines += [f"  warning: {for_display(warning)}" for warning in status.warnings]
     if status.log:
         lines.append("  log, newest first (* committed and applied)")
     size = max((len(f"{entry.index}@{entry.term}") for entry in status.log), default=0)

@@ -2,7 +2,7 @@
 
 import json
 import time
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import Any, NamedTuple
 
 from msgspec.structs import asdict
@@ -220,7 +220,7 @@ def _problem(report: Report) -> str:
         return _message(report, with_details=not is_counted)
     if job.phase is Phase.UNKNOWN:
         return "the job is not running on any reachable node. Run: zraft status"
-    return for_display(_message(report))
+    return _message(report, worded=for_display)
 
 
 def _command_fields(report: Report) -> Iterator[Field]:
@@ -275,20 +275,20 @@ def _standby_fields(report: Report) -> Iterator[Field]:
         yield "", f"{', '.join(names)} cannot take over: {obstacle}"
 
 
-def _message(report: Report, *, with_details: bool = True) -> str:
-    """Return what is wrong with the job, or what it waits for."""
+def _message(report: Report, *, with_details: bool = True, worded: Callable[[str], str] = str) -> str:
+    """Return what is wrong with the job, or what it waits for. `worded` gets the reasons that nodes have sent."""
     job = report.job
     if words := explain(job):
         return f"{words.line}.{words.details}" if words.details and with_details else words.line
     if job.run is not None:
-        return job.run.why_not_ready
+        return worded(job.run.why_not_ready)
     if job.phase is Phase.NONE:
         return "; ".join(report.edits) or f"no node has a job; {how_to_give(report.file)}"
     if job.phase is Phase.UNKNOWN:
         return "the job is not running on any reachable node. Run: zraft status"
     if job.facts.leader and (power_off := holderwords.wait_text(job.facts.leader.node, job.facts.lease.power_off)):
         return power_off
-    return f"it waits for {job.facts.lease.waits_for or 'its start'}"
+    return f"it waits for {worded(job.facts.lease.waits_for) or 'its start'}"
 
 
 def _takeover_text(standby: Standby) -> str:

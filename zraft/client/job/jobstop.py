@@ -184,7 +184,7 @@ def _unproved(awaited: str) -> ZraftError:
 
 def _uncleaned(stop: StopView, facts: Facts) -> ZraftError:
     if stop.awaits == Awaits.REPAIR:
-        why = for_display(repair_text(conditions_of(facts.nodes.known.values()).get(stop.node or "")))
+        why = repair_text(conditions_of(facts.nodes.known.values()).get(stop.node or ""))
     else:
         why = "that node is unreachable, so nothing shows that its follower hook succeeded. Bring the node back"
     others = "".join(f". Also, {for_display(each.text)}" for each in remains(facts) if each.node != stop.node)

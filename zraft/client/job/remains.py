@@ -34,6 +34,7 @@ class Remnant(NamedTuple):
     node: NodeId
     kind: Kind
     text: str
+    """That of a doubt goes into JSON, so it keeps its spelling, and displays translate it."""
 
     @property
     def is_doubt(self) -> bool:
@@ -62,7 +63,7 @@ def _reported(name: NodeId, own: Condition, facts: Facts) -> Remnant | None:
     if own.is_cleanup_stuck or (own.cleanup == Cleanup.FAILED and own.owes_cleanup):
         return Remnant(name, Kind.OWED_CLEANUP, f"the service may still run on {name}: {repair_text(own)}")
     if own.cleanup == Cleanup.OWED:
-        why = repair_text(own) if own.follower_failure else "its follower script has not ended yet"
+        why = repair_text(own) if own.follower_failure else "its follower hook has not ended yet"
         return Remnant(name, Kind.OWED_CLEANUP, f"the service may still run on {name}: {why}")
     return None
 
@@ -72,7 +73,7 @@ def repair_text(own: Condition | None) -> str:
     where = f" in {own.to_repair}" if own is not None and own.to_repair else ""
     is_ignored = own is not None and own.cleanup == Cleanup.FAILED and not own.follower_failure
     retry = "restart the node to run it again" if is_ignored else "wait for the node to retry it"
-    return f"its follower script has failed (zraft job logs). Repair that script{where}, {retry}"
+    return f"its follower hook failed (zraft job logs). Repair that script{where}, {retry}"
 
 
 def _doubted(name: NodeId, own: Condition, facts: Facts) -> Remnant | None:

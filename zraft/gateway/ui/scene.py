@@ -367,8 +367,8 @@ def run_text(run: Run) -> str:
         return f"The leader hook succeeded on {run.node} {when}."
     if run.state is RunState.FAILED:
         again = "" if told.retry_ms is None else f" Next try in {spoken(told.retry_ms / 1_000)}."
-        return f"Failed on {run.node} {when}: {told.ending}.{again}"
-    return f"Stopped on {run.node} {when}: {told.ending or 'the node stepped down'}."
+        return f"Failed on {run.node} {when}: {for_display(told.ending)}.{again}"
+    return f"Stopped on {run.node} {when}: {for_display(told.ending) or 'the node stepped down'}."
 
 
 def reasons(periods: Iterable[LeaderPeriod]) -> dict[Term, str]:
