@@ -568,7 +568,7 @@ def test_dead_host_is_replaced_as_written(site: Site):
 
 
 def test_recipe_of_0_13_is_upgraded_as_written(site: Site, place: Sandbox):
-    (upgrade,) = [block for block in blocks("changelog", "sh") if "scripts/examples/redis" in block]
+    (upgrade,) = [block for block in blocks("upgrading", "sh") if "scripts/examples/redis" in block]
     old = unpack(V0_13, place.path / "old")
     servers, nodes = re.findall(
         r"^```sh\n(.*?)^```$", (old / "zraft/docs/redis.md").read_text(), re.DOTALL | re.MULTILINE
