@@ -17,8 +17,8 @@ from unittest import mock
 import pytest
 
 import zraft
+from tests.client.block_guards import KINDS, Wrapper, plain, tokens
 from tests.client.fake_store import fake_store_for_once
-from tests.client.test_client_blocks import KINDS, Wrapper, plain, tokens
 from tests.support.awaiting import PATIENCE_S, eventually
 from zraft import AsyncClient
 

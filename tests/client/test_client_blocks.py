@@ -12,6 +12,7 @@ from random import Random
 
 import pytest
 
+from tests.client.block_guards import KINDS, Wrapper, plain, tokens
 from tests.client.fake_store import fake_store
 from tests.support.awaiting import ANSWER_S, PATIENCE_S, eventually
 from zraft import AsyncClient, LockTimeout
@@ -19,16 +20,7 @@ from zraft.client.patterns.blocks import OpenBlocks
 from zraft.errors import InvalidRequest, Unavailable, ZraftError
 
 cluster = pytest.fixture(fake_store)
-KINDS = {
-    "lock": lambda client, **options: client.lock("job", 600, **options),
-    "semaphore": lambda client, **options: client.semaphore("job", 1, 600, **options),
-}
 LEASED = {**KINDS, "lease": lambda client: client.lease(600)}
-
-
-def plain(guard):
-    with guard as held:
-        yield held
 
 
 def several_lines(guard):
@@ -44,17 +36,6 @@ def several_lines(guard):
 def stacked(guard):
     with ExitStack() as stack:
         yield stack.enter_context(guard)
-
-
-class Wrapper:
-    def __init__(self, guard):
-        self.guard = guard
-
-    def __enter__(self):
-        return self.guard.__enter__()
-
-    def __exit__(self, *error):
-        self.guard.__exit__(*error)
 
 
 def wrapped(guard):
@@ -79,10 +60,6 @@ async def async_stacked(guard):
 def elsewhere(function, *arguments):
     """Call a function in a copy of the context, as FastAPI does with each half of a dependency."""
     return contextvars.copy_context().run(function, *arguments)
-
-
-def tokens(client):
-    return sorted(each.create_revision for each in client.kv.list("job/"))
 
 
 @pytest.mark.parametrize("dependency", [plain, stacked])

@@ -6,9 +6,9 @@ from contextlib import suppress
 
 import pytest
 
+from tests.client.block_guards import KINDS
 from tests.client.fake_cluster import SERVE
 from tests.client.fake_store import fake_store_for_once
-from tests.client.test_client_blocks import KINDS
 from tests.support.awaiting import PATIENCE_S
 from zraft import AsyncClient, LockTimeout
 from zraft.client.lockholders import SEMAPHORE, own_note

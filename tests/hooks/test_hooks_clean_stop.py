@@ -3,7 +3,7 @@
 import pytest
 
 from tests.hooks.hooks_rig import lease, run_order
-from tests.hooks.test_hooks_runqueue import FAILURE, KILLED, SUCCESS, UNSTARTED, Guard
+from tests.hooks.queue_rig import FAILURE, KILLED, SUCCESS, UNSTARTED, Guard
 
 TERM = 7
 HOUR_MS = 3_600_000

@@ -2,23 +2,15 @@
 
 import pytest
 
-from tests.wire.whole_events import whole
+from tests.job.history_events import DONE, START, event, script
 from zraft.client.job.jobhistory import Ending, job_runs, last_move, why_ended
 from zraft.wire.event_types import (
     HookEvent,
 )
-from zraft.wire.events import Event, Publisher
+from zraft.wire.events import Publisher
 from zraft.wire.jobstop import StopView
 
 FAILED_CHECK = {"check_failure": "exit code 22", "check_output": "HTTP 503"}
-
-
-def event(node, second, kind, term=1, **data):
-    return Event(1, "c", node, "boot", second, second * 1_000, term, None, kind, whole(kind, {"term": term, **data}))
-
-
-def script(second, state, node="a", term=1, **data):
-    return event(node, second, "hook", term, **{"event": "leader", "seq": 1, "state": state, **data})
 
 
 def takeover(cause="transfer"):
@@ -29,9 +21,7 @@ def transfer(why, **data):
     return event("a", 20, "transfer", done=True, target="b", why=why, **data)
 
 
-START = [event("a", 1, "candidacy", outcome="won", cause="timeout"), script(2, "started")]
 KILLED = script(21, "killed", reason="end", exit_code=0)
-DONE = script(3, "ended", reason="exit", exit_code=0)
 FOLLOWS = event("b", 1, "role", role="follower", leader="a")
 
 

@@ -3,7 +3,7 @@
 import pytest
 from msgspec.structs import replace
 
-from tests.job.test_job_history import DONE, START, event, script
+from tests.job.history_events import DONE, START, event, script
 from tests.replica import job_situations as situations
 from zraft.cli.common.eventtext import _hook
 from zraft.cli.hookstext import check_lines

@@ -11,13 +11,13 @@ from typing import Any
 
 import msgspec
 
+from tests.hooks.scheduler_rig import guard_report
 from tests.replica.virtual_environment import CLUSTER_ID, Clock, Disk, Link, ListGuard, Packet
 from tests.storage.crashfs import CrashFS
 from zraft.hooks.deciding.healthcheck import CheckResult
 from zraft.hooks.deciding.previousruns import NO_RUNS, PreviousRuns
 from zraft.hooks.deciding.scheduler import HookScheduler
 from zraft.hooks.programs import HookSettings, Program
-from zraft.hooks.running.guard_reports import decode
 from zraft.machines.kv.commands import Put, encode
 from zraft.machines.kv.store import KeyValueStore
 from zraft.machines.machine import StateMachine
@@ -215,7 +215,7 @@ class VirtualNode:
             elif (key := self.replica.pending.access.check(client, public, request, batch)) is not None:
                 self.replica.request(client, request, batch, key)
         while self.guard.reports:
-            self.replica.guard_reported(decode(self.guard.reports.pop(0)))
+            self.replica.guard_reported(guard_report(self.guard.reports.pop(0)))
         self.replica.turn()
 
 
