@@ -204,6 +204,8 @@ def test_other_word_gets_no_guess(says: Says, typed: str) -> None:
         ("kv get a --nod n1", "did you mean --node"),
         ("kv get a --jsno", "did you mean --json"),
         ("cluster up --script x", "did you mean --leader-script"),
+        ("job set --leader-hook x", "did you mean --leader-script"),
+        ("cluster up --follower-hook=x", "did you mean --follower-script"),
         ("kv get a -j", "No such option: -j; see zraft kv get --help"),
     ],
 )

@@ -87,6 +87,13 @@ def _similar(word: str, known: Sequence[str], inner: Mapping[str, Sequence[str]]
     return next(f"{group} {close}" for group, commands in inner.items() if close in commands)
 
 
+def _hook_flag(context: Any, option: str) -> str:
+    """Return the hint for a flag such as ``--leader-hook``, whose real name ends in ``-script``; else an empty text."""
+    real = re.sub(r"-hook$", "-script", option)
+    is_known = any(real in parameter.opts for parameter in context.command.params)
+    return f"did you mean {real}" if real != option and is_known else ""
+
+
 def _similar_option(option: str, known: Iterable[str]) -> str | None:
     """Return the option of which `option` is a part or a typo; None if there is none."""
     word = option.lstrip("-")
@@ -117,7 +124,7 @@ def usage_error(error: Any, arguments: Sequence[str]) -> ConfigError:
         return _unknown_command(context, arguments)
     if context is not None and type(error).__name__ == "NoSuchOption":
         text = f"No such option: {option}"
-        hint = _moved_option(context, arguments) or _as_value(context, option, arguments)
+        hint = _hook_flag(context, option) or _moved_option(context, arguments) or _as_value(context, option, arguments)
         if not hint and (similar := _similar_option(option, error.possibilities or ())):
             hint = f"did you mean {similar}"
         text += f"; {hint}" if hint else ""
