@@ -91,7 +91,7 @@ def test_drill_is_refused_unless_nothing_changes_and_stopped_nodes_are_started(c
     assert cluster.file.read_text() == saved
     cluster.control("stop", "n2")
     said = cluster.run("job", "set", "--grace", "2").stdout.splitlines()
-    assert said[:3] == ["--grace 2 s (was 5 s)", "Starting stopped nodes: n2", "Restarted 2 nodes to apply the change."]
+    assert said[:2] == ["Starting stopped nodes: n2", "Restarted 2 nodes to apply the change."]
 
 
 def test_crash_is_the_last_line_and_fails_only_a_wait(cluster):

@@ -294,18 +294,24 @@ def test_follower_timeout_is_saved_and_needs_a_follower_script(job):
     assert job("show")["follower"]["timeout_ms"] == 500
 
 
-def test_change_is_told_in_the_terms_of_the_flags_with_its_surprises(job, here, capsys, monkeypatch):
+def test_change_is_told_with_its_surprises(job, here, capsys, monkeypatch):
     monkeypatch.setenv("PATH", f"{here}/one:{os.environ['PATH']}")
     job("set", "--stop-signal", "QUIT", "--follower-script", "true", "--", "a")
     monkeypatch.setenv("PATH", f"{here}/two:{os.environ['PATH']}")
     assert commands.run(["job", "set", "--grace", "0.5", "--", "a", "x"]) == 0
     assert capsys.readouterr().out.partition("Saved in")[0].splitlines() == [
         "Job: a x",
-        "--grace 0.5 s (was 5 s)",
         f"the program is now {here}/two/a (was {here}/one/a)",
         "stop_signal is now TERM (was QUIT)",
         "Kept: follower hook (true)",
     ]
+
+
+@pytest.mark.parametrize("flags", ["--grace 1", "--cwd one", "--follower-timeout 2", "--leader-mode service"])
+def test_typed_flag_is_not_echoed(job, capsys, flags):
+    job("set", "--leader-mode", "oneshot", "--leader-script", "true", "--follower-script", "true")
+    assert commands.run(["job", "set", *flags.split()]) == 0
+    assert capsys.readouterr().out.startswith("Saved in")
 
 
 def test_unchanged_sample_is_said_to_be_no_job(capsys):

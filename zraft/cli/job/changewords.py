@@ -1,4 +1,4 @@
-"""Puts a change of the job into words: what the user has asked for, and what they would not expect."""
+"""Puts a change of the job into words: its new parts, and what the user would not expect."""
 
 import os
 from collections.abc import Iterator
@@ -34,11 +34,12 @@ def all_lines(change: Change) -> Iterator[str]:
 
 
 def short_lines(change: Change) -> list[str]:
-    """Return a line for each change that a flag names, and for each surprise."""
-    commands_first = sorted(change.differences, key=lambda each: each.key not in _PARTS)
+    """Return a line for each part of the job that changes, and for each surprise."""
+    news = [each for each in change.differences if each.key in _PARTS or not _is_typed(each.key, change)]
+    commands_first = sorted(news, key=lambda each: each.key not in _PARTS)
     lines = [*dict.fromkeys(filter(None, (_line(each, change) for each in commands_first)))]
     if not lines:
-        lines = ["PATH: that of this shell" if each.key == "path" else str(each) for each in change.differences]
+        lines = ["PATH: that of this shell" if each.key == "path" else str(each) for each in news]
     rest = [f"{_name(key)} ({_text(key, value)})" for key, value in kept(change).items() if key != "grace_ms"]
     return [*lines, f"Kept: {', '.join(rest)}"] if rest else lines
 
@@ -81,34 +82,26 @@ def old_grace_notes(change: Change, running: Report) -> Iterator[str]:
     yield f"the current run is still stopped with the old grace of {old_s:g} s; --stop-grace applies from the next run"
 
 
-def _line(difference: Difference, change: Change) -> str:  # noqa: PLR0911 - a return for each kind of key
+def _is_typed(key: str, change: Change) -> bool:
+    """Return whether a flag of the command has set this key."""
+    return any(fnmatch(f"hooks.{key}", FLAGS[field].key) for field in change.edit.flags)
+
+
+def _line(difference: Difference, change: Change) -> str:
     key, old, new = difference
     if key in _PARTS:
         return _part_line(difference, change)
     if key == "program":
         is_moved = old and new and os.path.basename(old) == os.path.basename(new)
         return f"the program is now {new} (was {old})" if is_moved else ""
-    if key == "on_power_off_failure":
-        return _policy_line(difference, change)
     event, _, setting = key.partition(".")
     command = f"{event}.command"
-    is_chosen = change.edit.signal_to is not None or old == "main"
-    if key == "leader.sigterm" and is_chosen and command in change.new:
-        return f"--signal-to {new or 'all'}" + (f" (was {old or 'all'})" if command in change.old else "")
-    if key == "path" or setting in _IMPLIED or (setting and command not in change.new):
+    if key == "leader.sigterm" and old == "main" and command in change.new:
+        return f"--signal-to {new or 'all'} (was main)"
+    if key in ("path", "on_power_off_failure") or setting in _IMPLIED or (setting and command not in change.new):
         return ""
     was = "" if old is None else f" (was {_text(key, old)})"
-    for field in change.edit.flags.keys() - {"leader_check"}:
-        if fnmatch(f"hooks.{key}", FLAGS[field].key):
-            return f"{FLAGS[field].name} {_text(key, new)}{was}"
     return f"{_name(key)} is now {_text(key, new)}{was}" if command in change.old or not setting else ""
-
-
-def _policy_line(difference: Difference, change: Change) -> str:
-    """Return the line for ``--on-power-off-failure``; empty if the setting only comes or goes with its hook."""
-    old = difference.old or "wait"
-    new = change.edit.on_power_off_failure
-    return "" if new in (None, old) else f"--on-power-off-failure {new} (was {old})"
 
 
 def _part_line(difference: Difference, change: Change) -> str:

@@ -35,7 +35,7 @@ def set_job(
 ) -> None:
     r"""Give this host a job, or change it.
 
-    The command prints what changes, saves it, restarts the nodes of this host one by one, and ends with the job's
+    The command saves the change, restarts the nodes of this host one by one, and ends with the job's
     state. If the job is unchanged, no node restarts. Without a supervisor, as under systemd, it prints the command that
     applies the change. It refuses if a restart would lose quorum, or if fault injection partitioned or froze a node.
 
