@@ -59,6 +59,12 @@ def test_commands_beside_honcho_mean_its_cluster(has_stopped_cluster, capsys):
     assert "Procfile" in capsys.readouterr().out
 
 
+@pytest.mark.parametrize("hooks", ["{leader: {run: ../start.sh, mode: oneshot}}", "{}"])
+def test_advice_names_the_sample_only_if_the_cluster_runs_it(hooks):
+    CHECKOUT.write_text(f"{NODES}hooks: {hooks}\n")
+    assert "edit hooks.leader in config/cluster.yaml," in place.how_to_give(CHECKOUT)
+
+
 def test_job_set_is_advised_only_for_a_run_directory():
     assert "zraft job set -- CMD" in place.how_to_give(".zraft/cluster.yaml")
     Path(".zraft").rename("other")

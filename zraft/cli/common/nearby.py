@@ -2,6 +2,7 @@
 
 import os
 import sys
+import zlib
 from pathlib import Path
 from shlex import quote
 
@@ -11,6 +12,9 @@ from zraft.config import Config
 from zraft.config.endpoints import is_private
 from zraft.config.places import CHECKOUT, FILE, LOCK, run_directory
 from zraft.errors import ConfigError
+
+_SHIPPED_CHECKSUM = 0x91E0B0CC
+"""CRC-32 of the settings in the clone's file as it is shipped. In a clone, users edit the only copy."""
 
 
 def is_named(*options: str | Path | None) -> bool:
@@ -22,15 +26,16 @@ def other_cluster(settings: Config) -> list[Config]:
     """Return the configuration of the clone, unless it is missing, invalid, or that of `settings`."""
     if not (settings.path and CHECKOUT.exists()) or CHECKOUT.samefile(settings.path):
         return []
-    return _checkout()
+    return checkout_settings()
 
 
 def checkout_runs() -> bool:
     """Return whether the cluster of the clone runs, as under the Procfile."""
-    return CHECKOUT.exists() and any(map(_runs_here, _checkout()))
+    return CHECKOUT.exists() and any(map(_runs_here, checkout_settings()))
 
 
-def _checkout() -> list[Config]:
+def checkout_settings() -> list[Config]:
+    """Return the configuration of the clone, unless it is missing or invalid."""
     try:
         return [config.load(CHECKOUT, on_unknown=lambda _: None)]
     except ConfigError:  # It may be the file of another program.
@@ -54,9 +59,18 @@ def note_checkout(stopped: str | Path) -> None:
 
 
 def note_unread_checkout(file: Path) -> None:
-    """Say that a start reads `file`, if the user could expect it to read the file of the clone."""
-    if os.path.exists(CHECKOUT) and not CHECKOUT.samefile(file):
+    """Say that a start reads `file`, if the user has edited the file of the clone."""
+    if os.path.isfile(CHECKOUT) and not CHECKOUT.samefile(file) and _is_checkout_edited():
         print_note(f"this cluster reads {file}, not {CHECKOUT}")
+
+
+def _is_checkout_edited() -> bool:
+    try:
+        lines = CHECKOUT.read_bytes().splitlines()
+    except OSError:
+        return True
+    settings = [line for line in lines if line and not line.startswith(b"#")]
+    return zlib.crc32(b"\n".join(settings)) != _SHIPPED_CHECKSUM
 
 
 def start_command(settings: Config) -> str:

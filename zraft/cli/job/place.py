@@ -10,12 +10,14 @@ from typing import Annotated
 
 import typer
 
-from zraft.cli.common.nearby import checkout_runs, cluster_above, is_named
+from zraft.cli.common.nearby import checkout_runs, checkout_settings, cluster_above, is_named
 from zraft.cli.common.options import TWO_CLUSTERS
 from zraft.cli.common.target import client_config
+from zraft.config.job.definition import Job
 from zraft.config.places import CHECKOUT, FILE, run_directory
 from zraft.config.projectrecord import is_run_directory
 from zraft.errors import ConfigError
+from zraft.job import bundled
 
 Directory = Annotated[
     Path | None, typer.Option("--dir", metavar="DIR", help="Run directory; default: ZRAFT_DIR, else .zraft.")
@@ -71,8 +73,15 @@ def how_to_give(file: str | Path) -> str:
         return f"give one with: zraft job set{where} -- CMD"
     if not (_is_checkout(file) and os.path.exists("Procfile")):
         return "to set the job, edit hooks.leader in the configuration of the nodes, and restart them"
-    script = _SAMPLE if _SAMPLE.exists() else f"hooks.leader in {CHECKOUT}"
+    script = _SAMPLE if _runs_sample() else f"hooks.leader in {CHECKOUT}"
     return f"to set the job, edit {script}, or end the cluster's line in the Procfile with -- CMD; then restart honcho"
+
+
+def _runs_sample() -> bool:
+    """Return whether the leader hook of the clone's cluster is the file of the sample, edited or not."""
+    leaders = [Job.of(settings.hooks).leader for settings in checkout_settings()]
+    files = [Path(bundled.file_of(leader)).resolve() for leader in leaders if leader is not None]
+    return _SAMPLE.exists() and _SAMPLE.resolve() in files
 
 
 def _is_checkout(file: str | Path) -> bool:
