@@ -194,8 +194,9 @@ def _leader(status: Status, cluster: Cluster) -> tuple[bool, str]:  # noqa: PLR0
         return False, _about(status, cluster)
     if status.script and status.script.finishing and job.severity is not Severity.FAILING:
         return job.is_paused, _about(status, cluster)
+    awaits_lease = job.cause is Cause.SLOW_HANDOVER and job.facts.lease.node not in (None, "", status.node)
     if job.fault is not None or job.is_paused:
-        return True, _fault_text(job, job.facts.runs.get(status.node))
+        return job.is_paused or not awaits_lease, _fault_text(job, job.facts.runs.get(status.node))
     if job.facts.lease.waits_for:
         return False, f"waiting for {for_display(job.facts.lease.waits_for)}"
     if job.run is None:
