@@ -150,8 +150,8 @@ def up(
 
     No configuration is needed: the cluster and its data are kept in a run directory, and used again at the next start.
 
-    CMD is a job that runs on the leader only, in this directory and with this environment. It is restarted when it
-    exits, and is saved with its arguments for later starts. To remove it, pass --leader-script none.
+    CMD is a job that runs on the leader only, in this directory and with this environment. By default, any exit is a
+    failure that moves the job to another node. The job is saved for later starts. To remove it, run: zraft job remove
 
     On a terminal, the command prints each new leader and the output of the job and the hooks. With --logs, or if the
     output is not a terminal, it also prints the logs of the nodes. To read those later, run: zraft cluster logs
@@ -162,7 +162,7 @@ def up(
     --------
       zraft cluster up --nodes 5
       zraft cluster up --detach --wait -- python3 job.py
-      zraft cluster up --leader-mode oneshot \
+      zraft cluster up --cwd . --leader-mode oneshot \
           --leader-script ./start.sh --follower-script ./stop.sh
     """
     check_system()
@@ -195,7 +195,8 @@ def up(
     prepared = launch.prepare(options, dict(os.environ), lambda question: yes or _confirm(question))
     if env_file is not None:
         _note_env_file(env_file, prepared.settings)
-    notes = scriptnotes.hook_notes(prepared.settings)
+    is_job_new = bool(edit.flags) or not launch.has_data(prepared.settings)
+    notes = scriptnotes.hook_notes(prepared.settings, with_failover=is_job_new)
     with suppress(OSError):  # An output that cannot be written does not stop the cluster.
         if place is not None and log is None:
             note_unread_checkout(place / FILE)

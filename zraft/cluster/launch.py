@@ -540,9 +540,13 @@ def _notes(settings: Config, options: UpOptions, environment: dict[str, str], wa
     return (*(f"note: {each}" for each in found), *describe_unsupervised(settings), *failover)
 
 
+def has_data(settings: Config) -> bool:
+    """Return whether a node of this cluster has run here before."""
+    return any(settings.data_directory(node.id).exists() for node in settings.nodes)
+
+
 def _reuse_note(directory: RunDirectory, settings: Config) -> str:
-    has_data = any(settings.data_directory(node.id).exists() for node in settings.nodes)
-    what = "data" if has_data else "configuration"
+    what = "data" if has_data(settings) else "configuration"
     if settings.spans_hosts:
         return f"using existing {what} of {settings.nodes[0].id} in {directory.path}"
     count = len(settings.nodes)

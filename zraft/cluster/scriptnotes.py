@@ -19,7 +19,7 @@ _SET_ANYWAY = ("PATH", "PWD", "OLDPWD", "PPID", "IFS", "LINENO", "OPTIND", "OPTA
 _WITH_OUTPUT = ("TRACE", "DEBUG", "INFO")
 
 
-def hook_notes(settings: Config) -> list[str]:
+def hook_notes(settings: Config, *, with_failover: bool = True) -> list[str]:
     """Return what the user must know of their own hooks. The configuration decides, and never the text of a script."""
     job = Job.of(settings.hooks)
     if job.leader is None or not bundled.is_own(job.leader):
@@ -37,13 +37,13 @@ def hook_notes(settings: Config) -> list[str]:
             f"{len(settings.nodes)} nodes run on this machine, and each runs the follower hook when it starts. So each"
             " needs its own service, for example named after $ZRAFT_NODE."
         )
-    if has_failover_note(settings):
+    if with_failover and has_failover_note(settings):
         notes.append(_failover_note(settings))
     return notes
 
 
 def has_failover_note(settings: Config) -> bool:
-    """Return whether `hook_notes` says how long a failover takes."""
+    """Return whether `hook_notes` can say how long a failover takes."""
     leader = Job.of(settings.hooks).leader
     return leader is not None and mode_of(leader) is Mode.ONESHOT and bundled.is_own(leader)
 
