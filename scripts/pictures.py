@@ -14,7 +14,8 @@ from urllib.parse import quote
 from tests.cli.command_process import Terminal
 from tests.cluster.cluster_rig import Cluster, temporary_cluster
 from tests.gateway.browser import Browser, Tab, browsing
-from tests.gateway.drillpage import click, cut_off_while_writing
+from tests.gateway.drillpage import click, cut_off_while_writing, do
+from tests.support import example
 from tests.support.awaiting import eventually
 from tests.support.ports import free_ports_in_a_row
 from tests.support.sandbox import ROOT
@@ -88,6 +89,23 @@ def photograph_kill(directory: Path | None) -> None:
             photograph_monitor(browser, monitor, "monitor", directory)
 
 
+def photograph_isolation(directory: Path | None) -> None:
+    """Photograph the end of the README's quick start: its hooks have moved away from an isolated leader."""
+    with temporary_cluster("demo") as clusters, browsing() as browser:
+        port = free_ports_in_a_row(5)
+        example.write_hooks(clusters.place)
+        clusters.ready("--nodes", "5", "--http", str(port), *example.hook_flags())
+        clusters.printed(f"http://127.0.0.1:{port}")
+        tab = browser.open(f"http://127.0.0.1:{port}/", still=True)
+        tab.look(*WINDOW, still=True)
+        tab.until("#phase", "running on")
+        old = clusters.leader()
+        do(tab, old, "isolate")
+        tab.until("#text", f"was {old})")
+        tab.until("#phase", f"running on {tab.text('#text').split()[1]}")
+        photograph(tab, "failover", WINDOW, directory)
+
+
 def photograph_partition(directory: Path | None) -> None:
     """Photograph the data, and then the tutorial's scene: the leader is partitioned while a client writes."""
     with temporary_cluster("demo") as clusters, browsing() as browser:
@@ -110,7 +128,6 @@ def photograph_partition(directory: Path | None) -> None:
             tab.until("#text", f"was {leader})")
             tab.until("#output", f"job runs on {tab.text('#text').split()[1]}")
             eventually("the new run is ready", lambda: "not ready" not in tab.text())
-            photograph(tab, "failover", WINDOW, directory)
             monitor.press("\x1b[B" * int(leader[1:]))
             monitor.shows("C reconnect")
             monitor.press("C")
@@ -122,6 +139,7 @@ def photograph_partition(directory: Path | None) -> None:
 def main(directory: Path | None) -> None:
     """Take all pictures."""
     photograph_kill(directory)
+    photograph_isolation(directory)
     photograph_partition(directory)
 
 

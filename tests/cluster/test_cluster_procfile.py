@@ -3,7 +3,6 @@
 import json
 import re
 import signal
-import subprocess
 import sys
 
 import pytest
@@ -11,6 +10,7 @@ import yaml
 
 from tests.cluster.cluster_rig import NODES, Cluster
 from tests.cluster.procfile import ENDS, start_honcho
+from tests.support import example
 from tests.support.awaiting import eventually
 from tests.support.executables import write_script
 from tests.support.sandbox import ROOT
@@ -42,12 +42,9 @@ def test_client_in_the_procfile_of_the_manual_survives_the_first_start(clusters:
 
 
 def test_hooks_of_the_readme_follow_the_leader_under_honcho(clusters: Cluster):
-    readme = (ROOT / "README.md").read_text()
-
     def edit(place):
-        commands = re.findall(r"^\$ ((?:printf|chmod) .*)", readme, re.MULTILINE)
-        subprocess.run(["sh", "-ec", "\n".join(commands)], cwd=place, check=True)
-        hooks = yaml.safe_load(re.search(r"```yaml\n([^`]*)", readme)[1])
+        example.write_hooks(place)
+        hooks = yaml.safe_load(example.hooks_section())
         clusters.file.write_text(json.dumps(json.loads(clusters.file.read_text()) | hooks))
 
     def only_the_leader_has_its_file():

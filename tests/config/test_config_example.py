@@ -6,11 +6,11 @@ import msgspec
 import pytest
 import yaml
 
+from tests.support.example import EXAMPLE, shipped_text
 from zraft import config
 from zraft.config.environment import _OTHER_NAMES
 from zraft.config.schema import OPTIONS, SECTIONS
 
-FILE = Path(__file__).parents[2] / "config" / "cluster.yaml"
 TEXT = (Path(__file__).parents[2] / "zraft/docs/reference/configuration.yaml").read_text()
 CONTENT = yaml.safe_load(TEXT)
 ELSEWHERE = {
@@ -58,13 +58,13 @@ def test_every_other_variable_is_documented(name):
 
 
 def test_example_and_reference_load_to_equal_settings():
-    short = config.load(FILE, env={})
-    full = config.load(FILE, text=TEXT, env={})
+    short = config.load(EXAMPLE, text=shipped_text(), env={})
+    full = config.load(EXAMPLE, text=TEXT, env={})
     assert msgspec.structs.replace(short, origins=full.origins) == full
 
 
 def test_example_loads_five_nodes_without_warning():
-    loaded = config.load(FILE, env={})
+    loaded = config.load(EXAMPLE, text=shipped_text(), env={})
     assert [node.id for node in loaded.nodes] == ["n1", "n2", "n3", "n4", "n5"]
     ports = [int(end.rpartition(":")[2]) for node in loaded.nodes for end in (node.peer, node.client, node.events)]
     assert len(set(ports)) == 15
@@ -76,8 +76,8 @@ def test_example_loads_five_nodes_without_warning():
 
 
 def test_data_of_example_is_ignored_by_git():
-    loaded = config.load(FILE, env={})
-    top = FILE.parents[1]
+    loaded = config.load(EXAMPLE, text=shipped_text(), env={})
+    top = EXAMPLE.parents[1]
     assert "/.data/" in (top / ".gitignore").read_text().splitlines()
     for path in (loaded.storage.directory, loaded.log.directory, loaded.supervisor.control.removeprefix("ipc://")):
         assert Path(path).is_relative_to(top / ".data")

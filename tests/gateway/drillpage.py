@@ -1,4 +1,4 @@
-"""The tutorial's scene on the page, by clicks: for its test, and for the picture of the README."""
+"""The tutorial's scene on the page, by clicks: for its test, and for the pictures of the manual."""
 
 import json
 from functools import partial

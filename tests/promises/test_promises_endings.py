@@ -15,6 +15,7 @@ import pytest
 
 from tests.cluster.cluster_rig import NODES, Cluster
 from tests.support.awaiting import SOON_S, eventually
+from tests.support.example import shipped_text
 from tests.support.executables import write_script
 from tests.support.measuring import LIMIT_S, figures, size
 from tests.support.ports import free_port
@@ -67,7 +68,7 @@ def checkout(copy: Path) -> Path:
         shutil.copytree(ROOT / name, copy / name)
     shutil.copy(ROOT / "Procfile", copy)
     file = copy / "config/cluster.yaml"
-    text = file.read_text()
+    text = shipped_text()
     named = sorted(set(PORTS.findall(text)))
     assert len(named) == 3 * len(NODES)
     ports = dict(zip(named, (free_port() for _ in named), strict=True))
