@@ -6,6 +6,7 @@ number stands for a process group.
 """
 
 import os
+import sys
 import time
 from collections.abc import Iterator
 from contextlib import suppress
@@ -109,6 +110,8 @@ def own_children() -> list[int]:
 
 def ended_children_with_sessions() -> Iterator[tuple[int | None, int, int]]:
     """Yield as `ended_children` does, and add the session that each child had at its exit. For Linux."""
+    if sys.platform != "linux":
+        raise NotImplementedError("only Linux has subreapers")
     while True:
         try:
             ended = os.waitid(os.P_ALL, 0, os.WEXITED | os.WNOHANG | os.WNOWAIT)
