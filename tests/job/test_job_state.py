@@ -59,7 +59,8 @@ def test_every_display_tells_the_same_phase(case):
         model.add(Event(1, "zraft", each.node, "b", 1, 0, each.term, each.role, "status", to_builtins(each)), 0)
     scene = model.scene(0, 0)
     (row,) = [row for row in scene.nodes if row.state == "LEADER"]
-    assert (scene.verdict.level, row.mark) == (level, "!" if is_bad else "*") and in_row in row.about
+    looks_broken = is_bad and situation is not situations.cut  # That leader only waits for another node's lease.
+    assert (scene.verdict.level, row.mark) == (level, "!" if looks_broken else "*") and in_row in row.about
 
     _, text, is_marked, _ = script_state(scene.nodes)
     assert on_page in text and is_marked is is_bad

@@ -25,7 +25,7 @@ CALLED = """
     .venv-ci/bin/python .venv-ci/bin/zraft .venv-ci/compose/bin/docker-compose bin/micromamba bin/apt-get
     bin/nginx bin/ip bin/nft bin/dnsmasq bin/unshare bin/strace bin/tcpdump bin/chromium bin/promtool bin/openssl bin/zsh
     bin/fish bin/etcd bin/etcdctl bin/systemd-analyze bin/redis-server bin/dhcpcd bin/curl bin/bindfs bin/gcc bin/rq
-    bin/ansible-playbook bin/supervisord
+    bin/ansible-playbook bin/supervisord bin/fence_ipmilan bin/ipmitool
 """
 LIST_TESTS = """
 import json, sys, pytest
