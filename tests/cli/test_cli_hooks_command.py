@@ -135,7 +135,10 @@ def test_dry_run_without_a_cluster_shows_an_example(shell: Shell, cluster: FakeC
     ("line", "said"),
     [
         ("run leader", "only nodes run hooks; add --dry-run to see what a node would run"),
-        ("run lead --dry-run", "EVENT: must be one of leader, follower, stop, candidate, leader_changed, not 'lead'"),
+        (
+            "run lead --dry-run",
+            "EVENT: must be one of leader, follower, stop, candidate, leader_changed, power_off, not 'lead'",
+        ),
         ("run leader --dry-run --node n9", "there is no node 'n9' in it; its nodes are n1, n2, n3"),
         ("run stop --dry-run", "hooks.stop: no program; set it there, or in ZRAFT_HOOKS_STOP"),
     ],

@@ -69,6 +69,7 @@ def other_values(place: Path) -> dict:
         "hooks.yield_after_ms": 3000,
         "hooks.backoff_max_ms": 3000,
         "hooks.stop_grace_ms": 60_000,
+        "hooks.on_power_off_failure": "block",
         "log.level": "WARNING",
         "supervisor.control": f"ipc://{place}/other.sock",
         "security.key": pair.secret,
@@ -99,6 +100,7 @@ def test_each_option_is_in_effect_after_a_restart_or_named(clusters: Cluster) ->
         assert all(key in said for key in keys.split()) and "zraft " in said
         file.write_text(original)
     assert clusters.status()["n1"]["pid"] == pid
+    of_a_pair = {key: values.pop(key) for key in ("hooks.power_off", "hooks.on_power_off_failure")}
     edit(clusters, values | {"nodes.priority": 7, "nodes.client": "ipc://run/new.client"})
     said, settings = clusters.run("cluster", "restart").stdout, running(clusters)
     for key, value in (values | {"nodes.n1.priority": 7}).items():
@@ -110,6 +112,11 @@ def test_each_option_is_in_effect_after_a_restart_or_named(clusters: Cluster) ->
     ]
     assert "warning" not in clusters.run("status").stdout
     assert "changed" not in clusters.run("cluster", "restart").stdout
+    oneshot = {"hooks.leader": {"run": values["hooks.leader"], "mode": "oneshot"}, "hooks.stop_grace_ms": None}
+    edit(clusters, oneshot | of_a_pair)
+    said = clusters.run("cluster", "restart").stdout
+    assert all(f"changed {key}" in said for key in of_a_pair)
+    assert running(clusters)["hooks.on_power_off_failure"]["value"] == "block"
     clusters.say("down")
 
 
