@@ -8,6 +8,7 @@ from pathlib import Path
 import msgspec
 import pytest
 
+from tests.hooks.hooks_rig import as_message
 from tests.raft.raft_rig import Packet, Rig
 from tests.replica import virtual_environment
 from tests.replica.replies import value_in
@@ -275,14 +276,14 @@ def test_leader_scripts_do_not_overlap(guard: GuardProcess, tmp_path: Path) -> N
             found := next((each for each in reports if (each["kind"], each.get("seq")) == (kind, seq)), None)
         ) is None:
             guard.flush()
-            reports.extend(guard.receive())
+            reports.extend(map(as_message, guard.receive()))
         return found
 
     guard.tell(order | {"seq": 1, "event": "leader", "argv": ["/bin/sh", "-c", script]})
     until("started", 1)
     while "begins" not in notes.read_text():
         guard.flush()
-        reports.extend(guard.receive())
+        reports.extend(map(as_message, guard.receive()))
     listing = "for each in /proc/[0-9]*; do tr '\\0' ' ' < $each/cmdline; done 2> /dev/null | grep -c 'late >> [^ ]*notes' || true"
     guard.tell(
         order
