@@ -116,7 +116,8 @@ class ClientRequests:
         self._report = self._report or Report(
             "", settings_of(msgspec.structs.replace(self._config, path=""), self._connections.me.id)
         )
-        advice, run = replica.placement.start_stop.advice, self._scripts.scheduler.leader_hook.last
+        advice = replica.placement.start_stop.advice
+        run = self._scripts.scheduler.leader_hook.last
         report = msgspec.structs.replace(
             self._report,
             advice=advice,

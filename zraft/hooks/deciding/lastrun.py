@@ -208,7 +208,8 @@ class LastRun:
 
     def _set(self, state: str, end: ScriptExit, now_ms: float) -> None:
         line = "" if state == "done" else self._lines.get(self.course.seq, "")
-        self._run, self._changed_at = ScriptRun(state, self.course.term, 0, ending(end), line), now_ms
+        self._run = ScriptRun(state, self.course.term, 0, ending(end), line)
+        self._changed_at = now_ms
 
     def give_up(self) -> None:
         """Record that the run is being ended for a restart, or for a planned stop."""

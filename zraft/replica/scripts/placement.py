@@ -188,7 +188,8 @@ class Placement:
 
         For a restart under the same lease, return the lowest number that the new run can have.
         """
-        seq, self.is_stale = self._scheduler.runs.next_seq, True
+        seq = self._scheduler.runs.next_seq
+        self.is_stale = True
         self._log("INFO", "restarting the leader script by command")
         self._report_condition()  # So that a run which has just failed still counts.
         if self._scheduler.leader_hook.is_start_script and self._scheduler.cleanups.has_hook:
@@ -359,7 +360,8 @@ class Placement:
 
     def _run_changes_at(self, now: float) -> float:
         """Return when time alone makes the run ready, or ends a crash loop."""
-        last, crashes = self._scheduler.leader_hook.last, self._history.newest.crashes
+        last = self._scheduler.leader_hook.last
+        crashes = self._history.newest.crashes
         times = last.changes_at, last.started_at + crashes.outlasted_ms if crashes.is_loop else inf
         return min((each + ROUNDING_MS for each in times if each + ROUNDING_MS > now), default=inf)
 

@@ -52,8 +52,11 @@ class ScriptStatus(msgspec.Struct):
     def _waits_for(self, now: float) -> str:  # noqa: PLR0911 - a return for each reason
         if self.placement.is_cluster_stopping and not self.lease.holds_lease:
             return "its own stop, since the cluster is shutting down"
-        lease_state, trouble = self.machines.lease_state, retry_text(self.scheduler, now)
-        held, left_ms, is_cleaning = lease_state.held, self.lease.free_from() - now, self.scheduler.runs.is_cleaning
+        lease_state = self.machines.lease_state
+        trouble = retry_text(self.scheduler, now)
+        held = lease_state.held
+        left_ms = self.lease.free_from() - now
+        is_cleaning = self.scheduler.runs.is_cleaning
         if self.lease.holds_lease or lease_state.is_stopped:  # Older commands know of a stop only by this text.
             return "zraft job start, since the job is stopped" if lease_state.is_stopped else trouble
         if not self.placement.may_start and (unfit := why_not_fit(replace(self.placement.condition, declines=False))):

@@ -170,7 +170,8 @@ def _view_of(host: Host) -> View:
     )
     if node is None:
         return view
-    raft, is_holder = node.raft, bool(node.scheduler.life.lease_term)
+    raft = node.raft
+    is_holder = bool(node.scheduler.life.lease_term)
     return view._replace(
         term=raft.term,
         leads=raft.is_established,
