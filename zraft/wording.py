@@ -6,6 +6,7 @@ are translated, so a path or a line of output that a reason quotes stays as it i
 """
 
 import re
+from collections.abc import Mapping
 from functools import cache
 from string import Formatter
 
@@ -19,6 +20,7 @@ _TRANSLATIONS = {
     "{its}health check fails: {reason}": "{its}health check fails: {reason}",
     # Why a node is unfit, or a run is not ready.
     "it has no leader script": "it has no job",
+    "it has no leader script of yours": "it has no job of yours",
     "it exceeded its time limit": "it timed out",
     "it has exited with 0, and has not started again": "it exited with 0, and has not started again",
     "{its}{hook} script has failed{rest}": "{its}{hook} hook failed{rest}",
@@ -29,14 +31,15 @@ _TRANSLATIONS = {
     "unable to run its scripts": "it cannot run the job",
     "cleanup script takes long": "its follower hook is slow",
     "no majority answered": "lost quorum",
+    "no majority answered ({slow})": "lost quorum ({slow})",
     "not heard by the others": "became unreachable",
+    "not heard by the others ({slow})": "became unreachable ({slow})",
     "cut off from {nodes}": "partitioned from {nodes}",
     "is cut off from {nodes}": "is partitioned from {nodes}",
     "fault: cut off from {nodes}": "fault: partitioned from {nodes}",
     # What a leader waits for.
     "scripts are paused: zraft hooks resume": "hooks are paused: zraft hooks resume",
-    "the script of {run} at most, with its follower script": "the job on {run} at most, with its follower hook",
-    "the script of {run} at most": "the job on {run} at most",
+    "the script of {node} (term {number}) to end, {time} at most{cleanup}": "the job to stop on {node}, {time} at most",
     "proof that the script of {run} has ended; {rest}": "proof that the job on {run} has ended; {rest}",
     "its follower script, which must exit; zraft ends that script at its time limit": (
         "its follower hook, which must exit; zraft ends that script at its timeout"
@@ -79,7 +82,31 @@ _TRANSLATIONS = {
     ),
 }
 """Each reason as it is sent, with its translation. The first one that matches counts."""
+_JOB_ENTRIES = {
+    "{node} acquires the script lease of term {term}, handover {number} ms": "{node} may run the job in term {term}",
+    "job stopped": "stop requested by command",
+    "stop of the job proved": "stop confirmed; no node runs the job",
+    "job started": "start requested by command",
+    "scripts paused": "hooks paused",
+    "scripts resumed": "hooks resumed",
+}
+"""The same for the texts of log entries that concern the job."""
+_OTHER_ENTRIES = {
+    "membership": {"{members}; registered {nodes}": "{members}; data directories known for {nodes}"},
+    "tick": {"comparison of states": "the nodes compare their states"},
+}
+"""By the kind of entry. The text of a command is the user's, and is never translated."""
+_LOG_LINES = {
+    "hook {hook} #{number} | {line}": "{hook} hook | {line}",
+    "hook {hook} #{number} started: bundled script": "sample {hook} hook started",
+    "hook {hook} #{number} ended: exit code {code}, duration ms {time}": "{hook} hook exited with {code}",
+    "hook {hook} #{number} {rest}": "{hook} hook {rest}",
+    "the cluster has feature level {number} now": "the cluster has enabled the features that all its nodes support",
+}
+"""The same for the lines that a node logs."""
 _VALUES = {
+    "number": r"\d+",
+    "cleanup": "(?:, with its follower script)?",
     "its": "(?:its )?",
     "hook": "leader|follower|leader_changed|candidate|stop",
     "fault": "(?:it cannot |(?:its )?(?:health check (?:fails|has not passed)|follower script has failed)).*",
@@ -93,16 +120,28 @@ _DEPTH_MAX = 8
 
 def for_display(reason: str) -> str:
     """Return a reason that a node has sent in the vocabulary of the manual, and any other text unchanged."""
-    return _translated(reason, depth=_DEPTH_MAX)
+    return _translated(reason, _TRANSLATIONS)
 
 
-def _translated(reason: str, depth: int) -> str:
-    for sent, shown in _TRANSLATIONS.items() if depth else ():
-        if found := _pattern(sent).fullmatch(reason):
+def entry_for_display(kind: str, text: str) -> tuple[str, str]:
+    """Return the kind and the text of a log entry in the vocabulary of the manual."""
+    if kind == "office":
+        return "job", _translated(text, _JOB_ENTRIES)
+    return kind, _translated(text, _OTHER_ENTRIES.get(kind, {}))
+
+
+def log_line_for_display(message: str) -> str:
+    """Return a line of a node's log without the numbers that only matter in the log file."""
+    return _translated(message, _LOG_LINES)
+
+
+def _translated(text: str, table: Mapping[str, str], depth: int = _DEPTH_MAX) -> str:
+    for sent, shown in table.items() if depth else ():
+        if found := _pattern(sent).fullmatch(text):
             values = found.groupdict()
-            nested = {name: _translated(values[name], depth - 1) for name in _NESTED if name in values}
+            nested = {name: _translated(values[name], table, depth - 1) for name in _NESTED if name in values}
             return shown.format_map(values | nested)
-    return reason
+    return text
 
 
 @cache

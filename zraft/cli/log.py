@@ -35,6 +35,7 @@ from zraft.storage.verify import verify as verify_storage
 from zraft.system import family, procfs
 from zraft.text import ascii_json, one_line
 from zraft.wire.requests import EntryView, Status, StatusRequest
+from zraft.wording import entry_for_display
 
 app = typer.Typer(help="Print the replicated log, or check it for damage.", add_completion=False, no_args_is_help=True)
 
@@ -55,8 +56,9 @@ def show(
 ) -> None:
     """Print log entries, oldest first.
 
-    Each line has index@term, kind, cluster time in seconds, and content. Entries of a running node are marked with *
-    when they are committed and applied.
+    Use it to see which writes a node has in its Raft log. Each line has index@term, kind, cluster time in seconds, and
+    content. Entries of a running node are marked with * when they are committed and applied. In JSON, the kind job is
+    called office.
 
     A data directory is only read, and its node may run. If it is not of the cluster here, name its configuration too,
     to see commands of your own state machines as text.
@@ -298,7 +300,8 @@ def _print_text(entries: Iterable[EntryView], log: Log) -> None:
     for entry in entries:
         mark = "*" if entry.committed else " "
         name = f"{entry.index}@{entry.term}"
-        line = f"{mark} {name:<{width}}  {entry.kind:<10}  {entry.time_ms / 1_000:>12.3f}  {entry.text}"
+        kind, text = entry_for_display(entry.kind, entry.text)
+        line = f"{mark} {name:<{width}}  {kind:<10}  {entry.time_ms / 1_000:>12.3f}  {text}"
         print(one_line(line))
 
 

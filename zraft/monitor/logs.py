@@ -14,6 +14,7 @@ from zraft.raft.types import Index, NodeId, Term
 from zraft.text import one_line
 from zraft.wire.events import Event
 from zraft.wire.requests import EntryView
+from zraft.wording import entry_for_display
 
 NEWEST, AROUND = 24, 2
 """How many entries are read at the end of a log, and how many up to each older index of interest."""
@@ -42,7 +43,8 @@ class Box(NamedTuple):
         entry = self.entry
         state = "committed" if entry.committed else "not known to be committed"
         state += f", in place of an entry of term {self.replaced}" if self.replaced else ""
-        return one_line(f"{entry.index}@{entry.term} ({state})  {entry.kind}  {entry.text}")
+        kind, text = entry_for_display(entry.kind, entry.text)
+        return one_line(f"{entry.index}@{entry.term} ({state})  {kind}  {text}")
 
 
 class LogRow(NamedTuple):

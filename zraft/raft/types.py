@@ -68,7 +68,7 @@ class EntryKind(IntEnum):
     MEMBERSHIP = 3
     """A `Membership`; a node uses it as soon as it is in that node's log (paper §6)."""
     OFFICE = 4
-    """The released name of `SCRIPT_LEASE`, which ``zraft log show`` prints."""
+    """The released name of `SCRIPT_LEASE`, which ``zraft log show --json`` prints."""
     SCRIPT_LEASE = OFFICE
     """A change of the script lease; see `wire.scriptlease`. The core does not read it."""
     TICK = 5

@@ -31,7 +31,7 @@ from zraft.wire.requests import Status, lost_data_warning
 from zraft.wire.scriptlease import LeaseView, ScriptRun
 from zraft.wire.sides import main_side, split_brain
 from zraft.wire.votercount import STAYS_OUT
-from zraft.wording import for_display
+from zraft.wording import entry_for_display, for_display
 
 _HEADERS = (
     "NODE",
@@ -231,7 +231,8 @@ def block(status: Status) -> list[str]:
     size = max((len(f"{entry.index}@{entry.term}") for entry in status.log), default=0)
     for entry in status.log:
         name = f"{entry.index}@{entry.term}"
-        lines.append(f"  {'*' if entry.committed else ' '} {name:<{size}}  {entry.kind:<10}  {entry.text}")
+        kind, text = entry_for_display(entry.kind, entry.text)
+        lines.append(f"  {'*' if entry.committed else ' '} {name:<{size}}  {kind:<10}  {text}")
     return [one_line(line) for line in lines]
 
 
