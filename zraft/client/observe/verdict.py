@@ -16,7 +16,7 @@ from zraft.job.state import addresses, holderwords
 from zraft.job.state.finishing import finishing_text
 from zraft.job.state.jobstate import JobState, Phase, Severity, job_among
 from zraft.job.state.jobwords import explain, handover
-from zraft.job.state.sentences import are, capitalized, listed, sentence
+from zraft.job.state.sentences import LAST_OUTPUT, are, capitalized, listed, sentence
 from zraft.job.state.standbys import held_back, unfit_nodes
 from zraft.raft.types import NodeId
 from zraft.text import spoken
@@ -80,7 +80,7 @@ def judge(
     findings.append(Finding(Kind.SLOW, Level.OK, advice=(about_slow_nodes(nodes),)))
     verdict = verdict_of(findings)
     hosts = hosts_of(statuses.values())
-    advice = tuple(with_hosts(each, hosts) for each in verdict.statements)
+    advice = tuple(each if each.startswith(LAST_OUTPUT) else with_hosts(each, hosts) for each in verdict.statements)
     return Verdict(verdict.level, with_hosts(verdict.text, hosts), advice)
 
 
