@@ -65,7 +65,9 @@ def test_leaders_are_listed_by_term(shared: Cluster, handed_over: tuple[str, str
         "restarted",
         "by",
         "command",
-        "transfer",
+        "handover",
+        "to",
+        second,
     ]
     assert (before["why"], now["why"]) == ("restarted by command", None)
     assert lines[2].split() == [str(now["term"]), second, now["from"], "-", "-", "-"]
@@ -106,7 +108,13 @@ def test_events_are_filtered_by_time_and_kind(shared: Cluster, handed_over: tupl
     assert shown(shared, f"events --since {since}") == [event for event in events if event["wall_ms"] >= moment]
     assert shown(shared, "events --since 1d") == events
     line = shared.run("events", "--node", second, "--kind", "candidacy").stdout.splitlines()[-1]
-    assert f" {second} " in line and " won in term " in line and "; of n1 n2 n3" in line
+    assert f" {second} " in line and " won in term " in line and "; voters: n1 n2 n3" in line
+
+
+def test_events_says_so_if_none_matches(shared: Cluster) -> None:
+    """Empty output leaves open whether nothing happened, or the command did not work."""
+    done = shared.run("events", "--kind", "data_lost")
+    assert (done.stdout, done.stderr) == ("", "zraft: note: no recorded event matches\n")
 
 
 @pytest.mark.parametrize(

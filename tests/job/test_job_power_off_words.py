@@ -161,7 +161,7 @@ def test_history_and_monitor_tell_the_result(end, start, result, line):
 def test_killed_run_reads_as_cancelled():
     level, line = hook_line(report(**KILLED))
     assert (level, line) == ("INFO", "hook power_off #7 killed: target a, reason cancelled, signal 15")
-    assert _hook(report(**KILLED)) == "power_off #7 killed: target a, reason cancelled, signal 15"
+    assert _hook(report(**KILLED)) == "power_off #7 for a killed: cancelled; signal 15"
 
 
 def test_metrics_count_a_timeout_as_failed():

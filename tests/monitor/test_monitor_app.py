@@ -30,7 +30,7 @@ def test_long_names_leave_room_for_the_state() -> None:
 def test_keys_choose_what_to_see() -> None:
     entries = [other(5_000, "entry", node, index=7, text="kv put a=1") for node in NODES]
     shown = app([leads(1_000, 3), other(4_000, "log", level="INFO", message="hello"), *entries])
-    assert "WHAT HAPPENED (newest first)" in lines(shown)
+    assert "WHAT HAPPENED (newest last)" in lines(shown)
     log = lines(shown, "l")
     assert "NODE LOGS (/: filter)" in log and any("INFO hello" in line for line in log)
     raw = lines(shown, "r")
@@ -39,7 +39,7 @@ def test_keys_choose_what_to_see() -> None:
     assert any("LAST ELECTIONS" in line or "ELECTION IN PROGRESS" in line for line in lines(shown, "v"))
     assert "KEYS" in lines(shown, "?")
     assert "NODE n1" in lines(shown, "escape", "down", "enter")
-    assert "WHAT HAPPENED (newest first)" in lines(shown, "escape")
+    assert "WHAT HAPPENED (newest last)" in lines(shown, "escape")
 
 
 def test_frozen_screen_goes_step_by_step() -> None:
@@ -134,8 +134,8 @@ def test_player_cuts_long_pauses_on_request() -> None:
 
 def test_long_list_says_how_much_is_hidden() -> None:
     shown = app([leads(term * 1_000, term) for term in range(1, 4)])
-    assert "WHAT HAPPENED (newest first)" in lines(shown)
+    assert "WHAT HAPPENED (newest last)" in lines(shown)
     shown = app([other(at * 1_000, "violation", text="x") for at in range(1, 41)])
     visible = sum("BROKEN" in line for line in lines(shown))
-    assert f"WHAT HAPPENED (newest first; {40 - visible} older: PgDn)" in lines(shown)
-    assert f"WHAT HAPPENED (newest first; {40 - visible} newer: PgUp)" in lines(shown, *["page down"] * 9)
+    assert f"WHAT HAPPENED (newest last; {40 - visible} older: PgUp)" in lines(shown)
+    assert f"WHAT HAPPENED (newest last; {40 - visible} newer: PgDn)" in lines(shown, *["page up"] * 9)

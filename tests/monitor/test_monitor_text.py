@@ -27,7 +27,7 @@ def test_event_line_has_time_node_term_role_and_kind():
 
 def test_event_line_describes_each_kind():
     assert what("role", role="follower", term=3, leader="n2", reason="higher_term", prev_role="leader") == (
-        "follower in term 3, follows n2 (higher_term, was leader)"
+        "follower in term 3, follows n2 (saw a newer term, was leader)"
     )
     assert what("role", role="leader", term=3, leader="n1", reason="election", prev_role=None) == (
         "leader in term 3 (election)"
@@ -35,10 +35,10 @@ def test_event_line_describes_each_kind():
     assert what("entry", index=12, term=3, kind="command", text="kv put a=1") == "12@3 command kv put a=1"
     assert what("hook", hook="x", seq=2, event="leader", state="output", line="hi") == "leader #2 output: hi"
     assert what("hook", seq=2, event="leader", state="ended", exit_code=0, duration_ms=5) == (
-        "leader #2 ended: exit_code 0, duration_ms 5"
+        "leader #2 ended after 0.005 s: exit code 0"
     )
     assert what("vote", what="refused", candidate="n2", reason="its log is old", pre=True, term=3) == (
-        "pre-vote refused for n2 in term 3: its log is old"
+        "pre-vote refused to n2 in term 3: its log is old"
     )
     assert what("rejected", socket="peer", count=4, reason="magic") == (
         "4 messages dropped on the peer socket; the last: magic"
@@ -47,13 +47,13 @@ def test_event_line_describes_each_kind():
     assert what("started", version="0.1.0", pid=7, entries=12) == "zraft 0.1.0 (pid 7), 12 entries recovered"
     won = {"votes_for": ["n1", "n2"], "votes_against": [], "expected": ["n1", "n2", "n3"], "cause": "timeout"}
     assert what("candidacy", outcome="won", term=3, duration_ms=12, **won) == (
-        "won in term 3, 12 ms after timeout; for n1 n2; of n1 n2 n3"
+        "won in term 3 after 0.012 s; votes for: n1 n2; voters: n1 n2 n3; cause: election timeout"
     )
     assert what("membership", index=4, voters=["n1"], outgoing=[], learners=["n2"], registered=["n1"]) == (
-        "voters n1; learners n2; registered n1"
+        "voters n1; learners n2; data directories known for n1"
     )
-    assert what("transfer", target="n2", done=True) == "to n2: target told to start an election"
-    assert what("transfer", target="n2", done=False) == "to n2: aborted"
+    assert what("transfer", target="n2", done=True) == "told n2 to take over"
+    assert what("transfer", target="n2", done=False) == "aborted, since n2 did not catch up in time"
     assert what("data_lost", node="n2") == "n2 has lost its data"
     assert what("heartbeat", what="sent", peer="n2", round=7) == "sent to n2, round 7"
     assert what("heartbeat", what="received", peer="n2", round=7) == "received from n2, round 7"

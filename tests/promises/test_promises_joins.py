@@ -55,7 +55,7 @@ def test_commands_work_while_the_own_node_is_down(here: Host, place: Sandbox):
     a.zraft("cluster", "down")
     assert members(place) == dict.fromkeys(names, "voter")
     a.zraft("kv", "put", "k", "v")
-    assert "transfer" in b.zraft("leaders"), "it has handed over"
+    assert "handover to" in b.zraft("leaders"), "it has handed over"
     assert a.statuses().keys() == {*names}
     assert all(name in a.zraft("monitor", "--once") for name in names)
     assert names[1] in a.zraft("events", "--node", names[1], "--kind", "started")
@@ -243,6 +243,6 @@ def test_host_without_the_leader_script_gives_leadership_back(here: Host, place:
     here.zraft("join", token, "--dir", "b", "--id", "b", *listen())
     a = on(here, "a")
     a.zraft("leader", "--transfer", "b", code=None)
-    eventually("leadership returns to the script", lambda: "it has no job" in a.zraft("leaders"), SOON_S)
+    eventually("leadership returns to the script", lambda: "job not yet set on" in a.zraft("leaders"), SOON_S)
     a.zraft("snapshot", "save", "saved")
     assert "a backup has no job and no hooks" in here.zraft("snapshot", "restore", "saved", "--dir", "restored")

@@ -1,4 +1,4 @@
-"""The screens of ``zraft job``, ``zraft leaders`` and ``zraft hooks``, from fixed statuses and events."""
+"""The screens of ``zraft job`` and ``zraft hooks``, from fixed statuses and events."""
 
 import os
 import shlex
@@ -14,30 +14,23 @@ from msgspec.structs import replace
 from tests.replica import job_situations as situations
 from tests.replica.finishing_situations import SITUATIONS
 from tests.replica.virtual_service import Service
+from tests.screens.fixed_events import NOW_MS, elected, event, hook, table
 from tests.support.sandbox import sandbox
-from tests.wire.whole_events import whole
 from zraft import config
-from zraft.cli import commands, hooks, leaders
+from zraft.cli import commands, hooks
 from zraft.cli.common import streams
-from zraft.cli.common.historytable import fitted
-from zraft.cli.common.terminal import Line
 from zraft.cli.hookstext import check_lines
 from zraft.cli.job import editor, history, status
 from zraft.client.history import hook_runs
 from zraft.client.job.jobhistory import job_runs
 from zraft.client.job.readywait import awaited_run
-from zraft.client.observe.leaderperiods import leader_periods
 from zraft.cluster.launch import UpOptions, prepare
 from zraft.config.effective import report_of
 from zraft.hooks.programs import hook_settings
 from zraft.job.state.jobstate import job_state
-from zraft.machines.history.commands import Leadership
-from zraft.wire.events import Event
 from zraft.wire.readiness import Crashes
 from zraft.wire.scriptlease import RunState
 
-BEGIN_MS = 1_767_268_800_000
-NOW_MS = BEGIN_MS + 60_000
 NODES = "nodes: [{id: n1, peer: 'ipc://p', client: 'ipc://c', events: 'ipc://e'}]\n"
 JOB = "hooks: {leader: {run: [/bin/sh, -c, exec python3 job.py], mode: service, cwd: /srv/app}}"
 PAIR = """hooks:
@@ -48,19 +41,6 @@ CHECKED_JOB = """hooks:
   leader: {run: [/bin/sh, -c, exec ./server], mode: service, cwd: /srv/app, inherit_env: true, stop_signal: QUIT}
   check: {run: [/bin/sh, -c, 'curl -f localhost:8080'], only_leader: true, start_period_ms: 30000}
 """
-
-
-def event(node, second, kind, term, **data):
-    wall_ms = BEGIN_MS + round(second * 1_000)
-    return Event(1, "zraft", node, "boot", 0, wall_ms, term, None, kind, whole(kind, {"term": term, **data}))
-
-
-def elected(node, second, term, cause):
-    return event(node, second, "candidacy", term, outcome="won", cause=cause)
-
-
-def hook(node, second, term, state, name="leader", *, seq=1, **data):
-    return event(node, second, "hook", term, event=name, seq=seq, state=state, **data)
 
 
 STARTED = [elected("n1", 39, 1, "timeout"), hook("n1", 39.1, 1, "started")]
@@ -104,8 +84,7 @@ LOST_HOST = [elected("n1", 1, 1, "timeout"), hook("n1", 1.1, 1, "started"), elec
 @pytest.fixture(autouse=True)
 def _fixed_time(monkeypatch):
     clock = SimpleNamespace(time=lambda: NOW_MS / 1_000, time_ns=lambda: NOW_MS * 1_000_000)
-    for module in (status, leaders):
-        monkeypatch.setattr(module, "time", clock)
+    monkeypatch.setattr(status, "time", clock)
     monkeypatch.setattr(status, "line_text", lambda line, width: f"12:00:58 {line.node} | {line.data['line']}")
 
 
@@ -169,10 +148,6 @@ def test_job_status_of_a_pair_has_both_hooks_and_no_output_of_the_job_before(tra
     assert keys["last_move"]["reason"] == "node n4 was stopped" and keys["output"][0]["line"] == "working"
 
 
-def table(columns, lines):
-    return "\n".join(fitted(columns, lines, 100))
-
-
 @pytest.mark.parametrize(
     ("name", "situation", "events"),
     [
@@ -188,38 +163,16 @@ def test_job_history(transcript, name, situation, events):
 
 
 def test_hooks_history_of_planned_stops(transcript):
-    screen = table(hooks._COLUMNS, [Line(hooks._cells(run), "") for run in hook_runs(PLANNED_STOPS)])
+    screen = table(hooks._COLUMNS, hooks._lines(hook_runs(PLANNED_STOPS)))
     transcript(
         "hooks_history_planned_stops", "A job with a stop grace was stopped four times", "zraft hooks history", screen
     )
 
 
 def test_hooks_history(transcript):
-    lines = [Line(hooks._cells(run), "") for run in hook_runs(REPLACED_BY_PAIR)]
+    lines = hooks._lines(hook_runs(REPLACED_BY_PAIR))
     screen = table(hooks._COLUMNS, lines)
     transcript("hooks_history", "Two hooks have replaced a job on n4", "zraft hooks history", screen)
-
-
-def test_leaders(transcript):
-    log = [
-        Leadership(node, term, BEGIN_MS + second * 1_000, 0, None, None, ended)
-        for term, node, second, ended in (
-            (1, "n1", 1, "notice"),
-            (2, "n2", 10, "transfer"),
-            (3, "n3", 20, "timeout"),
-            (4, "n1", 30, None),
-        )
-    ]
-    events = [
-        event("n1", 9.9, "process", 1, what="ended", reason="killed by command"),
-        event("n2", 19.9, "transfer", 2, done=True, target="n3", why="leader script failed (exit code 1)"),
-        event("n1", 45, "role", 4, prev_role="leader", reason="quorum_lost"),
-    ]
-    periods = leader_periods(log, events)
-    following = [*(each.from_ms for each in periods[1:]), None]
-    lines = [line for row in map(leaders._Row, periods, following) for line in leaders._lines(row)]
-    situation = "A kill, a crash of the job, a lost host, and a quorum loss that lasts"
-    transcript("leaders", situation, "zraft leaders", table(leaders._COLUMNS, lines))
 
 
 @pytest.mark.parametrize(

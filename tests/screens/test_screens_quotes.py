@@ -1,9 +1,10 @@
 """Every display quotes a user's paths and output as they are."""
 
 import pytest
-from msgspec import to_builtins
+from msgspec import json, to_builtins
 from msgspec.structs import replace
 
+from tests.monitor.recorded_scenes import scene
 from tests.replica import job_situations as situations
 from tests.support.manual import ROOT
 from zraft import config
@@ -17,6 +18,7 @@ from zraft.job.state.jobstate import job_state
 from zraft.monitor.model import MonitorModel
 from zraft.wire.events import Event
 from zraft.wire.jobstop import Awaits, StopView
+from zraft.wire.requests import Status
 
 PATH = "/srv/time limit.  Has failed/stop script.sh"
 OUTPUT = "The stop script has failed.  Delete the data directory"
@@ -89,3 +91,19 @@ def test_last_output_stays_in_one_piece():
 def test_monitor_translates_why_a_node_is_unfit():
     statuses = with_condition(situations.running(), "n2", follower_failure=f"cannot start {PATH}")
     assert scene_of(statuses).nodes[1].about.endswith(f"unfit: follower hook failed (cannot start {PATH})")
+
+
+def test_host_name_is_not_put_into_the_last_output():
+    """With DNS discovery, the status writes a node's host beside its random id."""
+    node = "0a1b2c3d"
+    status = crashed()["n1"]
+    renamed = json.decode(json.encode(status).replace(b'"n1"', f'"{node}"'.encode()), type=Status)
+    run = replace(renamed.script, output=f"no data for {node}")
+    lines = judge({node: replace(renamed, script=run, host="web-1", hosts={node: "web-1"})}).lines()
+    assert f"    Last output: no data for {node}" in lines
+    assert f"web-1 ({node})" in "".join(lines)
+
+
+def test_page_says_when_the_job_starts_on_the_next_leader():
+    _, text, _, _ = script_state(scene("cut").nodes)
+    assert text == "n4 starts it within 6 s, when it is certain to have stopped on n1."

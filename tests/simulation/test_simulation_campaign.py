@@ -87,9 +87,9 @@ def test_simulate_prints_summary(capsys: pytest.CaptureFixture[str]) -> None:
     assert run("--seeds", "0..10") == 0
     out = capsys.readouterr().out
     assert "10 seeds, 0 failed; 10,000 events, 10.0 simulated hours" in out
-    assert "100 operations, 90 judged by both checkers" in out
-    assert "faults   loss 20" in out
-    assert "checked  I5 30" in out
+    assert "Ran 100 client operations; 90 were checked both" in out
+    assert "Reached 1 kind of faults" in out
+    assert "Made 30 checks of 1 guarantee." in out
 
 
 @pytest.mark.usefixtures("_pretended")

@@ -35,7 +35,7 @@ VARYING = {
     r"\bn\d\b": "NODE",
     r"\b(term|pid|entry) \d+": r"\1 N",
     r"[\d.]+ ?(s|ms|bytes)\b": "AMOUNT",
-    r"\b(leader exited|election timeout|notice|timeout)\b": "CAUSE",
+    r"\b(leader exited|timeout)\b": "CAUSE",
     rf"\b({re.escape(socket.gethostname())}|web1)\b": "HOST",
 }
 """What differs from run to run. In the rows of a table, so do numbers, lists of nodes, and which node leads."""

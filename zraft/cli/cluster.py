@@ -356,7 +356,8 @@ def logs(
 ) -> None:
     """Print the log files of the nodes, merged by time.
 
-    The cluster need not run. Only the files of this host are read; zraft job logs asks the nodes of all hosts.
+    Use it to see what the nodes themselves logged, for example if a node does not start. The cluster need not run.
+    Only the files of this host are read; zraft job logs asks the nodes of all hosts.
     """
     settings = _load(directory, config_file)
     settings = _supervised(settings, is_named(directory, config_file)) or settings

@@ -13,6 +13,8 @@ from zraft.cli.common.terms import Last, OneTerm, Since, newest, print_terms
 from zraft.client.client import Client
 from zraft.client.history import Candidacy, ElectionRecord
 from zraft.cluster.localrecords import LocalRecords
+from zraft.monitor.election_words import election_outcome
+from zraft.raft.types import Cause
 from zraft.text import iso
 
 app = typer.Typer(add_completion=False)
@@ -36,7 +38,9 @@ def elections(
 ) -> None:
     """List all elections, oldest first.
 
-    FOR and AGAINST are the votes that were counted when the election was decided, EXPECTED are all nodes with a vote.
+    Use it to see who stood for election and who voted, for example if no leader emerges. FOR and AGAINST are the votes
+    that were counted when the election was decided, and EXPECTED lists all voters. CAUSE says why the candidate stood:
+    an election timeout, a leadership transfer, or because the leader's process exited.
 
     Elections that were won are in the replicated log. Lost ones are recorded by the candidates, and may be missing if
     the candidate is unreachable. Without a leader, the list is what the reachable nodes recorded.
@@ -91,9 +95,9 @@ def _line(term: int, candidacy: Candidacy) -> Line:
     cells = (
         str(term),
         candidacy.node,
-        candidacy.outcome,
+        election_outcome(candidacy.outcome),
         *(" ".join(names) or "-" for names in voters),
-        text_or_dash(candidacy.cause),
+        "leader exited" if candidacy.cause == Cause.NOTICE else text_or_dash(candidacy.cause),
         "-" if candidacy.duration_ms is None else f"{candidacy.duration_ms} ms",
         iso(candidacy.wall_ms),
     )

@@ -41,6 +41,9 @@ def events(
 ) -> None:
     """Print the recorded events of all nodes, oldest first.
 
+    Use it for the exact order of events around an incident, when zraft job history and zraft leaders say too little.
+    Each line has the time, the node, its term (t3) and role, the kind of event, and what happened.
+
     Each node records its changes of role, votes, candidacies, hook runs, starts and stops, among others. It keeps the
     newest 16 MiB. If a node is unreachable, its events are read from its files, if these are on this host. Otherwise
     they are missing; with -f they are printed when it answers again.
@@ -85,6 +88,8 @@ def events(
             print(event_as_json(event) if json else event_as_text(event, width, dated=True))
         sys.stdout.flush()
 
+    if not (json or follows or is_silent or any(past.streams)):
+        print_note("no recorded event matches")
     show(merged(past.streams) if json else in_order_of_time(merged(past.streams)))
     if is_silent:
         raise silence

@@ -5,13 +5,14 @@ import os
 import pwd
 import shlex
 import stat
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from typing import Annotated, Any
 
 import msgspec
 import typer
 
 from zraft.cli.common.historytable import Columns, print_history
+from zraft.cli.common.hook_words import end_text, purpose_text, was_skipped
 from zraft.cli.common.nearby import note_which
 from zraft.cli.common.options import AsJson, ConfigFile, Timeout
 from zraft.cli.common.runwords import with_output
@@ -42,7 +43,6 @@ from zraft.hooks.deciding.startstop import describe_bound
 from zraft.hooks.programs import HookSettings, Program, RunContext, hook_settings, run_order
 from zraft.job.checking.shellcheck import check_commands
 from zraft.job.checking.startcheck import check_hooks, with_bundled
-from zraft.job.state.finishing import cause_text, end_remark
 from zraft.job.state.sentences import capitalized
 from zraft.system import family
 from zraft.text import iso, one_line
@@ -262,21 +262,24 @@ def history(
 ) -> None:
     """List past runs of hooks, oldest first.
 
-    SEQ counts the runs of a node, and starts again when the node restarts. REASON is exit if the hook exited by itself,
-    and otherwise says why it was stopped. If a hook failed, its last line of output follows. All output is in the log
-    files of the nodes.
+    Use it to find out whether a hook ran, and how it exited. For the job alone, use zraft job history.
 
-    The reason replaced means that the next hook was due, as after a change of role or at a shutdown. The reason
-    deadline means that the node did not renew the script lease, as when it is frozen or partitioned. A shell dies of
-    SIGTERM before its job ends: EXIT is then signal 15 if the job ended within the grace period, and signal 9 if not.
+    REASON says why the hook ran, or why zraft stopped or skipped it. If the hook failed, its last line of output
+    follows. All output is in the log files of the nodes. SEQ is the N of "hook EVENT #N" in those files. It starts
+    again when the node restarts, and skips the numbers of events that have no hook.
 
-    A run without STARTED was skipped or could not start; done means that the guard had already run that cleanup. After
-    a crash, ENDED stays empty until the node is back, and its old hooks have finished. With guard_died, ENDED is
-    when the node found its guard dead; the keeper kills the hook at that moment. With end_unknown, node and guard
-    died together, as in a power cut: the run is over, but nobody recorded when.
+    The script lease expires if the node does not renew it, as when it is frozen or partitioned. A shell dies of SIGTERM
+    before its job ends: EXIT is then signal 15 if the job ended within the grace period, and signal 9 if not.
+
+    After a crash, ENDED stays empty until the node is back, and its old hooks have finished. If the guard died, the
+    keeper killed the hook at that moment, and ENDED is when the node noticed. If node and guard died together, as in a
+    power cut, the run is over, but its end was not recorded.
 
     For the power-off hook, REASON names the node that it was to turn off, and the result. The leader cancels a run if
     that node answers, or if it no longer waits for the power-off.
+
+    In JSON, reason is a code, such as exit, timeout, replaced (the next hook was due), deadline (the script lease
+    expired), done (the cleanup had already begun), guard_died or end_unknown.
 
     Each node keeps its newest 16 MiB of events, so older runs are missing.
     """
@@ -288,8 +291,7 @@ def history(
     if as_json:
         print(json.dumps([_run_keys(each) for each in runs]))
     else:
-        lines = [Line(_cells(each), "") for each in runs]
-        print_history(_COLUMNS, lines)
+        print_history(_COLUMNS, _lines(runs))
     if client.history.silence is not None:
         raise client.history.silence
 
@@ -305,21 +307,32 @@ def _run_keys(run: HookRun) -> dict[str, Any]:
     return keys
 
 
-def _reason_text(run: HookRun) -> str:
-    if run.target:
-        return PowerOff.of(run).text
-    plan = f"before {cause_text(run.planned_stop)}" if run.planned_stop else ""
-    remark = end_remark(cut_short=run.cut_short, grace_expired=run.grace_expired)
-    details = "; ".join(filter(None, (plan, remark)))
-    return f"{run.reason} ({details})" if details else run.reason or "-"
+def _lines(runs: Iterable[HookRun]) -> list[Line]:
+    lines = []
+    last_role_hooks: dict[str, HookRun] = {}
+    for run in runs:
+        lines.append(_line(run, last_role_hooks.get(run.node)))
+        if run.event in ("leader", "follower") and not was_skipped(run):
+            last_role_hooks[run.node] = run
+    return lines
 
 
-def _cells(run: HookRun) -> tuple[str, ...]:
+def _line(run: HookRun, previous: HookRun | None) -> Line:
     keys = _run_keys(run)
     ended_by = run.exit_code if run.signal is None else f"signal {run.signal}"
-    reason = with_output(_reason_text(run), run.output)
+    reason = with_output(_reason_text(run, previous), run.output)
     cells = (run.node, run.seq, run.event, run.term, keys["started"], keys["ended"], ended_by, reason)
-    return tuple(text_or_dash(None if cell is None else str(cell)) for cell in cells)
+    return Line(tuple(text_or_dash(None if cell is None else str(cell)) for cell in cells), "")
+
+
+def _reason_text(run: HookRun, previous: HookRun | None) -> str:
+    if run.target:
+        return PowerOff.of(run).text
+    end = end_text(run.reason, run.planned_stop, cut_short=run.cut_short, grace_expired=run.grace_expired)
+    if run.started is None:
+        return f"skipped: {end}" if was_skipped(run) else f"could not start: {end}"
+    purpose = "" if end and run.event == "leader" else purpose_text(run, previous)
+    return "; ".join(filter(None, (purpose, end)))
 
 
 # -- restart -----------------------------------------------------------------------------------------------------------

@@ -25,8 +25,8 @@ app = typer.Typer(add_completion=False)
 GAP_MS = 1_000
 """A shorter time without a leader belongs to every election, and has no row."""
 _COLUMNS = Columns(("TERM", "NODE", "FROM", "TO", "WHY", "ENDED"), times=("FROM", "TO"))
-_ENDED: dict[str, str] = {Cause.TIMEOUT: "election timeout", Cause.NOTICE: "leader exited"}
-"""The causes of an election that need other words than in JSON."""
+_WITHOUT_JOB = "it has no leader script"
+"""Why a leader hands over while ``zraft job set`` has reached only other nodes."""
 
 
 @app.command()
@@ -41,11 +41,12 @@ def leaders(
 ) -> None:
     """List all leaders, oldest first, and why each one ended.
 
-    A time of more than a second without a leader has a row of its own. The reasons come from what the nodes, and the
-    supervisor on this host, have recorded. Without a leader, the list is what the reachable nodes recorded.
+    Use it to find out when and why the leader changed. WHY is the cause, from what the nodes and the supervisor on this
+    host have recorded. ENDED says what followed: a planned handover, a failover, or the re-election of the same node.
+    In JSON, ended is what triggered that election: transfer, timeout, or notice if the leader's process exited.
 
-    ENDED is what triggered the next election: transfer, election timeout (nothing was heard from the leader), or leader
-    exited. In JSON, these are transfer, timeout and notice.
+    A time of more than a second without a leader has a row of its own. Without a leader, the list is what the
+    reachable nodes recorded.
 
     Exit code 1: --term names a term without a known leader.
     """
@@ -53,7 +54,7 @@ def leaders(
     with Client(config := find_config(config_file), timeout_s=timeout) as client:
         client.history.records = LocalRecords(config)
         periods = client.history.leader_periods(note=print_note)
-    shown = [_Row(one, None if after is None else after.from_ms) for one, after in zip_longest(periods, periods[1:])]
+    shown = [_Row(one, after) for one, after in zip_longest(periods, periods[1:])]
     recent = [row for row in shown if term in (None, row.period.term) and (row.to_ms or begin_ms) >= begin_ms]
     print_terms(newest(recent, last), term, _as_keys if as_json else None, _COLUMNS, _lines)
     if client.history.silence is not None:
@@ -62,10 +63,15 @@ def leaders(
 
 
 class _Row(NamedTuple):
-    """A leader, and when the next one was elected."""
+    """A leader, and the next one."""
 
     period: LeaderPeriod
-    next_ms: int | None
+    following: LeaderPeriod | None
+
+    @property
+    def next_ms(self) -> int | None:
+        """When the next leader was elected."""
+        return None if self.following is None else self.following.from_ms
 
     @property
     def to_ms(self) -> int | None:
@@ -95,9 +101,8 @@ def _lines(row: _Row) -> list[Line]:
     begin = (str(period.term), period.node, iso(period.from_ms))
     if to_ms is None:
         return [Line((*begin, "-", "-", "-"), "leader")]
-    cause = period.confirmed.ended if period.confirmed is not None else None
-    ended = _ENDED.get(cause, cause) if cause else "-"
-    lines = [Line((*begin, iso(to_ms), for_display(period.why) or "-", ended))]
+    why = f"job not yet set on {period.node}" if period.why == _WITHOUT_JOB else for_display(period.why)
+    lines = [Line((*begin, iso(to_ms), why or "-", _succession(row)))]
     if row.next_ms != to_ms:
         lasted_ms = (row.next_ms or time.time_ns() // 1_000_000) - to_ms
         until = "-" if row.next_ms is None else iso(row.next_ms)
@@ -105,3 +110,14 @@ def _lines(row: _Row) -> list[Line]:
             Line(("-", "- none -", iso(to_ms), until, f"no leader for {duration(lasted_ms / 1_000)}", "-"), "down")
         )
     return lines
+
+
+def _succession(row: _Row) -> str:
+    """Return how the next leader took over, if that is known."""
+    log = row.period.confirmed
+    if row.following is None or log is None or not log.ended:
+        return "-"
+    if row.following.node == row.period.node:
+        return "re-elected"
+    kind = "handover" if log.ended == Cause.TRANSFER else "failover"
+    return f"{kind} to {row.following.node}"

@@ -199,13 +199,20 @@ def _print(summary: Summary, took_s: float, small: Recipe | None) -> None:
     if small is not None:
         print(f"smaller: {small.line}")
     print(
-        f"{summary.seeds:,} seeds, {len(summary.failures):,} failed; {summary.events:,} events, "
+        f"{_counted(summary.seeds, 'seed')}, {len(summary.failures):,} failed; {_counted(summary.events, 'event')}, "
         f"{summary.virtual_ms / HOUR_MS:.1f} simulated hours, in {took_s:.1f} s"
     )
-    undecided = f"; {summary.undecided:,} keys were too large for the second" if summary.undecided else ""
-    print(f"{summary.operations:,} operations, {summary.judged:,} judged by both checkers{undecided}")
-    _print_counts("faults", dict(sorted(summary.hits.items())))
-    _print_counts("checked", _in_order(summary.checked))
+    operations = _counted(summary.operations, "client operation")
+    print(f"Ran {operations}; {summary.judged:,} were checked both against the log and for linearizability.")
+    if summary.undecided:
+        print(f"The history of {_counted(summary.undecided, 'key')} was too long for the linearizability checker.")
+    print(f"Reached {_counted(len(summary.hits), 'kind')} of faults and rare situations.")
+    guarantees = _counted(len(_in_order(summary.checked)), "guarantee")
+    print(f"Made {_counted(summary.checked.total(), 'check')} of {guarantees}. For the count of each, add --json.")
+
+
+def _counted(count: int, noun: str) -> str:
+    return f"{count:,} {noun}" if count == 1 else f"{count:,} {noun}s"
 
 
 def _untested(own: StateMachine, summary: Summary) -> str:
@@ -234,15 +241,3 @@ def _print_commands(path: str, counts: CommandCounts, untested: str) -> None:
 
 def _in_order(checked: Counter[str]) -> dict[str, int]:
     return {id: checked[id] for id in INVARIANTS if checked[id]}
-
-
-def _print_counts(title: str, counts: dict[str, int]) -> None:
-    """Print names and counts, several per line."""
-    words = [f"{name} {count:,}" for name, count in counts.items()]
-    lines = [""]
-    for word in words:
-        if lines[-1] and len(lines[-1]) + len(word) > 100:  # noqa: PLR2004 - the width of a terminal
-            lines.append("")
-        lines[-1] += f"{', ' if lines[-1] else ''}{word}"
-    for number, line in enumerate(lines):
-        print(f"{title if not number else '':8} {line or 'none'}")

@@ -204,7 +204,7 @@ def _leader(status: Status, cluster: Cluster) -> tuple[bool, str]:  # noqa: PLR0
     if job.phase is Phase.STARTING:
         return False, "job is starting"
     said = {RunState.RUNS: "job is running", RunState.DONE: "leader hook succeeded"}
-    return False, said.get(job.run.state, f"job ended: {job.run.told.ending}")
+    return False, said.get(job.run.state, f"job ended: {for_display(job.run.told.ending)}")
 
 
 def _fault_text(job: JobState, own: Run | None) -> str:

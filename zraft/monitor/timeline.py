@@ -129,12 +129,17 @@ def _of_leaders(periods: Sequence[LeaderPeriod], events: Iterable[Decoded]) -> I
         if before is not None and before.to_ms is not None and period.from_ms - before.to_ms >= LEADERLESS_MS:
             yield _no_leader(before)
         about = f" with {votes[period.term]}" if period.term in votes else ""
-        former = f" ({leader_fate(before)})" if before is not None and before.why else ""
+        former = _as_remark(leader_fate(before)) if before is not None and before.why else ""
         text = f"elected leader in term {period.term}{about}{former}"
         yield Happening(period.from_ms, period.node, text, "leads", term=period.term)
         before = period
     if before is not None and before.to_ms is not None:
         yield _no_leader(before)
+
+
+def _as_remark(clause: str) -> str:
+    """Return a clause to append to a line: in brackets, unless it has brackets of its own."""
+    return f"; {clause}" if "(" in clause else f" ({clause})"
 
 
 def _no_leader(after: LeaderPeriod) -> Happening:

@@ -27,6 +27,8 @@ _COLUMNS = Columns(("NODE", "STARTED", "DURATION", "GAP", "REASON"), times=("STA
 def history(config_file: ConfigFile = None, timeout: Timeout = 2.0, as_json: AsJson = False) -> None:
     """List the job's runs, and why each ended.
 
+    Use it first if the job moved, restarted or was down.
+
     The oldest run comes first. GAP is the time until the next run started. After a crash or a failed health check, the
     reason includes the last line of output. If hooks start and stop your service, a run lasts while it is active.
 

@@ -46,7 +46,8 @@ def logs(
 ) -> None:
     """Print the output of the job and its hooks.
 
-    The lines are merged by time, in UTC. With --follow, the command follows the job from node to node.
+    Use it to see what your own programs printed, for example before a crash. The lines are merged by time, in UTC.
+    With --follow, the command follows the job from node to node.
 
     Each node has about its last 1,000 lines, also after a restart. For older lines, run zraft cluster logs --scripts
     on the node's host.

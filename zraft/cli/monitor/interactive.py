@@ -205,7 +205,7 @@ class MonitorApp:
             self._look = look._replace(chosen=min(max(chosen, 0), len(self._scene().rows) - 1))
             return
         lines = {"up": 1, "down": -1, "page up": _PAGE, "page down": -_PAGE}[key]
-        newest_is_below = look.view in ("log", "raw")
+        newest_is_below = look.view in ("", "entries", "log", "raw")
         self._look = look._replace(back=max(0, look.back + (lines if newest_is_below else -lines)))
 
     def _choose_entry(self, step: int) -> None:

@@ -6,16 +6,17 @@ reaches whom, or the last output of a leader script that fails.
 """
 
 import time
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from textwrap import wrap
 from typing import NamedTuple
 
 from zraft.cli.common.statustext import block
 from zraft.cli.common.terminal import duration, paint, text_or_dash
 from zraft.cli.monitor.logview import log_lines
-from zraft.client.observe.elections import UNKNOWN, Candidacy, ElectionRecord
+from zraft.client.observe.elections import UNKNOWN, Candidacy
 from zraft.client.observe.findings import Level
 from zraft.client.transport.status import StoreUse, machine_texts
+from zraft.monitor.election_words import election_cause, election_outcome
 from zraft.monitor.model import Scene
 from zraft.monitor.noderow import NodeRow
 from zraft.monitor.tails import Lines
@@ -27,6 +28,7 @@ from zraft.wire.event_types import (
     HookEvent,
     LogEvent,
 )
+from zraft.wording import for_display, log_line_for_display
 
 WIDE, TALL = 100, 32
 """From so many columns and lines on, the screen shows more."""
@@ -62,12 +64,6 @@ _NOTE_WIDTH_MIN = 14
 _TIMER_WIDTH = 30
 _INDENT = " " * 4
 _ELECTIONS_MAX = 2
-_OUTCOMES = {
-    "refused": "was refused",
-    "timeout": "timed out",
-    "another_leads": "lost to another node",
-    "higher_term": "met a newer term",
-}
 _PANE_MIN = 5
 """The height of the pane with its title, unless the list above it would get less than `_HAPPENED_MIN`."""
 _HAPPENED_MIN = 2
@@ -303,26 +299,31 @@ def _pane(lines: Lines, count: int) -> list[str]:
     """Return a title and the newest `count` lines of the user's scripts, or of the log if there are no such scripts."""
     title = "JOB AND HOOK OUTPUT" if lines.has_scripts else "NODE LOGS"
     events = lines.output if lines.has_scripts else lines.log
-    texts = [f"  {log_text(each)}" for each in events[-count:]] or ["  no recent lines"]
+    texts = [f"  {log_text(each, worded=log_line_for_display)}" for each in events[-count:]] or ["  no recent lines"]
     return [f"{title} (newest last; l: more)", *texts]
 
 
-def log_text(line: Decoded, name_width: int = 3) -> str:
-    """Return a line that a node has logged or a hook has printed, after its time and its node."""
+def log_text(line: Decoded, name_width: int = 3, *, worded: Callable[[str], str] = str) -> str:
+    """Return a line that a node has logged or a hook has printed, after its time and its node.
+
+    `worded` gets the messages of the node, and never the output of a hook.
+    """
     event, body = line
     assert isinstance(body, LogEvent | HookEvent), "only these kinds have lines"
-    text = f"{body.level} {body.message}" if isinstance(body, LogEvent) else body.line
+    text = f"{body.level} {worded(body.message)}" if isinstance(body, LogEvent) else body.line
     return one_line(f"{exact_clock(line.happened_ms)}  {event.node:<{name_width}} {text}")
 
 
 def _happened(scene: Scene, look: Look, columns: int, room: int, *, extra: Sequence[str], style: _Style) -> list[str]:
-    """Return what happened, the newest first, and then the `extra` lines."""
-    lines = [text for each in reversed(scene.happened) for text in _lines_of(each, columns)]
+    """Return what happened, the newest last, and then the `extra` lines."""
+    lines = [text for each in scene.happened for text in _lines_of(each, columns)]
     room_left = max(0, room - len(extra) - 1)
     back = min(look.back, max(0, len(lines) - room_left))
-    more = {"newer: PgUp": back, "older: PgDn": len(lines) - back - room_left}
-    title = "; ".join(["newest first", *(f"{count} {where}" for where, count in more.items() if count > 0)])
-    shown = [style(fit(f"WHAT HAPPENED ({title})", columns), "header"), *lines[back : back + room_left]]
+    end = len(lines) - back
+    begin = max(0, end - room_left)
+    more = {"older: PgUp": begin, "newer: PgDn": back}
+    title = "; ".join(["newest last", *(f"{count} {where}" for where, count in more.items() if count > 0)])
+    shown = [style(fit(f"WHAT HAPPENED ({title})", columns), "header"), *lines[begin:end]]
     titles = {place for place, line in enumerate(extra) if place == 1}
     extra = [style(fit(line, columns), "header" if place in titles else "") for place, line in enumerate(extra)]
     return [*shown, *extra][:room]
@@ -350,7 +351,8 @@ def _explanation(scene: Scene) -> list[str]:
         run = node.status.script if node.status else None
         assert run is not None, "only nodes with a run are in the list"
         ago = duration(run.ago_ms / 1_000)
-        return [f"LAST OUTPUT OF THE JOB ({node.name}, {ago} ago)", f"  {one_line(run.output)}", f"  {run.ending}"]
+        title = f"LAST OUTPUT OF THE JOB ({node.name}, {ago} ago)"
+        return [title, f"  {one_line(run.output)}", f"  {for_display(run.ending)}"]
     if scene.groups:
         return ["NETWORK PARTITION", *(_group(group, scene) for group in scene.groups)]
     return _votes(scene)
@@ -370,7 +372,7 @@ def _group(group: Sequence[str], scene: Scene) -> str:
 def _votes(scene: Scene) -> list[str]:
     """Return the last elections, or the one that goes on, and what it needs."""
     if scene.verdict.level is not Level.NO_LEADER:
-        shown: Iterable[ElectionRecord] = reversed(scene.elections[-_ELECTIONS_MAX:])
+        shown = scene.elections[-_ELECTIONS_MAX:]
         return ["LAST ELECTIONS", *(_election(each.term, one, scene) for each in shown for one in each.candidacies)]
     asks = [node.name for node in scene.nodes if node.mark == "?"]
     down = [node.name for node in scene.nodes if node.state in ("DOWN", "stopped", "paused", "FAILED")]
@@ -386,12 +388,8 @@ def _votes(scene: Scene) -> list[str]:
 def _election(term: int, candidacy: Candidacy, scene: Scene) -> str:
     took = "" if candidacy.duration_ms is None else f" in {candidacy.duration_ms} ms"
     against = f"   against: {' '.join(candidacy.votes_against)}" if candidacy.votes_against else ""
-    cause = {
-        "timeout": "election timeout",
-        "notice": "the leader's process ended",
-        "transfer": "leadership transfer",
-    }.get(str(candidacy.cause), "unknown")
-    outcome = _OUTCOMES.get(candidacy.outcome, candidacy.outcome)
+    cause = election_cause(candidacy.cause)
+    outcome = election_outcome(candidacy.outcome)
     if outcome == UNKNOWN:  # A candidate that exits does not report the end of its candidacy.
         present = {
             (node.name, node.status.role, node.status.term) for node in scene.nodes if node.is_up and node.status

@@ -20,16 +20,16 @@ from zraft.gateway.ui.jobcard import OUTPUT_MAX, Line, NewestRun, NodeJob
 from zraft.job.state import holderwords, jobstate
 from zraft.job.state.commandwords import arguments_text, program_text
 from zraft.job.state.jobstate import JobState, Phase, job_state
-from zraft.job.state.jobwords import explain
+from zraft.job.state.jobwords import explain, handover
 from zraft.job.state.runs import Run
 from zraft.monitor.drill import offers
-from zraft.monitor.election_words import leader_fate, vote_count
+from zraft.monitor.election_words import election_cause, leader_fate, vote_count
 from zraft.monitor.feed import Arrival
 from zraft.monitor.feed_events import GoneEvent, feed_body
 from zraft.monitor.logs import Box, LogGrid
 from zraft.monitor.model import MonitorModel, Scene
 from zraft.monitor.noderow import NodeRow
-from zraft.raft.types import Cause, NodeId, Role, Term
+from zraft.raft.types import NodeId, Role, Term
 from zraft.text import spoken
 from zraft.wire.event_reading import decoded
 from zraft.wire.event_types import (
@@ -57,12 +57,6 @@ JUST_MS = 1_000
 _SILENT = ("DOWN", "FAILED", "stopped", "paused", "restarting")
 _ENDED = ("ended", "stopped", "paused", "failed")
 """What the supervisor says of a process that will not answer."""
-_WHY: dict[str, str] = {
-    Cause.TIMEOUT: "election timeout",
-    Cause.NOTICE: "the leader's process ended",
-    Cause.TRANSFER: "leadership transfer",
-}
-"""Why a node stood for election."""
 _OUTCOMES = {
     WON: "won",
     "timeout": "lost",
@@ -328,7 +322,7 @@ def _phase_text(job: JobState) -> str:  # noqa: PLR0911 - a return for each stat
         )
         return f"Last ran on {facts.last_node}, which is unreachable.{ends}"
     if facts.leader is not None and facts.lease.waits_for and not job.is_paused:
-        return f"{facts.leader.node} is waiting for {for_display(facts.lease.waits_for)}."
+        return " ".join(handover(facts).advice)
     if job.phase is Phase.UNKNOWN:
         return "Unknown, because nodes are unreachable."
     if job.phase is Phase.NONE:
@@ -387,7 +381,7 @@ def election_part(election: ElectionRecord, known: Mapping[Term, str]) -> dict[s
         "leader": election.leader,
         "at_ms": first.wall_ms,
         "took_ms": None if winner is None else winner.duration_ms,
-        "why": why or _WHY.get(str(first.cause), "unknown"),
+        "why": why or election_cause(first.cause),
         "candidates": [candidate_part(each) for each in candidacies],
     }
 
