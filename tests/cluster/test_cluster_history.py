@@ -98,15 +98,20 @@ def test_events_are_filtered_by_time_and_kind(shared: Cluster, handed_over: tupl
     assert len(transfers) == 2  # Two nodes write them at the same moment, so their order is open.
     assert (first, {"target": second, "done": True, "why": "stopping"}) in transfers
     assert (second, {"leader": first, "done": True, "why": "stopping"}) in transfers
-    votes = shown(shared, "events --kind vote --kind candidacy")
+
+    def among_known(line: str) -> list[dict]:
+        """Leave out newer events: the restarted node may still be running its follower hook."""
+        return [event for event in shown(shared, line) if event in events]
+
+    votes = among_known("events --kind vote --kind candidacy")
     assert votes == [event for event in events if event["kind"] in ("vote", "candidacy")]
     assert {vote["data"].get("what") for vote in votes} >= {"requested", "granted"}
     own = shown(shared, f"events --node {first} --kind started")
     assert [event["node"] for event in own] == [first, first]
     moment = events[len(events) // 2]["wall_ms"]
     since = datetime.fromtimestamp(moment / 1_000, UTC).isoformat(timespec="milliseconds")
-    assert shown(shared, f"events --since {since}") == [event for event in events if event["wall_ms"] >= moment]
-    assert shown(shared, "events --since 1d") == events
+    assert among_known(f"events --since {since}") == [event for event in events if event["wall_ms"] >= moment]
+    assert among_known("events --since 1d") == events
     line = shared.run("events", "--node", second, "--kind", "candidacy").stdout.splitlines()[-1]
     assert f" {second} " in line and " won in term " in line and "; voters: n1 n2 n3" in line
 

@@ -362,7 +362,7 @@ COMPOSES_REASONS = ("job.state.runs", "job.state.standbys", "client.observe.lead
 
 
 def untranslated_reasons(modules: list[Module]) -> Iterator[str]:
-    """Displays put a node's reason into a sentence only through `wording.for_display`."""
+    """Only `wording.for_display` brings a node's reason into a sentence of a display."""
     for module in modules:
         if module.name in COMPOSES_REASONS or not any(is_in(module.name, each) for each in DISPLAYS):
             continue
