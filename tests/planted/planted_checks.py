@@ -130,6 +130,7 @@ CHECKS = {
         _pytest(*(f"tests/screens/test_screens_{each}.py" for each in ("wording", "status", "cluster_up"))),
         _failed_test,
     ),
+    "history-screens": Check(_pytest("tests/screens/test_screens_history.py"), _failed_test),
     "help-pages": Check(_pytest("tests/cli/test_cli_help.py", "-k", "page"), _failed_test),
     "removal": Check(
         _pytest(

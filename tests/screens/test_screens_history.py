@@ -11,21 +11,25 @@ from tests.cli.transcript import answer
 from tests.replica import job_situations as situations
 from tests.screens.fixed_events import BEGIN_MS, NOW_MS, elected, event, hook, table
 from tests.support.manual import ROOT
+from tests.wire.whole_events import whole
 from zraft.cli import elections, hooks, leaders, log, simulate
 from zraft.cli.common.eventtext import event_as_text
 from zraft.cli.common.hook_words import end_text
 from zraft.cli.common.statustext import block
+from zraft.cli.monitor.layout import Look, frame
 from zraft.client.history import hook_runs
 from zraft.client.observe.elections import Candidacy, ElectionRecord
 from zraft.client.observe.leaderperiods import leader_periods
 from zraft.machines.history.commands import Leadership
+from zraft.monitor.logs import Box
+from zraft.monitor.model import MonitorModel
 from zraft.monitor.timeline import happenings
 from zraft.replica import logtext
 from zraft.simulation.campaign import Summary
 from zraft.wire.jobstop import Start, Stop, StopProved
 from zraft.wire.requests import EntryView
 from zraft.wire.script_exit import ExitReason
-from zraft.wording import entry_for_display, log_line_for_display
+from zraft.wording import entry_for_display
 
 VOTERS = ("n1", "n2", "n3")
 CODE = re.compile(r"\b[a-z]+_[a-z_]+\b|\bNone\b|=\[")
@@ -80,6 +84,15 @@ def test_entry_about_a_stop_is_translated_as_nodes_write_it(kind):
 @pytest.mark.parametrize("text", ["job stopped", "kv put a=1; registered n1", "comparison of states"])
 def test_text_of_a_command_is_never_translated(text):
     assert entry_for_display("command", text) == ("command", text)
+
+
+def test_monitor_translates_the_chosen_entry():
+    assert Box(ENTRIES[2]).line == "23@4 (committed)  job  n2 may run the job in term 4"
+
+
+def test_event_of_an_entry_is_translated():
+    applied = whole("entry", {"kind": "office", "text": "scripts paused"})
+    assert event_as_text(replace(event("n1", 1, "entry", 1), data=applied)).endswith(" 1@1 job hooks paused")
 
 
 # -- leaders and elections ---------------------------------------------------------------------------------------------
@@ -191,7 +204,9 @@ def test_unknown_reason_for_an_end_is_shown_as_it_is():
     ],
 )
 def test_first_screen_of_the_monitor_simplifies_log_lines(logged, shown):
-    assert log_line_for_display(logged) == shown
+    model = MonitorModel(["n1"])
+    model.add(event("n1", 1, "log", 1, message=logged), 0)
+    assert f"  12:00:01.000  n1  INFO {shown}" in frame(model.scene(0, NOW_MS), Look(), 120, 40)
 
 
 # -- events ------------------------------------------------------------------------------------------------------------
