@@ -1,6 +1,7 @@
 """A leader hook that fails after it has started a daemon, and a daemon that crashes at its start."""
 
 import os
+import resource
 import sys
 
 import pytest
@@ -114,6 +115,24 @@ def test_keeper_names_the_program_that_a_follower_hook_leaves(guard, tmp_path):
     guard.until("exited", seq=1, programs=["sleep"])
     guard.never("ended", 1.2)
     assert [kind for kind, _ in guard.kinds()].count("exited") == 2
+
+
+@pytest.mark.processes
+@pytest.mark.skipif(sys.platform != "linux", reason="only Linux can limit another process")
+def test_keeper_that_can_open_no_file_leaves_the_program_running(guard, tmp_path):
+    """The program that a follower hook has left may be what stops the service."""
+    os.mkfifo(tmp_path / "go")
+    line = f"echo $PPID; (read _ < {tmp_path}/go; echo stopped) &"
+    guard.process.tell(order("/bin/sh", "-c", line, event="follower", timeout_ms=60_000))
+    guard.until("exited", seq=1, programs=["sh"])
+    keeper = int(guard.until_lines(1, 1)[0])
+    _, hard_limit = resource.prlimit(keeper, resource.RLIMIT_NOFILE)
+    lowest_free = min(set(range(100)) - set(map(int, os.listdir(f"/proc/{keeper}/fd"))))
+    resource.prlimit(keeper, resource.RLIMIT_NOFILE, (lowest_free, hard_limit))
+    guard._until(lambda: guard.kinds().count(("exited", 1)) == 2, "report without names")
+    (tmp_path / "go").write_text("\n")
+    assert guard.until("ended", seq=1)["reason"] == "exit"
+    assert guard.lines(1)[-1] == "stopped"
 
 
 def started(**changed):

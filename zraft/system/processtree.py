@@ -131,10 +131,13 @@ class ProcessTree:
         return [abs(pid) for pid in family.own_descendants()]
 
     def programs(self) -> list[str]:
-        """Return the names of the topmost processes, sorted; none where processes cannot be found."""
+        """Return the names of the topmost processes, sorted; none if they cannot be found or read."""
         if family.knows_only_groups():
             return []
-        names = {procfs.status_fields(pid).get("Name", "") for pid in family.own_children()}
+        try:
+            names = {procfs.status_fields(pid).get("Name", "") for pid in family.own_children()}
+        except (OSError, MemoryError):  # The names are only for a warning, so a shortage must not end the keeper.
+            return []
         return sorted(names - {""})
 
     def terminate(self) -> None:
