@@ -144,6 +144,31 @@ def test_retry_in_flight_at_the_deadline_is_awaited(cluster, monkeypatch, last, 
     assert len(asked) == 2, "nothing is sent after the deadline"
 
 
+def test_retry_in_flight_at_the_deadline_does_not_hide_why_the_outcome_is_unknown(cluster, monkeypatch) -> None:
+    """The clock is that of the test above. It stands still, so a wait beyond the answer would never end."""
+    cluster.start()
+    asked = []
+    seen_deadline = threading.Event()
+
+    def clock() -> float:
+        if len(asked) < 2:
+            return 0.0
+        seen_deadline.set()
+        return 0.2
+
+    def behaviour(name, request, batch):
+        asked.append(request)
+        assert len(asked) == 1 or seen_deadline.wait(PATIENCE_S)
+        return Reply(0, Outcome.UNKNOWN, None, None, "it has lost its quorum")
+
+    cluster.behaviour = behaviour
+    monkeypatch.setattr(leaderrequest, "monotonic", clock)
+    monkeypatch.setattr(leaderrequest, "PAUSE_S", 0.0)
+    topology = msgspec.structs.replace(Topology.of(cluster.config), endpoints={"n1": cluster.config.node("n1").client})
+    with closing(leaderrequest.LeaderClient(topology, 0.1)) as leader, pytest.raises(OutcomeUnknown, match="quorum"):
+        leader.ask(lambda id: requests.HooksPause(id, True), 0.2, changes=True)
+
+
 @pytest.mark.parametrize("bad", ["127.0.0.1:1", "tcp://*:1", ""])
 def test_invalid_endpoint_is_not_sent(cluster: FakeCluster, client: Client, bad: str) -> None:
     with pytest.raises(InvalidRequest, match="an endpoint must"):

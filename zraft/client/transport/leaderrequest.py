@@ -28,7 +28,7 @@ PAUSE_S = 0.05
 IN_PROGRESS_PAUSE_S = 0.01
 """The pause before polling a node again that is still working on the answer."""
 LAST_ANSWER_S = 1.0
-"""How long after its last refusal a node may answer the retry of a change, even beyond the deadline."""
+"""How long after its last answer a node may answer the retry of a change, even beyond the deadline."""
 _log = logging.getLogger("zraft.client")
 
 
@@ -47,8 +47,17 @@ class _Link(Channel):
         """The leader in the node's last refusal."""
         self.refused_at = -inf
         """When the node last refused the request."""
+        self.doubted_at = -inf
+        """When the node last answered that the outcome is unknown."""
         self.was_silent = False
         """Whether the node has ever left a request unanswered, so that the warning is logged only once."""
+
+    @property
+    def awaits_retry_until(self) -> float:
+        """Until when the answer to a retry is worth a wait. A request with an unknown outcome stays unresolved."""
+        is_unanswered = self.reason.setback is Setback.SILENT
+        answered_at = max(self.refused_at, self.doubted_at) if is_unanswered else self.refused_at
+        return answered_at + LAST_ANSWER_S if self.unresolved else -inf
 
 
 class LeaderClient:
@@ -138,11 +147,11 @@ class LeaderClient:
     def _await_retries(self) -> Reply | None:
         """Wait for the retries that were sent just before the deadline; return the leader's answer, if it comes.
 
-        Otherwise a change that all nodes refuse would at times have an unknown outcome.
+        Otherwise a change that all nodes refuse would at times have an unknown outcome, and a leader that has said why
+        the outcome is unknown would at times be called silent.
         """
         for name, link in list(self._links.items()):
-            until = link.refused_at + LAST_ANSWER_S
-            while self._links.get(name) is link and link.unresolved and (left_s := until - monotonic()) > 0:
+            while self._links.get(name) is link and (left_s := link.awaits_retry_until - monotonic()) > 0:
                 reply = self._receive(link) if readable([link.socket], left_s) else None
                 if reply is not None and reply.outcome != Outcome.REFUSED:
                     return reply
@@ -194,6 +203,8 @@ class LeaderClient:
         if reply.outcome == Outcome.REFUSED:
             link.unresolved.remove(reply.id)
             link.refused_at = monotonic()
+        else:
+            link.doubted_at = monotonic()
         link.reason = Reason(Setback.REFUSED, reply.message)
         link.named = reply.leader
         if reply.outcome == Outcome.REFUSED and reply.result == requests.IN_PROGRESS:
