@@ -31,7 +31,7 @@ def test_commands_follow_a_power_off_that_fails_and_then_succeeds():
         try:
             eventually("the power-off fails", lambda: job()["cause"] == "power_off_failed")
             status = cluster.run("status", "--strict", code=1).stdout
-            assert status.startswith("FAILING") and f"turn off {holder}, which failed: exit code 3." in status
+            assert status.startswith("FAILING") and f"{holder}, but the power-off hook failed: exit code 3." in status
             # A warning of the pending cleanup comes before the error, which `Cluster.run` does not allow.
             words = ("member", "remove", holder)
             refused = as_text(

@@ -88,7 +88,7 @@ def report(**data):
         (
             PowerOffView("n1", HolderState.POWER_OFF_FAILED, FAILURE, starts_in_ms=50_500),
             Cause.POWER_OFF_FAILED,
-            ["n2 waits for the power-off hook to turn off n1, which failed: exit code 1.", "without it in 51 s."],
+            ["n2 waits for the power-off of n1, but the power-off hook failed: exit code 1.", "without it in 51 s."],
         ),
         (
             PowerOffView("n1", HolderState.POWER_OFF_FAILED, FAILURE),

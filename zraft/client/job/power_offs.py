@@ -66,5 +66,5 @@ class PowerOff(NamedTuple):
         """The end as a clause, such as ``power-off of n1 failed (exit code 1)``."""
         text = _WORDS[self.result].format(target=self.target)
         if self.failure and self.result is PowerOffResult.STARTED_WITHOUT:
-            return f"{text}, which failed ({self.failure})"
+            return f"{text}, since that hook failed ({self.failure})"
         return f"{text} ({self.failure})" if self.failure else text

@@ -32,7 +32,7 @@ def failed_stop_advice(leader: NodeId, holder: PowerOffView, to_repair: str) -> 
 def failed_power_off_advice(leader: NodeId, holder: PowerOffView) -> tuple[str, ...]:
     """Return the failure of the power-off hook, what follows from it, and the ways out."""
     node = holder.node
-    waits = f"{leader} waits for the power-off hook to turn off {node}, which failed: {for_display(holder.failure)}."
+    waits = f"{leader} waits for the power-off of {node}, but the power-off hook failed: {for_display(holder.failure)}."
     repair = f"Repair the hook on {leader}; it is retried. The wait also ends if {node} returns."
     if holder.starts_in_ms is None:
         return (waits, "The job does not start without it.", repair, _removal(node))
