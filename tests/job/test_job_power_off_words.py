@@ -6,7 +6,9 @@ from msgspec.structs import replace
 from tests.job.history_events import DONE, START, event, script
 from tests.replica import job_situations as situations
 from zraft.cli.common.eventtext import _hook
+from zraft.cli.common.historytable import print_history
 from zraft.cli.hookstext import check_lines
+from zraft.cli.job.history import _COLUMNS, _line
 from zraft.cli.job.status import Report, as_keys, as_lines
 from zraft.client.job.jobhistory import job_runs
 from zraft.client.job.power_offs import PowerOffResult
@@ -156,6 +158,12 @@ def test_history_and_monitor_tell_the_result(end, start, result, line):
     lost, current = job_runs(events)
     assert (lost.power_off.target, lost.power_off.result, current.power_off) == ("a", result, None)
     assert {"powering off a", line} <= {each.text for each in happenings(events)}
+
+
+def test_piped_history_has_the_whole_result(capsys):
+    lost, _ = job_runs(failover(FAILED, not_powered_off="a"))
+    print_history(_COLUMNS, [_line(lost, 0, has_answer=True)])
+    assert capsys.readouterr().out.endswith("without a power-off of a, since that hook failed (exit code 1)\n")
 
 
 def test_killed_run_reads_as_cancelled():

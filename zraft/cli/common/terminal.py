@@ -35,10 +35,18 @@ class Line(NamedTuple):
     """``leader``, ``down``, or empty."""
 
 
-def grid(headers: Sequence[str], rows: Sequence[Line], *, colour: bool = False, width: int | None = None) -> list[str]:
+def grid(
+    headers: Sequence[str],
+    rows: Sequence[Line],
+    *,
+    colour: bool = False,
+    width: int | None = None,
+    cuts_cells: bool = True,
+) -> list[str]:
     """Return the lines of a table, at most `width` columns wide if `width` is given."""
     longest = CELL_MAX if width is None else _CELL_NARROW_MAX
-    cells = [tuple(headers), *(tuple(fit(one_line(cell), longest) for cell in row.cells) for row in rows)]
+    shown = (lambda cell: fit(one_line(cell), longest)) if cuts_cells else one_line
+    cells = [tuple(headers), *(tuple(map(shown, row.cells)) for row in rows)]
     widths = [max(len(row[column]) for row in cells) for column in range(len(headers))]
     gap = "  " if width is None or sum(widths) + 2 * (len(widths) - 1) <= width else " "
     styles = ["header", *(row.style for row in rows)]

@@ -21,7 +21,7 @@ from zraft.job.state.stopwords import since_text
 from zraft.text import iso, spoken
 from zraft.wire.requests import NO_EVENT_FILE, Status
 
-_COLUMNS = Columns(("NODE", "STARTED", "DURATION", "GAP", "REASON"), times=("STARTED",))
+_COLUMNS = Columns(("NODE", "STARTED", "DURATION", "GAP", "REASON"), times=("STARTED",), cuts_cells=False)
 
 
 def history(config_file: ConfigFile = None, timeout: Timeout = 2.0, as_json: AsJson = False) -> None:
@@ -101,7 +101,7 @@ def _line(run: JobRun, now_ms: int, *, has_answer: bool) -> Line:
     gap = "-" if run.gap_ms is None else mark + spoken(run.gap_ms / 1_000)
     reason = _reason(run, has_answer=has_answer)
     if run.power_off is not None:
-        cause = "host lost" if run.ending is Ending.HOST_LOST else reason  # The table cuts long cells short.
+        cause = "host lost" if run.ending is Ending.HOST_LOST else reason  # The power-off names the node.
         reason = f"{cause}; {run.power_off.text}"
     return Line((run.node, iso(run.started_ms), duration, gap, reason), "")
 
