@@ -61,5 +61,4 @@ def difference(nodes: Mapping[NodeId, Setup]) -> str:
     if len(groups) < 2:  # noqa: PLR2004 - a difference takes two
         return ""
     parts = [f"{' '.join(names)}: {' '.join(sorted(addresses)) or 'none'}" for addresses, names in groups.items()]
-    advice = "give each host the same flags and hooks: zraft help floating-ip"
-    return f"the floating IPs differ ({'; '.join(parts)}); {advice}"
+    return f"the floating IPs differ ({'; '.join(parts)}); give each host the same flags: zraft help floating-ip"
