@@ -46,7 +46,7 @@ _TRANSLATIONS = {
     ),
     "its follower script, which must exit; {rest}": "its follower hook, which must exit; {rest}",
     "the follower hook on {node}, which has failed ({how})": "the follower hook on {node}, which failed ({how})",
-    "the power-off hook for {node}, which has failed ({how})": "the power-off hook for {node}, which failed ({how})",
+    "the power-off hook for {node}, which has failed ({how})": "the power-off of {node}; the hook failed ({how})",
     "the next leader, since its job has exited with 0{rest}": "the next leader, since its job exited with 0{rest}",
     "the next attempt to run its leader script, which has failed, in {time}": (
         "the next attempt to run its leader hook, which failed, in {time}"
@@ -57,7 +57,6 @@ _TRANSLATIONS = {
     ),
     "the {hook} script has failed {rest}": "the {hook} hook failed {rest}",
     "the {hook} script has exited{rest}": "the {hook} hook exited{rest}",
-    "the {hook} hook has exited, but left {rest}": "the {hook} hook exited, but left {rest}",
     "the {hook} script has taken longer than {rest}": "the {hook} hook has taken longer than {rest}",
     "the follower script that must succeed is in {path}": "the follower hook that must succeed is in {path}",
     "the leader script was ended before {rest}": "the leader hook was ended before {rest}",

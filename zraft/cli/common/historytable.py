@@ -27,8 +27,6 @@ class Columns(NamedTuple):
     """Columns with a time from `zraft.text.iso`, or a dash."""
     steady: tuple[str, ...] = ()
     """Columns that seldom change. A terminal shows them beside the date."""
-    cuts_cells: bool = True
-    """Whether a pipe gets only the start of a long cell. A terminal always gets all of it."""
 
 
 class _Row(NamedTuple):
@@ -60,7 +58,7 @@ def print_history(columns: Columns, lines: Sequence[Line]) -> None:
         colour = wants_colour(sys.stdout.fileno(), os.environ)
         print("\n".join(fitted(columns, lines, shutil.get_terminal_size().columns, colour=colour)))
     else:
-        print("\n".join(grid(columns.headers, lines, cuts_cells=columns.cuts_cells)))
+        print("\n".join(grid(columns.headers, lines, cuts_cells=False)))
 
 
 def fitted(columns: Columns, lines: Sequence[Line], width: int, *, colour: bool = False) -> list[str]:

@@ -21,7 +21,7 @@ from zraft.job.state.stopwords import since_text
 from zraft.text import iso, spoken
 from zraft.wire.requests import NO_EVENT_FILE, Status
 
-_COLUMNS = Columns(("NODE", "STARTED", "DURATION", "GAP", "REASON"), times=("STARTED",), cuts_cells=False)
+_COLUMNS = Columns(("NODE", "STARTED", "DURATION", "GAP", "REASON"), times=("STARTED",))
 
 
 def history(config_file: ConfigFile = None, timeout: Timeout = 2.0, as_json: AsJson = False) -> None:
