@@ -1,4 +1,4 @@
-"""An asynchronous watch starts at the call, and before the client's next write."""
+"""An asynchronous watch starts at the call, and before the client's next write or read."""
 
 import asyncio
 
@@ -35,6 +35,35 @@ def test_write_cannot_overtake_the_start_of_a_watch(cluster, client, options):
     run(watch.wait(0))
     run(client.kv.put("key", b"newer"))
     assert run(anext(watch)).entry.value == (b"old" if "initial" in options else b"new")
+
+
+@pytest.mark.parametrize("stale", [False, True])
+def test_read_cannot_overtake_the_start_of_a_watch(cluster, client, connect, stale):
+    other = connect()
+    other.kv.put("key", b"old")
+    refusals = iter([Reply(0, Outcome.REFUSED, None, None, "busy")] * 3)
+    cluster.behaviour = lambda _, request, __: next(refusals, SERVE) if counts_keys(request) else SERVE
+    watch = client.kv.watch("key", stale=stale)
+    assert run(client.kv.get("key", stale=stale)) == b"old"
+    other.kv.put("key", b"new")
+    run(watch.wait(0))
+    other.kv.put("key", b"newer")
+    assert run(anext(watch)).entry.value == b"new"
+
+
+def counts_keys(request):
+    is_read = type(request) is Queries and request.machine == MACHINE
+    return is_read and any(getattr(decode_query(each), "count_only", False) for each in request.queries)
+
+
+def test_stale_read_does_not_wait_for_a_watch_that_needs_the_leader(cluster, client):
+    run(client.kv.put("key", b"old"))
+    refusal = Reply(0, Outcome.REFUSED, None, None, "busy")
+    cluster.behaviour = lambda _, request, __: refusal if counts_keys(request) else SERVE
+    watch = client.kv.watch("key")
+    assert run(client.kv.get("key", stale=True)) == b"old"
+    cluster.serve()
+    assert not run(watch.wait(0))
 
 
 def test_watch_starts_without_an_event_loop(cluster, client, connect):

@@ -251,8 +251,9 @@ class AsyncKeyValueClient:
         """Return an iterator for ``async for`` over the changes of `key`, or of all keys that begin with `prefix`.
 
         The call does not block, and errors appear at the first ``await``. Without `start_revision`, the watch starts as
-        soon as a node answers, and no later than this client's next write. If no node answers in time, the first
-        ``await`` raises that error once, since changes may have been missed. With `initial`, it tries again instead.
+        soon as a node answers, and no later than this client's next write, or its next read from the leader (with
+        `stale`: its next stale read). If no node answers in time, the first ``await`` raises that error once, since
+        changes may have been missed. With `initial`, it tries again instead.
         """
         caller = self._part._caller
         program = functools.partial(

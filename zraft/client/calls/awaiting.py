@@ -27,7 +27,7 @@ def _submitted(caller: Caller, call: Call[Result]) -> "asyncio.Future[Result]":
 def start_before_writes(caller: Caller, program: Program[Result]) -> Future[Result]:
     """Run a program that makes only queries in the background, and return its future, which also gets any error.
 
-    The client's later writes wait for the answer to the first query, so keep that cheap. This needs no event loop.
+    Later writes and reads wait for the answer to the first query, so keep that cheap. This needs no event loop.
     """
     outcome: Future[Result] = QuickFuture()
     outcome.set_running_or_notify_cancel()

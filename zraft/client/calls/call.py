@@ -62,7 +62,7 @@ class Call(QuickFuture[Result]):
     extra_s = 0.0
     """Extra time that this call gets on top of the client's timeout."""
     waits_for: "tuple[Call[Any], ...]" = ()
-    """The queries that must be answered before this command is sent, because they must not see its effect."""
+    """The queries that must be answered before this call is sent, because they must not see a later state."""
     holds_back_writes = False
     """Whether later commands wait for this query. It then has a lane of its own, behind no other query."""
     _has_page = False
@@ -98,7 +98,7 @@ class Call(QuickFuture[Result]):
 
     @property
     def is_held_back(self) -> bool:
-        """Whether this command still has to wait for one of the queries in `waits_for`."""
+        """Whether this call still has to wait for one of the queries in `waits_for`."""
         if self.waits_for and not any(query.is_unanswered for query in self.waits_for):
             self.waits_for = ()
         return bool(self.waits_for)

@@ -78,7 +78,7 @@ class Connection:
         """The lock on which the idle I/O thread sleeps. Unlike an event, a lock is safe to use in a signal handler."""
         self._last_calls: Iterable[Call[Any]] = ()
         self._before_writes: dict[requests.From | None, weakref.ref[Call[Any]]] = {}
-        """For each source, the newest query for which commands must wait. Older ones are answered before it."""
+        """For each source, the newest query for which later calls must wait. Older ones are answered before it."""
         self._is_abandoned = False
         """Whether to close as soon as no call is left."""
         self._is_stopping = False
@@ -124,7 +124,7 @@ class Connection:
         return call
 
     def submit_before_writes(self, query: Call[Any]) -> None:
-        """Submit a query, and hold back later commands until it is answered. Otherwise they could overtake it."""
+        """Submit a query; later commands, and later reads from the same source, wait so as not to overtake it."""
         query.holds_back_writes = True
         self.submit(query)
         self._before_writes[query.source] = weakref.ref(query)
@@ -142,7 +142,11 @@ class Connection:
             call.waits_for = tuple(filter(None, queries))
         if call.source is None:
             return self._session.writes
-        return self._session.queue_of(call.machine, call.source, holds_back_writes=call.holds_back_writes)
+        queue = self._session.queue_of(call.machine, call.source, holds_back_writes=call.holds_back_writes)
+        earlier = self._before_writes[call.source]() if call.source in self._before_writes else None
+        if earlier is not None and queue is self._session.queue_of(earlier.machine, call.source):
+            call.waits_for = (earlier,)  # Otherwise a change between this read and the start of a watch is missed.
+        return queue
 
     def check_open(self) -> None:
         """Raise `Unavailable` if the client is closed."""

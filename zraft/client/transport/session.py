@@ -516,7 +516,7 @@ class ClientSession:
             if can_send:
                 return True
         for lane in self._lanes:  # Each call passes here, and a generator takes longer.
-            if lane.queue and lane.request is None:
+            if lane.queue and lane.request is None and not lane.queue[0].is_held_back:
                 return True
         return False
 
