@@ -250,6 +250,13 @@ def enter_directly(guard):
     del callback
 
 
+def enter_after_push(guard):
+    with ExitStack() as stack:
+        stack.push(guard)  # Python 3.15 looks up the exit method as a with statement does.
+        guard.__enter__()
+        stack.pop_all()
+
+
 def enter_through_the_class(guard):
     callback = type(guard).__exit__
     type(guard).__enter__(guard)
@@ -266,7 +273,8 @@ def enter_for_a_proxy(guard):
 
 
 @pytest.mark.parametrize(
-    "enter", [enter_by_stack, enter_by_wrapper, enter_directly, enter_through_the_class, enter_for_a_proxy]
+    "enter",
+    [enter_by_stack, enter_by_wrapper, enter_directly, enter_after_push, enter_through_the_class, enter_for_a_proxy],
 )
 @pytest.mark.parametrize("kind", ALL_KINDS)
 def test_only_a_plain_statement_releases_by_collection(connect, kind, enter):

@@ -19,6 +19,8 @@ import msgspec
 
 from zraft.client.patterns.call_sites import CallSite, call_site
 
+_BLOCK_METHODS = frozenset({"__enter__", "__exit__", "__aenter__", "__aexit__"})
+
 
 class _Lifetime:
     """Is freed with its `_ExitCallback`."""
@@ -132,7 +134,7 @@ class _ExitDescriptor:
 def _explicit_attribute(self: object, name: str) -> Any:
     """Serve as `__getattribute__`. A ``with`` statement bypasses that method, so this lookup is not a statement's."""
     found = object.__getattribute__(self, name)
-    if name in ("__exit__", "__aexit__") and _thread.lookup is not None:
+    if name in _BLOCK_METHODS and _thread.lookup is not None:
         _thread.lookup.statement_on = None
     return found
 
