@@ -365,3 +365,11 @@ def test_exit_methods_can_be_patched(cluster, connect, kind, autospec):
     assert guard.__exit__.__name__ == "__exit__"
     empty_block(guard)
     assert tokens(client) == []
+
+
+def test_lost_can_be_replaced_by_a_plain_event(connect):
+    lock = connect().lock("job", 600)
+    with mock.patch.object(lock, "lost", threading.Event()) as lost:
+        with lock:
+            assert lock.lost is lost and not lost.is_set()
+        assert lost.is_set()

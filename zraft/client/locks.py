@@ -531,7 +531,7 @@ class _Candidate:
             attempts[0].woken.ring()
 
     def _wait_in_queue(self, value: bytes, attempt: Attempt) -> Program[Waiter | None]:
-        if self.lost.is_set() or self.lost.has_lease:
+        if self.lost.is_set() or (isinstance(self.lost, Loss) and self.lost.has_lease):
             self.lost = Loss()
         waiter = self._new_waiter((yield from self._new_lease(attempt)))
         try:
