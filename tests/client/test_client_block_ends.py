@@ -9,6 +9,7 @@ import os
 import signal
 import sys
 import threading
+import weakref
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, suppress
 from pathlib import Path
@@ -50,6 +51,21 @@ def test_block_releases_what_it_has_acquired_again(connect, kind, wrap, caplog):
             assert guard.acquire()
         assert tokens(client) == [guard.token]
     assert tokens(client) == [] and not caplog.records
+
+
+@pytest.mark.parametrize("kind", KINDS)
+def test_loop_inside_a_block_does_not_keep_all_its_holds_in_memory(connect, kind):
+    client = connect()
+    guard = KINDS[kind](client)
+    events = weakref.WeakSet()
+    with guard:
+        for _ in range(50):
+            guard.release()
+            guard.acquire()
+            events.add(guard.lost)
+        gc.collect()
+        assert len(events) < 25
+    assert tokens(client) == []
 
 
 @pytest.mark.parametrize("kind", KINDS)

@@ -20,6 +20,8 @@ import msgspec
 from zraft.client.patterns.call_sites import CallSite, call_site
 
 _BLOCK_METHODS = frozenset({"__enter__", "__exit__", "__aenter__", "__aexit__"})
+_FINALIZERS_MAX = 16
+"""How many of a block's newest attempts are kept. A loop inside the block may release and acquire without end."""
 
 
 class _Lifetime:
@@ -41,6 +43,8 @@ class _Lookup:
             finalizer = weakref.finalize(lifetime, release)
             finalizer.atexit = False  # A daemon thread may still be in its block.
             self._finalizers.append(finalizer)
+            if len(self._finalizers) > _FINALIZERS_MAX:
+                self._finalizers.pop(0).detach()
 
     def exit_ended(self) -> None:
         """Release what is left now, since the traceback of an exception may keep the callback alive for long."""
