@@ -63,7 +63,7 @@ def test_leader_that_waits_for_the_lease_is_not_marked_as_broken():
     leader = job.facts.leader
     row = noderow.node_row(leader.node, noderow.Seen(0, 0, leader, False), noderow.Cluster(statuses, {}, [], [], count))
     assert row.mark == "*"
-    assert "waiting for the job on n1" in row.about
+    assert "waiting for the job to stop on n1" in row.about
 
 
 def test_edit_of_the_example_does_not_reach_the_tests(tmp_path, monkeypatch):

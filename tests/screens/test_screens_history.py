@@ -17,7 +17,7 @@ from zraft.cli.common.eventtext import event_as_text
 from zraft.cli.common.hook_words import end_text
 from zraft.cli.common.statustext import block
 from zraft.cli.monitor.layout import Look, frame
-from zraft.client.history import hook_runs
+from zraft.client.history import HookRun, hook_runs
 from zraft.client.observe.elections import Candidacy, ElectionRecord
 from zraft.client.observe.leaderperiods import leader_periods
 from zraft.machines.history.commands import Leadership
@@ -168,7 +168,8 @@ EVENTFUL = [
     *run("n2", 5, "leader_changed", 3),
     *run("n2", 6, "follower", 4),
     hook("n2", 7, 1, "failed", seq=5, reason="no such file: /srv/start.sh"),
-    *run("n2", 8, "stop", 6),
+    *run("n2", 8, "leader", 6, exit_code=7, output="no database"),
+    *run("n2", 9, "stop", 7),
 ]
 
 
@@ -186,11 +187,11 @@ def test_ordinary_runs_of_hooks_have_different_reasons():
 
 @pytest.mark.parametrize("reason", [each for each in ExitReason if each is not ExitReason.EXIT])
 def test_each_reason_for_an_end_has_words(reason):
-    assert " " in end_text(reason, cut_short=False, grace_expired=False)
+    assert " " in end_text(HookRun("n1", 1, "follower", 1, reason=reason))
 
 
 def test_unknown_reason_for_an_end_is_shown_as_it_is():
-    assert end_text("some_new_reason", cut_short=False, grace_expired=False) == "some_new_reason"
+    assert end_text(HookRun("n1", 1, "follower", 1, reason="some_new_reason")) == "some_new_reason"
 
 
 @pytest.mark.parametrize(

@@ -38,9 +38,9 @@ def elections(
 ) -> None:
     """List all elections, oldest first.
 
-    Use it to see who stood for election and who voted, for example if no leader emerges. FOR and AGAINST are the votes
-    that were counted when the election was decided, and EXPECTED lists all voters. CAUSE says why the candidate stood:
-    an election timeout, a leadership transfer, or because the leader's process exited.
+    Use it to see who stood for election, and who voted. FOR and AGAINST are the votes that were counted when the
+    election was decided, and EXPECTED lists all voters. CAUSE says why the candidate stood: an election timeout, a
+    leadership transfer, or because the leader's process exited. A node that reaches no quorum starts no election.
 
     Elections that were won are in the replicated log. Lost ones are recorded by the candidates, and may be missing if
     the candidate is unreachable. Without a leader, the list is what the reachable nodes recorded.

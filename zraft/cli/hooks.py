@@ -328,11 +328,13 @@ def _line(run: HookRun, previous: HookRun | None) -> Line:
 def _reason_text(run: HookRun, previous: HookRun | None) -> str:
     if run.target:
         return PowerOff.of(run).text
-    end = end_text(run.reason, run.planned_stop, cut_short=run.cut_short, grace_expired=run.grace_expired)
+    end = end_text(run)
     if run.started is None:
         return f"skipped: {end}" if was_skipped(run) else f"could not start: {end}"
-    purpose = "" if end and run.event == "leader" else purpose_text(run, previous)
-    return "; ".join(filter(None, (purpose, end)))
+    has_failed = run.signal is not None or bool(run.exit_code)
+    if run.event == "leader" and (end or has_failed):
+        return end or "the job failed"
+    return "; ".join(filter(None, (purpose_text(run, previous), end)))
 
 
 # -- restart -----------------------------------------------------------------------------------------------------------

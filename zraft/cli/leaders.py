@@ -43,7 +43,7 @@ def leaders(
 
     Use it to find out when and why the leader changed. WHY is the cause, from what the nodes and the supervisor on this
     host have recorded. ENDED says what followed: a planned handover, a failover, or the re-election of the same node.
-    In JSON, ended is what triggered that election: transfer, timeout, or notice if the leader's process exited.
+    In JSON, ended is what triggered the next election: transfer, timeout, or notice if the leader's process exited.
 
     A time of more than a second without a leader has a row of its own. Without a leader, the list is what the
     reachable nodes recorded.
@@ -115,6 +115,8 @@ def _lines(row: _Row) -> list[Line]:
 def _succession(row: _Row) -> str:
     """Return how the next leader took over, if that is known."""
     log = row.period.confirmed
+    if row.next_ms != row.to_ms:
+        return "no successor"
     if row.following is None or log is None or not log.ended:
         return "-"
     if row.following.node == row.period.node:

@@ -145,7 +145,7 @@ def _hook_details(run: HookEvent) -> Iterator[str]:
     if run.target and run.reason == ExitReason.FINISH:
         yield "cancelled"
     else:
-        yield end_text(run.reason, run.planned_stop, cut_short=run.cut_short, grace_expired=run.grace_expired)
+        yield end_text(run)
     if run.called_off:
         yield "that plan was called off"
     if run.signal is not None:

@@ -2,6 +2,7 @@
 
 from zraft.client.history import HookRun
 from zraft.job.state.finishing import cause_text, end_remark
+from zraft.wire.event_types import HookEvent
 from zraft.wire.script_exit import ExitReason
 
 _ENDS: dict[str, str] = {
@@ -29,13 +30,16 @@ _PURPOSES = {
 }
 
 
-def end_text(reason: str | None, planned_stop: str = "", *, cut_short: bool, grace_expired: bool) -> str:
+def end_text(run: HookRun | HookEvent) -> str:
     """Return why a run was stopped or skipped; empty if it exited by itself. An unknown reason stays as it is."""
-    why = (_ENDS | _SKIPS).get(reason or ExitReason.EXIT, reason or "")
-    if planned_stop:
-        plan = f"told to finish before {cause_text(planned_stop)}"
+    reason = run.reason or ExitReason.EXIT
+    why = (_ENDS | _SKIPS).get(reason, reason)
+    if run.event == "leader" and reason == ExitReason.REPLACED:
+        why = "zraft stopped the job"
+    if run.planned_stop:
+        plan = f"told to finish before {cause_text(run.planned_stop)}"
         why = plan if reason in (ExitReason.FINISH, ExitReason.EXIT) else f"{plan}; {why}"
-    remark = end_remark(cut_short=cut_short, grace_expired=grace_expired)
+    remark = end_remark(cut_short=run.cut_short, grace_expired=run.grace_expired)
     return "; ".join(filter(None, (why, remark)))
 
 
