@@ -108,6 +108,11 @@ def own_children() -> list[int]:
     return []
 
 
+def can_see_sessions() -> bool:
+    """Return whether `ended_children_with_sessions` works: this process adopts orphans, and can peek at their exits."""
+    return not knows_only_groups() and hasattr(os, "waitid")
+
+
 def ended_children_with_sessions() -> Iterator[tuple[int | None, int, int]]:
     """Yield as `ended_children` does, and add the session that each child had at its exit. For Linux."""
     if sys.platform != "linux":

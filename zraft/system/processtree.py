@@ -92,7 +92,7 @@ class ProcessTree:
         and ended with an error or by a signal before this tree had sent any.
         """
         self._signal_to = signal_to
-        self._watches_daemon = watches_daemon and not family.knows_only_groups()
+        self._watches_daemon = watches_daemon and family.can_see_sessions()
         self._is_terminated = False
         self._has_spared_others = False
         """Whether some processes may still have to get the stop signal."""
