@@ -52,14 +52,19 @@ def test_metrics_count_puts(cluster: Cluster, gateway: Gateway) -> None:
     before = scrape(gateway)
     for number in range(10):
         cluster.run("kv", "put", f"metrics/{number}", "1")
-    after = scrape(gateway)
-    for name in (
+    names = (
         "etcd_server_proposals_committed_total",
         "etcd_server_proposals_applied_total",
         "etcd_disk_wal_fsync_duration_seconds_count",
         "grpc_server_handled_total",
-    ):
-        assert after[name] >= before[name] + 10, name
+    )
+
+    def lagging() -> list[str]:
+        after = scrape(gateway)
+        return [name for name in names if after[name] < before[name] + 10]
+
+    # The gateway reuses a reading for a moment, and ten puts can be quicker than that.
+    eventually(lambda: f"{lagging()} count the puts", lambda: not lagging())
 
 
 @pytest.mark.processes
