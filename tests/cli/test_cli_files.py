@@ -61,4 +61,4 @@ def test_standard_input_is_not_read_twice(tmp_path: Path) -> None:
 
 def test_recording_passes_through_a_pipe(tmp_path: Path) -> None:
     done = shell(tmp_path, "zraft simulate --replay 1 --events 2000 --record - | zraft monitor --replay - --once")
-    assert "n1" in done.stdout and "1 seeds, 0 failed" in done.stderr
+    assert "n1" in done.stdout and "1 seed, 0 failed" in done.stderr

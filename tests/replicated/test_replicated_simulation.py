@@ -123,7 +123,7 @@ def test_first_mistake_ends_the_simulation_and_its_line_replays_it(capsys):
     assert simulate("ClassCounter", "--seeds", "5..100") == 1
     told, line, summary, *_ = capsys.readouterr().out.splitlines()
     assert told.startswith("seed 5 fails: add(name=")
-    assert summary.startswith("1 seeds, 1 failed")
+    assert summary.startswith("1 seed, 1 failed")
     assert commands.run(shlex.split(line)[1:]) == 1
     assert capsys.readouterr().out.splitlines()[0] == told
 
