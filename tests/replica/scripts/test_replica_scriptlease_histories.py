@@ -53,11 +53,12 @@ def test_only_genuine_notice_ends_wait() -> None:
     genuine = Notice(1, bytes.fromhex(secrets_of(leader)["released"]))
     leader.kill()
     other = cluster.led(other_than=leader.id)
-    tell(other, "n1", Notice(1, bytes(32)))
-    tell(other, "n2", Notice(0, genuine.secret))
-    cluster.run(500)
-    assert not other.replica.lease_holder.holds_lease
-    tell(other, "n3", genuine)
+    (peer,) = (node.id for node in cluster.running if node is not other)
+    for forged in (Notice(1, bytes(32)), Notice(1, bytes(range(32))), Notice(0, genuine.secret)):
+        tell(other, peer, forged)
+        cluster.run(500)
+        assert not other.replica.lease_holder.holds_lease
+    tell(other, peer, genuine)
     before = cluster.now
     cluster.until(lambda: other.replica.lease_holder.holds_lease, "it acquires the lease")
     assert cluster.now - before < 200
