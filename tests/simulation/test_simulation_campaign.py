@@ -128,7 +128,7 @@ def test_interrupted_simulate_prints_summary(
 @pytest.mark.usefixtures("_pretended")
 def test_long_range_of_seeds_ends_with_the_budget(capsys: pytest.CaptureFixture[str]) -> None:
     assert run("--seeds", f"0..{10**18 - 1}", "--budget-s", "0.001", "--faults", "none") == 0
-    assert " seeds, 0 failed" in capsys.readouterr().out
+    assert ", 0 failed; " in capsys.readouterr().out
 
 
 @pytest.mark.usefixtures("_pretended")
