@@ -18,6 +18,7 @@ from zraft.client.transport.status import ask_all
 from zraft.cluster.localrecords import LocalRecords
 from zraft.raft.types import Cause
 from zraft.text import iso
+from zraft.wire.fitness import NO_JOB
 from zraft.wording import for_display
 
 app = typer.Typer(add_completion=False)
@@ -25,8 +26,6 @@ app = typer.Typer(add_completion=False)
 GAP_MS = 1_000
 """A shorter time without a leader belongs to every election, and has no row."""
 _COLUMNS = Columns(("TERM", "NODE", "FROM", "TO", "WHY", "ENDED"), times=("FROM", "TO"))
-_WITHOUT_JOB = "it has no leader script"
-"""Why a leader hands over while ``zraft job set`` has reached only other nodes."""
 
 
 @app.command()
@@ -101,7 +100,7 @@ def _lines(row: _Row) -> list[Line]:
     begin = (str(period.term), period.node, iso(period.from_ms))
     if to_ms is None:
         return [Line((*begin, "-", "-", "-"), "leader")]
-    why = f"job not yet set on {period.node}" if period.why == _WITHOUT_JOB else for_display(period.why)
+    why = f"job not yet set on {period.node}" if period.why == NO_JOB else for_display(period.why)
     lines = [Line((*begin, iso(to_ms), why or "-", _succession(row)))]
     if row.next_ms != to_ms:
         lasted_ms = (row.next_ms or time.time_ns() // 1_000_000) - to_ms

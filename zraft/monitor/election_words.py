@@ -5,6 +5,7 @@ from collections.abc import Collection
 from zraft.client.observe.endings import failure_in
 from zraft.client.observe.leaderperiods import LeaderPeriod
 from zraft.raft.types import Cause, NodeId
+from zraft.wire.fitness import NO_JOB
 from zraft.wording import for_display
 
 _PREDICATES = {
@@ -14,7 +15,7 @@ _PREDICATES = {
     "paused by command": "was paused",
     "transferred by command": "handed over on request",
     "transferred": "handed over",
-    "it has no leader script": "handed over, since the job was not yet set there",
+    NO_JOB: "handed over, since the job was not yet set there",
     "process ended": "exited",
     "stopped: SIGTERM": "shut down",
     "removed": "was removed",

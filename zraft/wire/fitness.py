@@ -35,6 +35,8 @@ from zraft.wire.readiness import RunSummary
 
 RELUCTANT = "unable to run its scripts"
 """Why a leader that declines transfers leadership. Event files keep this text as a code."""
+NO_JOB = "it has no leader script"
+"""Why a leader hands over if only other nodes have the job, as during ``zraft job set``. Also kept as a code."""
 DIFFERS, BY_COMMAND = "its state differs", "transferred by command"
 
 
@@ -176,7 +178,7 @@ def with_condition(
 
 def lack_of(node: Condition) -> str:
     """Return what a node lacks if a better equipped node goes before it."""
-    return "it has no floating IP" if node.has_script else "it has no leader script"
+    return "it has no floating IP" if node.has_script else NO_JOB
 
 
 def fault_of(node: Condition, *, is_terse: bool = False) -> str:
