@@ -44,8 +44,8 @@ def leaders(
     host have recorded. ENDED says what followed: a planned handover, a failover, or the re-election of the same node.
     In JSON, ended is what triggered the next election: transfer, timeout, or notice if the leader's process exited.
 
-    A time of more than a second without a leader has a row of its own. Without a leader, the list is what the
-    reachable nodes recorded.
+    If there was no leader for more than a second, ENDED says no successor, and that time has a row of its own. Without
+    a leader, the list is what the reachable nodes recorded.
 
     Exit code 1: --term names a term without a known leader.
     """
@@ -112,7 +112,7 @@ def _lines(row: _Row) -> list[Line]:
 
 
 def _succession(row: _Row) -> str:
-    """Return how the next leader took over, if that is known."""
+    """Return how the next leader took over, or that none did at once; a dash if that is unknown."""
     log = row.period.confirmed
     if row.next_ms != row.to_ms:
         return "no successor"
