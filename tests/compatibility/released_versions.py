@@ -44,7 +44,9 @@ V0_17 = "3f06818b"
 """Its data format is number 10."""
 V0_18 = "f2ca92e2"
 """It has the same data format."""
-V0_19 = LATEST = "4e9455b6"
+V0_19 = "4e9455b6"
+"""It has the same data format."""
+V0_20 = LATEST = "05e57d92"
 """It has the same data format."""
 NEW = {"PYTHONPATH": str(ROOT)}
 """For commands of this checkout."""
@@ -66,7 +68,7 @@ def unpack(commit: str, place: Path, *more: str, runs_commands: bool = True) -> 
     subprocess.run(
         ["tar", "-x", "--no-same-owner", "--no-same-permissions"], input=archive.stdout, cwd=place, check=True
     )
-    if runs_commands and commit not in (V0_13, V0_14, V0_15, V0_16, V0_17, V0_18, V0_19):
+    if runs_commands and commit not in (V0_13, V0_14, V0_15, V0_16, V0_17, V0_18, V0_19, V0_20):
         _add_old_typer(place)
     return place
 
