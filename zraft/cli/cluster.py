@@ -196,7 +196,7 @@ def up(
     if env_file is not None:
         _note_env_file(env_file, prepared.settings)
     is_job_new = bool(edit.flags) or not launch.has_data(prepared.settings)
-    notes = scriptnotes.hook_notes(prepared.settings, with_failover=is_job_new)
+    notes = scriptnotes.hook_notes(prepared.settings, is_job_new=is_job_new, is_supervised=True)
     with suppress(OSError):  # An output that cannot be written does not stop the cluster.
         if place is not None and log is None:
             note_unread_checkout(place / FILE)

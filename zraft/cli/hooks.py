@@ -31,6 +31,7 @@ from zraft.client.observe.leader import Leader, find_leader
 from zraft.client.observe.roles import resolve_role
 from zraft.client.transport.status import ask_all, refreshed
 from zraft.cluster.localrecords import LocalRecords
+from zraft.cluster.scriptnotes import one_machine_notes
 from zraft.cluster.unapplied import edited_samples
 from zraft.config import Config
 from zraft.config.job.definition import Job, settings_in
@@ -104,6 +105,8 @@ def check(config_file: ConfigFile = None, as_json: AsJson = False) -> None:
     if not as_json:
         lines = [*map(one_line, check_lines(found, settings))]
         print("\n".join([*lines, *(f"warning: {warning}" for warning in (*found.warnings, *warnings))]))
+    for note in one_machine_notes(found):
+        print_note(note)
 
 
 def _of_running_nodes(config: Config, settings: HookSettings, *, as_json: bool) -> list[str]:

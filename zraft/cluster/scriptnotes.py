@@ -5,6 +5,7 @@ from pathlib import Path
 from shlex import quote
 
 from zraft.config import Config
+from zraft.config.endpoints import host_of, is_private
 from zraft.config.environment import PREFIX, TARGET_VARIABLES
 from zraft.config.job.definition import Check, Hook, Job, Mode, mode_of
 from zraft.config.job.edit import FLAGS
@@ -19,8 +20,11 @@ _SET_ANYWAY = ("PATH", "PWD", "OLDPWD", "PPID", "IFS", "LINENO", "OPTIND", "OPTA
 _WITH_OUTPUT = ("TRACE", "DEBUG", "INFO")
 
 
-def hook_notes(settings: Config, *, with_failover: bool = True) -> list[str]:
-    """Return what the user must know of their own hooks. The configuration decides, and never the text of a script."""
+def hook_notes(settings: Config, *, is_job_new: bool = True, is_supervised: bool = False) -> list[str]:
+    """Return what the user must know of their own hooks. The configuration decides, and never the text of a script.
+
+    A start that only repeats an earlier one is not `is_job_new`. For `is_supervised`, see `one_machine_notes`.
+    """
     job = Job.of(settings.hooks)
     if job.leader is None or not bundled.is_own(job.leader):
         return []
@@ -32,13 +36,35 @@ def hook_notes(settings: Config, *, with_failover: bool = True) -> list[str]:
             "no mode is set, so a slow stop can overlap with the next start. If the leader hook exits after starting"
             " the service, set --leader-mode (hooks.leader.mode) to oneshot. If it keeps running, set it to service."
         )
-    if has_follower and mode in (None, Mode.ONESHOT) and len(settings.nodes) > 1:
+    if is_job_new:
+        notes += one_machine_notes(settings, is_supervised=is_supervised)
+    if is_job_new and has_failover_note(settings):
+        notes.append(_failover_note(settings))
+    return notes
+
+
+def one_machine_notes(settings: Config, *, is_supervised: bool = False) -> list[str]:
+    """Return what it means for the user's hooks that several nodes share a machine.
+
+    A supervisor runs all nodes of its file. Without one, the nodes share a machine if their addresses say so.
+    """
+    hosts = {host_of(node.peer) for node in settings.nodes if not is_private(node.peer)}
+    shares_machine = len(settings.nodes) > 1 and (is_supervised or len(hosts) <= 1)
+    job = Job.of(settings.hooks)
+    if not shares_machine or job.leader is None:
+        return []
+    notes = []
+    is_pair = bundled.is_own(job.leader) and bundled.is_own(job.follower)
+    if is_pair and mode_of(job.leader) in (None, Mode.ONESHOT):
         notes.append(
             f"{len(settings.nodes)} nodes run on this machine, and each runs the follower hook when it starts. So each"
             " needs its own service, for example named after $ZRAFT_NODE."
         )
-    if with_failover and has_failover_note(settings):
-        notes.append(_failover_note(settings))
+    if settings.hooks.power_off is not None:
+        notes.append(
+            "$ZRAFT_TARGET_HOST is this machine for every node. A power-off hook that switches that host off takes"
+            " down this machine and all its nodes."
+        )
     return notes
 
 

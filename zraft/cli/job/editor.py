@@ -160,7 +160,8 @@ class Editor:
         # A supervisor adds the sample hooks to the file's, and their timeout counts for a failover.
         has_samples = all(report.is_supervised for report in outcome.reports.values())
         variables = Additions({}, packaged_scripts() if has_samples else {}).added_to({})
-        return scriptnotes.hook_notes(config.load(self._file, text=outcome.change.text, env=variables))
+        settings = config.load(self._file, text=outcome.change.text, env=variables)
+        return scriptnotes.hook_notes(settings, is_supervised=self._is_supervised)
 
     def _restart(self, outcome: Outcome, states: restartcheck.States) -> None:
         if stopped := restartcheck.stopped_nodes(states):
