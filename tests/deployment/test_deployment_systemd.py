@@ -20,6 +20,7 @@ from tests.support.sandbox import MARK
 from zraft import config
 from zraft.cli.service import unit_text
 from zraft.errors import ConfigError
+from zraft.job import bundled
 
 NODE = 'nodes: [{id: n1, peer: "tcp://127.0.0.1:1", client: "tcp://127.0.0.1:2", events: "tcp://127.0.0.1:3"}]\n'
 ODD = "a b 100%i $HOME 'é\""
@@ -109,8 +110,29 @@ def test_unit_has_time_for_the_scripts_and_names_no_relative_path(tmp_path, no_v
     found = settings_of(unit_text(config.load(tmp_path / "c.yaml", text=NODE + hooks), "n1"))
     assert int(found["TimeoutStopSec"]) > 1 + 7 + 300 + 7
     assert (found["Type"], found["KillMode"], found["WorkingDirectory"]) == ("notify", "control-group", str(tmp_path))
-    assert found["After"] == found["Wants"] == "network-online.target"
     assert "Environment" not in found
+
+
+MANAGERS = ["docker.service", "supervisor.service", "supervisord.service", "dbus.service", "polkit.service"]
+
+
+@pytest.mark.parametrize(
+    ("hooks", "managers"),
+    [
+        ("", []),
+        ("leader: /bin/true, leader_changed: /bin/true", []),
+        (f"follower: {bundled.DIRECTORY}/follower.sh", []),
+        ("follower: {run: [/usr/bin/env, zraft-floating-ip, 127.0.0.9/8@lo]}", []),
+        ("follower: /bin/true", MANAGERS),
+        ("stop: /bin/true", MANAGERS),
+    ],
+    ids=["no hook", "other hooks", "sample", "floating IP", "follower", "stop"],
+)
+def test_unit_is_ordered_after_managers_only_for_a_follower_or_stop_hook_of_the_user(tmp_path, hooks, managers):
+    text = unit_text(config.load(tmp_path / "c.yaml", text=f"{NODE}hooks: {{{hooks}}}", env={}), "n1")
+    section = text.split("\n[Service]\n")[0]
+    assert " ".join(re.findall(r"^After=(.*)", section, re.MULTILINE)).split() == ["network-online.target", *managers]
+    assert settings_of(section)["Wants"] == "network-online.target"
 
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="NOT ROOT, so no data can be given to another user")

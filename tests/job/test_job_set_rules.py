@@ -137,9 +137,15 @@ def test_floating_ips_stay_until_the_job_is_removed(job):
     assert job("show")["floating_ips"] == []
 
 
-def test_unit_is_written_again_only_for_other_time_limits(job):
+def test_unit_is_written_again_for_other_time_limits(job):
     assert not job("set", "--", "./a")["rewrite_unit"]
     assert job("set", "--grace", "30")["rewrite_unit"]
+
+
+def test_unit_is_written_again_for_the_first_follower_hook(job):
+    """The stop timeout stays the same, but the unit gets a stop order."""
+    assert job("set", "--leader-script", "./a", "--follower-script", "./a")["rewrite_unit"]
+    assert not job("set", "--follower-script", "./b")["rewrite_unit"]
 
 
 @pytest.mark.parametrize(

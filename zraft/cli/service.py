@@ -37,7 +37,7 @@ Description={description}
 Wants=network-online.target
 After=network-online.target
 StartLimitIntervalSec=0
-
+{stop_order}
 [Service]
 # The node is ready once it has read its data. It does not wait for other nodes.
 Type=notify

@@ -6,18 +6,30 @@ import re
 from zraft.cluster import floatingip
 from zraft.config import Config
 from zraft.config.job.definition import Job
+from zraft.job import bundled
 from zraft.system.procfs import control_groups
 
 _STOP_MARGIN_S = 10
 _CAPABILITIES = f"\n# For the floating IP.\nAmbientCapabilities={' '.join(floatingip.CAPABILITIES)}\n"
+# Debian says supervisor.service, and Red Hat supervisord.service. dbus-broker has the alias dbus.service.
+_STOP_ORDER = """
+# At a reboot, systemd stops zraft before these units, so that the follower or stop hook can still use them. This starts
+# none of them. Add anything else that the hook needs with "systemctl edit", as another After= under [Unit].
+# Remove a name here if the hook itself stops that unit with systemctl, or the stop hangs. Also remove a unit that is
+# ordered after zraft, or systemd may drop zraft's start at boot. See: zraft help systemd
+After=docker.service supervisor.service supervisord.service dbus.service polkit.service
+"""
 
 
 def job_fields(config: Config) -> dict[str, object]:
     """Return the parts of a node's unit that depend on its job."""
     stopping_ms = config.election.timeout_upper_ms + config.hooks.stopping_ms + config.hooks.grace_ms
+    job = Job.of(config.hooks)
+    has_own_cleanup = bundled.is_own(job.follower) or bundled.is_own(job.stop)
     return {
         "stop_s": math.ceil(stopping_ms / 1_000) + _STOP_MARGIN_S,
-        "capabilities": _CAPABILITIES if Job.of(config.hooks).floating_ips is not None else "",
+        "capabilities": _CAPABILITIES if job.floating_ips is not None else "",
+        "stop_order": _STOP_ORDER if has_own_cleanup else "",
     }
 
 

@@ -229,8 +229,8 @@ class Editor:
             self.say(f"Saved in {self._file}, but not applied yet.")
         if outcome.needs_new_unit:
             self.say(
-                "The systemd unit needs another timeout or other capabilities. If you use one, save the output of"
-                f" zraft service unit{self._where} as before, and run: systemctl daemon-reload"
+                "The systemd unit needs another timeout, stop order or capabilities. If you use one, write it again:"
+                f" save the output of zraft service unit{self._where} as before, and run: systemctl daemon-reload"
             )
         if outcome.ends_running_pair:
             self.say(
