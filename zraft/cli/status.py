@@ -9,7 +9,7 @@ import typer
 
 from zraft.cli.common import durations
 from zraft.cli.common.options import NUMBER_MAX, AsJson, ConfigFile
-from zraft.cli.common.statustext import Answers, block, job_of, newest_lease, table, warnings_of
+from zraft.cli.common.statustext import Answers, block, job_of, newest_lease, predicted_host_loss, table, warnings_of
 from zraft.cli.common.streams import print_note, print_wrapped
 from zraft.cli.common.target import chosen, find_config, unanswered
 from zraft.cli.common.usage import JobCommand, after_dashes
@@ -20,6 +20,7 @@ from zraft.client.observe.findings import Level, Verdict
 from zraft.client.observe.roles import resolve_role
 from zraft.client.observe.verdict import judge
 from zraft.client.transport.status import (
+    ask_all,
     ask_statuses,
     differences,
 )
@@ -34,6 +35,7 @@ from zraft.wire import splitbrain
 from zraft.wire.fitness import rank_of, rank_word, why_not_fit
 from zraft.wire.generations import ORIGINAL
 from zraft.wire.names import present
+from zraft.wire.requests import Status
 
 app = typer.Typer(add_completion=False)
 
@@ -133,13 +135,16 @@ def status(
         config, answers = ask_patiently(config, count, timeout)
         _note_unlisted(written, answers)
         verdict = judge(answers, processes_behind(config, answers)) if node is None or check or strict else None
+        all_answers = answers
         answers = {name: answers[name] for name in chosen(config, [] if node is None else [node])}
     else:
         answers = ask_statuses(config, [node], count, settings=True, timeout_s=timeout)
+        needs_standbys = json and _has_power_off(answers[node])
+        all_answers = ask_all(config)[1] if needs_standbys else answers
     splitbrain.forget()
     answers = drift.with_warnings(config, answers)
     if json:
-        print(as_json(config, answers, with_log=node is not None and log is not None, verdict=verdict))
+        print(as_json(config, answers, with_log=log is not None, verdict=verdict, all_answers=all_answers))
     elif node is None and verdict is not None:
         print_cluster(config, answers, verdict, wide=wide)
     elif node is not None and (answer := answers[node]) is not None:
@@ -171,6 +176,10 @@ def _note_unlisted(written: Config, answers: Answers) -> None:
             print_note(note)
 
 
+def _has_power_off(status: Status | None) -> bool:
+    return status is not None and status.host_loss is not None and status.host_loss.power_off_ms is not None
+
+
 def _named_node(node: str | None, rest: list[str]) -> str | None:
     """Return NODE, which may also follow ``--``."""
     words = rest if node is None else [node, *rest]
@@ -192,10 +201,18 @@ def _silent(config: Config, node: str | None) -> Unavailable:
     return unanswered(config, node)
 
 
-def as_json(config: Config, answers: Answers, *, with_log: bool = False, verdict: Verdict | None = None) -> str:
+def as_json(
+    config: Config,
+    answers: Answers,
+    *,
+    with_log: bool = False,
+    verdict: Verdict | None = None,
+    all_answers: Answers | None = None,
+) -> str:
     """Return the output of ``zraft status --json``.
 
-    A node that does not answer is listed as not healthy, with null for unknown values.
+    A node that does not answer is listed as not healthy, with null for unknown values. If `answers` has only some
+    nodes, `all_answers` has the standbys too, on which the predicted failover depends.
     """
     nodes, hosts, conditions = [], hosts_of(answers.values()), conditions_of(answers.values())
     for name, answer in answers.items():
@@ -210,7 +227,7 @@ def as_json(config: Config, answers: Answers, *, with_log: bool = False, verdict
         shown["priority"], shown["drained"] = condition and condition.priority, condition and condition.is_drained
         shown["fitness"] = condition and rank_word(rank_of(condition))
         shown["fitness_reason"] = condition and why_not_fit(condition)
-        loss = answer.host_loss if answer else None
+        loss = predicted_host_loss(answer, all_answers or answers)
         shown["host_loss_ms"] = loss and (loss.power_off_ms or loss.pause_ms)
         run = run_of(answer) if answer and answer.has_script else None
         shown["readiness"] = run and run.readiness

@@ -28,9 +28,9 @@ from zraft.text import one_line
 from zraft.wire.fitness import Condition, rank_of, rank_word, why_not_fit
 from zraft.wire.names import present
 from zraft.wire.requests import Status, lost_data_warning
-from zraft.wire.scriptlease import LeaseView, ScriptRun
+from zraft.wire.scriptlease import HostLoss, LeaseView, ScriptRun
 from zraft.wire.sides import main_side, split_brain
-from zraft.wire.votercount import STAYS_OUT
+from zraft.wire.votercount import STAYS_OUT, voters_of
 from zraft.wording import entry_for_display, for_display
 
 _HEADERS = (
@@ -57,11 +57,18 @@ Answers = Mapping[str, Status | None]
 
 
 def table(
-    config: Config, answers: Answers, *, colour: bool, wide: bool = True, verdict: Verdict | None = None
+    config: Config,
+    answers: Answers,
+    *,
+    colour: bool,
+    wide: bool = True,
+    verdict: Verdict | None = None,
+    all_answers: Answers | None = None,
 ) -> list[str]:
     """Return the table of all nodes, followed by the size of the store, the job and the warnings.
 
     Below a `verdict`, only the wide form has the script lease, and repeats an injected partition for each node.
+    If `answers` has only some nodes, `all_answers` has the standbys too, on which the predicted failover depends.
     """
     is_brief = verdict is not None and not wide
     knows_partition = is_brief and verdict is not None and BY_INJECTION in verdict.advice
@@ -89,7 +96,8 @@ def table(
     scripts += [] if lease is None or is_brief else lease_lines(lease, answers)
     with_script = [each for each in answers.values() if each is not None and each.host_loss is not None]
     likely_holder = max(with_script, key=lambda each: each.role == "leader", default=None)
-    if likely_holder and (loss := likely_holder.host_loss) and hostlossline.is_worth_a_line(config):
+    loss = predicted_host_loss(likely_holder, all_answers or answers)
+    if loss is not None and hostlossline.is_worth_a_line(config):
         scripts.append(hostlossline.describe(loss))
     left_out = (*(() if wide else _WIDE), *(("HOST",) if not hosts else () if wide else ("APPLIED",)))
     places = [place for place, header in enumerate(_HEADERS) if header not in left_out]
@@ -103,6 +111,20 @@ def table(
         *(with_hosts(capitalized(line), hosts) for line in scripts),
         *(with_hosts(f"warning: {warning}", hosts) for warning in warnings),
     ]
+
+
+def predicted_host_loss(status: Status | None, answers: Answers) -> HostLoss | None:
+    """Return how long the job would pause after the loss of a node's host.
+
+    Any voter with the job may take over, and one without the power-off hook waits for the lease.
+    """
+    if status is None or status.host_loss is None:
+        return None
+    voters = filter(None, map(answers.get, voters_of(answers).names))
+    losses = [each.host_loss for each in voters if each.host_loss is not None]
+    if any(each.power_off_ms is None for each in losses):
+        return msgspec.structs.replace(status.host_loss, power_off_ms=None)
+    return status.host_loss
 
 
 def job_of(status: Status | None) -> tuple[str | None, int | None]:

@@ -190,6 +190,7 @@ def print_once(config: Config, wanted: list[str]) -> None:
     """Ask all nodes for their status and print the table of the `wanted` ones; raise Unavailable if none answers."""
     config, found = ask_all(config)
     answers = {name: found[name] for name in chosen(config, wanted)}
-    print("\n".join(table(config, answers, colour=wants_colour(sys.stdout.fileno(), os.environ), wide=False)))
+    colour = wants_colour(sys.stdout.fileno(), os.environ)
+    print("\n".join(table(config, answers, colour=colour, wide=False, all_answers=found)))
     if not any(answers.values()):
         raise unanswered(config)
