@@ -345,6 +345,28 @@ def test_damaged_logs_lead_to_newest_intact_snapshot(stopped: StoppedNodes, caps
     assert "with 3 nodes from entry 6" in capsys.readouterr().out
 
 
+@pytest.mark.parametrize("as_json", [False, True])
+def test_recover_warns_that_missing_hosts_are_not_powered_off(
+    stopped: StoppedNodes, capsys: pytest.CaptureFixture[str], as_json: bool
+) -> None:
+    """The warning precedes the confirmation. It leaves out n2, whose damaged log is on this host."""
+    stopped.begin("n1", log(12))
+    stopped.begin("n2", log(12))
+    damage_log(stopped, "n2")
+    pair = "hooks:\n  leader: {run: /bin/true, mode: oneshot}\n  follower: /bin/true\n"
+
+    def warnings(hooks: str) -> str:
+        stopped.write_config(CLUSTER, hooks)
+        with pytest.raises(ConfigError, match="nothing was changed"):
+            command.recover(stopped.config, node=None, typed="no", dry_run=False, as_json=as_json)
+        return capsys.readouterr().err
+
+    assert "power-off" not in warnings(pair)
+    assert "warning: the power-off hook will not run for n3. " in warnings(f"{pair}  power_off: /bin/true\n")
+    stopped.begin("n3", log(12), lost=3)
+    assert "power-off" not in warnings(f"{pair}  power_off: /bin/true\n")
+
+
 def test_losses_name_missing_entries(stopped: StoppedNodes) -> None:
     five(stopped)
     stopped.begin("n1", log_of_five(9, term=2))

@@ -53,7 +53,8 @@ def recover(config: Config, *, node: NodeId | None, typed: str | None, dry_run: 
         plan = recovery.plan(config, survivors, node)
         if not as_json:
             _print_plan(plan, survivors)
-        for warning in filter(None, [*warnings, recovery.clock_warning(plan.chosen.term)]):
+        warnings += [recovery.clock_warning(plan.chosen.term), recovery.power_off_warning(config, plan)]
+        for warning in filter(None, warnings):
             print(f"zraft: warning: {warning}", file=sys.stderr)
         done = None
         if not dry_run:

@@ -395,6 +395,18 @@ def losses(plan: Plan) -> list[str]:
     return lines
 
 
+def power_off_warning(config: Config, plan: Plan) -> str:
+    """Return a warning if the job has a power-off hook, which never runs against a node that is no longer a member."""
+    here = {each.node for each in (plan.chosen, *plan.others)}
+    missing = [node for node in plan.membership.members if node not in here]
+    if config.hooks.power_off is None or not missing:
+        return ""
+    return (
+        f"the power-off hook will not run for {', '.join(missing)}. Make sure that each missing host is off before you"
+        " continue, or two copies of the job may run at once"
+    )
+
+
 def recover(config: Config, plan: Plan, environment: dict[str, str]) -> Recovered:
     """Carry out a recovery `plan`, whose directories are locked.
 
