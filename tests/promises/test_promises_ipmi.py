@@ -39,6 +39,13 @@ def example(hosts: PairHosts, port: int) -> list[str]:
     return text.replace("/etc/zraft", str(hosts.cluster.place)).split("\0")
 
 
+def switch_test(hosts: PairHosts, target: str) -> str:
+    """Return the page's command that runs the hook by hand."""
+    (command,) = re.findall(r"^env -i .*?(?=^```$)", PAGE_OF["power-off"].read_text(), re.DOTALL | re.MULTILINE)
+    command = command.replace("ZRAFT_TARGET=b", f"ZRAFT_TARGET={target}").replace("10.0.0.", SUBNET)
+    return command.replace("/etc/zraft", str(hosts.cluster.place))
+
+
 @contextmanager
 def controllers(hosts: PairHosts, port: int) -> Iterator[None]:
     with ExitStack() as ending:
@@ -68,7 +75,8 @@ def test_example_powers_a_frozen_host_off_before_the_next_start() -> None:
             for pid in frozen:
                 os.kill(pid, signal.SIGSTOP)
             eventually(lambda: f"the service moves: {hosts.events()}", lambda: len(hosts.events()) >= before + 2)
-            shell(hosts.cluster, "./power-off.sh", ZRAFT_TARGET=holder)  # It succeeds if the host is off already.
+            said = shell(hosts.cluster, switch_test(hosts, holder))
+            assert "exit code 0" in said, "it succeeds if the host is off already"
 
         off, start = hosts.events()[before:]
         assert off == f"off {holder}"
