@@ -1,6 +1,7 @@
 """What ``cluster up`` and ``job set`` say about the user's own hooks."""
 
 import json
+import shutil
 import subprocess
 
 import pytest
@@ -9,6 +10,7 @@ from tests.cluster.cluster_rig import temporary_cluster
 from tests.cluster.procfile import start_honcho
 from tests.support.executables import write_script
 from tests.support.sandbox import ROOT
+from zraft.cli.hooks import check
 from zraft.cluster.scriptnotes import hook_notes
 from zraft.config.job.definition import Script
 from zraft.config.loading import load_file_alone
@@ -17,20 +19,25 @@ from zraft.job import bundled
 from zraft.job.startnotes import scripts_behind_link
 
 MODE, OWN_SERVICE, FAILOVER = "no mode is set", "$ZRAFT_NODE", "a failover takes"
+TARGET = "$ZRAFT_TARGET_HOST is this machine"
 ONESHOT = {"run": "/start", "mode": "oneshot"}
+PORTS = {"peer": 7101, "client": 7102, "events": 7103}
 SAMPLES = {event: str(bundled.DIRECTORY / f"{event}.sh") for event in ("leader", "follower")}
 
 
-def load(hooks, count=1):
-    nodes = [
+def local_nodes(count):
+    return [
         {"id": f"n{number}", **{end: f"ipc://{number}.{end}" for end in ("peer", "client", "events")}}
         for number in range(count)
     ]
-    return load_file_alone("/srv/cluster.yaml", json.dumps({"nodes": nodes, "hooks": hooks}))
+
+
+def load(hooks, count=1):
+    return load_file_alone("/srv/cluster.yaml", json.dumps({"nodes": local_nodes(count), "hooks": hooks}))
 
 
 def topics(text):
-    return [each for each in (MODE, OWN_SERVICE, FAILOVER) if each in text]
+    return [each for each in (MODE, OWN_SERVICE, TARGET, FAILOVER) if each in text]
 
 
 @pytest.mark.parametrize(
@@ -52,6 +59,37 @@ def topics(text):
 def test_notes_follow_from_the_configuration(hooks, count, expected):
     notes = hook_notes(load(hooks, count))
     assert [topics(note) for note in notes] == [[each] for each in expected]
+
+
+def test_repeated_start_keeps_only_the_note_on_the_mode():
+    with_power_off = load({"leader": ONESHOT, "follower": "/stop", "power_off": "/off"}, 2)
+    assert topics(" ".join(hook_notes(with_power_off))) == [OWN_SERVICE, TARGET]
+    assert hook_notes(with_power_off, is_job_new=False) == []
+    without_mode = load({"leader": "/start", "follower": "/stop"}, 2)
+    assert topics(" ".join(hook_notes(without_mode, is_job_new=False))) == [MODE]
+
+
+def test_supervised_nodes_share_a_machine_whatever_their_addresses():
+    hooks = {"leader": ONESHOT, "follower": "/stop", "power_off": "/off"}
+    nodes = [
+        {"id": f"n{number}", **{end: f"tcp://192.0.2.{number}:{port}" for end, port in PORTS.items()}}
+        for number in (1, 2)
+    ]
+    text = json.dumps({"nodes": nodes, "hooks": hooks})
+    settings = load_file_alone("/srv/cluster.yaml", text)
+    assert topics(" ".join(hook_notes(settings))) == []
+    assert topics(" ".join(hook_notes(settings, is_supervised=True))) == [OWN_SERVICE, TARGET]
+
+
+@pytest.mark.parametrize("as_json", [False, True])
+@pytest.mark.parametrize(("count", "expected"), [(1, []), (2, [OWN_SERVICE, TARGET])])
+def test_hooks_check_prints_the_notes_on_one_machine(tmp_path, capsys, count, expected, as_json):
+    hooks = {"leader": ONESHOT | {"run": "/bin/true"}, "follower": "/bin/true", "power_off": "/bin/true"}
+    file = tmp_path / "cluster.yaml"
+    file.write_text(json.dumps({"nodes": local_nodes(count), "hooks": hooks | {"check_permissions": False}}))
+    check(file, as_json)
+    printed = capsys.readouterr()
+    assert (topics(printed.err), topics(printed.out)) == (expected, [])
 
 
 @pytest.mark.parametrize(
@@ -135,6 +173,30 @@ def test_start_and_change_print_their_notes_on_standard_error():
         cluster.run("cluster", "down")
         restarted = cluster.run(*cluster.up_words("-d", nodes=2))
         assert "behind the link" in restarted.stdout + restarted.stderr
+
+
+@pytest.mark.processes
+def test_notes_on_one_machine_appear_only_while_the_job_is_set_up():
+    both = [OWN_SERVICE, TARGET]
+    with temporary_cluster("zn") as cluster:
+
+        def said(*words):
+            done = cluster.run(*words)
+            return topics(done.stdout + done.stderr)
+
+        def said_at_start(*flags):
+            found = said(*cluster.up_words("-d", *flags, nodes=2))
+            cluster.run("cluster", "down")
+            return found
+
+        pair = ("--leader-mode", "oneshot", "--leader-script", "true", "--follower-script", "true")
+        assert said_at_start() == []
+        assert said("job", "set", *pair, "--power-off-script", "true") == both
+        assert said("hooks", "check") == both
+        assert said_at_start() == []
+        assert said_at_start("--follower-timeout", "5") == both
+        shutil.rmtree(load_file_alone(str(cluster.file)).storage.directory)
+        assert said_at_start() == both, "a first start"
 
 
 @pytest.mark.processes
