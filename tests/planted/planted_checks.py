@@ -447,6 +447,16 @@ CHECKS = {
         _failed_test,
     ),
     "stop-proof": Check(_pytest("tests/replica/scripts/test_replica_jobstop.py"), _failed_test),
+    "power-off-words": Check(
+        _pytest(
+            "tests/cli/test_cli_predicted_failover.py",
+            "tests/job/test_job_hook_notes.py",
+            "tests/cluster/test_cluster_recovery.py",
+            "-m",
+            "not processes",
+        ),
+        _failed_test,
+    ),
     "power-off-rules": Check(
         _pytest("tests/hooks/test_hooks_clean_stop.py", "tests/replica/scripts/test_replica_power_off.py"), _failed_test
     ),
