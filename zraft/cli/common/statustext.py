@@ -30,7 +30,8 @@ from zraft.wire.names import present
 from zraft.wire.requests import Status, lost_data_warning
 from zraft.wire.scriptlease import HostLoss, LeaseView, ScriptRun
 from zraft.wire.sides import main_side, split_brain
-from zraft.wire.votercount import STAYS_OUT, voters_of
+from zraft.wire.votercount import STAYS_OUT
+from zraft.wire.voters import voters_of
 from zraft.wording import entry_for_display, for_display
 
 _HEADERS = (
