@@ -378,6 +378,7 @@ CHECKS = {
     "pairs": Check(_pytest("tests/job/test_job_pairs.py", "-k", "crash"), _failed_test),
     "forks": Check(_pytest("tests/replica/membership/test_replica_forks.py"), _failed_test),
     "job-type": Check(_pytest("tests/job/test_job_definition.py", "tests/job/test_job_set_rules.py"), _failed_test),
+    "unit": Check(_pytest("tests/deployment/test_deployment_systemd.py", "-m", "not processes"), _failed_test),
     "restartcheck": Check(_pytest("tests/job/test_job_restartcheck.py"), _failed_test),
     "paused-job": Check(_pytest("tests/job/test_job_paused.py"), _failed_test),
     "finding": Check(
