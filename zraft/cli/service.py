@@ -118,7 +118,7 @@ def unit(
     """Print a systemd unit for this host's node or gateway.
 
     It names this Python, the configuration, and the variables of zraft that are set now. The node runs as the owner of
-    its data. Print it again after a change of the timeouts of hooks.
+    its data. Print it again after you add a follower or stop hook, or change the timeouts of hooks.
     """
     if name is not None and (not is_name(name) or name.endswith("gateway")):
         raise ConfigError(f"--name: must be 1 to 64 of A-Z a-z 0-9 . _ -, and not end with gateway; not {name!r}")
