@@ -20,9 +20,11 @@ from tests.support.short_commands import as_text, run_zraft
 from zraft import Client, config
 from zraft.client.transport.status import ask, ask_nodes
 from zraft.config import Config
+from zraft.errors import Unavailable
 from zraft.raft.types import NodeId
 from zraft.supervisor.control import ControlClient, Reply, listens
 from zraft.wire.requests import Outcome, Status, StatusRequest, TransferRequest
+from zraft.wire.voters import unregistered_voters
 
 NODES = ("n1", "n2", "n3", "n4", "n5")
 COMMAND_S = 90
@@ -177,7 +179,7 @@ class Cluster:
                 os.kill(pid, signal.SIGKILL)
 
     def leader(self) -> str:
-        """Wait until one node leads and all other running nodes follow it in its term; return the leader."""
+        """Wait until one node leads, and all other running nodes follow it and may vote; return the leader."""
         return eventually("one node leads, and all others follow it", self._leader)
 
     def _leader(self) -> str | None:
@@ -188,14 +190,24 @@ class Cluster:
         leaders = [row["node"] for row in running if row["role"] == "leader"]
         roles = sorted(str(row["role"]) for row in running)
         same = len({row["term"] for row in running}) == 1
-        return leaders[0] if same and roles == ["follower"] * (len(running) - 1) + ["leader"] else None
+        if not same or roles != ["follower"] * (len(running) - 1) + ["leader"]:
+            return None
+        return leaders[0] if reply is None or self._is_ready() else None
 
-    def _ask_supervisor(self) -> Reply | None:
-        """Return the supervisor's answer to ``status``; None if its socket is not at the usual place."""
+    def _is_ready(self) -> bool:
+        """Return whether the supervisor would let `zraft cluster up` return within a second."""
+        try:
+            self._ask_supervisor("wait", timeout_s=1)
+        except Unavailable:
+            return False
+        return True
+
+    def _ask_supervisor(self, verb: str = "status", timeout_s: float = PATIENCE_S) -> Reply | None:
+        """Return the supervisor's answer; None if its socket is not at the usual place."""
         if not listens(endpoint := f"ipc://{self.directory}/run/supervisor.sock"):
             return None
         with ControlClient(endpoint) as control:
-            return control.ask("status", timeout_s=PATIENCE_S)
+            return control.ask(verb, timeout_s=timeout_s)
 
     def supervisor(self) -> int:
         """Return the process id of the supervisor."""
@@ -262,7 +274,7 @@ class Cluster:
         assert reply is not None and reply.outcome in (Outcome.DONE, Outcome.REFUSED), reply
 
     def whole(self, nodes: int = len(NODES)) -> Led:
-        """Wait until `nodes` nodes answer, one leads, and all others follow it; return the leader."""
+        """Wait until `nodes` nodes answer, one leads, and all others follow it and may vote; return the leader."""
         return eventually(f"{nodes} nodes agree on a leader", lambda: self.agreed(nodes), SOON_S, pause_s=FINE_PAUSE_S)
 
     def agreed(self, nodes: int) -> Led | None:
@@ -273,7 +285,9 @@ class Cluster:
         if roles != ["follower"] * (nodes - 1) + ["leader"] or len(said) != 1:
             return None
         leader, term = said.pop()
-        return Led(leader, term) if leader is not None else None
+        if leader is None or unregistered_voters(statuses, statuses[leader]):
+            return None
+        return Led(leader, term)
 
 
 @contextmanager

@@ -114,14 +114,19 @@ class StallDetector:
         return max(STUCK_MS, 2 * self._raft.settings.election_timeout_upper_ms) + slow_ms
 
     def _why_absent(self, node: NodeId, leader: Leader) -> StallReason | None:
-        """Return why a follower's answers are missing or ignored. A new leader first waits one election timeout."""
+        """Return why a follower's answers are missing or ignored.
+
+        A new leader first waits one election timeout, but not for an unregistered voter, which would refuse its vote.
+        """
         members = leader.reconfiguration
+        is_registered = node in members.current.disk_ids
         is_new = self._raft.now < leader.timer_from + leader.timeout_ms
+        is_excused = is_new and (is_registered or node in members.current.learners)
         if node in members.lost:
             return StallReason.LOST_DATA
-        if not members.counts(node) and node in members.current.disk_ids:
+        if is_registered and not members.counts(node):
             return StallReason.NOT_COUNTED
-        return None if is_new or members.answers(node) else StallReason.UNHEARD
+        return None if is_excused or members.answers(node) else StallReason.UNHEARD
 
     def _why_unfit(self, progress: Progress) -> StallReason | None:
         """Return why the leader sends no entries to a follower."""

@@ -13,6 +13,7 @@ from zraft.supervisor.nodestate import ManagedNode, State
 from zraft.wire.link import Channel, Connector
 from zraft.wire.requests import Outcome, Status, StatusRequest
 from zraft.wire.sides import leading
+from zraft.wire.voters import unregistered_voters
 
 STALE_MS = 3_000
 """An older answer says nothing about the present."""
@@ -121,7 +122,7 @@ def recent_statuses(nodes: Nodes, now_ms: float) -> dict[NodeId, Status]:
 
 
 def ready_leader(nodes: Nodes, statuses: Mapping[NodeId, Status]) -> Elected | None:
-    """Return the leader, once every running member that was never restarted follows it; else None."""
+    """Return the leader, once every running member that was never restarted follows it and may vote; else None."""
     found = elected(statuses, len(nodes))
     if found is None:
         return None
@@ -130,7 +131,9 @@ def ready_leader(nodes: Nodes, statuses: Mapping[NodeId, Status]) -> Elected | N
         for node in nodes.values()
         if node.state is State.RUNNING and node.restarts == 0 and _is_member(node.id, statuses[found.leader])
     )
-    return found if all(node.id in found.agreeing for node in expected) else None
+    unregistered = unregistered_voters(statuses, statuses[found.leader])
+    is_ready = all(node.id in found.agreeing and node.id not in unregistered for node in expected)
+    return found if is_ready else None
 
 
 def followed_leader(nodes: Nodes, statuses: Mapping[NodeId, Status]) -> Elected | None:
@@ -169,13 +172,21 @@ def _is_member(node: NodeId, leader: Status) -> bool:
 def diagnosis(nodes: Nodes, statuses: Mapping[NodeId, Status]) -> str:
     """Return why the cluster is not ready."""
     found = elected(statuses, len(nodes))
-    reasons = [f"{found.leader} is the leader, but not all nodes follow it yet" if found else "no leader with a quorum"]
+    reasons = [_about_leader(found, statuses)]
     silent = [node.id for node in nodes.values() if node.state is State.RUNNING and node.id not in statuses]
     if silent:
         reasons.append(f"no answer from {', '.join(silent)}")
     down = [node for node in nodes.values() if node.state is not State.RUNNING]
     reasons += [f"{node.id} {node.state}{node.reason and f' ({node.reason})'}" for node in down]
     return "; ".join(reasons)
+
+
+def _about_leader(found: Elected | None, statuses: Mapping[NodeId, Status]) -> str:
+    if found is None:
+        return "no leader with a quorum"
+    if unregistered := unregistered_voters(statuses, statuses[found.leader]):
+        return f"{found.leader} is the leader, but is still waiting for a first answer from {', '.join(unregistered)}"
+    return f"{found.leader} is the leader, but not all nodes follow it yet"
 
 
 def describe(cluster: str, nodes: Nodes, statuses: Mapping[NodeId, Status], gateways: Gateways) -> dict[str, object]:

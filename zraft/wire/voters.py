@@ -4,7 +4,7 @@ from collections.abc import Collection, Iterable, Mapping
 from typing import NamedTuple
 
 from zraft.raft.types import NodeId, Role
-from zraft.wire.requests import Status
+from zraft.wire.requests import StallReason, Status
 from zraft.wire.sides import main_side
 
 
@@ -68,6 +68,15 @@ def why_no_writes(status: Status) -> str:
     if not stalled or voters.has_majority({*voters.names} - {*stalled}):
         return ""
     return f"nothing can be written: {', '.join(f'{name} {status.hindered[name]}' for name in stalled)}"
+
+
+def unregistered_voters(statuses: Mapping[NodeId, Status], leader: Status) -> list[NodeId]:
+    """Return the voters in `statuses` that the leader has not registered yet. They would refuse their votes.
+
+    The leader reports such a node as unheard. A node that has entries is registered, since no other gets any.
+    """
+    blank = [name for name in leader.voters if name in statuses and not statuses[name].last_index]
+    return [name for name in blank if leader.hindered.get(name) == StallReason.UNHEARD]
 
 
 def _majority(count: int) -> int:
