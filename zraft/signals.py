@@ -5,6 +5,7 @@ Nothing happens inside a signal handler. Only the main thread may use these clas
 
 import os
 import signal
+import time
 from collections.abc import Iterable
 from types import FrameType
 from typing import Any, Self
@@ -21,6 +22,8 @@ CLUSTER_STOPS = signal.SIGUSR2
 """
 CLUSTER_STOPS_MS = 3_000
 """How long that signal counts, so that a stray one cannot keep the job down. The supervisor repeats it."""
+SAME_SIGNAL_MS = 250
+"""Stop signals within this time count as one: a wrapper may forward what its whole group has got already."""
 
 
 def name_of(number: int) -> str:
@@ -34,10 +37,13 @@ def name_of(number: int) -> str:
 class StopSignals:
     """SIGTERM and SIGINT: the first one asks for a clean stop, the second one for an immediate stop.
 
-    It catches them after `catch` was called. `fileno` is then readable if a signal has arrived.
+    It catches them after `catch` was called. `fileno` is then readable if a signal has arrived. Signals that arrive
+    less than `same_within_ms` after the first one are dropped.
     """
 
-    def __init__(self) -> None:
+    def __init__(self, same_within_ms: float = 0) -> None:
+        self._same_within_ms = same_within_ms
+        self._first_at_ms = 0.0
         self.numbers: list[int] = []
         """The received signals in order, without `ALONE`."""
         self.alone = False
@@ -51,7 +57,15 @@ class StopSignals:
         """Start to catch the signals, and those in `also`."""
         signal.set_wakeup_fd(self._waker, warn_on_full_buffer=False)
         for number in (*STOPPING, *also):
-            self._before[number] = signal.signal(number, lambda number, _frame: self.numbers.append(number))
+            self._before[number] = signal.signal(number, self._note_stop)
+
+    def _note_stop(self, number: int, _frame: FrameType | None) -> None:
+        now_ms = time.monotonic() * 1_000
+        if not self.numbers:
+            self._first_at_ms = now_ms
+        elif now_ms - self._first_at_ms < self._same_within_ms:
+            return
+        self.numbers.append(number)
 
     def close(self) -> None:
         """Give the signals back to their earlier handlers. `numbers` has all that have come until then."""

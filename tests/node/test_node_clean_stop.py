@@ -6,15 +6,15 @@ from unittest.mock import Mock
 
 import pytest
 
-from zraft.node.cleanstop import EXTEND_EVERY_MS, SAME_SIGNAL_MS, CleanStop
+from zraft.node.cleanstop import EXTEND_EVERY_MS, CleanStop
 from zraft.node.reporting import servicemanager
 from zraft.signals import CLUSTER_STOPS_MS
 
 
 class Node:
-    def __init__(self, *, is_supervised=False, has_job=True):
+    def __init__(self, *, is_supervised=False):
         self.now = 0
-        self.has_job = has_job
+        self.has_job = True
         self.signals = SimpleNamespace(numbers=[SIGTERM], alone=False, cluster_stops=False)
         self.guard = Mock(closed=None)
         self.replica = Mock()
@@ -44,22 +44,11 @@ def test_job_finishes_before_the_transfer():
     assert node.replica.transfer_leadership.called
 
 
-@pytest.mark.parametrize(
-    ("is_supervised", "after_ms", "waits"),
-    [(False, SAME_SIGNAL_MS, True), (False, SAME_SIGNAL_MS + 1, False), (True, 9_000, True)],
-)
-def test_only_a_deliberate_second_signal_ends_the_wait(is_supervised, after_ms, waits):
-    node = Node(is_supervised=is_supervised)
+def test_second_signal_ends_the_wait():
+    node = Node()
     assert node.waits()
     node.signals.numbers.append(SIGTERM)
-    assert node.waits(after_ms) == node.waits(9_000) == waits
-
-
-def test_second_signal_counts_without_a_stop_grace():
-    node = Node(is_supervised=True, has_job=False)
-    node.signals.numbers.append(SIGTERM)
     assert not node.waits()
-    assert node.signals.numbers == [SIGTERM, SIGTERM]
 
 
 def test_lost_guard_ends_the_wait():

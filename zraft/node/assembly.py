@@ -21,7 +21,7 @@ from zraft.machines.machine import StateMachine
 from zraft.machines.registry import mount, size_describers
 from zraft.node import bootstrap
 from zraft.node.actor import Actor
-from zraft.node.cleanstop import CleanStop
+from zraft.node.cleanstop import CleanStop, stop_signals
 from zraft.node.disk import digestfile
 from zraft.node.disk.digestchild import ForkedDigester
 from zraft.node.disk.diskthread import DiskThread
@@ -43,7 +43,6 @@ from zraft.replica.environment import Clock, Environment
 from zraft.replica.inputs import Options, Stored
 from zraft.replica.logtext import Describer
 from zraft.replica.replica import Replica
-from zraft.signals import StopSignals
 from zraft.storage.wal import Storage
 from zraft.system import callrecord
 from zraft.system.clock import CLOCK
@@ -177,15 +176,16 @@ def build(
     clients = ClientRequests(
         config, connections, scripts, storage=storage, event_file=event_file, clock=clock, report=report
     )
+    is_supervised = report is not None and report.is_supervised
     stop = CleanStop(
-        StopSignals(),
+        stop_signals(is_supervised=is_supervised),
         guard,
         replica,
         publisher=publisher,
         clock=clock,
         patience_ms=election.timeout_upper_ms,
         scripts_ms=config.hooks.short_stopping_ms,
-        is_supervised=report is not None and report.is_supervised,
+        is_supervised=is_supervised,
     )
     chores = Housekeeping(
         config=config,

@@ -10,7 +10,7 @@ from zraft.hooks.running.guardprocess import GuardProcess
 from zraft.node.reporting import servicemanager
 from zraft.replica.environment import Clock
 from zraft.replica.replica import Replica
-from zraft.signals import CLUSTER_STOPS_MS, StopSignals
+from zraft.signals import CLUSTER_STOPS_MS, SAME_SIGNAL_MS, StopSignals
 from zraft.system.descriptors import is_readable
 from zraft.wire.event_types import StoppingEvent
 from zraft.wire.events import Publisher
@@ -19,10 +19,17 @@ MISSES_MAX = 2
 """How many renewals the guard may leave unanswered before it counts as hung."""
 LOADING_MS_MAX = 10_000
 """How long the guard may take to start. It needs almost a second on a busy host."""
-SAME_SIGNAL_MS = 250
-"""Signals within this time count as one for the job: a wrapper may forward what its whole group has got already."""
 EXTEND_EVERY_MS = 500
 """How often systemd is asked for more time. It forgets a request that arrives while ``ExecStop`` is still running."""
+
+
+def stop_signals(*, is_supervised: bool) -> StopSignals:
+    """Return the signals of a node, which ignores a repetition that is not meant to hurry it.
+
+    At a shutdown of its host, a supervised node gets one signal from the system, and another from its supervisor at any
+    later time. A supervisor that is in a hurry sends SIGKILL instead.
+    """
+    return StopSignals(math.inf if is_supervised else SAME_SIGNAL_MS)
 
 
 class CleanStop:
@@ -53,7 +60,6 @@ class CleanStop:
         self._stopping = False
         self._scripts_ms = scripts_ms
         self.is_supervised = is_supervised
-        self._waits_since_ms = math.inf
         self._extend_at_ms = -math.inf
         self._cluster_stops_until_ms: float | None = None
         self.deadline = math.inf
@@ -94,18 +100,12 @@ class CleanStop:
             self._replica.placement.forget_cluster_stop()
 
     def _waits_for_job(self) -> bool:
-        """Let the job finish; return whether it still runs. A second signal leaves it only the short grace period.
-
-        That does not hold under a supervisor, which cannot know whether a process manager has signalled the node too.
-        """
+        """Let the job finish; return whether it still runs. A second signal leaves it only the short grace period."""
         if self._guard.closed is not None or not self._replica.placement.finish_before_shutdown():
             return False
-        now_ms = self._clock.now_ms()
-        self._waits_since_ms = min(self._waits_since_ms, now_ms)
-        if self.is_supervised or now_ms - self._waits_since_ms <= SAME_SIGNAL_MS:
-            del self.signals.numbers[1:]
-        elif len(self.signals.numbers) > 1:
+        if len(self.signals.numbers) > 1:
             return False
+        now_ms = self._clock.now_ms()
         if now_ms >= self._extend_at_ms:
             self._extend_at_ms = now_ms + EXTEND_EVERY_MS
             servicemanager.extend_stop_timeout(self._patience_ms + self._scripts_ms)

@@ -23,7 +23,7 @@ from zraft.files import refuse_deleted
 from zraft.hooks.running.foreignprocesses import describe_process
 from zraft.job.state.jobstate import Cause, job_state
 from zraft.raft.types import NodeId
-from zraft.signals import Wakeup
+from zraft.signals import SAME_SIGNAL_MS, Wakeup
 from zraft.supervisor import passedconfig, status, unlisted_members
 from zraft.supervisor.commands import Task, steps
 from zraft.supervisor.control import BAR_JOB, QUESTIONS, ControlServer, ReceivedRequest
@@ -60,8 +60,6 @@ UNREADY_MS = 15_000
 _REQUESTS_PER_TURN = 32
 _REJECTED_EVERY_MS = 10_000
 _STOP_SIGNALS = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
-_SAME_SIGNAL_MS = 250
-"""Two signals within this time count as one: a wrapper may forward a Ctrl-C that the terminal has sent already."""
 
 
 class Supervisor:
@@ -361,7 +359,7 @@ class Supervisor:
             self._log(f"{signal.Signals(number).name}: stopping all nodes; a second signal kills them")
             self._printer.signalled()
             self.shut_down()
-        elif before_ms > -math.inf and self._now_ms - before_ms > _SAME_SIGNAL_MS:
+        elif before_ms > -math.inf and self._now_ms - before_ms > SAME_SIGNAL_MS:
             self._log("killing all nodes")
             self._shutdown.kill(self._now_ms)
 
