@@ -447,6 +447,8 @@ CHECKS = {
         _pytest(*(f"tests/client/test_client_{name}.py" for name in ("block_ends", "time_limits")), "-m", "not long"),
         _failed_test,
     ),
+    "registration": Check(_pytest("tests/replica/test_replica_registration.py"), _failed_test),
+    "stop-signals": Check(_pytest("tests/node/test_node_stop_signals.py"), _failed_test),
     "stop-proof": Check(_pytest("tests/replica/scripts/test_replica_jobstop.py"), _failed_test),
     "power-off-words": Check(
         _pytest(
@@ -475,6 +477,10 @@ CHECKS = {
     ),
     "explored-power-off": Check(
         _pytest("tests/simulation/test_simulation_explorer.py", "-k", "short_form and block", "--timeout=0"),
+        _failed_test,
+    ),
+    "explored-interruption": Check(
+        _pytest("tests/simulation/test_simulation_explorer.py", "-k", "short_form and wait", "--timeout=0"),
         _failed_test,
     ),
     "simulator": Check([sys.executable, "tests/planted/planted_simulator.py", str(BUDGET_S)], _failed_seed),

@@ -349,6 +349,62 @@ def test_wait_does_not_wait_forever_for_a_hook_that_hangs():
     hosts.until_started(leader, hosts.lease_wait_ms + 500)
 
 
+def lose_quorum_for_long(hosts, leader):
+    """Afterwards the same node leads again."""
+    (other,) = (node for node in hosts.running if node is not leader)
+    other.set_check(failure="exit code 1", is_required=True)
+    hosts.isolate(other.id)
+    hosts.run(LONG_MS)
+    hosts.heal()
+
+
+def stop_job_for_long(hosts, leader):
+    assert hosts.call(leader, JobStopRequest(0, True, "")).outcome == Outcome.DONE
+    hosts.run(LONG_MS)
+    assert hosts.call(leader, JobStopRequest(0, False)).outcome == Outcome.DONE
+
+
+@pytest.mark.parametrize("interrupt", [lose_quorum_for_long, stop_job_for_long])
+def test_interrupted_attempt_is_made_again_before_the_job_starts(interrupt):
+    hosts = Hosts(blocks=False)
+    leader = hosts.lose("n1")
+    hosts.until_hook_runs(leader)
+    interrupt(hosts, leader)
+    hosts.until_hook_runs(leader, LONG_MS)
+    hosts.run(5_000)
+    assert (len(hosts.power_offs), hosts.starts) == (2, ["n1"])
+    hosts.end_script(leader, 0)
+    hosts.until_started(leader)
+
+
+def test_interruption_keeps_the_failures_and_their_backoff(hosts):
+    leader = hosts.lose("n1")
+    for _ in range(5):
+        hosts.until_hook_runs(leader, LONG_MS)
+        hosts.end_script(leader, 1)
+    for is_paused in (True, False):
+        assert hosts.call(leader, HooksPause(0, is_paused)).outcome == Outcome.DONE
+    assert hosts.view().state == HolderState.POWER_OFF_FAILED
+    assert hosts.until_hook_runs(leader, HOUR_MS) > 3_000
+
+
+def test_wait_starts_the_job_although_the_hook_fails_slowly_and_the_follower_hook_keeps_failing():
+    """Each retry of the leader's own follower hook comes between two runs, and must not erase their failures."""
+    hosts = Hosts(blocks=False)
+    hosts["n3"].set_check(failure="exit code 1", is_required=True)
+    hosts["n2"].kill()
+    hosts.boot("n2", failing=["follower"])
+    hosts.run(1_000)
+    hosts.lose("n1")
+    leader = hosts["n2"]
+    hosts.until_hook_runs(leader, LONG_MS)
+    hosts.run(hosts.lease_wait_ms - 2_000)
+    hosts.end_script(leader, 1)
+    assert leader.guard.orders[-1]["event"] == "follower"
+    hosts.run(3_000)
+    assert hosts.starts == ["n1", "n2"]
+
+
 def test_removal_of_the_member_ends_a_block(hosts):
     leader = hosts.lose("n1")
     fail_for(hosts, leader, LONG_MS)

@@ -67,7 +67,8 @@ leadership moves within milliseconds, but a script needs seconds to end. Why the
       **This assumes** that the hook tells the truth. No node resumes a lease after a restart.
 
     Step 3 applies instead to a holder that reports no such hook or that an operator has removed, and with
-    ``on_power_off_failure: wait`` while the hook fails. `zraft.replica.scripts.power_off` says when the hook may run.
+    ``on_power_off_failure: wait`` while the hook fails or hangs. A run that was only interrupted is made again.
+    `zraft.replica.scripts.power_off` says when the hook may run.
 
 This needs neither synchronised clocks nor leader leases. It does need votes to survive a crash (step 2).
 `zraft.simulation.explorer` checks the code against this proof, for every order of events within its bounds.

@@ -114,6 +114,8 @@ class PowerOff:
         self._is_about_to_start = wants_lease and not scheduler.is_stopping
         lease = self._holder.awaited if self._is_about_to_start else None
         attempt = self._attempt_for(lease)
+        if attempt is None:
+            self._forget_interrupted_attempt()
         if scheduler.runs.has_any("power_off"):
             return scheduler.runs.kill("power_off") if attempt is None else []
         if lease is None:
@@ -130,6 +132,14 @@ class PowerOff:
         self._may_go_off_until = now + (scheduler.settings.programs["power_off"].timeout_ms or 0)
         self._log("WARNING", f"powering off {lease.node}: it is silent, and the job of term {lease.term} may run there")
         return [scheduler.power_off(lease.node, role)]
+
+    def _forget_interrupted_attempt(self) -> None:
+        """Forget an attempt that has not failed, so that it is made again and `blocks` does not take it for hung.
+
+        Failures stay. Each retry of this node's follower hook is an interruption too, so ``wait`` might never see one.
+        """
+        if self._attempt is not None and not self._attempt.failures:
+            self._attempt = None
 
     def _attempt_for(self, lease: ScriptLease | None) -> _Attempt | None:
         if lease is None or self._attempt is None or self._attempt.term != lease.term:

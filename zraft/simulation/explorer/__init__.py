@@ -10,7 +10,9 @@ the job runs, and a stop of the job begins one too. Every other event may happen
 Searches with `Bounds.power_off` give both hosts a power-off hook (`switched_host`). There, the service is in effect
 until a `follower` script has *succeeded* or the host is off. They also check that no run of the hook is needless: it
 starts only against the holder of the last lease, on a leader whose quorum has answered after the due time, and is
-killed when the holder is heard. With ``wait``, an overlap is allowed once a run of the hook has failed.
+killed when the holder is heard. With ``wait``, an overlap is allowed once a run of the hook has failed. One search
+begins with a holder that is lost for good (`Bounds.is_holder_lost`). It has few enough events to let a pause interrupt
+the hook for a whole lease wait (`Bounds.interruptions`).
 
 There is no second model: `host` runs the product's `LeaseHolder`, `LeaseNotices`, `HookScheduler`, `Lifecycle`,
 `RunQueue` and `LeaseState`. `search` goes through the states breadth first, so the trace of an overlap is a shortest

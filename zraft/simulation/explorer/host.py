@@ -64,6 +64,7 @@ class Situation(StrEnum):
     FAILED_STOP = "failed stop"
     FAILED_POWER_OFF = "failed power-off"
     CANCELLED_POWER_OFF = "cancelled power-off"
+    INTERRUPTED_POWER_OFF = "interrupted power-off"
 
 
 def settings_of(

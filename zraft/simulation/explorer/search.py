@@ -36,6 +36,10 @@ class Bounds(NamedTuple):
     """How many planned stops may begin, apart from `stops`; None if the job has no stop grace."""
     power_off: OnPowerOffFailure | None = None
     """``on_power_off_failure`` of a ``oneshot`` with a power-off hook; None without that hook."""
+    is_holder_lost: bool = False
+    """Whether the search begins with a first holder whose host has frozen for good. That allows many more ticks."""
+    interruptions: int = 0
+    """How often the operator may pause the hooks while the power-off hook runs, without using up a fault."""
     purpose: tuple[Situation, ...] = ()
     """What the search must reach."""
 
@@ -66,6 +70,16 @@ SHORT = (
     Bounds(Mode.ONESHOT, ticks=0, faults=1, terms=2, power_off="block", purpose=_CLEAN_STOPS),
     Bounds(Mode.ONESHOT, ticks=2, faults=0, terms=2, power_off="block", purpose=(*_CLEAN_STOPS, *_POWER_OFFS)),
     Bounds(Mode.ONESHOT, ticks=1, faults=1, terms=2, power_off="block", purpose=_CLEAN_STOPS),
+    Bounds(
+        Mode.ONESHOT,
+        ticks=6,
+        faults=0,
+        terms=2,
+        power_off="wait",
+        is_holder_lost=True,
+        interruptions=1,
+        purpose=(Situation.POWER_OFF, Situation.FAILED_POWER_OFF, Situation.INTERRUPTED_POWER_OFF, Situation.WAIT),
+    ),
 )
 """The searches of continuous integration. The handover takes `yield_ticks` + 1 for a service, and + 3 for a oneshot."""
 LONG = (
@@ -160,7 +174,7 @@ class _Search:
             self._states.append(HostStates(host))
 
     def run(self) -> Result:
-        first = World((0, 0), self._bounds.ticks, self._bounds.faults, self._bounds.finishes or 0)
+        first = self._first_world()
         parents: dict[World, World | None] = {first: None}
         waiting, serving = deque([first]), set()
         while waiting:
@@ -177,6 +191,14 @@ class _Search:
         missed = {*self._bounds.purpose}.difference(self._reached, *(each.reached for each in self._states))
         assert not missed, f"the search has not reached: {', '.join(sorted(missed))}"
         return Result(len(parents), frozenset(serving), [])
+
+    def _first_world(self) -> World:
+        world = World((0, 0), self._bounds.ticks, self._bounds.faults, self._bounds.finishes or 0)
+        if not self._bounds.is_holder_lost:
+            return world
+        for wanted in ("wins term 1", "its lease is committed"):
+            world = next(after for _, text, after in self._steps(world) if text == wanted)
+        return self._at(world, 0, ("suspend",))
 
     def _trace(self, world: World, parents: dict[World, World | None]) -> list[str]:
         lines = []
@@ -222,6 +244,8 @@ class _Search:
             yield None, "a second passes", self._at(self._at(later, 0, ("tick",)), 1, ("tick",))
         views = self._views(world)
         for host, view in enumerate(views if world.term else views[:1]):  # The hosts are alike, so a leads first.
+            if self._bounds.is_holder_lost and host == 0 and world.log:
+                continue
             if self._bounds.power_off is not None:
                 yield from self._steps_of_power(world, host, view, views[1 - host])
             if view.power.is_suspended:
@@ -299,6 +323,11 @@ class _Search:
                 yield host, "its lease is committed", tell(commit(world.proposal))
             for text, after in _commands(world, self._bounds):
                 yield host, text, tell(after)
+            pauses = sum(data == _PAUSE for _, data in world.log)
+            is_powering_off = view.script == "power_off" and not view.is_terminated
+            if is_powering_off and pauses < self._bounds.interruptions:
+                self._reached.add(Situation.INTERRUPTED_POWER_OFF)
+                yield host, "the operator interrupts the power-off with a pause", tell(commit(_PAUSE))
         elif (view.leads or view.is_holder or must_report) and world.leader != host:
             yield host, f"hears the leader of term {world.term}", tell(world)
         own = tuple(entry for entry in world.log if entry[0] <= view.term)
