@@ -70,9 +70,11 @@ class StatusReporter(msgspec.Struct):
         warnings = self.generations.warnings() + conflicts + self._warnings(now)
         warnings += self.scripts.warnings(clock.now_ms(), host.check_result().output) + host.warnings()
         script = scheduler.last_run(clock.now_ms())
+        follower_output = scheduler.role_hooks.cleanup_output
         if not with_private:
             warnings = [each for each in warnings if not isinstance(each, Confidential)]
             script = script and msgspec.structs.replace(script, output="")
+            follower_output = ""
         return Status(
             node=raft.id,
             role=role.name,
@@ -111,6 +113,7 @@ class StatusReporter(msgspec.Struct):
             is_cleaning=scheduler.runs.is_cleaning,
             outage=self.scripts.placement.outage(clock.now_ms()),
             last_cleanup=self.scripts.placement.last_cleanup.result,
+            follower_output=follower_output,
             shows_data=with_values,
             fails_back=raft.settings.failback_after_ms != inf,
             **host.health(),

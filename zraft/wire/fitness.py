@@ -205,6 +205,16 @@ def trouble_of(node: Condition, *, is_terse: bool = False) -> str:
     return fault_of(node, is_terse=is_terse) if rank_of(node) > Rank.NEVER else ""
 
 
+def failed_hook_warning(event: str, how: str) -> str:
+    """Return the warning of a node whose `follower` or `leader_changed` hook has failed."""
+    return f"the {event} script has failed ({how}): zraft hooks history"
+
+
+def repair_warning(path: str) -> str:
+    """Return the warning that names `Condition.to_repair`."""
+    return f"the follower script that must succeed is in {path}"
+
+
 def why_no_failback(node: Condition) -> str:
     """Return what a failback to a node on probation waits for, as text; empty if the node is on none."""
     return {

@@ -626,6 +626,11 @@ class Status(msgspec.Struct, frozen=True):
     """Why it cannot write its text log or its event file at present; empty from a version up to 0.17."""
     last_cleanup: CleanupResult | None = None
     """How its follower or stop hook last undid a run; None if it has not, and from a version up to 0.18."""
+    follower_output: str = ""
+    """The last line that its follower hook printed, if that has failed; empty from a version up to 0.20.
+
+    It is hidden from the same clients as `ScriptRun.output`.
+    """
 
     @property
     def slowness(self) -> str:

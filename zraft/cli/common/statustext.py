@@ -21,11 +21,21 @@ from zraft.hooks.checking import hostlossline
 from zraft.job.state import addresses
 from zraft.job.state.commandwords import command_text
 from zraft.job.state.finishing import cause_text, progress_text
+from zraft.job.state.jobstate import job_state
+from zraft.job.state.jobwords import failed_followers
 from zraft.job.state.sentences import capitalized
 from zraft.job.state.standbys import conditions_of, priorities_differ
 from zraft.raft.policy import Rank
 from zraft.text import one_line
-from zraft.wire.fitness import Condition, rank_of, rank_word, why_not_fit
+from zraft.wire.fitness import (
+    Condition,
+    failed_hook_warning,
+    rank_of,
+    rank_word,
+    repair_warning,
+    trouble_of,
+    why_not_fit,
+)
 from zraft.wire.names import present
 from zraft.wire.requests import Status, lost_data_warning
 from zraft.wire.scriptlease import HostLoss, LeaseView, ScriptRun
@@ -79,7 +89,12 @@ def table(
     }
     hosts = hosts_of(answers.values())
     rows = [_line(name, present(config.node(name).client), answer, hosts.get(name)) for name, answer in whole.items()]
-    warned = {name: warnings_of(answer, answers) for name, answer in answers.items() if answer is not None}
+    warned = {
+        name: [*warnings_of(answer, answers), *_output_warning(answer)] for name, answer in answers.items() if answer
+    }
+    if verdict is not None and not is_split:
+        told = _told_by(verdict, answers)
+        warned = {name: [text for text in texts if (name, text) not in told] for name, texts in warned.items()}
     warnings = [
         f"{names}: {one_line(for_display(text))}"
         for text, names in drift.by_text(warned).items()
@@ -152,6 +167,27 @@ def warnings_of(status: Status, answers: Answers) -> list[str]:
         return status.warnings
     harmful = {*map(lost_data_warning, status.lost_data)}
     return [each for each in status.warnings if each not in harmful]
+
+
+def _output_warning(status: Status) -> list[str]:
+    """Return the last line of a follower hook that has failed. JSON does not have it among the warnings."""
+    return [f"last output of the follower hook: {status.follower_output}"] if status.follower_output else []
+
+
+def _told_by(verdict: Verdict, answers: Answers) -> set[tuple[str, str]]:
+    """Return the warnings on failed follower hooks that would repeat the verdict, each with its node."""
+    told = {
+        (name, failed_hook_warning("follower", own.follower_failure))
+        for name, own in conditions_of(answers.values()).items()
+        if (trouble := trouble_of(own)) and for_display(trouble) in verdict.advice
+    }
+    nodes = failed_followers(job_state(answers))
+    first = answers.get(nodes[0]) if nodes else None
+    if first is None or first.condition is None:
+        return told
+    own = first.condition
+    texts = [failed_hook_warning("follower", own.follower_failure), repair_warning(own.to_repair)]
+    return told | {(name, text) for name in nodes for text in (*texts, *_output_warning(first))}
 
 
 def _secret_lines(answers: Answers) -> list[str]:
@@ -248,7 +284,7 @@ def block(status: Status) -> list[str]:
         facts["fitness"] = f"{rank_word(rank)}: {for_display(why_not_fit(status.condition))}"
     width = max(map(len, facts))
     lines = [f"{status.node} {status.endpoint}", *(f"  {name:<{width}}  {value}" for name, value in facts.items())]
-    lines += [f"  warning: {for_display(warning)}" for warning in status.warnings]
+    lines += [f"  warning: {for_display(warning)}" for warning in (*status.warnings, *_output_warning(status))]
     if status.log:
         lines.append("  log, newest first (* committed and applied)")
     size = max((len(f"{entry.index}@{entry.term}") for entry in status.log), default=0)

@@ -28,7 +28,7 @@ from zraft.job.hooknames import name_in
 from zraft.job.state import holderwords
 from zraft.job.state.commandwords import command_text
 from zraft.job.state.jobstate import Cause, JobState, Phase, job_state
-from zraft.job.state.jobwords import explain
+from zraft.job.state.jobwords import explain, failed_followers
 from zraft.job.state.standbys import Standby, Takeover, standbys_of
 from zraft.raft.types import NodeId
 from zraft.text import iso, one_line, spoken
@@ -40,7 +40,7 @@ from zraft.wire.events import Event
 from zraft.wire.jobstop import StopView
 from zraft.wire.requests import Status
 from zraft.wire.scriptlease import RunState
-from zraft.wording import for_display
+from zraft.wording import for_display, obstacle_for_display
 
 LAST_LINES = 5
 HOUR_MS = 3_600_000
@@ -169,9 +169,8 @@ def as_lines(report: Report) -> Iterator[str]:
         return
     if problem := _problem(report):
         yield f"  {problem}"
-    yield from aligned(
-        [*_command_fields(report), *_move_fields(report.runs), *_power_off_fields(report), *_standby_fields(report)]
-    )
+    fields = [*_command_fields(report), *_move_fields(report.runs), *_power_off_fields(report)]
+    yield from aligned([*fields, *_standby_fields(report), *_follower_output_fields(job)])
     for edit in report.edits:
         yield f"warning: {edit}"
     if not report.edits and (difference := drift.job_warning(job.facts.nodes.known)):
@@ -269,10 +268,20 @@ def _standby_fields(report: Report) -> Iterator[Field]:
     obstacles = OBSTACLES if report.job.facts.finishing_run is None else _OBSTACLES_WHILE_FINISHING
     for each in standbys:
         if each.takeover in obstacles:
-            obstacle = obstacles[each.takeover].format(detail=for_display(each.detail))
+            obstacle = obstacles[each.takeover].format(detail=obstacle_for_display(each.detail))
             names_by_obstacle.setdefault(obstacle, []).append(each.node)
     for obstacle, names in names_by_obstacle.items():
         yield "", f"{', '.join(names)} cannot take over: {obstacle}"
+
+
+def _follower_output_fields(job: JobState) -> Iterator[Field]:
+    """Yield the last lines of the follower hooks that have failed, apart from the one that `_problem` quotes."""
+    outputs = {name: each.follower_output for name, each in job.facts.nodes.known.items() if each.follower_output}
+    explained = failed_followers(job)
+    quoted = outputs.get(explained[0]) if explained else None
+    others = {name: [line] for name, line in outputs.items() if name not in explained or line != quoted}
+    for line, names in drift.by_text(others).items():
+        yield "", f"last output of the follower hook on {names}: {line}"
 
 
 def _message(report: Report, *, with_details: bool = True, worded: Callable[[str], str] = str) -> str:

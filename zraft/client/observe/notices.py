@@ -112,7 +112,7 @@ def _faulty(verdict: Verdict, job: JobState, stage: Stage) -> Faulty:
 
 
 def _without_output(status: Status) -> Status:
-    return replace(status, script=status.script and replace(status.script, output=""), warnings=[])
+    return replace(status, script=status.script and replace(status.script, output=""), follower_output="", warnings=[])
 
 
 def _without_reason(process: ProcessState) -> ProcessState:

@@ -45,6 +45,8 @@ class RoleHooks:
         self.following = Following()
         self.cleanup_failure = ""
         """How the newest `follower` hook failed, such as ``exit code 1``; empty if it did not."""
+        self.cleanup_output = ""
+        """The last line that this failed hook printed."""
 
     def context(self, previous: str | None, now: NodeRole, role: str | None = None) -> RunContext:
         """Return what a hook is told. By default, its `role` is that of the lifecycle."""
@@ -76,6 +78,11 @@ class RoleHooks:
         self.retries["leader_changed"] = Retry()
         self.following = Following()
 
+    def forget_cleanup_failure(self) -> None:
+        """Forget a failed `follower` hook, since the leader hook uses again what that has not undone."""
+        self.cleanup_failure = ""
+        self.cleanup_output = ""
+
     def take_due(self, now: NodeRole, now_ms: float) -> tuple[str, RunContext] | None:
         """Return the notification or the retry to order now, if one is due and holds up no other hook."""
         if self._runs.active:
@@ -96,13 +103,17 @@ class RoleHooks:
         first = self.first_tries[event]
         return event, self.context(first.previous, now._replace(reason=first.reason))
 
-    def ended(self, seq: int, run: OrderedRun, end: ScriptExit, now_ms: float) -> bool:
-        """Judge the end of a `follower` or `leader_changed` hook; return whether the user's hook has done its work."""
+    def ended(self, seq: int, run: OrderedRun, end: ScriptExit, output: str, now_ms: float) -> bool:
+        """Judge the end of a `follower` or `leader_changed` hook; return whether the user's hook has done its work.
+
+        `output` is the hook's last line.
+        """
         if end.result is Result.STOPPED:
             return False
         failure = ending(end) if end.result is Result.FAILED else ""
         if run.event == "follower":
             self.cleanup_failure = failure
+            self.cleanup_output = output if failure else ""
             self._runs.failed_cleanup = {seq: run} if failure else {}
         elif run.leader != self.leader or run.leader == self._settings.node:
             return False  # Such a run does not show whether this node follows the current leader.

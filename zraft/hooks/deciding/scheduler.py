@@ -204,22 +204,24 @@ class HookScheduler:
         event = hook_event(run, self.settings.programs[run.event], report, output)
         event = self.cleanups.follow(event, has_leader_hook_succeeded=self.leader_hook.last.course.has_succeeded)
         if isinstance(report, Ended | Failed):
-            self._run_ended(run, report, now_ms, has_lease=has_lease)
+            self._run_ended(run, report, output, now_ms, has_lease=has_lease)
         event = self.stop_progress.follow(event, now_ms)
         return self._with_why_job_ends(event, is_held=is_held)
 
     def _leader_hook_started(self, seq: int, now_ms: float) -> None:
-        self.role_hooks.cleanup_failure = ""  # What was not undone is in use again.
+        self.role_hooks.forget_cleanup_failure()
         if not self.leader_hook.last.is_continued_by(seq) or self.node_condition.check.has_passed:
             self.node_condition.tell_check(leader_run=seq if self.life.is_holder else 0, leader_run_at=now_ms)
 
-    def _run_ended(self, run: OrderedRun, report: Ended | Failed, now_ms: float, *, has_lease: bool) -> None:
+    def _run_ended(
+        self, run: OrderedRun, report: Ended | Failed, output: str, now_ms: float, *, has_lease: bool
+    ) -> None:
         if has_lease:
             has_failed = self.leader_hook.ended(report, now_ms)
             if has_failed:
                 self.node_condition.tell_check(leader_run=0)
         elif run.event in RETRIED_EVENTS:
-            has_done_its_work = self.role_hooks.ended(report.seq, run, report.exit, now_ms)
+            has_done_its_work = self.role_hooks.ended(report.seq, run, report.exit, output, now_ms)
             if has_done_its_work:
                 self.node_condition.tell_check(role_run=report.seq)
 

@@ -58,6 +58,17 @@ def explain(job: JobState) -> Words | None:
     return words
 
 
+def failed_followers(job: JobState) -> tuple[NodeId, ...]:
+    """Return the nodes whose failed follower hook `explain` reports. Its details are those of the first."""
+    if job.fault is None:
+        return ()
+    if job.cause is Cause.TAKEOVER_BLOCKED:
+        return (job.fault.node,)
+    if job.cause is Cause.CLEANUP_STUCK and not conditions_of(job.facts.nodes.known.values())[job.fault.node].is_holder:
+        return job.fault.others
+    return ()
+
+
 def handover(facts: Facts) -> Words:
     """Return the words for a job that waits for its start on the leader."""
     waits_for = facts.lease.waits_for
@@ -149,7 +160,13 @@ def _blocked_takeover(fault: Fault, facts: Facts) -> Words:
         return Words("the job is not running", holderwords.failed_power_off_advice(facts.leader.node, holder))
     own = facts.conditions.get(holder.node)
     text = f"the job cannot start, since the follower hook failed on {holder.node}: {for_display(holder.failure)}"
-    return Words(text, holderwords.failed_stop_advice(facts.leader.node, holder, own.to_repair if own else ""))
+    may_run, *ways_out = holderwords.failed_stop_advice(facts.leader.node, holder, own.to_repair if own else "")
+    return Words(text, (may_run, _follower_output(holder.node, facts), *ways_out))
+
+
+def _follower_output(node: NodeId, facts: Facts) -> str:
+    status = facts.nodes.known.get(node)
+    return LAST_OUTPUT + status.follower_output if status is not None and status.follower_output else ""
 
 
 def _stopped(facts: Facts) -> Words:
@@ -185,7 +202,7 @@ def _stuck_cleanup(fault: Fault, facts: Facts) -> Words:
     text = f"the follower hook keeps failing on the former leader {fault.node}: {for_display(own.follower_failure)}"
     stop = facts.lease.stop
     stopped = "" if stop is None else f"The job is stopped {since_text(stop)}, until zraft job start."
-    return Words(text, (may_run, repair, stopped, "See that node's log. Run: zraft help troubleshooting"))
+    return Words(text, (may_run, _follower_output(fault.node, facts), repair, stopped, "Run: zraft job logs"))
 
 
 def _failed_run(fault: Fault, facts: Facts) -> Words:

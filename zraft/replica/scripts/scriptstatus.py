@@ -12,7 +12,7 @@ from zraft.raft.leader import Leader
 from zraft.replica.scripts.placement import Placement
 from zraft.replica.scripts.scriptlease import LeaseHolder
 from zraft.wire.confidential import Confidential
-from zraft.wire.fitness import why_not_fit
+from zraft.wire.fitness import failed_hook_warning, repair_warning, why_not_fit
 from zraft.wire.power_off import HolderState, PowerOffView
 from zraft.wire.scriptlease import LeaseView
 
@@ -91,11 +91,9 @@ class ScriptStatus(msgspec.Struct):
         """Return the warnings about this node's scripts, such as a failed cleanup."""
         health, scheduler = self.placement.condition, self.scheduler
         failures = {"follower": scheduler.role_hooks.cleanup_failure, "leader_changed": health.leader_changed_failure}
-        found = [
-            f"the {event} script has failed ({how}): zraft hooks history" for event, how in failures.items() if how
-        ]
+        found = [failed_hook_warning(event, how) for event, how in failures.items() if how]
         if scheduler.role_hooks.cleanup_failure and health.to_repair:
-            found.append(f"the follower script that must succeed is in {health.to_repair}")
+            found.append(repair_warning(health.to_repair))
         found += [
             f"the service of an earlier release may still be up, until the cleanup in {place} has run: zraft job stop"
             for place in scheduler.cleanups.uncleaned_releases()
