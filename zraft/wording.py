@@ -81,6 +81,10 @@ _TRANSLATIONS = {
     ),
 }
 """Each reason as it is sent, with its translation. The first one that matches counts."""
+_OBSTACLES = {
+    "its leader script has failed{rest}, and its backoff lasts": "the leader hook failed{rest}; waiting to retry",
+}
+"""Reasons that ``job status`` gives for several standbys at once. Their usual translations also appear in JSON."""
 _JOB_ENTRIES = {
     "{node} acquires the script lease of term {term}, handover {number} ms": "{node} may run the job in term {term}",
     "job stopped": "stop requested by command",
@@ -89,7 +93,7 @@ _JOB_ENTRIES = {
     "scripts paused": "hooks paused",
     "scripts resumed": "hooks resumed",
 }
-"""The same for the texts of log entries that concern the job."""
+"""The translations of the texts of log entries that concern the job."""
 _OTHER_ENTRIES = {
     "membership": {"{members}; registered {nodes}": "{members}; data directories known for {nodes}"},
     "tick": {"comparison of states": "the nodes compare their states"},
@@ -120,6 +124,11 @@ _DEPTH_MAX = 8
 def for_display(reason: str) -> str:
     """Return a reason that a node has sent in the vocabulary of the manual, and any other text unchanged."""
     return _translated(reason, _TRANSLATIONS)
+
+
+def obstacle_for_display(reason: str) -> str:
+    """Return why one or several standbys cannot take the job over, in the vocabulary of the manual."""
+    return _translated(reason, _OBSTACLES | _TRANSLATIONS)
 
 
 def entry_for_display(kind: str, text: str) -> tuple[str, str]:
