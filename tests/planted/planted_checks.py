@@ -366,6 +366,14 @@ CHECKS = {
         _pytest("tests/job/test_job_past.py", "tests/job/test_job_history.py", "-m", "not processes"), _failed_test
     ),
     "jobdrift": Check(_pytest("tests/job/test_job_compare.py"), _failed_test),
+    "failed-follower": Check(
+        _pytest(
+            "tests/hooks/test_hooks_failed_follower.py",
+            "tests/screens/test_screens_failed_follower.py",
+            "tests/replica/scripts/test_replica_service.py::test_last_line_of_a_failed_cleanup_is_private",
+        ),
+        _failed_test,
+    ),
     "cleanups": Check(
         _pytest(
             "tests/hooks/test_hooks_debts.py",

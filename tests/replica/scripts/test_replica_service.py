@@ -200,6 +200,21 @@ def test_failed_cleanup_is_repeated_with_the_current_leader():
     service.says(Level.OK)
 
 
+def test_last_line_of_a_failed_cleanup_is_private():
+    service = pair()
+    node = service["n1"]
+    node.guard.slow = ("follower",)
+    service.call(node, TransferRequest(0, "n2"))
+    service.until(lambda: node.guard.running == "follower", "the cleanup runs")
+    (seq,) = [seq for seq, run in node.scheduler.runs.active.items() if run.event == "follower"]
+    node.guard.reports.append({"kind": "output", "seq": seq, "stream": "stderr", "line": "hunter2"})
+    node.guard.script_ends(1)
+    service.run(100)
+    assert node.replica.status().follower_output == "hunter2"
+    assert "hunter2" not in str(node.replica.status(with_private=False))
+    assert node.replica.raft.policy.report["follower_failure"] and "hunter2" not in str(node.replica.raft.policy.report)
+
+
 def test_ignored_failures_are_not_repeated():
     service = pair(failing=("follower", "leader_changed"), on_failure=OnFailure.IGNORE)
     service.run(5_000)

@@ -99,9 +99,19 @@ class RoleHooks:
         if now_ms < self.retries[event].due_at:
             self.retry_at = self.retries[event].due_at
             return None
+        return event, self._take_retry(event, now)
+
+    def take_last_retry(self, now: NodeRole) -> RunContext | None:
+        """Return the retry of the `follower` hook that a stopping node runs without its backoff, if one is waiting."""
+        is_waiting = self.retries["follower"].due_at < inf
+        if not is_waiting or self._runs.is_cleaning or now.paused:
+            return None
+        return self._take_retry("follower", now)
+
+    def _take_retry(self, event: str, now: NodeRole) -> RunContext:
         self.retries[event].ordered(is_retry=True)
         first = self.first_tries[event]
-        return event, self.context(first.previous, now._replace(reason=first.reason))
+        return self.context(first.previous, now._replace(reason=first.reason))
 
     def ended(self, seq: int, run: OrderedRun, end: ScriptExit, output: str, now_ms: float) -> bool:
         """Judge the end of a `follower` or `leader_changed` hook; return whether the user's hook has done its work.

@@ -288,13 +288,17 @@ class HookScheduler:
     def stop(self, now: NodeRole) -> list[ScriptOrder]:
         """Return the orders of a clean stop: `leader` is ended, then `stop` runs, or `follower` if there is no `stop`.
 
-        Only one of them runs, because the guard skips all waiting runs but the newest.
+        Only one of them runs, because the guard skips all waiting runs but the newest. A node without the job runs
+        `follower` only if a retry of it is waiting.
         """
         before = self.life.state
         if not self.life.advance(Stop()):
             return []
         self._observe_leader(now)
-        return self._enter(before, now)
+        if orders := self._enter(before, now):
+            return orders
+        retry = self.role_hooks.take_last_retry(now)
+        return [] if retry is None else [self.runs.order(self.settings, "follower", retry, self.cleanups.debts.links)]
 
     # -- the status ----------------------------------------------------------------------------------------------------
 
