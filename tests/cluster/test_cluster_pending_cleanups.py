@@ -7,11 +7,14 @@ import pytest
 from msgspec.structs import replace
 
 from tests.cluster.statuses import status
+from zraft.cli.cluster import _reporting_services
+from zraft.cli.common import streams
 from zraft.cluster import pending_cleanups
 from zraft.cluster.oldservices import Fate
 from zraft.cluster.pending_cleanups import Progress
 from zraft.config.effective import Report, settings_of
 from zraft.config.loading import load_file_alone
+from zraft.errors import ZraftError
 from zraft.floatingip.commandline import Call
 from zraft.job import bundled
 from zraft.wire.events import Event
@@ -70,6 +73,19 @@ def progress(found):
 def test_stopped_node_is_judged_by_its_recorded_runs(report, record, runs, expected):
     record(*runs)
     assert progress(pending_cleanups.of_stopped_node("n1", report())) == expected
+
+
+def test_advice_for_a_stopped_node_has_its_last_term(report, record):
+    record(STARTED, FAILED)
+    (found,) = pending_cleanups.of_stopped_node("n1", report())
+    assert found.advice.endswith("/stop follower follower n1 1)")
+
+
+def test_stop_warns_of_each_node_on_a_line_of_its_own(monkeypatch):
+    monkeypatch.setattr(streams, "wraps_messages", True)  # The command changes it.
+    with pytest.raises(ZraftError) as raised, _reporting_services(lambda: ["on n1", "on n2"]):
+        pass
+    assert str(raised.value).splitlines() == ["on n1", "on n2"]
 
 
 def test_node_that_never_ran_has_left_nothing(report):

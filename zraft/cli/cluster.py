@@ -292,7 +292,7 @@ def _reporting_services(left_up: Callable[[], list[str]]) -> Iterator[None]:
         raise
     if texts := left_up():
         streams.wraps_messages = False
-        raise ZraftError("; ".join(texts))
+        raise ZraftError("\n".join(texts))
 
 
 @app.command()

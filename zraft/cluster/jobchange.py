@@ -263,7 +263,9 @@ def old_services(
     """Ask the restarted nodes which services they have left behind; see `left_behind`."""
     until = monotonic() + _ANSWER_S
     while True:
-        found = [*left_behind(before, drift.local_reports(settings, drift.running(settings)), saved)]
+        answers = drift.running(settings)
+        term = max((each.term for each in answers.values() if each is not None), default=0)
+        found = [*left_behind(before, drift.local_reports(settings, answers), saved, term)]
         if all(each.fate is not Fate.UNKNOWN for each in found) or monotonic() >= until:
             return found
         time.sleep(POLL_S)  # On a busy host, a node may miss one question.

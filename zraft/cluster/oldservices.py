@@ -15,9 +15,10 @@ from zraft.config.effective import Report
 from zraft.config.job.definition import Arguments, Command, Mode, mode_of
 from zraft.hooks.deciding.debts import Debt
 from zraft.hooks.guard.scriptlease import CLEANERS
+from zraft.hooks.programs import FINDING, HookSettings, Program, RunContext, run_order
 from zraft.job import bundled
 from zraft.job.compare import reported_job
-from zraft.raft.types import NodeId
+from zraft.raft.types import NodeId, Term
 from zraft.system.links import as_it_stood, left_releases
 from zraft.wire.decoding import convert
 
@@ -39,16 +40,17 @@ class OldService(NamedTuple):
 
     node: NodeId
     fate: Fate
-    command: str
+    argv: tuple[str, ...]
     directory: str
-    event: str = "follower"
+    variables: Mapping[str, str]
+    """Those that zraft sets. The user's own may hold secrets."""
     env_file: str | None = None
 
     @property
     def stop_line(self) -> str:
-        """The shell line that stops it. One file may serve as both hooks, so it must be told its role."""
-        variables = f"ZRAFT_NODE={self.node} ZRAFT_EVENT={self.event} ZRAFT_ROLE=follower ZRAFT_REASON=shutdown"
-        return f"cd {shlex.quote(self.directory)} && export {variables} && {self.command}"
+        """The shell line that stops it."""
+        variables = " ".join(f"{name}={_quoted(value)}" for name, value in self.variables.items())
+        return f"cd {_quoted(self.directory)} && export {variables} && {' '.join(map(_quoted, self.argv))}"
 
     @property
     def advice(self) -> str:
@@ -87,25 +89,30 @@ def replaces_pair(old: Report, new: Report) -> bool:
     return _script(old, "leader") != _script(new, "leader") or _cleaner(new) is None
 
 
-def left_behind(before: Mapping[NodeId, Report], after: Mapping[NodeId, Report], saved: Report) -> Iterator[OldService]:
-    """Yield the services that may be up, from the nodes' settings before and after they restart with `saved`."""
+def left_behind(
+    before: Mapping[NodeId, Report], after: Mapping[NodeId, Report], saved: Report, term: Term
+) -> Iterator[OldService]:
+    """Yield the services that may be up, from the nodes' settings before and after they restart with `saved`.
+
+    `term` is the newest known one, which the advised commands pass to the hook.
+    """
     for name, old in before.items():
         cleaner = _cleaner(old)
         if cleaner is None or not _may_be_pair(old):
             continue
         if name not in after:
             if replaces_pair(old, saved):
-                yield _old_service(name, Fate.UNKNOWN, cleaner, "")
+                yield _old_service(name, Fate.UNKNOWN, old, cleaner, links="", term=term)
             continue
         for debt in convert(after[name].debts_at_start, list[Debt]):
             if (debt.is_lasting or not debt.job) and (fate := _fate(debt, old, after[name])):
-                yield _old_service(name, fate, cleaner, debt.links)
+                yield _old_service(name, fate, old, cleaner, links=debt.links, term=term)
 
 
-def stop_advice(node: NodeId, report: Report, links: str) -> str:
+def stop_advice(node: NodeId, report: Report, links: str, term: Term) -> str:
     """Return how to run a node's cleanup in the release of these `links`; empty without a cleanup."""
     cleaner = _cleaner(report)
-    return "" if cleaner is None else _old_service(node, Fate.RETRIED, cleaner, links).advice
+    return "" if cleaner is None else _old_service(node, Fate.RETRIED, report, cleaner, links=links, term=term).advice
 
 
 def _fate(debt: Debt, old: Report, new: Report) -> Fate | None:
@@ -115,16 +122,33 @@ def _fate(debt: Debt, old: Report, new: Report) -> Fate | None:
     return Fate.MISSED if cleaner != _cleaner(old) and left_releases(debt.links) else None
 
 
-def _old_service(node: NodeId, fate: Fate, cleaner: _Script, links: str) -> OldService:
-    command = cleaner.command
-    if isinstance(command, Arguments):
-        program = (
-            as_it_stood(os.path.join(cleaner.cwd, command.program), links)
-            if "/" in command.program
-            else command.program
-        )
-        command = Arguments(program, (*command.arguments, cleaner.event, "follower", node))
-    return OldService(node, fate, str(command), as_it_stood(cleaner.cwd, links), cleaner.event, cleaner.env_file)
+def _old_service(node: NodeId, fate: Fate, report: Report, cleaner: _Script, *, links: str, term: Term) -> OldService:
+    """Return the service with the arguments and variables of the order that its node would give at a shutdown."""
+    program = cleaner.command.program
+    if isinstance(cleaner.command, Arguments) and "/" in program:
+        program = as_it_stood(os.path.join(cleaner.cwd, program), links)
+    hooks = reported_job(report).hooks()
+    settings = HookSettings(
+        node=node,
+        cluster=report.settings["cluster.name"].value,
+        programs={cleaner.event: Program((program, *cleaner.command.arguments), hooks.timeout_of(cleaner.event))},
+        grace_ms=hooks.grace_ms,
+        base_env={each.origin: str(each) for each in report.settings.values() if each.origin in FINDING},
+        config_path=report.file,
+        endpoints={},
+    )
+    context = RunContext("follower", "leader", term, "shutdown", leader=None, leader_before=None, commit_index=0)
+    order = run_order(settings, cleaner.event, 1, context)
+    variables = {name: value for name, value in order["env"].items() if name.startswith("ZRAFT_")}
+    return OldService(node, fate, tuple(order["argv"]), as_it_stood(cleaner.cwd, links), variables, cleaner.env_file)
+
+
+def _quoted(word: str) -> str:
+    """Return a word for the shell, on one line, because each line of a message gets a prefix."""
+    if "\n" not in word:
+        return shlex.quote(word)
+    escaped = word.replace("\\", "\\\\").replace("\n", "\\n")
+    return f'"$(printf %b {shlex.quote(escaped)})"'
 
 
 def _may_be_pair(report: Report) -> bool:

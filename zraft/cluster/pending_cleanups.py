@@ -29,7 +29,7 @@ from zraft.hooks.deciding.previousruns import LOCK, read_debts
 from zraft.hooks.guard.scriptlease import CLEANERS
 from zraft.job import bundled
 from zraft.job.compare import reported_job
-from zraft.raft.types import NodeId
+from zraft.raft.types import NodeId, Term
 from zraft.supervisor.nodestate import State
 from zraft.system.clock import monotonic
 from zraft.wire import events
@@ -110,13 +110,14 @@ def of_stopped_node(node: NodeId, report: Report, within_s: float = 0) -> list[P
         return []
     directory = data_directory(node, report)
     try:
-        debts = read_debts(_recorded_runs(directory), directory)
+        runs = _recorded_runs(directory)
+        debts = read_debts(runs, directory)
         if debts and within_s:
             Release(directory / LOCK).wait(within_s)
             debts = read_debts(_recorded_runs(directory), directory)
     except (OSError, StorageError) as error:
         return [PendingCleanup(node, Progress.UNREADABLE, hook, error=str(error))]
-    return _of_debts(node, report, debts)
+    return _of_debts(node, report, debts, max((run.term for run in runs), default=0))
 
 
 def data_directory(node: NodeId, report: Report) -> Path:
@@ -133,13 +134,13 @@ def _recorded_runs(directory: Path) -> list[Event]:
     return [event for name in names for event in events.read_lines((folder / name).read_bytes().splitlines())]
 
 
-def _of_debts(node: NodeId, report: Report, debts: Collection[Debt]) -> list[PendingCleanup]:
+def _of_debts(node: NodeId, report: Report, debts: Collection[Debt], term: Term) -> list[PendingCleanup]:
     return [
         PendingCleanup(
             node=node,
             progress=Progress.FAILED if debt.has_failed else Progress.UNFINISHED,
             hook=cleanup_hook(report),
-            advice=oldservices.stop_advice(node, report, debt.links),
+            advice=oldservices.stop_advice(node, report, debt.links, term),
         )
         for debt in debts
     ]
@@ -178,12 +179,13 @@ def of_restarted_node(node: NodeId, before: Report, status: Status | None) -> li
     if not debts:
         return []
     after = convert(status.settings, Report)
-    left = oldservices.left_behind({node: before}, {node: after}, after)
+    left = oldservices.left_behind({node: before}, {node: after}, after, status.term)
     if given_up := [each for each in left if each.fate is not Fate.RETRIED]:
         return [*given_up]
     if pending := of_running_node(node, before, status):
         has_failed = pending[0].progress is Progress.FAILED
-        return [*_of_debts(node, before, [replace(each, has_failed=each.has_failed or has_failed) for each in debts])]
+        debts = [replace(each, has_failed=each.has_failed or has_failed) for each in debts]
+        return [*_of_debts(node, before, debts, status.term)]
     has_job_again = status.condition is not None and status.condition.is_holder
     if has_job_again and _has_last_cleanup_failed(data_directory(node, after)):
         return [PendingCleanup(node, Progress.FAILED, cleanup_hook(before))]
