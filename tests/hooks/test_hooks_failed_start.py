@@ -3,6 +3,8 @@
 import os
 import resource
 import sys
+from math import inf
+from unittest.mock import Mock
 
 import pytest
 
@@ -14,7 +16,10 @@ from zraft.config.job.definition import Mode
 from zraft.floatingip.commandline import Call
 from zraft.hooks.deciding.healthcheck import CheckResult
 from zraft.hooks.deciding.restartpolicy import OnFailure
+from zraft.hooks.guard import run as run_module
+from zraft.hooks.guard.protocol import KEEPER_WAIT_MS
 from zraft.hooks.programs import Program, RunContext, run_order
+from zraft.system.processtree import Exit
 
 LAUNCH = "setsid sleep 600 >/dev/null 2>&1 & echo $!"
 LEAVES = """
@@ -39,7 +44,7 @@ def order(*words, event="leader", has_address=False, **changed):
 @pytest.mark.processes
 @pytest.mark.parametrize(("ending", "result"), [("exit 3", {"exit_code": 3}), ("kill -SEGV $$", {"signal": 11})])
 @pytest.mark.parametrize("mode", [Mode.ONESHOT, Mode.ANY])
-def test_failed_hook_ends_its_daemon_at_once(guard, mode, ending, result):
+def test_failed_hook_ends_its_daemon(guard, mode, ending, result):
     """pg_ctl gave up while its server lived on in patroni/patroni#295."""
     guard.process.tell(order("/bin/sh", "-c", f"ulimit -c 0; {LAUNCH}; {ending}", mode=mode))
     guard.until("ended", seq=1, reason="exit", **result)
@@ -52,6 +57,70 @@ def test_holder_reports_a_failed_hook_while_its_daemon_is_still_stopping(guard):
     guard.until("ended", seq=1, exit_code=3)
     reports = [each["holder"] for each in guard.reports if "holder" in each]
     assert reports[1:] == [{"kind": "exited", "exit_code": 3}]
+
+
+SLOW_FILTER = "echo 'not mounted' | (read line; sleep 0.4; echo \"$line\") &"
+
+
+@pytest.mark.processes
+@pytest.mark.parametrize("has_address", [False, True])
+@pytest.mark.parametrize("mode", [Mode.ONESHOT, Mode.ANY])
+def test_log_filter_of_a_failed_hook_passes_on_its_last_line(guard, mode, has_address):
+    guard.process.tell(order("/bin/sh", "-c", f"{SLOW_FILTER} exit 3", mode=mode, has_address=has_address))
+    guard.until("ended", seq=1, reason="exit", exit_code=3)
+    assert "not mounted" in guard.lines(1)
+
+
+class Keeper:
+    """A run in this process, with a stand-in for the processes of a hook that has just failed at the time 0."""
+
+    def __init__(self, monkeypatch, *, timeout_ms=None, leaves=True):
+        self.now = 0
+        self.tree = Mock(started_ms=0, due_ms=inf, is_gone=not leaves, is_killed=False, exit=Exit(3, 0))
+        self.tree.reap.return_value = self.tree.exit
+        self.tree.act.return_value = []
+        monkeypatch.setattr(run_module, "boot_ms", lambda: self.now)
+        monkeypatch.setattr(run_module, "spawn", lambda _: Mock(channel=None))
+        monkeypatch.setattr(run_module, "ProcessTree", Mock(return_value=self.tree))
+        monkeypatch.setattr(run_module, "LEFT_AFTER_MS", inf)
+        self.run = run_module.Run(order("/start", timeout_ms=timeout_ms), Mock(), Mock())
+        self.has_processes = self.run.reap()
+
+    def signals_until(self, now):
+        while (due := self.run.due_ms()) <= now:
+            self.now = due
+            self.run.act(due)
+        return self.tree.terminate.call_count
+
+    @property
+    def kill_at(self):
+        return min(call.args[0] for call in self.tree.kill_at.call_args_list)
+
+
+@pytest.mark.parametrize("timeout_ms", [None, 100])
+def test_leftovers_of_a_failed_hook_get_one_second_and_do_not_change_the_result(monkeypatch, timeout_ms):
+    keeper = Keeper(monkeypatch, timeout_ms=timeout_ms)
+    assert [keeper.signals_until(now) for now in (999, 1_000, 9_000)] == [0, 1, 1]
+    assert (keeper.run.reason, keeper.kill_at) == ("exit", 1_300)
+
+
+def test_failed_hook_without_leftovers_is_over_at_once(monkeypatch):
+    assert not Keeper(monkeypatch, leaves=False).has_processes
+
+
+def test_lease_deadline_cuts_that_second_short(monkeypatch):
+    keeper = Keeper(monkeypatch)
+    keeper.run.deadline_ms = 200
+    assert keeper.signals_until(200 + KEEPER_WAIT_MS) == keeper.signals_until(9_000) == 1
+    assert (keeper.run.reason, keeper.kill_at) == ("exit", 500)
+
+
+@pytest.mark.parametrize(("reason", "grace_ms", "kill_at"), [("end", 300, 300), ("finish", 60_000, 1_300)])
+def test_order_cuts_that_second_short(monkeypatch, reason, grace_ms, kill_at):
+    keeper = Keeper(monkeypatch)
+    keeper.run.end(reason, grace_ms)
+    assert keeper.signals_until(0) == keeper.signals_until(9_000) == 1
+    assert (keeper.run.reason, keeper.kill_at) == ("exit", kill_at)
 
 
 @pytest.mark.processes
@@ -71,11 +140,12 @@ def test_ignored_failure_leaves_the_daemon(guard):
         (TWICE_FORKED, "os._exit(3)", 3),
         (DAEMON, "os.kill(os.getpid(), 9)", -9),
         (DAEMON, "os._exit(0)", None),
+        (DAEMON, "os._exit(255)", None),
         ("pass", "os._exit(7)", None),
         ("os.setpgid(0, 0)", "os._exit(7)", None),
         (f"{DAEMON}; os.fork() and os._exit(3)", "os._exit(0)", None),
     ],
-    ids=["error", "forked twice", "killed", "success", "helper", "helper in a group", "not the last"],
+    ids=["error", "forked twice", "killed", "success", "ssh master", "helper", "helper in a group", "not the last"],
 )
 def test_only_the_failure_of_a_last_daemon_is_a_crash(guard, start, ending, crash, has_address):
     """Gunicorn --daemon exits with 0 although the application cannot load (benoitc/gunicorn#78)."""

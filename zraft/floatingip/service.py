@@ -19,7 +19,7 @@ from zraft.system.clock import boot_ms
 from zraft.system.execute import NOT_RUNNABLE, become, become_user, inherited_environment
 from zraft.system.links import SNAPSHOT, pinned
 from zraft.system.parent import die_with_parent
-from zraft.system.processtree import LEFT_AFTER_MS, Exit, ProcessTree, SignalTo
+from zraft.system.processtree import LEFT_AFTER_MS, LINGER_MS, Exit, ProcessTree, SignalTo
 from zraft.system.procfs import status_fields
 
 GRACE_MS = 5_000
@@ -43,6 +43,8 @@ class Service:
     _tree: ProcessTree
     _timeout_at = inf
     _report_at = inf
+    _lingers_until = -inf
+    """Until when the processes of a failed hook may exit by themselves."""
     _has_reported = False
     _has_reported_crash = False
     _is_ending = False
@@ -175,8 +177,13 @@ class Service:
         is_ignored = self._setting.get("may_fail") and self.code not in (RUN_AGAIN, *CANNOT_RUN)
         if self.code and self.has_processes and not self._is_ending and self._setting.pop("reports_failure", False):
             self._reports.send({"kind": "exited", "exit_code": self.code})  # The run ends only with its last process.
-        if self._is_ending or (self.code and not is_ignored):
+            self._lingers_until = now + LINGER_MS
+            self._timeout_at = inf
+        if self._is_ending:
             return self.code
+        if self.code and not is_ignored:
+            is_lingering = self.has_processes and now < self._lingers_until and not self._is_terminated
+            return None if is_lingering else self.code
         if self._tree.exit is not None and self.code == 0 and self._daemon_within_ms is not None:
             return self._end_of_service(self._tree.exit, now, self._daemon_within_ms)
         self._report(now)

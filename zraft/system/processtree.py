@@ -16,6 +16,10 @@ from zraft.system.clock import boot_ms
 
 LEFT_AFTER_MS = 100.0
 """The processes of a pipeline exit one after the other, so they count as left only this long after the command."""
+LINGER_MS = 1_000.0
+"""How long the processes of a failed leader hook may take to exit by themselves. A log filter needs that time."""
+SSH_MASTER_EXIT = 255
+"""The exit code of an idle SSH master, which has a session of its own as a daemon does."""
 LOOK_MS = 20.0
 """How often to look for processes whose turn for the stop signal has come. Only the exit of a child causes SIGCHLD."""
 KILL_PAUSE_LOWER_MS = 20.0
@@ -89,7 +93,7 @@ class ProcessTree:
         """How the daemon has crashed, as in `Exit.code`; None if it has not.
 
         A daemon has crashed if it was the last process of a command that had exited with 0, had a session of its own,
-        and ended with an error or by a signal before this tree had sent any.
+        and ended with an error other than `SSH_MASTER_EXIT`, or by a signal before this tree had sent any.
         """
         self._signal_to = signal_to
         self._watches_daemon = watches_daemon and family.can_see_sessions()
@@ -182,7 +186,7 @@ class ProcessTree:
             if pid == self.pid and self.exit is None:  # Later, another descendant may have its number.
                 found = Exit(code, boot_ms() - self.started_ms)
                 self.exit = found
-            elif is_daemon and code != 0:
+            elif is_daemon and code not in (0, SSH_MASTER_EXIT):
                 crash = code
         self.is_gone = not has_children and not family.living_groups()
         has_succeeded = self.exit is not None and self.exit.code == 0

@@ -21,7 +21,7 @@ run      seq, event, argv, env, cwd, user, timeout_ms, grace_ms, deadline_ms, of
          it exits with 0 before `daemon_within_ms`; `signals_group`, whether processes outside its process group are
          signalled only once that is empty; `signals_main`, whether a process is signalled only once its parent has
          exited; `stop_signal`, the number of the signal in place of SIGTERM; `ends_at_failure`, whether an exit with
-         an error ends the other processes; and `watches_daemon` and `names_programs`, which ask for the fields
+         an error soon ends the other processes; and `watches_daemon` and `names_programs`, which ask for the fields
          `daemon_crash` and `programs` in reports. With `needs_clean_stop`, the lease of a ``leader`` run is released
          only after a cleanup has succeeded, and the peers get signs of life meanwhile. They also get them
          while a cleanup with that field runs after the node has stopped

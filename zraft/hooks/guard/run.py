@@ -4,8 +4,8 @@ The script leads its own session and process group. The keeper is a subreaper: a
 behind, in any group or session, stay descendants of the keeper. So the run has ended when the keeper has no children,
 and the processes to kill are its descendants. If a hook has exited but descendants are left, the run continues. Its
 timeout still applies, unless it is the leader hook and has exited with 0, since that hook may start a daemon. If the
-leader hook has failed, its descendants are ended at once. A service is its main process, so its descendants are ended
-whenever it exits. The exception is a daemon that puts itself into the background; see
+leader hook has failed, its descendants are ended after `LINGER_MS`. A service is its main process, so its descendants
+are ended whenever it exits. The exception is a daemon that puts itself into the background; see
 `zraft.hooks.deciding.restartpolicy`.
 
 Where the keeper cannot be a subreaper, the process group stands for the descendants. A process that has left the group
@@ -26,7 +26,7 @@ from zraft.hooks.guard.protocol import FINISH, HOLDER_REPORTS, KEEPER_WAIT_MS, D
 from zraft.hooks.guard.spawn import NOT_NOW, read_start, spawn
 from zraft.system import family
 from zraft.system.clock import boot_ms
-from zraft.system.processtree import LEFT_AFTER_MS, Exit, ProcessTree, SignalTo, describe_crash
+from zraft.system.processtree import LEFT_AFTER_MS, LINGER_MS, Exit, ProcessTree, SignalTo, describe_crash
 
 READ_BYTES = 1 << 16
 DRAIN_BYTES_MAX = 1 << 20
@@ -61,6 +61,8 @@ class Run:
         self._daemon_within_ms: float = order.get("daemon_within_ms", inf)  # A node of version 0.15 sets no limit.
         self._is_leader_hook: bool = order["env"].get("ZRAFT_EVENT") == "leader"
         self._ends_at_failure: bool = order.get("ends_at_failure", False)
+        self._lingers_until: float | None = None
+        """When the processes that a failed hook has left get the stop signal; None unless they are waiting for it."""
         self._names_programs: bool = order.get("names_programs", False)
         self._writer = writer
         self._poll = poll
@@ -104,6 +106,7 @@ class Run:
         tree_ms = self._tree.due_ms
         moments = [
             self._left_at,
+            self._lingers_until,
             None if tree_ms == inf else tree_ms,
             None if self.reason else self._timeout_at,
             None if self._watched_deadline_ms is None else self._watched_deadline_ms + KEEPER_WAIT_MS,
@@ -116,7 +119,8 @@ class Run:
     @property
     def _watched_deadline_ms(self) -> int | None:
         """The deadline that the keeper must enforce. A planned stop can outlast the lease, so it is no exception."""
-        return self.deadline_ms if self.reason in (None, FINISH) else None
+        is_watched = self.reason in (None, FINISH) or self._lingers_until is not None
+        return self.deadline_ms if is_watched else None
 
     def readable(self, descriptor: int) -> None:
         """Read from a pipe: output, reports, or the result of the start."""
@@ -141,13 +145,15 @@ class Run:
         self._tree.kill_at(boot_ms() + grace_ms)
         if self._is_holder and reason != FINISH and self._tree.exit is None:
             family.send(self._tree.pid, signal.SIGURG)  # No stop grace; see `zraft.floatingip.script`.
-        if self.reason is None:
+        if self.reason is None or self._lingers_until is not None:
             self._tree.terminate()  # Only once, because a second signal makes many workers drop their task.
+        self._lingers_until = None
         self._set_reason(reason)
 
     def kill(self, reason: str) -> None:
         """Kill the script now."""
         self._tree.kill_at(boot_ms())
+        self._lingers_until = None
         self._set_reason(reason)
 
     def _set_reason(self, reason: str) -> None:
@@ -162,6 +168,8 @@ class Run:
         if deadline_ms is not None and now_ms >= deadline_ms + KEEPER_WAIT_MS:
             self._late_ms = int(now_ms - deadline_ms)
             self.end("deadline", max(0, self._grace_ms - self._late_ms))  # The next leader does not wait longer.
+        if self._lingers_until is not None and now_ms >= self._lingers_until:
+            self.end("exit", self._grace_ms)
         was_killed = self._tree.is_killed
         if stuck := self._tree.act(now_ms):
             self._was_stuck = True
@@ -197,7 +205,9 @@ class Run:
                 self._report_leftovers()
             self.end("exit", self._grace_ms)
         if self._ends_at_failure and ended.code != 0 and self.reason is None:
-            self.end("exit", self._grace_ms)
+            self.reason = "exit"  # So that neither the timeout nor an order changes the result.
+            self._lingers_until = boot_ms() + LINGER_MS
+            self._tree.kill_at(self._lingers_until + self._grace_ms)
         was_unexpected = not self._tree.is_killed and (ended.code == -signal.SIGKILL or not self._tree.is_gone)
         if self._is_holder and self.reason == FINISH and was_unexpected:  # No process renews the addresses now.
             self.end("fault", self._grace_ms)
