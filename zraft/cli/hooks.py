@@ -220,7 +220,7 @@ def run(
         own = {name: text for name, text in program.path_env.items() if name != "PATH" or has_own_path}
         programs = {event: msgspec.structs.replace(program, path_env=own)}
         settings = msgspec.structs.replace(settings, base_env={}, programs=programs)
-    order = run_order(settings, event, 1, _example(event, runs_on, leader))
+    order = run_order(settings, event, 1, _example(event, runs_on, leader), is_shown=True)
     if event == "power_off":
         print_note(_BY_HAND)
     if as_json:

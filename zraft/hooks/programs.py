@@ -311,10 +311,13 @@ class RunContext(msgspec.Struct, frozen=True):
     """For `power_off`: the node whose host it turns off."""
 
 
-def run_order(settings: HookSettings, event: str, seq: int, now: RunContext, *, follows: int | None = None) -> RunOrder:
+def run_order(
+    settings: HookSettings, event: str, seq: int, now: RunContext, *, follows: int | None = None, is_shown: bool = False
+) -> RunOrder:
     """Return the message that tells the guard to run the script of `event` as run number `seq`.
 
-    `follows` is the number of the `leader` run that this run cleans up after.
+    `follows` is the number of the `leader` run that this run cleans up after. An order that only `is_shown` keeps the
+    command line as the user has typed it.
     """
     assert now.reason in REASONS, f"unknown reason: {now.reason}"
     program = settings.programs[event]
@@ -322,6 +325,10 @@ def run_order(settings: HookSettings, event: str, seq: int, now: RunContext, *, 
     argv, env = with_all_variables(
         [*program.argv, event, now.role, settings.node, str(now.term)], _environment(settings, event, seq, now), cwd
     )
+    if program.signal_to is SignalTo.MAIN and not is_shown:
+        from zraft.job.shellwords import without_waiting_shell  # noqa: PLC0415 - nodes start faster without it
+
+        argv = without_waiting_shell(argv)
     order: RunOrder = {
         "kind": "run",
         "seq": seq,
