@@ -172,9 +172,8 @@ class Placement:
             return f"the job is finishing before a {cause}; try again afterwards"
         if not scheduler.settings.has_script:
             return "it has no leader script of yours"
-        if scheduler.leader_hook.is_start_script and not (
-            scheduler.cleanups.has_hook or scheduler.leader_hook.last.has_crashed
-        ):
+        is_down = scheduler.leader_hook.last.has_crashed or scheduler.leader_hook.has_lost_processes
+        if scheduler.leader_hook.is_start_script and not (scheduler.cleanups.has_hook or is_down):
             return (
                 "the leader hook only starts the service, and no follower hook stops it; add one with --follower-script"
             )
