@@ -456,6 +456,14 @@ CHECKS = {
         _failed_test,
     ),
     "registration": Check(_pytest("tests/replica/test_replica_registration.py"), _failed_test),
+    "failed-start": Check(
+        _pytest(
+            "tests/hooks/test_hooks_failed_start.py",
+            "tests/hooks/test_hooks_exec.py",
+            "tests/replica/scripts/test_replica_daemon_restart.py",
+        ),
+        _failed_test,
+    ),
     "stop-signals": Check(_pytest("tests/node/test_node_stop_signals.py"), _failed_test),
     "stop-proof": Check(_pytest("tests/replica/scripts/test_replica_jobstop.py"), _failed_test),
     "power-off-words": Check(
