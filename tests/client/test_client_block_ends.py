@@ -1,6 +1,7 @@
 """A plain ``with`` statement leaves nothing held, and nothing else is released early."""
 
 import asyncio
+import contextvars
 import functools
 import gc
 import inspect
@@ -13,6 +14,7 @@ import weakref
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, suppress
 from pathlib import Path
+from types import SimpleNamespace
 from unittest import mock
 
 import pytest
@@ -22,6 +24,7 @@ from tests.client.block_guards import KINDS, Wrapper, plain, tokens
 from tests.client.fake_store import fake_store_for_once
 from tests.support.awaiting import PATIENCE_S, eventually
 from zraft import AsyncClient
+from zraft.client.patterns.call_sites import call_site
 
 cluster = pytest.fixture(fake_store_for_once)
 ALL_KINDS = {**KINDS, "once": lambda client: client.once("job", ttl_s=600)}
@@ -338,6 +341,159 @@ def test_forked_child_releases_nothing_of_its_parent(connect, kind):
             os._exit(0)
         finally:
             os._exit(1)
+
+
+REQUEST = contextvars.ContextVar("request")
+
+
+def abandon_generator(guard, _):
+    REQUEST.set(SimpleNamespace(rows=plain(guard)))
+    next(REQUEST.get().rows)
+
+
+def abandon_coroutine(guard, _):
+    async def work():
+        with guard:
+            await asyncio.sleep(0)
+
+    REQUEST.set(SimpleNamespace(work=work()))
+    REQUEST.get().work.send(None)
+
+
+def abandon_traced_generator(guard, monkeypatch):
+    add_tracer(monkeypatch, guard, "__enter__", "__exit__")
+    abandon_generator(guard, monkeypatch)
+
+
+@pytest.mark.parametrize("abandon", [abandon_generator, abandon_coroutine, abandon_traced_generator])
+@pytest.mark.parametrize("kind", ALL_KINDS)
+def test_block_that_only_its_context_refers_to_is_collected(connect, kind, abandon, monkeypatch):
+    client = connect()
+    context = contextvars.copy_context()
+    context.run(abandon, ALL_KINDS[kind](client), monkeypatch)
+    assert is_still_held(client)
+    del context
+    assert not is_still_held(client)
+
+
+@pytest.mark.parametrize("kind", ALL_KINDS)
+def test_asynchronous_generator_that_only_its_context_refers_to_is_collected(cluster, kind):
+    async def rows(client):
+        async with ALL_KINDS[kind](client):
+            yield
+
+    async def request(client):
+        REQUEST.set(SimpleNamespace(rows=rows(client)))
+        await anext(REQUEST.get().rows)
+        assert await client.kv.list("job/")
+
+    async def main():
+        async with AsyncClient(cluster.config) as client, asyncio.timeout(PATIENCE_S):
+            await asyncio.create_task(request(client))
+            while await client.kv.list("job/"):
+                gc.collect()
+
+    asyncio.run(main())
+
+
+# -- callers whose frames say nothing ----------------------------------------------------------------------------------
+
+
+class Traced:
+    """Wraps a method as wrapt does: it passes each lookup on, and one instruction makes all calls."""
+
+    def __init__(self, method):
+        self.method = method
+
+    def __get__(self, instance, owner):
+        return Traced(self.method.__get__(instance, owner))
+
+    def __call__(self, *arguments):
+        return self.method(*arguments)
+
+
+def add_tracer(monkeypatch, guard, *names):
+    for name in names:
+        monkeypatch.setattr(type(guard), name, Traced(inspect.getattr_static(guard, name)), raising=False)
+
+
+def step(request):
+    """Resume a generator in a context of its own, as FastAPI does with a dependency."""
+    return contextvars.copy_context().run(next, request, None)
+
+
+@pytest.mark.parametrize("names", [("__enter__", "__exit__"), ("__enter__",)], ids=["both", "entry"])
+def test_traced_statement_frees_only_its_own_slot(connect, names, monkeypatch, caplog):
+    """With both methods traced, the frames look as they do for a caller that is compiled with Cython."""
+    client = connect()
+    semaphore = client.semaphore("job", 2, 600, wait_s=0)
+    add_tracer(monkeypatch, semaphore, *names)
+    long_job = plain(semaphore)
+    slot = step(long_job)
+    for _ in range(2):
+        short_job = plain(semaphore)
+        step(short_job)
+        step(short_job)
+        assert tokens(client) == [slot.token]
+    step(long_job)
+    assert tokens(client) == [] and not caplog.records
+
+
+def test_traced_once_does_not_record_failed_work_for_the_blocks_that_skipped_it(connect, monkeypatch):
+    once = connect().once("job", ttl_s=600, blocking=False)
+    add_tracer(monkeypatch, once, "__enter__", "__exit__")
+    with pytest.raises(TimeLimitError), once as is_first:
+        assert is_first
+        for _ in range(2):
+            assert list(plain(once)) == [False]
+        raise TimeLimitError
+    assert not once.is_done()
+
+
+def test_older_statement_is_not_taken_for_a_newer_one_with_the_same_frame(connect):
+    """Compiled generators have no frames, so each call seems to come from the code that resumes them."""
+    client = connect()
+    semaphore = client.semaphore("job", 2, 600)
+    site = call_site(None, depth=0)
+    sites = [site._replace(instruction=each) for each in range(4)]
+    requests = [plain(semaphore), plain(semaphore)]
+    with mock.patch("zraft.client.patterns.exit_callbacks.call_site", side_effect=sites):
+        slots = [next(each) for each in requests]
+        requests[0].close()
+    assert tokens(client) == [slots[1].token]
+
+
+def test_decorator_of_both_methods_frees_slots_when_all_blocks_have_ended(connect, monkeypatch):
+    """It looks up the exit method only once, so that no callback stands for a block."""
+
+    def decorated(method):
+        return lambda *arguments: method(*arguments)  # noqa: PLW0108 - one frame must make both calls
+
+    client = connect()
+    semaphore = client.semaphore("job", 3, 600)
+    for name in ("__enter__", "__exit__"):
+        monkeypatch.setattr(type(semaphore), name, decorated(getattr(type(semaphore), name)))
+    with semaphore:
+        for _ in range(2):
+            empty_block(semaphore)
+        assert len(tokens(client)) == 3
+    assert tokens(client) == []
+
+
+def test_statement_may_exit_and_enter_again_by_direct_calls(connect, caplog):
+    def job(semaphore, exits):
+        with semaphore as slot:
+            for _ in range(exits):
+                semaphore.__exit__(None, None, None)
+                semaphore.__enter__()
+            yield slot
+
+    client = connect()
+    semaphore = client.semaphore("job", 2, 600, wait_s=0)
+    other = job(semaphore, exits=0)
+    slot = step(other)
+    list(job(semaphore, exits=1))
+    assert tokens(client) == [slot.token] and not caplog.records
 
 
 # -- thread pools and mocks --------------------------------------------------------------------------------------------

@@ -3,7 +3,7 @@
 Python does not tell `__exit__` which call of `__enter__` it belongs to, and the thread is no guide: FastAPI runs the
 two halves of a dependency in different threads, each with its own copy of the context. So a block is identified by:
 
-1. its caller: the ``with`` statement, the exit stack's callback, or the context manager that passes the call on;
+1. the exit callback that a ``with`` statement or an exit stack keeps, or the context manager that passes the call on;
 2. the context in which it began;
 3. being the only open block.
 
@@ -19,7 +19,8 @@ import logging
 import threading
 from collections.abc import Callable
 from contextvars import ContextVar
-from typing import Generic, TypeVar
+from types import SimpleNamespace
+from typing import Any, Generic, TypeVar
 
 from zraft.client.patterns.call_sites import CallSite
 from zraft.system.host import this_process
@@ -47,15 +48,17 @@ class Block(Generic[Held]):
         self.taken_elsewhere: Held | None = None
         """What other code has acquired meanwhile, perhaps on behalf of this block."""
         self.process = this_process()
-        self._token = _CONTEXT_PROBE.set(None)
+        self._keeper: Any = SimpleNamespace() if site is None or site.statement is None else site.statement
+        """Owns the token. That refers to the whole context, which a statement's finalizer must not keep alive."""
+        self._keeper.token = _CONTEXT_PROBE.set(None)
 
     def began_in_this_context(self) -> bool:
         """Return whether the block began in the current context. A copy, such as a child task has, does not count."""
         try:
-            _CONTEXT_PROBE.reset(self._token)
-        except (ValueError, RuntimeError):  # Another context; or an interrupt has come before the next statement.
+            _CONTEXT_PROBE.reset(self._keeper.token)
+            self._keeper.token = _CONTEXT_PROBE.set(None)
+        except (ValueError, RuntimeError, ReferenceError):  # Another context, an earlier interrupt, or a freed keeper.
             return False
-        self._token = _CONTEXT_PROBE.set(None)
         return True
 
 
@@ -143,7 +146,7 @@ class OpenBlocks(Generic[Held]):
 
     def _holds_of(self, block: Block[Held], end: CallSite | None) -> list[Held]:
         """Return what a block releases at its end."""
-        if block.retaken is not None and end is not None and end.ends_statement(block.site):
+        if block.retaken is not None and end is not None and end.callback is None and end.ends(block.site):
             return [block.held, block.retaken]
         if self._holds_any(block.retaken, block.taken_elsewhere):
             self._warn(_STILL_HELD)

@@ -6,7 +6,7 @@ from collections.abc import Callable
 from types import CodeType, FrameType
 from typing import NamedTuple
 
-_WRAPPER_METHODS = frozenset({"__enter__", "__exit__", "__aenter__", "__aexit__"})
+BLOCK_METHODS = frozenset({"__enter__", "__exit__", "__aenter__", "__aexit__"})
 _GENERATOR_FLAGS = inspect.CO_GENERATOR | inspect.CO_ASYNC_GENERATOR
 
 
@@ -24,31 +24,29 @@ class CallSite(NamedTuple):
     outer: "CallSite | None" = None
     """Where that context manager was called from."""
     if_interrupted: Callable[[Callable[[], None]], None] | None = None
-    """For the entry of a plain ``with`` statement: takes a function that releases what an interrupt has left held."""
+    """For a plain ``with`` statement: takes a function that releases what an interrupt has left held."""
+    statement: object = None
+    """For a plain ``with`` statement: a weak proxy of its exit callback, which ends the block with this very site."""
 
     def ends(self, beginning: "CallSite | None") -> bool:
-        """Return whether this call certainly ends the block that began at `beginning`, unless it ends a newer one."""
-        if beginning is not None and self.callback is not None:
-            return self.callback is beginning.callback
-        return self.ends_statement(beginning)
+        """Return whether this call certainly ends the block that began at `beginning`, unless it ends a newer one.
 
-    def ends_statement(self, beginning: "CallSite | None") -> bool:
-        """Return whether this call and `beginning` come from one ``with`` statement, perhaps through a wrapper.
-
-        A ``with`` statement enters and exits with two different instructions. The worker of a thread pool makes all its
-        calls with the same one, and says nothing about the block.
+        A ``with`` statement on a wrapper enters and exits with two different instructions. The worker of a thread pool
+        makes all its calls with the same one, and says nothing about the block.
         """
-        if beginning is None or self.callback is not None:
-            return False
+        if beginning is None or self.statement is not None or beginning.statement is not None:
+            return self is beginning
+        if self.callback is not None:
+            return self.callback is beginning.callback
         is_same_line = (self.frame_id, self.code, self.line) == (beginning.frame_id, beginning.code, beginning.line)
         if is_same_line and self.instruction != beginning.instruction:
             return True
         has_same_wrapper = self.wrapper == beginning.wrapper
-        return self.outer is not None and has_same_wrapper and self.outer.ends_statement(beginning.outer)
+        return self.outer is not None and has_same_wrapper and self.outer.ends(beginning.outer)
 
     def is_same_call(self, other: "CallSite | None") -> bool:
         """Return whether one instruction has made both calls, as in the worker of a thread pool."""
-        if other is None:
+        if other is None or self.statement is not None:
             return False
         if self.outer is not None and other.outer is not None:
             return self.outer.is_same_call(other.outer)
@@ -74,7 +72,7 @@ def _site_of(frame: FrameType | None, lookup: object) -> CallSite | None:
         return None
     code = frame.f_code
     site = CallSite(id(frame), code, frame.f_lineno, frame.f_lasti)
-    is_indirect = code.co_name in _WRAPPER_METHODS or frame.f_globals is vars(contextlib)
+    is_indirect = code.co_name in BLOCK_METHODS or frame.f_globals is vars(contextlib)
     if not (is_indirect and code.co_argcount):
         return site
     receiver = frame.f_locals.get(code.co_varnames[0])

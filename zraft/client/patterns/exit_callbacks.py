@@ -17,9 +17,8 @@ from typing import TYPE_CHECKING, Any
 
 import msgspec
 
-from zraft.client.patterns.call_sites import CallSite, call_site
+from zraft.client.patterns.call_sites import BLOCK_METHODS, CallSite, call_site
 
-_BLOCK_METHODS = frozenset({"__enter__", "__exit__", "__aenter__", "__aexit__"})
 _FINALIZERS_MAX = 16
 """How many of a block's newest attempts are kept. A loop inside the block may release and acquire without end."""
 
@@ -34,6 +33,8 @@ class _Lookup:
     def __init__(self, instance: object, lifetime: _Lifetime) -> None:
         self.statement_on: int | None = None if instance is None else id(instance)
         """The id of the object, if a ``with`` statement may have made the lookup."""
+        self.site: CallSite | None = None  # Of that statement. Its exit reads no frame, since compiled code has none.
+        self.method: weakref.ref[Callable[..., object]]
         self._lifetime = weakref.ref(lifetime)
         self._finalizers: list[weakref.finalize[[], _Lifetime]] = []
 
@@ -48,6 +49,7 @@ class _Lookup:
 
     def exit_ended(self) -> None:
         """Release what is left now, since the traceback of an exception may keep the callback alive for long."""
+        self.site = None
         for each in self._finalizers:
             each()
 
@@ -71,21 +73,17 @@ class _ThreadState(threading.local):
 _thread = _ThreadState()
 
 
-def _take_lookup() -> _Lookup | None:
-    lookup = _thread.lookup
-    _thread.lookup = None
-    return lookup
-
-
 def entry_site(manager: object) -> CallSite | None:
     """Return where the calling `__enter__` or `__aenter__` of `manager` was called from."""
-    lookup = _take_lookup()
+    lookup = _thread.lookup
+    _thread.lookup = None
     site = call_site(lookup, depth=2)
-    if site is None or lookup is None:
+    if site is None or lookup is None or (method := lookup.method()) is None:
         return site
     is_direct = site.callback is None and site.wrapper is None
-    is_plain_with = is_direct and lookup.statement_on == id(manager)
-    return site._replace(if_interrupted=lookup.if_interrupted) if is_plain_with else site
+    if is_direct and lookup.statement_on == id(manager):
+        lookup.site = site._replace(if_interrupted=lookup.if_interrupted, statement=weakref.proxy(method))
+    return lookup.site or site
 
 
 def _new_exit(callback: _ExitCallback) -> Callable[..., None]:
@@ -93,8 +91,8 @@ def _new_exit(callback: _ExitCallback) -> Callable[..., None]:
         self: "BlockManager", kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
         try:
-            _take_lookup()
-            self._exit(call_site(callback.lookup, depth=1), error)
+            _thread.lookup = None
+            self._exit(callback.lookup.site or call_site(callback.lookup, depth=1), error)
         finally:
             callback.lookup.exit_ended()
 
@@ -109,8 +107,8 @@ def _new_async_exit(callback: _ExitCallback) -> Callable[..., object]:
         trace: TracebackType | None,
     ) -> None:
         try:
-            _take_lookup()
-            await self._exit(call_site(callback.lookup, depth=1), error)
+            _thread.lookup = None
+            await self._exit(callback.lookup.site or call_site(callback.lookup, depth=1), error)
         finally:
             callback.lookup.exit_ended()
 
@@ -130,15 +128,16 @@ class _ExitDescriptor:
     def __get__(self, instance: object, owner: type | None = None) -> Callable[..., object]:
         lifetime = _Lifetime()
         callback = _ExitCallback(lifetime, _Lookup(instance, lifetime))
-        _thread.lookup = callback.lookup
         method = self._new_method(callback)
+        callback.lookup.method = weakref.ref(method)
+        _thread.lookup = callback.lookup
         return method if instance is None else MethodType(method, instance)
 
 
 def _explicit_attribute(self: object, name: str) -> Any:
     """Serve as `__getattribute__`. A ``with`` statement bypasses that method, so this lookup is not a statement's."""
     found = object.__getattribute__(self, name)
-    if name in _BLOCK_METHODS and _thread.lookup is not None:
+    if name in BLOCK_METHODS and _thread.lookup is not None:
         _thread.lookup.statement_on = None
     return found
 
