@@ -171,3 +171,12 @@ def test_snapshot_keeps_directory_program_and_path_until_the_release_is_gone(tmp
 def test_place_to_repair_is_the_file_that_the_cleanup_runs(cwd, argv, file, place):
     settings = scheduler({"follower": Program(argv, cwd=cwd, file=file)}).settings
     assert place_to_repair(settings, '{"/app/current": "/app/1"}') == place
+
+
+def test_leader_hook_without_a_mode_leaves_a_service_only_once_it_has_exited():
+    hooks = cleaned(scheduler({"leader": Program(("/lead",), is_mode_given=False), "follower": STOP}))
+    (order,) = hooks.see(established(1))
+    hooks.hear(kind="started", seq=order["seq"], pid=1)
+    assert [each.is_lasting for each in hooks.cleanups.debts.owed] == [False]
+    hooks.ended(order["seq"])
+    assert [each.is_lasting for each in hooks.cleanups.debts.owed] == [True]

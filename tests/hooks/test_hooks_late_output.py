@@ -138,3 +138,10 @@ def test_clock_that_was_set_back_reorders_nothing():
     """Clocks do go back under a supervisor (Supervisor/supervisor#1047)."""
     events = [started("n1", 500, 1, at_ms=500), started("n1", 100, 2, at_ms=100)]
     assert in_order_of_time(events) == events
+
+
+def test_journal_names_the_target_of_a_power_off(reporter, tmp_path):
+    reporter.begin({"seq": 1, "event": "power_off", "env": {"ZRAFT_TARGET": "n2"}, "argv": ["./off"]})
+    reporter.put({"kind": "started", "seq": 1, "pid": 7})
+    reporter.write_journal()
+    assert [report.event.target for report in take_orphan_reports(tmp_path)] == ["n2"]

@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.hooks.scheduler_rig import BOTH, following, guard_report, scheduler
+from tests.hooks.scheduler_rig import BOTH, established, following, guard_report, hook_event, scheduler, serving
 from zraft.hooks.deciding.healthcheck import CheckContext, CheckResult, CheckSettings, CheckState, Recovery
 from zraft.hooks.deciding.lifecycle import NodeRole
 from zraft.hooks.programs import Program
@@ -90,3 +90,28 @@ def test_leader_changed_that_has_failed_for_the_node_itself_is_not_blamed_under_
     hooks.ended(order["seq"], exit_code=1)
     hooks.see(following(3, "n2"))
     assert not hooks.node_condition.condition(CheckResult(), 1, is_drained=False).leader_changed_failure
+
+
+def test_failed_leader_changed_is_forgotten_when_the_node_takes_the_job() -> None:
+    hooks = scheduler(BOTH | {"leader_changed": Program(("/repoint",))})
+    hooks.ended(hooks.see(following(1))[0]["seq"])
+    (order,) = hooks.see(following(1, "n2"))
+    hooks.ended(order["seq"], exit_code=1)
+    assert hooks.role_hooks.retries["leader_changed"].failure == "exit code 1"
+    hooks.see(established(2))
+    assert not hooks.role_hooks.retries["leader_changed"].failure
+
+
+@pytest.mark.parametrize(("exit_code", "role_run"), [(0, 1), (1, 0)])
+def test_check_confirms_only_a_role_hook_that_has_succeeded(exit_code: int, role_run: int) -> None:
+    hooks = scheduler()
+    hooks.ended(hooks.see(following(1))[0]["seq"], exit_code=exit_code)
+    assert hooks.node_condition.check_context.role_run == role_run
+
+
+@pytest.mark.parametrize(("term", "is_blamed"), [(1, True), (2, False)])
+def test_failed_check_explains_only_events_of_its_own_term(term: int, is_blamed: bool) -> None:
+    hooks = serving()
+    hooks.node_condition.check_changed(CheckResult(failure="exit code 1"))
+    event = hooks.node_condition.with_failed_check(hook_event("killed", term=term), term)
+    assert bool(event.check_failure) is is_blamed

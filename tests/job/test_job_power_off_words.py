@@ -236,3 +236,8 @@ def test_timeout_of_the_follower_hook_is_no_overlap_before_a_retry_succeeds(conf
     assert "timed out" in cleanup.warning and "two nodes" not in cleanup.warning
     cleanup.observe(HookEvent(hook="", seq=3, event="follower", term=2, **SUCCESS))
     assert "If the service was still stopping then" in cleanup.warning
+
+
+def test_status_announces_no_power_off_of_a_silent_holder_if_none_is_due(waiting):
+    text = said(with_holder(waiting, PowerOffView("n1", HolderState.SILENT, FAILURE)))
+    assert "follower hook failed on n1" in text and "powers off" not in text

@@ -120,6 +120,7 @@ CHECKS = {
         ),
         _failed_test,
     ),
+    "late-output": Check(_pytest("tests/hooks/test_hooks_late_output.py", "-m", "not processes"), _failed_test),
     "signal-main": Check(_pytest("tests/hooks/test_hooks_signal_main.py"), _failed_test),
     "failed-start": Check(_pytest("tests/hooks/test_hooks_failed_start.py"), _failed_test),
     "finishing": Check(_pytest("tests/job/test_job_finishing.py"), _failed_test),
@@ -470,6 +471,7 @@ CHECKS = {
         _pytest(
             "tests/cli/test_cli_predicted_failover.py",
             "tests/job/test_job_hook_notes.py",
+            "tests/job/test_job_power_off_words.py",
             "tests/cluster/test_cluster_recovery.py",
             "-m",
             "not processes",

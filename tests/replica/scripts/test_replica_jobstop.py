@@ -157,6 +157,13 @@ def test_slow_cleanup_moves_leadership_only_once_the_job_waits():
     service.until(lambda: service.led() is not holder, "another node leads", 10_000)
 
 
+def test_leader_without_a_cleanup_does_not_wake_to_look_for_an_idle_peer():
+    service = pair()
+    replica = service["n1"].replica
+    replica.turn()
+    assert replica.placement.deadline > service.now + replica.raft.settings.heartbeat_interval_ms
+
+
 @pytest.mark.parametrize("is_required", [True, False])
 def test_start_waits_only_for_a_required_check_to_pass_again(is_required):
     service = pair()
