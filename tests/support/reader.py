@@ -28,7 +28,7 @@ from tests.support.ports import free_ports_in_a_row
 from zraft import Client
 
 VARYING = {
-    r"\d{4}-\d\d-\d\dT[\d:.]+Z": "TIME",
+    r"\d{4}-\d\d-\d\dT[\d:.]+Z|\b\d\d:\d\d:\d\d\.\d{3}\b": "TIME",
     r"\b\d\d:\d\d:\d\d\b": "CLOCK",
     r"ipc://\S+": "ENDPOINT",
     r"\b[0-9a-f]{16}\b|\b[0-9a-f]{13,15}\b": "LEASE",
@@ -39,6 +39,8 @@ VARYING = {
     rf"\b({re.escape(socket.gethostname())}|web1)\b": "HOST",
 }
 """What differs from run to run. In the rows of a table, so do numbers, lists of nodes, and which node leads."""
+DATE_HEADING = re.compile(r"\d{4}-\d\d-\d\d \(UTC\)")
+"""On a terminal, a table has the date above its rows. In the reader's file, each time has it."""
 ONLY_LOOKS = re.compile(
     r"((sleep \d && )?cat|ls|curl|etcdctl"
     r"|zraft (status|cluster logs|leaders|elections|locks|hooks history|job (status|logs|history)))\b"
@@ -57,6 +59,7 @@ def steady(line: str) -> str:
 
 
 def fits(shown: list[str], printed: str) -> bool:
+    shown = [line for line in shown if not DATE_HEADING.fullmatch(line)]
     wanted, found = (Counter(map(steady, lines)) for lines in (shown, printed.splitlines()))
     return wanted <= found if wanted.pop("...", 0) else wanted == found
 
