@@ -85,6 +85,12 @@ _OBSTACLES = {
     "its leader script has failed{rest}, and its backoff lasts": "the leader hook failed{rest}; waiting to retry",
 }
 """Reasons that ``job status`` gives for several standbys at once. Their usual translations also appear in JSON."""
+_TIMELINE = {
+    "elected leader {rest} handed over, since the job was not yet set there)": (
+        "elected leader {rest} handed over, because other nodes got the job first)"
+    ),
+}
+"""Lines of the timeline, for a terminal. The gateway sends the original lines as JSON."""
 _JOB_ENTRIES = {
     "{node} acquires the script lease of term {term}, handover {number} ms": "{node} may run the job in term {term}",
     "job stopped": "stop requested by command",
@@ -129,6 +135,11 @@ def for_display(reason: str) -> str:
 def obstacle_for_display(reason: str) -> str:
     """Return why one or several standbys cannot take the job over, in the vocabulary of the manual."""
     return _translated(reason, _OBSTACLES | _TRANSLATIONS)
+
+
+def timeline_for_display(text: str) -> str:
+    """Return a line of the monitor's timeline as a terminal shows it."""
+    return _translated(text, _TIMELINE)
 
 
 def entry_for_display(kind: str, text: str) -> tuple[str, str]:

@@ -82,7 +82,9 @@ def test_honcho_shows_each_failover_once_and_ends(clusters: Cluster):
     assert "two clusters run here; this command acts on that of .zraft/cluster.yaml" in harmed
     lines = [line for line in list(clusters.lines) if " system " not in line and "cluster still starting" not in line]
     texts = [line.split("| ", 1)[1] for line in lines]
-    assert [text for text in texts if not re.match(r"(n.|--)  ", text)] == [], "no log line, and only honcho's time"
+    assert [text for text in texts if not re.match(r"(n.|--)  |n. \| ", text)] == [], (
+        "no log line, and only honcho's time"
+    )
     once = [
         text.partition(" with ")[0]
         for text in texts

@@ -10,17 +10,20 @@ import pytest
 
 from tests.support.executables import write_script
 from zraft.cli import commands
-from zraft.cli.job.changewords import old_grace_notes
+from zraft.cli.job.changewords import old_grace_notes, without_repeated_notes
 from zraft.cluster import jobchange
 from zraft.cluster.launch import UpOptions, prepare
+from zraft.cluster.note import Note
 from zraft.config import load
 from zraft.config.edit import with_value
 from zraft.config.effective import report_of
 from zraft.errors import ConfigError
 from zraft.files import Lock
 from zraft.job import bundled
+from zraft.job.checking.startcheck import check_hooks
 from zraft.job.flags import parse_flags
 from zraft.storage.segments import LOCK_NAME
+from zraft.supervisor.reload import check_scripts
 
 RUN = Path(".zraft")
 FILE = RUN / "cluster.yaml"
@@ -311,6 +314,37 @@ def test_change_is_told_with_its_surprises(job, here, capsys, monkeypatch):
         "stop_signal is now TERM (was QUIT)",
         "Kept: follower hook (true)",
     ]
+
+
+@pytest.mark.parametrize(("grace", "kept"), [("1", ["Kept: grace (1 s)"]), ("5", [])])
+def test_grace_of_a_removed_job_is_named_unless_it_is_the_default(job, capsys, grace, kept):
+    job("set", "--grace", grace, "--", "./a")
+    job("remove")
+    assert commands.run(["job", "set", "--", "./b"]) == 0
+    assert [line for line in capsys.readouterr().out.splitlines() if line.startswith("Kept")] == kept
+
+
+def test_unexpanded_path_is_noted_with_its_source(here):
+    up("./a")
+    edit(env={"PATH": "$PATH:/opt/tools", "PLAIN": "x"})
+    (of_env,) = check_hooks(load(FILE))[1]
+    assert "$PATH in PATH stays as it is, since variables in env are not expanded" in of_env
+    (here / "job.env").write_text("TOOLS=${PATH}\n")
+    edit(env_file=f"{here}/job.env")
+    of_file, still_of_env = check_hooks(load(FILE))[1]
+    assert f"$PATH in TOOLS stays as it is, since variables in {here}/job.env are not" in of_file
+    assert still_of_env == of_env
+
+
+def test_warning_is_not_repeated_after_the_restart(here):
+    (here / "job.env").write_text("PATH=$PATH:/opt/tools\n")
+    flags = parse_flags("./a", None, None, "job.env", run_directory=RUN)
+    change = jobchange.draft(FILE, flags, (), {}, {})
+    jobchange.save(FILE, change)
+    (of_supervisor,) = check_scripts(load(FILE))
+    assert "$PATH" in change.warnings[0] and of_supervisor not in change.warnings
+    others = ["changed log.level", Note("something new")]
+    assert without_repeated_notes([Note(of_supervisor), *others], change) == others
 
 
 @pytest.mark.parametrize("flags", ["--grace 1", "--cwd one", "--follower-timeout 2", "--leader-mode service"])

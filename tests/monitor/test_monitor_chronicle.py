@@ -5,6 +5,7 @@ import pytest
 
 from tests.cluster.statuses import status
 from tests.wire.whole_events import whole
+from zraft.cli.monitor.printer import brief_text
 from zraft.monitor import chronicle as module
 from zraft.monitor.chronicle import Chronicle
 from zraft.wire.events import Event
@@ -118,6 +119,13 @@ def test_output_comes_before_the_end_of_a_quick_script(reader):
     assert reader.after(5_000) == ["n1 hello", "n1 leader hook succeeded"]
 
 
+def test_output_is_marked_and_events_are_not(reader):
+    reader.script("output", line="stopping")
+    reader.script("ended", exit_code=0)
+    lines = reader.chronicle.take(reader.now_ms) + reader.chronicle.take(reader.now_ms + 5_000)
+    assert [brief_text(line, 2, has_clock=False) for line in lines] == ["n1 | stopping", "n1  leader hook succeeded"]
+
+
 def test_long_script_is_said_to_run_once(reader):
     reader.script("started")
     assert reader.after(3_000) == ["n1 job started"]
@@ -159,3 +167,12 @@ def test_ready_is_said_once_when_all_follow(reader):
     (line,) = report(NODES)
     assert line.startswith("-- cluster ready: n1 is the leader in term 1 (3 nodes, ")
     assert report(NODES) == []
+
+
+@pytest.mark.parametrize(("role_s", "end"), [(1.0, " s)"), (600.0, "(3 nodes, already running)")])
+def test_ready_has_a_time_only_if_the_monitor_saw_the_election(reader, role_s, end):
+    for node in NODES:
+        known = status(node, "leader" if node == "n1" else "follower", 1, "n1")
+        reader.add(node, "status", **msgspec.to_builtins(known) | {"role_s": role_s})
+    (line,) = reader.after(1_000)
+    assert line.startswith("-- cluster ready: n1 ") and line.endswith(end)

@@ -12,7 +12,7 @@ from tests.replica.finishing_situations import SITUATIONS
 from tests.support.manual import ROOT
 from zraft import config
 from zraft.cli.common import streams
-from zraft.cli.common.statustext import block
+from zraft.cli.common.statustext import block, lease_lines
 from zraft.cli.status import print_cluster
 from zraft.client.observe.notices import sight_of
 from zraft.client.observe.noticewords import Messages
@@ -151,6 +151,26 @@ def test_only_the_row_of_the_leader_has_leader_as_its_second_word(name, screen):
 def test_wide_form_has_the_lease_and_each_injected_fault(screen):
     shown = screen(partition(), wide=True)
     assert "Script lease: last held by n1" in shown and "warning: n1: fault: partitioned from n2, n3, n4, n5" in shown
+
+
+def test_narrow_form_names_the_node_of_the_job_without_the_lease():
+    assert lease_lines(HELD, cluster(), wide=False) == ["The job is assigned to n2 (term 4, 6.0s ago)"]
+
+
+@pytest.mark.parametrize(
+    ("node", "changes", "shown"),
+    [
+        ("n2", {}, "active, the leader hook succeeded"),
+        ("n2", {"has_lost_processes": True}, "the leader hook succeeded"),
+        ("n2", {"readiness": "starting"}, "the leader hook succeeded"),
+        ("n2", {"is_bundled": True}, "done, exit code 0"),
+        ("n1", {}, "done, exit code 0"),
+    ],
+)
+def test_service_of_a_leader_hook_that_has_exited_is_not_done(node, changes, shown):
+    run = replace(ScriptRun("done", 4, 5_000, "exit code 0", readiness="ready"), **changes)
+    lines = block(cluster(**{node: {"script": run}})[node])
+    assert f"  job               {shown} (term 4, 5.0s ago)" in lines
 
 
 def test_output_of_a_health_check_is_not_translated(screen):

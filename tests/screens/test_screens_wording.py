@@ -2,7 +2,9 @@
 
 import pytest
 
-from zraft.wording import for_display
+from zraft.cli.monitor.printer import brief_text
+from zraft.monitor.timeline import Happening
+from zraft.wording import for_display, obstacle_for_display
 
 
 @pytest.mark.parametrize(
@@ -38,3 +40,17 @@ from zraft.wording import for_display
 )
 def test_reason_is_translated_and_names_stay(sent, shown):
     assert for_display(sent) == shown
+
+
+@pytest.mark.parametrize("how", ["", " (exit code 127)"])
+def test_backoff_is_reworded_only_as_an_obstacle(how):
+    """The usual translation is part of the status in JSON."""
+    sent = f"its leader script has failed{how}, and its backoff lasts"
+    assert obstacle_for_display(sent) == f"the leader hook failed{how}; waiting to retry"
+    assert for_display(sent) == f"its leader hook failed{how}, and its backoff lasts"
+
+
+def test_handover_during_job_set_is_explained():
+    line = Happening(0, "n1", "elected leader in term 2 (n2 handed over, since the job was not yet set there)")
+    shown = "n1  elected leader in term 2 (n2 handed over, because other nodes got the job first)"
+    assert brief_text(line, 2, has_clock=False) == shown

@@ -20,7 +20,7 @@ from zraft.monitor.timeline import (
     is_relevant,
 )
 from zraft.raft.types import NodeId
-from zraft.supervisor.status import ready_line
+from zraft.supervisor.status import ready_line, ready_line_with
 from zraft.wire import splitbrain
 from zraft.wire.event_reading import Decoded, happened_ms, is_output
 from zraft.wire.event_types import (
@@ -133,7 +133,14 @@ class Chronicle:
         found = elected(self._statuses, len(self._nodes))
         if found is not None and (len(found.agreeing) >= len(self._nodes) or now_ms >= self._patient_until_ms):
             self._is_ready = True
-            text = ready_line(found, max(len(self._nodes), len(found.agreeing)), (now_ms - self._began_ms) / 1_000)
+            total = max(len(self._nodes), len(found.agreeing))
+            watched_s = (now_ms - self._began_ms) / 1_000
+            leader = self._statuses.get(found.leader)
+            was_running = leader is not None and leader.role_s > watched_s
+            if was_running:
+                text = ready_line_with(found, total, "already running")
+            else:
+                text = ready_line(found, total, watched_s)
             self._others.append((now_ms + 2 * SETTLE_MS, Happening(wall_ms, CLUSTER, text)))
 
     def _update(self, now_ms: float) -> None:
@@ -160,4 +167,4 @@ def _output(event: Event, printed: HookEvent) -> Happening:
     text = printed.line or ""
     if printed.printed_ms is not None:
         text += f"  (while {event.node} was down)"
-    return Happening(happened_ms(event, printed), event.node, text)
+    return Happening(happened_ms(event, printed), event.node, text, "output")

@@ -67,7 +67,7 @@ class Happening(NamedTuple):
     """A node, or `CLUSTER`."""
     text: str
     kind: str = ""
-    """leads, leaderless, runs, failed, down, started, restarted, replaced, or empty for all others."""
+    """leads, leaderless, runs, failed, down, started, restarted, replaced, output, or empty for all others."""
     is_bad: bool = False
     term: Term = 0
     """With leads and leaderless: the term of the new leader, or of the last one."""

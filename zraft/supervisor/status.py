@@ -233,7 +233,12 @@ def ready_text(config: Config, found: Elected, seconds: float) -> str:
 
 def ready_line(found: Elected, total: int, seconds: float) -> str:
     """Return the line that says who leads, such as ``cluster ready: n3 is the leader in term 1 (5 nodes, 1.2 s)``."""
+    return ready_line_with(found, total, f"{seconds:.1f} s")
+
+
+def ready_line_with(found: Elected, total: int, remark: str) -> str:
+    """Return the same line with `remark` in place of the time."""
     count = f"{total} nodes" if len(found.agreeing) == total else f"{len(found.agreeing)} of {total} nodes"
     if total == 1:
         count = "1 node"
-    return f"cluster ready: {found.leader} is the leader in term {found.term} ({count}, {seconds:.1f} s)"
+    return f"cluster ready: {found.leader} is the leader in term {found.term} ({count}, {remark})"

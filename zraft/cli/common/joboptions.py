@@ -17,7 +17,7 @@ LeaderScript = Annotated[
     typer.Option(
         metavar="SCRIPT",
         help='The leader hook: a file, or a command such as "python3 job.py", that runs on the leader.'
-        " It is saved for later starts; none removes it.",
+        " Only a file gets the arguments event, role, node and term. It is saved for later starts; none removes it.",
     ),
 ]
 FollowerScript = Annotated[
@@ -25,7 +25,7 @@ FollowerScript = Annotated[
     typer.Option(
         metavar="SCRIPT",
         help="The follower hook: a file or command that undoes the leader hook and exits."
-        " It runs when a node starts or steps down.",
+        " It runs when a node starts or steps down. Only a file gets the arguments event, role, node and term.",
     ),
 ]
 ScriptEnvFile = Annotated[

@@ -23,6 +23,7 @@ from zraft.job.state.commandwords import command_text
 from zraft.job.state.finishing import cause_text, progress_text
 from zraft.job.state.jobstate import job_state
 from zraft.job.state.jobwords import failed_followers
+from zraft.job.state.runs import is_holder
 from zraft.job.state.sentences import capitalized
 from zraft.job.state.standbys import conditions_of, priorities_differ
 from zraft.raft.policy import Rank
@@ -37,8 +38,9 @@ from zraft.wire.fitness import (
     why_not_fit,
 )
 from zraft.wire.names import present
+from zraft.wire.readiness import Readiness
 from zraft.wire.requests import Status, lost_data_warning
-from zraft.wire.scriptlease import HostLoss, LeaseView, ScriptRun
+from zraft.wire.scriptlease import HostLoss, LeaseView, RunState, ScriptRun
 from zraft.wire.sides import main_side, split_brain
 from zraft.wire.votercount import STAYS_OUT
 from zraft.wire.voters import voters_of
@@ -109,7 +111,7 @@ def table(
     for each in filter(None, answers.values()):
         if each.script and each.script.restarts and each.condition and each.condition.is_holder:
             scripts.append(f"Job on {each.node}: {_restarts_text(each.script)}")
-    scripts += [] if lease is None or is_brief else lease_lines(lease, answers)
+    scripts += [] if lease is None or is_brief else lease_lines(lease, answers, wide=wide)
     with_script = [each for each in answers.values() if each is not None and each.host_loss is not None]
     likely_holder = max(with_script, key=lambda each: each.role == "leader", default=None)
     loss = predicted_host_loss(likely_holder, all_answers or answers)
@@ -122,11 +124,20 @@ def table(
     store = [f"Store: {use}"] if (use := StoreUse.of(answers.values())) else []
     return [
         *grid(headers, shown, colour=colour),
+        *_healthy_legend(answers),
         *store,
         *_secret_lines(answers),
         *(with_hosts(capitalized(line), hosts) for line in scripts),
         *(with_hosts(f"warning: {warning}", hosts) for warning in warnings),
     ]
+
+
+def _healthy_legend(answers: Answers) -> list[str]:
+    """Return what the column HEALTHY means, if it says yes for a node that does not know the leader."""
+    known = [each for each in answers.values() if each is not None]
+    has_leader = any(each.role == "leader" for each in known)
+    misleads = has_leader and any(each.healthy and each.leader is None for each in known)
+    return ["HEALTHY means that a node's process works, even if it is partitioned."] if misleads else []
 
 
 def predicted_host_loss(status: Status | None, answers: Answers) -> HostLoss | None:
@@ -222,19 +233,24 @@ def newest_lease(answers: Answers) -> LeaseView | None:
     return known[-1].office if known else None
 
 
-def lease_lines(lease: LeaseView, answers: Answers) -> list[str]:
-    """Return the holder of the script lease, and what a leader without it waits for."""
+def lease_lines(lease: LeaseView, answers: Answers, *, wide: bool = True) -> list[str]:
+    """Return the holder of the script lease, and what a leader without it waits for. Only `wide` uses that term."""
     lines = []
+    label = "Script lease: " if wide else ""
     if lease.node is not None and (lease.paused or _may_have_script(answers)):
-        state = "held" if lease.held else "last held"
         since = duration(lease.since_ms / 1_000)
-        lines.append(f"Script lease: {state} by {lease.node}, acquired in term {lease.term}, {since} ago")
+        if wide:
+            state = "held" if lease.held else "last held"
+            lines.append(f"{label}{state} by {lease.node}, acquired in term {lease.term}, {since} ago")
+        else:
+            state = "is assigned" if lease.held else "was last assigned"
+            lines.append(f"The job {state} to {lease.node} (term {lease.term}, {since} ago)")
     if lease.paused:
         is_finishing = any(each and each.script and each.script.finishing for each in answers.values())
         advice = "" if is_finishing else ". Run: zraft hooks resume"
-        lines.append(f"Script lease: hooks are paused and do not follow the leader{advice}")
+        lines.append(f"{label}hooks are paused and do not follow the leader{advice}")
     elif lease.waits_for and lease.stop is None:
-        lines.append(f"Script lease: the leader waits for {for_display(lease.waits_for)}")
+        lines.append(f"{label}the leader waits for {for_display(lease.waits_for)}")
     return [one_line(line) for line in lines]
 
 
@@ -271,7 +287,7 @@ def block(status: Status) -> list[str]:
     if status.secrets:
         facts["secret"] = _secrets_text(status)
     if status.script is not None:
-        facts["job"] = _run_text(status.script)
+        facts["job"] = _run_text(status.script, is_holder=is_holder(status))
     command, pid = job_of(status)
     facts |= {"command": command + (f" (pid {pid})" if pid else "")} if command else {}
     if status.floating_ips:
@@ -299,9 +315,19 @@ def _restarts_text(run: ScriptRun) -> str:
     return f"{run.restarts:,} automatic restart{'s' * (run.restarts > 1)} after an exit with 0"
 
 
-def _run_text(run: ScriptRun) -> str:
+def _run_state_text(run: ScriptRun, *, is_holder: bool) -> str:
+    """Return the state of a run. A leader hook that has exited may have started a service, so its job is not done."""
+    if run.state == RunState.RUNS:
+        return "running"
+    if run.state == RunState.DONE and is_holder and not run.is_bundled:
+        is_active = run.readiness == Readiness.READY and not run.has_lost_processes
+        return "active, the leader hook succeeded" if is_active else "the leader hook succeeded"
+    return f"{run.state}, {for_display(run.ending)}"
+
+
+def _run_text(run: ScriptRun, *, is_holder: bool) -> str:
     """Return what became of the newest run of the leader script at a node."""
-    state = "running" if run.state == "runs" else f"{run.state}, {for_display(run.ending)}"
+    state = _run_state_text(run, is_holder=is_holder)
     if run.finishing is not None:
         state += f", finishing before {cause_text(run.finishing.cause)}: {progress_text(run.finishing)}"
     state += f", not ready: {for_display(run.why_not_ready)}" if run.why_not_ready not in ("", run.ending) else ""

@@ -1,15 +1,18 @@
 """Puts a change of the job into words: its new parts, and what the user would not expect."""
 
 import os
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from fnmatch import fnmatch
 from typing import Any
 
 from zraft.cluster.jobchange import Change
+from zraft.cluster.note import Note
+from zraft.config import Hooks
 from zraft.config.effective import Report
 from zraft.config.job.definition import Job
 from zraft.config.job.edit import FLAGS
 from zraft.job import bundled
+from zraft.job.checking.startcheck import check_hooks, with_bundled
 from zraft.job.compare import Values, reported_job
 from zraft.job.hooknames import name_in
 from zraft.job.savedjob import Difference, shown
@@ -40,7 +43,10 @@ def short_lines(change: Change) -> list[str]:
     lines = [*dict.fromkeys(filter(None, (_line(each, change) for each in commands_first)))]
     if not lines:
         lines = ["PATH: that of this shell" if each.key == "path" else str(each) for each in news]
-    rest = [f"{_name(key)} ({_text(key, value)})" for key, value in kept(change).items() if key != "grace_ms"]
+    default_grace = ("grace_ms", Hooks().grace_ms)
+    rest = [
+        f"{_name(key)} ({_text(key, value)})" for key, value in kept(change).items() if (key, value) != default_grace
+    ]
     return [*lines, f"Kept: {', '.join(rest)}"] if rest else lines
 
 
@@ -63,7 +69,7 @@ def notes(change: Change) -> Iterator[str]:
     elif "leader" in change.edit.new_scripts and not bundled.is_own(Job.of(change.after.hooks).leader):
         yield "an unchanged sample runs, but does not count as a job; its lines are in zraft cluster logs"
     elif "leader" in change.edit.new_scripts:
-        yield f"the leader hook gets only PATH and a few more variables of its node; for others, {advice}"
+        yield f"the leader hook does not inherit your environment; to give it variables, {advice}"
     elif "path" in new and change.edit.cwd and new.get("leader.cwd") != change.old.get("leader.cwd"):
         yield "the saved PATH stays; if it leads into the old directory, give -- CMD again together with --cwd"
     if "leader.cwd" in new and new.get("follower.cwd") not in (None, new["leader.cwd"]):
@@ -80,6 +86,16 @@ def old_grace_notes(change: Change, running: Report) -> Iterator[str]:
         return
     old_s = (old.stop_grace_ms or old.grace_ms) / 1_000
     yield f"the current run is still stopped with the old grace of {old_s:g} s; --stop-grace applies from the next run"
+
+
+def without_repeated_notes(lines: Iterable[str | Note], change: Change) -> list[str | Note]:
+    """Return the lines of a restart without the warnings that were printed before it.
+
+    The supervisor checks the hooks again. It names each by its key in the file, where `change` names the flag.
+    """
+    _, by_key = check_hooks(with_bundled(change.after))
+    printed = {Note(text) for text in (*change.warnings, *by_key)}
+    return [line for line in lines if line not in printed]
 
 
 def _is_typed(key: str, change: Change) -> bool:

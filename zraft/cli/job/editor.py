@@ -173,7 +173,7 @@ class Editor:
         finally:
             if restarted := restarts.finish():
                 self.say(restarted)
-            for line in lines:
+            for line in changewords.without_repeated_notes(lines, outcome.change):
                 self.say(line)
 
     def _apply(self, outcome: Outcome, states: restartcheck.States) -> Outcome:

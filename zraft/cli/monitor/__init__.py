@@ -55,7 +55,9 @@ def monitor(
     brief: Annotated[
         bool, typer.Option("--brief", help="Print the timeline and the output of the job and hooks as lines.")
     ] = False,
-    once: Annotated[bool, typer.Option("--once", help="Print the node table and exit.")] = False,
+    once: Annotated[
+        bool, typer.Option("--once", help="Print the node table and exit. For the cluster's health, use zraft status.")
+    ] = False,
     json: Annotated[bool, typer.Option("--json", help="Print events as lines of JSON.")] = False,
     since: Annotated[
         str | None, typer.Option(metavar="TIME", help=f"Replay the events since this time. {SINCE_HELP}")

@@ -28,7 +28,7 @@ from zraft.wire.event_types import (
     HookEvent,
     LogEvent,
 )
-from zraft.wording import for_display, log_line_for_display
+from zraft.wording import for_display, log_line_for_display, timeline_for_display
 
 WIDE, TALL = 100, 32
 """From so many columns and lines on, the screen shows more."""
@@ -333,7 +333,7 @@ def _lines_of(each: Happening, columns: int) -> list[str]:
     """Return one line, or several if the text is long."""
     head = f"  {clock(each.at_ms)}  {each.node:<3} "
     width = max(20, columns - len(head))
-    lines, rest = [], one_line(each.text)
+    lines, rest = [], one_line(timeline_for_display(each.text))
     while len(rest) > width and " " in rest[:width]:
         first = rest[:width].rpartition(" ")[0]
         lines.append(first)

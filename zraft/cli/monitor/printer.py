@@ -20,6 +20,7 @@ from zraft.supervisor.processlog import ProcessLogReader
 from zraft.system.clock import boot_ms, process_start_ms
 from zraft.text import one_line
 from zraft.wire.events import Event
+from zraft.wording import timeline_for_display
 
 CHECK_EVERY_MS = 200
 """How often to check whether another cluster has taken the place of this one: the file system does not report it."""
@@ -88,7 +89,8 @@ class ChroniclePrinter(EventPrinter):
 def brief_text(line: Happening, name_width: int, *, has_clock: bool = True) -> str:
     """Return a line as ``--brief`` prints it."""
     clock = f"{exact_clock(line.at_ms)}  " if has_clock else ""
-    return f"{clock}{line.node:<{name_width}}  {one_line(line.text)}"
+    text = f"| {line.text}" if line.kind == "output" else f" {timeline_for_display(line.text)}"
+    return f"{clock}{line.node:<{name_width}} {one_line(text)}"
 
 
 def lost_notice(node: NodeId, count: int) -> str:

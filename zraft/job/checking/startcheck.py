@@ -127,11 +127,7 @@ def _check_environment(
     try:
         found = ScriptEnvironment.of(program, config)
         account = found.account
-        if program.env_file and (names := [name for name, text in found.env.items() if _PATH_VARIABLE.search(text)]):
-            warnings.append(
-                f"{option}: $PATH in {', '.join(names)} stays as it is, since variables in {program.env_file} are not"
-                " expanded; write the directories out"
-            )
+        warnings += [f"{option}: {warning}" for warning in _unexpanded_path_warnings(program, found)]
     except ValueError as error:
         errors.append(f"{option}: {error}{where}")
     if cwd is not None and not os.path.isdir(cwd):
@@ -158,6 +154,20 @@ def _check_environment(
             f" --config with a file of zraft key create, or run the node as {account.name}{where}"
         )
     return script._replace(trusted=(0, os.geteuid(), account.uid))
+
+
+def _unexpanded_path_warnings(program: Hook | Check, found: ScriptEnvironment) -> list[str]:
+    """Return a warning for `env` and one for `env_file`, if values that come from there contain ``$PATH``."""
+    names_by_source: dict[str, list[str]] = {}
+    for name, text in found.env.items():
+        source = "env" if name in program.env else program.env_file
+        if source and _PATH_VARIABLE.search(text):
+            names_by_source.setdefault(source, []).append(name)
+    return [
+        f"$PATH in {', '.join(names)} stays as it is, since variables in {source} are not expanded;"
+        " write the directories out"
+        for source, names in names_by_source.items()
+    ]
 
 
 def _calls_zraft(script: _Script) -> bool:

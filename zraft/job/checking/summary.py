@@ -19,16 +19,16 @@ def start_lines(config: Config, *, is_for_log: bool = False) -> list[str]:
         if script is None or script.command is None or bundled.is_default(script):
             continue
         what = program_text(script) if is_for_log else command_text(script)
-        what += "" if script.line else ", with four more arguments (event, role, node, term)"
         directory = ScriptEnvironment.of(script, config).cwd or os.path.dirname(config.path) or "/"
-        first = "inherited from this environment" if script.inherit_env else "PATH, HOME and a few more"
+        first = "inherited from this environment" if script.inherit_env else ""
         if script.inherit_env and JobRecord.of(config).path is not None:
             first += ", with the saved PATH"
         sources = ", then ".join(filter(None, (first, script.env_file, "env" if script.env else None)))
+        variables = f"; variables: {sources}" if sources else ""
         mode = f"; mode: {mode_of(script) or 'not given'}" if event == "leader" else ""
         if script.stop_signal != "TERM":
             mode += f"; stop signal: {script.stop_signal}"
         if script.sigterm == "main":
             mode += "; only the main process is signalled"
-        return [one_line(f"{name_in(job, event).capitalize()}: {what}; in {directory}; variables: {sources}{mode}")]
+        return [one_line(f"{name_in(job, event).capitalize()}: {what}; in {directory}{variables}{mode}")]
     return []
