@@ -51,7 +51,7 @@ def test_later_start_notes_the_failover_time_only_if_it_sets_a_hook(clusters: Cl
     for flags, is_noted in ((pair, True), ((), False), (pair, True)):
         notes = clusters.run("cluster", "up", "--nodes", "2", "--detach", *flags).stderr
         assert bool(re.search(FAILOVER, notes)) is is_noted
-        assert "$ZRAFT_NODE" in notes
+        assert ("$ZRAFT_NODE" in notes) is is_noted
         clusters.run("cluster", "down")
 
 
