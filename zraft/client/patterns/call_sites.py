@@ -4,7 +4,7 @@ import contextlib
 import inspect
 from collections.abc import Callable
 from types import CodeType, FrameType
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 BLOCK_METHODS = frozenset({"__enter__", "__exit__", "__aenter__", "__aexit__"})
 _GENERATOR_FLAGS = inspect.CO_GENERATOR | inspect.CO_ASYNC_GENERATOR
@@ -25,7 +25,7 @@ class CallSite(NamedTuple):
     """Where that context manager was called from."""
     if_interrupted: Callable[[Callable[[], None]], None] | None = None
     """For a plain ``with`` statement: takes a function that releases what an interrupt has left held."""
-    statement: object = None
+    statement: Any = None
     """For a plain ``with`` statement: a weak proxy of its exit callback, which ends the block with this very site."""
 
     def ends(self, beginning: "CallSite | None") -> bool:
