@@ -45,6 +45,7 @@ def report(leader="/start", follower="/stop", mode="oneshot", debts=()):
 def test_only_a_debt_of_a_replaced_pair_counts(old, new, fates):
     found = [*left_behind({"n1": old}, {"n1": new}, new, 3)]
     assert [(each.fate, each.directory) for each in found] == [(fate, "/srv/1") for fate in fates]
+    assert [each.command for each in found] == ["/stop follower follower n1"] * len(fates)
 
 
 def test_silent_node_is_not_taken_for_clean():

@@ -371,7 +371,7 @@ CHECKS = {
         _pytest(
             "tests/hooks/test_hooks_failed_follower.py",
             "tests/screens/test_screens_failed_follower.py",
-            "tests/replica/scripts/test_replica_service.py::test_last_line_of_a_failed_cleanup_is_private",
+            "tests/replica/scripts/test_replica_service.py",
         ),
         _failed_test,
     ),

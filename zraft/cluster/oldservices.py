@@ -40,8 +40,11 @@ class OldService(NamedTuple):
 
     node: NodeId
     fate: Fate
-    argv: tuple[str, ...]
+    command: str
+    """For the JSON of ``zraft job set``: a shell line as it was typed, or a program with event, role and node."""
     directory: str
+    argv: tuple[str, ...]
+    """What the node would start."""
     variables: Mapping[str, str]
     """Those that zraft sets. The user's own may hold secrets."""
     env_file: str | None = None
@@ -125,8 +128,10 @@ def _fate(debt: Debt, old: Report, new: Report) -> Fate | None:
 def _old_service(node: NodeId, fate: Fate, report: Report, cleaner: _Script, *, links: str, term: Term) -> OldService:
     """Return the service with the arguments and variables of the order that its node would give at a shutdown."""
     program = cleaner.command.program
-    if isinstance(cleaner.command, Arguments) and "/" in program:
-        program = as_it_stood(os.path.join(cleaner.cwd, program), links)
+    command = str(cleaner.command)
+    if isinstance(cleaner.command, Arguments):
+        program = as_it_stood(os.path.join(cleaner.cwd, program), links) if "/" in program else program
+        command = str(Arguments(program, (*cleaner.command.arguments, cleaner.event, "follower", node)))
     hooks = reported_job(report).hooks()
     settings = HookSettings(
         node=node,
@@ -140,7 +145,8 @@ def _old_service(node: NodeId, fate: Fate, report: Report, cleaner: _Script, *, 
     context = RunContext("follower", "leader", term, "shutdown", leader=None, leader_before=None, commit_index=0)
     order = run_order(settings, cleaner.event, 1, context)
     variables = {name: value for name, value in order["env"].items() if name.startswith("ZRAFT_")}
-    return OldService(node, fate, tuple(order["argv"]), as_it_stood(cleaner.cwd, links), variables, cleaner.env_file)
+    directory = as_it_stood(cleaner.cwd, links)
+    return OldService(node, fate, command, directory, tuple(order["argv"]), variables, cleaner.env_file)
 
 
 def _quoted(word: str) -> str:

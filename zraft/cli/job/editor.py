@@ -288,7 +288,7 @@ class Editor:
         if services:
             streams.wraps_messages = False  # The user must be able to copy the stop command.
         if any(each.fate is not Fate.MISSED for each in services):
-            raise ZraftError("; ".join(each.text for each in services))
+            raise ZraftError("\n".join(each.text for each in services))
         for each in services:
             print_note(each.text)
 
