@@ -37,7 +37,7 @@ def managed(cluster):
 def test_cluster_is_ready_only_when_the_last_voter_is_registered(cluster):
     nodes = managed(cluster)
     assert ready_leader(nodes, statuses(cluster)) is None
-    assert diagnosis(nodes, statuses(cluster)).endswith("is still waiting for a first answer from n3")
+    assert diagnosis(nodes, statuses(cluster)).endswith("has not registered n3 as a voter yet")
     cluster["n3"].disk.stalled = False
     cluster.until(lambda: ready_leader(nodes, statuses(cluster)))
     cluster.run(10)

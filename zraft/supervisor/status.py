@@ -185,7 +185,7 @@ def _about_leader(found: Elected | None, statuses: Mapping[NodeId, Status]) -> s
     if found is None:
         return "no leader with a quorum"
     if unregistered := unregistered_voters(statuses, statuses[found.leader]):
-        return f"{found.leader} is the leader, but is still waiting for a first answer from {', '.join(unregistered)}"
+        return f"{found.leader} is the leader, but has not registered {', '.join(unregistered)} as a voter yet"
     return f"{found.leader} is the leader, but not all nodes follow it yet"
 
 
