@@ -629,7 +629,7 @@ class Status(msgspec.Struct, frozen=True):
     follower_output: str = ""
     """The last line that its follower hook printed, if that has failed; empty from a version up to 0.20.
 
-    It is hidden from the same clients as `ScriptRun.output`.
+    It is also empty for a client key with a prefix, which may not see the output of hooks.
     """
 
     @property
