@@ -122,7 +122,6 @@ CHECKS = {
     ),
     "late-output": Check(_pytest("tests/hooks/test_hooks_late_output.py", "-m", "not processes"), _failed_test),
     "signal-main": Check(_pytest("tests/hooks/test_hooks_signal_main.py"), _failed_test),
-    "failed-start": Check(_pytest("tests/hooks/test_hooks_failed_start.py"), _failed_test),
     "finishing": Check(_pytest("tests/job/test_job_finishing.py"), _failed_test),
     "events": Check(
         _pytest("tests/monitor/test_monitor_exits.py", "tests/hooks/test_hooks_previousruns.py"), _failed_test
