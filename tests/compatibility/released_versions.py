@@ -50,6 +50,16 @@ V0_20 = LATEST = "05e57d92"
 """It has the same data format."""
 NEW = {"PYTHONPATH": str(ROOT)}
 """For commands of this checkout."""
+_RECORDER = """
+def _record(event, arguments):
+    import os
+    if event == "exec" and getattr(arguments[0], "co_filename", "").startswith(__path__[0]):
+        with open(f"{__path__[0]}/../{os.getpid()}.loaded", "a") as file:
+            print(arguments[0].co_filename, file=file)
+
+__import__("sys").addaudithook(_record)
+"""
+"""At the end of ``zraft/__init__.py``, it makes each process list the files of zraft that it loads."""
 
 
 def unpack(commit: str, place: Path, *more: str, runs_commands: bool = True) -> Path:
@@ -124,3 +134,15 @@ def install_over(code: Path) -> None:
     new = shutil.copytree(ROOT / "zraft", code / "new", ignore=shutil.ignore_patterns("__pycache__"))
     (code / "zraft").rename(code / "before")  # Not removed, since a keeper that starts may write compiled files there.
     new.rename(code / "zraft")
+
+
+def record_loading(code: Path) -> None:
+    """Make each process of this code list the files that it loads, in ``PID.loaded`` beside the package."""
+    with (code / "zraft/__init__.py").open("a") as file:
+        file.write(_RECORDER)
+
+
+def loaded_modules(record: Path) -> list[str]:
+    """Return the modules in a file of `record_loading`."""
+    paths = [Path(line).relative_to(record.parent).with_suffix("") for line in record.read_text().splitlines()]
+    return [".".join(path.parts).removesuffix(".__init__") for path in paths if path.name != "__main__"]

@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from tests.cluster.cluster_rig import Cluster, temporary_cluster
-from tests.compatibility.released_versions import LATEST, NEW, install_over, unpack
+from tests.compatibility.released_versions import LATEST, NEW, install_over, loaded_modules, record_loading, unpack
 from tests.support.awaiting import PATIENCE_S, alive, eventually
 from tests.support.executables import write_script
 
@@ -35,16 +35,6 @@ UNREACHED = (
 
 The last is the wait of ``cluster up --detach --wait``. That command can fail if zraft is replaced while it starts the nodes.
 """
-RECORDER = """
-def _record(event, arguments):
-    import os
-    if event == "exec" and getattr(arguments[0], "co_filename", "").startswith(__path__[0]):
-        with open(f"{__path__[0]}/../{os.getpid()}.loaded", "a") as file:
-            print(arguments[0].co_filename, file=file)
-
-__import__("sys").addaudithook(_record)
-"""
-"""At the end of ``zraft/__init__.py``, it makes each process list the files of zraft that it loads."""
 
 
 @pytest.fixture
@@ -165,16 +155,10 @@ def test_old_processes_go_on_without_a_job(cluster: Cluster) -> None:
     end_without_errors(cluster)
 
 
-def loaded_modules(record: Path) -> list[str]:
-    paths = [Path(line).relative_to(record.parent).with_suffix("") for line in record.read_text().splitlines()]
-    return [".".join(path.parts).removesuffix(".__init__") for path in paths if path.name != "__main__"]
-
-
 @pytest.mark.parametrize("flags", [JOB, ()], ids=["job", "no job"])
 def test_late_imports_of_old_processes_succeed(cluster: Cluster, flags: tuple[str, ...]) -> None:
     code = cluster.place / "code"
-    with (code / "zraft/__init__.py").open("a") as file:
-        file.write(RECORDER)
+    record_loading(code)
     start(cluster, *flags)
     records = {int(path.stem): loaded_modules(path) for path in code.glob("*.loaded")}
     loaded = {
