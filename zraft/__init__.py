@@ -10,7 +10,7 @@ and publishes its state to the monitor. A tour, from ``zraft cluster up`` on:
 2. `supervisor/supervisor.py`: `_spawn` starts one process for each node.
 3. `node/actor.py`: `_turn` takes messages from the sockets, and steps the replica.
 4. `replica/replica.py`: `turn` carries out what Raft decides; `_change_role` publishes a new role.
-5. `replica/scripts/scriptlease.py`: `advance` sends the guard the order for the hook of that role.
+5. `replica/job/lease_holder.py`: `advance` sends the guard the order for the hook of that role.
 6. `hooks/guard/guard.py`: the guard process has a keeper run the hook.
 7. `monitor/feed.py`: the monitor subscribes to each node's PUB socket.
 

@@ -10,8 +10,8 @@ from tests.support.ports import free_ports_in_a_row
 from zraft import Client, __version__
 from zraft.cli import commands
 from zraft.cli.common.aliases import expanded
-from zraft.cluster.freshlosses import losses
-from zraft.cluster.rundirectory import RunDirectory
+from zraft.cluster.fresh_losses import losses
+from zraft.cluster.run_directory import RunDirectory
 from zraft.config.job.edit import JobEdit
 from zraft.errors import ConfigError
 

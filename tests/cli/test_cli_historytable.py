@@ -5,7 +5,7 @@ import sys
 import pytest
 from rich.cells import cell_len
 
-from zraft.cli.common.historytable import Columns, fitted, print_history
+from zraft.cli.common.history_table import Columns, fitted, print_history
 from zraft.cli.common.terminal import Line
 
 COLUMNS = Columns(("NODE", "FROM", "TO", "VOTERS", "WHY"), times=("FROM", "TO"), steady=("VOTERS",))

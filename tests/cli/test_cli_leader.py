@@ -14,7 +14,7 @@ from tests.cli.command_process import Process
 from tests.cli.whole_command import run_short
 from tests.support.awaiting import alive, eventually
 from tests.support.executables import write_script
-from zraft.hooks.running.runner import GRACE_MS
+from zraft.hooks.running.command_runner import GRACE_MS
 
 pytestmark = pytest.mark.processes
 

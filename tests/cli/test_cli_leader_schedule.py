@@ -3,7 +3,7 @@
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, invariant, precondition, rule
 
-from zraft.cli.common.watchcommand import RETRY_LOWER_MS, RETRY_UPPER_MS, RunSchedule
+from zraft.cli.common.watch_command import RETRY_LOWER_MS, RETRY_UPPER_MS, RunSchedule
 from zraft.client.observe.leader import Leader
 
 ONE, TWO, THREE = (Leader(f"n{number}", number, "") for number in (1, 2, 3))

@@ -7,7 +7,7 @@ from types import SimpleNamespace
 import pytest
 
 from tests.support.awaiting import PATIENCE_S
-from zraft.cli.common import lockedrun
+from zraft.cli.common import locked_run as lockedrun
 from zraft.client.lockholders import Contender
 from zraft.errors import Unavailable
 

@@ -11,7 +11,7 @@ from loguru import logger
 
 from zraft.config import Config, Log, Node
 from zraft.errors import ConfigError
-from zraft.node.reporting import logsinks as logs
+from zraft.node.reporting import log_sinks as logs
 
 
 @pytest.fixture(autouse=True)

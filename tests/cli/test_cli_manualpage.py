@@ -9,7 +9,7 @@ import pytest
 from tests.cli.command_process import Process
 from tests.support.executables import write_script
 from tests.support.manual import PAGE_OF
-from zraft.cli.common.manualpage import render
+from zraft.cli.common.manual_page import render
 from zraft.cli.common.pager import pager_of
 
 

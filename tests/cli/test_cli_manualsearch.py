@@ -5,7 +5,7 @@ import shlex
 import pytest
 
 from zraft.cli import commands
-from zraft.cli.common.manualsearch import search, sections
+from zraft.cli.common.manual_search import search, sections
 from zraft.errors import ConfigError
 
 

@@ -22,7 +22,7 @@ def arguments(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[list[
     ends = {end: f"ipc://n1.{end}" for end in ("peer", "client", "events")}
     document = {"nodes": [{"id": "n1", **ends}], "log": {"directory": "log"}}
     (tmp_path / "c.yaml").write_text(json.dumps(document))
-    monkeypatch.setattr("zraft.cli.nodeprocess.die_with_parent", lambda parent: None)
+    monkeypatch.setattr("zraft.cli.node_process.die_with_parent", lambda parent: None)
     monkeypatch.setattr(streams, "reader_wait_s", None)
     yield ["node", "run", "--id", "n1", "--config", str(tmp_path / "c.yaml")]
     gc.enable()

@@ -8,8 +8,9 @@ import pytest
 import typer.main
 
 from tests.cli.whole_command import python
-from zraft.cli import commands, nodeprocess
-from zraft.cli.nodeline import options_of
+from zraft.cli import commands
+from zraft.cli import node_process as nodeprocess
+from zraft.cli.node_line import options_of
 
 RUN = ["node", "run"]
 

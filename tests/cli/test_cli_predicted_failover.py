@@ -7,7 +7,7 @@ from msgspec.structs import replace
 
 from tests.promises.promises_pair_hosts import HOSTS, pair_hosts
 from tests.replica import job_situations as situations
-from zraft.cli.common.statustext import table
+from zraft.cli.common.status_text import table
 from zraft.cli.status import as_json
 from zraft.config.loading import load_file_alone
 from zraft.wire.scriptlease import HostLoss

@@ -11,7 +11,7 @@ import pytest
 import zraft
 from tests.cli.whole_command import run_short
 from zraft.cli.common import target as find
-from zraft.cli.common.statustext import block, table
+from zraft.cli.common.status_text import block, table
 from zraft.cli.status import as_json
 from zraft.client.transport import status as statuses
 from zraft.wire.requests import Status, StatusRequest

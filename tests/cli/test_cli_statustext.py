@@ -4,7 +4,7 @@ import pytest
 from msgspec.structs import replace
 
 from tests.cluster.statuses import status
-from zraft.cli.common.statustext import lease_lines
+from zraft.cli.common.status_text import lease_lines
 from zraft.wire.scriptlease import LeaseView
 
 

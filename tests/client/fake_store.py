@@ -9,7 +9,7 @@ import zmq
 
 from tests.client.fake_cluster import SERVE, FakeCluster, FakeNode
 from zraft.linux import boot_ms
-from zraft.machines import featurelevel
+from zraft.machines import feature_level as featurelevel
 from zraft.machines.kv import changes, commands
 from zraft.machines.machine import Applied
 from zraft.machines.work import finish

@@ -152,7 +152,7 @@ def test_cached_clear_deletes_the_ranges_between_locks(client):
 def test_cached_clear_deletes_by_name_if_a_range_is_refused(client, monkeypatch):
     data = DistDict(client, cached=True)
     data.update(ITEMS)
-    monkeypatch.setattr("zraft.machines.kv.costestimate.KEYS_MAX", 1)
+    monkeypatch.setattr("zraft.machines.kv.cost_estimate.KEYS_MAX", 1)
     data.clear()
     assert not client.kv.list()
 

@@ -7,8 +7,8 @@ from threading import Event
 import pytest
 
 from tests.client.fake_cluster import FakeNode
-from zraft.client.transport import keptchannels
-from zraft.client.transport.keptchannels import Kept
+from zraft.client.transport import kept_channels as keptchannels
+from zraft.client.transport.kept_channels import Kept
 from zraft.client.transport.status import ask_nodes
 from zraft.wire.requests import Hello
 

@@ -12,8 +12,8 @@ import pytest
 from tests.client.fake_cluster import SERVE, SWALLOW, FakeCluster, FakeNode
 from tests.support.awaiting import ANSWER_S, PATIENCE_S
 from zraft.client.client import Client
-from zraft.client.transport import eventloop as wire
-from zraft.client.transport import leaderrequest
+from zraft.client.transport import event_loop as wire
+from zraft.client.transport import leader_request as leaderrequest
 from zraft.client.transport.topology import Topology
 from zraft.config import Node
 from zraft.errors import InvalidRequest, OutcomeUnknown, Unavailable

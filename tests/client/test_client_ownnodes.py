@@ -11,7 +11,7 @@ import zmq
 from tests.cli.whole_command import run
 from tests.support.ports import free_port, free_ports_in_a_row
 from zraft import Client, config
-from zraft.client.transport.ownnodes import use_own_nodes
+from zraft.client.transport.own_nodes import use_own_nodes
 from zraft.wire import names
 
 

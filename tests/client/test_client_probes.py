@@ -9,7 +9,7 @@ import pytest
 
 from tests.client.fake_cluster import WAIT_S, FakeCluster
 from zraft import Client
-from zraft.client.transport import eventloop
+from zraft.client.transport import event_loop as eventloop
 from zraft.wire.requests import Commands, Header, Hello
 
 

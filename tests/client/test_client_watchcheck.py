@@ -5,8 +5,8 @@ from types import SimpleNamespace
 import pytest
 
 from zraft.client.watches import revision_call
-from zraft.client.watching import watchcheck
-from zraft.client.watching.watchcheck import ClusterCheck
+from zraft.client.watching import watch_check as watchcheck
+from zraft.client.watching.watch_check import ClusterCheck
 from zraft.errors import Unavailable
 from zraft.wire.requests import Header, Outcome, Reply
 

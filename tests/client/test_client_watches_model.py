@@ -16,11 +16,12 @@ from zraft import Client
 from zraft.client import watches
 from zraft.client.transactions import Delete, Put
 from zraft.client.watches import Watch, widened
-from zraft.client.watching import watcher, watchlanes
+from zraft.client.watching import watch_lanes as watchlanes
+from zraft.client.watching import watcher
 from zraft.errors import Compacted, Unavailable
 from zraft.machines.kv import changes, commands
 from zraft.machines.kv.commands import Change, KeyValue, News
-from zraft.machines.kv.rangeindex import merged
+from zraft.machines.kv.range_index import merged
 from zraft.wire.requests import Answer, Outcome, Reply
 
 cluster = pytest.fixture(fake_store)

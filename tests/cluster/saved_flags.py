@@ -2,10 +2,10 @@
 
 from pathlib import Path
 
-from zraft.cluster import fileflags
+from zraft.cluster import file_flags as fileflags
 from zraft.config.environment import read_text
 from zraft.config.job.edit import JobEdit
-from zraft.config.machinelist import Choice
+from zraft.config.machine_list import Choice
 
 NO_SCRIPTS, NO_MACHINES = JobEdit(), Choice()
 

@@ -14,11 +14,11 @@ from zraft.machines.registry import mount
 from zraft.machines.state import Machines
 from zraft.raft.ready import Write
 from zraft.raft.types import Ballot, Entry, EntryKind, HardState, Membership, encode_membership
-from zraft.storage.datadirectory import describe_snapshot
+from zraft.storage.data_directory import describe_snapshot
 from zraft.storage.filesystem import OsFileSystem
 from zraft.storage.snapshots import NewFile
 from zraft.storage.wal import Storage
-from zraft.storage.writequeue import Draft
+from zraft.storage.write_queue import Draft
 from zraft.wire.requests import Batch, SessionChange
 
 encode = msgspec.msgpack.encode

@@ -16,10 +16,10 @@ from tests.support.executables import write_script
 from tests.support.sandbox import ROOT
 from zraft import config, files
 from zraft.cluster import existing_data
-from zraft.cluster.rundirectory import RunDirectory
+from zraft.cluster.run_directory import RunDirectory
 from zraft.config.job.edit import JobEdit
 from zraft.errors import ConfigError, StorageError
-from zraft.monitor.clusterfile import ClusterFile
+from zraft.monitor.cluster_file import ClusterFile
 from zraft.node import bootstrap
 from zraft.storage.filesystem import OsFileSystem
 from zraft.supervisor import unlisted_members

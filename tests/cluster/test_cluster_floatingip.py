@@ -12,7 +12,7 @@ from tests.cluster.saved_flags import save_flags
 from tests.support.manual import PAGE_OF
 from zraft import config
 from zraft.cli.service import unit_text
-from zraft.cluster import floatingip
+from zraft.cluster import floating_ip as floatingip
 from zraft.config.job.definition import Mode
 from zraft.config.job.edit import JobEdit
 from zraft.config.schema import scripts_of

@@ -18,9 +18,9 @@ from tests.support.awaiting import eventually
 from tests.support.executables import write_script
 from zraft import config
 from zraft.cluster import launch
-from zraft.cluster.rundirectory import record_control
+from zraft.cluster.run_directory import record_control
 from zraft.config.loading import load_file_alone
-from zraft.config.machinelist import Choice
+from zraft.config.machine_list import Choice
 from zraft.errors import ConfigError
 from zraft.job.checking.startcheck import check_hooks
 from zraft.job.flags import parse_flags

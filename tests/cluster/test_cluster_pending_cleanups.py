@@ -10,7 +10,7 @@ from tests.cluster.statuses import status
 from zraft.cli.cluster import _reporting_services
 from zraft.cli.common import streams
 from zraft.cluster import pending_cleanups
-from zraft.cluster.oldservices import Fate
+from zraft.cluster.job.old_services import Fate
 from zraft.cluster.pending_cleanups import Progress
 from zraft.config.effective import Report, settings_of
 from zraft.config.loading import load_file_alone

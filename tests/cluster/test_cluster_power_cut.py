@@ -8,8 +8,8 @@ import pytest
 
 from tests.support.sandbox import path_of
 from zraft import config, files
-from zraft.cluster.rundirectory import RunDirectory
-from zraft.config.nodelist import remove_node
+from zraft.cluster.run_directory import RunDirectory
+from zraft.config.node_list import remove_node
 
 TEXT = """nodes:
 - {id: n1, peer: ipc://n1.p, client: ipc://n1.c, events: ipc://n1.e}

@@ -9,7 +9,7 @@ from tests.support.ports import free_ports_in_a_row
 from zraft import config
 from zraft.cli import commands
 from zraft.cluster import joining, moving
-from zraft.config import nodelist
+from zraft.config import node_list as nodelist
 from zraft.errors import ConfigError
 
 

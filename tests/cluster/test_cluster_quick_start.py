@@ -15,8 +15,8 @@ from zraft.cli.cluster import up
 from zraft.cli.common.nearby import note_unread_checkout
 from zraft.config.places import CHECKOUT
 from zraft.job.state.jobstate import Cause, job_among
-from zraft.monitor import noderow
-from zraft.wire.votercount import voter_count
+from zraft.monitor import node_row as noderow
+from zraft.wire.voter_count import voter_count
 
 FAILOVER = r"a failover takes about (\d+) s"
 

@@ -20,13 +20,13 @@ from zraft.errors import ConfigError, InvalidRequest, NotFound, StorageError
 from zraft.node.bootstrap import open_storage, read_mark
 from zraft.raft.membership import Change, enter_joint, target_membership
 from zraft.raft.types import Entry, EntryId, EntryKind, Membership, Snapshot, encode_membership
-from zraft.storage import datadirectory as directories
-from zraft.storage import generationfile
+from zraft.storage import data_directory as directories
+from zraft.storage import generation_file as generationfile
 from zraft.storage import snapshots as snapshotfile
 from zraft.storage.filesystem import File, OsFileSystem
 from zraft.storage.snapshots import DIRECTORY, NewFile, file_name
 from zraft.storage.wal import Storage
-from zraft.storage.writequeue import Draft
+from zraft.storage.write_queue import Draft
 from zraft.wire.generations import Generation, Mark
 
 pytestmark = pytest.mark.long
@@ -40,7 +40,7 @@ def least_leap() -> Iterator[None]:
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(time, "time_ns", lambda: 0)
         patch.setattr(random.SystemRandom, "randrange", lambda self, *limits: len(limits) - 1)
-        patch.setattr("zraft.cluster.othersides.TIMEOUT_S", 0.0)
+        patch.setattr("zraft.cluster.other_sides.TIMEOUT_S", 0.0)
         yield
 
 

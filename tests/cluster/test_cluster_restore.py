@@ -15,9 +15,9 @@ from zraft.machines.registry import mount
 from zraft.machines.state import Machines
 from zraft.node.bootstrap import open_storage
 from zraft.raft.types import HardState, Recovered, Snapshot
-from zraft.storage import datadirectory as directories
-from zraft.storage.backupfile import opened
-from zraft.storage.datadirectory import start_from
+from zraft.storage import data_directory as directories
+from zraft.storage.backup_file import opened
+from zraft.storage.data_directory import start_from
 from zraft.storage.filesystem import OsFileSystem
 from zraft.storage.verify import verify
 from zraft.storage.wal import Storage

@@ -12,9 +12,9 @@ from tests.support.executables import write_script
 from tests.support.sandbox import path_of
 from zraft import config, files
 from zraft.cluster.launch import Launch, UpOptions, prepare
-from zraft.cluster.rundirectory import RunDirectory, lock_data, lock_files, packaged_scripts
+from zraft.cluster.run_directory import RunDirectory, lock_data, lock_files, packaged_scripts
 from zraft.config.job.edit import JobEdit
-from zraft.config.nodelist import add_node
+from zraft.config.node_list import add_node
 from zraft.errors import ConfigError
 from zraft.job.flags import parse_flags
 

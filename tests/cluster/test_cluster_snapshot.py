@@ -14,7 +14,7 @@ from zraft import config as configuration
 from zraft.client.admin.backup import fetch_state
 from zraft.machines.registry import mount
 from zraft.machines.state import Machines
-from zraft.storage.backupfile import opened
+from zraft.storage.backup_file import opened
 from zraft.wire.requests import BackupPiece
 
 pytestmark = pytest.mark.processes

@@ -10,7 +10,7 @@ from tests.cluster.cluster_rig import Cluster
 from tests.support.awaiting import alive, eventually
 from tests.support.sandbox import ZRAFT
 from zraft.config import load
-from zraft.supervisor.processlog import ProcessLogReader
+from zraft.supervisor.process_log import ProcessLogReader
 
 pytestmark = pytest.mark.processes
 

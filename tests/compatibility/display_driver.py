@@ -24,10 +24,10 @@ import typer.main
 from tests.compatibility.display_streams import Stream, streams
 from zraft import config
 from zraft.cli import commands
-from zraft.cli.common.eventtext import event_as_text
+from zraft.cli.common.event_text import event_as_text
 from zraft.cli.common.recording import Recorder
 from zraft.cli.monitor.layout import Look, frame
-from zraft.client.job import joboutput
+from zraft.client.job import output as joboutput
 from zraft.client.observe import eventlog
 from zraft.client.transport import status
 from zraft.errors import ZraftError

@@ -20,14 +20,14 @@ from loguru import logger
 from tests.replica import virtual_cluster
 from tests.replica.virtual_environment import Clock
 from zraft.config.job.definition import Mode
-from zraft.hooks.deciding.previousruns import ORPHAN
+from zraft.hooks.deciding.previous_runs import ORPHAN
 from zraft.hooks.programs import Program
 from zraft.hooks.running.echo import Form
 from zraft.monitor.feed import Arrival
+from zraft.node.hooks import Scripts
 from zraft.node.network import connections
-from zraft.node.reporting import logsinks
+from zraft.node.reporting import log_sinks as logsinks
 from zraft.node.reporting.counters import NodeCounters
-from zraft.node.scripts import Scripts
 from zraft.simulation.plan import draw
 from zraft.simulation.run import run
 from zraft.wire.events import RECORDED, Event, Publisher, as_json, read_json

@@ -20,7 +20,7 @@ from tests.support.sandbox import ROOT, children, proc_file
 UNREACHED = (
     *(f"zraft.cli.cluster.{command}" for command in ("down", "stop", "restart", "add", "remove", "recover")),
     "zraft.cli.main._run_command",
-    "zraft.cli.nodeprocess.run",
+    "zraft.cli.node_process.run",
     "zraft.cluster.launch.await_script",
 )
 """Functions of other commands, and those that import only while a process starts."""

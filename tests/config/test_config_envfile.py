@@ -5,7 +5,7 @@ from itertools import product
 
 import pytest
 
-from zraft.config.envfile import variables
+from zraft.config.env_file import variables
 from zraft.errors import ConfigError
 
 KEY = "-----BEGIN KEY-----\n# kept \n\n  Zm9v=\n-----END KEY-----\n"

@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 from zraft import config
-from zraft.config.nodelist import add_node, next_name, read_node_names, remove_node
+from zraft.config.node_list import add_node, next_name, read_node_names, remove_node
 from zraft.errors import ConfigError
 
 FLOW = """# Of ours.

@@ -17,11 +17,11 @@ import yaml
 from tests.cluster.saved_flags import save_flags
 from tests.support.networktools import needs_root_and
 from zraft import config
-from zraft.config import nodelist
-from zraft.config.clientfile import set_cluster_keys
+from zraft.config import node_list as nodelist
+from zraft.config.client_file import set_cluster_keys
 from zraft.config.edit import rewrite
 from zraft.config.job.edit import JobEdit
-from zraft.config.machinelist import Choice
+from zraft.config.machine_list import Choice
 from zraft.errors import ConfigError
 from zraft.keys import new_pair
 from zraft.raft.types import Endpoints

@@ -7,7 +7,7 @@ import pytest
 from zmq.utils import z85
 
 from zraft.config import Config, load
-from zraft.config.clientfile import set_cluster_keys
+from zraft.config.client_file import set_cluster_keys
 from zraft.config.secret import KEYS_MAX, exposure, keyring_of, node_secret, read_secret, write_secret
 from zraft.errors import ConfigError
 from zraft.keys import as_bytes, new_pair, pair_of

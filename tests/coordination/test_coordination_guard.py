@@ -18,7 +18,7 @@ import pytest
 
 from tests.support.awaiting import PATIENCE_S, alive, eventually
 from zraft import linux
-from zraft.hooks.running.runner import GUARD
+from zraft.hooks.running.command_runner import GUARD
 from zraft.linux import boot_ms
 
 pytestmark = pytest.mark.processes

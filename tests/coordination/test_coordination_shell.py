@@ -16,7 +16,7 @@ from tests.cluster.cluster_rig import Cluster
 from tests.support.awaiting import alive, eventually
 from tests.support.sandbox import ZRAFT
 from zraft import Client
-from zraft.hooks.running.runner import GUARD
+from zraft.hooks.running.command_runner import GUARD
 
 pytestmark = pytest.mark.processes
 TRANSACTION = """

@@ -152,7 +152,7 @@ class Name:
 def _run_node(node: str, host: str, initial_voters: str) -> int:
     """Run a node that listens at one address, so that several fit on this machine."""
     from zraft.node import server  # noqa: PLC0415 - commands start faster without it
-    from zraft.node.reporting import logsinks  # noqa: PLC0415 - commands start faster without it
+    from zraft.node.reporting import log_sinks as logsinks  # noqa: PLC0415 - commands start faster without it
 
     loaded = config.load(None)
     nodes = [node_of(loaded, each) for each in initial_voters.split()] or [node_of(loaded, node, join=True)]

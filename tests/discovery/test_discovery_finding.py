@@ -16,7 +16,7 @@ from zraft import Client, Unavailable, config
 from zraft.cli import commands
 from zraft.client.observe.leader import SILENT_MS, Leadership
 from zraft.client.observe.subscriptions import Subscriptions
-from zraft.client.transport import eventloop
+from zraft.client.transport import event_loop as eventloop
 from zraft.discovery.finding import cluster_in, located
 from zraft.discovery.lookup import Lookup, Sighting
 from zraft.discovery.resolver import Resolver

@@ -19,7 +19,7 @@ from zraft.gateway.accepted import Accepted, Connections
 from zraft.gateway.budget import Budget
 from zraft.gateway.etcd import framing, http2
 from zraft.gateway.etcd import messages_pb2 as pb
-from zraft.gateway.etcd.overgrpc import MESSAGE_BYTES_MAX, GrpcServer
+from zraft.gateway.etcd.over_grpc import MESSAGE_BYTES_MAX, GrpcServer
 from zraft.gateway.users import ANYBODY
 
 DEADLINE, INVALID, EXHAUSTED, UNIMPLEMENTED, INTERNAL = 4, 3, 8, 12, 13

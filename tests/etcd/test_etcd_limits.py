@@ -28,7 +28,7 @@ from zraft.client.transport.status import ask_statuses
 from zraft.gateway.etcd import messages_pb2 as pb
 from zraft.gateway.etcd.api import REQUEST_BYTES_MAX
 from zraft.gateway.etcd.http2 import STREAMS_PER_CONNECTION_MAX
-from zraft.gateway.etcd.overgrpc import MESSAGE_BYTES_MAX
+from zraft.gateway.etcd.over_grpc import MESSAGE_BYTES_MAX
 
 pytestmark = pytest.mark.processes
 

@@ -9,7 +9,8 @@ from tests.etcd.etcd_rig import OF_ETCDCTL, Served, needs_etcdctl
 from tests.support.manual import PAGE_OF, blocks
 from zraft.client import watches
 from zraft.gateway import budget
-from zraft.gateway.etcd import api, http2, maintenance, overgrpc, watch
+from zraft.gateway.etcd import api, http2, maintenance, watch
+from zraft.gateway.etcd import over_grpc as overgrpc
 
 PAGE = " ".join(PAGE_OF["etcd"].read_text().split())
 

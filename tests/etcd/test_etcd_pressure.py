@@ -101,7 +101,7 @@ def test_ranges_that_nobody_reads_are_cut_off_for_those_who_read(rig, encoding, 
 def test_silent_connections_keep_out_no_client_with_a_certificate(rig, tmp_path):
     number, limit = size(600, 4_000), resource.getrlimit(resource.RLIMIT_NOFILE)
     authority(tmp_path, "gateway")
-    limits = {"accepted.CONNECTIONS_MAX": number // 2, "tlsconnection.HANDSHAKE_S": size(3, 10)}
+    limits = {"accepted.CONNECTIONS_MAX": number // 2, "tls_connection.HANDSHAKE_S": size(3, 10)}
     gateway = rig.gateway("n1", f"--cert={tmp_path}/gateway.crt", f"--key={tmp_path}/gateway.key", limits=limits)
     tls = grpc.ssl_channel_credentials((tmp_path / "ca.crt").read_bytes())
     with bystander(f"{number} silent connections", gateway, tls), ExitStack() as ending:

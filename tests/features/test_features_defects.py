@@ -16,9 +16,9 @@ from tests.replica.virtual_cluster import CLIENT, ELECTION_MS, HEARTBEAT_MS, Vir
 from tests.wire.whole_events import whole
 from zraft.client.observe.subscriptions import Feed
 from zraft.errors import ProtocolError
-from zraft.hooks.running.guardprocess import GuardProcess
+from zraft.hooks.running.guard_process import GuardProcess
 from zraft.machines.kv.commands import Delete, Deleted, Get, Put, decode_deleted
-from zraft.monitor.clusterview import DOWN_AFTER_MS, ClusterView
+from zraft.monitor.cluster_view import DOWN_AFTER_MS, ClusterView
 from zraft.raft.messages import AppendEntries, PreVote, PreVoteResponse, RequestVote, RequestVoteResponse
 from zraft.raft.types import HardState, Role
 from zraft.wire.codec import PEER_KINDS, REPLY_KINDS, REQUEST_KINDS, Codec

@@ -10,9 +10,9 @@ from tests.support.awaiting import eventually
 from tests.support.executables import write_script
 from tests.support.networktools import needs_root_and
 from tests.wire.whole_events import whole
-from zraft import logwriter
+from zraft import log_writer as logwriter
 from zraft.cli.job.history import _about_event_files
-from zraft.client.job.jobhistory import _about_holes
+from zraft.client.job.history import _about_holes
 from zraft.client.observe.findings import Level
 from zraft.client.observe.verdict import judge
 from zraft.raft.types import Endpoints

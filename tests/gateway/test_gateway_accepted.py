@@ -6,7 +6,7 @@ import time
 from tests.gateway.socket_rig import Socket
 from zraft.gateway import accepted
 from zraft.gateway.accepted import UNREAD_S, Accepted, Connections
-from zraft.gateway.tlsconnection import HANDSHAKE_S, TlsConnection
+from zraft.gateway.tls_connection import HANDSHAKE_S, TlsConnection
 
 
 class Refusals(list):

@@ -17,9 +17,12 @@ from zraft import AsyncClient
 from zraft.client.lockholders import Contender
 from zraft.client.transactions import Delete
 from zraft.errors import AccessDenied, Unavailable
-from zraft.gateway.ui import dataview, keylist, locklist, writerate
-from zraft.gateway.ui.keylist import ROWS, TEXT_BYTES, KeyList, beginning, typed
-from zraft.gateway.ui.writerate import Sample, WriteRate, spans
+from zraft.gateway.ui import data_view as dataview
+from zraft.gateway.ui import key_list as keylist
+from zraft.gateway.ui import lock_list as locklist
+from zraft.gateway.ui import write_rate as writerate
+from zraft.gateway.ui.key_list import ROWS, TEXT_BYTES, KeyList, beginning, typed
+from zraft.gateway.ui.write_rate import Sample, WriteRate, spans
 from zraft.machines.kv.commands import printable
 
 MIB = 1 << 20

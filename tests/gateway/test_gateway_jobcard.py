@@ -15,12 +15,12 @@ from zraft.config.job.definition import Arguments, Hook, ShellLine
 from zraft.config.schema import Cluster, Node
 from zraft.floatingip.commandline import Call
 from zraft.gateway.settings import Settings
-from zraft.gateway.ui.jobcard import OUTPUT_MAX, JobReader, NewestRun, NodeJob
+from zraft.gateway.ui.job_card import OUTPUT_MAX, JobReader, NewestRun, NodeJob
 from zraft.gateway.ui.live import Pages, sees_arguments
 from zraft.gateway.ui.scene import COMMAND, Picture
 from zraft.gateway.users import ANYBODY, Right, User
 from zraft.job.shellwords import exec_line
-from zraft.job.state.commandwords import arguments_text, program_text
+from zraft.job.state.command_words import arguments_text, program_text
 from zraft.monitor.feed import Arrival
 from zraft.wire.event_reading import body_of
 from zraft.wire.events import Event

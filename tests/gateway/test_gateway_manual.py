@@ -14,7 +14,7 @@ from zraft.gateway.metrics import Reading, text_of
 from zraft.wire.counters import Counters
 from zraft.wire.requests import Status
 from zraft.wire.scriptlease import LeaseView
-from zraft.wire.votercount import voter_count
+from zraft.wire.voter_count import voter_count
 
 PAGE = PAGE_OF["gateway"]
 

@@ -10,7 +10,7 @@ from zraft.config import Config
 from zraft.config.schema import Node
 from zraft.gateway.ui.scene import NO_SCRIPT, Picture, script_state
 from zraft.monitor.feed import Arrival
-from zraft.monitor.noderow import NodeRow
+from zraft.monitor.node_row import NodeRow
 from zraft.wire.events import Event
 from zraft.wire.requests import Status
 from zraft.wire.scriptlease import LeaseView, ScriptRun

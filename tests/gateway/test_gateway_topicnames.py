@@ -4,7 +4,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as some
 
-from zraft.gateway.rest.topicnames import readable, sent, stored
+from zraft.gateway.rest.topic_names import readable, sent, stored
 from zraft.machines.catalog import commands
 from zraft.machines.catalog.commands import RegisterTopic
 

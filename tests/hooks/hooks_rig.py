@@ -16,8 +16,8 @@ from tests.support.awaiting import eventually
 from tests.support.sandbox import ROOT
 from zraft import linux
 from zraft.hooks.running import holder_reports
+from zraft.hooks.running.guard_process import GuardProcess
 from zraft.hooks.running.guard_reports import GuardReport
-from zraft.hooks.running.guardprocess import GuardProcess
 from zraft.system import procfs
 
 PATIENCE_S = 15.0
@@ -185,7 +185,7 @@ import json, os, select, sys
 sys.path.append(sys.argv[2])
 from pathlib import Path
 from tests.hooks.hooks_rig import as_message
-from zraft.hooks.running.guardprocess import GuardProcess
+from zraft.hooks.running.guard_process import GuardProcess
 guard = GuardProcess({grace}, Path(sys.argv[1]))
 told = dict(kind="guard", pid=guard.pid)
 rest = b""

@@ -11,9 +11,9 @@ from tests.support.awaiting import alive
 from zraft import config
 from zraft.config.job.definition import Mode
 from zraft.floatingip.commandline import Call
-from zraft.hooks.deciding.healthcheck import CheckResult
+from zraft.hooks.deciding.health_check import CheckResult
 from zraft.hooks.programs import Program
-from zraft.hooks.running.addressorder import for_addresses
+from zraft.hooks.running.address_order import for_addresses
 
 TIMEOUT_MS = 2_000
 LAUNCH = "sleep 600 >/dev/null 2>&1 & echo $!"

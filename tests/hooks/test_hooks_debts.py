@@ -10,9 +10,9 @@ import pytest
 
 from tests.hooks.scheduler_rig import cleaned, established, following, scheduler
 from zraft.config.job.definition import Mode
-from zraft.hooks.cleanup import place_to_repair
+from zraft.hooks.cleanup_settings import place_to_repair
 from zraft.hooks.deciding.debts import Debt, Debts
-from zraft.hooks.deciding.healthcheck import CheckResult
+from zraft.hooks.deciding.health_check import CheckResult
 from zraft.hooks.programs import Program
 from zraft.system.links import SNAPSHOT, TAKE_SNAPSHOT, pinned, take_snapshot, without_gone
 from zraft.wire.event_types import HookEvent

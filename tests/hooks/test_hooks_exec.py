@@ -14,7 +14,7 @@ from zraft.config.job.definition import SHELL, Mode
 from zraft.floatingip.commandline import Call
 from zraft.hooks.programs import Program, RunContext, run_order
 from zraft.job.shellwords import SHELL_WORDS, without_waiting_shell
-from zraft.system.processtree import SignalTo
+from zraft.system.process_tree import SignalTo
 
 SERVER = """
 import os, signal

@@ -14,7 +14,7 @@ from zraft import linux
 from zraft.hooks.guard import executor as module
 from zraft.hooks.guard.executor import KEEPER_DELAY_MS, Executor
 from zraft.hooks.guard.lock import HookLock
-from zraft.hooks.guard.runqueue import CLEANUP_RETRY_MS, RunEnd, RunQueue
+from zraft.hooks.guard.run_queue import CLEANUP_RETRY_MS, RunEnd, RunQueue
 
 HAPPENED: list[str] = []
 """What became of keepers and runs, in order."""

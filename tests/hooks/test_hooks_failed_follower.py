@@ -3,7 +3,7 @@
 import pytest
 
 from tests.hooks.scheduler_rig import BOTH, established, following, history, scheduler, told
-from zraft.hooks.deciding.restartpolicy import OnFailure
+from zraft.hooks.deciding.restart_policy import OnFailure
 from zraft.hooks.programs import Program
 
 STOPPING = following(2, "n2", "shutdown")

@@ -14,12 +14,12 @@ from tests.hooks.scheduler_rig import BOTH, cleaned, established, following, sch
 from tests.support.awaiting import alive
 from zraft.config.job.definition import Mode
 from zraft.floatingip.commandline import Call
-from zraft.hooks.deciding.healthcheck import CheckResult
-from zraft.hooks.deciding.restartpolicy import OnFailure
+from zraft.hooks.deciding.health_check import CheckResult
+from zraft.hooks.deciding.restart_policy import OnFailure
 from zraft.hooks.guard import run as run_module
 from zraft.hooks.guard.protocol import KEEPER_WAIT_MS
 from zraft.hooks.programs import Program, RunContext, run_order
-from zraft.system.processtree import Exit
+from zraft.system.process_tree import Exit
 
 LAUNCH = "setsid sleep 600 >/dev/null 2>&1 & echo $!"
 LEAVES = """

@@ -7,7 +7,7 @@ from collections.abc import Iterator
 import pytest
 
 from tests.support.linux_only import needs_proc
-from zraft.hooks.running.foreignprocesses import ForeignProcessWatch, describe_process
+from zraft.hooks.running.foreign_processes import ForeignProcessWatch, describe_process
 from zraft.system import family
 
 

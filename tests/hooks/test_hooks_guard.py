@@ -14,7 +14,7 @@ from tests.support.awaiting import eventually
 from zraft import linux
 from zraft.hooks.guard import spawn
 from zraft.hooks.guard.output import LINE_BYTES_MAX
-from zraft.hooks.running.guardprocess import GUARD
+from zraft.hooks.running.guard_process import GUARD
 
 pytestmark = pytest.mark.processes
 
@@ -343,8 +343,8 @@ def loaded(program: str, lock: Path) -> set[str]:
 
 def test_guard_and_keeper_load_only_standard_library(tmp_path: Path) -> None:
     shared = {"children", "output", "protocol", "spawn"}
-    guard = shared | {"executor", "keeperprocess", "lock", "reports", "runqueue", "scriptlease", "watchdog"}
-    guard |= {"heldlines"}
+    guard = shared | {"executor", "keeper_process", "lock", "reports", "run_queue", "script_lease", "watchdog"}
+    guard |= {"held_lines"}
     for program, own in ((str(GUARD), guard), (spawn.KEEPER, shared | {"run"})):
         modules = loaded(program, tmp_path / "hooks.lock")
         ours = {name for name in modules if name.startswith("zraft")}

@@ -11,9 +11,9 @@ import pytest
 from tests.hooks.hooks_rig import GRACE_MS, run_order
 from tests.support.awaiting import alive
 from zraft import linux
+from zraft.hooks.running.guard_process import BACKLOG_BYTES_MAX
 from zraft.hooks.running.guard_reports import GuardReport, Output, decode
-from zraft.hooks.running.guardprocess import BACKLOG_BYTES_MAX
-from zraft.node.cleanstop import LOADING_MS_MAX, CleanStop
+from zraft.node.clean_stop import LOADING_MS_MAX, CleanStop
 
 pytestmark = pytest.mark.processes
 

@@ -6,7 +6,7 @@ import msgspec
 import pytest
 
 from tests.hooks.scheduler_rig import guard_report
-from zraft.hooks.deciding.healthcheck import CheckContext, CheckSettings, CheckState
+from zraft.hooks.deciding.health_check import CheckContext, CheckSettings, CheckState
 from zraft.hooks.guard.protocol import ORDERS, flaw
 
 SETTINGS = CheckSettings(

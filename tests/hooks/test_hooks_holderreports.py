@@ -9,11 +9,11 @@ from tests.hooks.hooks_rig import run_order
 from zraft.config.job.definition import Mode
 from zraft.floatingip.commandline import EXITED, STARTED, Call
 from zraft.floatingip.reports import CHANNEL, sentence
-from zraft.hooks.deciding.lastrun import LastRun
-from zraft.hooks.deciding.restartpolicy import RestartPolicy
+from zraft.hooks.deciding.last_run import LastRun
+from zraft.hooks.deciding.restart_policy import RestartPolicy
 from zraft.hooks.guard.protocol import HOLDER_REPORTS, flaw
 from zraft.hooks.programs import Program
-from zraft.hooks.running.addressorder import for_addresses
+from zraft.hooks.running.address_order import for_addresses
 from zraft.hooks.running.guard_reports import Output, decode
 from zraft.hooks.running.holder_reports import CommandStarted, decode_of_holder
 

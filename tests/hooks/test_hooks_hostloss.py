@@ -3,7 +3,7 @@
 import pytest
 
 from zraft import config
-from zraft.hooks.checking.hostloss import start_lines
+from zraft.hooks.checking.host_loss import start_lines
 
 ONESHOT = "leader: {run: /a, mode: oneshot}"
 NODES = "nodes: [{id: a, peer: 'ipc://p', client: 'ipc://c', events: 'ipc://e'}]"

@@ -12,7 +12,7 @@ import pytest
 from tests.hooks.hooks_rig import GRACE_MS, lease, run_order
 from tests.support.awaiting import eventually
 from zraft import linux
-from zraft.hooks.running import guardprocess
+from zraft.hooks.running import guard_process as guardprocess
 from zraft.system import procfs
 
 pytestmark = pytest.mark.processes

@@ -8,8 +8,8 @@ import pytest
 
 from tests.wire.whole_events import whole
 from zraft.client.history import hook_runs
-from zraft.hooks.deciding.previousruns import ORPHAN, read_previous_runs, take_orphan_reports
-from zraft.hooks.guard.heldlines import BYTES_MAX, LINES_MAX
+from zraft.hooks.deciding.previous_runs import ORPHAN, read_previous_runs, take_orphan_reports
+from zraft.hooks.guard.held_lines import BYTES_MAX, LINES_MAX
 from zraft.hooks.guard.protocol import REPORTS, Writer, flaw
 from zraft.hooks.guard.reports import Reporter
 from zraft.wire.event_reading import in_order_of_time

@@ -12,9 +12,9 @@ import pytest
 
 from tests.hooks.hooks_rig import await_gone, lease, run_order
 from tests.support.awaiting import eventually
-from zraft.hooks.deciding.previousruns import ORPHAN
+from zraft.hooks.deciding.previous_runs import ORPHAN
 from zraft.hooks.guard.lock import HookLock
-from zraft.hooks.running.guardprocess import GUARD
+from zraft.hooks.running.guard_process import GUARD
 
 pytestmark = pytest.mark.processes
 

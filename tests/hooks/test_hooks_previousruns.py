@@ -11,10 +11,10 @@ from msgspec.structs import replace
 
 from tests.hooks.scheduler_rig import scheduler
 from zraft.errors import StorageError
-from zraft.hooks.deciding.previousruns import LOCK, ORPHAN, read_debts, read_previous_runs
+from zraft.hooks.deciding.previous_runs import LOCK, ORPHAN, read_debts, read_previous_runs
 from zraft.hooks.guard.lock import HookLock
 from zraft.hooks.guard.reports import RELEASED, UNBOUNDED
-from zraft.node.scripts import publish_late
+from zraft.node.hooks import publish_late
 from zraft.wire.events import Event, Publisher
 from zraft.wire.scriptlease import Notice
 

@@ -3,7 +3,7 @@
 import pytest
 
 from tests.hooks.scheduler_rig import guard_report
-from zraft.hooks.deciding.healthcheck import CheckContext, CheckSettings, CheckState
+from zraft.hooks.deciding.health_check import CheckContext, CheckSettings, CheckState
 
 LEADS = CheckContext(leader_run=2)
 

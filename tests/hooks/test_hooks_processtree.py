@@ -10,8 +10,8 @@ import pytest
 
 from tests.hooks.holder_rig import HOLDER
 from tests.support.awaiting import eventually
-from zraft.hooks.running.runner import Runner
-from zraft.system.processtree import Exit
+from zraft.hooks.running.command_runner import Runner
+from zraft.system.process_tree import Exit
 
 JOB = """
 import fcntl, os, signal, sys, time

@@ -14,8 +14,8 @@ from zraft.config.job.definition import Mode
 from zraft.config.schema import HOOK_EVENTS
 from zraft.errors import ConfigError
 from zraft.hooks import programs as account
-from zraft.hooks.deciding.handover import parts, waits_ms
-from zraft.hooks.deciding.restartpolicy import OnFailure
+from zraft.hooks.deciding.guarantee import parts, waits_ms
+from zraft.hooks.deciding.restart_policy import OnFailure
 from zraft.hooks.programs import RunContext, hook_settings, run_order
 from zraft.job.checking.startcheck import check_hooks
 from zraft.node.bootstrap import check_scripts

@@ -14,7 +14,7 @@ import pytest
 from tests.hooks.hooks_rig import PATIENCE_S, GuardUnderTest
 from tests.support.awaiting import eventually
 from tests.support.linux_only import needs_proc
-from zraft.hooks.running.runner import Result, Runner
+from zraft.hooks.running.command_runner import Result, Runner
 from zraft.system import filelock
 
 pytestmark = [pytest.mark.processes, pytest.mark.quick]

@@ -3,7 +3,7 @@
 import pytest
 
 from tests.hooks.scheduler_rig import BOTH, established, following, guard_report, hook_event, scheduler, serving
-from zraft.hooks.deciding.healthcheck import CheckContext, CheckResult, CheckSettings, CheckState, Recovery
+from zraft.hooks.deciding.health_check import CheckContext, CheckResult, CheckSettings, CheckState, Recovery
 from zraft.hooks.deciding.lifecycle import NodeRole
 from zraft.hooks.programs import Program
 from zraft.raft.types import Role

@@ -11,8 +11,8 @@ from tests.hooks.scheduler_rig import BOTH, established, exits, following, guard
 from tests.simulation.job_trials import started
 from zraft import config
 from zraft.config.job.definition import Mode
-from zraft.hooks.deciding.healthcheck import CheckResult, CheckSettings, CheckState
-from zraft.hooks.guard.runqueue import Release, RunEnd, RunQueue
+from zraft.hooks.deciding.health_check import CheckResult, CheckSettings, CheckState
+from zraft.hooks.guard.run_queue import Release, RunEnd, RunQueue
 from zraft.hooks.programs import Program
 from zraft.job.scriptenv import ScriptEnvironment
 from zraft.simulation.jobs.model import Version

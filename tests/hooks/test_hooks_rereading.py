@@ -5,9 +5,9 @@ from types import SimpleNamespace
 import pytest
 
 from tests.hooks.scheduler_rig import cleaned, established, following, scheduler
-from zraft.hooks.deciding.healthcheck import CheckResult
+from zraft.hooks.deciding.health_check import CheckResult
 from zraft.job.scriptenv import ScriptEnvironment
-from zraft.node.scriptrestart import Release, Releases
+from zraft.node.job_restart import Release, Releases
 from zraft.wire.requests import HooksRestart
 
 

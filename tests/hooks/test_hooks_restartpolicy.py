@@ -13,8 +13,8 @@ from tests.hooks.scheduler_rig import (
     serving,
 )
 from zraft.config.job.definition import Mode
-from zraft.hooks.deciding.healthcheck import CheckResult
-from zraft.hooks.deciding.restartpolicy import Backoff, OnFailure, Outcome, RestartPolicy
+from zraft.hooks.deciding.health_check import CheckResult
+from zraft.hooks.deciding.restart_policy import Backoff, OnFailure, Outcome, RestartPolicy
 from zraft.wire.readiness import Readiness
 from zraft.wire.script_exit import ScriptExit
 

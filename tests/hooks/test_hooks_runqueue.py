@@ -6,7 +6,7 @@ import pytest
 
 from tests.hooks.hooks_rig import lease
 from tests.hooks.queue_rig import FAILURE, KILLED, SUCCESS, UNSTARTED, Guard
-from zraft.hooks.guard.runqueue import (
+from zraft.hooks.guard.run_queue import (
     CLEANUP_RETRY_MS,
     INTERRUPTIONS_MAX,
     NOTIFICATION_MS,

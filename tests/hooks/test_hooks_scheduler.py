@@ -18,13 +18,13 @@ from tests.hooks.scheduler_rig import (
 )
 from zraft import config
 from zraft.config.job.definition import Mode
-from zraft.hooks.deciding.handover import free_from
-from zraft.hooks.deciding.healthcheck import CheckResult
+from zraft.hooks.deciding.guarantee import free_from
+from zraft.hooks.deciding.health_check import CheckResult
 from zraft.hooks.deciding.lifecycle import NodeRole
-from zraft.hooks.deciding.restartpolicy import BACKOFF_FIRST_MS, OTHER_BACKOFF_MAX_MS, OnFailure
+from zraft.hooks.deciding.restart_policy import BACKOFF_FIRST_MS, OTHER_BACKOFF_MAX_MS, OnFailure
 from zraft.hooks.programs import REASONS, VARIABLES, Program
 from zraft.raft.types import Role
-from zraft.replica.scripts.scriptstatus import retry_text
+from zraft.replica.job.status import retry_text
 from zraft.wire.event_types import data_of
 from zraft.wire.scriptlease import HeldLease, ScriptLease
 

@@ -6,7 +6,7 @@ from typing import Any
 import pytest
 
 from tests.hooks.hooks_rig import lease, run_order
-from zraft.hooks.guard.scriptlease import GuardLeases
+from zraft.hooks.guard.script_lease import GuardLeases
 
 AFTERWARDS = run_order(90, "follower", "/x", follows=1)
 

@@ -12,7 +12,7 @@ import pytest
 
 from tests.hooks.hooks_rig import DIED, GRACE_MS, RELEASED, await_gone, in_ms, lease, run_order
 from zraft import linux
-from zraft.hooks.deciding.previousruns import read_previous_runs
+from zraft.hooks.deciding.previous_runs import read_previous_runs
 from zraft.hooks.guard.protocol import KEEPER_WAIT_MS
 
 pytestmark = pytest.mark.processes

@@ -14,7 +14,7 @@ from tests.support.awaiting import alive
 from zraft.config.job.definition import Mode
 from zraft.floatingip.commandline import Call
 from zraft.hooks.programs import Program, RunContext, run_order
-from zraft.system.processtree import SignalTo
+from zraft.system.process_tree import SignalTo
 
 pytestmark = pytest.mark.processes
 LONG_MS = 600_000

@@ -11,7 +11,7 @@ from tests.hooks.scheduler_rig import hook_event
 from zraft import config
 from zraft.config.job.definition import Script
 from zraft.errors import ConfigError
-from zraft.hooks.deciding.startstop import StartStopWatch
+from zraft.hooks.deciding.start_stop import StartStopWatch
 from zraft.hooks.programs import hook_settings
 from zraft.job import bundled
 from zraft.job.checking.startcheck import check_hooks

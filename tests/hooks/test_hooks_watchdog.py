@@ -7,7 +7,7 @@ import pytest
 
 from tests.hooks.hooks_rig import NodeUnderTest, await_gone, in_ms, lease, run_order
 from zraft.hooks.guard.watchdog import Watchdog
-from zraft.node.reporting import servicemanager
+from zraft.node.reporting import service_manager as servicemanager
 
 
 def hung_at_s(watchdog, times_s):

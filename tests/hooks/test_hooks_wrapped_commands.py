@@ -5,7 +5,7 @@ import pytest
 from tests.hooks.hooks_rig import run_order
 from zraft.floatingip.commandline import EVENTS, ON_PATH, Call
 from zraft.hooks.guard.protocol import HOLDER_CHANNEL
-from zraft.hooks.running.addressorder import for_addresses
+from zraft.hooks.running.address_order import for_addresses
 from zraft.job.scriptenv import with_all_variables
 
 

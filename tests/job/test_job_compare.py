@@ -10,13 +10,13 @@ import pytest
 from tests.cluster.statuses import status
 from tests.support.awaiting import eventually
 from zraft.client.observe import drift
-from zraft.cluster.unapplied import unapplied_edits
+from zraft.cluster.job.unapplied import unapplied_edits
 from zraft.config.effective import Report, settings_of
 from zraft.config.job.definition import Hook, Mode, ShellLine, settings_in
 from zraft.config.loading import load_file_alone
-from zraft.hooks.deciding.restartpolicy import RestartPolicy
+from zraft.hooks.deciding.restart_policy import RestartPolicy
 from zraft.job import bundled, compare
-from zraft.node import releaselink
+from zraft.node import release_link as releaselink
 from zraft.wire.fitness import Condition
 
 

@@ -6,7 +6,7 @@ import pytest
 
 from tests.replica.finishing_situations import draining, exited, later, stopping, with_stop_grace, without_successor
 from zraft.cli.job import status
-from zraft.client.job.jobhistory import job_runs, why_ended
+from zraft.client.job.history import job_runs, why_ended
 from zraft.client.job.readywait import awaited_run
 from zraft.client.job.short_grace import removal_note
 from zraft.client.observe.findings import Level

@@ -16,7 +16,7 @@ from zraft.cluster.launch import UpOptions, prepare
 from zraft.config.upoptions import Additions, steps_of
 from zraft.errors import ConfigError
 from zraft.floatingip.commandline import Call, setting_text
-from zraft.hooks.deciding.healthcheck import CheckSettings, CheckState
+from zraft.hooks.deciding.health_check import CheckSettings, CheckState
 from zraft.hooks.programs import HookSettings, Program, RunContext, hook_settings, run_order
 from zraft.hooks.running import echo
 from zraft.job.checking import summary

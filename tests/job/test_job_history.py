@@ -3,7 +3,7 @@
 import pytest
 
 from tests.job.history_events import DONE, START, event, script
-from zraft.client.job.jobhistory import Ending, job_runs, last_move, why_ended
+from zraft.client.job.history import Ending, job_runs, last_move, why_ended
 from zraft.wire.event_types import (
     HookEvent,
 )

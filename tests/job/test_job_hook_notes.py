@@ -11,12 +11,12 @@ from tests.cluster.procfile import start_honcho
 from tests.support.executables import write_script
 from tests.support.sandbox import ROOT
 from zraft.cli.hooks import check
-from zraft.cluster.scriptnotes import hook_notes
+from zraft.cluster.job.hook_notes import hook_notes
 from zraft.config.job.definition import Script
 from zraft.config.loading import load_file_alone
 from zraft.floatingip.commandline import Call
 from zraft.job import bundled
-from zraft.job.startnotes import scripts_behind_link
+from zraft.job.start_notes import scripts_behind_link
 
 MODE, OWN_SERVICE, FAILOVER = "no mode is set", "$ZRAFT_NODE", "a failover takes"
 TARGET = "$ZRAFT_TARGET_HOST is this machine"

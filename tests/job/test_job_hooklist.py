@@ -8,7 +8,7 @@ import yaml
 from zraft import config
 from zraft.config.edit import UnusualLayout, with_option
 from zraft.config.job.definition import Job
-from zraft.config.job.hooklist import with_scripts
+from zraft.config.job.hook_list import with_scripts
 from zraft.config.loading import load_file_alone
 from zraft.config.upoptions import Step
 

@@ -8,7 +8,7 @@ from msgspec.structs import replace
 
 from tests.replica import job_situations as situations
 from zraft.client.job.readywait import default_timeout_s
-from zraft.cluster import jobplace
+from zraft.cluster.job import location as jobplace
 from zraft.config import Config, Node
 from zraft.supervisor.output import short_time
 from zraft.wire.scriptlease import ScriptRun

@@ -9,7 +9,7 @@ from zraft.job.state.jobstate import Cause, Fault, job_state
 from zraft.job.state.jobwords import explain
 from zraft.job.state.metric_reasons import reason_of
 from zraft.wire.power_off import HolderState, PowerOffView
-from zraft.wire.votercount import voter_count
+from zraft.wire.voter_count import voter_count
 
 RELEASED = {
     Cause.STOPPED: "the job is stopped",

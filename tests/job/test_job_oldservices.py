@@ -7,7 +7,7 @@ import pytest
 from msgspec.structs import replace
 
 from tests.support.executables import write_script
-from zraft.cluster.oldservices import Fate, left_behind, stop_advice
+from zraft.cluster.job.old_services import Fate, left_behind, stop_advice
 from zraft.config import HookProgram, Hooks
 from zraft.config.effective import Report, Setting, settings_of
 from zraft.config.loading import load, load_file_alone

@@ -12,10 +12,10 @@ from tests.replica import job_situations as situations
 from tests.support.awaiting import eventually
 from zraft.cli.job.logs import notes
 from zraft.cli.job.status import HOUR_MS, Report, as_keys, as_lines
-from zraft.client.job.jobhistory import Ending, JobRun
-from zraft.client.job.joboutput import Output
+from zraft.client.job.history import Ending, JobRun
+from zraft.client.job.output import Output
 from zraft.job.state.jobstate import job_state
-from zraft.node.reporting import logtail
+from zraft.node.reporting import log_tail as logtail
 from zraft.text import iso
 
 

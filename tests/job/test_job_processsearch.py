@@ -4,7 +4,7 @@ import pytest
 
 from tests.support.executables import write_script
 from zraft.config import Config, HookCheck, HookProgram, Hooks
-from zraft.job.checking.processsearch import search_warnings
+from zraft.job.checking.process_search import search_warnings
 
 JOB = ("python3", "bot.py")
 

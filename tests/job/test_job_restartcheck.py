@@ -12,11 +12,11 @@ from tests.replica import job_situations as situations
 from tests.replica.virtual_cluster import VirtualCluster
 from zraft.cli.common.streams import print_wrapped
 from zraft.cli.job.editor import state_line
-from zraft.client.job.jobstart import StartWait
 from zraft.client.job.readywait import awaited_run
-from zraft.cluster.restartcheck import why_needed, why_stuck
+from zraft.client.job.start import StartWait
+from zraft.cluster.job.restart_check import why_needed, why_stuck
 from zraft.job.state.jobstate import job_state
-from zraft.wire.votercount import voter_count
+from zraft.wire.voter_count import voter_count
 
 
 @pytest.mark.parametrize("count", [1, 2, 3, 4, 5])

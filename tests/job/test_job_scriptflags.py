@@ -10,7 +10,7 @@ import yaml
 
 from tests.support.executables import write_script
 from zraft import config
-from zraft.cluster import scriptnotes
+from zraft.cluster.job import hook_notes as scriptnotes
 from zraft.cluster.launch import Launch, UpOptions, prepare
 from zraft.config import HookProgram
 from zraft.config.job.definition import Job

@@ -10,8 +10,8 @@ import pytest
 
 from tests.support.executables import write_script
 from zraft.cli import commands
-from zraft.cli.job.changewords import old_grace_notes, without_repeated_notes
-from zraft.cluster import jobchange
+from zraft.cli.job.change_words import old_grace_notes, without_repeated_notes
+from zraft.cluster.job import change as jobchange
 from zraft.cluster.launch import UpOptions, prepare
 from zraft.cluster.note import Note
 from zraft.config import load

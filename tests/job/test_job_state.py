@@ -8,7 +8,7 @@ from tests.replica import job_situations as situations
 from tests.replica.virtual_environment import Clock
 from tests.replica.virtual_service import REQUIRED, pair
 from zraft.cli.job.status import OBSTACLES, TAKEOVER_WORDS, Report, as_keys, as_lines
-from zraft.client.job.jobhistory import job_runs, why_ended
+from zraft.client.job.history import job_runs, why_ended
 from zraft.client.job.readywait import awaited_run
 from zraft.client.observe.findings import PRECEDENCE, Finding, Kind, verdict_of
 from zraft.client.observe.verdict import Level, judge
@@ -17,11 +17,11 @@ from zraft.gateway.ui.scene import script_state
 from zraft.job.state.jobstate import Cause, Phase, job_state
 from zraft.job.state.standbys import Takeover, standbys_of
 from zraft.monitor.model import MonitorModel
-from zraft.monitor.noderow import CAUSE_WORDS
+from zraft.monitor.node_row import CAUSE_WORDS
 from zraft.monitor.timeline import happenings
 from zraft.wire.events import Event
 from zraft.wire.requests import JobStopRequest
-from zraft.wire.votercount import voter_count
+from zraft.wire.voter_count import voter_count
 
 DISPLAYS = [
     # situation, phase, node, level, in the verdict, in the leader's row, on the page, what --wait sees

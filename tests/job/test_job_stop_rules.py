@@ -4,10 +4,10 @@ import pytest
 from msgspec.structs import replace
 
 from tests.replica import job_situations as situations
-from zraft.client.job.jobstart import StartWait
-from zraft.client.job.jobstop import CLEANUP_PATIENCE_S, ProofWait
 from zraft.client.job.readywait import await_run, drain_notes
 from zraft.client.job.remains import remains
+from zraft.client.job.start import StartWait
+from zraft.client.job.stop import CLEANUP_PATIENCE_S, ProofWait
 from zraft.client.observe.findings import Level
 from zraft.client.observe.verdict import judge
 from zraft.errors import ZraftError

@@ -1,7 +1,7 @@
 """A check that a flag gives for one start, as beside ``--config``."""
 
 from zraft import config
-from zraft.cluster.rundirectory import RunDirectory
+from zraft.cluster.run_directory import RunDirectory
 from zraft.config.job.edit import JobEdit
 
 

@@ -9,7 +9,7 @@ import zmq
 from tests.keys.keyed_cluster import KeyedCluster, call
 from tests.support.awaiting import eventually
 from zraft.keys import Keyring, new_pair
-from zraft.machines import featurelevel
+from zraft.machines import feature_level as featurelevel
 from zraft.machines.catalog import commands as catalog
 from zraft.machines.escort import commands as escort
 from zraft.machines.history import commands as history

@@ -6,7 +6,7 @@ from typing import Any
 
 from msgspec.structs import astuple, replace
 
-from zraft.machines import featurelevel
+from zraft.machines import feature_level as featurelevel
 from zraft.machines.kv import commands
 from zraft.machines.kv.commands import Change, Field, Grant, KeyValue, Range, Remove, Transaction, Write
 from zraft.machines.kv.store import KeyValueStore

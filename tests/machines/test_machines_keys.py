@@ -6,14 +6,14 @@ from typing import Any
 import pytest
 
 from zraft.keys import as_text
-from zraft.machines import featurelevel
+from zraft.machines import feature_level as featurelevel
 from zraft.machines.keys import commands as keys
 from zraft.machines.keys import store as key_store
 from zraft.machines.keys.commands import JOIN, Create, Forget, Key, ListKeys
 from zraft.machines.kv import commands as kv
 from zraft.machines.kv.commands import Condition, Field, Grant, ListLeases, Put, Relation, Revoke, Transaction, Write
 from zraft.machines.registry import builtin_machines
-from zraft.machines.snapshotformat import contents
+from zraft.machines.snapshot_format import contents
 from zraft.machines.state import Machines, Result
 from zraft.machines.work import finish
 from zraft.raft.types import Entry, EntryId, EntryKind, Membership

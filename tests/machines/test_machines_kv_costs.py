@@ -11,7 +11,8 @@ import pytest
 from tests.machines.kv_cost_model import BYTES_PER_KEY, CHANGES_PER_KEY, Model, clashes, paths, random_transaction
 from tests.machines.kv_rig import History, inside
 from zraft.errors import InvalidRequest
-from zraft.machines.kv import branches, commands, costestimate, ranges, transactions
+from zraft.machines.kv import branches, commands, ranges, transactions
+from zraft.machines.kv import cost_estimate as costestimate
 from zraft.machines.kv.commands import (
     Compact,
     Condition,

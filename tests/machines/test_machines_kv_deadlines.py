@@ -7,7 +7,7 @@ import pytest
 
 from zraft.client.calls.pages import Pages
 from zraft.errors import AccessDenied, InvalidRequest, StoreFull, TooLarge
-from zraft.machines.featurelevel import DEADLINES, EXACT_DEADLINES
+from zraft.machines.feature_level import DEADLINES, EXACT_DEADLINES
 from zraft.machines.kv import commands
 from zraft.machines.kv.commands import (
     CompareAndSet,

@@ -9,7 +9,7 @@ from tests.machines.kv_rig import KEYS, History, Log, random_range
 from zraft.machines import state, work
 from zraft.machines.kv import commands as kv
 from zraft.machines.kv import history as kv_history
-from zraft.machines.kv import sortedkeys
+from zraft.machines.kv import sorted_keys as sortedkeys
 from zraft.machines.kv.commands import (
     Compact,
     Condition,

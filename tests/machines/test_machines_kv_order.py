@@ -4,8 +4,8 @@ import pytest
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, rule
 
-from zraft.machines.kv import sortedkeys
-from zraft.machines.kv.sortedkeys import SortedKeys
+from zraft.machines.kv import sorted_keys as sortedkeys
+from zraft.machines.kv.sorted_keys import SortedKeys
 
 KEYS = st.binary(min_size=1, max_size=2)
 

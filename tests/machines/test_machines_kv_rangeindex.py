@@ -3,7 +3,7 @@
 from itertools import product
 
 from zraft.client.transactions import end_of_prefix
-from zraft.machines.kv.rangeindex import RangeIndex, is_in, stem_of
+from zraft.machines.kv.range_index import RangeIndex, is_in, stem_of
 
 KEYS = [bytes(each) for length in range(4) for each in product(b"\0ab\xff", repeat=length)]
 RANGES = [(start, end) for start, end in product(KEYS, repeat=2) if start < end or not end]

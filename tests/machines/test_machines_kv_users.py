@@ -6,7 +6,7 @@ from itertools import product
 import pytest
 
 from zraft.errors import AccessDenied, InvalidRequest
-from zraft.machines.featurelevel import USERS
+from zraft.machines.feature_level import USERS
 from zraft.machines.keys.commands import Key
 from zraft.machines.kv import commands
 from zraft.machines.kv.commands import Grant, ListLeases, Put, Range, Remove, Revoke, Transaction, User, Write

@@ -7,9 +7,9 @@ import msgspec
 import pytest
 
 from zraft.errors import InvalidRequest
-from zraft.machines import featurelevel
+from zraft.machines import feature_level as featurelevel
 from zraft.machines.state import Machines
-from zraft.machines.user.calltimer import Unwatched
+from zraft.machines.user.call_timer import Unwatched
 from zraft.raft.types import Entry, EntryKind
 from zraft.wire.requests import ANSWERS_BYTES_MAX, Answer, Batch
 

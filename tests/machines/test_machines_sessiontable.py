@@ -7,7 +7,7 @@ from hypothesis import settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, invariant, rule
 
-from zraft.machines.sessiontable import KEPT_BYTES_MAX, Session, SessionTable
+from zraft.machines.session_table import KEPT_BYTES_MAX, Session, SessionTable
 from zraft.machines.state import Machines
 from zraft.wire.requests import SESSION_TTL_MS, SESSIONS_MAX
 

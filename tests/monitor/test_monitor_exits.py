@@ -5,15 +5,15 @@ from msgspec.structs import replace
 
 from tests.hooks.scheduler_rig import guard_report
 from tests.replica.virtual_service import Service
-from zraft.client.job.jobhistory import Ending, job_runs
+from zraft.client.job.history import Ending, job_runs
 from zraft.config.job.definition import Mode
 from zraft.gateway.ui.scene import script_state
-from zraft.hooks.deciding.restartpolicy import OnFailure
+from zraft.hooks.deciding.restart_policy import OnFailure
 from zraft.hooks.programs import Program
 from zraft.monitor.model import MonitorModel
 from zraft.monitor.timeline import happenings
 from zraft.node.reporting.counters import NodeCounters
-from zraft.replica.logtext import hook_line
+from zraft.replica.log_text import hook_line
 from zraft.wire.event_reading import body_of
 from zraft.wire.event_types import data_of
 from zraft.wire.script_exit import Result, ScriptExit, result_of

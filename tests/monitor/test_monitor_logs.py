@@ -20,9 +20,9 @@ from zraft.cluster import faults
 from zraft.monitor.drill import offers
 from zraft.monitor.feed import Arrival
 from zraft.monitor.feed_events import LOGS, LogPart, feed_body
-from zraft.monitor.logfeed import LogFeed
+from zraft.monitor.log_feed import LogFeed
 from zraft.monitor.logs import MARKED_MS, LogTable
-from zraft.monitor.noderow import NodeRow
+from zraft.monitor.node_row import NodeRow
 from zraft.wire.events import Event
 from zraft.wire.requests import EntryView
 

@@ -7,12 +7,12 @@ import msgspec
 import pytest
 
 from tests.wire.whole_events import whole
-from zraft.cli.common.eventtext import event_as_json, event_as_text
+from zraft.cli.common.event_text import event_as_json, event_as_text
 from zraft.cli.job.logs import line_keys
 from zraft.cli.monitor.layout import Look, frame
 from zraft.client.history import hook_runs
-from zraft.client.job.jobhistory import job_runs
-from zraft.client.job.joboutput import Output
+from zraft.client.job.history import job_runs
+from zraft.client.job.output import Output
 from zraft.client.observe.elections import merged_elections
 from zraft.client.observe.leaderperiods import leader_periods
 from zraft.config import Config, Node

@@ -5,7 +5,7 @@ from typing import Any
 from tests.wire.whole_events import whole
 from zraft.client.observe.verdict import Level
 from zraft.monitor.model import MonitorModel, Scene
-from zraft.supervisor.processlog import LOST
+from zraft.supervisor.process_log import LOST
 from zraft.wire.events import Event
 
 NODES = ("n1", "n2", "n3")

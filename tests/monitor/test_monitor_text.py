@@ -3,7 +3,7 @@
 import json
 
 from tests.wire.whole_events import whole
-from zraft.cli.common.eventtext import event_as_json, event_as_text, is_shown
+from zraft.cli.common.event_text import event_as_json, event_as_text, is_shown
 from zraft.cli.common.terminal import duration
 from zraft.text import fit, one_line
 from zraft.wire import events

@@ -7,7 +7,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from tests.wire.whole_events import whole
-from zraft.monitor.clusterview import DOWN_AFTER_MS, ClusterView
+from zraft.monitor.cluster_view import DOWN_AFTER_MS, ClusterView
 from zraft.wire.event_reading import body_of
 from zraft.wire.events import Event
 

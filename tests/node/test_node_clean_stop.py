@@ -6,8 +6,8 @@ from unittest.mock import Mock
 
 import pytest
 
-from zraft.node.cleanstop import EXTEND_EVERY_MS, CleanStop
-from zraft.node.reporting import servicemanager
+from zraft.node.clean_stop import EXTEND_EVERY_MS, CleanStop
+from zraft.node.reporting import service_manager as servicemanager
 from zraft.signals import CLUSTER_STOPS_MS
 
 

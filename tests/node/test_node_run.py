@@ -41,7 +41,7 @@ def _fdatasync(descriptor):
 os.fdatasync = _fdatasync
 """
 NO_IDLE_FLUSH = """
-from zraft.replica import commitrecord
+from zraft.replica import commit_record as commitrecord
 from zraft.storage import segments
 commitrecord.FLUSH_MS = 1e9
 segments.SETTLE_MS = 0  # The slot for a write is stored before that write commits.

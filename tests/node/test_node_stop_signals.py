@@ -7,7 +7,7 @@ from types import SimpleNamespace
 import pytest
 
 from zraft import signals
-from zraft.node.cleanstop import stop_signals
+from zraft.node.clean_stop import stop_signals
 from zraft.signals import SAME_SIGNAL_MS, StopSignals
 
 

@@ -9,7 +9,7 @@ import pytest
 
 from tests.support.awaiting import PATIENCE_S, eventually
 from zraft import AsyncClient, Client, DistDict
-from zraft.gateway.etcd.lockqueue import LockQueues
+from zraft.gateway.etcd.lock_queue import LockQueues
 
 pytestmark = [pytest.mark.processes, pytest.mark.parametrize("cached", [False, True])]
 

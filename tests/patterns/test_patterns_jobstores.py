@@ -26,7 +26,7 @@ from apscheduler.triggers.interval import IntervalTrigger
 from tests.support.awaiting import PATIENCE_S, eventually
 from zraft import AsyncClient
 from zraft.contrib.apscheduler import run_as_singleton
-from zraft.contrib.jobstores import Delay, SharedStore
+from zraft.contrib.job_stores import Delay, SharedStore
 from zraft.errors import Unavailable
 
 processes = pytest.mark.processes

@@ -11,8 +11,8 @@ import pytest
 
 from tests.support.awaiting import PATIENCE_S, eventually
 from tests.support.linux_only import needs_proc
-from zraft import logwriter
-from zraft.logwriter import LogWriter, RotatingFile
+from zraft import log_writer as logwriter
+from zraft.log_writer import LogWriter, RotatingFile
 
 
 def read_until(fd, end):

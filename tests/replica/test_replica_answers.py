@@ -3,7 +3,7 @@
 import pytest
 
 from tests.replica.virtual_cluster import VirtualCluster, VirtualNode
-from zraft.replica import logtext as excerpt
+from zraft.replica import log_text as excerpt
 from zraft.wire.requests import Hello, Outcome, RecentEvents, StatusRequest
 
 

@@ -14,7 +14,7 @@ from zraft.raft.core import Raft
 from zraft.raft.ready import Write
 from zraft.raft.state import Settings
 from zraft.raft.types import Entry, EntryId, EntryKind, HardState, Membership, Recovered
-from zraft.replica.commitrecord import CommitRecord
+from zraft.replica.commit_record import CommitRecord
 from zraft.storage.filesystem import OsFileSystem
 from zraft.storage.wal import Storage
 from zraft.wire.requests import BackupPiece, BackupRequest, From, Outcome, Queries, Reply

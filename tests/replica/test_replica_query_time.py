@@ -8,7 +8,7 @@ from tests.replica.virtual_classes import WithClasses
 from tests.replica.virtual_cluster import HEARTBEAT_MS, VirtualNode
 from zraft.machines.replicated.interface import as_watched, interface_of
 from zraft.raft.types import EntryKind
-from zraft.wire.querywatch import Watched
+from zraft.wire.query_watch import Watched
 from zraft.wire.requests import QUERY_WATCHES, From, Outcome, Queries
 
 pytestmark = pytest.mark.medium

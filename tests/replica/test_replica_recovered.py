@@ -8,7 +8,7 @@ from zraft.cluster.recovery import new_cluster_snapshot
 from zraft.machines.kv.commands import Get
 from zraft.machines.state import Machines
 from zraft.raft.types import Role
-from zraft.storage.datadirectory import create_from_snapshot
+from zraft.storage.data_directory import create_from_snapshot
 from zraft.wire.requests import Commands, Outcome
 
 LEAP = 1_000_000

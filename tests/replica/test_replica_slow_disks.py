@@ -6,7 +6,7 @@ import pytest
 
 from tests.replica.virtual_cluster import VirtualCluster
 from tests.replica.virtual_leases import others
-from zraft.node.reporting.synctimes import SyncTimes
+from zraft.node.reporting.sync_times import SyncTimes
 from zraft.storage.filesystem import OsFileSystem
 from zraft.storage.segments import NextSegment
 from zraft.system.disk import sync_watcher

@@ -5,7 +5,7 @@ import pytest
 from tests.replica.virtual_cluster import VirtualCluster
 from tests.replica.virtual_state import grow, state, unheard_snapshots
 from zraft.replica import compaction
-from zraft.storage.writequeue import DiskNews, Draft, State, Unsaved
+from zraft.storage.write_queue import DiskNews, Draft, State, Unsaved
 from zraft.wire.requests import Outcome
 
 BYTES = 4_000

@@ -12,7 +12,7 @@ from zraft.replica.compaction import RETRY_MS
 from zraft.storage import snapshots
 from zraft.storage.snapshots import DIRECTORY, file_name
 from zraft.storage.wal import Storage
-from zraft.storage.writequeue import Draft, State, Unsaved
+from zraft.storage.write_queue import Draft, State, Unsaved
 
 pytestmark = pytest.mark.long
 

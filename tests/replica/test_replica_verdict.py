@@ -13,7 +13,7 @@ from tests.replica.virtual_state import levels
 from zraft.client.observe.verdict import Level, Verdict, judge
 from zraft.discovery.lookup import Lookup
 from zraft.gateway.metrics import Reading, text_of
-from zraft.monitor.noderow import Cluster, Seen, node_row
+from zraft.monitor.node_row import Cluster, Seen, node_row
 from zraft.raft.leader import Leader
 from zraft.raft.messages import AppendEntries
 from zraft.raft.types import FEATURE_LEVEL, NodeId, Role
@@ -28,7 +28,7 @@ from zraft.wire.requests import (
     Status,
     VerifyRequest,
 )
-from zraft.wire.votercount import voter_count
+from zraft.wire.voter_count import voter_count
 from zraft.wire.voters import why_no_writes
 
 SEEDS = max(100, int(os.environ.get("ZRAFT_SEEDS", "0")))

@@ -14,8 +14,8 @@ import msgspec
 from tests.hooks.scheduler_rig import guard_report
 from tests.replica.virtual_environment import CLUSTER_ID, Clock, Disk, Link, ListGuard, Packet
 from tests.storage.crashfs import CrashFS
-from zraft.hooks.deciding.healthcheck import CheckResult
-from zraft.hooks.deciding.previousruns import NO_RUNS, PreviousRuns
+from zraft.hooks.deciding.health_check import CheckResult
+from zraft.hooks.deciding.previous_runs import NO_RUNS, PreviousRuns
 from zraft.hooks.deciding.scheduler import HookScheduler
 from zraft.hooks.programs import HookSettings, Program
 from zraft.machines.kv.commands import Put, encode
@@ -32,7 +32,7 @@ from zraft.replica.inputs import Options, Stored
 from zraft.replica.membership.addresses import Addresses
 from zraft.replica.membership.autopilot import Discovery
 from zraft.replica.replica import Replica
-from zraft.storage.datadirectory import start_from
+from zraft.storage.data_directory import start_from
 from zraft.storage.wal import Storage
 from zraft.wire.codec import PEER_KINDS, REPLY_KINDS, REQUEST_KINDS, Codec
 from zraft.wire.comparison import Difference

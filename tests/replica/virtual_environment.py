@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterable, Iterator
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from zraft.errors import StorageError
-from zraft.hooks.guard.runqueue import Action, End, Release, RunEnd, RunQueue, Skip, Start
+from zraft.hooks.guard.run_queue import Action, End, Release, RunEnd, RunQueue, Skip, Start
 from zraft.machines.user.chunks import SnapshotFailed
 from zraft.raft.messages import (
     AppendEntriesResponse,
@@ -20,7 +20,7 @@ from zraft.raft.messages import (
 from zraft.raft.ready import Write
 from zraft.raft.types import EntryId, HardState, Index, NodeId, Snapshot
 from zraft.storage.wal import Storage
-from zraft.storage.writequeue import DiskNews, Draft, State, Unsaved
+from zraft.storage.write_queue import DiskNews, Draft, State, Unsaved
 from zraft.wire.requests import Reply
 
 if TYPE_CHECKING:

@@ -2,10 +2,10 @@
 
 from tests.replica.virtual_cluster import VirtualCluster
 from zraft.config.job.definition import Mode
-from zraft.hooks.deciding.handover import waits_ms
-from zraft.hooks.deciding.healthcheck import CheckResult
-from zraft.hooks.deciding.previousruns import NO_RUNS
-from zraft.hooks.deciding.restartpolicy import OnFailure
+from zraft.hooks.deciding.guarantee import waits_ms
+from zraft.hooks.deciding.health_check import CheckResult
+from zraft.hooks.deciding.previous_runs import NO_RUNS
+from zraft.hooks.deciding.restart_policy import OnFailure
 from zraft.hooks.programs import Program
 from zraft.wire.scriptlease import NO_SECRET, Notice
 

@@ -2,8 +2,8 @@
 
 from tests.replica.virtual_cluster import VirtualCluster
 from zraft.client.observe.verdict import judge
-from zraft.hooks.deciding.healthcheck import CheckResult
-from zraft.hooks.deciding.restartpolicy import OnFailure
+from zraft.hooks.deciding.health_check import CheckResult
+from zraft.hooks.deciding.restart_policy import OnFailure
 from zraft.hooks.programs import Program
 from zraft.wire.requests import DrainRequest
 

@@ -7,7 +7,7 @@ import pytest
 
 from tests.replica.virtual_cluster import VirtualCluster, VirtualNode
 from zraft.raft.types import Role
-from zraft.storage.writequeue import DiskNews, Saved
+from zraft.storage.write_queue import DiskNews, Saved
 from zraft.wire.requests import Outcome, TransferRequest
 
 BYTES = 4_000

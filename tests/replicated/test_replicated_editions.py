@@ -11,14 +11,14 @@ import pytest
 import zraft
 from tests.replica.virtual_cluster import VirtualCluster
 from tests.replicated.changing import Changing
-from zraft.cli.common.statustext import block
+from zraft.cli.common.status_text import block
 from zraft.errors import InvalidRequest, UnfitMachine
-from zraft.machines import featurelevel
+from zraft.machines import feature_level as featurelevel
 from zraft.machines.machine import Applied, ScheduledCommand
 from zraft.machines.replicated.adapter import Adapter
 from zraft.machines.replicated.interface import interface_of
 from zraft.machines.schemas import missing_from
-from zraft.machines.snapshotformat import contents
+from zraft.machines.snapshot_format import contents
 from zraft.machines.state import Machines
 from zraft.raft import follower
 from zraft.raft.types import FEATURE_LEVEL, Endpoints, Entry, EntryKind, Schema

@@ -13,7 +13,7 @@ from zraft.machines.keys.store import Keys
 from zraft.machines.kv.commands import Get, Put
 from zraft.machines.user.chunks import RestoreFailed
 from zraft.raft.types import Role
-from zraft.replica import loglimit
+from zraft.replica import log_limit as loglimit
 from zraft.replica.requests.access import sees_private_status
 from zraft.wire.requests import Answer, Commands, Outcome
 

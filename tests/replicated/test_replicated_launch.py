@@ -13,7 +13,7 @@ from tests.support import ports
 from tests.support.awaiting import eventually
 from zraft import Client, config
 from zraft.cluster.launch import UpOptions, prepare, stop
-from zraft.config.machinelist import Choice
+from zraft.config.machine_list import Choice
 from zraft.errors import ConfigError
 from zraft.supervisor.control import listens
 

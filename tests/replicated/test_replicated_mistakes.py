@@ -20,9 +20,9 @@ from zraft.machines.registry import configured_machines
 from zraft.machines.replicated.adapter import Adapter
 from zraft.machines.user import chunks
 from zraft.machines.user.tracebacks import locate_error, traceback_text
-from zraft.node.disk.snapshotchild import SnapshotChild
-from zraft.node.reporting.failurelog import AGAIN_MS, KINDS_MAX, FailureLog
-from zraft.storage.writequeue import Unsaved
+from zraft.node.disk.snapshot_child import SnapshotChild
+from zraft.node.reporting.failure_log import AGAIN_MS, KINDS_MAX, FailureLog
+from zraft.storage.write_queue import Unsaved
 
 
 def raised(function, *arguments):

@@ -23,7 +23,7 @@ from tests.replicated.proxied import Job, Queue, Taken, running
 from tests.support.awaiting import PATIENCE_S, eventually
 from zraft import AsyncClient, Client, InvalidRequest, Unavailable, config
 from zraft.client import querywatch
-from zraft.client.transport import watchedqueries
+from zraft.client.transport import watched_queries as watchedqueries
 from zraft.errors import TooLarge, WrongArgument
 from zraft.wire.link import Channel
 from zraft.wire.requests import QUERY_WATCHES, Queries

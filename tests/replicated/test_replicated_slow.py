@@ -13,11 +13,11 @@ from zraft.errors import InvalidRequest
 from zraft.machines.registry import describer
 from zraft.machines.replicated.adapter import Adapter
 from zraft.machines.state import Machines
-from zraft.machines.user.calltimer import COMMAND, QUERY
-from zraft.node.reporting import slowcalls
-from zraft.node.reporting.slowqueries import PAUSE_MS_MIN, SlowQueries
-from zraft.system import callrecord
-from zraft.system.callrecord import CallState
+from zraft.machines.user.call_timer import COMMAND, QUERY
+from zraft.node.reporting import slow_calls as slowcalls
+from zraft.node.reporting.slow_queries import PAUSE_MS_MIN, SlowQueries
+from zraft.system import call_record as callrecord
+from zraft.system.call_record import CallState
 from zraft.wire.requests import Answer
 
 

@@ -9,13 +9,13 @@ from tests.replica.virtual_cluster import VirtualCluster, VirtualNode
 from tests.replica.virtual_state import levels
 from tests.replicated.plain_machine import Board
 from zraft.keys import as_text
-from zraft.machines import featurelevel
+from zraft.machines import feature_level as featurelevel
 from zraft.machines.keys import commands as keys
 from zraft.machines.keys.store import Keys
 from zraft.machines.kv.commands import Put
 from zraft.replica.budget import BUDGET_MS
-from zraft.replica.requests import querywatches
-from zraft.wire.querywatch import Watched, answer_digest
+from zraft.replica.requests import query_watches as querywatches
+from zraft.wire.query_watch import Watched, answer_digest
 from zraft.wire.requests import (
     QUERY_WATCHES,
     REVOKED,

@@ -1,7 +1,7 @@
 """Events at fixed times, from which the screens of past happenings are drawn."""
 
 from tests.wire.whole_events import whole
-from zraft.cli.common.historytable import fitted
+from zraft.cli.common.history_table import fitted
 from zraft.wire.events import Event
 
 BEGIN_MS = 1_767_268_800_000

@@ -8,7 +8,7 @@ from msgspec.structs import replace
 
 from tests.support.manual import ROOT
 from zraft import config
-from zraft.cli.common.statustext import block, table
+from zraft.cli.common.status_text import block, table
 from zraft.cli.job.status import Report, as_lines
 from zraft.cli.status import as_json
 from zraft.client.observe.notices import sight_of

@@ -13,9 +13,9 @@ from tests.screens.fixed_events import BEGIN_MS, NOW_MS, elected, event, hook, t
 from tests.support.manual import ROOT
 from tests.wire.whole_events import whole
 from zraft.cli import elections, hooks, leaders, log, simulate
-from zraft.cli.common.eventtext import event_as_text
+from zraft.cli.common.event_text import event_as_text
 from zraft.cli.common.hook_words import end_text
-from zraft.cli.common.statustext import block
+from zraft.cli.common.status_text import block
 from zraft.cli.monitor.layout import Look, frame
 from zraft.client.history import HookRun, hook_runs
 from zraft.client.observe.elections import Candidacy, ElectionRecord
@@ -24,7 +24,7 @@ from zraft.machines.history.commands import Leadership
 from zraft.monitor.logs import Box
 from zraft.monitor.model import MonitorModel
 from zraft.monitor.timeline import happenings
-from zraft.replica import logtext
+from zraft.replica import log_text as logtext
 from zraft.simulation.campaign import Summary
 from zraft.wire.jobstop import Start, Stop, StopProved
 from zraft.wire.requests import EntryView

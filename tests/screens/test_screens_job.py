@@ -19,10 +19,10 @@ from tests.support.sandbox import sandbox
 from zraft import config
 from zraft.cli import commands, hooks
 from zraft.cli.common import streams
-from zraft.cli.hookstext import check_lines
+from zraft.cli.hooks_text import check_lines
 from zraft.cli.job import editor, history, status
 from zraft.client.history import hook_runs
-from zraft.client.job.jobhistory import job_runs
+from zraft.client.job.history import job_runs
 from zraft.client.job.readywait import awaited_run
 from zraft.cluster.launch import UpOptions, prepare
 from zraft.config.effective import report_of

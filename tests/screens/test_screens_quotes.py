@@ -8,9 +8,9 @@ from tests.monitor.recorded_scenes import scene
 from tests.replica import job_situations as situations
 from tests.support.manual import ROOT
 from zraft import config
-from zraft.cli.common.statustext import block, table
+from zraft.cli.common.status_text import block, table
 from zraft.cli.monitor.layout import Look, frame
-from zraft.client.job.jobstop import CLEANUP_PATIENCE_S, ProofWait
+from zraft.client.job.stop import CLEANUP_PATIENCE_S, ProofWait
 from zraft.client.observe.verdict import judge
 from zraft.errors import ZraftError
 from zraft.gateway.ui.scene import script_state

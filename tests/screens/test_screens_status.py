@@ -12,10 +12,10 @@ from tests.replica.finishing_situations import SITUATIONS
 from tests.support.manual import ROOT
 from zraft import config
 from zraft.cli.common import streams
-from zraft.cli.common.statustext import block, lease_lines
+from zraft.cli.common.status_text import block, lease_lines
 from zraft.cli.status import print_cluster
+from zraft.client.observe.notice_words import Messages
 from zraft.client.observe.notices import sight_of
-from zraft.client.observe.noticewords import Messages
 from zraft.client.observe.verdict import ProcessState, judge
 from zraft.config.effective import Report, Setting
 from zraft.raft.types import Endpoints

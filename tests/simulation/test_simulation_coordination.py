@@ -15,7 +15,8 @@ from zraft.client.locks import Place
 from zraft.client.transactions import Nested, Put
 from zraft.machines.kv import changes, commands
 from zraft.machines.kv.commands import Found, WatchRest
-from zraft.simulation import clients, lockclient
+from zraft.simulation import clients
+from zraft.simulation import lock_client as lockclient
 from zraft.simulation.plan import draw
 from zraft.simulation.run import run
 

@@ -6,8 +6,8 @@ import pytest
 from msgspec.structs import replace
 
 from zraft.config.job.definition import Mode
-from zraft.replica.scripts.power_off import PowerOff
-from zraft.replica.scripts.scriptlease import LeaseHolder
+from zraft.replica.job.lease_holder import LeaseHolder
+from zraft.replica.job.power_off import PowerOff
 from zraft.simulation.explorer.host import Host, Situation, settings_of
 from zraft.simulation.explorer.search import SHORT, Bounds, explore
 from zraft.wire.jobstop import Stop

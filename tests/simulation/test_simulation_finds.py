@@ -9,7 +9,7 @@ from typing import Any
 import msgspec
 import pytest
 
-from zraft.machines.sessiontable import Session
+from zraft.machines.session_table import Session
 from zraft.machines.state import Machines
 from zraft.raft import quorum
 from zraft.raft.candidate import Candidate

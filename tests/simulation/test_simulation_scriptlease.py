@@ -8,7 +8,7 @@ import pytest
 
 from zraft.hooks.programs import HookSettings
 from zraft.raft.types import Entry, EntryKind, NodeId, Term
-from zraft.replica.scripts import leasenotices
+from zraft.replica.job import lease_notices as leasenotices
 from zraft.simulation import guard
 from zraft.simulation import node as simulated_node
 from zraft.simulation.clients import Workload

@@ -6,7 +6,7 @@ import msgspec
 import pytest
 
 from tests.simulation.serving_cluster import WITH_SERVICE, holders, serving
-from zraft.hooks.guard.scriptlease import GuardLeases
+from zraft.hooks.guard.script_lease import GuardLeases
 from zraft.raft.types import EntryKind
 from zraft.simulation.cluster import Simulation
 from zraft.simulation.faults import Nemesis

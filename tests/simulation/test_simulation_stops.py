@@ -3,7 +3,7 @@
 import pytest
 from msgspec.structs import replace
 
-from zraft.replica.scripts.scriptlease import LeaseHolder
+from zraft.replica.job.lease_holder import LeaseHolder
 from zraft.simulation.jobs.model import Setup
 from zraft.simulation.jobs.stops import StopTrial
 from zraft.simulation.plan import draw

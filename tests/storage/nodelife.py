@@ -16,8 +16,8 @@ from zraft.raft.messages import InstallSnapshot
 from zraft.raft.ready import Write
 from zraft.raft.types import Entry, EntryId, EntryKind, HardState, Membership, Recovered, Snapshot
 from zraft.storage import Storage
-from zraft.storage.datadirectory import start_from
-from zraft.storage.writequeue import Draft, Saved, Stored
+from zraft.storage.data_directory import start_from
+from zraft.storage.write_queue import Draft, Saved, Stored
 
 FOUNDERS = Membership(("n1", "n2", "n3"))
 PIECE_BYTES = 900

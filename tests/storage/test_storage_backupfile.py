@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from zraft.raft.types import EntryId, Membership, Snapshot
-from zraft.storage.backupfile import opened
+from zraft.storage.backup_file import opened
 from zraft.storage.snapshots import encode_head, pieces
 
 

@@ -20,9 +20,9 @@ from zraft.raft.ready import Write
 from zraft.raft.types import EntryId, HardState, Membership, Snapshot
 from zraft.simulation.disk import Ended
 from zraft.simulation.plan import POWER_FAULTS
-from zraft.storage.datadirectory import start_from
+from zraft.storage.data_directory import start_from
 from zraft.storage.snapshots import ARRIVING, SAVING, SnapshotFiles, file_name
-from zraft.storage.writequeue import Damaged, DiskNews, Draft, Fetched, Saved, Stored, Unsaved
+from zraft.storage.write_queue import Damaged, DiskNews, Draft, Fetched, Saved, Stored, Unsaved
 
 MEMBERS = Membership(("n1", "n2", "n3"), disk_ids={"n1": "d1"})
 BYTES = bytes(range(256)) * 9

@@ -15,12 +15,12 @@ from tests.storage.logmodel import CLUSTER_ID, DISK_ID, NODE, State, entry, lay,
 from zraft.errors import NotFound, StorageError
 from zraft.raft.types import Entry, EntryId, EntryKind, HardState, Membership, encode_membership
 from zraft.simulation.plan import POWER_FAULTS
-from zraft.storage.datadirectory import create_from_snapshot, describe_snapshot
+from zraft.storage.data_directory import create_from_snapshot, describe_snapshot
 from zraft.storage.records import SnapshotMark, Truncate, encode_batch, read_batches
 from zraft.storage.segments import BLOCK_BYTES, SLOT_OFFSETS, Slot, segment_name, sequence
 from zraft.storage.segments import encode_slot as encode
 from zraft.storage.verify import Findings, verify
-from zraft.storage.writequeue import Draft
+from zraft.storage.write_queue import Draft
 
 SOAK = bool(os.environ.get("ZRAFT_SOAK"))
 

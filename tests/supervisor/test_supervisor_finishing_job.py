@@ -13,7 +13,7 @@ from zraft.signals import ALONE, CLUSTER_STOPS
 from zraft.supervisor.commands import steps
 from zraft.supervisor.control import BAR_JOB, Request
 from zraft.supervisor.finishing_job import ANSWER_MS, FinishingLines, JobFirst
-from zraft.supervisor.nodestate import Backoff, ManagedNode, State
+from zraft.supervisor.node_state import Backoff, ManagedNode, State
 from zraft.wire.scriptlease import Finishing, RunState, ScriptRun
 
 STOP_MS = 8_000

@@ -7,8 +7,8 @@ from math import inf
 from random import Random
 
 from zraft.config.schema import Supervisor
-from zraft.supervisor.nodestate import Backoff, ManagedNode, State
-from zraft.system.callrecord import CallState
+from zraft.supervisor.node_state import Backoff, ManagedNode, State
+from zraft.system.call_record import CallState
 from zraft.wire.requests import Status
 
 

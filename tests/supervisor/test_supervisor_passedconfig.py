@@ -7,7 +7,7 @@ import pytest
 from tests.support.sandbox import ROOT
 from zraft import config
 from zraft.job.checking.startcheck import with_bundled
-from zraft.supervisor import passedconfig
+from zraft.supervisor import passed_config as passedconfig
 
 
 @pytest.mark.parametrize("folder", ["plain", "größe", os.fsdecode(b"gr\xf6\xdfe")], ids=["ascii", "utf-8", "latin-1"])

@@ -8,10 +8,10 @@ import pytest
 from tests.support.awaiting import eventually
 from zraft import config
 from zraft.client.observe.eventlog import Past, completed
-from zraft.cluster.localrecords import LocalRecords
+from zraft.cluster.local_records import LocalRecords
 from zraft.config import Config
-from zraft.supervisor import processlog
-from zraft.supervisor.processlog import LOST, ProcessLog, ProcessLogReader
+from zraft.supervisor import process_log as processlog
+from zraft.supervisor.process_log import LOST, ProcessLog, ProcessLogReader
 from zraft.wire.events import Event, as_json
 
 FILE = """

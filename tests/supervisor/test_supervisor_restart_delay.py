@@ -4,7 +4,7 @@ from random import Random
 
 import pytest
 
-from zraft.supervisor.nodestate import Backoff
+from zraft.supervisor.node_state import Backoff
 
 
 class NoJitter(Random):

@@ -10,7 +10,7 @@ from tests.cluster.statuses import status
 from zraft.client.transport.status import elected
 from zraft.raft.types import Endpoints
 from zraft.supervisor.gateways import Gateways
-from zraft.supervisor.nodestate import Backoff, ManagedNode
+from zraft.supervisor.node_state import Backoff, ManagedNode
 from zraft.supervisor.status import describe, ready_line
 from zraft.wire.requests import Status
 from zraft.wire.sides import leading

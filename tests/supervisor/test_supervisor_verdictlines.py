@@ -2,7 +2,7 @@
 
 from zraft.client.observe.verdict import Level, Verdict
 from zraft.job.state.jobstate import Cause
-from zraft.supervisor.verdictlines import LASTING_MS, VerdictLines
+from zraft.supervisor.verdict_lines import LASTING_MS, VerdictLines
 
 OK = Verdict(Level.OK, "n1 leads.")
 BAD = Verdict(Level.FAILING, "the leader script fails.", ("mount: no such device",))

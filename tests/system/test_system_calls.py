@@ -17,7 +17,7 @@ from zraft.files import Lock, Release
 from zraft.system import clock, descriptors, disk, family, libc, resources, timer
 from zraft.system.descriptors import Bell, is_readable
 from zraft.system.exits import ExitWatch
-from zraft.system.processtree import STUCK_AFTER_MS, KillRounds
+from zraft.system.process_tree import STUCK_AFTER_MS, KillRounds
 
 F_FULLFSYNC = 51
 

@@ -24,9 +24,9 @@ from tests.system import laptop_drive as drive
 from zraft import Client, config
 from zraft.cli import commands
 from zraft.cluster import launch
-from zraft.cluster.rundirectory import RunDirectory, record_control
+from zraft.cluster.run_directory import RunDirectory, record_control
 from zraft.config.job.edit import JobEdit
-from zraft.config.socketplace import with_usable_sockets
+from zraft.config.socket_place import with_usable_sockets
 from zraft.errors import ConfigError, StorageError
 from zraft.files import Lock
 from zraft.hooks.guard.lock import HookLock

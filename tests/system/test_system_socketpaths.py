@@ -11,9 +11,9 @@ import zmq
 from tests.cli.whole_command import run_short
 from tests.support.sandbox import sandbox
 from zraft import Client, config
-from zraft.cluster.rundirectory import RunDirectory
+from zraft.cluster.run_directory import RunDirectory
 from zraft.config.job.edit import JobEdit
-from zraft.config.socketplace import with_usable_sockets
+from zraft.config.socket_place import with_usable_sockets
 from zraft.errors import ConfigError, Unavailable
 from zraft.system.socketpaths import MOVED, is_listening
 from zraft.wire.sockets import bind

@@ -18,7 +18,7 @@ import typer
 
 from zraft import config
 from zraft.cli.common import durations, streams
-from zraft.cli.common.joboptions import JobFlags, with_job_flags
+from zraft.cli.common.job_options import JobFlags, with_job_flags
 from zraft.cli.common.nearby import (
     cluster_above,
     is_named,
@@ -34,19 +34,20 @@ from zraft.cli.common.streams import print_note
 from zraft.cli.common.target import find_path, is_answering, load_file
 from zraft.cli.common.usage import JobCommand, job_of
 from zraft.client.observe.roles import resolve_role, resolve_roles, role_word
-from zraft.cluster import faults, launch, scriptnotes
-from zraft.cluster.jobplace import JobPlace
-from zraft.cluster.rundirectory import FILE, RunDirectory, with_recorded_control
+from zraft.cluster import faults, launch
+from zraft.cluster.job import hook_notes as scriptnotes
+from zraft.cluster.job.location import JobPlace
+from zraft.cluster.run_directory import FILE, RunDirectory, with_recorded_control
 from zraft.cluster.stop_request import ask_to_start, ask_to_stop
 from zraft.config import Config
 from zraft.config.job.edit import NONE
 from zraft.config.loading import refuse_discovery
-from zraft.config.machinelist import Choice
+from zraft.config.machine_list import Choice
 from zraft.config.places import CHECKOUT, run_directory
 from zraft.config.projectpaths import typed_directory
 from zraft.errors import ConfigError, InvalidRequest, KeyRefused, Unavailable, ZraftError
 from zraft.job.checking import summary
-from zraft.namedfiles import standard_input
+from zraft.named_files import standard_input
 from zraft.supervisor import output
 from zraft.supervisor.control import ControlClient, listens
 from zraft.system.clock import boot_ms, monotonic, process_start_ms

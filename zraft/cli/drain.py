@@ -6,7 +6,7 @@ from zraft.client.job.readywait import default_timeout_s
 from zraft.client.transport.status import ask_all
 from zraft.config import Config
 from zraft.errors import InvalidRequest
-from zraft.machines.featurelevel import DRAINS
+from zraft.machines.feature_level import DRAINS
 from zraft.raft.types import NodeId
 from zraft.wire.requests import Members
 

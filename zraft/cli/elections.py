@@ -4,7 +4,7 @@ from typing import Any
 
 import typer
 
-from zraft.cli.common.historytable import Columns
+from zraft.cli.common.history_table import Columns
 from zraft.cli.common.options import AsJson, ConfigFile, Timeout, since_ms
 from zraft.cli.common.streams import print_note
 from zraft.cli.common.target import find_config
@@ -12,7 +12,7 @@ from zraft.cli.common.terminal import Line, text_or_dash
 from zraft.cli.common.terms import Last, OneTerm, Since, newest, print_terms
 from zraft.client.client import Client
 from zraft.client.history import Candidacy, ElectionRecord
-from zraft.cluster.localrecords import LocalRecords
+from zraft.cluster.local_records import LocalRecords
 from zraft.monitor.election_words import election_outcome
 from zraft.raft.types import Cause
 from zraft.text import iso

@@ -16,9 +16,9 @@ from zraft.cli.common.requirements import check_file_limit, check_libzmq, check_
 from zraft.cluster import embedded
 from zraft.cluster.embedded import MAIN, Order, Report
 from zraft.errors import ZraftError
-from zraft.machines.user import importpath
+from zraft.machines.user import import_path as importpath
 from zraft.node import server
-from zraft.node.reporting import logsinks
+from zraft.node.reporting import log_sinks as logsinks
 from zraft.system.parent import die_with_process
 
 

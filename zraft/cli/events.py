@@ -6,14 +6,14 @@ from typing import Annotated
 import typer
 
 from zraft.cli.common.awaited import awaited
-from zraft.cli.common.eventtext import event_as_json, event_as_text
+from zraft.cli.common.event_text import event_as_json, event_as_text
 from zraft.cli.common.options import SINCE_HELP, AsJson, ConfigFile, Timeout, since_ms
 from zraft.cli.common.streams import print_note
 from zraft.cli.common.target import chosen, client_config
 from zraft.client.observe.eventlog import completed, follow, merged, read_past, readings
 from zraft.client.observe.roles import resolve_roles
 from zraft.client.transport.status import refreshed
-from zraft.cluster.localrecords import LocalRecords
+from zraft.cluster.local_records import LocalRecords
 from zraft.config.secret import keyring_of
 from zraft.errors import ConfigError, Unavailable
 from zraft.wire.event_reading import in_order_of_time

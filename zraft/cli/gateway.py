@@ -10,9 +10,9 @@ from typing import TYPE_CHECKING, Annotated
 import typer
 from msgspec.structs import replace
 
-from zraft import namedfiles
+from zraft import named_files as namedfiles
 from zraft.cli.common.awaited import awaited, awaited_file, has_ended_within, say_waiting
-from zraft.cli.common.gatewayoptions import (
+from zraft.cli.common.gateway_options import (
     Advertise,
     Certificate,
     ClientAuthority,
@@ -27,12 +27,12 @@ from zraft.cli.common.requirements import check_file_limit
 from zraft.cli.common.streams import print_note
 from zraft.cli.common.target import client_config
 from zraft.client.observe.roles import resolve_role
-from zraft.client.transport.ownnodes import use_own_nodes
+from zraft.client.transport.own_nodes import use_own_nodes
 from zraft.config import Config
 from zraft.config.members import with_members
 from zraft.errors import ClusterReplaced, ConfigError, KeyRefused
-from zraft.namedfiles import standard_input
-from zraft.supervisor import passedconfig
+from zraft.named_files import standard_input
+from zraft.supervisor import passed_config as passedconfig
 from zraft.supervisor.gateways import SERVING, how_to_install
 from zraft.system.parent import die_with_parent
 

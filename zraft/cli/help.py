@@ -10,7 +10,8 @@ from typing import Annotated, NamedTuple
 import typer
 
 from zraft.cli import commands
-from zraft.cli.common import aliases, manualsearch
+from zraft.cli.common import aliases
+from zraft.cli.common import manual_search as manualsearch
 from zraft.config.environment import nearest
 from zraft.errors import ConfigError
 from zraft.text import wants_colour
@@ -104,7 +105,8 @@ def _show_page(topic: str) -> None:
     if not sys.stdout.isatty():
         print(_text(topic), end="")
         return
-    from zraft.cli.common import manualpage, pager  # noqa: PLC0415 - rich is slow to load
+    from zraft.cli.common import manual_page as manualpage  # noqa: PLC0415 - rich is slow to load
+    from zraft.cli.common import pager  # noqa: PLC0415
 
     colour = wants_colour(sys.stdout.fileno(), os.environ)
     pager.page(manualpage.render(_markdown(topic), shutil.get_terminal_size().columns, colour=colour))

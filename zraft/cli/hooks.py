@@ -11,15 +11,15 @@ from typing import Annotated, Any
 import msgspec
 import typer
 
-from zraft.cli.common.historytable import Columns, print_history
+from zraft.cli.common.history_table import Columns, print_history
 from zraft.cli.common.hook_words import end_text, purpose_text, was_skipped
 from zraft.cli.common.nearby import note_which
 from zraft.cli.common.options import AsJson, ConfigFile, Timeout
-from zraft.cli.common.runwords import with_output
+from zraft.cli.common.run_words import with_output
 from zraft.cli.common.streams import print_note
 from zraft.cli.common.target import client_config, config_to_check, find_config
 from zraft.cli.common.terminal import Line, text_or_dash
-from zraft.cli.hookstext import check_lines
+from zraft.cli.hooks_text import check_lines
 from zraft.cli.job.restart import restart
 from zraft.client.client import Client
 from zraft.client.history import HookRun, hook_runs
@@ -30,17 +30,17 @@ from zraft.client.observe import drift
 from zraft.client.observe.leader import Leader, find_leader
 from zraft.client.observe.roles import resolve_role
 from zraft.client.transport.status import ask_all, refreshed
-from zraft.cluster.localrecords import LocalRecords
-from zraft.cluster.scriptnotes import one_machine_notes
-from zraft.cluster.unapplied import edited_samples
+from zraft.cluster.job.hook_notes import one_machine_notes
+from zraft.cluster.job.unapplied import edited_samples
+from zraft.cluster.local_records import LocalRecords
 from zraft.config import Config
 from zraft.config.job.definition import Job, settings_in
-from zraft.config.job.jobrecord import JobRecord
+from zraft.config.job.job_record import JobRecord
 from zraft.config.schema import HOOK_EVENTS
 from zraft.errors import ConfigError, Unavailable
-from zraft.hooks.checking.hostloss import power_off_ms
-from zraft.hooks.deciding.handover import parts, waits_ms
-from zraft.hooks.deciding.startstop import describe_bound
+from zraft.hooks.checking.host_loss import power_off_ms
+from zraft.hooks.deciding.guarantee import parts, waits_ms
+from zraft.hooks.deciding.start_stop import describe_bound
 from zraft.hooks.programs import HookSettings, Program, RunContext, hook_settings, run_order
 from zraft.job.checking.shellcheck import check_commands
 from zraft.job.checking.startcheck import check_hooks, with_bundled

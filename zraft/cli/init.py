@@ -5,17 +5,18 @@ from typing import Annotated
 
 import typer
 
-from zraft.cli.common import hostoptions as options
-from zraft.cli.common.joboptions import FloatingIp, JobFlags, with_job_flags
+from zraft.cli.common import host_options as options
+from zraft.cli.common.job_options import FloatingIp, JobFlags, with_job_flags
 from zraft.cli.common.options import AsJson, Machines
 from zraft.cli.common.requirements import check_file_limit, check_system
 from zraft.cli.common.streams import print_note
-from zraft.cli.common.tokentext import invitation, token_keys
+from zraft.cli.common.token_text import invitation, token_keys
 from zraft.cli.common.usage import JobCommand, job_of
-from zraft.cluster import firstnode, scriptnotes
+from zraft.cluster import first_node as firstnode
 from zraft.cluster.host import Machine
+from zraft.cluster.job import hook_notes as scriptnotes
 from zraft.config.endpoints import is_private
-from zraft.config.machinelist import Choice
+from zraft.config.machine_list import Choice
 from zraft.config.places import run_directory
 from zraft.errors import ZraftError
 from zraft.job.flags import as_words

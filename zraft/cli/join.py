@@ -9,20 +9,21 @@ from typing import Annotated
 
 import typer
 
-from zraft.cli.common import hostoptions as options
-from zraft.cli.common.joboptions import FloatingIp, JobFlags, with_job_flags
+from zraft.cli.common import host_options as options
+from zraft.cli.common.job_options import FloatingIp, JobFlags, with_job_flags
 from zraft.cli.common.options import AsJson, Machines
 from zraft.cli.common.requirements import check_file_limit, check_system
 from zraft.cli.common.streams import print_note
 from zraft.cli.common.usage import JobCommand, after_dashes, job_of
 from zraft.client.admin.tokens import Token, looks_like_token, read_token
-from zraft.cluster import joining, resize, scriptnotes
+from zraft.cluster import joining, resize
 from zraft.cluster.host import Machine
+from zraft.cluster.job import hook_notes as scriptnotes
 from zraft.config import Config
-from zraft.config.machinelist import Choice
+from zraft.config.machine_list import Choice
 from zraft.config.places import run_directory
 from zraft.errors import ConfigError, ZraftError
-from zraft.namedfiles import standard_input
+from zraft.named_files import standard_input
 from zraft.system.clock import process_start_ms
 from zraft.wire.requests import Members
 

@@ -12,7 +12,7 @@ from zraft.cli.common.nearby import note_which
 from zraft.cli.common.options import AsJson, ConfigFile
 from zraft.cli.common.streams import print_note
 from zraft.cli.common.target import client_config, find_config
-from zraft.cli.leaderwatch import watch
+from zraft.cli.leader_watch import watch
 from zraft.client.observe.leader import Leader, find_leader, transfer
 from zraft.client.observe.roles import resolve_role
 from zraft.client.transport.status import ask_all

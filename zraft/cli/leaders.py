@@ -6,7 +6,7 @@ from typing import Any, NamedTuple
 
 import typer
 
-from zraft.cli.common.historytable import Columns
+from zraft.cli.common.history_table import Columns
 from zraft.cli.common.options import AsJson, ConfigFile, Timeout, since_ms
 from zraft.cli.common.streams import print_note
 from zraft.cli.common.target import find_config
@@ -15,7 +15,7 @@ from zraft.cli.common.terms import Last, OneTerm, Since, newest, print_terms
 from zraft.client.client import Client
 from zraft.client.observe.leaderperiods import LeaderPeriod
 from zraft.client.transport.status import ask_all
-from zraft.cluster.localrecords import LocalRecords
+from zraft.cluster.local_records import LocalRecords
 from zraft.raft.types import Cause
 from zraft.text import iso
 from zraft.wire.fitness import NO_JOB

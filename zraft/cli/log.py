@@ -25,7 +25,7 @@ from zraft.config import Config
 from zraft.errors import ConfigError, NotFound, StorageError, Unavailable
 from zraft.machines.registry import DESCRIBERS, mount
 from zraft.raft.types import EntryId
-from zraft.replica.logtext import view
+from zraft.replica.log_text import view
 from zraft.storage import failures
 from zraft.storage.filesystem import FileSystem, OsFileSystem
 from zraft.storage.recovery import read_log

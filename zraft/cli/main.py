@@ -14,7 +14,7 @@ from typing import TextIO
 
 from zraft.cli.common import streams
 from zraft.errors import ZraftError
-from zraft.namedfiles import WholeOutput
+from zraft.named_files import WholeOutput
 
 __all__ = ["run"]
 
@@ -85,12 +85,12 @@ def _guarded(arguments: list[str], output: WholeOutput) -> int:
 
 def _run_command(arguments: list[str]) -> int:
     """Import the command and run it. Ctrl-C during an import prints no traceback here."""
-    from zraft.cli import nodeline  # noqa: PLC0415
+    from zraft.cli import node_line as nodeline  # noqa: PLC0415
     from zraft.cli.common import requirements  # noqa: PLC0415
 
     requirements.check_python()
     if (options := nodeline.options_of(arguments)) is not None:
-        from zraft.cli import nodeprocess  # noqa: PLC0415
+        from zraft.cli import node_process as nodeprocess  # noqa: PLC0415
 
         requirements.check_libzmq()
         return nodeprocess.run(**options)

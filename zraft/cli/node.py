@@ -5,10 +5,10 @@ from typing import Annotated
 
 import typer
 
-from zraft.cli import nodeprocess
+from zraft.cli import node_process as nodeprocess
 from zraft.cli.common import durations
 from zraft.cli.common.options import ConfigFile
-from zraft.cli.nodeline import STATUS_EVERY_MIN_S
+from zraft.cli.node_line import STATUS_EVERY_MIN_S
 from zraft.config.validation import LEVELS
 
 app = typer.Typer(add_completion=False, no_args_is_help=True)

@@ -6,7 +6,7 @@ from typing import Annotated
 import typer
 
 from zraft.cli.common import durations
-from zraft.cli.common.lockedrun import LOST, Grace, Ttl, Wait, guarded, released, say_not_free
+from zraft.cli.common.locked_run import LOST, Grace, Ttl, Wait, guarded, released, say_not_free
 from zraft.cli.common.options import ConfigFile
 from zraft.cli.common.streams import say
 from zraft.cli.common.target import client_config

@@ -12,14 +12,14 @@ from pathlib import Path
 import typer
 
 from zraft.cluster import recovery
-from zraft.cluster.othersides import refuse_if_served
+from zraft.cluster.other_sides import refuse_if_served
 from zraft.cluster.recovery import Plan, Recovered, Survivor
-from zraft.cluster.rundirectory import lock_files
+from zraft.cluster.run_directory import lock_files
 from zraft.config import Config
 from zraft.config.endpoints import is_private
 from zraft.config.places import run_directory
 from zraft.errors import ConfigError
-from zraft.namedfiles import standard_input
+from zraft.named_files import standard_input
 from zraft.raft.types import NodeId
 from zraft.storage import failures
 from zraft.supervisor.control import listens

@@ -7,12 +7,12 @@ from typing import Annotated
 
 import typer
 
-from zraft import namedfiles
+from zraft import named_files as namedfiles
 from zraft.cli.common.options import ConfigFile
 from zraft.cli.common.streams import print_note
 from zraft.cli.common.target import find_config, load_config
 from zraft.client.transport.status import ask_all, is_removed, newest
-from zraft.config.clientfile import set_cluster_keys
+from zraft.config.client_file import set_cluster_keys
 from zraft.config.secret import (
     create_secret,
     exposure,

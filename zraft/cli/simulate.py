@@ -21,7 +21,7 @@ from zraft.cli.common.recording import Recorder
 from zraft.errors import ConfigError
 from zraft.machines.machine import StateMachine
 from zraft.monitor.feed import Arrival
-from zraft.namedfiles import report_stream
+from zraft.named_files import report_stream
 from zraft.simulation.campaign import Finished, Shrinker, Summary, campaign
 from zraft.simulation.machines import USER_MACHINE, create_machines
 from zraft.simulation.observer import CLUSTER

@@ -14,7 +14,7 @@ from typing import Annotated, Any
 import msgspec
 import typer
 
-from zraft import namedfiles
+from zraft import named_files as namedfiles
 from zraft.cli.common import durations
 from zraft.cli.common.options import AsJson, ConfigFile, Machines
 from zraft.cli.common.streams import print_note
@@ -23,23 +23,24 @@ from zraft.client.admin.backup import fetch_state
 from zraft.client.observe.roles import resolve_role
 from zraft.client.transport.status import ask_all, ask_statuses
 from zraft.cluster.backup import write_pieces
-from zraft.cluster.othersides import refuse_restore_if_served
+from zraft.cluster.other_sides import refuse_restore_if_served
 from zraft.cluster.recovery import clock_warning
 from zraft.cluster.recovery import restore as restore_cluster
-from zraft.cluster.rundirectory import FILE, MEMBERS, new_run_directory
+from zraft.cluster.run_directory import FILE, MEMBERS, new_run_directory
 from zraft.config import Config
-from zraft.config.machinelist import Choice, found_in
+from zraft.config.machine_list import Choice, found_in
 from zraft.errors import ConfigError, UnfitMachine
 from zraft.machines.kv import commands as kv
 from zraft.machines.kv.store import count_keys
 from zraft.machines.registry import DESCRIBERS
-from zraft.machines.snapshotformat import Contents, contents
+from zraft.machines.snapshot_format import Contents, contents
 from zraft.raft.types import Snapshot
-from zraft.storage import failures, generationfile
-from zraft.storage.backupfile import opened, temporary_file
+from zraft.storage import failures
+from zraft.storage import generation_file as generationfile
+from zraft.storage.backup_file import opened, temporary_file
 from zraft.storage.filesystem import FileSystem, OsFileSystem
 from zraft.storage.snapshots import NewFile
-from zraft.storage.writequeue import Draft
+from zraft.storage.write_queue import Draft
 from zraft.text import ascii_json
 from zraft.wire.requests import BackupPiece
 from zraft.wire.sides import main_side

@@ -9,7 +9,7 @@ import typer
 
 from zraft.cli.common import durations
 from zraft.cli.common.options import NUMBER_MAX, AsJson, ConfigFile
-from zraft.cli.common.statustext import Answers, block, job_of, newest_lease, predicted_host_loss, table, warnings_of
+from zraft.cli.common.status_text import Answers, block, job_of, newest_lease, predicted_host_loss, table, warnings_of
 from zraft.cli.common.streams import print_note, print_wrapped
 from zraft.cli.common.target import chosen, find_config, unanswered
 from zraft.cli.common.usage import JobCommand, after_dashes
@@ -120,7 +120,7 @@ def status(
             raise ConfigError("--watch is about the whole cluster, and takes no NODE; a command goes after --")
         if wide or check or strict or log is not None:
             raise ConfigError("--watch does not go with --wide, --check, --strict or --log; leave those out")
-        from zraft.cli.statuswatch import watch  # noqa: PLC0415 - it would slow down each plain status
+        from zraft.cli.status_watch import watch  # noqa: PLC0415 - it would slow down each plain status
 
         raise typer.Exit(watch(config_file, command, timeout, as_json=json))
     node = _named_node(node, command)

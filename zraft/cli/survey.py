@@ -1,6 +1,6 @@
 """Gathers what a verdict needs, for ``zraft status`` and its watch."""
 
-from zraft.cli.common.statustext import Answers
+from zraft.cli.common.status_text import Answers
 from zraft.cli.supervised import processes as ask_supervisor
 from zraft.client.observe.verdict import Processes
 from zraft.client.transport.status import TIMEOUT_S, ask_all, ask_statuses, grown

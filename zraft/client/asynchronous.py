@@ -26,7 +26,7 @@ from zraft.client.locks import Election, Lock
 from zraft.client.patterns.asynchronous import AsyncOnce, AsyncSemaphore, AsyncSingleton, close_in_thread
 from zraft.client.patterns.call_sites import CallSite
 from zraft.client.patterns.exit_callbacks import AsyncBlockManager, entry_site
-from zraft.client.patterns.otherwork import leaving
+from zraft.client.patterns.other_work import leaving
 from zraft.client.patterns.runs import Callbacks
 from zraft.client.proxy import Proxy, RemoteMethod, target_of
 from zraft.client.querywatch import Following

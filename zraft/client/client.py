@@ -23,7 +23,7 @@ from zraft.client.leases import Lease
 from zraft.client.lockholders import Contender, contenders
 from zraft.client.locks import Election, Lock
 from zraft.client.members import MembersClient
-from zraft.client.transport.leaderrequest import LeaderClient
+from zraft.client.transport.leader_request import LeaderClient
 from zraft.client.transport.status import ask, read_status
 from zraft.client.transport.topology import Topology
 from zraft.client.watching.watcher import Watcher
@@ -41,7 +41,7 @@ if TYPE_CHECKING:
     from zraft.client.escort import EscortClient
     from zraft.client.history import HistoryClient
     from zraft.client.keys import KeysClient
-    from zraft.client.patterns.locktimes import LockTimes
+    from zraft.client.patterns.lock_times import LockTimes
     from zraft.client.patterns.once import Once
     from zraft.client.patterns.semaphore import Semaphore
     from zraft.client.patterns.singleton import Singleton
@@ -286,7 +286,7 @@ class Client:
         return Semaphore(self._caller, name, slots, ttl_s, wait_s=wait_s)
 
     def _lock_times(self, ttl_s: float, grace_s: float) -> "LockTimes":
-        from zraft.client.patterns.locktimes import checked_times  # noqa: PLC0415
+        from zraft.client.patterns.lock_times import checked_times  # noqa: PLC0415
 
         return checked_times(self._config or Config(()), ttl_s, grace_s, ("ttl_s", "grace_s"))
 

@@ -8,7 +8,7 @@ from pathlib import Path
 import msgspec
 
 from zraft.client.calls.caller import Caller
-from zraft.client.transport.leaderrequest import LeaderClient, read_result
+from zraft.client.transport.leader_request import LeaderClient, read_result
 from zraft.client.transport.status import TIMEOUT_S, ask, read_status
 from zraft.config import endpoints as parsing
 from zraft.errors import InvalidRequest

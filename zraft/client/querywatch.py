@@ -1,6 +1,6 @@
 """Follows the answer to a query of a user's state machine, without polling.
 
-A watch alternates: it asks the query, and then waits at the leader until the answer changes (`zraft.wire.querywatch`).
+A watch alternates: it asks the query, and then waits at the leader until the answer changes (`zraft.wire.query_watch`).
 It does so only while the program waits for it, in that thread or task. So there is nothing to close.
 """
 
@@ -17,7 +17,7 @@ from zraft.client.calls.operations import Program, Result, Wait, operation
 from zraft.client.transport.retries import BACKOFF_UPPER_S
 from zraft.errors import ClusterReplaced, InvalidRequest, OutcomeUnknown, Unavailable, WrongArgument
 from zraft.system.clock import monotonic
-from zraft.wire.querywatch import Watched, answer_digest
+from zraft.wire.query_watch import Watched, answer_digest
 from zraft.wire.requests import QUERY_WATCHES, From
 
 ASK_AGAIN_S = 30.0

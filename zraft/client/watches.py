@@ -5,7 +5,7 @@ If the node vanishes or hears no leader, the query goes to another one, and begi
 program that reads slowly costs its node nothing: while too much waits to be read, its watch is left out of the query,
 and gets the rest from the history of the store later.
 
-Watches that are behind catch up with a second connection and query (`watching.watchlanes`).
+Watches that are behind catch up with a second connection and query (`watching.watch_lanes`).
 
 The cost of a change depends on the watches that it concerns: an index finds them, and all others only share the
 progress of their `_Group`.
@@ -29,7 +29,7 @@ from zraft.client.calls.operations import Program, operation
 from zraft.errors import Compacted, ProtocolError, Unavailable
 from zraft.machines.kv import commands
 from zraft.machines.kv.commands import CHANGES, MACHINE, Change, KeyValue, News
-from zraft.machines.kv.rangeindex import RangeIndex, merged, stem_of
+from zraft.machines.kv.range_index import RangeIndex, merged, stem_of
 from zraft.system.host import this_process, wait_hearing_signals
 from zraft.wire.requests import From, Outcome, Queries, Reply, denial
 

@@ -23,12 +23,12 @@ import msgspec
 
 from zraft import errors
 from zraft.config import Config, load
-from zraft.config.inmemory import checked
+from zraft.config.in_memory import checked
 from zraft.config.loading import refuse_discovery
-from zraft.config.socketplace import with_usable_sockets
+from zraft.config.socket_place import with_usable_sockets
 from zraft.errors import ConfigError, Unavailable, ZraftError
 from zraft.raft.types import NodeId
-from zraft.supervisor.nodestate import describe_exit
+from zraft.supervisor.node_state import describe_exit
 from zraft.system.descriptors import is_readable
 from zraft.wire import decoding
 

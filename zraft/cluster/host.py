@@ -16,14 +16,16 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 from zraft import config
-from zraft.cluster import fileflags, floatingip, launch
-from zraft.cluster.ownmachines import check_machines
-from zraft.cluster.rundirectory import MEMBERS, SECRET, RunDirectory, places_and_scripts
+from zraft.cluster import file_flags as fileflags
+from zraft.cluster import floating_ip as floatingip
+from zraft.cluster import launch
+from zraft.cluster.own_machines import check_machines
+from zraft.cluster.run_directory import MEMBERS, SECRET, RunDirectory, places_and_scripts
 from zraft.config import Config, endpoints
 from zraft.config.environment import PRIORITY
 from zraft.config.environment import priority as priority_of
 from zraft.config.job.edit import NONE, JobEdit
-from zraft.config.machinelist import Choice, found_in
+from zraft.config.machine_list import Choice, found_in
 from zraft.config.members import write_members
 from zraft.config.secret import write_secret
 from zraft.config.validation import is_name

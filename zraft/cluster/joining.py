@@ -11,17 +11,21 @@ from zraft import config
 from zraft.client.admin.tokens import Token, ask_to_join
 from zraft.client.client import Client
 from zraft.client.transport.status import ask_all, ask_statuses
-from zraft.cluster import fileflags, launch, ownmachines, resize
+from zraft.cluster import file_flags as fileflags
+from zraft.cluster import launch, resize
+from zraft.cluster import own_machines as ownmachines
 from zraft.cluster.host import Machine
-from zraft.cluster.rundirectory import RUNNING, SECRET
-from zraft.config import Config, nodelist
+from zraft.cluster.run_directory import RUNNING, SECRET
+from zraft.config import Config
+from zraft.config import node_list as nodelist
 from zraft.config.environment import read_text
 from zraft.config.job.definition import Job
 from zraft.config.job.edit import JobEdit
 from zraft.config.schema import SHARED_SECTIONS
 from zraft.config.secret import read_secret
 from zraft.errors import ConfigError, InvalidRequest, Unavailable, ZraftError
-from zraft.job import saving, startnotes
+from zraft.job import saving
+from zraft.job import start_notes as startnotes
 from zraft.job.checking.jobshell import record_of
 from zraft.job.state import addresses
 from zraft.keys import pair_of

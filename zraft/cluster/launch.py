@@ -14,9 +14,12 @@ from typing import NamedTuple, NoReturn
 
 from zraft import config
 from zraft.client.transport.status import Elected, ask_all
-from zraft.cluster import existing_data, fileflags, freshlosses
-from zraft.cluster.ownmachines import check_machines, describe_forgotten, pass_on
-from zraft.cluster.rundirectory import (
+from zraft.cluster import existing_data
+from zraft.cluster import file_flags as fileflags
+from zraft.cluster import fresh_losses as freshlosses
+from zraft.cluster.job.hook_notes import has_failover_note, logs_output, unread_variables
+from zraft.cluster.own_machines import check_machines, describe_forgotten, pass_on
+from zraft.cluster.run_directory import (
     NODES_DEFAULT,
     NODES_MAX,
     RunDirectory,
@@ -26,30 +29,30 @@ from zraft.cluster.rundirectory import (
     packaged_scripts,
     record_control,
 )
-from zraft.cluster.scriptnotes import has_failover_note, logs_output, unread_variables
 from zraft.cluster.stop_request import ask_to_stop
 from zraft.config import Config
 from zraft.config.edit import keep_copy
 from zraft.config.environment import read_text
 from zraft.config.job.definition import Job
 from zraft.config.job.edit import JobEdit
-from zraft.config.machinelist import Choice
-from zraft.config.nodelist import has_own_gateway
+from zraft.config.machine_list import Choice
+from zraft.config.node_list import has_own_gateway
 from zraft.config.projectpaths import FileBase
-from zraft.config.socketplace import mode_warnings, with_usable_sockets
+from zraft.config.socket_place import mode_warnings, with_usable_sockets
 from zraft.config.upoptions import Additions, steps_of
 from zraft.errors import ConfigError, StorageError, Unavailable, ZraftError
 from zraft.files import Lock, LockWatch, Release, never_recreate
-from zraft.hooks.checking import hostloss
+from zraft.hooks.checking import host_loss as hostloss
 from zraft.hooks.running import echo
-from zraft.job import bundled, saving, startnotes
+from zraft.job import bundled, saving
+from zraft.job import start_notes as startnotes
 from zraft.job.checking import jobshell, summary
 from zraft.job.checking.jobshell import record_of
-from zraft.job.checking.processsearch import search_warnings
+from zraft.job.checking.process_search import search_warnings
 from zraft.job.state.jobstate import job_state
-from zraft.job.state.stopwords import since_text
-from zraft.logwriter import RotatingFile
-from zraft.namedfiles import is_special
+from zraft.job.state.stop_words import since_text
+from zraft.log_writer import RotatingFile
+from zraft.named_files import is_special
 from zraft.supervisor import unlisted_members
 from zraft.supervisor.control import ControlClient, Reply, error_of, listens
 from zraft.supervisor.gateways import (
@@ -58,14 +61,14 @@ from zraft.supervisor.gateways import (
     describe_unsupervised,
     supervised,
 )
-from zraft.supervisor.nodestate import NOT_RESTARTED
+from zraft.supervisor.node_state import NOT_RESTARTED
 from zraft.supervisor.output import LOG_BYTES_MAX, OWN_NAME, BriefPrinter, Prefixer, Printer, QuietPrinter
 from zraft.supervisor.process import with_own_code
-from zraft.supervisor.processlog import ProcessLog
+from zraft.supervisor.process_log import ProcessLog
 from zraft.supervisor.reload import check_scripts, load_supervised
 from zraft.supervisor.status import electing_line, ready_text
 from zraft.supervisor.supervisor import Supervisor
-from zraft.supervisor.verdictlines import VerdictLines
+from zraft.supervisor.verdict_lines import VerdictLines
 from zraft.system import filelock
 from zraft.system.clock import boot_ms
 from zraft.system.descriptors import is_readable

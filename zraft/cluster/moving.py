@@ -9,7 +9,8 @@ from collections.abc import Iterator, Mapping, Sequence
 
 from zraft.client.transport.status import TIMEOUT_S, ask, read_status
 from zraft.cluster.host import endpoints_at
-from zraft.config import Config, nodelist
+from zraft.config import Config
+from zraft.config import node_list as nodelist
 from zraft.config.members import read_members, read_orders, write_orders
 from zraft.config.secret import keyring_of
 from zraft.errors import ConfigError, InvalidRequest

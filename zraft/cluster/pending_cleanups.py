@@ -17,20 +17,20 @@ from msgspec.structs import replace
 from zraft.client.job.readywait import POLL_S, is_involved
 from zraft.client.observe import drift
 from zraft.client.transport.status import ask_statuses
-from zraft.cluster import oldservices
 from zraft.cluster.faults import rows_of
-from zraft.cluster.oldservices import Fate, OldService
+from zraft.cluster.job import old_services as oldservices
+from zraft.cluster.job.old_services import Fate, OldService
 from zraft.config import Config
 from zraft.config.effective import Report, settings_of
 from zraft.errors import StorageError, ZraftError
 from zraft.files import Release
 from zraft.hooks.deciding.debts import Debt
-from zraft.hooks.deciding.previousruns import LOCK, read_debts
-from zraft.hooks.guard.scriptlease import CLEANERS
+from zraft.hooks.deciding.previous_runs import LOCK, read_debts
+from zraft.hooks.guard.script_lease import CLEANERS
 from zraft.job import bundled
 from zraft.job.compare import reported_job
 from zraft.raft.types import NodeId, Term
-from zraft.supervisor.nodestate import State
+from zraft.supervisor.node_state import State
 from zraft.system.clock import monotonic
 from zraft.wire import events
 from zraft.wire.decoding import convert

@@ -34,7 +34,8 @@ from pathlib import Path
 
 import msgspec
 
-from zraft.config import Config, nodelist
+from zraft.config import Config
+from zraft.config import node_list as nodelist
 from zraft.config.edit import keep_copy
 from zraft.config.members import with_members
 from zraft.errors import ConfigError, InvalidRequest, NotFound, StorageError
@@ -52,14 +53,16 @@ from zraft.raft.types import (
     Term,
     decode_membership,
 )
-from zraft.storage import datadirectory, failures, generationfile, snapshots
-from zraft.storage.datadirectory import RECOVERING, RESTORING, create_from_snapshot, describe_snapshot
+from zraft.storage import data_directory as datadirectory
+from zraft.storage import failures, snapshots
+from zraft.storage import generation_file as generationfile
+from zraft.storage.data_directory import RECOVERING, RESTORING, create_from_snapshot, describe_snapshot
 from zraft.storage.filesystem import FileSystem, OsFileSystem
 from zraft.storage.recovery import Recovery
 from zraft.storage.segments import LOCK_NAME, serial_of
 from zraft.storage.snapshots import DIRECTORY, SavedFile, file_name
 from zraft.storage.verify import verify
-from zraft.storage.writequeue import Draft
+from zraft.storage.write_queue import Draft
 from zraft.wire.generations import UNMARKED, Mark, MemberHost
 
 CLOCK_US_MIN = 1_767_225_600_000_000

@@ -11,15 +11,15 @@ from zraft import config
 from zraft.client.client import Client
 from zraft.client.transport.status import ask_all, differences
 from zraft.cluster.launch import patience_s
-from zraft.cluster.rundirectory import NODES_MAX
+from zraft.cluster.run_directory import NODES_MAX
 from zraft.cluster.stop_request import ask_to_stop
 from zraft.config import Config
 from zraft.errors import ConfigError, InvalidRequest, Unavailable, ZraftError
 from zraft.raft.types import Endpoints, NodeId
-from zraft.storage.datadirectory import set_aside
+from zraft.storage.data_directory import set_aside
 from zraft.storage.failures import replace_command
 from zraft.supervisor.control import ControlClient, listens
-from zraft.supervisor.nodestate import State
+from zraft.supervisor.node_state import State
 from zraft.wire.requests import Member, Members
 
 POLL_S = 0.2

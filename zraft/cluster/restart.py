@@ -6,7 +6,8 @@ import msgspec
 
 from zraft.client.observe import drift
 from zraft.client.transport.status import ask_statuses
-from zraft.cluster import newer_settings, rolling
+from zraft.cluster import rolling
+from zraft.cluster.job import newer_settings
 from zraft.cluster.note import Note
 from zraft.cluster.stop_request import ask_to_stop
 from zraft.config import Config

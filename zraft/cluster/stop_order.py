@@ -17,7 +17,7 @@ from zraft.errors import InvalidRequest, ZraftError
 from zraft.raft.types import NodeId
 from zraft.supervisor.control import BAR_JOB, ControlClient
 from zraft.supervisor.finishing_job import ANSWER_MS, REPEAT_BAR_MS
-from zraft.supervisor.nodestate import State, has_job_to_finish
+from zraft.supervisor.node_state import State, has_job_to_finish
 from zraft.wire.requests import Status
 from zraft.wire.voters import voters_of
 

@@ -8,20 +8,20 @@ Read the modules in this order:
 
 * `schema`: every option with its default.
 * `loading`: reads all sources in order.
-* `inmemory`: the same for a configuration that a program has made.
-* `yamlreader`: reads YAML and keeps line numbers.
+* `in_memory`: the same for a configuration that a program has made.
+* `yaml_reader`: reads YAML and keeps line numbers.
 * `environment`: reads environment variables.
-* `envfile`: the syntax of files with variables.
+* `env_file`: the syntax of files with variables.
 * `settings`: merges the sources and checks each value.
 * `endpoints`: checks endpoints and makes paths absolute.
-* `socketplace`: moves sockets out of a directory that cannot hold them.
+* `socket_place`: moves sockets out of a directory that cannot hold them.
 * `validation`: checks values against each other.
-* `nodelist`: adds nodes to a configuration file and removes them.
-* `machinelist`: reads ``--machine``, and adds state machines to a configuration file.
+* `node_list`: adds nodes to a configuration file and removes them.
+* `machine_list`: reads ``--machine``, and adds state machines to a configuration file.
 * `job`: the job as a type, and its edits.
 * `members`: the members that a node has recorded, where the configuration lists only that node.
 * `secret`: the secret file, and the keys that a configuration gives to a process.
-* `clientfile`: gives the file of a client other keys of its cluster.
+* `client_file`: gives the file of a client other keys of its cluster.
 """
 
 from zraft.config.environment import HOOK_VARIABLES, OTHER_VARIABLES, VARIABLES, read_env_file

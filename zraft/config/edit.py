@@ -13,7 +13,7 @@ from typing import Any
 
 import yaml
 
-from zraft.config.yamlreader import Place, read
+from zraft.config.yaml_reader import Place, read
 from zraft.errors import ConfigError
 from zraft.files import keep_owner, replace_text, why_unwritable
 

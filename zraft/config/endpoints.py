@@ -3,7 +3,7 @@
 The path of a Unix socket can have 108 bytes on Linux and 104 on macOS. If the path of a run directory is too long for
 that, zraft puts the sockets into a private directory (mode 0700) under ``/tmp`` instead. Its name is a hash of the run
 directory, so all commands with the same configuration find the same sockets, also in cron and under sudo.
-The same holds for a directory that `zraft.config.socketplace` has marked.
+The same holds for a directory that `zraft.config.socket_place` has marked.
 """
 
 import os

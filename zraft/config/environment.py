@@ -14,8 +14,8 @@ from collections.abc import Iterable, Iterator, Mapping
 from pathlib import Path
 from typing import NamedTuple
 
-from zraft import namedfiles
-from zraft.config import envfile
+from zraft import named_files as namedfiles
+from zraft.config import env_file as envfile
 from zraft.config.schema import OPTIONS, PRIORITY_MAX
 from zraft.errors import ConfigError
 
@@ -160,7 +160,7 @@ def priority(env: Mapping[str, str]) -> int | None:
 
 
 def read_env_file(path: str | Path, *, once: bool = True) -> dict[str, str]:
-    """Read a file of ``KEY=VALUE`` lines, in the syntax of `envfile`. `once` is as for `read_text`.
+    """Read a file of ``KEY=VALUE`` lines, in the syntax of `env_file`. `once` is as for `read_text`.
 
     Raises
     ------

@@ -22,7 +22,7 @@ from zraft.config.projectpaths import Base, FileBase
 from zraft.config.schema import OPTIONS, Config, Node
 from zraft.config.settings import Layer, Settings
 from zraft.config.upoptions import Additions
-from zraft.config.yamlreader import Document, read
+from zraft.config.yaml_reader import Document, read
 from zraft.errors import ConfigError
 from zraft.keys import is_secret
 from zraft.raft.types import NodeId

@@ -2,7 +2,7 @@
 
 Paths start at the directory of the file. Those of scripts and modules may lead out of it, into the user's project. They
 follow a project that is copied or moved, and a link such as ``current``. If a run directory is moved alone, they stay
-with the project; `projectrecord` tells which of the two has happened.
+with the project; `project_record` tells which of the two has happened.
 """
 
 import os
@@ -12,8 +12,8 @@ from typing import Any
 
 from zraft.config.endpoints import absolute
 from zraft.config.places import RUN_DIRECTORY
-from zraft.config.projectrecord import RECORD, ProjectRecord, find_home, is_run_directory
-from zraft.config.yamlreader import read
+from zraft.config.project_record import RECORD, ProjectRecord, find_home, is_run_directory
+from zraft.config.yaml_reader import read
 from zraft.errors import ConfigError
 
 LOST = "/(unknown project)"

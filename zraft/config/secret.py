@@ -12,7 +12,7 @@ from contextlib import contextmanager, suppress
 from functools import partial
 from pathlib import Path
 
-from zraft import namedfiles
+from zraft import named_files as namedfiles
 from zraft.config.environment import read_text
 from zraft.config.loading import load_again
 from zraft.config.schema import Config

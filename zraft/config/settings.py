@@ -16,7 +16,7 @@ from zraft.config.environment import PREFIX, nearest
 from zraft.config.projectpaths import Base
 from zraft.config.schema import OPTIONS, PROGRAMS, RETRIED_EVENTS, SECTIONS, Config, HookCheck, HookProgram, Node
 from zraft.config.typos import is_misplaced, may_affect_connection
-from zraft.config.yamlreader import Place, missing_space, read
+from zraft.config.yaml_reader import Place, missing_space, read
 from zraft.keys import is_secret
 
 INVALID: Any = object()

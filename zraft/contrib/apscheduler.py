@@ -1,6 +1,6 @@
 """Runs a scheduler of APScheduler 3 in one process at a time, and repeats no run at a handover.
 
-The scheduler is paused while its process is a standby. `jobstores` decides which runs the active one starts.
+The scheduler is paused while its process is a standby. `job_stores` decides which runs the active one starts.
 """
 
 import asyncio
@@ -20,8 +20,8 @@ from zraft.client.client import Client
 from zraft.client.patterns.asynchronous import AsyncSingleton
 from zraft.client.patterns.runs import log
 from zraft.client.patterns.singleton import Singleton
-from zraft.contrib.jobruns import Records
-from zraft.contrib.jobstores import POLL_S, Delay, GuardedStore, LocalStore, SharedStore
+from zraft.contrib.job_runs import Records
+from zraft.contrib.job_stores import POLL_S, Delay, GuardedStore, LocalStore, SharedStore
 from zraft.errors import WrongArgument
 
 Job = TypeVar("Job", Singleton, AsyncSingleton)

@@ -27,7 +27,7 @@ from kombu.exceptions import ChannelError, EncodeError, OperationalError
 
 from zraft.client.client import Client
 from zraft.client.patterns.singleton import Singleton
-from zraft.contrib.keynames import key_for
+from zraft.contrib.key_names import key_for
 from zraft.contrib.rounds import Rounds
 from zraft.errors import Unavailable, ZraftError
 from zraft.wire.decoding import from_json

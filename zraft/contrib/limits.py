@@ -20,7 +20,7 @@ from limits.storage import Storage
 from zraft.client.client import Client
 from zraft.client.kv import KeyValueClient
 from zraft.client.transactions import Delete
-from zraft.contrib.keynames import key_for
+from zraft.contrib.key_names import key_for
 from zraft.errors import OutcomeUnknown, Unavailable, ZraftError
 from zraft.machines.kv.commands import Removed
 from zraft.system.host import halt_unless, this_process

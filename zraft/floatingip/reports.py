@@ -20,7 +20,7 @@ from zraft.floatingip.commandline import (
     SUCCEEDED,
     WITH_PROCESSES,
 )
-from zraft.system.processtree import describe_crash
+from zraft.system.process_tree import describe_crash
 
 CHANNEL = "_ZRAFT_REPORTS"
 Report = Mapping[str, Any]

@@ -35,7 +35,7 @@ from zraft.floatingip.commandline import PROGRAM, Call
 from zraft.floatingip.holder import FIRST_ANNOUNCEMENTS, RENEW_EVERY_S, Holder
 from zraft.floatingip.service import Service, stop_setting
 from zraft.system.execute import NOT_RUNNABLE
-from zraft.system.signalqueue import SignalQueue
+from zraft.system.signal_queue import SignalQueue
 
 HELP = f"""\
 Usage: {PROGRAM} ADDRESS/PREFIX[@INTERFACE]... [-- COMMAND [ARGUMENT]...]

@@ -19,7 +19,7 @@ from zraft.system.clock import boot_ms
 from zraft.system.execute import NOT_RUNNABLE, become, become_user, inherited_environment
 from zraft.system.links import SNAPSHOT, pinned
 from zraft.system.parent import die_with_parent
-from zraft.system.processtree import LEFT_AFTER_MS, LINGER_MS, Exit, ProcessTree, SignalTo
+from zraft.system.process_tree import LEFT_AFTER_MS, LINGER_MS, Exit, ProcessTree, SignalTo
 from zraft.system.procfs import status_fields
 
 GRACE_MS = 5_000
@@ -63,7 +63,7 @@ class Service:
         self._has_own_group = self._signal_to is not SignalTo.ALL or "stop_signal" in stop
         """Whether the command has a process group of its own, so that only this program signals it."""
         self._daemon_within_ms: int | None = self._setting.get("daemon_within_ms")
-        """For a service, see `zraft.hooks.deciding.restartpolicy`; None in other modes, and under version 0.15."""
+        """For a service, see `zraft.hooks.deciding.restart_policy`; None in other modes, and under version 0.15."""
         self._keeper = int(status_fields(os.getsid(0)).get("PPid", 0)) if "ZRAFT_HOOK_API" in os.environ else None
         """The process of the node that ends this script. A script leads its own session."""
 

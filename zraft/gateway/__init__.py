@@ -1,7 +1,7 @@
 """The gateway: speaks HTTP for a cluster, so that browsers, programs and metrics tools need no client of zraft.
 
 It is a process of its own, so no request can delay a heartbeat. It keeps no state: `backend` asks the cluster for
-everything. `server` runs it. `accepted` counts connections, `tlsconnection` encrypts them, and `connection` speaks
+everything. `server` runs it. `accepted` counts connections, `tls_connection` encrypts them, and `connection` speaks
 HTTP/1.1. `access` decides who may do what, with the files of `credentials`. `app` lists what there is under which path,
 and `budget` bounds the memory of all answers.
 

@@ -1,6 +1,6 @@
 """The connections of a gateway from their accept on, below HTTP: how many there are, and whether their clients read.
 
-An `Accepted` is the protocol of the socket, and the transport of HTTP/1.1 or HTTP/2. `tlsconnection` adds
+An `Accepted` is the protocol of the socket, and the transport of HTTP/1.1 or HTTP/2. `tls_connection` adds
 TLS in between.
 """
 

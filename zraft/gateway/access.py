@@ -16,7 +16,7 @@ from starlette.datastructures import Headers
 from starlette.responses import JSONResponse
 from starlette.types import ASGIApp, Receive, Scope, Send
 
-from zraft.client.calls.onbehalf import on_behalf_of
+from zraft.client.calls.on_behalf import on_behalf_of
 from zraft.config import Config
 from zraft.config.endpoints import is_loopback
 from zraft.errors import ConfigError, Unavailable

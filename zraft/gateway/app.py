@@ -13,7 +13,8 @@ from zraft.gateway.limits import require_body_within_limits
 from zraft.gateway.problems import http_code
 from zraft.gateway.rest import catalog, escort, kv, raft
 from zraft.gateway.settings import Settings
-from zraft.gateway.ui import dataview, faults, live, page
+from zraft.gateway.ui import data_view as dataview
+from zraft.gateway.ui import faults, live, page
 
 _INTRODUCTION = (
     "This is the HTTP API of a zraft cluster: read and write keys, check its health, and scrape its metrics. "

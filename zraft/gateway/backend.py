@@ -14,7 +14,7 @@ import msgspec
 
 from zraft.client.asynchronous import AsyncClient
 from zraft.client.client import Client
-from zraft.client.transport.keptchannels import Kept
+from zraft.client.transport.kept_channels import Kept
 from zraft.client.transport.status import ask_all, ask_statuses, elected
 from zraft.config import Config
 from zraft.errors import Unavailable

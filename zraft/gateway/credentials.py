@@ -16,7 +16,7 @@ from zraft.gateway.logins import Logins
 from zraft.gateway.settings import Settings
 from zraft.gateway.tls import Tls
 from zraft.gateway.users import read_users
-from zraft.namedfiles import is_special
+from zraft.named_files import is_special
 
 LOOK_S = 1.0
 """How often to look at the files. A change counts once it has lasted so long, since a file may be half written."""

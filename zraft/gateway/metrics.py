@@ -35,7 +35,7 @@ from zraft.wire.decoding import convert
 from zraft.wire.requests import CountersRequest, Reply, Status
 from zraft.wire.scriptlease import RunState
 from zraft.wire.sides import split_brain
-from zraft.wire.votercount import VoterCount, voter_count
+from zraft.wire.voter_count import VoterCount, voter_count
 
 CONTENT_TYPE = "text/plain; version=0.0.4; charset=utf-8"
 """The version of the format that every Prometheus reads. The library names the newest one that it knows."""

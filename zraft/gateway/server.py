@@ -28,12 +28,12 @@ from zraft.gateway.connection import Connection
 from zraft.gateway.credentials import Credentials
 from zraft.gateway.etcd.api import Api
 from zraft.gateway.etcd.http2 import Http2Server
-from zraft.gateway.etcd.overgrpc import GrpcServer
-from zraft.gateway.etcd.overjson import EtcdJson
+from zraft.gateway.etcd.over_grpc import GrpcServer
+from zraft.gateway.etcd.over_json import EtcdJson
 from zraft.gateway.limits import Limits, Lingering
 from zraft.gateway.settings import Settings
 from zraft.gateway.tls import Tls
-from zraft.gateway.tlsconnection import TlsConnection
+from zraft.gateway.tls_connection import TlsConnection
 from zraft.raft.types import NodeId
 from zraft.system import journal, ports
 from zraft.system.resources import raise_file_limit

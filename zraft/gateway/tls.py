@@ -10,7 +10,7 @@ from loguru import logger
 
 from zraft.errors import ConfigError
 from zraft.gateway.settings import Settings
-from zraft.namedfiles import by_name
+from zraft.named_files import by_name
 
 NEAR_S = 14 * 86_400
 """A certificate that ends so soon gets a warning."""

@@ -20,7 +20,7 @@ from typing import NamedTuple
 
 from zraft.config.environment import read_text
 from zraft.errors import ConfigError, Unavailable
-from zraft.gateway.ui.keylist import typed
+from zraft.gateway.ui.key_list import typed
 from zraft.machines.keys.commands import PREFIX_BYTES_MAX
 from zraft.machines.kv import commands
 

@@ -15,7 +15,7 @@ This package has three jobs, and each has a package with a guide of its own:
 3. `running`: the node's side of running a script safely. `guard` has the programs of guard and keeper.
 
 `zraft.job` says what a script *is*. Here, `programs` has its settings on this node, and the order that runs it.
-`cleanup` says which script undoes a run, and where.
+`cleanup_settings` says which script undoes a run, and where.
 
 Processes of released versions may still run when this one is installed over them, and they find files by their paths.
 So `guard`, `bin`, `shellwords` and `checking.preflight` must stay where they are, as must ``guard.py`` and

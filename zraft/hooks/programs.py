@@ -20,14 +20,14 @@ from zraft.config.schema import RETRIED_EVENTS
 from zraft.errors import ConfigError
 from zraft.floatingip.commandline import STOP_SETTING, Call
 from zraft.hooks.deciding.debts import Debt
-from zraft.hooks.deciding.restartpolicy import OnFailure, RestartPolicy
+from zraft.hooks.deciding.restart_policy import OnFailure, RestartPolicy
 from zraft.hooks.guard.protocol import RunOrder
-from zraft.hooks.guard.scriptlease import CLEANERS
-from zraft.hooks.running.addressorder import for_addresses
+from zraft.hooks.guard.script_lease import CLEANERS
+from zraft.hooks.running.address_order import for_addresses
 from zraft.job import bundled
 from zraft.job.scriptenv import ScriptEnvironment, inherited, with_all_variables
 from zraft.raft.types import NodeId, Term
-from zraft.system.processtree import SignalTo
+from zraft.system.process_tree import SignalTo
 
 HOOK_API = 1
 """Version of the interface between node and script. It rises when a variable or argument changes its meaning."""

@@ -13,22 +13,22 @@ The first two lie in `zraft.config`, because the loader applies flags. Here is t
 
 1. Flags
 --------
-`zraft.cli.common.joboptions` declares the options, once for ``job set``, ``cluster up``, ``init`` and ``join``. `flags`
-decides whether a text names a file or is a line for the shell, and makes a `JobEdit`. Applied to the saved `Job`, that
-gives the new one. `checking` then looks at its files, so that a typo shows now, and not at a failover.
+`zraft.cli.common.job_options` declares the options, once for ``job set``, ``cluster up``, ``init`` and ``join``.
+`flags` decides whether a text names a file or is a line for the shell, and makes a `JobEdit`. Applied to the saved
+`Job`, that gives the new one. `checking` then looks at its files, so that a typo shows now, and not at a failover.
 
 2. File
 -------
 Each host has its own job, in the section ``hooks`` of ``cluster.yaml``. It is not in the Raft log, since the code is
 not there either. So hosts can differ, and a node can run with an older job than its file has; `compare` finds both.
-`zraft.cluster.jobchange` saves the change, and restarts the nodes, which read the file only at their start. `saving`
-and `startnotes` serve the commands that start a node, and `savedjob` shows what is saved.
+`zraft.cluster.job.change` saves the change, and restarts the nodes, which read the file only at their start. `saving`
+and `start_notes` serve the commands that start a node, and `saved_job` shows what is saved.
 
 3. Lease
 --------
 Raft elects a leader, but the last one may be cut off, and still run the job. So the new leader first commits a *script
-lease*, and does that only when the last lease has been released, or has run out. `zraft.replica.scripts` holds the
-lease, and `zraft.hooks.deciding.handover` proves that two runs never overlap.
+lease*, and does that only when the last lease has been released, or has run out. `zraft.replica.job` holds the
+lease, and `zraft.hooks.deciding.guarantee` proves that two runs never overlap.
 
 4. Guard
 --------

@@ -9,7 +9,7 @@ from typing import Any, NamedTuple
 
 from zraft.config.environment import PREFIX, read_env_file
 from zraft.config.job.definition import Arguments, Check, Hook, Script
-from zraft.config.job.jobrecord import JobRecord, project_entries
+from zraft.config.job.job_record import JobRecord, project_entries
 from zraft.config.schema import Config, HookCheck, HookProgram, scripts_of
 from zraft.errors import ConfigError
 from zraft.floatingip.commandline import ON_PATH

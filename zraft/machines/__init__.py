@@ -3,7 +3,7 @@
 Read these modules first:
 
 1. `machine`: the interface of a state machine, and why it must be deterministic.
-2. `state`: how committed entries are applied, each client command exactly once. `snapshotformat`: how all of
+2. `state`: how committed entries are applied, each client command exactly once. `snapshot_format`: how all of
    it is saved.
 3. `kv`: the key-value store, the simplest built-in machine that takes commands.
 4. `work` and `quota`: how a long request pauses, and how much the machines may hold.
@@ -22,8 +22,8 @@ For the user's machines:
 
 For all machines:
 
-* `sessiontable` has the newest answers to each client.
-* `featurelevel` and `schemas` say which versions of zraft and of a class are enabled.
+* `session_table` has the newest answers to each client.
+* `feature_level` and `schemas` say which versions of zraft and of a class are enabled.
 * `digest` lets nodes compare their states.
 * `leap` says where numbers continue after a recovery or a restore.
 """

@@ -13,7 +13,7 @@ from traceback import walk_stack
 
 from zraft.errors import UnfitMachine, ZraftError
 from zraft.machines.errortext import text_of
-from zraft.machines.featurelevel import OWN_MACHINES
+from zraft.machines.feature_level import OWN_MACHINES
 from zraft.machines.machine import ScheduledCommand
 from zraft.text import one_line
 from zraft.wire.requests import ANSWERS_BYTES_MAX, BATCH_BYTES_MAX, REFUSALS, Answer

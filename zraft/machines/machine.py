@@ -26,7 +26,7 @@ answer to a command the client gets `AnswerTooLong`: the command has been carrie
 
 **Time.** A node can pause between two commands or queries, but not inside `apply` or `query`. So each call must
 take much less time than there is between two heartbeats. A node names a long call, and interrupts a query that does
-not end (`zraft.node.reporting.slowcalls`).
+not end (`zraft.node.reporting.slow_calls`).
 
 **Observing.** A state machine that is also an `Observer` is told of elections and membership changes, in log order
 with the commands. No client waits for an answer there, so any exception counts as a failure of the node and stops it.
@@ -37,7 +37,7 @@ Index, term and `Applied.index` then skip far ahead, so values derived from them
 
 **Mounting.** The option `machines` of the configuration names classes to mount beside the built-in state machines. Each
 node creates one object of each class, without arguments, and tries ``restore(snapshot())`` on a copy of it
-(`user.loadcheck`). If the object has a method ``describe(command: bytes) -> str``, logs and the monitor use it to show
+(`user.load_check`). If the object has a method ``describe(command: bytes) -> str``, logs and the monitor use it to show
 commands. In an encrypted cluster, events and keys below the role ``read`` get only the size of a command.
 
 **Changes.** The current code replays the whole log. So if you change what a command means, raise the class attribute
@@ -71,7 +71,7 @@ class Applied(msgspec.Struct, frozen=True, gc=False):
     membership: Membership | None
     """The membership as of the entries before this one; None before the first membership entry."""
     feature_level: int = 0
-    """What all nodes know, for the built-in machines; see `featurelevel`."""
+    """What all nodes know, for the built-in machines; see `feature_level`."""
     key: Key | None = None
     """The key that opened the session; None for the secret, without encryption, or if no client sent the command."""
     version: int = 1
@@ -172,7 +172,7 @@ class Proactive(Protocol):
 
 @runtime_checkable
 class Evolving(Protocol):
-    """Optional interface of a built-in state machine that can do more from a feature level on (`featurelevel`).
+    """Optional interface of a built-in state machine that can do more from a feature level on (`feature_level`).
 
     Below that level it must answer, and write snapshots, exactly as the versions before did: some nodes may still be of
     these.

@@ -1,7 +1,7 @@
 """The state machines of a node: those built into zraft, and those that the configuration names.
 
 For a new built-in state machine, add a line to `DESCRIBERS` and to `builtin_machines`, and its level to
-`featurelevel.MACHINES_FROM`.
+`feature_level.MACHINES_FROM`.
 """
 
 import importlib
@@ -13,7 +13,8 @@ import msgspec
 
 from zraft.config import Config
 from zraft.errors import ConfigError, UnfitMachine
-from zraft.machines import featurelevel, migration, reset
+from zraft.machines import feature_level as featurelevel
+from zraft.machines import migration, reset
 from zraft.machines.catalog import commands as catalog
 from zraft.machines.catalog.store import Catalog
 from zraft.machines.classes import is_adapter
@@ -27,9 +28,9 @@ from zraft.machines.keys.store import Keys
 from zraft.machines.kv import commands as kv
 from zraft.machines.kv.store import KeyValueStore
 from zraft.machines.machine import StateMachine
-from zraft.machines.user import loadcheck
-from zraft.machines.user.importpath import look_as_configured
-from zraft.machines.user.loadcheck import Unfit
+from zraft.machines.user import load_check as loadcheck
+from zraft.machines.user.import_path import look_as_configured
+from zraft.machines.user.load_check import Unfit
 from zraft.machines.user.tracebacks import locate_error
 from zraft.text import one_line
 
@@ -100,7 +101,7 @@ def configured_machines(
     """Return a new state machine of each class that `config.machines` names, by name.
 
     `taken` has the names that are in use. `warn` gets a line for each mistake that does not keep a machine from
-    starting; see `user.loadcheck`.
+    starting; see `user.load_check`.
 
     Raises
     ------

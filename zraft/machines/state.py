@@ -25,7 +25,8 @@ from random import Random
 import msgspec
 
 from zraft.errors import AccessDenied, AnswerTooLong, InvalidRequest, StoreFull, UnfitMachine, ZraftError
-from zraft.machines import failures, featurelevel, migration
+from zraft.machines import failures, migration
+from zraft.machines import feature_level as featurelevel
 from zraft.machines.catalog.store import Catalog
 from zraft.machines.classes import SHELL_MARK, is_adapter
 from zraft.machines.digest import digest_of
@@ -44,9 +45,9 @@ from zraft.machines.machine import (
     StateMachine,
 )
 from zraft.machines.quota import Quota
-from zraft.machines.sessiontable import KEPT_BYTES_MAX, Session, SessionTable
-from zraft.machines.snapshotformat import SnapshotHead, read_snapshot, restore_machine, snapshot_of, write_snapshot
-from zraft.machines.user.calltimer import COMMAND, QUERY, Unwatched, Watch
+from zraft.machines.session_table import KEPT_BYTES_MAX, Session, SessionTable
+from zraft.machines.snapshot_format import SnapshotHead, read_snapshot, restore_machine, snapshot_of, write_snapshot
+from zraft.machines.user.call_timer import COMMAND, QUERY, Unwatched, Watch
 from zraft.machines.user.chunks import SnapshotFailed
 from zraft.machines.user.versions import WAITS, OwnMachines, not_mounted
 from zraft.machines.work import SLICE_ITEMS, Work, finish
@@ -160,7 +161,7 @@ class Machines:
         self.log_bytes = 0
         """Size of all entries applied: their data, and `ENTRY_BYTES` for each."""
         self.feature_level = 0
-        """The feature level of the cluster; see `featurelevel`."""
+        """The feature level of the cluster; see `feature_level`."""
         self.last_batch: Batch | None = None
         """The commands of the last entry applied; None if it has none. Not part of the state."""
         self.last_key: Key | None = None

@@ -4,7 +4,7 @@ import itertools
 from collections.abc import Sequence
 from typing import Literal, NamedTuple
 
-from zraft.monitor.noderow import NodeRow
+from zraft.monitor.node_row import NodeRow
 from zraft.raft.types import NodeId
 
 Verb = Literal["kill", "stop", "start", "pause", "resume", "isolate", "reconnect"]

@@ -15,17 +15,17 @@ import zmq
 
 from zraft.client.observe.eventlog import completed, read_past
 from zraft.client.observe.subscriptions import Feed, Sources
-from zraft.cluster.localrecords import LocalRecords
+from zraft.cluster.local_records import LocalRecords
 from zraft.config import Config
 from zraft.config.secret import keyring_of
 from zraft.errors import ClusterReplaced
-from zraft.monitor.clusterfile import ClusterFile
+from zraft.monitor.cluster_file import ClusterFile
 from zraft.monitor.feed_events import OWN_KIND_OF, GoneEvent, OwnBody, SupervisorEvent, feed_body
-from zraft.monitor.logfeed import LogFeed
+from zraft.monitor.log_feed import LogFeed
 from zraft.monitor.timeline import KINDS, is_relevant
 from zraft.raft.types import Index, NodeId
 from zraft.supervisor.control import listens
-from zraft.supervisor.processlog import ProcessLogReader
+from zraft.supervisor.process_log import ProcessLogReader
 from zraft.wire.events import Event, redacted
 
 LIVE_KINDS = (

@@ -1,6 +1,6 @@
 """The logs of all nodes side by side: their newest entries, and older ones where they differ. No I/O.
 
-The page and the monitor both draw a `LogGrid`. `logfeed` asks the nodes, and delivers each answer as an event.
+The page and the monitor both draw a `LogGrid`. `log_feed` asks the nodes, and delivers each answer as an event.
 """
 
 from collections import deque
@@ -8,7 +8,7 @@ from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 
 from zraft.monitor.feed_events import LogPart
-from zraft.monitor.noderow import NodeRow
+from zraft.monitor.node_row import NodeRow
 from zraft.monitor.timeline import Happening
 from zraft.raft.types import Index, NodeId, Term
 from zraft.text import one_line

@@ -14,14 +14,14 @@ from zraft.client.observe.findings import Level, Verdict
 from zraft.client.observe.leaderperiods import LeaderPeriod, judged_periods
 from zraft.client.observe.verdict import ProcessState, groups_of, judge
 from zraft.client.transport.status import newest
-from zraft.monitor.clusterview import ClusterView, Row
+from zraft.monitor.cluster_view import ClusterView, Row
 from zraft.monitor.feed_events import OWN_TYPES, FeedBody, GoneEvent, LogPart, SupervisorEvent, feed_body
 from zraft.monitor.logs import LogGrid, LogTable
-from zraft.monitor.noderow import Cluster, NodeRow, Seen, node_row
+from zraft.monitor.node_row import Cluster, NodeRow, Seen, node_row
 from zraft.monitor.tails import Lines, Tails
 from zraft.monitor.timeline import Happening, happenings, is_relevant
 from zraft.raft.types import NodeId, Role
-from zraft.supervisor.processlog import LOST
+from zraft.supervisor.process_log import LOST
 from zraft.wire.event_reading import Decoded
 from zraft.wire.event_types import (
     CandidacyEvent,
@@ -37,7 +37,7 @@ from zraft.wire.events import Event
 from zraft.wire.requests import Status
 from zraft.wire.script_exit import Result, ScriptExit
 from zraft.wire.scriptlease import ScriptRun
-from zraft.wire.votercount import voter_count
+from zraft.wire.voter_count import voter_count
 
 EVENTS_MAX = 3_000
 """How many events are kept for what happened, and how many votes."""

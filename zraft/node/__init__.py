@@ -1,7 +1,7 @@
 """A node: an actor that runs a `Replica` with real sockets, files, processes and time.
 
-`actor` is the event loop; start there. Its collaborators are `requests` of clients, `scripts` with `scriptrestart` and
-`preflightwatch`, `health`, `housekeeping` and `cleanstop`. `assembly` builds them, with `bootstrap`, and `server` runs
+`actor` is the event loop; start there. Its collaborators are `requests` of clients, `hooks` with `job_restart` and
+`preflightwatch`, `health`, `housekeeping` and `clean_stop`. `assembly` builds them, with `bootstrap`, and `server` runs
 the process. Below them lie the packages `network`, `disk` and `reporting`.
 
 One of identical replicas starts in `identical`: it takes a directory of the `volume`, and waits in the `lobby` for

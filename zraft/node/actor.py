@@ -19,17 +19,17 @@ import math
 
 import msgspec
 
+from zraft.hooks.running.guard_process import GuardProcess
 from zraft.hooks.running.guard_reports import GuardReport
-from zraft.hooks.running.guardprocess import GuardProcess
-from zraft.node.cleanstop import CleanStop
-from zraft.node.disk.diskthread import DiskThread
+from zraft.node.clean_stop import CleanStop
+from zraft.node.disk.disk_thread import DiskThread
+from zraft.node.hooks import Scripts
 from zraft.node.housekeeping import Housekeeping
-from zraft.node.network.namewatch import NameWatch
+from zraft.node.network.name_watch import NameWatch
 from zraft.node.network.peers import PeerMembership
 from zraft.node.network.transport import Transport
-from zraft.node.reporting.turntimes import TurnTimes
+from zraft.node.reporting.turn_times import TurnTimes
 from zraft.node.requests import ClientRequests
-from zraft.node.scripts import Scripts
 from zraft.replica.budget import BUDGET_MS
 from zraft.replica.environment import Clock
 from zraft.replica.replica import Replica

@@ -12,41 +12,43 @@ from loguru import logger
 from zraft.config import Config
 from zraft.config import Node as NodeConfig
 from zraft.config.effective import Report
-from zraft.hooks.checking import hostloss
-from zraft.hooks.deciding.previousruns import LOCK
-from zraft.hooks.running.foreignprocesses import ForeignProcessWatch
-from zraft.hooks.running.guardprocess import GuardProcess
+from zraft.hooks.checking import host_loss as hostloss
+from zraft.hooks.deciding.previous_runs import LOCK
+from zraft.hooks.running.foreign_processes import ForeignProcessWatch
+from zraft.hooks.running.guard_process import GuardProcess
 from zraft.job.checking.startcheck import with_bundled
 from zraft.machines.machine import StateMachine
 from zraft.machines.registry import mount, size_describers
 from zraft.node import bootstrap
 from zraft.node.actor import Actor
-from zraft.node.cleanstop import CleanStop, stop_signals
-from zraft.node.disk import digestfile
-from zraft.node.disk.digestchild import ForkedDigester
-from zraft.node.disk.diskthread import DiskThread
-from zraft.node.disk.exportchild import ForkedExport
+from zraft.node.clean_stop import CleanStop, stop_signals
+from zraft.node.disk import digest_file as digestfile
+from zraft.node.disk.digest_child import ForkedDigester
+from zraft.node.disk.disk_thread import DiskThread
+from zraft.node.disk.export_child import ForkedExport
 from zraft.node.health import Health
+from zraft.node.hooks import HostChecks, Scripts, new_scheduler, previous_runs, publish_late
 from zraft.node.housekeeping import Housekeeping
 from zraft.node.network.connections import Connections
-from zraft.node.reporting import debuglog, logsinks, servicemanager
-from zraft.node.reporting.eventfile import EventFile
-from zraft.node.reporting.failurelog import FailureLog
-from zraft.node.reporting.slowcalls import SlowCalls
-from zraft.node.reporting.slowhost import SlowHost
-from zraft.node.reporting.turntimes import TurnTimes
+from zraft.node.reporting import debug_log as debuglog
+from zraft.node.reporting import log_sinks as logsinks
+from zraft.node.reporting import service_manager as servicemanager
+from zraft.node.reporting.event_file import EventFile
+from zraft.node.reporting.failure_log import FailureLog
+from zraft.node.reporting.slow_calls import SlowCalls
+from zraft.node.reporting.slow_host import SlowHost
+from zraft.node.reporting.turn_times import TurnTimes
 from zraft.node.requests import ClientRequests
-from zraft.node.scripts import HostChecks, Scripts, new_scheduler, previous_runs, publish_late
 from zraft.raft.state import Settings
 from zraft.raft.types import Membership
 from zraft.replica.environment import Clock, Environment
 from zraft.replica.inputs import Options, Stored
-from zraft.replica.logtext import Describer
+from zraft.replica.log_text import Describer
 from zraft.replica.replica import Replica
 from zraft.storage.wal import Storage
-from zraft.system import callrecord
+from zraft.system import call_record as callrecord
 from zraft.system.clock import CLOCK
-from zraft.system.runqueue import RunQueue
+from zraft.system.run_queue import RunQueue
 from zraft.wire.authenticator import CLIENT
 
 

@@ -20,8 +20,8 @@ from zraft.config.secret import exposure, node_secret
 from zraft.discovery.lookup import Lookup
 from zraft.discovery.members import endpoints_of
 from zraft.errors import ConfigError, StorageError, Unavailable
-from zraft.hooks.checking import hostloss
-from zraft.hooks.deciding.healthcheck import CheckSettings, HealthCheck
+from zraft.hooks.checking import host_loss as hostloss
+from zraft.hooks.deciding.health_check import CheckSettings, HealthCheck
 from zraft.job import bundled
 from zraft.job.checking import jobshell, summary
 from zraft.job.checking.startcheck import check_hooks
@@ -29,9 +29,10 @@ from zraft.job.scriptenv import ScriptEnvironment, env_files
 from zraft.keys import KeyPair
 from zraft.machines.machine import StateMachine
 from zraft.machines.state import Machines
-from zraft.machines.user.calltimer import Watch
-from zraft.node.reporting import debuglog, logsinks
-from zraft.node.reporting.eventfile import EventFile
+from zraft.machines.user.call_timer import Watch
+from zraft.node.reporting import debug_log as debuglog
+from zraft.node.reporting import log_sinks as logsinks
+from zraft.node.reporting.event_file import EventFile
 from zraft.raft.core import Raft
 from zraft.raft.moves import others_can_decide
 from zraft.raft.state import Settings
@@ -39,8 +40,8 @@ from zraft.raft.types import Endpoints, NodeId, Recovered
 from zraft.replica.environment import Clock
 from zraft.replica.membership.addresses import Addresses
 from zraft.replica.membership.autopilot import Discovery
-from zraft.storage import generationfile
-from zraft.storage.datadirectory import refuse_if_unfinished, start_from
+from zraft.storage import generation_file as generationfile
+from zraft.storage.data_directory import refuse_if_unfinished, start_from
 from zraft.storage.filesystem import OsFileSystem
 from zraft.storage.wal import Storage
 from zraft.wire import names, splitbrain
@@ -70,7 +71,7 @@ def open_storage(config: Config, node_id: NodeId) -> Storage:
 
 
 def read_mark(config: Config, node_id: NodeId) -> Mark:
-    """Return what the node's data directory records about generations; raises like `generationfile.read`."""
+    """Return what the node's data directory records about generations; raises like `generation_file.read`."""
     return generationfile.read(OsFileSystem(config.data_directory(node_id)), Mark.decode) or UNMARKED
 
 

@@ -10,17 +10,17 @@ from zraft import __version__
 from zraft.config import Config
 from zraft.config.endpoints import url_for_others
 from zraft.discovery.hostnames import with_hosts
-from zraft.hooks.deciding.healthcheck import CheckResult
-from zraft.hooks.running.foreignprocesses import ForeignProcessWatch
-from zraft.hooks.running.guardprocess import GuardProcess
+from zraft.hooks.deciding.health_check import CheckResult
+from zraft.hooks.running.foreign_processes import ForeignProcessWatch
+from zraft.hooks.running.guard_process import GuardProcess
 from zraft.keys import fingerprint
 from zraft.node import bootstrap
-from zraft.node.disk.diskthread import DiskThread
+from zraft.node.disk.disk_thread import DiskThread
+from zraft.node.hooks import HostChecks
 from zraft.node.network.connections import Connections
-from zraft.node.reporting import logsinks
-from zraft.node.reporting.eventfile import EventFile
-from zraft.node.reporting.turntimes import TurnTimes
-from zraft.node.scripts import HostChecks
+from zraft.node.reporting import log_sinks as logsinks
+from zraft.node.reporting.event_file import EventFile
+from zraft.node.reporting.turn_times import TurnTimes
 from zraft.raft.types import FEATURE_LEVEL
 from zraft.wire import names
 from zraft.wire.confidential import Confidential

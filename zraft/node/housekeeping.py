@@ -6,16 +6,17 @@ import msgspec
 from loguru import logger
 
 from zraft.config import Config
-from zraft.hooks.running.foreignprocesses import ForeignProcessWatch
-from zraft.hooks.running.guardprocess import GuardProcess
+from zraft.hooks.running.foreign_processes import ForeignProcessWatch
+from zraft.hooks.running.guard_process import GuardProcess
 from zraft.machines.state import Machines
-from zraft.node.cleanstop import CleanStop
+from zraft.node.clean_stop import CleanStop
 from zraft.node.health import STATUS_EVERY_MS
 from zraft.node.network.connections import Connections
-from zraft.node.reporting import logsinks, memory
-from zraft.node.reporting.failurelog import FailureLog
-from zraft.node.reporting.turntimes import TurnTimes
-from zraft.replica import logtext
+from zraft.node.reporting import log_sinks as logsinks
+from zraft.node.reporting import memory
+from zraft.node.reporting.failure_log import FailureLog
+from zraft.node.reporting.turn_times import TurnTimes
+from zraft.replica import log_text as logtext
 from zraft.replica.reminders import Reminders
 from zraft.replica.replica import Replica
 

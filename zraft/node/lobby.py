@@ -13,9 +13,9 @@ from zraft.config.secret import node_keyring
 from zraft.discovery.bootstrap import Bootstrap, Terms
 from zraft.discovery.resolver import resolver_of
 from zraft.errors import ProtocolError
-from zraft.node.network.connectionlimit import ConnectionLimit, RareWarning
+from zraft.node.network.connection_limit import ConnectionLimit, RareWarning
 from zraft.node.network.transport import CLIENTS, Rejections
-from zraft.node.reporting import servicemanager
+from zraft.node.reporting import service_manager as servicemanager
 from zraft.node.volume import ReplicaDirectory
 from zraft.signals import StopSignals
 from zraft.system.clock import boot_ms

@@ -11,14 +11,14 @@ from zraft.config.effective import Report, settings_of
 from zraft.discovery.twins import Process
 from zraft.job.scriptenv import env_files
 from zraft.machines.keys import rights
-from zraft.node import scriptrestart
+from zraft.node import job_restart as scriptrestart
+from zraft.node.hooks import Scripts
 from zraft.node.network.admission import Admission
 from zraft.node.network.connections import Connections
 from zraft.node.network.joins import Joins
-from zraft.node.releaselink import ReleaseLink
+from zraft.node.release_link import ReleaseLink
 from zraft.node.reporting.counters import drops, to_peers
-from zraft.node.reporting.eventfile import EventFile
-from zraft.node.scripts import Scripts
+from zraft.node.reporting.event_file import EventFile
 from zraft.replica.budget import by_clock
 from zraft.replica.environment import Clock
 from zraft.replica.requests.access import sees_values

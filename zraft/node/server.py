@@ -13,14 +13,16 @@ from zraft import __version__
 from zraft.config import Config
 from zraft.config import Node as NodeConfig
 from zraft.config.effective import Report
-from zraft.config.socketplace import mode_warnings
+from zraft.config.socket_place import mode_warnings
 from zraft.errors import StorageError
 from zraft.files import LockWatch
 from zraft.machines.user.chunks import RestoreFailed
 from zraft.node import bootstrap
 from zraft.node.assembly import Node, build
-from zraft.node.disk import digestfile
-from zraft.node.reporting import logsinks, memory, servicemanager
+from zraft.node.disk import digest_file as digestfile
+from zraft.node.reporting import log_sinks as logsinks
+from zraft.node.reporting import memory
+from zraft.node.reporting import service_manager as servicemanager
 from zraft.node.volume import ReplicaDirectory
 from zraft.raft.types import NodeId
 from zraft.storage.segments import LOCK_NAME

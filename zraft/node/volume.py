@@ -26,7 +26,7 @@ from zraft.discovery.bootstrap import Identity
 from zraft.discovery.members import node_of
 from zraft.errors import ConfigError, StorageError
 from zraft.files import Lock, make_directory, replace_text
-from zraft.storage.datadirectory import has_log, is_set_aside, set_aside
+from zraft.storage.data_directory import has_log, is_set_aside, set_aside
 from zraft.storage.failures import as_storage_error
 from zraft.storage.segments import IDENTITY_NAME, REPLICA_LOCK_NAME
 from zraft.wire.decoding import from_json

@@ -22,7 +22,7 @@ Reading order
 5. `core` again: it checks the term of every message, answers requests for votes, and changes the role of the node.
 6. `invariants` states what must be true of one node, and `describe` turns entries, messages and state into text.
 
-To learn Raft, skip `policy`, `failback`, `diskstall` and `moves`. They are zraft's own: they choose among nodes that
+To learn Raft, skip `policy`, `failback`, `disk_stall` and `moves`. They are zraft's own: they choose among nodes that
 Raft would all accept as leader, and let a member change its address. Skip what zraft adds to the heartbeat, too;
 `messages` marks those fields.
 
@@ -52,7 +52,7 @@ this node's vote in that term, the log, and snapshots of the applied state.
 
 Raft needs nothing else on disk. It does not have to store how much of the log is *committed*, which means that it can
 never be lost or replaced: a leader repeats that. zraft writes the commit index down all the same, a little later, so
-that a node that restarts alone can still show its state (`zraft.replica.commitrecord`). How much of the log is applied
+that a node that restarts alone can still show its state (`zraft.replica.commit_record`). How much of the log is applied
 is in memory only. After a start, the node applies the committed entries again, from the end of its newest snapshot.
 
 An entry is identified by its index and the term of the leader that created it: ``7@3`` is entry 7, of term 3. Raft
@@ -230,7 +230,7 @@ A leader transfers leadership on request (thesis §3.10), and in three cases by 
 
 - To a node of a higher *rank*. The caller ranks the nodes, and keeps its reasons to itself (`policy`).
 - To a node of higher *priority* that has been fit and connected for a while (`failback`).
-- To a node that is as good when its own disk stalls, and the disks of a majority do not (`diskstall`). Its heartbeats
+- To a node that is as good when its own disk stalls, and the disks of a majority do not (`disk_stall`). Its heartbeats
   would continue forever, while nothing that needs its disk would finish.
 
 A node of priority 0 votes, but leaves leadership to others: it waits much longer before it stands for election. So it

@@ -3,7 +3,7 @@
 import msgspec
 
 from zraft.raft import quorum
-from zraft.raft.diskstall import DiskStall
+from zraft.raft.disk_stall import DiskStall
 from zraft.raft.messages import (
     AppendEntries,
     AppendEntriesResponse,

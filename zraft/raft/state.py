@@ -62,7 +62,7 @@ class Settings(msgspec.Struct, frozen=True):
     does not lead, unless it alone holds entries that may be committed. Then it leads until another node has caught
     up."""
     disk_stall_ms: int = 1_000
-    """A leader whose disk needs longer than this for a write leaves, if the others are faster; see `diskstall`."""
+    """A leader whose disk needs longer than this for a write leaves, if the others are faster; see `disk_stall`."""
     version: str = ""
     python: str = ""
     """The versions of zraft and Python that this node tells its leader."""

@@ -10,7 +10,7 @@ take minutes, so the leader checks the successor again afterwards.
 
 import msgspec
 
-from zraft.raft.diskstall import DiskStall
+from zraft.raft.disk_stall import DiskStall
 from zraft.raft.failback import PREFERENCE_DOUBLINGS, PREFERENCE_TIMEOUTS, Failback
 from zraft.raft.messages import TimeoutNow
 from zraft.raft.policy import Rank, Standing, can_replace, can_stand_in, can_take_over, goes_before, is_downgrade

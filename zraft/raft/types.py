@@ -16,11 +16,11 @@ NodeId = str
 
 
 FEATURE_LEVEL = 9
-"""Rises with each change of the replicated state that older versions do not understand; see `machines.featurelevel`."""
+"""Rises with each change of the replicated state that older versions do not understand (`machines.feature_level`)."""
 
 
 class Schema(msgspec.Struct, frozen=True, array_like=True):
-    """What the class of a user's state machine offers, on one node or as enabled; see `machines.featurelevel`."""
+    """What the class of a user's state machine offers, on one node or as enabled; see `machines.feature_level`."""
 
     version: Index = 1
     names: tuple[str, ...] = ()

@@ -9,9 +9,9 @@ Read in this order:
 1. `environment` and `inputs`: what a replica is built from. `assembly` builds its `parts`.
 2. `replica`: one turn of a node, and the only function that carries out a `Ready` of the core. `budget`: how long a
    turn works. `quiet`: which turns may skip the parts.
-3. The packages `requests`, `scripts`, `membership`, `upgrades` and `divergence`, each with its own guide.
-4. `compaction` and `loglimit`: when to take a snapshot. `commitrecord` and `commitpoll`: the commit index on disk and
-   at followers. `leadertasks`: what a leader proposes without a request. `usage`: which machines to compare.
-5. `status` and `logtext`: what the node reports, and to whom. `stalls`, `leaderless` and `reminders`
+3. The packages `requests`, `job`, `membership`, `upgrades` and `divergence`, each with its own guide.
+4. `compaction` and `log_limit`: when to take a snapshot. `commit_record` and `commit_poll`: the commit index on disk
+   and at followers. `leader_tasks`: what a leader proposes without a request. `usage`: which machines to compare.
+5. `status` and `log_text`: what the node reports, and to whom. `stalls`, `leaderless` and `reminders`
    say why the cluster gets no further.
 """

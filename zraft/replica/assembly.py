@@ -9,26 +9,26 @@ import msgspec
 from zraft.hooks.deciding.scheduler import HookScheduler
 from zraft.machines.state import Machines
 from zraft.raft.core import Raft
-from zraft.replica.commitpoll import CommitPoll
-from zraft.replica.commitrecord import CommitRecord
+from zraft.replica.commit_poll import CommitPoll
+from zraft.replica.commit_record import CommitRecord
 from zraft.replica.compaction import Compaction
 from zraft.replica.divergence.consequences import Consequences
 from zraft.replica.divergence.node import Comparison, Differences
-from zraft.replica.divergence.replaycheck import ReplayCheck
+from zraft.replica.divergence.replay_check import ReplayCheck
 from zraft.replica.divergence.verifier import Verifier
 from zraft.replica.environment import Environment
 from zraft.replica.inputs import Options, Stored
+from zraft.replica.job.lease_holder import LeaseHolder
+from zraft.replica.job.placement import Placement
+from zraft.replica.job.status import ScriptStatus
+from zraft.replica.leader_tasks import LeaderTasks
 from zraft.replica.leaderless import Leaderless
-from zraft.replica.leadertasks import LeaderTasks
 from zraft.replica.membership.autopilot import Pilot
 from zraft.replica.membership.generations import Generations
 from zraft.replica.membership.moves import Moves
 from zraft.replica.parts import Part, Schedule, Turn
 from zraft.replica.requests.pending import PendingRequests
-from zraft.replica.requests.querywatches import QueryWatches
-from zraft.replica.scripts.placement import Placement
-from zraft.replica.scripts.scriptlease import LeaseHolder
-from zraft.replica.scripts.scriptstatus import ScriptStatus
+from zraft.replica.requests.query_watches import QueryWatches
 from zraft.replica.stalls import StallDetector
 from zraft.replica.status import StatusReporter
 from zraft.replica.upgrades.migration import Migrations

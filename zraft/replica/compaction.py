@@ -15,7 +15,7 @@ a quorum. So snapshots are staggered. The length of the log is part of the repli
 the same entry. Each node takes its snapshots at positions one period apart, and the positions of the members are spread
 evenly over the period. A node forks right after a heartbeat, so that no heartbeat waits for the fork.
 
-If a user's state machine fails to write its snapshot, the node keeps its log and tries again; `loglimit` bounds the
+If a user's state machine fails to write its snapshot, the node keeps its log and tries again; `log_limit` bounds the
 log then.
 """
 
@@ -29,8 +29,8 @@ from zraft.raft.messages import InstallSnapshot
 from zraft.raft.types import EntryId, NodeId, Snapshot
 from zraft.replica.budget import IsLate
 from zraft.replica.environment import Clock, Network
-from zraft.replica.loglimit import LogLimit
-from zraft.storage.writequeue import Damaged, Draft, Fetched, Saved, Stored, Unsaved, WriteQueue
+from zraft.replica.log_limit import LogLimit
+from zraft.storage.write_queue import Damaged, Draft, Fetched, Saved, Stored, Unsaved, WriteQueue
 
 HEARTBEAT_MS = 250
 """How long a due snapshot waits for a heartbeat, sent or received. The only node of a cluster has none."""

@@ -12,11 +12,11 @@ from typing import Any, Protocol
 import msgspec
 
 from zraft.errors import StorageError
-from zraft.hooks.deciding.healthcheck import CheckResult
+from zraft.hooks.deciding.health_check import CheckResult
 from zraft.machines.failures import describe_error
 from zraft.raft.types import Index, NodeId
 from zraft.replica.budget import Budget
-from zraft.storage.writequeue import WriteQueue
+from zraft.storage.write_queue import WriteQueue
 from zraft.wire.comparison import Digests
 from zraft.wire.events import Publisher
 from zraft.wire.generations import Generation

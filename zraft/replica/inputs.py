@@ -4,11 +4,11 @@ from collections.abc import Iterable, Mapping
 
 import msgspec
 
-from zraft.hooks.deciding.previousruns import NO_RUNS, PreviousRuns
+from zraft.hooks.deciding.previous_runs import NO_RUNS, PreviousRuns
 from zraft.machines.state import Machines
 from zraft.raft.state import Settings
 from zraft.raft.types import Membership, Recovered
-from zraft.replica.logtext import Describer
+from zraft.replica.log_text import Describer
 from zraft.replica.membership.addresses import Addresses
 from zraft.replica.membership.autopilot import Discovery
 from zraft.wire.comparison import Difference, Digests

@@ -32,12 +32,12 @@ from zraft.raft.messages import (
 )
 from zraft.raft.ready import Note, Ready, RoleChange, Write
 from zraft.raft.types import STOPPING, Endpoints, Entry, EntryKind, Index, NodeId, Schemas, Term
-from zraft.replica import logtext
+from zraft.replica import log_text as logtext
 from zraft.replica.assembly import assemble, schedules
 from zraft.replica.budget import IsLate, Job, Worker, by_clock
 from zraft.replica.environment import Environment
 from zraft.replica.inputs import Options, Stored
-from zraft.replica.leadertasks import ROUND
+from zraft.replica.leader_tasks import ROUND
 from zraft.replica.membership import forks
 from zraft.replica.parts import Turn
 from zraft.replica.quiet import QuietTurns

@@ -8,18 +8,18 @@ from zraft.machines.state import Machines
 from zraft.raft.core import Raft
 from zraft.raft.leader import Leader
 from zraft.raft.types import Index, NodeId
-from zraft.replica import logtext
+from zraft.replica import log_text as logtext
 from zraft.replica.compaction import Compaction
 from zraft.replica.divergence.node import Differences
-from zraft.replica.divergence.replaycheck import ReplayCheck
+from zraft.replica.divergence.replay_check import ReplayCheck
 from zraft.replica.environment import Environment
 from zraft.replica.inputs import Options
+from zraft.replica.job.status import ScriptStatus
 from zraft.replica.membership.generations import Generations
 from zraft.replica.membership.moves import Moves
 from zraft.replica.parts import Turn
-from zraft.replica.scripts.scriptstatus import ScriptStatus
 from zraft.replica.stalls import StallDetector
-from zraft.replica.upgrades.featurelevel import LevelRaiser
+from zraft.replica.upgrades.feature_level import LevelRaiser
 from zraft.replica.upgrades.migration import Migrations
 from zraft.wire.confidential import Confidential, confidential, shown
 from zraft.wire.requests import (

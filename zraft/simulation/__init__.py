@@ -14,13 +14,14 @@ Reading order
 2. `plan` draws the parameters and faults of a simulation from its seed.
 3. `timeline` has virtual time, clocks and seeded randomness.
 4. `node` is a simulated node; `cluster` has all nodes; `context` is what they share.
-5. `network`, `disk`, `diskthread`, `durable`, `guard` and `healthcheck` are the environment of a node.
+5. `network`, `disk`, `disk_thread`, `durable`, `guard` and `health_check` are the environment of a node.
 6. `faults` causes the faults of the plan; `copies` has clones and rollbacks.
-7. `violation` lists the invariants, `invariants` and `scriptchecker` check them, and `liveness` runs the second phase.
-   `stopchecker` checks the promise of a stopped job.
+7. `violation` lists the invariants, `invariants` and `script_checker` check them, and `liveness` runs the second phase.
+   `stop_checker` checks the promise of a stopped job.
 8. `clients` uses the state machines of `machines` and writes a `history`, which the `checkers` compare with the log.
-9. `sessionclient`, `lockclient` and `watchclient` run the decisions of the product's client, each in a `clientprocess`.
-   `keepalive` and `watcher` stand in for the threads that keep its leases alive and ask for its watches.
+9. `session_client`, `lock_client` and `watch_client` run the decisions of the product's client, each in a
+   `client_process`. `keepalive` and `watcher` stand in for the threads that keep its leases alive and ask for its
+   watches.
 10. `disasters` recovers nodes of a second cluster, and `generations` checks that its sides stay apart.
 11. `own` tests a user's state machine.
 12. `rest` checks that scripts come to rest. `explorer` visits every order of events for the script lease.

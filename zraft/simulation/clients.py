@@ -19,18 +19,18 @@ import msgspec
 from zraft.errors import ProtocolError
 from zraft.machines.kv import commands as kv
 from zraft.raft.types import NodeId
-from zraft.simulation.clientprocess import ClientProcess
+from zraft.simulation.client_process import ClientProcess
 from zraft.simulation.context import Context
 from zraft.simulation.history import History, Kind, Operation
-from zraft.simulation.lockclient import LockClient
+from zraft.simulation.lock_client import LockClient
 from zraft.simulation.machines import LISTS_MACHINE, USER_MACHINE, Append, Measure, create_own_machine, encode
-from zraft.simulation.newerrequests import NewerRequests
+from zraft.simulation.newer_requests import NewerRequests
 from zraft.simulation.own.calls import calls_of
 from zraft.simulation.plan import Plan
-from zraft.simulation.sessionclient import SessionClient
+from zraft.simulation.session_client import SessionClient
 from zraft.simulation.timeline import STALE, chance
 from zraft.simulation.violation import Violation
-from zraft.simulation.watchclient import LASTING, WatchClient
+from zraft.simulation.watch_client import LASTING, WatchClient
 from zraft.wire.codec import REPLY_KINDS, Codec
 from zraft.wire.requests import Answer, Batch, CloseSession, Commands, From, OpenSession, Outcome, Queries, Reply
 

@@ -12,7 +12,7 @@ from zraft.simulation.machines import create_machines
 from zraft.simulation.network import Name, Network
 from zraft.simulation.observer import Observer
 from zraft.simulation.plan import Plan
-from zraft.simulation.stopchecker import StopChecker
+from zraft.simulation.stop_checker import StopChecker
 from zraft.simulation.timeline import SeededRandom, Timeline, chance
 
 CLUSTER_ID = 0x51B

@@ -32,10 +32,10 @@ from zraft.simulation.plan import (
 )
 from zraft.simulation.timeline import chance
 from zraft.simulation.violation import Violation
-from zraft.storage import generationfile
-from zraft.storage.datadirectory import create_from_snapshot, describe_snapshot, start_from
+from zraft.storage import generation_file as generationfile
+from zraft.storage.data_directory import create_from_snapshot, describe_snapshot, start_from
 from zraft.storage.wal import Storage
-from zraft.storage.writequeue import Draft
+from zraft.storage.write_queue import Draft
 from zraft.wire.generations import UNMARKED, Mark, MemberHost
 from zraft.wire.splitbrain import SPLIT_BRAIN
 

@@ -19,7 +19,7 @@ from zraft.simulation.plan import (
     MESSAGE_FAULTS,
     POWER_FAULTS,
 )
-from zraft.simulation.scriptchecker import drained_by
+from zraft.simulation.script_checker import drained_by
 from zraft.simulation.timeline import STALE, chance, log_uniform
 from zraft.wire.codec import Codec
 from zraft.wire.generations import ORIGINAL

@@ -16,11 +16,11 @@ from typing import Any, cast
 from zraft.config.job.definition import Mode
 from zraft.hooks.guard.notices import SIGN_OF_LIFE_MS
 from zraft.hooks.guard.protocol import FINISH, LeaseClaim, RunOrder
-from zraft.hooks.guard.runqueue import End, Release, RunEnd, RunQueue, Skip, Start
+from zraft.hooks.guard.run_queue import End, Release, RunEnd, RunQueue, Skip, Start
 from zraft.raft.types import NodeId
 from zraft.simulation.context import Context
 from zraft.simulation.plan import KILL_MARGIN_MS
-from zraft.simulation.scriptchecker import ScriptChecker
+from zraft.simulation.script_checker import ScriptChecker
 from zraft.simulation.timeline import STALE, Action, HostClock, log_uniform
 from zraft.wire.codec import Codec
 from zraft.wire.scriptlease import NO_SECRET, Notice

@@ -4,12 +4,12 @@ from typing import Any
 
 import msgspec
 
-from zraft.hooks.deciding.healthcheck import CheckResult
+from zraft.hooks.deciding.health_check import CheckResult
 from zraft.raft.types import NodeId
 from zraft.replica.membership.addressee import Addressee
 from zraft.simulation.context import Context
-from zraft.simulation.diskthread import DiskThread
-from zraft.simulation.healthcheck import SimulatedCheck
+from zraft.simulation.disk_thread import DiskThread
+from zraft.simulation.health_check import SimulatedCheck
 
 
 class SimulatedHost(msgspec.Struct, frozen=True):

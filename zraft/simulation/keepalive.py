@@ -5,9 +5,9 @@ It drives the product's `Renewals` in virtual time, as `zraft.client.transport.k
 
 from zraft.client.leases import Lease, Renewals
 from zraft.machines.kv import commands as kv
-from zraft.simulation.clientprocess import Timer
+from zraft.simulation.client_process import Timer
 from zraft.simulation.history import Kind
-from zraft.simulation.sessionclient import SessionClient
+from zraft.simulation.session_client import SessionClient
 
 
 class SimulatedKeeper(Renewals):

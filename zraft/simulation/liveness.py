@@ -17,9 +17,9 @@ from functools import partial
 from typing import Protocol
 
 from zraft.config.job.definition import Mode
-from zraft.hooks.deciding.restartpolicy import OTHER_BACKOFF_MAX_MS
-from zraft.hooks.guard.scriptlease import RETRY_DOUBLINGS_MAX, retry_delay_ms
-from zraft.raft.diskstall import HANG_LIMITS
+from zraft.hooks.deciding.restart_policy import OTHER_BACKOFF_MAX_MS
+from zraft.hooks.guard.script_lease import RETRY_DOUBLINGS_MAX, retry_delay_ms
+from zraft.raft.disk_stall import HANG_LIMITS
 from zraft.raft.leader import Leader
 from zraft.raft.state import RELUCTANCE_TIMEOUTS, ROUND_DOUBLINGS_MAX
 from zraft.raft.types import EntryKind, Membership, NodeId, decode_membership
@@ -30,7 +30,7 @@ from zraft.simulation.network import Pair, between
 from zraft.simulation.node import Process
 from zraft.simulation.plan import SERVICE_FAULTS
 from zraft.simulation.rest import Rest
-from zraft.simulation.scriptchecker import drained_by
+from zraft.simulation.script_checker import drained_by
 from zraft.simulation.timeline import STALE, chance
 from zraft.simulation.violation import Violation
 

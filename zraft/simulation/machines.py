@@ -20,13 +20,13 @@ from random import Random
 
 import msgspec
 
-from zraft.config.machinelist import Choice
+from zraft.config.machine_list import Choice
 from zraft.errors import ConfigError, InvalidRequest
 from zraft.machines.kv import commands as kv
 from zraft.machines.kv.store import KeyValueStore
 from zraft.machines.machine import Applied, StateMachine
 from zraft.machines.registry import create_machine
-from zraft.machines.user.importpath import look_in
+from zraft.machines.user.import_path import look_in
 
 LISTS_MACHINE = "tokens"
 """Name of the machine with the append-only lists."""

@@ -32,23 +32,23 @@ from zraft.replica.membership.addresses import Addresses
 from zraft.replica.replica import Replica
 from zraft.simulation.context import Context
 from zraft.simulation.disk import Disk, Ended
-from zraft.simulation.diskthread import DiskThread
+from zraft.simulation.disk_thread import DiskThread
 from zraft.simulation.durable import Durable, Image
 from zraft.simulation.guard import SimulatedGuard
-from zraft.simulation.healthcheck import SimulatedCheck
+from zraft.simulation.health_check import SimulatedCheck
 from zraft.simulation.host import SimulatedHost
 from zraft.simulation.invariants import Notes
 from zraft.simulation.machines import USER_MACHINE
 from zraft.simulation.network import Name
 from zraft.simulation.observer import CLUSTER, UNSEEN
 from zraft.simulation.plan import check_settings, hook_settings
-from zraft.simulation.scriptchecker import ScriptChecker
+from zraft.simulation.script_checker import ScriptChecker
 from zraft.simulation.timeline import STALE, HostClock, chance, log_uniform
 from zraft.simulation.violation import Violation
-from zraft.storage import generationfile
-from zraft.storage.datadirectory import start_from
+from zraft.storage import generation_file as generationfile
+from zraft.storage.data_directory import start_from
 from zraft.storage.wal import Storage
-from zraft.storage.writequeue import DiskNews, Saved
+from zraft.storage.write_queue import DiskNews, Saved
 from zraft.wire.codec import PEER_KINDS, REQUEST_KINDS, Codec
 from zraft.wire.comparison import Inquiry
 from zraft.wire.events import Event, Publisher

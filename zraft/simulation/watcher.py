@@ -6,7 +6,7 @@ It drives the product's `WatchQueries` in virtual time, as `zraft.client.watchin
 from zraft.client.calls.operations import Program
 from zraft.client.watches import SILENCE_S, Watch, WatchQueries
 from zraft.errors import ProtocolError, Unavailable
-from zraft.simulation.clientprocess import ClientProcess, Timer
+from zraft.simulation.client_process import ClientProcess, Timer
 from zraft.simulation.context import Context
 from zraft.simulation.timeline import STALE
 from zraft.wire.codec import REPLY_KINDS, Codec

@@ -5,7 +5,7 @@ state"). This package stores that state: term and vote, the log, and where the l
 writes it and `recovery` reads it back. Both use the disk through the `FileSystem` interface. So a simulator can cut the
 power between any two operations and run this very code.
 
-Reading order: `records`, `segments`, `recovery`, `wal`, `snapshots`, `datadirectory`. `verify` reads a whole directory
+Reading order: `records`, `segments`, `recovery`, `wal`, `snapshots`, `data_directory`. `verify` reads a whole directory
 and does not stop at damage.
 
 Three rules carry everything else:
@@ -31,8 +31,8 @@ The data directory (mode 0700) holds the log and, beside it, the node's event fi
     0000000000000001.wal    segments (mode 0600), named by their serial number in 16 decimal digits or more
     0000000000000002.wal
     snapshots/              two snapshots, named by index in 16 digits or more and term: 0000000000000400-3.snap
-    events/                 the event file: see `zraft.node.reporting.eventfile`; the log neither reads nor needs it
-    digests.json            of users' machines at the last clean stop: see `node.disk.digestfile`; not needed either
+    events/                 the event file: see `zraft.node.reporting.event_file`; the log neither reads nor needs it
+    digests.json            of users' machines at the last clean stop: see `node.disk.digest_file`; not needed either
     generation.json         only after a recovery, here or elsewhere: see `zraft.wire.generations`
     identity.json           only of identical replicas, with ``replica.lock`` and ``voted``: see `zraft.node.volume`
 
@@ -119,8 +119,9 @@ offset bytes    content
 122    390      zero; reserved
 ====== ======== ===================================================================================
 
-The commit index travels with slots that are written anyway. If none follows in time (`zraft.replica.commitrecord`), the
-newest slot is written again. Of two slots with the same sequence number, the one with the higher commit index counts.
+The commit index travels with slots that are written anyway. If none follows in time (`zraft.replica.commit_record`),
+the newest slot is written again. Of two slots with the same sequence number, the one with the higher commit index
+counts.
 
 Record
 ------
@@ -168,7 +169,7 @@ one that the leader sends. Then it is synced and renamed, and the directory is s
 then may the log begin after it.
 
 The node's own snapshot is written, up to its last sync, by a forked process, which has the state as of the fork
-(`zraft.node.disk.snapshotchild`). Then the thread that writes the log checks head and size and renames the file, after
+(`zraft.node.disk.snapshot_child`). Then the thread that writes the log checks head and size and renames the file, after
 all batches that were submitted by then.
 
 Files under the temporary names are removed at a start. A damaged snapshot gets ``.damaged`` appended to its name, and

@@ -23,10 +23,11 @@ import msgspec
 from zraft.errors import StorageError
 from zraft.raft.messages import CHUNK_BYTES_MAX, InstallSnapshot
 from zraft.raft.types import EntryId, Index, Membership, NodeId, Snapshot, Term, decode_membership, encode_membership
-from zraft.storage import failures, writequeue
+from zraft.storage import failures
+from zraft.storage import write_queue as writequeue
 from zraft.storage.filesystem import File, FileSystem
 from zraft.storage.segments import SECTOR_BYTES
-from zraft.storage.writequeue import Damaged, DiskNews, Draft, Fetched, Stored, Unsaved
+from zraft.storage.write_queue import Damaged, DiskNews, Draft, Fetched, Stored, Unsaved
 
 DIRECTORY = "snapshots"
 SAVING = f"{DIRECTORY}/saving.part"

@@ -14,7 +14,8 @@ from zraft.errors import StorageError
 from zraft.raft.messages import InstallSnapshot
 from zraft.raft.ready import Write
 from zraft.raft.types import Entry, EntryId, HardState, Index, NodeId, Snapshot, Term, encode_membership
-from zraft.storage import failures, generationfile
+from zraft.storage import failures
+from zraft.storage import generation_file as generationfile
 from zraft.storage.filesystem import File, FileSystem
 from zraft.storage.records import SnapshotMark, Truncate, Value, encode_batch
 from zraft.storage.recovery import FirstBatch, Found, Recovered, Recovery, current_state, first_batch
@@ -37,7 +38,7 @@ from zraft.storage.segments import (
     with_first_slot,
 )
 from zraft.storage.snapshots import SnapshotFiles
-from zraft.storage.writequeue import DiskNews, Draft, Unsaved
+from zraft.storage.write_queue import DiskNews, Draft, Unsaved
 
 Result = TypeVar("Result")
 _NONE = EntryId(0, 0)

@@ -3,10 +3,10 @@
 Code belongs here if it runs in that process, or talks to its control socket. `zraft.cluster.launch` starts it.
 
 * `supervisor`: the event loop, and the order in which nodes stop. `process` spawns a node.
-* `nodestate`: when a node is restarted, hung or failed. `gateways`: the same for the gateways of ``--http``.
+* `node_state`: when a node is restarted, hung or failed. `gateways`: the same for the gateways of ``--http``.
 * `control`, `commands`: a command such as ``zraft cluster kill`` is a JSON frame, and a generator that carries it out.
 * `status`: who leads, and whether the cluster is ready. `reload`: which edits a restart can apply.
-* `output`, `verdictlines`, `processlog`: the terminal, the log files, and the record of starts and exits.
+* `output`, `verdict_lines`, `process_log`: the terminal, the log files, and the record of starts and exits.
 * `finishing_job`: the wait for a job with a stop grace.
 * `unlisted_members`: the note on members that are missing from the configuration file.
 

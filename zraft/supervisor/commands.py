@@ -9,11 +9,12 @@ from typing import Any, NamedTuple, Protocol
 
 from zraft.client.observe.roles import ROLES, by_role
 from zraft.client.transport.status import Elected
-from zraft.config import Config, nodelist
+from zraft.config import Config
+from zraft.config import node_list as nodelist
 from zraft.errors import InvalidRequest, NotFound, Unavailable, ZraftError
 from zraft.raft.types import NodeId, Role
 from zraft.supervisor.control import BAR_JOB, ReceivedRequest, Request
-from zraft.supervisor.nodestate import ManagedNode, State
+from zraft.supervisor.node_state import ManagedNode, State
 from zraft.wire.requests import Status
 
 _ELECTION_MS = 10_000

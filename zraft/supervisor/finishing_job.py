@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterable, Mapping
 from zraft.job.state.finishing import finishing_sentence
 from zraft.raft.types import NodeId
 from zraft.signals import CLUSTER_STOPS_MS
-from zraft.supervisor.nodestate import ManagedNode, State
+from zraft.supervisor.node_state import ManagedNode, State
 from zraft.wire.scriptlease import Finishing
 
 POLL_MS = 250

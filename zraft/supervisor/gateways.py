@@ -20,10 +20,10 @@ from random import Random
 
 from zraft.config import Config, Node
 from zraft.config.endpoints import host_of
-from zraft.config.nodelist import has_own_gateway
+from zraft.config.node_list import has_own_gateway
 from zraft.errors import ConfigError
 from zraft.raft.types import NodeId
-from zraft.supervisor.nodestate import Backoff, describe_exit
+from zraft.supervisor.node_state import Backoff, describe_exit
 from zraft.supervisor.process import NodeProcess
 from zraft.system import ports
 from zraft.system.descriptors import is_readable

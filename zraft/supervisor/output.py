@@ -1,7 +1,7 @@
 """The lines of several nodes as one text: printed as they arrive, or read from log files.
 
 `Printer` writes lines such as ``14:03:27 n3 | elected in term 4``. A terminal that is slow, or held with Ctrl-S, blocks
-neither the nodes nor the supervisor: see `zraft.logwriter`.
+neither the nodes nor the supervisor: see `zraft.log_writer`.
 
 `recorded` and `followed` merge the log files of nodes by time, for ``zraft cluster logs``. They need no supervisor.
 """
@@ -15,9 +15,9 @@ from datetime import date
 from pathlib import Path
 from typing import BinaryIO, NamedTuple
 
-from zraft import namedfiles
+from zraft import named_files as namedfiles
 from zraft.hooks.running import echo
-from zraft.logwriter import LogWriter, RotatingFile
+from zraft.log_writer import LogWriter, RotatingFile
 from zraft.raft.types import NodeId
 from zraft.text import iso, one_line
 
@@ -271,7 +271,7 @@ class LogFile:
 
 
 class ScriptLog(LogFile):
-    """The output of the user's scripts in a log file, which is text or JSON; see `replica.logtext.hook_line`."""
+    """The output of the user's scripts in a log file, which is text or JSON; see `replica.log_text.hook_line`."""
 
     _bundled_run = ""
 

@@ -16,7 +16,8 @@ from pathlib import Path
 from zraft.config import Config
 from zraft.job.scriptenv import SAFE_PATH
 from zraft.raft.types import NodeId
-from zraft.system import callrecord, family, resources
+from zraft.system import call_record as callrecord
+from zraft.system import family, resources
 
 PIPE_BYTES = 1 << 20
 """Capacity of each pipe: what a node can print while the supervisor is suspended at the terminal."""
@@ -49,7 +50,7 @@ class NodeProcess:
         self._error_lines: deque[str] = deque(maxlen=_ERROR_LINES_KEPT)
         """The newest lines on standard error."""
         self._record: int | None = None
-        """The descriptor of its `callrecord`, while it runs."""
+        """The descriptor of its `call_record`, while it runs."""
         with suppress(OSError):  # Without one, a node in a long call counts as hung.
             self._record = callrecord.create()
         try:

@@ -9,7 +9,7 @@ from zraft.config import Config, listening
 from zraft.config.endpoints import on_this_host
 from zraft.raft.types import NodeId
 from zraft.supervisor.gateways import Gateways
-from zraft.supervisor.nodestate import ManagedNode, State
+from zraft.supervisor.node_state import ManagedNode, State
 from zraft.wire.link import Channel, Connector
 from zraft.wire.requests import Outcome, Status, StatusRequest
 from zraft.wire.sides import leading

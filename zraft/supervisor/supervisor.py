@@ -20,16 +20,17 @@ from zraft.config import Config
 from zraft.config.secret import keyring_of
 from zraft.errors import ConfigError, ZraftError
 from zraft.files import refuse_deleted
-from zraft.hooks.running.foreignprocesses import describe_process
+from zraft.hooks.running.foreign_processes import describe_process
 from zraft.job.state.jobstate import Cause, job_state
 from zraft.raft.types import NodeId
 from zraft.signals import SAME_SIGNAL_MS, Wakeup
-from zraft.supervisor import passedconfig, status, unlisted_members
+from zraft.supervisor import passed_config as passedconfig
+from zraft.supervisor import status, unlisted_members
 from zraft.supervisor.commands import Task, steps
 from zraft.supervisor.control import BAR_JOB, QUESTIONS, ControlServer, ReceivedRequest
 from zraft.supervisor.finishing_job import POLL_MS, FinishingLines, JobFirst
 from zraft.supervisor.gateways import Announcement, Gateways, gateway_command
-from zraft.supervisor.nodestate import Backoff, ManagedNode, State
+from zraft.supervisor.node_state import Backoff, ManagedNode, State
 from zraft.supervisor.output import OWN_NAME, Printer
 from zraft.supervisor.process import (
     NodeProcess,

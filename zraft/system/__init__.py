@@ -4,29 +4,29 @@ All other code calls only what POSIX offers and CPython has on both Linux and ma
 function here tries that call, and does without it if it is missing or refused. Nothing asks for the name or the version
 of the system: builds of Python and sandboxes differ too much.
 
-=============  ====================================  ==========================================================
-module         what                                  without the calls of Linux
-=============  ====================================  ==========================================================
-`clock`        a clock that counts a suspend         CLOCK_MONOTONIC, which counts it on macOS
-`timer`        a timer on that clock                 short timeouts of `poll`
-`descriptors`  wake a loop, wait for a descriptor    the same: pipes and `poll`
-`execute`      start a user's command                it gets the LC_CTYPE that Python may have set
-`links`        keep a run in its release             the same
-`exits`        learn that a child has ended          the same: a thread that waits
-`parent`       end with the parent                   a thread that looks
-`host`         forks and handlers of a program       the same
-`callrecord`   memory shared with a child            a temporary file
-`family`       list and signal descendants           process groups; a process can leave its group
-`processtree`  stop a command and its descendants    the same, within the limits of `family`
-`signalqueue`  wait for signals                      the same, but their origin is unknown
-`terminal`     give a process group the terminal     the same
-`disk`         write and sync files                  F_FULLFSYNC on macOS, else `fsync`
-`filelock`     lock files                            the same: `flock`
-`modes`        whether files can be private          the same
-`socketpaths`  a private place for sockets           the same
-`resources`    limits, memory and priority           children keep a raised limit; the use of memory is unknown
-`ports`        listen, find who listens on a port    a port in use names no cluster
-`traffic`      the bytes in flight on a connection   unknown; a slow network counts as a silent node
-`neighbours`   ask for an IP address, announce it    none: a floating IP is refused
-=============  ====================================  ==========================================================
+==============  ====================================  ==========================================================
+module          what                                  without the calls of Linux
+==============  ====================================  ==========================================================
+`clock`         a clock that counts a suspend         CLOCK_MONOTONIC, which counts it on macOS
+`timer`         a timer on that clock                 short timeouts of `poll`
+`descriptors`   wake a loop, wait for a descriptor    the same: pipes and `poll`
+`execute`       start a user's command                it gets the LC_CTYPE that Python may have set
+`links`         keep a run in its release             the same
+`exits`         learn that a child has ended          the same: a thread that waits
+`parent`        end with the parent                   a thread that looks
+`host`          forks and handlers of a program       the same
+`call_record`   memory shared with a child            a temporary file
+`family`        list and signal descendants           process groups; a process can leave its group
+`process_tree`  stop a command and its descendants    the same, within the limits of `family`
+`signal_queue`  wait for signals                      the same, but their origin is unknown
+`terminal`      give a process group the terminal     the same
+`disk`          write and sync files                  F_FULLFSYNC on macOS, else `fsync`
+`filelock`      lock files                            the same: `flock`
+`modes`         whether files can be private          the same
+`socketpaths`   a private place for sockets           the same
+`resources`     limits, memory and priority           children keep a raised limit; the use of memory is unknown
+`ports`         listen, find who listens on a port    a port in use names no cluster
+`traffic`       the bytes in flight on a connection   unknown; a slow network counts as a silent node
+`neighbours`    ask for an IP address, announce it    none: a floating IP is refused
+==============  ====================================  ==========================================================
 """

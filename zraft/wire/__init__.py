@@ -12,7 +12,7 @@ Reading order:
 4. `events`: what a node publishes, and the data of each kind of event. `confidential`: what not every key may see.
 5. Further messages: `scriptlease` has the log entries of the script lease, and the notices that prove its end. With
    `comparison` nodes compare their states, with `moves` a member changes its address, and `generations` tell a
-   recovered cluster from the old one. With `querywatch` a client waits for another answer to a query.
+   recovered cluster from the old one. With `query_watch` a client waits for another answer to a query.
 6. `sockets`: the only place where sockets are made; their options, binding, and sending without blocking.
 7. `poller` and `waiting`: how a node waits for its sockets, and how a client does.
 8. `names` and `addressing`: the addresses of a host, and whether a connection has reached the node that it
@@ -22,7 +22,7 @@ Reading order:
 
 Four modules hold rules or words, and no messages of their own. They are here because nodes and clients must agree on
 them, and neither may import the other. `fitness` decides which node may run the leader script, and `readiness` when a
-run of it is ready. `splitbrain` and `slowness` have what both tell the operator. `sides`, `voters` and `votercount`
+run of it is ready. `splitbrain` and `slowness` have what both tell the operator. `sides`, `voters` and `voter_count`
 interpret the statuses of several nodes.
 
 Field names and the order of fields are part of the protocol. Nodes, clients and guards of different versions can talk

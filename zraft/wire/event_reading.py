@@ -8,7 +8,7 @@ A reader decodes each event once, when it arrives, and then matches on the type 
                 ...
 
 Unknown keys are ignored. An event of an unknown kind, or with invalid data, has no body, and displays skip it. Code
-that tracks pending cleanups must not; see `zraft.hooks.deciding.previousruns`.
+that tracks pending cleanups must not; see `zraft.hooks.deciding.previous_runs`.
 """
 
 from collections.abc import Iterable, Iterator

@@ -1,6 +1,6 @@
 """The stop of the job: its log entries, its replicated state, and what a leader reports of it.
 
-The entries are of the kind SCRIPT_LEASE, and need feature level 9. Step 8 in `zraft.hooks.deciding.handover` says why
+The entries are of the kind SCRIPT_LEASE, and need feature level 9. Step 8 in `zraft.hooks.deciding.guarantee` says why
 no `leader` script runs once a stop is proved.
 """
 

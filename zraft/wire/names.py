@@ -362,7 +362,7 @@ def _is_listening(endpoint: str) -> bool:
 
 
 def _follow_file(socket: "zmq.Socket[bytes]") -> None:
-    """Wait for a socket file. The first start of its cluster may move it; see `zraft.config.socketplace`."""
+    """Wait for a socket file. The first start of its cluster may move it; see `zraft.config.socket_place`."""
     path = _awaiting_file[socket]
     if is_moved(path):
         with suppress(ValueError):  # The new place is not private, so no node starts there.

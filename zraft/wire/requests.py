@@ -44,7 +44,7 @@ FOREIGN_SESSION = "this session was opened with another key"
 IN_PROGRESS = "in progress"
 """The result of a reply that is REFUSED because the node is still working on the answer: ask the same node again."""
 QUERY_WATCHES = "machines/changes"
-"""In place of a machine: the queries are `zraft.wire.querywatch.Watched`, and wait at the leader."""
+"""In place of a machine: the queries are `zraft.wire.query_watch.Watched`, and wait at the leader."""
 QUERY_WATCH_S = 3.0
 """How long they wait at most."""
 STORE_WARNED_FROM = 0.8

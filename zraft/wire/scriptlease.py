@@ -1,6 +1,6 @@
 """The script lease: its log entries, its replicated state, and the notices that prove its end.
 
-The node that holds the script lease of a term may run its `leader` script. `hooks.deciding.handover` says when a node
+The node that holds the script lease of a term may run its `leader` script. `hooks.deciding.guarantee` says when a node
 may acquire the lease, and why two scripts never run at the same time. This module defines the data.
 
 A `ScriptLease` entry in the log records that a leader has acquired the lease for its term. A `Notice` proves that a

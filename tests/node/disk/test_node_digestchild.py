@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from tests.support.awaiting import alive, eventually
-from zraft.node.disk.digestchild import ForkedDigester
+from zraft.node.disk.digest_child import ForkedDigester
 from zraft.wire.comparison import Digests
 
 

@@ -10,8 +10,8 @@ from typing import Any
 import pytest
 
 from zraft.errors import StorageError, TemporaryStorageError
-from zraft.node.disk import diskthread
-from zraft.node.disk.diskthread import DiskThread
+from zraft.node.disk import disk_thread as diskthread
+from zraft.node.disk.disk_thread import DiskThread
 from zraft.raft.messages import HeartbeatResponse, InstallSnapshot
 from zraft.raft.ready import Write
 from zraft.raft.types import Entry, EntryId, EntryKind, HardState, Membership, Snapshot

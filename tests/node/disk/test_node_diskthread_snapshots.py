@@ -13,14 +13,14 @@ import pytest
 
 from tests.support.awaiting import alive, eventually
 from zraft.errors import StorageError
-from zraft.node.disk.diskthread import DiskThread
+from zraft.node.disk.disk_thread import DiskThread
 from zraft.raft.messages import InstallSnapshot
 from zraft.raft.ready import Write
 from zraft.raft.types import Entry, EntryId, EntryKind, Membership
 from zraft.storage import Storage
 from zraft.storage.filesystem import OsFileSystem
 from zraft.storage.snapshots import SAVING, SnapshotFiles
-from zraft.storage.writequeue import DiskNews, Draft, Fetched, Saved, Stored, Unsaved
+from zraft.storage.write_queue import DiskNews, Draft, Fetched, Saved, Stored, Unsaved
 
 CLUSTER_ID = 0xC0FFEE
 MEMBERS = Membership(("n1", "n2"), disk_ids={"n1": "d1"})
@@ -204,7 +204,7 @@ def test_file_of_unwatched_process_is_removed(disk: Disk, monkeypatch: pytest.Mo
         raise OSError(errno.EMFILE, "Too many open files")
 
     with monkeypatch.context() as patched:
-        patched.setattr("zraft.node.disk.snapshotchild.ExitWatch", refuse)
+        patched.setattr("zraft.node.disk.snapshot_child.ExitWatch", refuse)
         disk.thread.save(drafted(3), lambda: PIECES)
     assert disk.news() == Unsaved("cannot start the snapshot process: Too many open files")
     disk.write(1)

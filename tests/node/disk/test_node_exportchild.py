@@ -12,7 +12,7 @@ import pytest
 from tests.support.awaiting import alive, eventually
 from zraft.errors import StorageError
 from zraft.machines.user.chunks import SnapshotFailed
-from zraft.node.disk.exportchild import SLOTS, ForkedExport
+from zraft.node.disk.export_child import SLOTS, ForkedExport
 from zraft.replica.environment import EXPORT_PIECE_BYTES_MAX, Export, Exporter, InstantExport
 from zraft.system.descriptors import open_descriptors
 

@@ -18,9 +18,9 @@ import pytest
 from tests.support.awaiting import alive, eventually
 from tests.support.linux_only import needs_prctl, needs_proc
 from zraft.errors import StorageError
-from zraft.node.disk import snapshotchild
-from zraft.node.disk.snapshotchild import SnapshotChild
-from zraft.storage.writequeue import Unsaved
+from zraft.node.disk import snapshot_child as snapshotchild
+from zraft.node.disk.snapshot_child import SnapshotChild
+from zraft.storage.write_queue import Unsaved
 
 PR_GET_PDEATHSIG = 2
 ROOT = Path(__file__).parents[3]
@@ -250,7 +250,7 @@ def test_child_of_dead_node_does_nothing(tmp_path: Path, monkeypatch: pytest.Mon
 FORKS = """
 import sys, time
 from pathlib import Path
-from zraft.node.disk.snapshotchild import SnapshotChild
+from zraft.node.disk.snapshot_child import SnapshotChild
 child = SnapshotChild(lambda: Path(sys.argv[1]).read_bytes() and None)
 print(child.pid, flush=True)
 time.sleep(60)

@@ -15,8 +15,8 @@ import zmq
 
 from tests.support.awaiting import eventually
 from zraft.linux import open_descriptors, raise_file_limit
-from zraft.node.network import connectionlimit
-from zraft.node.network.connectionlimit import ConnectionLimit, RareWarning
+from zraft.node.network import connection_limit as connectionlimit
+from zraft.node.network.connection_limit import ConnectionLimit, RareWarning
 
 BURST = 250
 """Connections that arrive at once: half of what a node that may open 1,024 files keeps free for them."""

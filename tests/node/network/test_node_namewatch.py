@@ -4,7 +4,7 @@ import pytest
 
 from zraft.discovery.lookup import Lookup, Sighting
 from zraft.discovery.twins import GONE_MS, Process
-from zraft.node.network.namewatch import HEARD_MS, PARTIAL_MS, UNLISTED_MS, NameWatch
+from zraft.node.network.name_watch import HEARD_MS, PARTIAL_MS, UNLISTED_MS, NameWatch
 from zraft.replica.reminders import AGAIN_MS, Reminders
 
 CLUSTER = 7

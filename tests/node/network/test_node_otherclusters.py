@@ -12,7 +12,7 @@ from tests.support.ports import free_port
 from zraft import Client
 from zraft.config.secret import write_secret
 from zraft.keys import Keyring, new_pair
-from zraft.node.network.otherclusters import FAILING_MS, FAILING_PAUSE_MS, LASTING_MS, QUIET_MS, OtherClusters, Refusal
+from zraft.node.network.other_clusters import FAILING_MS, FAILING_PAUSE_MS, LASTING_MS, QUIET_MS, OtherClusters, Refusal
 from zraft.wire import sockets
 from zraft.wire.sockets import SocketFactory
 

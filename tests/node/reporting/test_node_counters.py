@@ -16,7 +16,7 @@ from tests.support.awaiting import eventually
 from tests.wire.wires import Ends, hello
 from zraft.linux import open_descriptors
 from zraft.machines.kv.commands import CHANGES
-from zraft.node.network.connectionlimit import ConnectionLimit, RareWarning
+from zraft.node.network.connection_limit import ConnectionLimit, RareWarning
 from zraft.node.reporting import counters
 from zraft.node.reporting.counters import ClientRequests, Durations, LeaderChanges, NodeCounters, drops
 from zraft.raft.messages import Heartbeat, HeartbeatResponse
@@ -167,7 +167,7 @@ def test_connections_of_clients_are_counted(ends: Ends) -> None:
 
 
 def test_refused_connection_counts_until_it_is_closed(place: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("zraft.node.network.connectionlimit.CLOSE_AFTER_S", 0.0)
+    monkeypatch.setattr("zraft.node.network.connection_limit.CLOSE_AFTER_S", 0.0)
     context: zmq.Context[Any] = zmq.Context()
     router = context.socket(zmq.ROUTER)
     router.bind(f"ipc://{place}/clients")

@@ -13,14 +13,14 @@ from loguru import logger
 from tests.node.node_rig import NodeRig
 from tests.support.awaiting import eventually
 from zraft.machines.kv.store import KeyValueStore
-from zraft.node.reporting import debuglog
-from zraft.node.reporting.debuglog import LoggedMachines
+from zraft.node.reporting import debug_log as debuglog
+from zraft.node.reporting.debug_log import LoggedMachines
 from zraft.raft import describe
 from zraft.raft.messages import Heartbeat, InstallSnapshot, Message, PreVote
 from zraft.raft.ready import Write
 from zraft.raft.types import Entry, EntryId, EntryKind, Membership, NodeId, Snapshot
 from zraft.replica.environment import Environment, Guard, Network
-from zraft.storage.writequeue import DiskNews, Draft, Saved, State, WriteQueue
+from zraft.storage.write_queue import DiskNews, Draft, Saved, State, WriteQueue
 from zraft.wire.requests import Outcome, Reply, SessionChange
 
 Make = Callable[..., NodeRig]

@@ -13,8 +13,8 @@ import pytest
 
 from tests.storage.crashfs import CrashFS
 from tests.support.awaiting import eventually
-from zraft.node.reporting import eventfile as keeper
-from zraft.node.reporting.eventfile import EventFile
+from zraft.node.reporting import event_file as keeper
+from zraft.node.reporting.event_file import EventFile
 from zraft.storage.filesystem import OsFileSystem
 from zraft.system.disk import write_at
 from zraft.text import iso

@@ -8,7 +8,7 @@ from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, invariant, rule
 
 from tests.storage.crashfs import CrashFS
-from zraft.node.reporting.eventfile import Cursor, Ring
+from zraft.node.reporting.event_file import Cursor, Ring
 from zraft.simulation.plan import POWER_FAULTS
 
 pytestmark = pytest.mark.long

@@ -4,7 +4,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from zraft.node.reporting.slowhost import SlowHost
+from zraft.node.reporting.slow_host import SlowHost
 
 BUSY = [(200, 190)] * 50
 

@@ -10,7 +10,7 @@ from zraft.machines.replicated.interface import interface_of
 from zraft.raft.types import EntryKind
 from zraft.replica.divergence.leader import FIRST_AFTER_MS
 from zraft.wire.comparison import STATE, Report, read_order
-from zraft.wire.querywatch import Watched
+from zraft.wire.query_watch import Watched
 from zraft.wire.requests import QUERY_WATCHES, From, Outcome, Queries, VerifyRequest
 
 pytestmark = pytest.mark.medium

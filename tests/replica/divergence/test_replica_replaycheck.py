@@ -5,7 +5,7 @@ from collections.abc import Callable
 import zraft
 from zraft.machines.replicated.adapter import Adapter
 from zraft.machines.state import Machines
-from zraft.replica.divergence.replaycheck import WITHIN_MS, ReplayCheck
+from zraft.replica.divergence.replay_check import WITHIN_MS, ReplayCheck
 from zraft.replica.environment import InstantDigester
 from zraft.wire.comparison import Digests
 

@@ -6,7 +6,7 @@ from msgspec.structs import replace
 
 from tests.replica.virtual_service import REQUIRED, Service, pair
 from zraft.client.observe.verdict import Level, judge
-from zraft.hooks.deciding.healthcheck import CheckResult
+from zraft.hooks.deciding.health_check import CheckResult
 from zraft.monitor.model import MonitorModel
 from zraft.wire.events import Event
 from zraft.wire.requests import FloatingIpView, Outcome

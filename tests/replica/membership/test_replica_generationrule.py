@@ -2,7 +2,7 @@
 
 import pytest
 
-from zraft.replica.membership.generationrule import Situation, decide
+from zraft.replica.membership.generation_rule import Situation, decide
 
 NEWER = "other_serves newer_exists newer_serves"
 CASES = {

@@ -12,7 +12,7 @@ from zraft.raft.state import Settings
 from zraft.raft.types import Entry, EntryId, EntryKind, HardState, Membership, Recovered
 from zraft.replica.membership.generations import Generations
 from zraft.simulation.plan import POWER_FAULTS
-from zraft.storage import generationfile
+from zraft.storage import generation_file as generationfile
 from zraft.wire.generations import Generation, Mark
 
 

@@ -12,7 +12,7 @@ from tests.replica.virtual_name import REMOVE_AFTER_MS, SURVEY_MS, NamedCluster,
 from tests.replica.virtual_power_off import HOOK, PAIR
 from zraft.discovery.answers import RecentAnswers
 from zraft.discovery.lookup import Sighting
-from zraft.machines import featurelevel
+from zraft.machines import feature_level as featurelevel
 from zraft.raft import follower
 from zraft.raft.membership import BARRED_MAX, Change, target_membership
 from zraft.raft.types import EntryId, Membership, Snapshot, encode_membership

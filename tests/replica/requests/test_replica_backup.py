@@ -9,7 +9,7 @@ import pytest
 from tests.replica.replies import journal
 from tests.replica.virtual_cluster import VirtualCluster, VirtualNode
 from zraft.errors import StorageError
-from zraft.machines import snapshotformat
+from zraft.machines import snapshot_format as snapshotformat
 from zraft.machines.kv.commands import Get
 from zraft.machines.kv.store import KeyValueStore
 from zraft.machines.state import Machines

@@ -7,10 +7,10 @@ from msgspec.structs import replace
 
 from tests.replica import job_situations as situations
 from tests.replica.virtual_service import FAILS, Service
-from zraft.client.job.jobhistory import Ending, JobRun
+from zraft.client.job.history import Ending, JobRun
 from zraft.client.observe.findings import Level, Verdict
+from zraft.client.observe.notice_words import Messages
 from zraft.client.observe.notices import BURST, HANDOVER_MS, Faulty, Notices, Sight, Stage, sight_of
-from zraft.client.observe.noticewords import Messages
 from zraft.client.observe.verdict import ProcessState, judge
 from zraft.wire.requests import HooksPause, JobStopRequest
 from zraft.wire.scriptlease import RunState

@@ -12,9 +12,9 @@ from zraft.client.job.readywait import awaited_run
 from zraft.client.observe.verdict import judge
 from zraft.config.job.definition import Mode
 from zraft.errors import ZraftError
-from zraft.hooks.deciding.restartpolicy import OnFailure
+from zraft.hooks.deciding.restart_policy import OnFailure
 from zraft.hooks.programs import Program
-from zraft.node.scriptrestart import Release, Releases
+from zraft.node.job_restart import Release, Releases
 from zraft.wire.readiness import Readiness
 from zraft.wire.requests import DrainRequest, HooksRestart, Outcome
 from zraft.wire.scriptlease import CleanupResult, PairRestart

@@ -3,7 +3,7 @@
 import pytest
 
 from tests.replica.virtual_power_off import Hosts
-from zraft.hooks.deciding.previousruns import PreviousRuns
+from zraft.hooks.deciding.previous_runs import PreviousRuns
 from zraft.hooks.running.guard_reports import decode
 from zraft.raft.messages import HeartbeatResponse
 from zraft.wire.power_off import HolderState

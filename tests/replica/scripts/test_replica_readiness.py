@@ -17,8 +17,8 @@ from zraft.errors import ZraftError
 from zraft.floatingip.commandline import Call
 from zraft.gateway.metrics import Reading, text_of
 from zraft.gateway.ui.scene import script_state
-from zraft.hooks.deciding.healthcheck import CheckContext, CheckSettings, CheckState
-from zraft.hooks.deciding.runhistory import RunHistory
+from zraft.hooks.deciding.health_check import CheckContext, CheckSettings, CheckState
+from zraft.hooks.deciding.run_history import RunHistory
 from zraft.hooks.programs import Program
 from zraft.job.state import addresses
 from zraft.monitor.model import MonitorModel
@@ -27,7 +27,7 @@ from zraft.wire.events import Event
 from zraft.wire.fitness import Condition, with_condition
 from zraft.wire.readiness import Course, Crashes, Readiness, RunSummary
 from zraft.wire.requests import FloatingIpView
-from zraft.wire.votercount import voter_count
+from zraft.wire.voter_count import voter_count
 
 pytestmark = pytest.mark.medium
 

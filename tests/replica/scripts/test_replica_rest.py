@@ -6,7 +6,7 @@ from tests.replica.virtual_leases import runs
 from tests.replica.virtual_service import FAILS, Service, pair
 from zraft.client.observe.verdict import Level
 from zraft.config.job.definition import Mode
-from zraft.hooks.deciding.healthcheck import Recovery
+from zraft.hooks.deciding.health_check import Recovery
 from zraft.hooks.deciding.probation import Probation
 from zraft.hooks.programs import Program
 from zraft.job.state.standbys import failback_warning

@@ -9,15 +9,15 @@ from tests.hooks.scheduler_rig import following, guard_report, scheduler
 from tests.replica.virtual_environment import ended
 from tests.replica.virtual_service import REQUIRED, Service, pair
 from zraft import config
-from zraft.client.job.scriptrestart import why_not_restarted
+from zraft.client.job.restart import why_not_restarted
 from zraft.client.observe.verdict import Level
 from zraft.config.job.definition import Mode
 from zraft.errors import ZraftError
-from zraft.hooks.deciding.healthcheck import CheckSettings, CheckState
+from zraft.hooks.deciding.health_check import CheckSettings, CheckState
 from zraft.hooks.deciding.lifecycle import NodeRole
 from zraft.hooks.programs import Program
-from zraft.node import scriptrestart
-from zraft.node.scriptrestart import Releases, read_release
+from zraft.node import job_restart as scriptrestart
+from zraft.node.job_restart import Releases, read_release
 from zraft.raft.types import Role
 from zraft.system.descriptors import is_readable
 from zraft.wire.requests import HooksPause, HooksRestart, Outcome

@@ -19,8 +19,8 @@ from tests.replica.virtual_leases import (
     secret,
     successor,
 )
-from zraft.hooks.deciding.previousruns import PreviousRuns
-from zraft.hooks.deciding.restartpolicy import BACKOFF_FIRST_MS
+from zraft.hooks.deciding.previous_runs import PreviousRuns
+from zraft.hooks.deciding.restart_policy import BACKOFF_FIRST_MS
 from zraft.hooks.programs import Program
 from zraft.raft.membership import Change
 from zraft.raft.messages import Message, PreVote, RequestVoteResponse

@@ -3,7 +3,7 @@
 import pytest
 
 from tests.replica.virtual_cluster import VirtualCluster, VirtualNode
-from zraft.hooks.deciding.previousruns import PreviousRuns
+from zraft.hooks.deciding.previous_runs import PreviousRuns
 from zraft.raft.types import Role
 from zraft.wire.requests import HooksPause, Outcome, TransferRequest
 from zraft.wire.scriptlease import Notice

@@ -8,12 +8,12 @@ from tests.replica.virtual_leases import runs
 from tests.replica.virtual_service import FAILS, REQUIRED, Service, pair
 from zraft.client.observe.verdict import Level
 from zraft.gateway.metrics import Reading, text_of
-from zraft.hooks.deciding.healthcheck import CheckResult
-from zraft.hooks.deciding.restartpolicy import OnFailure
+from zraft.hooks.deciding.health_check import CheckResult
+from zraft.hooks.deciding.restart_policy import OnFailure
 from zraft.job.state.standbys import failback_warning
-from zraft.monitor.noderow import Cluster, Seen, node_row
+from zraft.monitor.node_row import Cluster, Seen, node_row
 from zraft.wire.requests import HooksPause, MembershipChange, Outcome, TransferRequest
-from zraft.wire.votercount import voter_count
+from zraft.wire.voter_count import voter_count
 
 pytestmark = pytest.mark.medium
 

@@ -6,7 +6,7 @@ from tests.replica.virtual_cluster import VirtualCluster
 from tests.replica.virtual_members import at, found, listed, pretend_older
 from tests.replica.virtual_state import levels
 from zraft.errors import ConfigError, StorageError
-from zraft.machines import featurelevel
+from zraft.machines import feature_level as featurelevel
 from zraft.machines.kv.commands import (
     UNKNOWN_COMMAND,
     Range,

@@ -16,7 +16,7 @@ from typing import Any, Self
 import msgspec
 import zmq
 
-from zraft import namedfiles
+from zraft import named_files as namedfiles
 from zraft.errors import ConfigError
 from zraft.monitor.feed import Arrival
 from zraft.raft.types import Index, NodeId

@@ -8,7 +8,7 @@ import sys
 from contextlib import suppress
 from typing import TextIO
 
-from zraft.namedfiles import WholeOutput
+from zraft.named_files import WholeOutput
 from zraft.system import journal
 from zraft.text import several_lines
 

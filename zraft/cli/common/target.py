@@ -14,7 +14,7 @@ from zraft import config
 from zraft.cli.common.nearby import cluster_above, is_named, note_checkout, note_which, other_cluster
 from zraft.cli.common.streams import print_note
 from zraft.client.observe.roles import resolve_role
-from zraft.client.transport.ownnodes import use_own_nodes
+from zraft.client.transport.own_nodes import use_own_nodes
 from zraft.client.transport.setbacks import may_lack_majority
 from zraft.client.transport.status import ask_nodes, refreshed
 from zraft.config import Config
@@ -22,7 +22,7 @@ from zraft.config.environment import read_text
 from zraft.config.members import with_members
 from zraft.config.places import CHECKOUT, FILE, is_missing, run_directory
 from zraft.errors import ConfigError, Unavailable
-from zraft.namedfiles import STANDARD
+from zraft.named_files import STANDARD
 from zraft.system.socketpaths import describe_unseen
 from zraft.wire.requests import Hello
 

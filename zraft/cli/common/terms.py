@@ -6,7 +6,7 @@ from typing import Annotated, Any, TypeVar
 
 import typer
 
-from zraft.cli.common.historytable import Columns, print_history
+from zraft.cli.common.history_table import Columns, print_history
 from zraft.cli.common.options import NUMBER_MAX, SINCE_HELP
 from zraft.cli.common.terminal import Line
 from zraft.errors import NotFound

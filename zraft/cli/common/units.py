@@ -3,7 +3,7 @@
 import math
 import re
 
-from zraft.cluster import floatingip
+from zraft.cluster import floating_ip as floatingip
 from zraft.config import Config
 from zraft.config.job.definition import Job
 from zraft.job import bundled

@@ -7,7 +7,8 @@ from typing import Any
 import typer
 from typer.core import TyperCommand, TyperGroup
 
-from zraft.cli.common import durations, optiongroups
+from zraft.cli.common import durations
+from zraft.cli.common import option_groups as optiongroups
 from zraft.cli.common.mistakes import JOB_USAGE, NOT_NAN
 from zraft.cli.common.options import NUMBER_MAX
 from zraft.errors import ConfigError

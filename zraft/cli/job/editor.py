@@ -1,4 +1,4 @@
-"""What ``job set`` and ``job remove`` share: they carry out a `zraft.cluster.jobchange`, and put it into words."""
+"""What ``job set`` and ``job remove`` share: they carry out a `zraft.cluster.job.change`, and put it into words."""
 
 import json
 import os
@@ -10,23 +10,26 @@ from typing import NamedTuple
 
 from zraft import config
 from zraft.cli.common import streams
-from zraft.cli.common.hostoptions import where
+from zraft.cli.common.host_options import where
 from zraft.cli.common.nearby import is_named, note_which, other_cluster
 from zraft.cli.common.streams import print_note, print_wrapped
 from zraft.cli.common.units import job_fields, unit_of
-from zraft.cli.job import changewords
+from zraft.cli.job import change_words as changewords
 from zraft.cli.job.place import own_file_refusal
 from zraft.cli.job.progress import Restarts
-from zraft.client.job.jobstart import StartWait, await_start
 from zraft.client.job.readywait import Awaited, await_run
+from zraft.client.job.start import StartWait, await_start
 from zraft.client.observe import drift
-from zraft.cluster import jobchange, newer_settings, restartcheck, scriptnotes
 from zraft.cluster.faults import rows_of
-from zraft.cluster.jobchange import Change
+from zraft.cluster.job import change as jobchange
+from zraft.cluster.job import hook_notes as scriptnotes
+from zraft.cluster.job import newer_settings
+from zraft.cluster.job import restart_check as restartcheck
+from zraft.cluster.job.change import Change
+from zraft.cluster.job.old_services import Fate, OldService, replaces_pair
 from zraft.cluster.note import Note
-from zraft.cluster.oldservices import Fate, OldService, replaces_pair
 from zraft.cluster.restart import NothingRestarted, OutdatedSupervisor
-from zraft.cluster.rundirectory import packaged_scripts, with_recorded_control
+from zraft.cluster.run_directory import packaged_scripts, with_recorded_control
 from zraft.config.effective import Report, report_of
 from zraft.config.endpoints import is_private
 from zraft.config.job.definition import Job
@@ -36,13 +39,13 @@ from zraft.config.upoptions import Additions
 from zraft.errors import ConfigError, ZraftError
 from zraft.job.state.jobstate import JobState, Phase, job_state
 from zraft.job.state.standbys import conditions_of
-from zraft.job.state.stopwords import since_text
+from zraft.job.state.stop_words import since_text
 from zraft.raft.types import NodeId
 from zraft.supervisor.control import listens
 from zraft.system.clock import monotonic
 from zraft.text import one_line
 from zraft.wire.readiness import Readiness
-from zraft.wire.votercount import voter_count
+from zraft.wire.voter_count import voter_count
 
 STATE_WITHIN_S = 5.0
 """How long ``job set`` waits for a new run without ``--wait``. One without a check is ready after a second."""

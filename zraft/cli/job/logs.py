@@ -12,7 +12,7 @@ from zraft.cli.common.options import AsJson, ConfigFile, Timeout
 from zraft.cli.common.streams import print_note
 from zraft.cli.common.target import client_config, unanswered
 from zraft.cli.job.place import how_to_give
-from zraft.client.job.joboutput import Change, Notice, Output, follow_output, read_output
+from zraft.client.job.output import Change, Notice, Output, follow_output, read_output
 from zraft.client.transport.status import ask_all
 from zraft.config import Config
 from zraft.job.state.jobstate import Phase, job_state

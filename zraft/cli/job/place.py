@@ -15,7 +15,7 @@ from zraft.cli.common.options import TWO_CLUSTERS
 from zraft.cli.common.target import client_config
 from zraft.config.job.definition import Job
 from zraft.config.places import CHECKOUT, FILE, run_directory
-from zraft.config.projectrecord import is_run_directory
+from zraft.config.project_record import is_run_directory
 from zraft.errors import ConfigError
 from zraft.job import bundled
 

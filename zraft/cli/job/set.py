@@ -5,7 +5,7 @@ from typing import Annotated
 import typer
 
 from zraft.cli.common import durations
-from zraft.cli.common.joboptions import FloatingIp, JobFlags, with_job_flags
+from zraft.cli.common.job_options import FloatingIp, JobFlags, with_job_flags
 from zraft.cli.common.options import AsJson
 from zraft.cli.common.usage import job_of
 from zraft.cli.job.place import Directory, DryRun, OwnFile, file_to_change

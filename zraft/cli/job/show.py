@@ -8,7 +8,7 @@ from zraft.cli.common.streams import print_note, print_wrapped
 from zraft.cli.job.place import Directory, OwnFile, file_to_read, how_to_give
 from zraft.config import Config, read_env_file
 from zraft.config.job.definition import Job
-from zraft.config.job.jobrecord import JobRecord
+from zraft.config.job.job_record import JobRecord
 from zraft.config.loading import load_file_alone
 from zraft.config.schema import scripts_of
 from zraft.errors import ConfigError
@@ -22,7 +22,7 @@ def show(*, directory: Directory = None, config_file: OwnFile = None, as_json: A
 
     Of its variables, only the names are printed. The cluster need not run; zraft job status shows what runs.
     """
-    from zraft.job.savedjob import shown, values_of  # noqa: PLC0415 - the other commands start faster without it
+    from zraft.job.saved_job import shown, values_of  # noqa: PLC0415 - the other commands start faster without it
 
     settings = load_file_alone(str(file_to_read(directory, config_file).absolute()))
     try:

@@ -9,24 +9,24 @@ from msgspec.structs import asdict
 
 from zraft.cli.common.fields import Field, aligned
 from zraft.cli.common.options import AsJson, ConfigFile, Timeout
-from zraft.cli.common.runwords import cause_text, detail_text
-from zraft.cli.common.statustext import job_of
+from zraft.cli.common.run_words import cause_text, detail_text
+from zraft.cli.common.status_text import job_of
 from zraft.cli.common.streams import print_note, print_wrapped
 from zraft.cli.common.target import client_config, unanswered
 from zraft.cli.job.logs import line_keys, line_text
 from zraft.cli.job.place import how_to_give
-from zraft.client.job.jobhistory import Ending, JobRun, last_move, read_job_runs, why_ended
-from zraft.client.job.joboutput import read_output
+from zraft.client.job.history import Ending, JobRun, last_move, read_job_runs, why_ended
+from zraft.client.job.output import read_output
 from zraft.client.observe import drift
 from zraft.client.transport.status import ask_all
-from zraft.cluster.localrecords import LocalRecords
-from zraft.cluster.unapplied import edited_samples
+from zraft.cluster.job.unapplied import edited_samples
+from zraft.cluster.local_records import LocalRecords
 from zraft.config import Config
 from zraft.errors import AccessDenied, ZraftError
 from zraft.job import compare
-from zraft.job.hooknames import name_in
-from zraft.job.state import holderwords
-from zraft.job.state.commandwords import command_text
+from zraft.job.hook_names import name_in
+from zraft.job.state import holder_words as holderwords
+from zraft.job.state.command_words import command_text
 from zraft.job.state.jobstate import Cause, JobState, Phase, job_state
 from zraft.job.state.jobwords import explain, failed_followers
 from zraft.job.state.standbys import Standby, Takeover, standbys_of

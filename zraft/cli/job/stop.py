@@ -11,8 +11,8 @@ from zraft.cli.common.options import AsJson, ConfigFile
 from zraft.cli.common.streams import print_note, print_wrapped
 from zraft.cli.common.target import client_config
 from zraft.cli.job.restart import Watch
-from zraft.client.job.jobstart import start_job
-from zraft.client.job.jobstop import STAYS_STOPPED, stop_job
+from zraft.client.job.start import start_job
+from zraft.client.job.stop import STAYS_STOPPED, stop_job
 from zraft.errors import ZraftError
 from zraft.job.state.jobstate import Cause, Phase
 from zraft.text import iso

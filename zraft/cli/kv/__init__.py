@@ -30,7 +30,7 @@ from zraft.machines.kv.commands import (
     Written,
     printable,
 )
-from zraft.namedfiles import standard_input
+from zraft.named_files import standard_input
 
 app = typer.Typer(help="Read and write the key-value store.", add_completion=False, no_args_is_help=True)
 

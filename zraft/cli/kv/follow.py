@@ -9,7 +9,7 @@ from typing import Any
 
 from zraft.client.watches import Watch
 from zraft.errors import ConfigError
-from zraft.hooks.running.runner import Result, Runner
+from zraft.hooks.running.command_runner import Result, Runner
 from zraft.machines.kv.commands import Change, printable, printable_word
 
 

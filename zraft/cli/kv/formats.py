@@ -23,7 +23,7 @@ import msgspec
 from zraft.config.schema import Limits
 from zraft.errors import ConfigError
 from zraft.machines.kv.commands import KeyValue, printable, why_invalid
-from zraft.namedfiles import GZIP
+from zraft.named_files import GZIP
 
 _CHUNK_BYTES = 1 << 20
 _JSON_PER_BYTE_MAX = 6

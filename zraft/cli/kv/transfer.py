@@ -9,7 +9,7 @@ from typing import NamedTuple
 
 import msgspec
 
-from zraft import namedfiles
+from zraft import named_files as namedfiles
 from zraft.cli.common import streams
 from zraft.cli.kv import formats
 from zraft.cli.kv.formats import Contents, Format

@@ -18,7 +18,7 @@ from zraft.cli.common.nearby import cluster_above, is_named
 from zraft.cli.common.options import SINCE_HELP, ConfigFile, since_ms
 from zraft.cli.common.recording import Player, Recorder, read
 from zraft.cli.common.screen import Screen
-from zraft.cli.common.statustext import table
+from zraft.cli.common.status_text import table
 from zraft.cli.common.target import chosen, find_coming, find_config, places, unanswered
 from zraft.cli.monitor.controls import Controls
 from zraft.cli.monitor.playback import past_of, play, show
@@ -28,7 +28,7 @@ from zraft.client.transport.status import ask_all
 from zraft.config import Config
 from zraft.errors import ConfigError
 from zraft.monitor.feed import LiveFeed
-from zraft.namedfiles import is_standard_output
+from zraft.named_files import is_standard_output
 from zraft.raft.types import NodeId
 from zraft.signals import MonitorSignals
 from zraft.text import wants_colour

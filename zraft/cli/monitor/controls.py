@@ -7,7 +7,7 @@ from zraft.config import Config
 from zraft.errors import ZraftError
 from zraft.monitor import drill
 from zraft.monitor.model import Scene
-from zraft.monitor.noderow import NodeRow
+from zraft.monitor.node_row import NodeRow
 
 WRITE_KEY = "W"
 

@@ -7,17 +7,17 @@ from collections.abc import Callable, Sequence
 
 import zmq
 
-from zraft.cli.common.eventtext import event_as_text, is_shown
+from zraft.cli.common.event_text import event_as_text, is_shown
 from zraft.cli.common.recording import Recorder
 from zraft.cli.common.screen import Screen
 from zraft.cli.monitor.controls import Controls
 from zraft.cli.monitor.layout import Look, frame, log_text
-from zraft.cli.monitor.logview import shown_columns
+from zraft.cli.monitor.log_view import shown_columns
 from zraft.monitor.feed import Arrival, ScreenFeed
 from zraft.monitor.feed_events import LOGS, OWN_TYPES
-from zraft.monitor.logfeed import WANTED_S
+from zraft.monitor.log_feed import WANTED_S
 from zraft.monitor.model import MonitorModel, Scene
-from zraft.monitor.noderow import NodeRow
+from zraft.monitor.node_row import NodeRow
 from zraft.raft.types import NodeId
 from zraft.signals import MonitorSignals
 from zraft.wire.event_reading import body_of, happened_ms

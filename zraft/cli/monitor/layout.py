@@ -10,15 +10,15 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from textwrap import wrap
 from typing import NamedTuple
 
-from zraft.cli.common.statustext import block
+from zraft.cli.common.status_text import block
 from zraft.cli.common.terminal import duration, paint, text_or_dash
-from zraft.cli.monitor.logview import log_lines
+from zraft.cli.monitor.log_view import log_lines
 from zraft.client.observe.elections import UNKNOWN, Candidacy
 from zraft.client.observe.findings import Level
 from zraft.client.transport.status import StoreUse, machine_texts
 from zraft.monitor.election_words import election_cause, election_outcome
 from zraft.monitor.model import Scene
-from zraft.monitor.noderow import NodeRow
+from zraft.monitor.node_row import NodeRow
 from zraft.monitor.tails import Lines
 from zraft.monitor.timeline import Happening
 from zraft.raft.types import Role

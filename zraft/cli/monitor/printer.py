@@ -7,16 +7,16 @@ from collections.abc import Callable, Sequence
 
 import zmq
 
-from zraft.cli.common.eventtext import event_as_json, event_as_text, is_shown
+from zraft.cli.common.event_text import event_as_json, event_as_text, is_shown
 from zraft.cli.monitor.layout import exact_clock
 from zraft.client.observe.subscriptions import Feed, Sources
 from zraft.config import Config
 from zraft.monitor.chronicle import Chronicle
-from zraft.monitor.clusterfile import ClusterFile
+from zraft.monitor.cluster_file import ClusterFile
 from zraft.monitor.timeline import CLUSTER, KINDS, Happening
 from zraft.raft.types import NodeId
 from zraft.signals import MonitorSignals
-from zraft.supervisor.processlog import ProcessLogReader
+from zraft.supervisor.process_log import ProcessLogReader
 from zraft.system.clock import boot_ms, process_start_ms
 from zraft.text import one_line
 from zraft.wire.events import Event

@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterator
 
 import msgspec
 
-from zraft.client.transport.leaderrequest import LeaderClient, read_result
+from zraft.client.transport.leader_request import LeaderClient, read_result
 from zraft.client.transport.topology import Topology
 from zraft.config import Config
 from zraft.errors import InvalidRequest, Unavailable

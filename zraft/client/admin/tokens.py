@@ -15,7 +15,7 @@ from typing import Annotated
 
 import msgspec
 
-from zraft.client.transport.leaderrequest import LeaderClient, read_result
+from zraft.client.transport.leader_request import LeaderClient, read_result
 from zraft.client.transport.setbacks import Reason, Setback
 from zraft.client.transport.topology import Topology
 from zraft.config import Config, Limits

@@ -3,7 +3,7 @@
 import msgspec
 
 from zraft.client.observe.leader import find_leader
-from zraft.client.transport.leaderrequest import LeaderClient, read_result
+from zraft.client.transport.leader_request import LeaderClient, read_result
 from zraft.client.transport.status import ask_all
 from zraft.client.transport.topology import Topology
 from zraft.config import Config

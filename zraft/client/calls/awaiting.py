@@ -9,7 +9,7 @@ from concurrent.futures import Future
 from types import BuiltinFunctionType
 from typing import Any, Concatenate, cast
 
-from zraft.client.calls import onbehalf
+from zraft.client.calls import on_behalf as onbehalf
 from zraft.client.calls.call import Call
 from zraft.client.calls.caller import Caller
 from zraft.client.calls.future import QuickFuture, Wakeup

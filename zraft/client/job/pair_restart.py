@@ -6,9 +6,9 @@ and the job therefore starts again whatever happens to the command.
 
 from msgspec.structs import replace
 
-from zraft.client.job.jobstart import StartWait
-from zraft.client.job.jobstop import Note
 from zraft.client.job.readywait import Statuses
+from zraft.client.job.start import StartWait
+from zraft.client.job.stop import Note
 from zraft.errors import ZraftError
 from zraft.job.state.standbys import conditions_of
 from zraft.raft.types import NodeId

@@ -1,6 +1,6 @@
 """When the removal of a member could let two leader scripts run. No I/O.
 
-See steps 7 and 10 in `zraft.hooks.deciding.handover`.
+See steps 7 and 10 in `zraft.hooks.deciding.guarantee`.
 """
 
 from collections.abc import Collection

@@ -5,7 +5,7 @@ from itertools import combinations
 from zraft.raft.types import NodeId, Role
 from zraft.wire.requests import Status
 from zraft.wire.sides import main_side
-from zraft.wire.votercount import ARRIVING_S, VoterCount
+from zraft.wire.voter_count import ARRIVING_S, VoterCount
 
 CONNECTING_S = 10.0
 """How long the other nodes may need to connect to a node that has started."""

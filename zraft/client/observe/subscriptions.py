@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 import msgspec
 import zmq
 
-from zraft.client.transport.ownnodes import use_own_nodes
+from zraft.client.transport.own_nodes import use_own_nodes
 from zraft.client.transport.status import followed, newcomers
 from zraft.config import Config, Node
 from zraft.config.secret import keyring_of

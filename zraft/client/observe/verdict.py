@@ -12,7 +12,8 @@ from zraft.client.observe.causes import about_links, about_slow_nodes, connected
 from zraft.client.observe.findings import Finding, Kind, Level, Verdict, verdict_of
 from zraft.client.transport.status import differences, elected, is_removed
 from zraft.discovery.hostnames import hosts_of, telling, with_hosts
-from zraft.job.state import addresses, holderwords
+from zraft.job.state import addresses
+from zraft.job.state import holder_words as holderwords
 from zraft.job.state.finishing import finishing_text
 from zraft.job.state.jobstate import JobState, Phase, Severity, job_among
 from zraft.job.state.jobwords import explain, handover
@@ -24,7 +25,7 @@ from zraft.wire import splitbrain
 from zraft.wire.requests import LAST_RESORT, LAST_RESORT_OF_REPLICAS, StallReason, Status
 from zraft.wire.scriptlease import RunState
 from zraft.wire.sides import side_of, split_brain
-from zraft.wire.votercount import ARRIVING, CUT_OFF, VoterCount, voter_count
+from zraft.wire.voter_count import ARRIVING, CUT_OFF, VoterCount, voter_count
 from zraft.wire.voters import Voters
 from zraft.wording import for_display
 

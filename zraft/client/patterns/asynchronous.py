@@ -17,9 +17,9 @@ from zraft.client.calls.operations import described
 from zraft.client.locks import Lock
 from zraft.client.patterns.call_sites import CallSite
 from zraft.client.patterns.exit_callbacks import AsyncBlockManager, entry_site
-from zraft.client.patterns.locktimes import LockTimes
+from zraft.client.patterns.lock_times import LockTimes
 from zraft.client.patterns.once import Once, is_failure
-from zraft.client.patterns.otherwork import leaving
+from zraft.client.patterns.other_work import leaving
 from zraft.client.patterns.runs import Callback, Callbacks, Run, log
 from zraft.client.patterns.semaphore import Semaphore, Slot
 from zraft.client.patterns.singleton import Singleton

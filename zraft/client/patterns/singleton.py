@@ -19,8 +19,8 @@ from zraft.client.locks import queue_key
 from zraft.client.patterns import deadlocks, exits
 from zraft.client.patterns.handover import LateHandover
 from zraft.client.patterns.lifecycle import Facts, Lifecycle, State
-from zraft.client.patterns.locktimes import LockTimes
-from zraft.client.patterns.otherwork import OtherWork, leaving
+from zraft.client.patterns.lock_times import LockTimes
+from zraft.client.patterns.other_work import OtherWork, leaving
 from zraft.client.patterns.runs import Run, log
 from zraft.client.patterns.servers import warn_of_reloader
 from zraft.client.patterns.standby import StandbyLock, StandbyWaiter

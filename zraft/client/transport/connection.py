@@ -21,7 +21,7 @@ from functools import partial
 from typing import Any
 
 from zraft.client.calls.call import Call, Result
-from zraft.client.transport.eventloop import Alarm, EventLoop, Interrupted
+from zraft.client.transport.event_loop import Alarm, EventLoop, Interrupted
 from zraft.client.transport.session import ClientSession
 from zraft.client.transport.topology import Topology
 from zraft.errors import OutcomeUnknown, TooLarge, Unavailable, ZraftError

@@ -49,7 +49,7 @@ from zraft.client.transport.failures import (
 )
 from zraft.client.transport.retries import RANDOM, PendingRequest
 from zraft.client.transport.route import Route
-from zraft.client.transport.watchedqueries import REPLACE_EACH_S, take_watched
+from zraft.client.transport.watched_queries import REPLACE_EACH_S, take_watched
 from zraft.errors import (
     ClusterReplaced,
     InvalidRequest,

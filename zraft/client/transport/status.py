@@ -9,8 +9,8 @@ from typing import NamedTuple
 
 import msgspec
 
-from zraft.client.transport.keptchannels import channels_for
-from zraft.client.transport.ownnodes import use_own_nodes
+from zraft.client.transport.kept_channels import channels_for
+from zraft.client.transport.own_nodes import use_own_nodes
 from zraft.config import Config, Node
 from zraft.config.secret import keyring_of
 from zraft.errors import ProtocolError

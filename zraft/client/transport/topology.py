@@ -5,7 +5,7 @@ from typing import TYPE_CHECKING
 
 import msgspec
 
-from zraft.client.transport.ownnodes import use_own_nodes
+from zraft.client.transport.own_nodes import use_own_nodes
 from zraft.client.transport.status import ask, refreshed
 from zraft.config import Config, Limits
 from zraft.config.members import with_members

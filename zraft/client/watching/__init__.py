@@ -1,5 +1,5 @@
 """The threads and connections behind `zraft.client.watches`.
 
-`watcher` drives all watches of a client, with a `watchlink` for each of the `watchlanes`. `watchcheck` detects that the
-cluster was replaced.
+`watcher` drives all watches of a client, with a `watch_link` for each of the `watch_lanes`. `watch_check` detects that
+the cluster was replaced.
 """

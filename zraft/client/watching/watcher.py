@@ -1,4 +1,4 @@
-"""Drives the watches of a client: a thread and a `watchlink` for each of the two `watchlanes`."""
+"""Drives the watches of a client: a thread and a `watch_link` for each of the two `watch_lanes`."""
 
 import logging
 import threading
@@ -13,9 +13,9 @@ from zraft.client.calls.future import Wakeup
 from zraft.client.calls.operations import Program, Wait
 from zraft.client.transport.connection import Connection, closed_error
 from zraft.client.watches import SILENCE_S, Watch, WatchQueries, revision_call
-from zraft.client.watching.watchcheck import ClusterCheck
-from zraft.client.watching.watchlanes import Lanes
-from zraft.client.watching.watchlink import WatchLink, hear
+from zraft.client.watching.watch_check import ClusterCheck
+from zraft.client.watching.watch_lanes import Lanes
+from zraft.client.watching.watch_link import WatchLink, hear
 from zraft.errors import AccessDenied, ClusterReplaced, ProtocolError, Unavailable
 from zraft.system.clock import monotonic
 from zraft.system.descriptors import Bell

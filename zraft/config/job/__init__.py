@@ -2,5 +2,5 @@
 
 * `definition`: what a job is, and its conversion from and to the section ``hooks``.
 * `edit`: what the flags of a command change in a job.
-* `hooklist` writes a job into the text of a file, and `jobrecord` keeps the PATH with which it was given.
+* `hook_list` writes a job into the text of a file, and `job_record` keeps the PATH with which it was given.
 """

@@ -7,13 +7,13 @@ Reading order:
 `service`, `member`, `failures`, `fields`
     How a method is declared, the node for which it answers, etcd's errors, and its forms of keys and entries.
 `kv`, `watch`, `lease`, `lock`, `election`, `cluster`, `maintenance`, `auth`, `health`
-    One module for each service, as functions from message to message. `lockqueue` is what locks and elections share,
+    One module for each service, as functions from message to message. `lock_queue` is what locks and elections share,
     `grants` creates leases, `ranges` reads page by page, `backlogs` bounds what waits for watches, and `alarms` is
     what `maintenance` reports.
 `api`, `leadership`
     What holds for every call: rights, limits, deadlines, and errors.
-`overjson`, `jsontext`
+`over_json`, `json_text`
     The API as JSON.
-`overgrpc`, `framing`, `http2`, `authority`
+`over_grpc`, `framing`, `http2`, `authority`
     The API over gRPC: calls, their messages and status, and the streams of HTTP/2.
 """

@@ -7,7 +7,7 @@ from typing import Any, TypeVar
 
 from google.protobuf.message import Message
 
-from zraft.client.calls.onbehalf import on_behalf_of
+from zraft.client.calls.on_behalf import on_behalf_of
 from zraft.errors import ZraftError
 from zraft.gateway.backend import Backend
 from zraft.gateway.budget import Budget, NoRoom
@@ -15,7 +15,7 @@ from zraft.gateway.etcd import auth, cluster, election, health, kv, lease, lock,
 from zraft.gateway.etcd.backlogs import Backlogs
 from zraft.gateway.etcd.failures import Code, Failure, denied, failure_of, no_leader, refusal, too_many
 from zraft.gateway.etcd.leadership import Leadership
-from zraft.gateway.etcd.lockqueue import LockQueues
+from zraft.gateway.etcd.lock_queue import LockQueues
 from zraft.gateway.etcd.member import Member
 from zraft.gateway.etcd.service import Call, Common, Kind, Method, Requests, Send
 from zraft.gateway.logins import Logins

@@ -6,7 +6,7 @@ from zraft.client.transactions import Delete, Put
 from zraft.gateway.etcd import messages_pb2 as pb
 from zraft.gateway.etcd.failures import Code, Failure
 from zraft.gateway.etcd.fields import entry_of, lease_of
-from zraft.gateway.etcd.lockqueue import still_there
+from zraft.gateway.etcd.lock_queue import still_there
 from zraft.gateway.etcd.service import Call, Kind, Send, Service
 from zraft.gateway.users import Right
 

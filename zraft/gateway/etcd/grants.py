@@ -4,7 +4,7 @@ import secrets
 import time
 
 from zraft.client.asynchronous import AsyncClient
-from zraft.client.calls.onbehalf import on_behalf_of
+from zraft.client.calls.on_behalf import on_behalf_of
 from zraft.errors import InvalidRequest
 from zraft.gateway.users import User
 from zraft.machines.kv.commands import UNKNOWN_COMMAND

@@ -10,7 +10,7 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from math import inf
 
-from zraft.client.calls.onbehalf import on_behalf_of
+from zraft.client.calls.on_behalf import on_behalf_of
 from zraft.errors import Unavailable, ZraftError
 from zraft.gateway.backend import Backend
 from zraft.gateway.shared import Shared

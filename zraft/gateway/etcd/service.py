@@ -12,7 +12,7 @@ from zraft.gateway.budget import Room
 from zraft.gateway.etcd import messages_pb2 as pb
 from zraft.gateway.etcd.backlogs import Backlogs
 from zraft.gateway.etcd.failures import denied, unimplemented
-from zraft.gateway.etcd.lockqueue import LockQueues
+from zraft.gateway.etcd.lock_queue import LockQueues
 from zraft.gateway.etcd.member import Member
 from zraft.gateway.logins import Logins
 from zraft.gateway.probes import Health

@@ -20,7 +20,7 @@ from zraft.gateway.etcd import messages_pb2 as pb
 from zraft.gateway.etcd.backlogs import StreamBacklog
 from zraft.gateway.etcd.failures import Code, failure_of
 from zraft.gateway.etcd.fields import SLICE_ENTRIES, end_of, fill_entry, size_of
-from zraft.gateway.etcd.readahead import ReadAhead
+from zraft.gateway.etcd.read_ahead import ReadAhead
 from zraft.gateway.etcd.service import Call, Kind, Requests, Send, Service
 from zraft.gateway.users import Right
 from zraft.machines.kv.commands import Change, Range

@@ -39,7 +39,7 @@ from zraft.gateway.rest.catalog_models import (
     TopicRequest,
     form,
 )
-from zraft.gateway.rest.topicnames import readable, stored
+from zraft.gateway.rest.topic_names import readable, stored
 from zraft.machines.catalog import commands
 from zraft.machines.catalog.records import Broker, Happened, Partition, Producer, Record, Topic
 from zraft.text import LATEST_MS, iso, since
@@ -236,7 +236,7 @@ async def _topic(backend: Backend, name: str) -> Topic:
 
 
 async def _catalog_name(backend: Backend, name: str) -> str:
-    """Return the name that a topic has in the catalog, or would get there; see `topicnames`."""
+    """Return the name that a topic has in the catalog, or would get there; see `topic_names`."""
     encoded = stored(name)
     if commands.is_simple_name(name) or not commands.is_name(name):
         return encoded

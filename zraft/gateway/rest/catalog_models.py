@@ -7,7 +7,7 @@ from typing import Annotated, Any
 from pydantic import BaseModel, BeforeValidator, ConfigDict, Field, Strict, WithJsonSchema
 from typing_extensions import TypedDict  # pydantic needs this one before Python 3.12
 
-from zraft.gateway.rest.topicnames import sent
+from zraft.gateway.rest.topic_names import sent
 from zraft.machines.catalog.commands import (
     HOST_CHARS_MAX,
     ID_MAX,

@@ -18,7 +18,7 @@ from zraft.client.calls.caller import Caller
 from zraft.client.client import Client
 from zraft.client.history import Candidacy, ElectionRecord, HistoryClient, LeaderPeriod
 from zraft.client.transport.status import ask_statuses, elected
-from zraft.cluster.localrecords import LocalRecords
+from zraft.cluster.local_records import LocalRecords
 from zraft.config import Config
 from zraft.errors import InvalidRequest, NotFound, Unavailable
 from zraft.gateway.access import Right, needs

@@ -26,7 +26,7 @@ from zraft.errors import AccessDenied
 from zraft.gateway.access import Right
 from zraft.gateway.settings import Settings
 from zraft.gateway.streaming import STREAM_HEADERS
-from zraft.gateway.ui.jobcard import JobReader
+from zraft.gateway.ui.job_card import JobReader
 from zraft.gateway.ui.scene import COMMAND, Picture, refused_parts
 from zraft.gateway.users import ANYBODY, User
 from zraft.monitor.feed import LiveFeed

@@ -16,9 +16,10 @@ from zraft.client.transport.status import StoreUse, machine_texts
 from zraft.cluster import faults
 from zraft.config import Config
 from zraft.config.job.definition import Arguments, Script
-from zraft.gateway.ui.jobcard import OUTPUT_MAX, Line, NewestRun, NodeJob
-from zraft.job.state import holderwords, jobstate
-from zraft.job.state.commandwords import arguments_text, program_text
+from zraft.gateway.ui.job_card import OUTPUT_MAX, Line, NewestRun, NodeJob
+from zraft.job.state import holder_words as holderwords
+from zraft.job.state import jobstate
+from zraft.job.state.command_words import arguments_text, program_text
 from zraft.job.state.jobstate import JobState, Phase, job_state
 from zraft.job.state.jobwords import explain, handover
 from zraft.job.state.runs import Run
@@ -28,7 +29,7 @@ from zraft.monitor.feed import Arrival
 from zraft.monitor.feed_events import GoneEvent, feed_body
 from zraft.monitor.logs import Box, LogGrid
 from zraft.monitor.model import MonitorModel, Scene
-from zraft.monitor.noderow import NodeRow
+from zraft.monitor.node_row import NodeRow
 from zraft.raft.types import NodeId, Role, Term
 from zraft.text import spoken
 from zraft.wire.event_reading import decoded

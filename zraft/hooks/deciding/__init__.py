@@ -1,25 +1,25 @@
 """Decides when a hook runs, and what follows its end. The simulator runs these rules too.
 
-Start with `scheduler`, which reads as the story of a role change. `handover` proves that two leader hooks never run at
+Start with `scheduler`, which reads as the story of a role change. `guarantee` proves that two leader hooks never run at
 once. The scheduler has these parts. A part may use those above it, and none refers back to the scheduler.
 
 ================  ==================================================  ================================================
 part              answers                                             with
 ================  ==================================================  ================================================
-`lifecycle`       Which state is the leader hook in?                  `restartpolicy`: what follows its exit
+`lifecycle`       Which state is the leader hook in?                  `restart_policy`: what follows its exit
 `ordered_runs`    Which run is a report about?
-`cleanups`        Is a cleanup still owed?                            `debts`: the runs that nothing has undone
+`owed_cleanups`   Is a cleanup still owed?                            `debts`: the runs that nothing has undone
 `role_hooks`      When is a failed follower hook repeated, and when   `retries`: the backoff; `following`: a missed
                   does a notification run?                            leader
-`leader_hook`     Is the job ready, and has it failed?                `lastrun`: the evidence; `leftovers` and
-                                                                      `daemonloop`: processes that outlive their hook
+`leader_hook`     Is the job ready, and has it failed?                `last_run`: the evidence; `leftovers` and
+                                                                      `daemon_loop`: processes that outlive their hook
 `stop_progress`   How far has a planned stop come?
-`node_condition`  Is this node fit to run the job?                    `healthcheck`; `probation`: an earlier fault
+`node_condition`  Is this node fit to run the job?                    `health_check`; `probation`: an earlier fault
 `rereading`       When do hooks get new values from an `env_file`?
 ================  ==================================================  ================================================
 
 `hook_events` turns a report of the guard into an event; `zraft.hooks.running.guard_reports` has those reports, and
-`zraft.wire.script_exit` says whether a run has failed. Three modules only watch: `startstop` for a pair that lacks a
-mode, `last_cleanup` for a cleanup that failed or timed out, and `runhistory` for the runs on all nodes. `previousruns`
-reads what earlier processes of the node have left.
+`zraft.wire.script_exit` says whether a run has failed. Three modules only watch: `start_stop` for a pair that lacks a
+mode, `last_cleanup` for a cleanup that failed or timed out, and `run_history` for the runs on all nodes.
+`previous_runs` reads what earlier processes of the node have left.
 """

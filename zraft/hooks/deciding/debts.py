@@ -13,7 +13,7 @@ from collections.abc import Iterable
 import msgspec
 from msgspec.structs import replace
 
-from zraft.hooks.guard.scriptlease import CLEANERS
+from zraft.hooks.guard.script_lease import CLEANERS
 from zraft.system.links import is_switched
 from zraft.wire.decoding import convert
 from zraft.wire.event_types import HookEvent, HookState

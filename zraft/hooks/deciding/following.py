@@ -1,6 +1,6 @@
 """What the `leader_changed` script says about a standby: whether it has missed a leader, and when it must run again."""
 
-from zraft.hooks.deciding.healthcheck import Recovery
+from zraft.hooks.deciding.health_check import Recovery
 from zraft.raft.types import Term
 
 

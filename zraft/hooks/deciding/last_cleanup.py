@@ -7,7 +7,7 @@ long enough. No I/O.
 
 from collections.abc import Iterable
 
-from zraft.hooks.cleanup import cleaners_of
+from zraft.hooks.cleanup_settings import cleaners_of
 from zraft.hooks.deciding.leftovers import START_IT_ELSEWHERE
 from zraft.hooks.programs import HookSettings
 from zraft.raft.types import Term

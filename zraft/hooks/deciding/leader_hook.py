@@ -3,11 +3,11 @@
 from math import inf
 
 from zraft.config.job.definition import Mode
-from zraft.hooks.deciding.lastrun import LastRun, ending
+from zraft.hooks.deciding.last_run import LastRun, ending
 from zraft.hooks.deciding.leftovers import Leftovers
 from zraft.hooks.deciding.lifecycle import Lifecycle, RunEnded, State
 from zraft.hooks.deciding.ordered_runs import OrderedRun
-from zraft.hooks.deciding.restartpolicy import OnFailure, Outcome
+from zraft.hooks.deciding.restart_policy import OnFailure, Outcome
 from zraft.hooks.programs import HookSettings, Program
 from zraft.hooks.running.guard_reports import Ended, Exited, Failed, RunReport
 from zraft.wire.script_exit import Result

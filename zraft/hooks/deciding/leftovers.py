@@ -6,11 +6,11 @@ The leader hook may start a daemon, which runs until the node stops leading. The
 from collections.abc import Sequence
 
 from zraft.config.job.definition import Mode
-from zraft.hooks.guard.scriptlease import CLEANERS
+from zraft.hooks.guard.script_lease import CLEANERS
 from zraft.hooks.programs import Program
 from zraft.hooks.running.guard_reports import Ended, Exited, RunReport
 from zraft.hooks.running.holder_reports import DaemonCrashed, HolderReport, ProcessesGone, ProcessesLeft
-from zraft.system.processtree import describe_crash
+from zraft.system.process_tree import describe_crash
 from zraft.text import one_line
 
 START_IT_ELSEWHERE = "Start that program outside of the hook, for example through the service manager"

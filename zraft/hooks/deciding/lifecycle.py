@@ -9,15 +9,15 @@ The main transitions are::
               |      RESTARTING <---+      |
               +--------- BACKOFF <---------+
 
-`restartpolicy` decides what an exit of the script asks for.
-`HookScheduler` gives the guard its orders on entering a state. `handover` explains why no two nodes serve at once.
+`restart_policy` decides what an exit of the script asks for.
+`HookScheduler` gives the guard its orders on entering a state. `guarantee` explains why no two nodes serve at once.
 """
 
 from copy import copy
 from enum import Enum, auto
 from typing import NamedTuple
 
-from zraft.hooks.deciding.restartpolicy import OTHER_BACKOFF_MAX_MS, Backoff, Outcome
+from zraft.hooks.deciding.restart_policy import OTHER_BACKOFF_MAX_MS, Backoff, Outcome
 from zraft.raft.types import Index, NodeId, Role, Term
 
 

@@ -8,11 +8,11 @@ from typing import Any, TypeVar
 from msgspec.structs import replace
 
 from zraft.config.schema import RETRIED_EVENTS
-from zraft.hooks.deciding.cleanups import Cleanups
-from zraft.hooks.deciding.healthcheck import CheckContext, CheckResult, Recovery
+from zraft.hooks.deciding.health_check import CheckContext, CheckResult, Recovery
 from zraft.hooks.deciding.leader_hook import LeaderHook
 from zraft.hooks.deciding.lifecycle import HOLDING, IN_SERVICE, Lifecycle, State
 from zraft.hooks.deciding.ordered_runs import OrderedRuns
+from zraft.hooks.deciding.owed_cleanups import Cleanups
 from zraft.hooks.deciding.probation import Probation
 from zraft.hooks.deciding.role_hooks import RoleHooks
 from zraft.hooks.programs import HookSettings

@@ -4,9 +4,9 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from zraft.hooks.cleanup import link_variables
+from zraft.hooks.cleanup_settings import link_variables
 from zraft.hooks.guard.protocol import RunOrder, ScriptOrder
-from zraft.hooks.guard.scriptlease import CLEANERS
+from zraft.hooks.guard.script_lease import CLEANERS
 from zraft.hooks.programs import HookSettings, RunContext, run_order
 from zraft.raft.types import NodeId, Term
 

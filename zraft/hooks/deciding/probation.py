@@ -7,7 +7,7 @@ A check that passes again is doubtful evidence if it may test less on a standby,
 it fail. Such a recovery ends one probation. It ends another only if the script has served for `STEADY_MS` in between.
 """
 
-from zraft.hooks.deciding.healthcheck import Recovery
+from zraft.hooks.deciding.health_check import Recovery
 
 FAST_WRITES = 3
 """How many fast writes in a row show that a disk has recovered."""

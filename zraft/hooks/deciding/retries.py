@@ -2,7 +2,7 @@
 
 from math import inf
 
-from zraft.hooks.guard.scriptlease import retry_delay_ms
+from zraft.hooks.guard.script_lease import retry_delay_ms
 
 
 class Retry:

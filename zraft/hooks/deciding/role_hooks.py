@@ -4,18 +4,18 @@ A failed `follower` or `leader_changed` hook is repeated. `candidate` and `leade
 until no other hook runs.
 
 A failed follower hook also lowers the rank of the node (`zraft.wire.fitness`), and may delay the release of its lease
-(`zraft.hooks.guard.scriptlease`).
+(`zraft.hooks.guard.script_lease`).
 """
 
 from math import inf
 
 from zraft.config.schema import RETRIED_EVENTS
-from zraft.hooks.deciding.cleanups import Cleanups
 from zraft.hooks.deciding.following import Following
-from zraft.hooks.deciding.healthcheck import Recovery
-from zraft.hooks.deciding.lastrun import ending
+from zraft.hooks.deciding.health_check import Recovery
+from zraft.hooks.deciding.last_run import ending
 from zraft.hooks.deciding.lifecycle import Lifecycle, NodeRole, State, role_in
 from zraft.hooks.deciding.ordered_runs import OrderedRun, OrderedRuns
+from zraft.hooks.deciding.owed_cleanups import Cleanups
 from zraft.hooks.deciding.retries import Retry
 from zraft.hooks.programs import HookSettings, RunContext
 from zraft.raft.types import NodeId, Role, Term

@@ -6,12 +6,12 @@ nor the follower hook.
 1. **A node starts, or stops leading.** `observe` orders the follower hook.
 2. **It is elected.** `wants_lease` lets it request the script lease. Once that is committed, `observe` orders the
    leader hook. A term has one leader, so only one node starts that hook in a term.
-3. **The guard reports**, and `reported` passes that to the parts. If the leader hook has failed, `restartpolicy` says
+3. **The guard reports**, and `reported` passes that to the parts. If the leader hook has failed, `restart_policy` says
    what follows. By default the lifecycle asks for a transfer, which `Placement._leave_if_unable` carries out. If the
    follower hook has failed, a later `observe` repeats it, unless that failure is ignored.
 4. **An operator steps in**, with `restart`, `finish` or `stop`.
 
-The package's docstring explains the parts, and `handover` proves that two leader hooks never run at once.
+The package's docstring explains the parts, and `guarantee` proves that two leader hooks never run at once.
 """
 
 import math
@@ -20,12 +20,12 @@ from collections.abc import Callable
 from msgspec.structs import replace
 
 from zraft.config.schema import RETRIED_EVENTS
-from zraft.hooks.deciding.cleanups import Cleanups
 from zraft.hooks.deciding.hook_events import hook_event
 from zraft.hooks.deciding.leader_hook import LeaderHook
 from zraft.hooks.deciding.lifecycle import HOLDING, Finish, Lifecycle, NodeRole, Observed, Restart, State, Stop, role_in
 from zraft.hooks.deciding.node_condition import ConditionTracker
 from zraft.hooks.deciding.ordered_runs import OrderedRun, OrderedRuns
+from zraft.hooks.deciding.owed_cleanups import Cleanups
 from zraft.hooks.deciding.rereading import Rereading
 from zraft.hooks.deciding.role_hooks import RoleHooks
 from zraft.hooks.deciding.stop_progress import StopProgress

@@ -1,4 +1,4 @@
-"""The progress and the result of a planned stop. `zraft.replica.scripts.planned_stop` decides on one. No I/O."""
+"""The progress and the result of a planned stop. `zraft.replica.job.planned_stop` decides on one. No I/O."""
 
 from msgspec.structs import replace
 

@@ -8,12 +8,12 @@ Read in this order:
 
 1. `guard`: the program of the guard, and what it guarantees. `watchdog` finds a node that hangs under systemd.
 2. `protocol`: the messages between node, guard and keeper.
-3. `runqueue`: which run is next, without I/O. The simulator runs it too.
-4. `scriptlease`: deadlines and secrets of script leases, and the cleanup after them.
-5. `executor` carries out the actions of that queue; `keeperprocess` is its handle of a keeper.
+3. `run_queue`: which run is next, without I/O. The simulator runs it too.
+4. `script_lease`: deadlines and secrets of script leases, and the cleanup after them.
+5. `executor` carries out the actions of that queue; `keeper_process` is its handle of a keeper.
 6. `keeper` and `run`: the program of a keeper, and the script that it runs. `output` limits what that prints.
-7. `spawn` and `children`: how processes are started and heard. `zraft.system.processtree` ends them.
+7. `spawn` and `children`: how processes are started and heard. `zraft.system.process_tree` ends them.
 8. `reports`, `lock` and `notices`: reports to the node, the lock between two guards, and notices to the peers.
-   `heldlines` keeps the output of scripts whose node has died.
+   `held_lines` keeps the output of scripts whose node has died.
 9. `command`: the program that guards a ``-- CMD`` of the command line.
 """

@@ -5,7 +5,7 @@ import select
 import signal
 
 from zraft.system.descriptors import open_descriptors, pipe
-from zraft.system.signalqueue import OWN_SIGNALS
+from zraft.system.signal_queue import OWN_SIGNALS
 
 
 def claim_pipes(*kept: int) -> tuple[int, int]:

@@ -1,8 +1,9 @@
 """The guard of a ``-- CMD``: it ends the command when the calling program has gone, or before its lock expires.
 
-`hooks/running/runner.py` starts it with ``python -S -E -s command.py ORDERS REPORTS GRACE_MS COMMAND ARGUMENTS...``.
-The first two are descriptors of pipes. The command stays in the session and process group in which the guard has
-started, so it keeps the terminal. The guard of a lock leaves them, so that no signal of the terminal stops it.
+`hooks/running/command_runner.py` starts it with ``python -S -E -s command.py ORDERS REPORTS GRACE_MS COMMAND
+ARGUMENTS...``. The first two are descriptors of pipes. The command stays in the session and process group in which the
+guard has started, so it keeps the terminal. The guard of a lock leaves them, so that no signal of the terminal stops
+it.
 
 Where descendants cannot be found, or the runner cannot tell which signals come from the terminal, the command leads a
 process group instead, and takes the terminal. It then reports ``group PID`` in a line before it begins.
@@ -53,7 +54,7 @@ from zraft.system.clock import boot_ms
 from zraft.system.descriptors import pipe
 from zraft.system.execute import NOT_RUNNABLE, become, inherited_environment
 from zraft.system.parent import die_with_parent
-from zraft.system.processtree import ProcessTree, kill_all_descendants
+from zraft.system.process_tree import ProcessTree, kill_all_descendants
 from zraft.system.terminal import take_foreground
 from zraft.system.timer import BootTimer
 

@@ -8,12 +8,12 @@ import os
 import select
 from collections.abc import Callable
 
-from zraft.hooks.guard.keeperprocess import ActiveRun, KeeperProcess
+from zraft.hooks.guard.keeper_process import ActiveRun, KeeperProcess
 from zraft.hooks.guard.lock import HookLock
 from zraft.hooks.guard.protocol import LeaseClaim, RunOrder
 from zraft.hooks.guard.reports import Reporter
-from zraft.hooks.guard.runqueue import Action, End, Finish, PutOff, Release, RunEnd, RunQueue, SetDeadline, Skip, Start
-from zraft.hooks.guard.scriptlease import CLEANERS
+from zraft.hooks.guard.run_queue import Action, End, Finish, PutOff, Release, RunEnd, RunQueue, SetDeadline, Skip, Start
+from zraft.hooks.guard.script_lease import CLEANERS
 from zraft.system import family
 from zraft.system.clock import boot_ms
 from zraft.system.links import SNAPSHOT

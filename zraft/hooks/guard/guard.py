@@ -11,13 +11,13 @@ advance.
   carried out.
 - Before the first script, the guard takes the lock of the node. Another guard holds it while any process of
   its scripts is left.
-- A script lease (`scriptlease`) ends when its deadline passes, and its script is ended. A renewal that is read after
+- A script lease (`script_lease`) ends when its deadline passes, and its script is ended. A renewal that is read after
   the deadline is too late.
 - When nothing is left of the script of a lease, the guard sends the secret of the lease to the node and to its peers
   (`notices`). With a power-off hook, they get signs of life until then, so that they leave this host on.
 - When the node exits or its pipe closes, the guard ends a ``leader`` script and then runs the cleanup that is due. A
   cleanup script that runs already may finish. No other waiting run is started. Then the guard writes down what the
-  scripts have printed meanwhile (`heldlines`), and exits.
+  scripts have printed meanwhile (`held_lines`), and exits.
 - Under systemd, a node that has been silent for too long is killed (`watchdog`).
 - When the guard dies first, its node starts another one for that cleanup alone: ``guard.py LOCKFILE BOOT_ID``. Its
   standard input then has only that order.
@@ -55,12 +55,13 @@ from zraft.hooks.guard.executor import Executor
 from zraft.hooks.guard.lock import HookLock
 from zraft.hooks.guard.protocol import ORDERS, Decoder, LeaseClaim, RunOrder, Writer
 from zraft.hooks.guard.reports import Reporter
-from zraft.hooks.guard.runqueue import RunQueue
+from zraft.hooks.guard.run_queue import RunQueue
 from zraft.hooks.guard.watchdog import LOOK_EVERY_MS, Watchdog
-from zraft.system import callrecord, family, procfs, resources
+from zraft.system import call_record as callrecord
+from zraft.system import family, procfs, resources
 from zraft.system.clock import boot_ms
 from zraft.system.parent import signal_at_parent_exit
-from zraft.system.processtree import kill_all_descendants
+from zraft.system.process_tree import kill_all_descendants
 from zraft.system.timer import BootTimer
 
 if TYPE_CHECKING:
@@ -86,7 +87,7 @@ class Guard:
 
     `orders` and `reports` are the non-blocking pipes from and to the node. `lock` is taken before the first script.
     `node` is the process id of the node, which is the parent; None if it has exited already.
-    `calls` is the descriptor of the node's `zraft.system.callrecord`, if the guard has inherited one.
+    `calls` is the descriptor of the node's `zraft.system.call_record`, if the guard has inherited one.
     """
 
     def __init__(self, orders: int, reports: int, lock: HookLock, node: int | None, calls: int | None = None) -> None:

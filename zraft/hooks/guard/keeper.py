@@ -37,7 +37,7 @@ from zraft.hooks.guard.run import Run
 from zraft.hooks.guard.spawn import LOCK_FD
 from zraft.system import family
 from zraft.system.clock import boot_ms
-from zraft.system.processtree import kill_all_descendants
+from zraft.system.process_tree import kill_all_descendants
 from zraft.system.timer import BootTimer
 
 READ_BYTES = 1 << 16

@@ -7,7 +7,7 @@ import time
 from contextlib import suppress
 from typing import Any
 
-from zraft.hooks.guard.heldlines import HeldLines, as_line
+from zraft.hooks.guard.held_lines import HeldLines, as_line
 from zraft.hooks.guard.protocol import DURING_A_RUN, TIMED, RunOrder, Writer
 from zraft.system.disk import sync
 from zraft.system.journal import is_journal, with_level

@@ -6,7 +6,7 @@ and the processes to kill are its descendants. If a hook has exited but descenda
 timeout still applies, unless it is the leader hook and has exited with 0, since that hook may start a daemon. If the
 leader hook has failed, its descendants are ended after `LINGER_MS`. A service is its main process, so its descendants
 are ended whenever it exits. The exception is a daemon that puts itself into the background; see
-`zraft.hooks.deciding.restartpolicy`.
+`zraft.hooks.deciding.restart_policy`.
 
 Where the keeper cannot be a subreaper, the process group stands for the descendants. A process that has left the group
 cannot be ended. The keeper reports that one is left if it still holds the tether, a pipe that the script has inherited.
@@ -26,7 +26,7 @@ from zraft.hooks.guard.protocol import FINISH, HOLDER_REPORTS, KEEPER_WAIT_MS, D
 from zraft.hooks.guard.spawn import NOT_NOW, read_start, spawn
 from zraft.system import family
 from zraft.system.clock import boot_ms
-from zraft.system.processtree import LEFT_AFTER_MS, LINGER_MS, Exit, ProcessTree, SignalTo, describe_crash
+from zraft.system.process_tree import LEFT_AFTER_MS, LINGER_MS, Exit, ProcessTree, SignalTo, describe_crash
 
 READ_BYTES = 1 << 16
 DRAIN_BYTES_MAX = 1 << 20

@@ -13,7 +13,7 @@ LOOK_EVERY_MS = 2_000
 class Watchdog:
     """Counts the time for which the node has been silent. No I/O.
 
-    `is_excused` says whether the supervisor would spare the node at a time: see `zraft.system.callrecord`.
+    `is_excused` says whether the supervisor would spare the node at a time: see `zraft.system.call_record`.
     """
 
     def __init__(self, limit_ms: float, now_ms: float, is_excused: Callable[[float], bool]) -> None:

@@ -7,7 +7,7 @@ from collections.abc import Mapping
 from zraft.config import Config
 from zraft.config.job.definition import Job
 from zraft.config.job.edit import JobEdit
-from zraft.config.job.jobrecord import JobRecord, project_entries
+from zraft.config.job.job_record import JobRecord, project_entries
 from zraft.job.scriptenv import ScriptEnvironment, inherited
 from zraft.system.links import is_below
 

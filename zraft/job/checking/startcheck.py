@@ -20,7 +20,7 @@ from zraft.config.job.edit import FLAGS, JOB
 from zraft.config.projectpaths import LOST
 from zraft.config.schema import HOOK_EVENTS
 from zraft.job import bundled
-from zraft.job.checking.addresscheck import address_warnings
+from zraft.job.checking.address_check import address_warnings
 from zraft.job.checking.permissions import MAKE_EXECUTABLE, Flaw, describe, flaws_of
 from zraft.job.scriptenv import ScriptEnvironment
 

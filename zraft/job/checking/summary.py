@@ -4,11 +4,11 @@ import os
 
 from zraft.config import Config
 from zraft.config.job.definition import Job, mode_of
-from zraft.config.job.jobrecord import JobRecord
+from zraft.config.job.job_record import JobRecord
 from zraft.job import bundled
-from zraft.job.hooknames import name_in
+from zraft.job.hook_names import name_in
 from zraft.job.scriptenv import ScriptEnvironment
-from zraft.job.state.commandwords import command_text, program_text
+from zraft.job.state.command_words import command_text, program_text
 from zraft.text import one_line
 
 

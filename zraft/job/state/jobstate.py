@@ -22,7 +22,7 @@ from zraft.wire.readiness import START_WITHIN_MS, Crashes, Readiness
 from zraft.wire.requests import Status
 from zraft.wire.scriptlease import LeaseView, RunState
 from zraft.wire.sides import leading
-from zraft.wire.votercount import VoterCount, voter_count
+from zraft.wire.voter_count import VoterCount, voter_count
 
 
 class Phase(StrEnum):

@@ -4,13 +4,14 @@ import math
 import re
 from typing import NamedTuple, assert_never
 
-from zraft.job.state import addresses, holderwords
+from zraft.job.state import addresses
+from zraft.job.state import holder_words as holderwords
 from zraft.job.state.finishing import finishing_text
 from zraft.job.state.jobstate import Cause, Facts, Fault, JobState, Severity, has_fit_node
 from zraft.job.state.runs import check_cannot_start
 from zraft.job.state.sentences import LAST_OUTPUT, are, capitalized, listed, sentence
 from zraft.job.state.standbys import conditions_of
-from zraft.job.state.stopwords import awaited_text, since_text
+from zraft.job.state.stop_words import awaited_text, since_text
 from zraft.raft.types import NodeId
 from zraft.text import one_line, spoken
 from zraft.wire.fitness import why_not_fit

@@ -13,7 +13,7 @@ from zraft.raft.types import NodeId
 from zraft.wire.fitness import Condition, rank_of, trouble_of, why_no_failback, why_not_fit
 from zraft.wire.readiness import START_WITHIN_MS
 from zraft.wire.requests import Status
-from zraft.wire.votercount import VoterCount
+from zraft.wire.voter_count import VoterCount
 from zraft.wording import for_display
 
 

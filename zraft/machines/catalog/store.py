@@ -46,7 +46,7 @@ from zraft.machines.catalog.records import (
     RegistrationChange,
     Topic,
 )
-from zraft.machines.featurelevel import TOPIC_TEXTS
+from zraft.machines.feature_level import TOPIC_TEXTS
 from zraft.machines.machine import Applied
 from zraft.machines.quota import Quota
 from zraft.raft.types import Ballot, Membership

@@ -1,10 +1,10 @@
 """Whether a transaction is well formed: what can be said of all its branches without a look at the store."""
 
 from zraft.errors import DuplicateKey, EmptyKey, InvalidRequest, TooManyOperations
-from zraft.machines.featurelevel import QUOTA, WHOLE_TRANSACTIONS
+from zraft.machines.feature_level import QUOTA, WHOLE_TRANSACTIONS
 from zraft.machines.kv.commands import EMPTY_KEY, OPERATIONS_MAX, Operation, Range, Remove, Transaction, Write
 from zraft.machines.kv.ranges import end_of
-from zraft.machines.kv.sortedkeys import within
+from zraft.machines.kv.sorted_keys import within
 from zraft.machines.work import Work
 
 Touched = tuple[set[bytes], list[tuple[bytes, bytes]]]

@@ -9,7 +9,7 @@ import msgspec
 from zraft.machines.kv.commands import PAGE_BYTES_MAX, KeyValue, WatchRest
 from zraft.machines.kv.history import Change
 from zraft.machines.kv.keyspace import KeySpace, with_lease_field
-from zraft.machines.kv.rangeindex import is_in
+from zraft.machines.kv.range_index import is_in
 from zraft.machines.work import SLICE_ITEMS, Work
 
 REVISIONS_MAX = 10_000

@@ -9,7 +9,7 @@
 `List`                a `Page`
 ====================  ==============================================================
 
-These need feature level 1 (`zraft.machines.featurelevel`); their results carry revision and term:
+These need feature level 1 (`zraft.machines.feature_level`); their results carry revision and term:
 
 ====================  ==============================================================
 `Transaction`         a `TransactionResult`
@@ -33,7 +33,7 @@ From feature level 6 on, a command or query may name the `User` of a gateway for
 ====================  ==============================================================
 
 Every node keeps the results of commands with the session, so they must stay small. The first four hold no values, and
-`zraft.machines.kv.costestimate` limits what a transaction reads.
+`zraft.machines.kv.cost_estimate` limits what a transaction reads.
 
 An unknown field makes a command invalid. If an older version ignored the field, its state would differ from that of a
 newer one.

@@ -6,7 +6,7 @@ from the entries.
 
 from itertools import islice, takewhile
 
-from zraft.machines.kv.sortedkeys import SortedKeys
+from zraft.machines.kv.sorted_keys import SortedKeys
 
 EXPIRED_MAX = 1_000
 """How many keys one `Expire` removes. All nodes must agree on it."""

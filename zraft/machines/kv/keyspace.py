@@ -12,7 +12,7 @@ from zraft.machines.kv import commands
 from zraft.machines.kv.commands import KeyValue, Put
 from zraft.machines.kv.deadlines import Deadlines
 from zraft.machines.kv.history import Change, History
-from zraft.machines.kv.sortedkeys import SortedKeys
+from zraft.machines.kv.sorted_keys import SortedKeys
 from zraft.machines.machine import Lease
 
 KEY_BYTES, LEASED_BYTES, LEASE_BYTES = 200, 100, 700

@@ -21,7 +21,7 @@ from random import Random
 import msgspec
 
 from zraft.errors import InvalidRequest, LeaseExists, TooLarge
-from zraft.machines.featurelevel import DEADLINES, EXACT_DEADLINES, QUOTA, USERS
+from zraft.machines.feature_level import DEADLINES, EXACT_DEADLINES, QUOTA, USERS
 from zraft.machines.keys.commands import Key
 from zraft.machines.kv import commands, confinement, ranges, transactions
 from zraft.machines.kv.commands import (
@@ -49,7 +49,7 @@ from zraft.machines.kv.commands import (
 )
 from zraft.machines.kv.history import HistoryPart
 from zraft.machines.kv.keyspace import KEY_BYTES, LEASE_BYTES, KeySpace, size_of_entry
-from zraft.machines.kv.sortedkeys import SortedKeys, in_order
+from zraft.machines.kv.sorted_keys import SortedKeys, in_order
 from zraft.machines.kv.views import LiveView
 from zraft.machines.machine import Applied, Lease, ScheduledCommand
 from zraft.machines.quota import Quota

@@ -12,7 +12,7 @@ from typing import Any
 import msgspec
 
 from zraft.errors import EmptyKey, InvalidRequest, KeyNotFound, LeaseNotFound, TooLarge
-from zraft.machines.featurelevel import QUOTA, WHOLE_TRANSACTIONS
+from zraft.machines.feature_level import QUOTA, WHOLE_TRANSACTIONS
 from zraft.machines.kv import branches, commands, ranges
 from zraft.machines.kv.commands import (
     CHANGES_MAX,
@@ -28,9 +28,9 @@ from zraft.machines.kv.commands import (
     Transaction,
     Write,
 )
-from zraft.machines.kv.costestimate import CostEstimate, check_changed, kept_by, reads_too_much
+from zraft.machines.kv.cost_estimate import CostEstimate, check_changed, kept_by, reads_too_much
 from zraft.machines.kv.keyspace import KeySpace, decode_kept
-from zraft.machines.kv.rangeindex import merged
+from zraft.machines.kv.range_index import merged
 from zraft.machines.kv.ranges import RangePage, end_of
 from zraft.machines.kv.views import View
 from zraft.machines.machine import Applied

@@ -7,8 +7,8 @@ from itertools import chain, groupby, islice, takewhile
 
 from zraft.machines.kv.history import History
 from zraft.machines.kv.keyspace import KeySpace, decode_kept
-from zraft.machines.kv.rangeindex import is_in, merged
-from zraft.machines.kv.sortedkeys import within
+from zraft.machines.kv.range_index import is_in, merged
+from zraft.machines.kv.sorted_keys import within
 from zraft.machines.work import SLICE_ITEMS, Work, sliced
 
 Slice = list[tuple[bytes, bytes | None]]

@@ -1,4 +1,4 @@
-"""The users' machines of a node: the schemas of their classes, and the enabled schemas; see `featurelevel`.
+"""The users' machines of a node: the schemas of their classes, and the enabled schemas; see `feature_level`.
 
 A machine that is not enabled gets no commands, observes nothing, and is in no snapshot. What is enabled stays so, since
 the log and the snapshots may need it. A node that lacks any of it does not go on.
@@ -10,7 +10,8 @@ from typing import TYPE_CHECKING, Any
 import msgspec
 
 from zraft.errors import UnfitMachine
-from zraft.machines import featurelevel, reset
+from zraft.machines import feature_level as featurelevel
+from zraft.machines import reset
 from zraft.machines.classes import is_adapter
 from zraft.machines.failures import refusal_answer
 from zraft.machines.machine import Observer, StateMachine, schema_not_enabled
@@ -129,7 +130,7 @@ class OwnMachines:
         self.classes = {name: each for name, each in self._machines.items() if is_adapter(each)}
         """Those that are `Replicated` classes."""
         self.ungated = frozenset(self._machines.keys() - self.classes.keys())
-        """The machines that also work below `featurelevel.OWN_MACHINES`, as in older versions.
+        """The machines that also work below `feature_level.OWN_MACHINES`, as in older versions.
 
         So they may have data before that level.
         """

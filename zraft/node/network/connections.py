@@ -10,14 +10,14 @@ from zraft.config import Node as NodeConfig
 from zraft.discovery.lookup import Lookup
 from zraft.discovery.resolver import resolver_of
 from zraft.discovery.twins import Process
-from zraft.hooks.running.guardprocess import GuardProcess
+from zraft.hooks.running.guard_process import GuardProcess
 from zraft.keys import KeyPair, Keyring
-from zraft.node.network.namewatch import NameWatch
+from zraft.node.network.name_watch import NameWatch
 from zraft.node.network.peers import PeerMembership
 from zraft.node.network.transport import FaultyLinks, Rejections, Transport
-from zraft.node.reporting import logsinks
+from zraft.node.reporting import log_sinks as logsinks
 from zraft.node.reporting.counters import NodeCounters
-from zraft.node.reporting.eventfile import EventFile
+from zraft.node.reporting.event_file import EventFile
 from zraft.raft.core import Raft
 from zraft.raft.types import NodeId
 from zraft.replica.environment import Clock

@@ -10,8 +10,8 @@ from zraft.config import Config
 from zraft.config.endpoints import is_canonical
 from zraft.discovery.members import endpoints_of
 from zraft.node.network.heartbeats import HeartbeatLane
-from zraft.node.network.memberfile import MemberFile
-from zraft.node.network.otherclusters import Refusal
+from zraft.node.network.member_file import MemberFile
+from zraft.node.network.other_clusters import Refusal
 from zraft.raft.core import Raft
 from zraft.raft.leader import Leader
 from zraft.raft.types import Endpoints, Membership, NodeId

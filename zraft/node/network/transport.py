@@ -35,9 +35,9 @@ from zraft.files import Lock
 from zraft.keys import Keyring
 from zraft.node.network.callers import Callers, key_in
 from zraft.node.network.claimants import RECONNECT_MS, ClaimantLinks
-from zraft.node.network.connectionlimit import ConnectionLimit, RareWarning
+from zraft.node.network.connection_limit import ConnectionLimit, RareWarning
 from zraft.node.network.heartbeats import HeartbeatLane
-from zraft.node.network.otherclusters import OtherClusters
+from zraft.node.network.other_clusters import OtherClusters
 from zraft.node.network.peers import HEARTBEATS, PeerLinks, routing_id
 from zraft.node.reporting.counters import NodeCounters
 from zraft.raft.messages import Heartbeat, flaw

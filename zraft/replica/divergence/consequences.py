@@ -6,9 +6,9 @@ import msgspec
 
 from zraft.machines.kv.commands import CHANGES
 from zraft.replica.divergence.node import Differences
-from zraft.replica.requests.querywatches import QueryWatches
+from zraft.replica.job.placement import Placement
+from zraft.replica.requests.query_watches import QueryWatches
 from zraft.replica.requests.watches import Watches
-from zraft.replica.scripts.placement import Placement
 from zraft.wire.comparison import Difference
 from zraft.wire.event_types import DifferenceEvent
 from zraft.wire.events import Publisher

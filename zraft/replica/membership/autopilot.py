@@ -18,7 +18,7 @@ from zraft.raft.core import Raft
 from zraft.raft.leader import Leader
 from zraft.raft.membership import Change, Refused
 from zraft.raft.types import Endpoints, NodeId
-from zraft.replica.scripts.scriptlease import LeaseHolder
+from zraft.replica.job.lease_holder import LeaseHolder
 from zraft.wire.requests import MEMBERS_MAX
 
 LOOK_EVERY_MS = 100

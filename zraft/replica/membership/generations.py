@@ -3,7 +3,7 @@
 1. A message of another generation never reaches the Raft core. Its sender gets a `Presence` instead.
 2. A node that starts probes its peers. A recovered leader asks at the former addresses. Nodes of related sides that
    have met keep asking each other.
-3. Until a node has had a leader, it can be made to *stay out*, for good; `generationrule` has the cases.
+3. Until a node has had a leader, it can be made to *stay out*, for good; `generation_rule` has the cases.
 4. A side that serves is never stopped: only the operator knows whose writes matter. Two such sides report a
    split brain.
 5. A node without a log takes the generation of a leader that calls it, but never an older one.
@@ -23,8 +23,8 @@ from zraft.raft.types import NodeId
 from zraft.replica.environment import Environment
 from zraft.replica.membership.addresses import Addresses
 from zraft.replica.membership.forks import Forks
-from zraft.replica.membership.generationrule import MEMBERS_TIMEOUTS, Decision, Situation, decide
-from zraft.replica.membership.lastwrite import LastWrite
+from zraft.replica.membership.generation_rule import MEMBERS_TIMEOUTS, Decision, Situation, decide
+from zraft.replica.membership.last_write import LastWrite
 from zraft.replica.reminders import Reminders
 from zraft.wire import splitbrain
 from zraft.wire.generations import HOSTS_MAX, ORIGINAL, Generation, Mark, MemberHost, Presence, Side, newest_hosts

@@ -22,7 +22,7 @@ from random import Random
 import msgspec
 from msgspec.structs import replace
 
-from zraft.machines import featurelevel
+from zraft.machines import feature_level as featurelevel
 from zraft.raft.core import Raft
 from zraft.raft.leader import Leader
 from zraft.raft.membership import NotYet, Refused

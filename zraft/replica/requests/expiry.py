@@ -27,7 +27,7 @@ from zraft.machines.failures import refusal_answer
 from zraft.machines.keys.commands import Key
 from zraft.machines.kv import confinement
 from zraft.machines.kv.commands import CHANGES_MAX, MACHINE, Revoke, decode_command, decode_keep_alive, without_user
-from zraft.machines.kv.sortedkeys import SortedKeys
+from zraft.machines.kv.sorted_keys import SortedKeys
 from zraft.machines.machine import Lease
 from zraft.machines.state import OWN_SESSION, Machines, Result, answer_all
 from zraft.machines.work import SLICE_ITEMS, Work, finish

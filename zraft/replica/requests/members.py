@@ -11,7 +11,7 @@ from collections.abc import Callable, Mapping
 import msgspec
 
 from zraft.config.endpoints import is_canonical, url
-from zraft.machines import featurelevel
+from zraft.machines import feature_level as featurelevel
 from zraft.raft.core import Raft
 from zraft.raft.leader import Leader
 from zraft.raft.membership import Change, NotYet, Refused

@@ -33,17 +33,17 @@ from zraft.raft.ready import ReadReady
 from zraft.raft.types import Entry, EntryId, EntryKind, Index
 from zraft.replica.budget import Budget, IsLate
 from zraft.replica.environment import Environment
-from zraft.replica.loglimit import LogLimit
+from zraft.replica.job.stop_proof import StopProof
+from zraft.replica.log_limit import LogLimit
 from zraft.replica.membership.addresses import Addresses
 from zraft.replica.requests.access import CONTEXTS, Access
 from zraft.replica.requests.backup import Backups
 from zraft.replica.requests.expiry import Expiry
-from zraft.replica.requests.jobstops import JobStops
+from zraft.replica.requests.job_stops import JobStops
 from zraft.replica.requests.members import MembershipRequests
 from zraft.replica.requests.successors import drain_refusal, pause_refusal, why_not_leader
 from zraft.replica.requests.watches import Watches
-from zraft.replica.scripts.stopproof import StopProof
-from zraft.replica.upgrades.featurelevel import LevelRaiser
+from zraft.replica.upgrades.feature_level import LevelRaiser
 from zraft.replica.usage import Usage
 from zraft.wire.fitness import BY_COMMAND
 from zraft.wire.requests import (

@@ -2,13 +2,13 @@
 
 from msgspec.structs import replace
 
-from zraft.machines import featurelevel
+from zraft.machines import feature_level as featurelevel
 from zraft.machines.state import Machines, Result
 from zraft.raft.core import Raft
 from zraft.raft.leader import Leader
 from zraft.raft.policy import Rank, can_replace, can_take_over
 from zraft.raft.types import EntryKind, NodeId, Report
-from zraft.replica.upgrades.featurelevel import LevelRaiser
+from zraft.replica.upgrades.feature_level import LevelRaiser
 from zraft.wire.fitness import condition_in, lack_of, why_not_fit
 from zraft.wire.requests import DrainRequest, HooksPause, Outcome
 
@@ -70,7 +70,7 @@ def drain_refusal(
 def pause_refusal(request: HooksPause, raft: Raft, machines: Machines) -> Result | None:
     """Return why a pause, or its end, must not enter this leader's log now.
 
-    See step 7 in `zraft.hooks.deciding.handover`.
+    See step 7 in `zraft.hooks.deciding.guarantee`.
     """
     if not isinstance(raft.role, Leader):
         return None

@@ -19,7 +19,7 @@ from zraft.machines.keys.commands import Key
 from zraft.machines.kv import changes
 from zraft.machines.kv.commands import UNKNOWN_QUERY, WatchRest, decode_watch
 from zraft.machines.kv.keyspace import KeySpace
-from zraft.machines.kv.rangeindex import RangeIndex, is_in, stem_of
+from zraft.machines.kv.range_index import RangeIndex, is_in, stem_of
 from zraft.machines.state import Machines
 from zraft.machines.work import SLICE_ITEMS, Work, sliced
 from zraft.raft.core import Raft

@@ -1,5 +1,5 @@
 """What a leader does once its members run newer code.
 
-`featurelevel` enables a new version of zraft, and by `rollout` that of a user's class. `migration` writes the state of
+`feature_level` enables a new version of zraft, and by `rollout` that of a user's class. `migration` writes the state of
 a changed class into the log.
 """

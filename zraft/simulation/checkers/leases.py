@@ -12,7 +12,7 @@ import msgspec
 from zraft.machines.kv import commands as kv
 from zraft.machines.kv.keyspace import KeySpace
 from zraft.raft.types import Entry, EntryKind, Index
-from zraft.simulation.lockclient import LOCK, Hold, Promise
+from zraft.simulation.lock_client import LOCK, Hold, Promise
 from zraft.simulation.violation import Violation
 from zraft.wire.requests import Batch
 

@@ -22,7 +22,8 @@ from typing import Any
 import msgspec
 
 from zraft.errors import InvalidRequest, StoreFull
-from zraft.machines import failures, featurelevel
+from zraft.machines import failures
+from zraft.machines import feature_level as featurelevel
 from zraft.machines.kv import commands as kv
 from zraft.machines.kv.store import KeyValueStore
 from zraft.machines.machine import NOT_ENABLED, SCHEMA_NOT_ENABLED, Applied, Observer, StateMachine
@@ -343,7 +344,7 @@ class Session(msgspec.Struct):
 class ExpectedSessions:
     """The client sessions at one point of the log, after the thesis (§6.3).
 
-    This is a simple version of `zraft.machines.sessiontable`: it looks at every session for each entry.
+    This is a simple version of `zraft.machines.session_table`: it looks at every session for each entry.
     """
 
     def __init__(self) -> None:

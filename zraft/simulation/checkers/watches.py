@@ -8,7 +8,7 @@ from collections.abc import Iterable, Mapping
 from zraft.machines.kv import commands as kv
 from zraft.machines.kv.store import KeyValueStore
 from zraft.simulation.violation import Violation
-from zraft.simulation.watchclient import Seen, WatchClient
+from zraft.simulation.watch_client import Seen, WatchClient
 
 
 class Changes:

@@ -6,15 +6,15 @@ from math import inf
 from typing import NamedTuple, cast
 
 from zraft.config.job.definition import Mode
-from zraft.hooks.deciding.restartpolicy import RESTART_AFTER_MS
+from zraft.hooks.deciding.restart_policy import RESTART_AFTER_MS
 from zraft.hooks.deciding.scheduler import HookScheduler
 from zraft.hooks.guard.protocol import FINISH, FinishOrder, LeaseClaim, RunOrder
-from zraft.hooks.guard.runqueue import End, Release, RunEnd, RunQueue, Skip, Start
+from zraft.hooks.guard.run_queue import End, Release, RunEnd, RunQueue, Skip, Start
 from zraft.hooks.programs import HookSettings, Program
 from zraft.hooks.running.guard_reports import Ended, GuardReport, Released, Skipped, Started
 from zraft.raft.state import EndedLeader, Settings
 from zraft.raft.types import EntryId, EntryKind, NodeId, Role, Term
-from zraft.replica.scripts.scriptlease import LeaseHolder
+from zraft.replica.job.lease_holder import LeaseHolder
 from zraft.wire.scriptlease import LeaseState, Notice, StopCause
 
 TICK_MS = 1_000

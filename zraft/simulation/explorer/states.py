@@ -12,8 +12,8 @@ from typing import Any, NamedTuple
 import msgspec
 
 from zraft.hooks.deciding.following import Following
-from zraft.hooks.deciding.healthcheck import CheckContext
-from zraft.hooks.deciding.lastrun import LastRun
+from zraft.hooks.deciding.health_check import CheckContext
+from zraft.hooks.deciding.last_run import LastRun
 from zraft.hooks.deciding.probation import Probation
 from zraft.hooks.programs import HookSettings, RunContext
 from zraft.raft.state import Settings

@@ -8,7 +8,7 @@ from msgspec.structs import replace
 
 from zraft.config.job.definition import Mode
 from zraft.config.schema import OnPowerOffFailure
-from zraft.hooks.deciding.healthcheck import CheckResult
+from zraft.hooks.deciding.health_check import CheckResult
 from zraft.hooks.guard.protocol import RunOrder
 from zraft.hooks.programs import HookSettings, Program
 from zraft.raft.types import NodeId, Term

@@ -7,12 +7,12 @@ from msgspec.structs import replace
 
 from zraft.floatingip.commandline import Call
 from zraft.floatingip.reports import Report, sentence
-from zraft.hooks.deciding.healthcheck import CheckResult
-from zraft.hooks.deciding.restartpolicy import OnFailure
+from zraft.hooks.deciding.health_check import CheckResult
+from zraft.hooks.deciding.restart_policy import OnFailure
 from zraft.hooks.guard.protocol import RunOrder
 from zraft.hooks.programs import HookSettings
 from zraft.simulation.guard import SimulatedGuard
-from zraft.simulation.healthcheck import SimulatedCheck
+from zraft.simulation.health_check import SimulatedCheck
 from zraft.simulation.host import SimulatedHost
 from zraft.simulation.jobs.model import ONESHOT_TIMEOUT_MS, Run, Service
 from zraft.simulation.node import Process, SimulatedNode

@@ -1,0 +1,215 @@
+"""An event as one line of text or JSON, for ``zraft events`` and ``zraft monitor``."""
+
+from collections.abc import Iterator
+
+from zraft.cli.common.hook_words import end_text
+from zraft.cli.common.run_words import with_output
+from zraft.client.observe.roles import role_word
+from zraft.monitor.election_words import election_cause, election_outcome
+from zraft.raft.types import NodeId, Role
+from zraft.text import ascii_json, iso, one_line
+from zraft.wire.event_reading import body_of, happened_ms
+from zraft.wire.event_types import (
+    Body,
+    CandidacyEvent,
+    DataLostEvent,
+    DifferenceEvent,
+    EntryEvent,
+    FaultEvent,
+    HeartbeatEvent,
+    HookEvent,
+    HookState,
+    JobEvent,
+    LogEvent,
+    MembershipEvent,
+    ProcessEvent,
+    RejectedEvent,
+    RoleEvent,
+    StartedEvent,
+    StoppingEvent,
+    TransferEvent,
+    VoteEvent,
+)
+from zraft.wire.events import Event, as_json
+from zraft.wire.script_exit import ExitReason
+from zraft.wording import entry_for_display, for_display
+
+_NOT_SHOWN = frozenset(("status", "heartbeat"))
+"""Kinds too frequent to print as text: a status each second, and up to hundreds of heartbeats."""
+_ROLE_REASONS = {
+    "higher_term": "saw a newer term",
+    "quorum_lost": "lost quorum",
+    "disk_stalled": "its disk stalled",
+    "transfer": "leadership transfer",
+    "membership": "membership change",
+}
+"""The reasons for a change of role that are not plain words already."""
+
+
+def is_shown(event: Event) -> bool:
+    """Return whether to print the event as text."""
+    return event.kind not in _NOT_SHOWN
+
+
+def event_as_json(event: Event) -> str:
+    """Return the whole record on one line."""
+    return ascii_json(as_json(event))
+
+
+def event_as_text(event: Event, width: int = 0, *, brief: bool = False, dated: bool = False) -> str:
+    """Return time (UTC), node, term, role, kind and description on one line.
+
+    `width` is the length of the longest node name. `brief` omits the role, which the monitor's table shows.
+    """
+    body = body_of(event)
+    moment = iso(happened_ms(event, body))
+    clock = moment if dated else moment[moment.index("T") + 1 : -1]
+    role = "" if brief else f"{role_word(event.role):<13} "
+    term = body.term if isinstance(body, HookEvent) and body.by_guard else event.term
+    head = f"{clock} {event.node:<{width}} t{term:<3} {role}{event.kind:<8} "
+    return one_line(head + _description(event, body))
+
+
+# -- descriptions, by kind ---------------------------------------------------------------------------------------------
+
+
+def _description(event: Event, body: Body | None) -> str:  # noqa: PLR0912 - one case for each kind
+    """Return what an event says. One of an unknown kind, or with invalid data, is shown as its keys and values."""
+    match body:
+        case RoleEvent():
+            text = _role(body)
+        case DifferenceEvent():
+            text = f"{body.what}: {body.text}"
+        case EntryEvent():
+            text = " ".join((f"{body.index}@{body.term}", *entry_for_display(body.kind, body.text)))
+        case LogEvent():
+            text = f"{body.level} {body.message}"
+        case HookEvent():
+            text = _hook(body)
+        case VoteEvent():
+            text = _vote(body)
+        case CandidacyEvent():
+            text = _candidacy(body)
+        case MembershipEvent():
+            text = _membership(body)
+        case TransferEvent():
+            text = _transfer(body)
+        case FaultEvent():
+            text = _fault(body)
+        case DataLostEvent():
+            text = f"{body.node} has lost its data"
+        case HeartbeatEvent():
+            way = "to" if body.what == "sent" else "from"
+            text = f"{body.what} {way} {body.peer}, round {body.round}"
+        case StartedEvent():
+            text = f"zraft {body.version} (pid {body.pid}), {body.entries} entries recovered"
+        case RejectedEvent():
+            text = f"{body.count} messages dropped on the {body.socket} socket; the last: {body.reason}"
+        case StoppingEvent():
+            text = body.reason
+        case ProcessEvent() | JobEvent():
+            text = f"{body.what}: {body.reason}" if body.reason else body.what
+        case _:
+            text = " ".join(f"{key}={value}" for key, value in event.data.items())
+    return text
+
+
+def _role(change: RoleEvent) -> str:
+    text = f"{_exact_role(change.role)} in term {change.term}"
+    if change.leader is not None and change.role != "leader":
+        text += f", follows {change.leader}"
+    about = [_ROLE_REASONS.get(change.reason, change.reason)] if change.reason else []
+    if change.prev_role is not None and change.prev_role != change.role:
+        about.append(f"was {_exact_role(change.prev_role)}")
+    return f"{text} ({', '.join(about)})" if about else text
+
+
+def _exact_role(role: str) -> str:
+    return "pre-vote candidate" if role == Role.PRE_CANDIDATE else role
+
+
+def _hook(run: HookEvent) -> str:
+    name = f"{run.event} #{run.seq}"
+    if run.state == HookState.OUTPUT:
+        return f"{name} output: {run.line}"
+    target = f" for {run.target}" if run.target else ""
+    state = "could not start" if run.state == HookState.FAILED else run.state
+    after = "" if run.duration_ms is None else f" after {run.duration_ms / 1_000:.3f} s"
+    details = "; ".join(filter(None, _hook_details(run)))
+    text = f"{name}{target} {state}{after}" + (f": {details}" if details else "")
+    return with_output(text, run.output) + _failed_check(run)
+
+
+def _hook_details(run: HookEvent) -> Iterator[str]:
+    """Yield why and how a run has ended. Some of the texts are empty."""
+    if run.target and run.reason == ExitReason.FINISH:
+        yield "cancelled"
+    else:
+        yield end_text(run)
+    if run.called_off:
+        yield "that plan was called off"
+    if run.signal is not None:
+        yield f"signal {run.signal}"
+    elif run.exit_code is not None:
+        yield f"exit code {run.exit_code}"
+    if run.target_answered:
+        yield f"{run.target} answered"
+    if run.not_powered_off:
+        yield f"without a power-off of {run.not_powered_off}"
+
+
+def _failed_check(body: HookEvent | TransferEvent) -> str:
+    if not body.check_failure:
+        return ""
+    output = f": {body.check_output}" if body.check_output else ""
+    return f"; health check failed ({for_display(body.check_failure)}){output}"
+
+
+def _vote(vote: VoteEvent) -> str:
+    text = f"{'pre-vote' if vote.pre else 'vote'} {vote.what}"
+    if vote.candidate is not None:
+        text += f" to {vote.candidate}"
+    text += f" in term {vote.term}"
+    return f"{text}: {vote.reason}" if vote.reason else text
+
+
+def _candidacy(ended: CandidacyEvent) -> str:
+    text = f"{election_outcome(ended.outcome)} in term {ended.term} after {ended.duration_ms / 1_000:.3f} s"
+    groups = {"votes for:": ended.votes_for, "against:": ended.votes_against, "voters:": ended.expected}
+    return "; ".join([text, *_named(groups), f"cause: {election_cause(ended.cause)}"])
+
+
+def _membership(change: MembershipEvent) -> str:
+    groups = {
+        "voters": change.voters,
+        "former voters": change.outgoing,
+        "learners": change.learners,
+        "data directories known for": change.registered,
+    }
+    return "; ".join(_named(groups))
+
+
+def _transfer(transfer: TransferEvent) -> str:
+    if transfer.target is None:
+        text = f"told by {transfer.leader} to take over"
+    elif transfer.done:
+        text = f"told {transfer.target} to take over"
+    else:
+        text = f"aborted, since {transfer.target} did not catch up in time"
+    why = f"; reason: {for_display(transfer.why)}" if transfer.why else ""
+    return text + why + _failed_check(transfer)
+
+
+def _fault(cut: FaultEvent) -> str:
+    """Return which links of a node fault injection has cut."""
+    groups = {
+        "partitioned from": tuple(node for node in cut.lost_to if node in cut.deaf_to),
+        "cannot send to": tuple(node for node in cut.lost_to if node not in cut.deaf_to),
+        "cannot receive from": tuple(node for node in cut.deaf_to if node not in cut.lost_to),
+    }
+    return "; ".join(_named(groups)) or "all links restored"
+
+
+def _named(groups: dict[str, tuple[NodeId, ...]]) -> list[str]:
+    """Return each group that has nodes, as its name and theirs."""
+    return [f"{name} {' '.join(nodes)}" for name, nodes in groups.items() if nodes]

@@ -1,0 +1,229 @@
+"""Runs a command under a lock and a guard, for ``zraft lock`` and ``zraft once``."""
+
+import logging
+import os
+import shutil
+import signal
+import threading
+import time
+from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing, contextmanager
+from functools import partial
+from math import inf
+from queue import SimpleQueue
+from typing import Annotated, NamedTuple
+
+import typer
+
+from zraft.cli.common import durations
+from zraft.cli.common.streams import say
+from zraft.client.client import Client
+from zraft.client.leases import lock_log
+from zraft.client.locks import Lock
+from zraft.client.patterns.lock_times import LockTimes, checked_times
+from zraft.config import Config
+from zraft.errors import ClusterReplaced, OutcomeUnknown, SessionExpired, Unavailable, ZraftError
+from zraft.hooks.running.command_runner import Leftovers, Result, Runner
+from zraft.machines.kv.commands import printable
+from zraft.system import family
+from zraft.system.execute import NOT_FOUND, NOT_RUNNABLE
+from zraft.system.process_tree import kill_all_descendants
+from zraft.system.signal_queue import SignalQueue
+from zraft.text import fit, one_line
+
+FAILED, LOST = 125, 124
+FORWARDED = {signal.SIGINT, signal.SIGTERM, signal.SIGHUP, signal.SIGQUIT, signal.SIGUSR1, signal.SIGUSR2}
+"""Signals that the command gets."""
+QUIET_S = 2.0
+"""How long a command on a terminal waits for a lock before it names the holder."""
+_HOST_SHOWN_MAX = 64
+Ttl = Annotated[
+    float,
+    typer.Option(
+        "--ttl",
+        metavar="SECONDS",
+        parser=durations.seconds(least=1),
+        help="When others get the lock if this host vanishes.",
+    ),
+]
+Wait = Annotated[
+    float | None,
+    typer.Option(
+        "--wait", metavar="SECONDS", parser=durations.seconds(least=0), help="Give up after waiting this long."
+    ),
+]
+Grace = Annotated[
+    float,
+    typer.Option(
+        "--grace", metavar="SECONDS", parser=durations.seconds(least=0), help="Time between SIGTERM and SIGKILL."
+    ),
+]
+
+
+def say_not_free(lock: Lock) -> None:
+    """Name the key for which a lock has waited in vain."""
+    say(f"not free in time: key {printable(lock.behind)} comes first; --wait gives it longer")
+
+
+class Guard(NamedTuple):
+    """What runs a command under a lock."""
+
+    client: Client
+    program: str
+    runner: Runner
+    times: LockTimes
+    signals: SignalQueue
+
+    def wait(self, name: str, lock: Lock, wait_s: float | None) -> bool:
+        """Return whether the lock of that name came in time."""
+        return _wait(lock, wait_s, self.signals, partial(_waiting_text, self.client, os.fsencode(name)))
+
+    def run(self, lock: Lock, leftovers: Leftovers) -> int:
+        """Run the command while the lock is held; return the exit code."""
+        return _exit_code(self.program, _run(self.runner, lock, self.times, self.signals, leftovers))
+
+
+@contextmanager
+def guarded(command: list[str], config: Config, ttl_s: float, grace_s: float) -> Iterator[Guard]:
+    """Give the guard of a command. An error of zraft within the block ends the program with `FAILED`."""
+    times = checked_times(config, ttl_s, grace_s, ("--ttl", "--grace"))
+    if shutil.which(command[0]) is None:
+        raise typer.Exit(_not_runnable(command[0]))
+    warnings = logging.StreamHandler()  # Of a key that keeps the lock taken for ever, even with -n.
+    warnings.setFormatter(logging.Formatter("zraft: %(message)s"))
+    lock_log.addHandler(warnings)
+    family.become_subreaper()  # Should the guard be killed, what it leaves behind is found here.
+    runner = Runner(command, grace_ms=times.grace_ms)  # Its guard starts now, so that the command can begin at once.
+    signals = SignalQueue(_awaited())  # Before the threads of the client begin.
+    try:
+        with closing(runner), Client(config) as client:
+            yield Guard(client, command[0], runner, times, signals)
+    except ZraftError as error:
+        say(str(error))
+        raise typer.Exit(FAILED) from error
+
+
+def _awaited() -> set[signal.Signals]:
+    """Return the signals to wait for. One that is ignored, as SIGHUP under nohup, stays so."""
+    return {signal.SIGCHLD, *(each for each in FORWARDED if signal.getsignal(each) is not signal.SIG_IGN)}
+
+
+def _not_runnable(program: str) -> int:
+    exists = os.path.exists(program)
+    say(f"{program}: {'cannot be run' if exists else 'no such command'}; correct the command")
+    return NOT_RUNNABLE if exists else NOT_FOUND
+
+
+def _wait(lock: Lock, wait_s: float | None, signals: SignalQueue, describe: Callable[[], str]) -> bool:
+    """Return whether the lock came in time. A thread waits for it, so that a signal can end this program meanwhile."""
+    given_up, main = threading.Event(), threading.get_ident()
+    with _notices(describe) as notices, ThreadPoolExecutor(1, "zraft-lock") as thread:
+        joining = thread.submit(_join, lock, wait_s, given_up)
+        joining.add_done_callback(lambda _: signal.pthread_kill(main, signal.SIGCHLD))
+        while not joining.done():
+            if not notices.empty():
+                say(notices.get())
+            got = signals.take()
+            if got is not None and got.number != signal.SIGCHLD:
+                lock.give_up(given_up)
+                raise typer.Exit(128 + got.number)
+    return joining.result()
+
+
+@contextmanager
+def _notices(describe: Callable[[], str]) -> Iterator[SimpleQueue[str]]:
+    """Give a queue that gets the result of `describe` after `QUIET_S`, if standard error is a terminal.
+
+    SIGCHLD then wakes the calling thread. The block does not wait for `describe`, which may need the cluster.
+    """
+    notices: SimpleQueue[str] = SimpleQueue()
+    caller = threading.get_ident()
+
+    def notify() -> None:
+        notices.put(describe())
+        signal.pthread_kill(caller, signal.SIGCHLD)
+
+    timer = threading.Timer(QUIET_S, notify)
+    timer.daemon = True
+    if os.isatty(2):
+        timer.start()
+    try:
+        yield notices
+    finally:
+        timer.cancel()
+
+
+def _waiting_text(client: Client, name: bytes) -> str:
+    """Return the line that names a lock and its holder."""
+    waiting = f"waiting for {printable(name)}"
+    try:
+        holder = next((each for each in client.locks(name) if each.holds), None)
+    except ZraftError as error:
+        return f"{waiting}; its holder is unknown: {one_line(str(error))}"
+    if holder is None or holder.host is None:
+        return f"{waiting}; see zraft locks"
+    return f"{waiting}, held by {fit(one_line(holder.host), _HOST_SHOWN_MAX)}, pid {holder.pid}"
+
+
+def _join(lock: Lock, wait_s: float | None, given_up: threading.Event) -> bool:
+    """Return whether the lock came in time; join the queue again if the cluster was out of reach in the meantime."""
+    until = inf if wait_s is None else time.monotonic() + wait_s
+    while True:
+        try:
+            return lock.join(b"", None if until == inf else max(0.0, until - time.monotonic()), given_up) is not None
+        except ClusterReplaced:
+            raise
+        except (Unavailable, OutcomeUnknown, SessionExpired):
+            if not lock.has_joined or time.monotonic() >= until or given_up.is_set():
+                raise
+
+
+@contextmanager
+def released(lock: Lock) -> Iterator[Lock]:
+    """Give the lock back after a block, if it is held."""
+    try:
+        yield lock
+    finally:
+        try:
+            lock.release()
+        except ZraftError as error:
+            say(f"the lock will expire, since it could not be released: {error}")
+
+
+def _run(runner: Runner, lock: Lock, times: LockTimes, signals: SignalQueue, leftovers: Leftovers) -> Result:
+    """Run the command for as long as the lease is certain."""
+    assert lock.holder is not None, "the lock is held"
+    lease = lock.holder.lease
+
+    def extend() -> None:
+        if lease.lost.is_set():
+            runner.end()
+        else:
+            runner.extend(times.until_ms(lease.confirmed_ms, lease.ttl_s))
+
+    # In the group of this process, the command gets the signals of the terminal by itself, and is found
+    # as a descendant.
+    has_own_group = family.knows_only_groups() or not signals.knows_origins
+    until_ms = times.until_ms(lease.confirmed_ms, lease.ttl_s)
+    runner.begin_locked(lock.token, until_ms, has_own_group=has_own_group, leftovers=leftovers)
+    lease.on_renewal = extend
+    extend()
+    return runner.supervise(
+        signals, times.margin_ms, lambda: say("the command has exited; waiting for its background processes")
+    )
+
+
+def _exit_code(program: str, result: Result) -> int:
+    if result.has_waited and result.how == "signal":
+        say(f"the background processes of {program} were ended, so nothing is recorded")
+    if result.how == "lost":
+        say(f"the lock was lost, so {program} was ended")
+        return LOST
+    if not result.how:
+        kill_all_descendants()
+        say(f"the guard of {program} was killed or did not act, so {program} was ended")
+        return FAILED
+    if result.how == "failed":
+        say(f"{program}: {result.failure}")
+    return 128 + result.number if result.how == "signal" else result.number

@@ -1,0 +1,353 @@
+"""The status of nodes as text, for ``zraft status`` and ``zraft monitor``."""
+
+from collections.abc import Iterable, Mapping
+
+import msgspec
+
+from zraft.cli.common.terminal import Line, duration, grid, text_or_dash
+from zraft.client.observe import drift
+from zraft.client.observe.findings import Verdict
+from zraft.client.observe.roles import role_word
+from zraft.client.observe.verdict import BY_INJECTION
+from zraft.client.transport.status import (
+    StoreUse,
+    is_removed,
+    machine_texts,
+)
+from zraft.config import Config
+from zraft.config.job.definition import Script
+from zraft.discovery.hostnames import hosts_of, with_hosts
+from zraft.hooks.checking import host_loss_line as hostlossline
+from zraft.job.state import addresses
+from zraft.job.state.command_words import command_text
+from zraft.job.state.finishing import cause_text, progress_text
+from zraft.job.state.jobstate import job_state
+from zraft.job.state.jobwords import failed_followers
+from zraft.job.state.runs import is_holder
+from zraft.job.state.sentences import capitalized
+from zraft.job.state.standbys import conditions_of, priorities_differ
+from zraft.raft.policy import Rank
+from zraft.text import one_line
+from zraft.wire.fitness import (
+    Condition,
+    failed_hook_warning,
+    rank_of,
+    rank_word,
+    repair_warning,
+    trouble_of,
+    why_not_fit,
+)
+from zraft.wire.names import present
+from zraft.wire.readiness import Readiness
+from zraft.wire.requests import Status, lost_data_warning
+from zraft.wire.scriptlease import HostLoss, LeaseView, RunState, ScriptRun
+from zraft.wire.sides import main_side, split_brain
+from zraft.wire.voter_count import STAYS_OUT
+from zraft.wire.voters import voters_of
+from zraft.wording import entry_for_display, for_display
+
+_HEADERS = (
+    "NODE",
+    "ENDPOINT",
+    "ROLE",
+    "TERM",
+    "LEADER",
+    "VOTED",
+    "COMMIT",
+    "APPLIED",
+    "LAST",
+    "HEALTHY",
+    "UPTIME",
+    "PID",
+    "HOST",
+)
+_WIDE = ("ENDPOINT", "VOTED", "PID")
+"""Columns that only --wide shows. Without them, the table fits 80 columns."""
+_PLAIN = "none"
+_INJECTED_PARTITION = "fault: cut off from "
+
+Answers = Mapping[str, Status | None]
+
+
+def table(
+    config: Config,
+    answers: Answers,
+    *,
+    colour: bool,
+    wide: bool = True,
+    verdict: Verdict | None = None,
+    all_answers: Answers | None = None,
+) -> list[str]:
+    """Return the table of all nodes, followed by the size of the store, the job and the warnings.
+
+    Below a `verdict`, only the wide form has the script lease, and repeats an injected partition for each node.
+    If `answers` has only some nodes, `all_answers` has the standbys too, on which the predicted failover depends.
+    """
+    is_brief = verdict is not None and not wide
+    knows_partition = is_brief and verdict is not None and BY_INJECTION in verdict.advice
+    is_split = bool(split_brain(answers))
+    whole = {
+        name: _with_removal(answer, [answer] if is_split else answers.values()) for name, answer in answers.items()
+    }
+    hosts = hosts_of(answers.values())
+    rows = [_line(name, present(config.node(name).client), answer, hosts.get(name)) for name, answer in whole.items()]
+    warned = {
+        name: [*warnings_of(answer, answers), *_output_warning(answer)] for name, answer in answers.items() if answer
+    }
+    if verdict is not None and not is_split:
+        told = _told_by(verdict, answers)
+        warned = {name: [text for text in texts if (name, text) not in told] for name, texts in warned.items()}
+    warnings = [
+        f"{names}: {one_line(for_display(text))}"
+        for text, names in drift.by_text(warned).items()
+        if not (knows_partition and text.startswith(_INJECTED_PARTITION))
+    ]
+    lease = newest_lease(answers)
+    scripts = _fitness_lines(conditions_of(answers.values())) + [*map(one_line, addresses.describe(answers.values()))]
+    for each in filter(None, answers.values()):
+        command, pid = job_of(each)
+        if command and (pid or each.role == "leader"):
+            scripts.append(f"Job:   {command}" + (f" (pid {pid} on {each.node})" if pid else ""))
+    for each in filter(None, answers.values()):
+        if each.script and each.script.restarts and each.condition and each.condition.is_holder:
+            scripts.append(f"Job on {each.node}: {_restarts_text(each.script)}")
+    scripts += [] if lease is None or is_brief else lease_lines(lease, answers, wide=wide)
+    with_script = [each for each in answers.values() if each is not None and each.host_loss is not None]
+    likely_holder = max(with_script, key=lambda each: each.role == "leader", default=None)
+    loss = predicted_host_loss(likely_holder, all_answers or answers)
+    if loss is not None and hostlossline.is_worth_a_line(config):
+        scripts.append(hostlossline.describe(loss))
+    left_out = (*(() if wide else _WIDE), *(("HOST",) if not hosts else () if wide else ("APPLIED",)))
+    places = [place for place, header in enumerate(_HEADERS) if header not in left_out]
+    shown = [Line(tuple(row.cells[place] for place in places), row.style) for row in rows]
+    headers = [_HEADERS[place] for place in places]
+    store = [f"Store: {use}"] if (use := StoreUse.of(answers.values())) else []
+    return [
+        *grid(headers, shown, colour=colour),
+        *_healthy_legend(answers),
+        *store,
+        *_secret_lines(answers),
+        *(with_hosts(capitalized(line), hosts) for line in scripts),
+        *(with_hosts(f"warning: {warning}", hosts) for warning in warnings),
+    ]
+
+
+def _healthy_legend(answers: Answers) -> list[str]:
+    """Return what the column HEALTHY means, if it says yes for a node that does not know the leader."""
+    known = [each for each in answers.values() if each is not None]
+    has_leader = any(each.role == "leader" for each in known)
+    misleads = has_leader and any(each.healthy and each.leader is None for each in known)
+    return ["HEALTHY means that a node's process works, even if it is partitioned."] if misleads else []
+
+
+def predicted_host_loss(status: Status | None, answers: Answers) -> HostLoss | None:
+    """Return how long the job would pause after the loss of a node's host.
+
+    Any voter with the job may take over, and one without the power-off hook waits for the lease.
+    """
+    if status is None or status.host_loss is None:
+        return None
+    voters = filter(None, map(answers.get, voters_of(answers).names))
+    losses = [each.host_loss for each in voters if each.host_loss is not None]
+    if any(each.power_off_ms is None for each in losses):
+        return msgspec.structs.replace(status.host_loss, power_off_ms=None)
+    return status.host_loss
+
+
+def job_of(status: Status | None) -> tuple[str | None, int | None]:
+    """Return the command of a node's leader script and its process, if the caller may see the settings."""
+    if status is None or not status.has_script or not (report := drift.reports({"": status}).get("")):
+        return None, None
+    return command_text(Script.parse(report.settings["hooks.leader.run"].value)), report.script_pid
+
+
+def _fitness_lines(conditions: Mapping[str, Condition]) -> list[str]:
+    """Return the priorities if they differ, and the drained nodes. The verdict and the warnings name unfit nodes."""
+    priorities = ", ".join(f"{name} {each.priority}" for name, each in conditions.items())
+    drained = " ".join(name for name, each in conditions.items() if each.is_drained)
+    lines = [f"Priority: {priorities}"] if priorities_differ(conditions) else []
+    return lines + ([f"Drained: {drained}"] if drained else [])
+
+
+def warnings_of(status: Status, answers: Answers) -> list[str]:
+    """Return the warnings of a node.
+
+    In a split brain they omit the advice ``member replace``, which would mix the sides.
+    """
+    if not (status.lost_data and split_brain(answers)):
+        return status.warnings
+    harmful = {*map(lost_data_warning, status.lost_data)}
+    return [each for each in status.warnings if each not in harmful]
+
+
+def _output_warning(status: Status) -> list[str]:
+    """Return the last line of a follower hook that has failed. JSON does not have it among the warnings."""
+    return [f"last output of the follower hook: {status.follower_output}"] if status.follower_output else []
+
+
+def _told_by(verdict: Verdict, answers: Answers) -> set[tuple[str, str]]:
+    """Return the warnings on failed follower hooks that would repeat the verdict, each with its node."""
+    told = {
+        (name, failed_hook_warning("follower", own.follower_failure))
+        for name, own in conditions_of(answers.values()).items()
+        if (trouble := trouble_of(own)) and for_display(trouble) in verdict.advice
+    }
+    nodes = failed_followers(job_state(answers))
+    first = answers.get(nodes[0]) if nodes else None
+    if first is None or first.condition is None:
+        return told
+    own = first.condition
+    texts = [failed_hook_warning("follower", own.follower_failure), repair_warning(own.to_repair)]
+    return told | {(name, text) for name in nodes for text in (*texts, *_output_warning(first))}
+
+
+def _secret_lines(answers: Answers) -> list[str]:
+    """Return which secrets the nodes have; nothing for a cluster in plain text."""
+    nodes: dict[str, list[str]] = {}
+    for name, answer in answers.items():
+        if answer is not None:
+            nodes.setdefault(_secrets_text(answer), []).append(name)
+    if len(nodes) == 1:
+        return [f"Secret: {text}" for text in nodes if text != _PLAIN]
+    return [f"Secret of {' '.join(names)}: {text}" for text, names in nodes.items()]
+
+
+def _secrets_text(status: Status) -> str:
+    first, *others = [*map(one_line, status.secrets)] or [_PLAIN]
+    return f"{first}, also accepted: {' '.join(others)}" if others else first
+
+
+def _with_removal(answer: Status | None, others: Iterable[Status | None]) -> Status | None:
+    """Return the status with the role ``removed`` if the node is no longer a member, or with ``stays out``."""
+    if answer is not None and answer.stays_out:
+        return msgspec.structs.replace(answer, role=STAYS_OUT)
+    if answer is None or not is_removed(answer, others):
+        return answer
+    return msgspec.structs.replace(answer, role="removed")
+
+
+def newest_lease(answers: Answers) -> LeaseView | None:
+    """Return the script lease as the newest leader reports it, or else the node that has applied most."""
+    known = [answer for answer in main_side(answers.values()) if answer.office is not None]
+    known.sort(key=lambda answer: (answer.role == "leader", answer.term, answer.last_applied))
+    return known[-1].office if known else None
+
+
+def lease_lines(lease: LeaseView, answers: Answers, *, wide: bool = True) -> list[str]:
+    """Return the holder of the script lease, and what a leader without it waits for. Only `wide` uses that term."""
+    lines = []
+    label = "Script lease: " if wide else ""
+    if lease.node is not None and (lease.paused or _may_have_script(answers)):
+        since = duration(lease.since_ms / 1_000)
+        if wide:
+            state = "held" if lease.held else "last held"
+            lines.append(f"{label}{state} by {lease.node}, acquired in term {lease.term}, {since} ago")
+        else:
+            state = "is assigned" if lease.held else "was last assigned"
+            lines.append(f"The job {state} to {lease.node} (term {lease.term}, {since} ago)")
+    if lease.paused:
+        is_finishing = any(each and each.script and each.script.finishing for each in answers.values())
+        advice = "" if is_finishing else ". Run: zraft hooks resume"
+        lines.append(f"{label}hooks are paused and do not follow the leader{advice}")
+    elif lease.waits_for and lease.stop is None:
+        lines.append(f"{label}the leader waits for {for_display(lease.waits_for)}")
+    return [one_line(line) for line in lines]
+
+
+def _may_have_script(answers: Answers) -> bool:
+    """Return whether a node has a leader script of the user, or is too old to tell."""
+    return any(each.has_script is not False for each in answers.values() if each is not None)
+
+
+def block(status: Status) -> list[str]:
+    """Return the state of one node and its newest log entries; ``*`` marks those that are committed and applied."""
+    facts = {
+        "healthy": "yes" if status.healthy else "no",
+        "state": STAYS_OUT if status.stays_out else role_word(status.role),
+        "term": str(status.term),
+        "leader": text_or_dash(status.leader),
+        "voted for": text_or_dash(status.voted_for),
+        "commit index": f"{status.commit_index} (applied {status.last_applied}, last {status.last_index})",
+        "election timeout": f"{status.election_timer_ms}/{status.election_timeout_ms} ms",
+        "uptime": f"{duration(status.uptime_s)} (pid {status.pid})",
+        "version": (
+            f"zraft {status.version or '0.1.0'}, Python {status.python or '?'}, feature level {status.feature_level}"
+        ),
+    }
+    if status.host:
+        facts["host"] = status.host
+    if status.slowness:
+        facts["slow"] = status.slowness
+    if status.unconnected:
+        facts["not connected to"] = " ".join(status.unconnected)
+    if use := StoreUse.of([status]):
+        facts["store"] = str(use)
+    if status.machines:
+        facts["state machines"] = ", ".join(machine_texts([status]))
+    if status.secrets:
+        facts["secret"] = _secrets_text(status)
+    if status.script is not None:
+        facts["job"] = _run_text(status.script, is_holder=is_holder(status))
+    command, pid = job_of(status)
+    facts |= {"command": command + (f" (pid {pid})" if pid else "")} if command else {}
+    if status.floating_ips:
+        facts["floating IP"] = ", ".join(
+            f"{x.address} ({'here' if x.is_here else 'not here'})" for x in status.floating_ips
+        )
+    if status.condition is not None and status.condition.priority != 1:
+        facts["priority"] = str(status.condition.priority)
+    if status.condition is not None and (rank := rank_of(status.condition)) is not Rank.FIT:
+        facts["fitness"] = f"{rank_word(rank)}: {for_display(why_not_fit(status.condition))}"
+    width = max(map(len, facts))
+    lines = [f"{status.node} {status.endpoint}", *(f"  {name:<{width}}  {value}" for name, value in facts.items())]
+    lines += [f"  warning: {for_display(warning)}" for warning in (*status.warnings, *_output_warning(status))]
+    if status.log:
+        lines.append("  log, newest first (* committed and applied)")
+    size = max((len(f"{entry.index}@{entry.term}") for entry in status.log), default=0)
+    for entry in status.log:
+        name = f"{entry.index}@{entry.term}"
+        kind, text = entry_for_display(entry.kind, entry.text)
+        lines.append(f"  {'*' if entry.committed else ' '} {name:<{size}}  {kind:<10}  {text}")
+    return [one_line(line) for line in lines]
+
+
+def _restarts_text(run: ScriptRun) -> str:
+    return f"{run.restarts:,} automatic restart{'s' * (run.restarts > 1)} after an exit with 0"
+
+
+def _run_state_text(run: ScriptRun, *, is_holder: bool) -> str:
+    """Return the state of a run. A leader hook that has exited may have started a service, so its job is not done."""
+    if run.state == RunState.RUNS:
+        return "running"
+    if run.state == RunState.DONE and is_holder and not run.is_bundled:
+        is_active = run.readiness == Readiness.READY and not run.has_lost_processes
+        return "active, the leader hook succeeded" if is_active else "the leader hook succeeded"
+    return f"{run.state}, {for_display(run.ending)}"
+
+
+def _run_text(run: ScriptRun, *, is_holder: bool) -> str:
+    """Return what became of the newest run of the leader script at a node."""
+    state = _run_state_text(run, is_holder=is_holder)
+    if run.finishing is not None:
+        state += f", finishing before {cause_text(run.finishing.cause)}: {progress_text(run.finishing)}"
+    state += f", not ready: {for_display(run.why_not_ready)}" if run.why_not_ready not in ("", run.ending) else ""
+    state += f", {_restarts_text(run)}" if run.restarts else ""
+    output = f": {run.output}" if run.output else ""
+    return f"{state} (term {run.term}, {duration(run.ago_ms / 1_000)} ago){output}"
+
+
+def _line(name: str, endpoint: str, answer: Status | None, host: str | None) -> Line:
+    if answer is None:
+        return Line((name, endpoint, *("-" for _ in _HEADERS[2:9]), "no", "-", "-", text_or_dash(host)), "down")
+    cells = (
+        name,
+        endpoint,
+        role_word(answer.role),
+        *map(text_or_dash, (answer.term, answer.leader, answer.voted_for)),
+        *map(str, (answer.commit_index, answer.last_applied, answer.last_index)),
+        "yes" if answer.healthy else "no",
+        duration(answer.uptime_s),
+        str(answer.pid),
+        text_or_dash(host),
+    )
+    return Line(cells, "leader" if answer.role == "leader" else "" if answer.healthy else "down")

@@ -1,0 +1,143 @@
+"""Puts a change of the job into words: its new parts, and what the user would not expect."""
+
+import os
+from collections.abc import Iterable, Iterator
+from fnmatch import fnmatch
+from typing import Any
+
+from zraft.cluster.job.change import Change
+from zraft.cluster.note import Note
+from zraft.config import Hooks
+from zraft.config.effective import Report
+from zraft.config.job.definition import Job
+from zraft.config.job.edit import FLAGS
+from zraft.job import bundled
+from zraft.job.checking.startcheck import check_hooks, with_bundled
+from zraft.job.compare import Values, reported_job
+from zraft.job.hook_names import name_in
+from zraft.job.saved_job import Difference, shown
+
+_PARTS = {
+    "leader.command": "command",
+    "follower.command": "follower hook",
+    "check.command": "health check",
+    "stop.command": "stop hook",
+    "power_off.command": "power-off hook",
+    "floating_ips": "floating IPs",
+    "stop_grace_ms": "stop grace",
+}
+_IMPLIED = ("sigterm", "inherit_env")
+"""They go with ``-- CMD``, and the note on variables says what matters of them."""
+
+
+def all_lines(change: Change) -> Iterator[str]:
+    """Yield each key that differs, and each that a new command takes over."""
+    yield from map(str, change.differences)
+    yield from (f"kept {key}: {shown(value)}" for key, value in kept(change).items())
+
+
+def short_lines(change: Change) -> list[str]:
+    """Return a line for each part of the job that changes, and for each surprise."""
+    news = [each for each in change.differences if each.key in _PARTS or not _is_typed(each.key, change)]
+    commands_first = sorted(news, key=lambda each: each.key not in _PARTS)
+    lines = [*dict.fromkeys(filter(None, (_line(each, change) for each in commands_first)))]
+    if not lines:
+        lines = ["PATH: that of this shell" if each.key == "path" else str(each) for each in news]
+    default_grace = ("grace_ms", Hooks().grace_ms)
+    rest = [
+        f"{_name(key)} ({_text(key, value)})" for key, value in kept(change).items() if (key, value) != default_grace
+    ]
+    return [*lines, f"Kept: {', '.join(rest)}"] if rest else lines
+
+
+def kept(change: Change) -> Values:
+    """Return what a new command takes over from the saved job."""
+    if "leader" not in change.edit.new_scripts:
+        return {}
+    keys = [f"leader.{name}" for name in ("env_file", "user", "env", "timeout_ms", "on_failure")]
+    keys += ["follower.command", "check.command", "stop.command", "power_off.command", "floating_ips"]
+    keys += ["grace_ms", "stop_grace_ms"]
+    return {key: change.new[key] for key in keys if key in change.new and change.new[key] == change.old.get(key)}
+
+
+def notes(change: Change) -> Iterator[str]:
+    """Yield which variables and directories the scripts get, where that may surprise."""
+    new = change.new
+    advice = f"put them into {file}" if (file := new.get("leader.env_file")) else "use --script-env-file FILE"
+    if change.edit.job_line:
+        yield f"environment variables are not saved; {advice}"
+    elif "leader" in change.edit.new_scripts and not bundled.is_own(Job.of(change.after.hooks).leader):
+        yield "an unchanged sample runs, but does not count as a job; its lines are in zraft cluster logs"
+    elif "leader" in change.edit.new_scripts:
+        yield f"the leader hook does not inherit your environment; to give it variables, {advice}"
+    elif "path" in new and change.edit.cwd and new.get("leader.cwd") != change.old.get("leader.cwd"):
+        yield "the saved PATH stays; if it leads into the old directory, give -- CMD again together with --cwd"
+    if "leader.cwd" in new and new.get("follower.cwd") not in (None, new["leader.cwd"]):
+        yield (
+            f"the leader hook runs in {new['leader.cwd']}, and the follower hook in {new['follower.cwd']};"
+            " --cwd DIR gives both one directory"
+        )
+
+
+def old_grace_notes(change: Change, running: Report) -> Iterator[str]:
+    """Yield a note if the job's node, which has the settings `running`, does not know the new stop grace yet."""
+    old = reported_job(running)
+    if change.after.hooks.stop_grace_ms in (None, old.stop_grace_ms):
+        return
+    old_s = (old.stop_grace_ms or old.grace_ms) / 1_000
+    yield f"the current run is still stopped with the old grace of {old_s:g} s; --stop-grace applies from the next run"
+
+
+def without_repeated_notes(lines: Iterable[str | Note], change: Change) -> list[str | Note]:
+    """Return the lines of a restart without the warnings that were printed before it.
+
+    The supervisor checks the hooks again. It names each by its key in the file, where `change` names the flag.
+    """
+    _, by_key = check_hooks(with_bundled(change.after))
+    printed = {Note(text) for text in (*change.warnings, *by_key)}
+    return [line for line in lines if line not in printed]
+
+
+def _is_typed(key: str, change: Change) -> bool:
+    """Return whether a flag of the command has set this key."""
+    return any(fnmatch(f"hooks.{key}", FLAGS[field].key) for field in change.edit.flags)
+
+
+def _line(difference: Difference, change: Change) -> str:
+    key, old, new = difference
+    if key in _PARTS:
+        return _part_line(difference, change)
+    if key == "program":
+        is_moved = old and new and os.path.basename(old) == os.path.basename(new)
+        return f"the program is now {new} (was {old})" if is_moved else ""
+    event, _, setting = key.partition(".")
+    command = f"{event}.command"
+    if key == "leader.sigterm" and old == "main" and command in change.new:
+        return f"--signal-to {new or 'all'} (was main)"
+    if key in ("path", "on_power_off_failure") or setting in _IMPLIED or (setting and command not in change.new):
+        return ""
+    was = "" if old is None else f" (was {_text(key, old)})"
+    return f"{_name(key)} is now {_text(key, new)}{was}" if command in change.old or not setting else ""
+
+
+def _part_line(difference: Difference, change: Change) -> str:
+    """Return the line for a command, the floating IPs or the stop grace."""
+    key, old, new = difference
+    name = _PARTS[key]
+    if key == "leader.command":
+        settings = change.before if new is None else change.after
+        name = name_in(Job.of(settings.hooks), "leader")
+    if new is None:
+        return f"Removed the {name}: {_text(key, old)}"
+    return f"{name[0].upper()}{name[1:]}: {_text(key, new)}"
+
+
+def _name(key: str) -> str:
+    name = key.removeprefix("leader.").removesuffix("_ms").replace("cwd", "directory")
+    return _PARTS.get(key, name.replace(".", "'s "))
+
+
+def _text(key: str, value: Any) -> str:
+    if key.endswith("_ms") and value is not None:
+        return f"{value / 1_000:g} s"
+    return shown(value).removeprefix("exec ")

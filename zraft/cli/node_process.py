@@ -1,0 +1,97 @@
+"""The work of ``zraft node run``. It does not import typer: see `zraft.cli.node_line`."""
+
+import os
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+
+from zraft import config
+from zraft.cli.common import streams
+from zraft.cli.common.requirements import check_file_limit, check_system
+from zraft.cli.common.target import listed_node, load_config, places
+from zraft.config.effective import Report, settings_of
+from zraft.config.job.job_record import saved_checksum
+from zraft.config.machine_list import as_supervised
+from zraft.config.socket_place import with_usable_sockets
+from zraft.errors import TRY_AGAIN, UNFIT_MACHINE, ConfigError, TemporaryStorageError, UnfitMachine
+from zraft.files import never_recreate
+from zraft.machines.user.chunks import RestoreFailed
+from zraft.system.parent import die_with_parent
+
+
+def run(
+    *,
+    node: str | None = None,
+    config_file: Path | None = None,
+    join: bool = False,
+    verbose: bool = False,
+    quiet: bool = False,
+    log_file: Path | None = None,
+    log_json: bool | None = None,
+    log_level: str | None = None,
+    status_every: float | None = None,
+    supervised: int | None = None,
+) -> int:
+    """Run a node in this process until SIGTERM; return the exit code."""
+    streams.reader_wait_s = 1.0  # A node must exit to be started again. Its log has the reason too.
+    if supervised is not None:
+        die_with_parent(supervised)  # First, because the supervisor may be killed during the start.
+        os.environ.pop("NOTIFY_SOCKET", None)  # The service is the supervisor, and that goes on when a node stops.
+    check_system()
+    check_file_limit()
+    level = log_level or ("DEBUG" if verbose else None)
+    if node is None and not (
+        config_file or os.environ.get("ZRAFT_DISCOVERY_DNS") or any(map(Path.exists, places(None)))
+    ):
+        raise ConfigError(
+            "Missing option '--id', or ZRAFT_DISCOVERY_DNS for identical replicas; see zraft node run --help"
+        )
+    settings = load_config(config_file, overrides={"log.level": level, "log.json": log_json})
+    never_recreate(os.path.dirname(settings.path), settings.storage.directory)
+    if node is not None or settings.discovery.dns is None:
+        node = listed_node(settings, config_file, node)
+        settings = config.apply_priority(config.apply_join(settings, node) if join else settings, node)
+    is_given = "LOGURU_AUTOINIT" in os.environ
+    os.environ.setdefault("LOGURU_AUTOINIT", "False")  # Else loguru adds a sink that we would have to remove.
+    from zraft.node import server  # noqa: PLC0415 - only now, after the checks and that variable
+
+    if not is_given:
+        del os.environ["LOGURU_AUTOINIT"]  # A job that inherited it would lose its own log.
+    directory = None
+    if node is None:
+        from zraft.node import identical  # noqa: PLC0415 - most clusters list their nodes
+
+        directory = identical.take_directory(settings)
+        node = directory.identity.node
+    # A supervisor logs the warnings once for all of its nodes.
+    process = server.node_process(settings, node, quiet=quiet, log_file=log_file, warns=supervised is None)
+    with _telling_supervisor(supervised is not None), process:
+        settings = with_usable_sockets(settings, node) if supervised is None else settings
+        report = Report(
+            settings.path, settings_of(settings, node), supervised is not None, path_checksum=saved_checksum(settings)
+        )
+        settings = settings if supervised is None else as_supervised(settings)
+        if directory is not None:
+            code = identical.run(settings, directory, join=join, status_every_s=status_every, report=report)
+        else:
+            listening = config.listening(settings, node)
+            code = server.run(
+                settings,
+                node,
+                listening=listening,
+                status_every_s=status_every,
+                watches_lock=supervised is None,
+                report=report,
+            )
+    return code
+
+
+@contextmanager
+def _telling_supervisor(is_supervised: bool) -> Iterator[None]:
+    """Give an error the exit code by which a supervisor knows whether to start the node again."""
+    try:
+        yield
+    except (TemporaryStorageError, UnfitMachine, RestoreFailed) as error:
+        if is_supervised:
+            error.exit_code = TRY_AGAIN if isinstance(error, TemporaryStorageError) else UNFIT_MACHINE
+        raise

@@ -1,0 +1,123 @@
+"""``zraft status --watch``: looks at the cluster again and again, and tells what `Notices` picks."""
+
+import json
+import sys
+from collections.abc import Sequence
+from contextlib import closing
+from datetime import datetime
+from pathlib import Path
+from typing import Any
+
+import zmq
+
+from zraft.cli.common.target import find_coming, places
+from zraft.cli.common.watch_command import CommandRunner, Occasion, now_ms
+from zraft.cli.survey import ask_patiently, processes_behind
+from zraft.client.job.history import JobRun, read_job_runs
+from zraft.client.observe.findings import Level, Verdict
+from zraft.client.observe.notice_words import Messages
+from zraft.client.observe.notices import Notices, Sight, Stage, sight_of
+from zraft.client.transport.kept_channels import Kept
+from zraft.config import Config
+from zraft.errors import AccessDenied, ClusterReplaced, ConfigError, ZraftError
+from zraft.job.state.jobstate import job_state
+from zraft.text import one_line
+from zraft.wire import splitbrain
+from zraft.wire.jobstop import StopView
+
+LOOK_EVERY_MS = 500
+COMMAND_LIMIT_MS = 20_000
+
+
+def watch(config_file: Path | None, command: Sequence[str], timeout_s: float, *, as_json: bool) -> int:
+    """Follow the verdict until SIGINT, SIGTERM or SIGHUP; return the exit code."""
+    runner = CommandRunner(command, zmq.Poller(), _warn, COMMAND_LIMIT_MS)
+    cluster = WatchedCluster(config_file, timeout_s)
+    notices = Notices()
+    messages = Messages(cluster.runs)
+    look_at_ms = now_ms()
+
+    def take(_ready: list[Any]) -> None:
+        nonlocal look_at_ms
+        if now_ms() < look_at_ms:
+            return
+        sight = cluster.look()
+        if notices.take(sight, now_ms()):
+            message = messages.next(sight, is_last_unsent=runner.is_behind)
+            _print(sight, message, as_json=as_json)
+            runner.changed(_occasion(sight, message))
+        look_at_ms = now_ms() + LOOK_EVERY_MS
+
+    with closing(Kept()) as connections:
+        connections.use()
+        return runner.follow(lambda: look_at_ms, take)
+
+
+class WatchedCluster:
+    """Asks a cluster that may not exist yet, may go away, and may come back with another configuration."""
+
+    def __init__(self, config_file: Path | None, timeout_s: float) -> None:
+        self._config_file = config_file
+        self._timeout_s = timeout_s
+        self._written: Config | None = None
+        """As the file had it."""
+        self._config: Config | None = None
+        """With the members that the nodes have named since."""
+        self._last: Sight | None = None
+        self._stop: StopView | None = None
+
+    def look(self) -> Sight:
+        """Return how the cluster is. A wrong configuration or key is an error at first, and later a thing to report."""
+        try:
+            if self._last is None or self._last.stage is Stage.GONE:
+                self._reload()
+            self._last = self._ask()
+        except ZraftError as error:
+            if self._last is None and isinstance(error, ConfigError | AccessDenied):
+                raise
+            if isinstance(error, ClusterReplaced):
+                self._config = self._written
+            self._last = _out_of_reach(str(error))
+        return self._last
+
+    def runs(self) -> list[JobRun]:
+        """Return the runs of the job; none if they cannot be read, since the message matters more than its cause."""
+        assert self._config is not None, "a node has answered"
+        try:
+            return read_job_runs(self._config, timeout_s=self._timeout_s, has_job=True, stop=self._stop).runs
+        except ZraftError as error:
+            _warn(f"cannot read why the job has moved: {error}")
+            return []
+
+    def _reload(self) -> None:
+        written = find_coming(self._config_file)
+        if written is not None and written != self._written:
+            self._written = written
+            self._config = written
+
+    def _ask(self) -> Sight:
+        if self._config is None:
+            return _out_of_reach(f"there is no {places(self._config_file)[0]} yet")
+        self._config, answers = ask_patiently(self._config, 0, self._timeout_s)
+        self._stop = job_state(answers).stop
+        splitbrain.forget()
+        return sight_of(answers, processes_behind(self._config, answers))
+
+
+def _out_of_reach(why: str) -> Sight:
+    return Sight(Verdict(Level.NO_LEADER, "No node answers.", (why,)), Stage.GONE)
+
+
+def _occasion(sight: Sight, message: str) -> Occasion:
+    variables = {"ZRAFT_VERDICT": sight.verdict.level, "ZRAFT_MESSAGE": message, "ZRAFT_JOB_NODE": sight.node or ""}
+    return Occasion("message", sight.verdict.level, variables)
+
+
+def _print(sight: Sight, message: str, *, as_json: bool) -> None:
+    time = datetime.now().astimezone().isoformat(timespec="seconds")
+    fields = {"time": time, "verdict": sight.verdict.level, "message": message, "job_node": sight.node}
+    print(json.dumps(fields) if as_json else f"{time}  {message}", flush=True)
+
+
+def _warn(line: str) -> None:
+    print(f"zraft: {one_line(line)}", file=sys.stderr, flush=True)

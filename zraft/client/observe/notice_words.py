@@ -1,0 +1,68 @@
+"""The messages of ``zraft status --watch``: the level, where the job is and why it has moved, then the verdict."""
+
+from collections.abc import Callable, Sequence
+
+from zraft.client.job.history import Ending, JobRun, why_ended
+from zraft.client.observe.findings import Level
+from zraft.client.observe.notices import Sight, Stage
+from zraft.client.observe.verdict import JOB_IS_UP
+from zraft.discovery.hostnames import with_hosts
+from zraft.job.state.sentences import joined
+from zraft.text import one_line
+
+
+class Messages:
+    """Puts the sights that are told into words. `read_runs` is called only if the job's run has changed."""
+
+    def __init__(self, read_runs: Callable[[], Sequence[JobRun]]) -> None:
+        self._read_runs = read_runs
+        self._before: Sight | None = None
+        """The sight with the run whose end is to be explained."""
+        self._cause = ""
+        self._last_level = Level.OK
+
+    def next(self, sight: Sight, *, is_last_unsent: bool = False) -> str:
+        """Return the message. If it replaces one that has not been sent, it keeps the cause of that one."""
+        self._cause = self._why_moved(sight) or (self._cause if is_last_unsent else "")
+        if sight.run is not None and (sight.stage is Stage.WORKS or self._before is None):
+            self._before = sight
+        verdict = sight.verdict
+        parts = [verdict.level, _where(sight), self._cause]
+        if self._cause and sight.stage is Stage.HANDOVER and sight.node is None:
+            parts.append("No new run has started yet.")
+        if self._last_level is not Level.OK:  # The verdict may speak only of the earlier fault.
+            parts.append(_faulty_nodes(sight))
+        self._last_level = verdict.level
+        news = [each for each in verdict.statements if sight.node is None or not each.startswith(JOB_IS_UP)]
+        return one_line("  ".join(filter(None, (*parts, verdict.text, joined(*news)))))
+
+    def _why_moved(self, sight: Sight) -> str:
+        before = self._before
+        if before is None or before.run is None or before.run == sight.run or sight.stage is Stage.GONE:
+            return ""
+        term, _ = before.run
+        runs = [run for run in self._read_runs() if run.node == before.node and run.term >= term and run.ending]
+        has_moved = sight.node != before.node
+        if runs and (has_moved or _is_news(runs[-1], sight)):
+            return f"The job's run on {before.node} has ended: {why_ended(runs[-1], with_output=False)}."
+        return f"The job was on {before.node}." if has_moved else ""
+
+
+def _is_news(run: JobRun, sight: Sight) -> bool:
+    """Return whether to tell why a run has ended in place. A restart that has worked may be weeks old."""
+    if run.ending is Ending.RESTART:
+        return sight.stage is not Stage.WORKS
+    return run.ending is not Ending.RECYCLED
+
+
+def _faulty_nodes(sight: Sight) -> str:
+    faulty = sight.faulty
+    groups = {"Not up": faulty.down, "Unfit": faulty.unfit, "Cannot write log or events": faulty.unrecorded}
+    text = "  ".join(f"{label}: {' '.join(sorted(nodes))}." for label, nodes in groups.items() if nodes)
+    return with_hosts(text, sight.hosts)
+
+
+def _where(sight: Sight) -> str:
+    if sight.node is None:
+        return ""
+    return f"The job {'runs' if sight.stage is Stage.WORKS else 'is'} on {sight.node}."

@@ -1,0 +1,107 @@
+"""Saves the flags of a command in the configuration of a run directory.
+
+All edits are made in the text. The caller checks the result, and then writes it once. So a command that is refused
+leaves the file as it was, and a node never reads half of a change.
+"""
+
+import os
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager
+from pathlib import Path
+
+from zraft.cluster.run_directory import RunDirectory
+from zraft.config.edit import rewrite
+from zraft.config.environment import read_text
+from zraft.config.job import job_record as jobrecord
+from zraft.config.job.edit import JobEdit
+from zraft.config.job.job_record import JobRecord
+from zraft.config.loading import load_file_alone
+from zraft.config.machine_list import Choice
+from zraft.config.node_list import with_gateways
+from zraft.config.projectpaths import FileBase
+from zraft.config.schema import scripts_of
+from zraft.errors import ConfigError
+from zraft.files import replace_text
+from zraft.job import saving
+from zraft.supervisor.reload import load_supervised
+
+
+def with_flags(
+    file: Path,
+    text: str,
+    edit: JobEdit,
+    machines: Choice,
+    environment: Mapping[str, str],
+    *,
+    http: int | None = None,
+) -> tuple[str, tuple[str, ...]]:
+    """Return the text of `file` with these flags, and notes on the settings that they replace.
+
+    If the format of the file cannot take scripts or machines, the text stays without them.
+
+    Raises
+    ------
+    ConfigError
+        The text is invalid, or cannot take the ports of ``--http``.
+    """
+    if http is not None:
+        text = with_gateways(text, load_supervised(file, environment, text), http, environment)
+    text, notes = saving.written_in(file, text, edit)
+    if machines.machines:
+        text = machines.written_in(file, text) or text
+    return text, notes
+
+
+def save_job(file: Path, text: str, edit: JobEdit, record: JobRecord | None) -> None:
+    """Write the checked `text` that has the `edit`, and the `record` of a new job's shell. The file may be new.
+
+    Raises
+    ------
+    ConfigError
+        One of them cannot be written. An existing file then has its old text.
+    """
+    if not file.exists():
+        RunDirectory(file.parent).write(text)
+        _save_record(file, edit, record)
+        return
+    with undone_after(ConfigError, file):
+        _replace(file, text)
+        _save_record(file, edit, record)
+
+
+@contextmanager
+def undone_after(refusal: type[Exception], file: Path) -> Iterator[None]:
+    """Put a configuration and the record of its job back as they are now, if the block raises `refusal`."""
+    text = read_text(file, "the configuration")
+    record_file = file.with_name(jobrecord.JOB_RECORD)
+    record = _text_if_any(record_file)
+    try:
+        yield
+    except refusal:
+        _replace(file, text)
+        if _text_if_any(record_file) != record:
+            if record is None:
+                jobrecord.forget(file)
+            else:
+                replace_text(record_file, record, 0o600)
+        raise
+
+
+def _text_if_any(file: Path) -> str | None:
+    return file.read_text(errors="replace") if file.is_file() and os.access(file, os.R_OK) else None
+
+
+def _replace(file: Path, text: str) -> None:
+    FileBase(file).remember(text)
+    if text != read_text(file, "the configuration"):
+        rewrite(file, text)
+
+
+def _save_record(file: Path, edit: JobEdit, record: JobRecord | None) -> None:
+    """Save the record of a new job, or remove that of a job that is gone."""
+    if record is not None and edit.job_line is not None:
+        jobrecord.save(file, record, edit.job_line.cwd)
+    elif edit.leader is not None:
+        saved = scripts_of(load_file_alone(str(file)).hooks)
+        if not any(each.inherit_env for each in saved.values()):
+            jobrecord.forget(file)

@@ -1,0 +1,274 @@
+"""A change of the job in a run directory: drafted as text, checked, compared with what runs, and only then saved."""
+
+import os
+import time
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import contextmanager
+from pathlib import Path
+from typing import NamedTuple
+
+from msgspec.structs import replace
+
+from zraft.client.job.readywait import POLL_S
+from zraft.client.observe import drift
+from zraft.cluster import file_flags as fileflags
+from zraft.cluster import floating_ip as floatingip
+from zraft.cluster import launch
+from zraft.cluster.job.old_services import Fate, OldService, left_behind
+from zraft.cluster.note import Note
+from zraft.cluster.restart import NothingRestarted, OutdatedSupervisor, restart
+from zraft.config import Config, effective
+from zraft.config.edit import UnusualLayout
+from zraft.config.environment import read_text
+from zraft.config.job import job_record as jobrecord
+from zraft.config.job.definition import Job
+from zraft.config.job.edit import NONE, JobEdit, Rules
+from zraft.config.job.hook_list import with_scripts
+from zraft.config.job.job_record import JobRecord
+from zraft.config.loading import load_file_alone
+from zraft.config.projectpaths import typed_directory
+from zraft.config.schema import PROGRAMS
+from zraft.config.upoptions import Additions, steps_of
+from zraft.errors import ConfigError, ZraftError
+from zraft.hooks.checking import preflight
+from zraft.job import saved_job as savedjob
+from zraft.job import start_notes as startnotes
+from zraft.job.checking.jobshell import record_of, unset_variables
+from zraft.job.compare import Values, differing_keys, reported_values
+from zraft.job.saved_job import Difference
+from zraft.job.state import addresses
+from zraft.job.state.jobstate import job_state
+from zraft.raft.types import NodeId
+from zraft.supervisor.reload import check_scripts, load_supervised
+from zraft.system import filelock
+from zraft.system.clock import monotonic
+from zraft.system.links import is_below
+
+_ANSWER_S = 5.0
+_SCRIPT_VARIABLES = {f"ZRAFT_HOOKS_{event.upper()}" for event in PROGRAMS}
+
+
+class Change(NamedTuple):
+    """A checked change that is not saved yet."""
+
+    edit: JobEdit
+    text: str
+    record: JobRecord | None
+    """The shell of a new ``-- CMD``; None if the saved record stays."""
+    before: Config
+    after: Config
+    old: Values
+    new: Values
+    warnings: list[str]
+
+    @property
+    def differences(self) -> list[Difference]:
+        """How the job differs from the saved one."""
+        return savedjob.differences(self.old, self.new)
+
+    @property
+    def parts(self) -> set[str]:
+        """The keys under ``hooks`` that it is about."""
+        parts = {_part(key) for key in steps_of(self.edit)}
+        parts |= {each.key.partition(".")[0] for each in self.differences}
+        return parts | {*PROGRAMS} if "*" in parts else parts
+
+
+@contextmanager
+def exclusively(directory: Path) -> Iterator[None]:
+    """Keep other changes out: one would be lost, and two rolling restarts could stop a majority."""
+    descriptor = os.open(directory, os.O_RDONLY | os.O_DIRECTORY)
+    try:
+        if not filelock.try_lock(descriptor):
+            raise ConfigError(f"{directory}: another command is changing the job; repeat this one when that has ended")
+        yield
+    finally:
+        os.close(descriptor)
+
+
+def draft(
+    file: Path, edit: JobEdit, floating_ips: Sequence[str], answers: drift.Answers, shell: Mapping[str, str]
+) -> Change:
+    """Return what the flags make of the job in `file`; raise `ConfigError` if that could not be saved or run."""
+    text = read_text(file, "the configuration")
+    before = load_file_alone(str(file), text)
+    directory = str(edit.cwd or typed_directory(file.parent))
+    drops_addresses = [*floating_ips] == [NONE]
+    job = Job.of(before.hooks)
+    edited = replace(edit, floating_ips=() if drops_addresses else None).apply(job, Rules.AFRESH, directory)
+    try:
+        text = with_scripts(text, job, edited, file)
+    except UnusualLayout as error:
+        raise ConfigError(f"{file}: {error}, and restart the nodes of this host") from error
+    if floating_ips and not drops_addresses:
+        text = _with_addresses(file, text, edit, floating_ips, answers)
+    after = load_file_alone(str(file), text)
+    # The nodes do not get this shell's settings of scripts. With the flags, an error can name the one at fault.
+    variables = {name: value for name, value in shell.items() if name not in _SCRIPT_VARIABLES}
+    flagged = load_supervised(file, Additions(steps_of(edit)).added_to(variables), text)
+    warnings = check_scripts(flagged, edit.flags_with_lines)
+    if "follower" in edit.new_scripts and after.hooks.stop is not None:
+        warnings.append(
+            "the saved stop hook runs in place of the new follower hook when a node shuts down; if it does not stop"
+            f" this service, change or remove hooks.stop in {file}, and restart the nodes"
+        )
+    stop_ms = after.hooks.timeout_of("stop") if after.hooks.stop else None
+    if edit.follower_timeout_s and stop_ms and stop_ms > edit.follower_timeout_s * 1_000:
+        warnings.append(
+            f"a failover still allows for the longer timeout of the stop hook; set its timeout_ms in {file}"
+        )
+    warnings += startnotes.scripts_behind_link(after)
+    warnings += startnotes.signalled_children(after, edit)
+    old_record = _saved_record(before)
+    new_record = old_record
+    if (record := record_of(shell, edit)) is not None:
+        _refuse_certain_failure(flagged)
+        record = record._replace(variables=())
+        new_record = jobrecord.as_saved(file, record, directory)
+        warnings += _forgotten_variables(flagged, old_record)
+        warnings += _program_outside_of_release(new_record, directory)
+    return Change(
+        edit=edit,
+        text=text,
+        record=None if new_record == old_record else record,
+        before=before,
+        after=after,
+        old=savedjob.values_of(before, old_record),
+        new=savedjob.values_of(after, new_record),
+        warnings=warnings,
+    )
+
+
+def _refuse_certain_failure(settings: Config) -> None:
+    """Keep a job that works from being replaced by one that fails the preflight check."""
+    job = settings.hooks.program("leader")
+    if job is not None and (why := preflight.why_cannot_run(preflight.Needs.of(settings, job))):
+        raise ConfigError(f"-- CMD: the job could not start: {why}; correct that, and repeat the command")
+
+
+def _forgotten_variables(settings: Config, old_record: JobRecord) -> Iterator[str]:
+    if names := unset_variables(settings, old_record):
+        yield (
+            f"the earlier job was given with {', '.join(names)}. The job may still inherit these from a running"
+            " supervisor, but not after a reboot, and zraft no longer warns of that; put those that it needs into"
+            " the file of --script-env-file"
+        )
+
+
+def _program_outside_of_release(record: JobRecord, cwd: str) -> Iterator[str]:
+    """Warn of a program beside the target of the link `cwd`, as in a shell that has activated an older release."""
+    found = record.program_directory
+    if found is None or not os.path.islink(cwd) or is_below(found, [cwd]):
+        return
+    if is_below(found, [os.path.dirname(os.path.realpath(cwd))]):
+        yield (
+            f"this shell finds {record.program} in {found}, which does not follow the link {cwd}. If each release has"
+            " its own environment, activate the one behind that link, and repeat this command"
+        )
+
+
+def _saved_record(settings: Config) -> JobRecord:
+    try:
+        return JobRecord.of(settings)
+    except ValueError:  # The check of the scripts reports a damaged record, unless the change does away with it.
+        return JobRecord()
+
+
+def _with_addresses(file: Path, text: str, edit: JobEdit, texts: Sequence[str], answers: drift.Answers) -> str:
+    settings = load_file_alone(str(file), text)
+    if not settings.spans_hosts:
+        raise ConfigError("--floating-ip: is for a cluster on several hosts; see zraft help floating-ip")
+    wanted = floatingip.checked(texts)
+    others = addresses.configured(answers.values())
+    of_cluster = {*Job.of(settings.hooks).ips}.union(*others.values()) if others else None
+    if (error := floatingip.obstacle(wanted, of_cluster)) is not None:
+        raise error
+    return floatingip.with_hooks(
+        text, settings, wanted, JobEdit(grace_s=edit.grace_s, follower_timeout_s=edit.follower_timeout_s)
+    )
+
+
+def _part(key: str) -> str:
+    return key.removeprefix("hooks.").partition(".")[0]
+
+
+def outdated(change: Change, reports: Mapping[NodeId, effective.Report]) -> dict[NodeId, list[str]]:
+    """Return the nodes that run with another job than that of the change, each with the keys that differ.
+
+    Raises `ConfigError` if a flag or variable of a node would beat the change.
+    """
+    wanted = reported_values(effective.report_of(change.after))
+    found = {}
+    for name, report in reports.items():
+        keys = differing_keys(reported_values(report), wanted)
+        overrides = {
+            _part(key): each.origin
+            for key, each in report.settings.items()
+            if key.startswith("hooks.") and each.beats_file
+        }
+        for part in map(_part, keys):
+            if part in overrides and part in change.parts:
+                raise _beaten(name, part, overrides[part], report)
+        keys = [key for key in keys if _part(key) not in overrides]
+        if "path" in change.new and report.path_checksum not in (None, jobrecord.checksum(change.new["path"])):
+            keys.append("path")
+        if keys:
+            found[name] = keys
+    return found
+
+
+def _beaten(node: NodeId, part: str, origin: str, report: effective.Report) -> ConfigError:
+    again = "run zraft cluster down, and zraft cluster up" if report.is_supervised else "start the node"
+    return ConfigError(
+        f"{node} runs with hooks.{part} from {origin}, which beats the file; {again} without it, and try again"
+    )
+
+
+def refuse_in_pause(answers: drift.Answers) -> None:
+    """Raise `ConfigError` during ``zraft hooks pause``."""
+    if any(answers.values()) and job_state(answers).is_paused:
+        raise ConfigError(
+            "hooks are paused, so a restart would end the job, and no node would take over; nothing was saved. Run"
+            " zraft hooks resume first"
+        )
+
+
+def save(file: Path, change: Change) -> None:
+    """Write the change."""
+    fileflags.save_job(file, change.text, change.edit, change.record)
+
+
+def save_and_restart(
+    file: Path, change: Change, settings: Config, progress: Callable[[NodeId], None]
+) -> Iterator[str | Note]:
+    """Write the change, have the supervisor of `settings` apply it, and yield the lines to print."""
+    with fileflags.undone_after(NothingRestarted, file):
+        save(file, change)
+        try:
+            yield from restart(settings, None, launch.patience_s(settings), progress=progress)
+            left = outdated(change, drift.local_reports(settings, drift.running(settings)))
+        except OutdatedSupervisor:
+            raise
+        except NothingRestarted as error:
+            raise NothingRestarted(f"{error}, and nothing was saved") from error
+        except ZraftError as error:
+            raise ZraftError(f"the job is saved, but not applied everywhere: {error}") from error
+    if left:
+        raise ZraftError(
+            f"the job is saved, but another one is still in effect on {' '.join(left)}; run zraft cluster down, and"
+            " zraft cluster up"
+        )
+
+
+def old_services(
+    settings: Config, before: Mapping[NodeId, effective.Report], saved: effective.Report
+) -> list[OldService]:
+    """Ask the restarted nodes which services they have left behind; see `left_behind`."""
+    until = monotonic() + _ANSWER_S
+    while True:
+        answers = drift.running(settings)
+        term = max((each.term for each in answers.values() if each is not None), default=0)
+        found = [*left_behind(before, drift.local_reports(settings, answers), saved, term)]
+        if all(each.fate is not Fate.UNKNOWN for each in found) or monotonic() >= until:
+            return found
+        time.sleep(POLL_S)  # On a busy host, a node may miss one question.

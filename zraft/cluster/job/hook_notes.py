@@ -1,0 +1,145 @@
+"""What a start says about the user's hooks: their risks, where their output is, and which variables they lack."""
+
+from collections.abc import Iterator, Mapping
+from pathlib import Path
+from shlex import quote
+
+from zraft.config import Config
+from zraft.config.endpoints import host_of, is_private
+from zraft.config.environment import PREFIX, TARGET_VARIABLES
+from zraft.config.job.definition import Check, Hook, Job, Mode, mode_of
+from zraft.config.job.edit import FLAGS
+from zraft.hooks.checking.host_loss import host_loss
+from zraft.hooks.checking.host_loss_line import with_power_off
+from zraft.hooks.programs import VARIABLES, base_environment, hook_settings
+from zraft.job import bundled
+from zraft.job.scriptenv import ScriptEnvironment
+from zraft.job.shellwords import simple_commands, variables_read
+
+_SET_ANYWAY = ("PATH", "PWD", "OLDPWD", "PPID", "IFS", "LINENO", "OPTIND", "OPTARG", "ZRAFT_FLOATING_IPS")
+_WITH_OUTPUT = ("TRACE", "DEBUG", "INFO")
+
+
+def hook_notes(settings: Config, *, is_job_new: bool = True, is_supervised: bool = False) -> list[str]:
+    """Return what the user must know of their own hooks. The configuration decides, and never the text of a script.
+
+    A start that only repeats an earlier one is not `is_job_new`. For `is_supervised`, see `one_machine_notes`.
+    """
+    job = Job.of(settings.hooks)
+    if job.leader is None or not bundled.is_own(job.leader):
+        return []
+    mode = mode_of(job.leader)
+    has_follower = bundled.is_own(job.follower)
+    notes = []
+    if mode is None and (has_follower or bundled.is_own(job.stop)):
+        notes.append(
+            "no mode is set, so a slow stop can overlap with the next start. If the leader hook exits after starting"
+            " the service, set --leader-mode (hooks.leader.mode) to oneshot. If it keeps running, set it to service."
+        )
+    if is_job_new:
+        notes += one_machine_notes(settings, is_supervised=is_supervised)
+    if is_job_new and has_failover_note(settings):
+        notes.append(_failover_note(settings))
+    return notes
+
+
+def one_machine_notes(settings: Config, *, is_supervised: bool = False) -> list[str]:
+    """Return what it means for the user's hooks that several nodes share a machine.
+
+    A supervisor runs all nodes of its file. Without one, the nodes share a machine if their addresses say so.
+    """
+    hosts = {host_of(node.peer) for node in settings.nodes if not is_private(node.peer)}
+    shares_machine = len(settings.nodes) > 1 and (is_supervised or len(hosts) <= 1)
+    job = Job.of(settings.hooks)
+    if not shares_machine or job.leader is None:
+        return []
+    notes = []
+    is_pair = bundled.is_own(job.leader) and bundled.is_own(job.follower)
+    if is_pair and mode_of(job.leader) in (None, Mode.ONESHOT):
+        notes.append(
+            f"{len(settings.nodes)} nodes run on this machine, and each runs the follower hook when it starts. So each"
+            " needs its own service, for example named after $ZRAFT_NODE."
+        )
+    if settings.hooks.power_off is not None:
+        notes.append(
+            "$ZRAFT_TARGET_HOST is this machine for every node. A power-off hook that switches that host off takes"
+            " down this machine and all its nodes."
+        )
+    return notes
+
+
+def has_failover_note(settings: Config) -> bool:
+    """Return whether `hook_notes` can say how long a failover takes."""
+    leader = Job.of(settings.hooks).leader
+    return leader is not None and mode_of(leader) is Mode.ONESHOT and bundled.is_own(leader)
+
+
+def _failover_note(settings: Config) -> str:
+    loss = host_loss(hook_settings(settings, "", {}), settings.election.timeout_upper_ms)
+    assert loss is not None, "the leader hook is the user's own"
+    if loss.power_off_ms is not None:
+        return f"after the loss of the leader's host, the job pauses {with_power_off(loss.power_off_ms)}."
+    setting = next((flag.name for flag in FLAGS.values() if flag.key == loss.setting), loss.setting)
+    follower = Job.of(settings.hooks).follower
+    is_sample = follower is not None and bundled.is_default(follower) and follower.timeout_ms is None
+    if is_sample and loss.setting == FLAGS["follower_timeout_s"].key:
+        setting = "hooks.timeout_ms"  # The flag is refused if only the supervisor has added that hook.
+    seconds = loss.pause_ms / 1_000
+    return f"if the leader's host is lost, a failover takes about {seconds:.0f} s. To shorten that, lower {setting}."
+
+
+def logs_output(settings: Config) -> bool:
+    """Return whether the log of a node has the output of its scripts."""
+    return settings.log.level in _WITH_OUTPUT
+
+
+def output_lines(settings: Config, where: str) -> list[str]:
+    """Return where the user's scripts print in a detached cluster. `where` is how a command names it, or empty."""
+    if not _own_scripts(settings).keys() - {"check"}:
+        return []
+    if not logs_output(settings):
+        return [f"note: log.level {settings.log.level} drops the output of your scripts; INFO keeps it"]
+    return [f"the output of your scripts: zraft job logs --follow {where}".rstrip()]
+
+
+def missing_variables(settings: Config, variables: Mapping[str, str], file: Path) -> Iterator[str]:
+    """Yield a note on the `variables` of ``--env-file`` that a script does not get; without their values."""
+    wanted = [name for name in variables if not name.startswith(PREFIX) and name not in base_environment(variables)]
+    lacking: dict[tuple[str, ...], list[str]] = {}
+    for event, script in _own_scripts(settings).items():
+        given = ScriptEnvironment.of(script, settings).env
+        if names := tuple(name for name in wanted if name not in given and not script.inherit_env):
+            lacking.setdefault(names, []).append(event)
+    if file.is_file() and not any(name.startswith(PREFIX) for name in variables):
+        fix = f"add --script-env-file {quote(str(file))}"
+    else:
+        fix = f"put them into a file without {PREFIX} variables, and add --script-env-file FILE"
+    for names, events in lacking.items():
+        scripts = f"{' and '.join(events)} {'hooks do' if events[1:] else 'hook does'}"
+        yield f"the {scripts} not get {', '.join(names)} of {file}, which is for the nodes; {fix}"
+
+
+def unread_variables(settings: Config, flags: Mapping[str, str], shell: Mapping[str, str]) -> list[str]:
+    """Return one note if commands of `flags`, by event, use variables that they do not get, or have an unread .env."""
+    found = []
+    for event, script in _own_scripts(settings).items():
+        line = script.line
+        if event not in flags or line is None or script.inherit_env:
+            continue
+        if any(each.words[:1] in (["."], ["eval"]) for each in simple_commands(line)):
+            continue  # It may set any variable.
+        given = {*VARIABLES, *_SET_ANYWAY, *base_environment(shell), *ScriptEnvironment.of(script, settings).env}
+        if event == "power_off":
+            given.update(TARGET_VARIABLES)
+        used = [name for name, is_expanded in variables_read(line).items() if is_expanded or name in shell]
+        lacking = [f"${name}" for name in used if name not in given]
+        file = Path(script.cwd or "", ".env")
+        if event == "leader" and script.env_file is None and ".env" not in line and file.is_file():
+            lacking.append(f"the variables of {file}")
+        found += [f"{flags[event]} does not get {', '.join(lacking)}"] if lacking else []
+    fix = "add --script-env-file FILE, or give the job as -- CMD, which inherits your environment"
+    return ["; ".join([*found, fix])] if found else []
+
+
+def _own_scripts(settings: Config) -> dict[str, Hook | Check]:
+    return {event: each for event, each in Job.of(settings.hooks).scripts.items() if not bundled.is_default(each)}

@@ -1,0 +1,58 @@
+"""The jobs of APScheduler as its executors get them from `job_stores`."""
+
+from collections.abc import Callable
+from dataclasses import dataclass
+from datetime import datetime
+from typing import Any, Self
+
+from apscheduler.job import Job
+from apscheduler.util import iscoroutinefunction_partial
+
+from zraft.contrib.job_runs import LastRun
+from zraft.machines.kv.commands import KeyValue
+
+
+@dataclass(eq=False, repr=False)
+class DueJob(Job):  # type: ignore[misc]
+    """A job without the runs that are done, and with a `misfire_grace_time` of its own."""
+
+    job: Any
+    run_times: list[datetime]
+    """The executor gets this very list, so emptying the list cancels the runs."""
+    key: bytes
+    entry: KeyValue | None
+    record: LastRun
+    begin: Callable[["DueJob"], bool] | None = None
+    """Called when the job leaves the executor's queue; returns whether it may still run."""
+    coalesce = False  # `run_times` is coalesced already.
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self.job, name)
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        self._may_begin()  # A process pool pickles a job when a worker is about to take it.
+        return object.__new__, (Job,), self.job.__getstate__() | {"misfire_grace_time": self.misfire_grace_time}
+
+    @property
+    def func(self) -> Any:
+        """The function that the executor calls."""
+        return self.job.func if self.begin is None or self.is_coroutine else self._call
+
+    @property
+    def is_coroutine(self) -> bool:
+        """Whether the job becomes a task, and so waits in no queue."""
+        return bool(iscoroutinefunction_partial(self.job.func))
+
+    def excuse(self, delay_s: float) -> Self:
+        """Let a delay not count as a misfire."""
+        self.misfire_grace_time = self.job.misfire_grace_time and self.job.misfire_grace_time + delay_s
+        return self
+
+    def _get_run_times(self, now: datetime) -> list[datetime]:
+        return self.run_times
+
+    def _call(self, /, *arguments: Any, **options: Any) -> Any:
+        return self.job.func(*arguments, **options) if self._may_begin() else None
+
+    def _may_begin(self) -> bool:
+        return self.begin is None or self.begin(self)

@@ -1,0 +1,122 @@
+"""The last run of each job of APScheduler, as a record in the cluster."""
+
+import re
+import zlib
+from concurrent.futures import Future
+from datetime import UTC, datetime, timedelta
+from itertools import count
+from typing import Any
+
+import msgspec
+from apscheduler.triggers.date import DateTrigger
+from apscheduler.triggers.interval import IntervalTrigger
+
+from zraft.client.client import Client
+from zraft.contrib.key_names import key_for
+from zraft.machines.kv.commands import LEASE_S_MAX, KeyValue
+from zraft.wire.decoding import from_json
+
+KEPT_S = 86_400
+"""How long a record outlasts the job's next run and its `misfire_grace_time`. So removed jobs are forgotten."""
+UNLIMITED_GRACE_S = 30 * 86_400
+"""What ``misfire_grace_time=None`` counts as for that."""
+RANDOM_ID = re.compile(r"[0-9a-f]{12}4[0-9a-f]{3}[89ab][0-9a-f]{15}")
+"""What APScheduler gives a job without an id."""
+ADDRESS = re.compile(r" at 0x\w+")
+_AT_START = timedelta(seconds=10)
+
+
+class LastRun(msgspec.Struct):
+    """The record of a job. Version 0.12 writes neither `store` nor `arguments`."""
+
+    at: datetime
+    trigger: str
+    token: int
+    store: str | None = None
+    arguments: int | None = None
+
+
+class Records:
+    """Names jobs alike in all processes, and reads and writes their records."""
+
+    def __init__(self, client: Client, name: str, first_jobs: list[Any]) -> None:
+        self._client, self._prefix = client, f"{name}.runs/"
+        now, dated = datetime.now(UTC), [job for job in first_jobs if isinstance(job.trigger, DateTrigger)]
+        self._at_start = {
+            job.id for job in dated if job.trigger.run_date.microsecond and abs(job.trigger.run_date - now) < _AT_START
+        }
+        """The jobs that each process schedules for about its own start."""
+        self._numbered: dict[str, tuple[str, int]] = {}
+        self._taken: dict[str, set[int]] = {}
+
+    def name(self, job: Any) -> str:
+        """Return the name of a job in memory: its id, or else its function, its trigger and a number."""
+        if not RANDOM_ID.fullmatch(job.id):
+            return str(job.id)
+        if job.id not in self._numbered:
+            arguments = ADDRESS.sub("", f"{job.args} {job.kwargs}") if isinstance(job.trigger, DateTrigger) else ""
+            stem = f"{job.name}{arguments} {self.trigger(job)}"
+            taken = self._taken.setdefault(stem, set())
+            number = next(each for each in count(0 if len(taken) in taken else len(taken)) if each not in taken)
+            taken.add(number)
+            self._numbered[job.id] = stem, number
+        return "{} {}".format(*self._numbered[job.id])
+
+    def trigger(self, job: Any, *, is_local: bool = True) -> str:
+        """Describe a job's trigger. A time with microseconds comes from ``now()``, and so differs between processes."""
+        if isinstance(job.trigger, DateTrigger):
+            return "date" if is_local and job.id in self._at_start else str(job.trigger.run_date.astimezone(UTC))
+        if isinstance(job.trigger, IntervalTrigger) and not job.trigger.start_date.microsecond:
+            return f"{job.trigger} from {job.trigger.start_date.astimezone(UTC)}"
+        return ADDRESS.sub("", str(job.trigger))
+
+    def forget(self, job_id: str) -> None:
+        """Free the name of a removed job."""
+        self._at_start.discard(job_id)
+        if job_id in self._numbered:
+            stem, number = self._numbered.pop(job_id)
+            self._taken[stem].remove(number)
+            if not self._taken[stem]:
+                del self._taken[stem]
+
+    def key(self, name: str) -> bytes:
+        """Return the key of a job's record."""
+        return key_for(self._client, self._prefix, name)
+
+    def load(self) -> dict[bytes, KeyValue]:
+        """Return all entries, and give a TTL to those that version 0.12 has left without one."""
+        kv, ttl_s = self._client.kv, UNLIMITED_GRACE_S + KEPT_S
+        entries = kv.list(self._prefix)
+        lasting = [each for each in entries if not each.deadline_ms]
+        for write in [kv.submit_compare_and_set(each.key, each.value, each.value, ttl_s=ttl_s) for each in lasting]:
+            write.result()
+        return {each.key: each for each in entries}
+
+    def read(self, key: bytes) -> "Future[KeyValue | None]":
+        """Submit the read of an entry."""
+        return self._client.kv.submit_entry(key)
+
+    def write(self, key: bytes, entry: KeyValue | None, job: Any, run: LastRun) -> "Future[int | None]":
+        """Submit a record, on the condition that `entry` is still the current one."""
+        until_next_s = ((run_after(job, run.at) or run.at) - run.at).total_seconds()
+        ttl_s = min(until_next_s + (job.misfire_grace_time or UNLIMITED_GRACE_S) + KEPT_S, LEASE_S_MAX)
+        revision = None if entry is None else entry.mod_revision
+        return self._client.kv.submit_compare_and_set(key, revision, msgspec.json.encode(run), ttl_s=ttl_s)
+
+
+def arguments_checksum(job: Any) -> int:
+    """Return a number that tells a one-off job from an earlier one with the same id and date."""
+    return zlib.crc32(ADDRESS.sub("", ascii((job.args, job.kwargs))).encode())
+
+
+def last_run(entry: KeyValue | None, store: str) -> LastRun | None:
+    """Return the record in an entry, unless it is that of another job store's job with the same id."""
+    last = None if entry is None else from_json(entry.value, LastRun)
+    return last if last is not None and last.store in (None, store) else None
+
+
+def run_after(job: Any, last: datetime) -> datetime | None:
+    """Return the time of the run that follows the one at `last`."""
+    last = last.astimezone(job.next_run_time.tzinfo)
+    following: datetime | None = job.trigger.get_next_fire_time(last, last)
+    return following

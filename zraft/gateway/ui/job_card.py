@@ -1,0 +1,106 @@
+"""What the job's card needs beyond the nodes' statuses: the command, and the output of the newest run."""
+
+from collections.abc import Mapping
+from concurrent.futures import Executor, Future
+from typing import NamedTuple
+
+from zraft.client.job.output import read_output
+from zraft.client.observe import drift
+from zraft.client.transport.status import ask_all
+from zraft.config import Config
+from zraft.config.job.definition import Hook
+from zraft.job.compare import reported_job
+from zraft.raft.types import NodeId, Term
+from zraft.text import one_line
+from zraft.wire.event_reading import data_as, happened_ms
+from zraft.wire.event_types import (
+    HookEvent,
+)
+from zraft.wire.events import Event
+from zraft.wire.requests import Status
+
+OUTPUT_MAX = 30
+"""How many lines of the job the page shows."""
+
+
+class Line(NamedTuple):
+    """A line that the job has printed."""
+
+    at_ms: int | None
+    text: str
+
+
+class NewestRun:
+    """The last lines of the job's newest run, from events that may arrive twice, and in any order."""
+
+    def __init__(self) -> None:
+        self._run: tuple[Term, int, NodeId] = 0, 0, ""
+        self._lines: dict[tuple[int, int], Line] = {}
+        self.file = ""
+        """What the guard has started; empty for a sample script."""
+
+    def add(self, event: Event, body: object) -> None:
+        """Take in an event of any kind."""
+        if not isinstance(body, HookEvent) or body.event != "leader":
+            return
+        run = body.term or event.term, body.seq, event.node
+        if run < self._run:
+            return
+        if run > self._run:
+            self._lines.clear()
+        self._run = run
+        self.file = "" if body.is_bundled else body.hook
+        if body.is_user_output and body.line:
+            at_ms = happened_ms(event, body)
+            self._lines[at_ms, event.seq] = Line(at_ms, one_line(body.line))
+        if len(self._lines) > OUTPUT_MAX:
+            del self._lines[min(self._lines)]
+
+    def lines_on(self, node: NodeId) -> list[Line]:
+        """Return the lines, oldest first, if the run is one of this node."""
+        return [self._lines[key] for key in sorted(self._lines)] if node == self._run[2] else []
+
+
+class NodeJob(NamedTuple):
+    """What one process of a node has answered."""
+
+    node: NodeId
+    boot_id: str
+    script: Hook | None
+    """None without a job, or if the gateway's key may not see the settings."""
+    events: list[Event]
+
+
+class JobReader:
+    """Asks each process of a node once for its command, which no event has, and for what it printed before."""
+
+    def __init__(self, config: Config, executor: Executor) -> None:
+        self._config = config
+        self._executor = executor
+        self._read: dict[NodeId, str] = {}
+        """The process of each node that has answered."""
+        self._wanted: dict[NodeId, str] = {}
+        self._answers: Future[list[NodeJob]] | None = None
+
+    def add(self, event: Event) -> None:
+        """Take in an event of any kind. A node that has not answered is asked again after its next status."""
+        status = data_as(event, Status) if event.kind == "status" else None
+        if status is not None and status.has_script:
+            self._wanted[event.node] = event.boot_id
+
+    def take(self) -> list[NodeJob]:
+        """Return the answers that have arrived, and send the questions that are due. Never waits."""
+        if self._answers is not None and not self._answers.done():
+            return []
+        found = [] if self._answers is None else self._answers.result()
+        self._read |= {each.node: each.boot_id for each in found}
+        due = dict(self._wanted.items() - self._read.items())
+        self._wanted.clear()
+        self._answers = self._executor.submit(self._ask, due) if due else None
+        return found
+
+    def _ask(self, boot_ids: Mapping[NodeId, str]) -> list[NodeJob]:
+        config, statuses = ask_all(self._config, settings=True)
+        scripts = {node: reported_job(report).leader for node, report in drift.reports(statuses).items()}
+        output = read_output(config, {node: statuses.get(node) for node in boot_ids})
+        return [NodeJob(node, boot_ids[node], scripts.get(node), events) for node, events in output.events.items()]

@@ -1,0 +1,68 @@
+"""Who holds and awaits each lock, as the page lists it."""
+
+import time
+from itertools import groupby
+from operator import attrgetter
+from typing import Any
+
+from zraft.client.asynchronous import AsyncClient
+from zraft.client.lockholders import Contender
+from zraft.gateway.shared import Shared
+from zraft.gateway.ui.key_list import TEXT_BYTES, beginning
+from zraft.machines.kv.commands import printable
+
+LOCKS_MAX, PLACES_MAX = 100, 10
+"""How many locks are shown, and how many programs in the queue of each."""
+FRESH_S = 1.0
+"""How long all pages get the same list, at least."""
+QUERIES_PER_S = 500
+"""The list is cached long enough to stay within this rate of queries.
+
+A list takes a query for each lease, and up to three for each program.
+"""
+
+
+class LockList:
+    """Lists locks and elections for all pages."""
+
+    def __init__(self, store: AsyncClient) -> None:
+        self._store = store
+        self._reading = Shared(self._read)
+        self._listed: dict[str, Any] = {}
+        self._read_at = self._fresh_s = 0.0
+
+    async def answer(self) -> dict[str, Any]:
+        """Return the first locks by name, how many there are, and how old this is."""
+        if time.monotonic() - self._read_at >= self._fresh_s:
+            await self._reading.answer()
+        return self._listed | {"age_s": round(time.monotonic() - self._read_at)}
+
+    async def _read(self) -> None:
+        leases = await self._store.leases.numbers()
+        found = await self._store.locks()
+        queues = [list(queue) for _, queue in groupby(found, attrgetter("name"))]
+        self._listed = {"locks": [_lock(queue) for queue in queues[:LOCKS_MAX]], "count": len(queues)}
+        self._read_at, self._fresh_s = time.monotonic(), max(FRESH_S, (len(leases) + 3 * len(found)) / QUERIES_PER_S)
+
+
+def _lock(queue: list[Contender]) -> dict[str, Any]:
+    first = queue[0]
+    return {
+        "name": printable(first.name),
+        "taken_by": None if first.behind is None else printable(first.behind),  # A key that is no program's.
+        "places": [_contender(each) for each in queue[:PLACES_MAX]],
+        "count": len(queue),
+    }
+
+
+def _contender(each: Contender) -> dict[str, Any]:
+    value = beginning(each.value)
+    return {
+        "holds": each.holds,
+        "host": None if each.host is None else printable(each.host.encode()[:TEXT_BYTES]),
+        "pid": each.pid,
+        "token": each.token,
+        "lease": f"{each.lease:x}",
+        "value": value["text"] + ("…" if value["is_cut"] else ""),
+        **({"kind": each.role, "since_ms": each.since_ms} if each.kind else {}),
+    }

@@ -1,0 +1,125 @@
+"""Why two `leader` scripts never run at once, and how long the next leader waits for that. No I/O.
+
+The **script lease** of a term prevents two `leader` scripts from running at once. Elections alone cannot do this:
+leadership moves within milliseconds, but a script needs seconds to end. Why the lease is safe:
+
+1. The guard ends a `leader` script ``yield_after_ms`` after the *sending* of the last heartbeat round that a quorum
+   answered in its term. At most ``grace_ms + kill_margin_ms`` later, it has killed the script and everything that the
+   script has started. A retry or a restart runs under the same lease, with the same deadline. For a pause, see 7.
+2. A voter that has voted in a newer term answers no heartbeat round of an older one. The quorum that answers a round
+   and the quorum that elects a leader have a voter in common. So every round that counted for an old leader was sent
+   before the next leader won.
+3. Hence, once a leader has won and ``handover_ms`` (the sum of these times) has passed, the scripts of all earlier
+   leaders are gone. Clock rates may differ, so the leader waits longer by the largest permitted difference
+   (`free_from`).
+4. By then the leader has applied an entry of its own term, so its log contains every lease ever committed (leader
+   completeness). No script runs under an uncommitted lease, because the guard gets its order only after the entry is
+   committed and applied.
+5. Only the last lease matters: its holder had waited for the one before. By induction this covers all earlier leases.
+   A node does not wait for its own notice. So it requests no lease while its old script or that script's cleanup is
+   still ending: the notice of an unused new lease would hide them. `HookScheduler.wants_lease` checks that, by the
+   runs whose end the guard has not reported (`OrderedRuns.active`).
+6. A notice ends the wait earlier. It proves that the guard has found no process of the script left, and it cannot be
+   forged.
+7. A pause takes the deadline of step 1 away, but only after the log has marked the lease as *unbounded*. By step 4,
+   the next leader knows that mark, and no time ends its wait. One of three things does:
+
+   * A notice.
+   * A second entry for the same lease, which its holder appends after the pause, once its guard has a deadline again.
+     The leader appends a pause or its end only when all earlier such entries are applied. So no whole further pause
+     lies unseen before that second entry.
+   * The removal of the holder, and then the handover time. **This is an assumption, and no proof**: the holder has
+     learned of its removal, or its host is off. So only an operator removes, replaces or renews such a member, and the
+     commands ask first (`zraft.client.job.removal`). No pause begins while its holder is being replaced.
+8. A stop of the job takes no deadline away, and shortens no wait. From its proof until a start is committed, no
+   `leader` script runs:
+
+   * A new lease that follows the stop in the log is void. So by steps 4 and 5, only the last lease before it matters.
+   * Step 3 counts from the election of a later leader, since a holder that still leads could renew its lease. So the
+     holder gives up its term when it applies the stop, or once its job has finished (step 9). Only an established
+     leader of a later term has a proof.
+   * That proof is a notice, or the handover time. For an unbounded lease it is only a notice: the assumption of step 7
+     does not count here. No pause begins during a stop, and no stop during a pause.
+   * Neither says that a `follower` script has stopped a service. The guard also sends its notice after a failed
+     cleanup, and in mode ``service`` before the cleanup. So if the user has such a script, the last holder must report
+     its success, in that later term. The holder reports the cleanup as owed from before each run starts, and starts no
+     run once it knows a later term. So no outdated report claims a success.
+   * The leader records the proof with the number of the stop, and the command reads it linearizably. So a deposed
+     leader cannot vouch for a stop that a start has ended.
+9. A planned stop may give the job ``stop_grace_ms`` to finish, which is no part of ``handover_ms``. Step 1 still holds:
+
+   * The order ``finish`` sends the stop signal, but leaves the lease open. The holder keeps leading and renewing.
+   * Both the guard and the keeper keep watching the deadline. When it passes, or the lease closes for another reason,
+     they move SIGKILL forward to ``grace_ms`` from then. No order can move SIGKILL back.
+     In a pause there is no deadline, and step 7 applies as to any running job.
+   * A start may end a stop of the job meanwhile. That stop has no proof, because the holder still leads its term.
+10. Steps 1 to 3 rely on a running guard, and say nothing of a service whose follower hook fails. With a power-off hook,
+    the leader acquires the lease only once the service of the last lease is known to be down. It appends nothing until
+    then, so step 5 holds: however many elections follow, there is one holder to deal with. One of these shows that its
+    service is down (`LastHolder`):
+
+    * A notice. The guard of a node with this hook sends it only after a cleanup has succeeded.
+    * The holder's report, in a later term, that it has this hook and that its follower hook has succeeded. As in step
+      8, such a report is never outdated. A new process reports the cleanup as owed until its first one has succeeded.
+      The report has no secret, so **this assumes** that no other process has that node's name.
+    * A proved stop of the job, which includes such a report (step 8).
+    * A success of the hook, in a run that began for that lease, if the holder has been silent since that run's start.
+      **This assumes** that the hook tells the truth. No node resumes a lease after a restart.
+
+    Step 3 applies instead to a holder that reports no such hook or that an operator has removed, and with
+    ``on_power_off_failure: wait`` while the hook fails or hangs. A run that was only interrupted is made again.
+    `zraft.replica.job.power_off` says when the hook may run.
+
+This needs neither synchronised clocks nor leader leases. It does need votes to survive a crash (step 2).
+`zraft.simulation.explorer` checks the code against this proof, for every order of events within its bounds.
+`zraft.simulation.jobs.commands` adds removals. `zraft.floatingip.script` has the bound for an address.
+"""
+
+import math
+from collections.abc import Collection
+from typing import NamedTuple
+
+from zraft.hooks.programs import HookSettings
+from zraft.raft.types import NodeId
+from zraft.wire.scriptlease import HeldLease
+
+
+def free_from(held: HeldLease | None, since_ms: float, shown: bool, others: Collection[NodeId], drift: float) -> float:
+    """Return the time from which a leader may acquire the script lease, given the last lease in the log, `held`.
+
+    `since_ms` is when that lease ended at the latest, by this leader's clock: when this leader won, or later, when it
+    noticed that the holder was removed. `shown` says that a notice proves that nothing is left of the lease's script.
+    `drift` is `clock_drift_max`.
+
+    `others` are the other members. An old lease of this node itself never causes an endless wait, because the node
+    knows when its script has ended, and requests no lease before.
+    """
+    if held is None or shown:
+        return since_ms
+    if held.unbounded and held.lease.node in others:
+        # The script may run without a deadline. Only a notice or the removal of its node ends the wait.
+        return float("inf")
+    return since_ms + held.lease.handover_ms * (1 + drift) / (1 - drift)
+
+
+class Part(NamedTuple):
+    """One named part of the longest time that the next leader waits before it runs its script."""
+
+    what: str
+    ms: int
+
+
+def parts(settings: HookSettings) -> list[Part]:
+    """Return the parts that add up to `HookSettings.handover_ms`."""
+    end = [Part("grace", settings.grace_ms), Part("kill margin", settings.kill_margin_ms)]
+    found = [Part("yield after", settings.yield_after_ms), *end]
+    if settings.cleaner is not None:
+        found += [Part(settings.cleaner, settings.programs[settings.cleaner].timeout_ms or 0), *end]
+    assert sum(part.ms for part in found) == settings.handover_ms, "the parts do not add up to handover_ms"
+    return found
+
+
+def waits_ms(settings: HookSettings) -> int:
+    """Return how long the next leader waits at most before it runs its script, allowing for clock drift."""
+    drift = settings.clock_drift_max
+    return math.ceil(settings.handover_ms * (1 + drift) / (1 - drift))

@@ -1,0 +1,311 @@
+"""Gathers the evidence on the newest `leader` run of a node, and judges it by `zraft.wire.readiness`. No I/O."""
+
+from math import inf
+from typing import NamedTuple
+
+from msgspec.structs import replace
+
+from zraft.config.job.definition import Mode
+from zraft.floatingip.commandline import PREFIX
+from zraft.hooks.deciding.daemon_loop import DaemonLoop
+from zraft.hooks.deciding.health_check import OUTPUT_MAX, CheckResult
+from zraft.hooks.deciding.restart_policy import Outcome, RestartPolicy
+from zraft.hooks.guard.output import LAST_LINES
+from zraft.hooks.programs import Program
+from zraft.hooks.running.guard_reports import Ended, Exited, Failed, Output, RunReport, Skipped, Started
+from zraft.hooks.running.holder_reports import (
+    CommandExited,
+    CommandStarted,
+    HolderReport,
+    ServiceSucceeded,
+    from_sentence,
+)
+from zraft.raft.types import Term
+from zraft.wire.readiness import READY_AFTER_MS, Course, Evidence, Readiness, readiness_of
+from zraft.wire.script_exit import ExitReason, Result, ScriptExit
+from zraft.wire.scriptlease import ScriptRun
+
+RESTART_WITHIN_MS = 500
+"""A service stays ready for so long between an exit with 0 and its automatic restart."""
+_IN_DAEMON_LOOP = "it keeps exiting with 0 and leaving processes, which zraft ends; run the program in the foreground"
+_MORE_TIME = "if the leader hook needs more time, raise hooks.leader.timeout_ms"
+LONG_RUN_MS = 10_000
+"""A script without a mode that exits with 0 after this time is more likely a stopped worker than a start script."""
+
+
+class _CommandEnd(NamedTuple):
+    """The end of the user's command, whether the guard or the holder of floating IPs has reported it."""
+
+    exit: ScriptExit
+    duration_ms: int = 0
+    has_processes: bool = False
+    is_over: bool = False
+    """Whether the run has ended with it."""
+
+
+class LastRun:
+    """Tracks the newest run of the `leader` script, which is `program`, and the last output of each script.
+
+    An automatic restart continues a run: the new process has the `course` and the readiness of the old one.
+    """
+
+    course = Course()
+    started_at = 0.0
+    pid: int | None = None
+    """The process of the user's command, while that runs."""
+    last_lines: tuple[str, ...] = ()
+    warning = ""
+    """For ``zraft status``, if a script without a mode has exited although it looks like a service."""
+    _run: ScriptRun | None = None
+    _changed_at = _lasts_from = 0.0
+    """When the run last changed its state, and since when it has had its floating IPs."""
+    _is_in_effect = False
+    is_daemon = False
+    """Whether the service has exited with 0 at its start, and goes on in the processes that it has left."""
+    continued_ms = 0.0
+    """How long the runs have lasted that the newest one continues."""
+    _restarts = _continuing_seq = 0
+    """The number of automatic restarts in this term, and the newest run that one of them has ordered."""
+    _exit_ms: int | None = None
+    """When the service itself has exited with 0, counted from its start, if that was reported before the run's end."""
+    _has_left_processes = False
+    _idle_since = inf
+    """Since when the service waits for its automatic restart."""
+    _advice = ""
+    _run_with_channel: int | None = None
+    """The newest run whose holder has used its channel. It does so before its command can print anything."""
+    _ready_term: Term = 0
+    """The newest term in which a run has been ready."""
+
+    def __init__(self, program: Program, policy: RestartPolicy) -> None:
+        self._program = program
+        self._policy = policy
+        self._daemon_loop = DaemonLoop()
+        self._lines: dict[int, str] = {}
+        """The last non-empty line of output, by run number."""
+
+    def reported(self, event: str, term: Term, report: RunReport, now_ms: float, *, is_held: bool) -> str:
+        """Handle a report; return the last line of output if the run has ended without success.
+
+        `is_held` says that the node has not given that run up.
+        """
+        seq = report.seq
+        own_words = self._own_words(report) if isinstance(report, Output) else ""
+        if own_words.strip():
+            self._lines[seq] = own_words.strip()[:OUTPUT_MAX]
+        if event == "leader" and not isinstance(report, Skipped):
+            if seq != self.course.seq:
+                self._begin(seq, term, now_ms, is_held=is_held)
+                self.pid = report.pid if isinstance(report, Started) else None
+            if own_words.strip():
+                self.last_lines = (*self.last_lines, own_words[:OUTPUT_MAX])[-LAST_LINES:]
+            self._leader_reported(report, now_ms, is_held=is_held)
+        last = self._lines.pop(seq, "") if isinstance(report, Ended | Failed | Skipped) else ""
+        return "" if isinstance(report, Ended) and report.exit.has_code_0 else last
+
+    def _own_words(self, output: Output) -> str:
+        """Return a line without what the holder of floating IPs has appended to it."""
+        is_shared = self._program.addresses and output.stream == "stdout"
+        return output.line.partition(PREFIX)[0] if is_shared else output.line
+
+    def continue_with(self, seq: int) -> None:
+        """Record that the run of this number is an automatic restart."""
+        self._continuing_seq = seq
+
+    def is_continued_by(self, seq: int) -> bool:
+        """Return whether the run of this number is an automatic restart."""
+        return seq == self._continuing_seq
+
+    def _begin(self, seq: int, term: Term, now_ms: float, *, is_held: bool) -> None:
+        if self.is_continued_by(seq):
+            self.course = self.course._replace(seq=seq)
+            self.continued_ms = now_ms - self.started_at
+            self._restarts += 1
+        else:
+            self._restarts = self._restarts if term == self.course.term else 0
+            self.course = Course(term, seq, Readiness.STARTING)
+            self.continued_ms = 0.0
+            self._daemon_loop = DaemonLoop()
+            self.started_at = self._lasts_from = now_ms
+        self._run = ScriptRun("runs", term, 0)
+        self._changed_at = now_ms
+        self._is_in_effect = is_held
+        self.last_lines = ()
+        self.warning = self._advice = ""
+        self.is_daemon = self._has_left_processes = False
+        self._exit_ms = None
+        self._idle_since = inf
+
+    def own_exit_after_ms(self, end: ScriptExit, duration_ms: int) -> int:
+        """Return how long the script of a run has lasted; 0 if zraft has ended it, as at its timeout."""
+        if end.reason != ExitReason.EXIT:
+            return 0
+        return duration_ms if self._exit_ms is None else self._exit_ms
+
+    def of_holder(self, report: RunReport) -> HolderReport | None:
+        """Return what the holder of floating IPs says in a report about a `leader` run, if anything."""
+        if not (self._program.addresses and isinstance(report, Output)):
+            return None
+        if report.holder is not None:
+            self._run_with_channel = report.seq
+        return report.holder if report.seq == self._run_with_channel else from_sentence(report.line)
+
+    def _leader_reported(self, report: RunReport, now_ms: float, *, is_held: bool) -> None:
+        may_exit = not self._program.is_service
+        match self.of_holder(report) or report:
+            case CommandStarted(pid=pid):
+                self.pid = pid
+                return
+            case CommandExited(exit_code=exit_code):
+                may_exit = True
+                end = _CommandEnd(ScriptExit(exit_code=exit_code))
+            case ServiceSucceeded(duration_ms=duration_ms, has_processes=has_processes):
+                end = _CommandEnd(ScriptExit(exit_code=0), duration_ms, has_processes)
+            case Exited() as exited:
+                end = _CommandEnd(exited.exit, exited.duration_ms, bool(exited.left))
+            case Ended() | Failed() as ended:
+                end = _CommandEnd(ended.exit, ended.duration_ms, is_over=True)
+            case _:
+                return
+        self._command_ended(end, now_ms, is_held=is_held, may_exit=may_exit)
+
+    def _command_ended(self, end: _CommandEnd, now_ms: float, *, is_held: bool, may_exit: bool) -> None:
+        self.pid = None
+        is_own_exit = is_held and end.exit.result is not Result.STOPPED
+        is_clean = end.exit.result is Result.SUCCEEDED
+        self.is_daemon = False
+        if is_own_exit and is_clean and self._program.mode is Mode.SERVICE:
+            self._service_exited(end, now_ms)
+            return
+        if is_own_exit and not (is_clean and (may_exit or not end.is_over)):
+            self._set("failed", end.exit, now_ms)
+            self.course = self.course._replace(is_excused=end.exit.asks_again)
+            self._advice = _MORE_TIME if end.exit.reason == ExitReason.TIMEOUT else ""
+            return
+        if end.is_over:
+            self._set("done" if end.exit.has_code_0 else "ended", end.exit, now_ms)
+            self._is_in_effect &= is_own_exit
+        if is_own_exit and may_exit:
+            self.course = self.course._replace(has_succeeded=True)
+            self.warning = _mode_warning(self._program, now_ms - self.started_at) if end.is_over else ""
+
+    def _service_exited(self, end: _CommandEnd, now_ms: float) -> None:
+        """Judge an exit of the service with 0, and again the end of its last process."""
+        lasted_ms = self.own_exit_after_ms(end.exit, end.duration_ms)
+        if not end.is_over:
+            self._exit_ms = lasted_ms
+            self._has_left_processes = end.has_processes
+        if end.has_processes and self._policy.is_daemon(lasted_ms):
+            self.is_daemon = True
+        elif self._policy.outcome(end.exit, lasted_ms) is Outcome.RESTART:
+            self._set("done", end.exit, now_ms)
+            if self._idle_since == inf:
+                self._idle_since = now_ms
+                self._daemon_loop.exited(lasted_ms, has_left_processes=self._has_left_processes)
+        else:
+            self._set("failed", end.exit, now_ms)
+            self._advice = self._policy.advice(has_left_processes=self._has_left_processes)
+
+    def _set(self, state: str, end: ScriptExit, now_ms: float) -> None:
+        line = "" if state == "done" else self._lines.get(self.course.seq, "")
+        self._run = ScriptRun(state, self.course.term, 0, ending(end), line)
+        self._changed_at = now_ms
+
+    def give_up(self) -> None:
+        """Record that the run is being ended for a restart, or for a planned stop."""
+        self._is_in_effect = False
+
+    def judge(self, check: CheckResult, lease_term: Term, now_ms: float) -> None:
+        """Bring `course` up to date. `lease_term` is the term whose script the node has not given up."""
+        run, before = self._run, self.course
+        if run is None or before.readiness is None:
+            return
+        has_failed, is_over = run.state == "failed", not self._is_in_effect or run.term != lease_term
+        self.warning = "" if is_over else self.warning
+        self._lasts_from = inf if check.lacks_address else min(self._lasts_from, now_ms)
+        check_failure = f"its health check fails: {check.failure}" if check.fails_run and not is_over else ""
+        readiness, why = readiness_of(
+            Evidence(
+                lasted_ms=self.continued_ms or now_ms - self._lasts_from,
+                awaits_restart=now_ms >= self._idle_since + RESTART_WITHIN_MS,
+                is_oneshot=self._program.mode is Mode.ONESHOT,
+                has_succeeded=before.has_succeeded,
+                failure=run.ending if has_failed else check_failure,
+                awaits_check=check.is_unproven or check.is_unchecked or bool(check.failure),
+                lacks_address=check.lacks_address,
+            )
+        )
+        if before.readiness is Readiness.FAILED and (is_over or readiness is Readiness.FAILED):
+            return
+        state, lasted_ms = None if is_over and not has_failed else readiness, int(now_ms - self.started_at)
+        if state is Readiness.READY and check.has_passed:
+            self._daemon_loop.check_passed()
+        self._ready_term = run.term if state is Readiness.READY else self._ready_term
+        self.course = before._replace(
+            readiness=state,
+            why=why if state else "",
+            lasted_ms=lasted_ms,
+            ready_until_ms=lasted_ms if Readiness.READY in (state, before.readiness) else before.ready_until_ms,
+            is_excused=before.is_excused if has_failed else check.is_only_one,
+        )
+
+    @property
+    def has_crashed(self) -> bool:
+        """Whether the script itself has failed."""
+        return self._run is not None and self._run.state == "failed"
+
+    @property
+    def has_failed(self) -> bool:
+        """Whether the run has failed, by itself or by its health check."""
+        return self.has_crashed or self.course.readiness is Readiness.FAILED
+
+    @property
+    def has_done_its_work(self) -> bool:
+        """Whether the script is no service, and its newest run has exited with 0 and is still in effect."""
+        return self._is_in_effect and self.course.has_succeeded and self._program.mode is not Mode.SERVICE
+
+    @property
+    def changes_at(self) -> float:
+        """When time alone makes a starting run ready, or a run that waits for its restart unready; else infinite."""
+        if self.course.readiness is Readiness.STARTING:
+            return self._lasts_from + READY_AFTER_MS
+        return self._idle_since + RESTART_WITHIN_MS
+
+    def view(self, now_ms: float, retry_at: float | None, *, has_lost_processes: bool) -> ScriptRun | None:
+        """Return the newest run of the `leader` script; None if there was none. `retry_at` is when it may run again."""
+        if self._run is None:
+            return None
+        has_failed = self.course.readiness is Readiness.FAILED
+        until_ms = now_ms if self._run.state == "runs" else min(self._changed_at, self._idle_since)
+        is_in_daemon_loop = self._daemon_loop.goes_on(until_ms - self.started_at - self.continued_ms)
+        return replace(
+            self._run,
+            ago_ms=max(0, int(now_ms - self._changed_at)),
+            output=self._run.output or (self._lines.get(self.course.seq, "") if has_failed else ""),
+            retry_ms=None if retry_at is None else max(0, int(retry_at - now_ms)),
+            seq=self.course.seq,
+            is_broken=False,
+            is_bundled=self._program.is_bundled,
+            readiness=self.course.readiness or "",
+            why_not_ready=self.course.why or (_IN_DAEMON_LOOP if is_in_daemon_loop else ""),
+            is_in_daemon_loop=is_in_daemon_loop,
+            has_lost_processes=has_lost_processes,
+            restarts=self._restarts,
+            advice=self._advice,
+            has_been_ready=self._ready_term == self._run.term,
+        )
+
+
+def _mode_warning(program: Program, lasted_ms: float) -> str:
+    if program.is_mode_given or program.is_bundled or not (lasted_ms > LONG_RUN_MS or program.is_pipeline):
+        return ""
+    how = "as the last program of its pipeline has" if program.is_pipeline else f"after {lasted_ms / 1_000:.0f} s"
+    return (
+        f"the leader script has exited with 0 {how}, and is not started again;"
+        " if it should keep running, use --leader-mode service; if not, --leader-mode oneshot or any"
+    )
+
+
+def ending(end: ScriptExit) -> str:
+    """Return `ScriptExit.ending`, short enough for a status."""
+    return end.ending[:OUTPUT_MAX]

@@ -1,0 +1,91 @@
+"""Tells the user how long the next leader waits for a stop script, if the leader script has no mode. No I/O.
+
+Such a script counts as a start script once it has exited by itself. The guard then withholds its proof until the
+cleanup has ended. But the script lease has no time for a cleanup, so a slow one overlaps with the next leader's script.
+"""
+
+from collections.abc import Iterable
+from math import inf
+
+from zraft.hooks.deciding.guarantee import waits_ms
+from zraft.hooks.guard.script_lease import CLEANERS
+from zraft.hooks.programs import HookSettings
+from zraft.wire.event_types import HookEvent, HookState
+
+_FIX = "set mode: oneshot in hooks.leader (--leader-mode oneshot)"
+_INTERRUPTED = (
+    "the leader script was ended before it could exit, so the next leader has not waited for the cleanup;"
+    f" if it starts a job, {_FIX}; if it is the job, set mode: service"
+)
+
+
+def describe_bound(settings: HookSettings) -> str:
+    """Return how long the next leader waits for the cleanup, and how to change that; empty if the mode decides."""
+    if settings.lasting is not None:
+        return ""
+    return (
+        "after the leader script has exited by itself, the next leader waits for the follower or stop script,"
+        f" but at most {waits_ms(settings):,} ms ({waits_ms(settings) / 1_000:.1f} s);"
+        f" if that script can take longer, or a handover can interrupt the leader script, {_FIX}"
+    )
+
+
+class StartStopWatch:
+    """Watches a node's `hook` events, to warn if a leader script without a mode needs ``mode: oneshot``."""
+
+    def __init__(self, settings: HookSettings, past: Iterable[HookEvent] = ()) -> None:
+        self._settings = settings
+        self._applies = settings.lasting is None
+        self.advice = ""
+        """Advice on how long the next leader waits for a cleanup; set once the leader script has exited by itself."""
+        self._is_logged = False
+        self._was_interrupted = False
+        """Whether the guard has killed a leader script before it could exit."""
+        self._needs_cleanup = False
+        self._cleanup = "", inf
+        """The event name and the start time of the running cleanup script."""
+        self._slow = ""
+        """The event name of a cleanup script that took longer than the next leader waits."""
+        self._take_over(past)
+
+    def _take_over(self, past: Iterable[HookEvent]) -> None:
+        """Replay earlier processes' `hook` events, as a `stop` script ends with its node. The last cleanup counts."""
+        for event in past:
+            self._slow = "" if self._needs_cleanup else self._slow
+            self.observe(event, inf, leads=False)
+        self._is_logged = self._was_interrupted = False
+
+    def observe(self, event: HookEvent, now_ms: float, *, leads: bool) -> str:
+        """Handle a `hook` event; return a warning for the log, or an empty text."""
+        name = event.event
+        state = event.state
+        program = self._settings.programs.get(name)
+        if not self._applies or program is None or event.hook != program.argv[0]:
+            return ""
+        if name == "leader" and state == HookState.KILLED and not self._needs_cleanup:
+            self._was_interrupted = True
+            return _INTERRUPTED
+        has_left_processes = leads and state == HookState.OUTPUT and event.duration_ms is not None
+        if name == "leader" and (state == HookState.ENDED or has_left_processes):
+            self._needs_cleanup, self.advice = True, describe_bound(self._settings)
+            was_logged, self._is_logged = self._is_logged, True
+            return "" if was_logged else self.advice
+        if name in CLEANERS and self._needs_cleanup and state == HookState.STARTED:
+            self._cleanup = name, now_ms
+        elif name in CLEANERS and self._needs_cleanup and event.is_over:
+            self._needs_cleanup, self._cleanup = False, ("", inf)
+            if (event.duration_ms or 0) > waits_ms(self._settings):
+                self._slow = name
+                return self.warning(now_ms)
+        return ""
+
+    def warning(self, now_ms: float) -> str:
+        """Return a warning if a cleanup outlasts the next leader's wait or a start script was killed; else ""."""
+        name, began_ms = self._cleanup
+        slow = self._slow or (name if name and now_ms - began_ms > waits_ms(self._settings) else "")
+        if not slow:
+            return _INTERRUPTED if self._was_interrupted else ""
+        return (
+            f"the {slow} script has taken longer than the {waits_ms(self._settings):,} ms that the next leader"
+            f" waits, so the job may have run on two nodes at once; {_FIX}"
+        )

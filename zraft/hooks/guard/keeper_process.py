@@ -1,0 +1,285 @@
+"""The guard's handles of a keeper: `KeeperProcess` before its run, `ActiveRun` while it has one."""
+
+import os
+import select
+import signal
+from collections import deque
+from typing import Any
+
+from zraft.hooks.guard.output import LAST_LINES, STREAMS
+from zraft.hooks.guard.protocol import FINISH, KEEPER_REPORTS, KEEPER_WAIT_MS, SCRIPT_OPTIONS, Decoder, RunOrder, Writer
+from zraft.hooks.guard.reports import Reporter
+from zraft.hooks.guard.run_queue import RunEnd
+from zraft.hooks.guard.spawn import spawn_keeper
+from zraft.system import family
+from zraft.system.clock import boot_ms
+from zraft.system.process_tree import KillRounds
+
+READ_BYTES = 1 << 16
+ORDER_BACKLOG_BYTES_MAX = 1 << 22
+KEEPER_MARGIN_MS = 200.0
+"""How late a keeper may report SIGKILL. After that, the guard kills the processes itself."""
+_FIELDS = ("seq", "argv", "env", "cwd", "user", "timeout_ms", "grace_ms", *SCRIPT_OPTIONS)
+"""Fields of a `run` order that the keeper gets. The secrets stay with the guard."""
+
+
+class KeeperProcess:
+    """A keeper, the child process that will supervise one script, started in advance.
+
+    `lock` is the descriptor of the locked file that the keeper shares. Raises OSError if the process cannot be started.
+    """
+
+    def __init__(self, lock: int) -> None:
+        self.pid, self.orders, self.reports = spawn_keeper(lock)
+
+    def stop_keeper(self) -> None:
+        """Kill the keeper and wait for its exit. This is quick, since the keeper has no run."""
+        family.send(self.pid, signal.SIGKILL)
+        family.wait_for_child(self.pid)
+        self.close_pipes()
+
+    def close_pipes(self) -> None:
+        """Close the pipes to the keeper."""
+        os.close(self.orders)
+        os.close(self.reports)
+
+
+class ActiveRun:
+    """The guard's view of a script that runs under a keeper, until no process of the script is left.
+
+    `order` is the node's `run` order, and `nice` the script's nice value.
+    """
+
+    def __init__(
+        self, order: RunOrder, keeper: KeeperProcess, nice: int, reporter: Reporter, poll: select.poll
+    ) -> None:
+        self.seq: int = order["seq"]
+        self.event: str = order["event"]
+        self.started = False
+        """The script has been started."""
+        self.links = ""
+        """The snapshot of links that the script follows."""
+        self.keeper_pid = keeper.pid
+        self.has_escaped = False
+        """Whether the script may have left a process that cannot be killed. Then nothing proves its lease's end."""
+        self.has_exited = False
+        """The script has exited by itself, even if processes of it were left."""
+        self._keeper = keeper
+        self._reporter = reporter
+        self._poll = poll
+        self._decoder = Decoder(KEEPER_REPORTS)
+        self._writer = Writer(keeper.orders, ORDER_BACKLOG_BYTES_MAX)
+        self._began_ms = boot_ms()
+        self._pid: int | None = None
+        """Process id of the script."""
+        self._result: dict[str, Any] = {"exit_code": None, "signal": None, "duration_ms": 0}
+        """Exit code or signal of the script itself, as far as known."""
+        self._final: dict[str, Any] | None = None
+        """The last report of the keeper: no process of the script is left."""
+        self._reason: str | None = None
+        """Why the script is being ended."""
+        self._late_ms = 0
+        self._was_finishing = False
+        """Whether the script has got its stop signal for a planned stop."""
+        self._keeper_deadline_ms: int | None = None
+        """The lease deadline that was last sent to the keeper."""
+        self._refused: deque[dict[str, Any]] = deque()
+        """The newest lines for which the pipe to the node had no room."""
+        self._dropped = 0
+        """Number of dropped lines that are not reported yet."""
+        self._listening = True
+        """The keeper has not closed its pipe for reports."""
+        self._awaits_space = False
+        """An order waits for space in the pipe to the keeper."""
+        self._keeper_gone = False
+        self._kill_due_at: float | None = None
+        """When the keeper must have reported SIGKILL."""
+        self._rounds = KillRounds()
+        """The rounds of SIGKILL that the guard sends itself if the keeper is late or dead."""
+        poll.register(keeper.reports, select.POLLIN)
+        self._writer.put(
+            {"kind": "run", **{name: value for name, value in order.items() if name in _FIELDS}, "nice": nice}
+        )
+
+    def due_ms(self) -> float | None:
+        """Return when to call `act` next, if nothing else happens before."""
+        return self._kill_due_at if self._rounds.due_ms is None else self._rounds.due_ms
+
+    def prepare_poll(self) -> None:
+        """Register the pipe to the keeper for writing while an order waits for space in it."""
+        if self._keeper_gone:
+            return
+        waits = self._writer.backlog_bytes > 0
+        if waits and not self._awaits_space:
+            self._poll.register(self._keeper.orders, select.POLLOUT)
+        elif self._awaits_space and not waits:
+            self._poll.unregister(self._keeper.orders)
+        self._awaits_space = waits
+
+    def ready(self, descriptor: int) -> None:
+        """Read reports or write orders, depending on the descriptor."""
+        if descriptor == self._keeper.reports:
+            self._read()
+        elif descriptor == self._keeper.orders:
+            self._writer.flush()
+
+    def set_deadline(self, deadline_ms: int | None) -> None:
+        """Tell the keeper when the lease ends, in case that this process is stopped then."""
+        known_ms = self._keeper_deadline_ms
+        if self._keeper_gone or deadline_ms == known_ms:
+            return
+        if deadline_ms is None or known_ms is None or not known_ms <= deadline_ms <= known_ms + KEEPER_WAIT_MS:
+            self._keeper_deadline_ms = deadline_ms
+            self._writer.put({"kind": "until", "deadline_ms": deadline_ms})
+
+    def end(self, reason: str, grace_ms: int, late_ms: int) -> None:
+        """End the script: SIGTERM, the grace period, SIGKILL. See `run_queue.End`."""
+        if self._reason in (None, FINISH):
+            self._reason = reason
+            self._late_ms = late_ms
+            self._was_finishing |= reason == FINISH
+        if self._keeper_gone:
+            return
+        self._writer.put({"kind": "end", "reason": reason, "grace_ms": grace_ms})
+        kill_due_at = boot_ms() + grace_ms + KEEPER_MARGIN_MS
+        self._kill_due_at = kill_due_at if self._kill_due_at is None else min(self._kill_due_at, kill_due_at)
+
+    def act(self, now_ms: float, spared: list[int]) -> None:
+        """Kill a keeper that does not kill in time, and everything that it leaves, except the processes `spared`."""
+        if self._kill_due_at is not None and now_ms >= self._kill_due_at:
+            self._kill_due_at = None
+            self._rounds.begin(now_ms)
+        if stuck := self._rounds.act(now_ms, spared):
+            self._reporter.put({"kind": "stuck", "seq": self.seq, "pids": stuck})
+
+    def child_ended(self, pid: int, status: int) -> None:
+        """Handle the exit of a child of the guard: the keeper, or a script whose keeper has died."""
+        if pid == self.keeper_pid:
+            self._lose_keeper()
+        elif pid == self._pid:
+            killed = os.WIFSIGNALED(status)
+            self._result = {
+                "exit_code": None if killed else os.WEXITSTATUS(status),
+                "signal": os.WTERMSIG(status) if killed else None,
+                "duration_ms": int(boot_ms() - self._began_ms),
+            }
+
+    def over(self, spared: list[int]) -> bool:
+        """Return whether no process of the run is left.
+
+        Without a report of the keeper, the guard must have no descendants except `spared`.
+        """
+        if not self._keeper_gone:
+            return False
+        return self._final is not None or not set(family.own_descendants()) - {*spared}
+
+    def outcome(self) -> RunEnd:
+        """Return how the run has ended, once it is `over`."""
+        final = self._final
+        if final is None:  # Only the keeper could have told whether a process has escaped.
+            is_unknown = family.knows_only_groups()
+            return RunEnd(has_exited=self.has_exited, was_interrupted=self.was_interrupted, has_escaped=is_unknown)
+        has_failed = final["kind"] == "failed"
+        return RunEnd(
+            exit_code=final["exit_code"],
+            is_done=final.get("reason") == "exit" and not self.was_interrupted,
+            has_exited=self.has_exited,
+            has_failed=has_failed,
+            lacked=final["reason"] if has_failed and final["exit_code"] is None and self._reason is None else None,
+            was_interrupted=self.was_interrupted,
+            has_escaped=self.has_escaped,
+        )
+
+    @property
+    def was_interrupted(self) -> bool:
+        """Whether the keeper died before its script, or a foreign SIGKILL, as of the OOM killer, hit the script."""
+        if self._reason is not None:
+            return False
+        final = self._final or {"reason": "keeper_died"}
+        return final["reason"] == "keeper_died" or (final["reason"], final.get("signal")) == ("exit", signal.SIGKILL)
+
+    def finish(self) -> None:
+        """Report the end of the run."""
+        if self._dropped:
+            self._reporter.put({"kind": "dropped", "seq": self.seq, "lines": self._dropped})
+        for line in self._refused:
+            self._reporter.put(line)
+        if self._final is None:
+            reason = "keeper_died" if self._reason in (None, FINISH) else self._reason
+            self._final = {"kind": "ended", "seq": self.seq, **self._result, "reason": reason, "late_ms": 0}
+        if self._final["kind"] == "ended" and self._final["reason"] == "deadline":
+            # The delay of whichever process ended the script.
+            self._final["late_ms"] = self._final["late_ms"] or self._late_ms
+        if self._was_finishing and self._final["kind"] == "ended" and self._final["reason"] not in (FINISH, "exit"):
+            self._final["cut_short"] = True
+        self._reporter.put(self._final)
+
+    def _read(self) -> bool:
+        """Read and handle some reports of the keeper; return whether there may be more."""
+        try:
+            data = os.read(self._keeper.reports, READ_BYTES)
+        except BlockingIOError:
+            return False
+        if not data:
+            self._close_reports()
+            return False
+        reports, mistakes = self._decoder.feed(data)
+        assert not mistakes, f"invalid report of a keeper: {mistakes[0]}"
+        for report in reports:
+            self._handle_report(report)
+        return True
+
+    def _handle_report(self, report: dict[str, Any]) -> None:
+        kind = report["kind"]
+        self.has_exited |= self._reason is None if kind == "exited" else report.get("reason") == "exit"
+        if kind == "killing":
+            self._kill_due_at = None
+        elif kind == "escaped":
+            self.has_escaped = True
+        elif kind in ("ended", "failed"):
+            self._final = report
+        elif kind == "output" and "holder" not in report:
+            self._pass_on(report)
+        elif kind == "dropped":
+            self._dropped += report["lines"]
+        else:
+            if kind == "started":
+                self.started, self._pid = True, report["pid"]
+                self.links = report.get("links", "")
+                family.follow(-report["pid"])
+            elif kind == "exited":
+                self._result = {name: report[name] for name in self._result}
+            self._reporter.put(report)
+
+    def _pass_on(self, line: dict[str, Any]) -> None:
+        """Pass on a line. If the node is too far behind, keep the newest ones: they may be the last of the run."""
+        if self._dropped and self._reporter.offer({"kind": "dropped", "seq": self.seq, "lines": self._dropped}):
+            self._dropped = 0
+        self._refused.append(line)
+        while self._refused and self._reporter.offer(self._refused[0]):
+            self._refused.popleft()
+        if len(self._refused) > LAST_LINES * len(STREAMS):
+            self._refused.popleft()
+            self._dropped += 1
+
+    def _lose_keeper(self) -> None:
+        """Read the last reports of a keeper that has exited.
+
+        Kill what it has left, unless it reported that nothing is left.
+        """
+        self._keeper_gone = True
+        self._kill_due_at = None
+        while self._listening and self._read():
+            continue
+        self._close_reports()
+        if self._awaits_space:
+            self._poll.unregister(self._keeper.orders)
+            self._awaits_space = False
+        self._keeper.close_pipes()
+        if self._final is None:
+            self._rounds.begin(boot_ms())
+
+    def _close_reports(self) -> None:
+        if self._listening:
+            self._poll.unregister(self._keeper.reports)
+            self._listening = False

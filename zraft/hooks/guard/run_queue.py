@@ -1,0 +1,344 @@
+"""The guard's queue: decides which script runs, when it is ended, and when a script lease is released. No I/O.
+
+Orders of the node, ends of runs and time go in; actions come out. `executor` carries the actions out with processes,
+and the simulator in virtual time. After each event, the caller carries out `RunQueue.take_actions`.
+
+One script runs at a time, and one run waits at most. `script_lease` tracks the leases, and the cleanup after them.
+"""
+
+from typing import NamedTuple
+
+from zraft.hooks.guard.protocol import FINISH, LeaseClaim, RunOrder
+from zraft.hooks.guard.script_lease import CLEANERS, FailedCleanup, GuardLease, GuardLeases
+
+_ROLE_EVENTS = ("leader", *CLEANERS)
+"""Events for a role of the node: a run for one of them ends an earlier lease.
+The others, such as `candidate` and `leader_changed`, leave the lease alone."""
+NOTIFICATION_MS = 500.0
+"""How long a `candidate` or `leader_changed` script may go on while a role's script waits. Most finish earlier."""
+ORPHAN_GRACE_MS_MAX = 4_000
+"""Longest grace period of a ``leader`` script after the node has died, since no other process controls it then."""
+CLEANUP_RETRY_MS = 250.0
+"""Delay before retrying a cleanup script for which no process could be created."""
+INTERRUPTIONS_MAX = 10
+"""How often an interrupted cleanup script is tried before the cause counts as permanent. The backoff totals 11 s."""
+
+
+class RunEnd(NamedTuple):
+    """How the active run has ended. No process of it is left, unless one `has_escaped`."""
+
+    exit_code: int | None = None
+    is_done: bool = False
+    """The script has exited without being ended."""
+    has_exited: bool = False
+    """The script has exited by itself, even if processes of it were ended later."""
+    has_failed: bool = False
+    """The script could not be started."""
+    lacked: str | None = None
+    """Why the script could not be started, if a later attempt may succeed."""
+    was_interrupted: bool = False
+    """Its keeper has died, or a foreign SIGKILL has hit the script."""
+    has_escaped: bool = False
+    """The script may have left a process that cannot be killed."""
+
+
+class Start(NamedTuple):
+    """Start a script, and call `RunQueue.ended` when nothing of it is left."""
+
+    order: RunOrder
+
+
+class End(NamedTuple):
+    """Send SIGTERM to the active script, and SIGKILL after the grace period.
+
+    If this is repeated, the earliest SIGKILL applies, and the first reason other than `FINISH`.
+    """
+
+    reason: str
+    grace_ms: int
+    late_ms: int
+    """How long ago the deadline has passed; the grace period is shorter by that."""
+
+
+class SetDeadline(NamedTuple):
+    """Tell the keeper of the active script when its lease ends."""
+
+    deadline_ms: int | None
+
+
+class Skip(NamedTuple):
+    """Report that a run will not start."""
+
+    seq: int
+    reason: str
+
+
+class Finish(NamedTuple):
+    """Report the end of the run that was active."""
+
+
+class PutOff(NamedTuple):
+    """Report that the cleanup that was active will be started again."""
+
+    why: str
+
+
+class Release(NamedTuple):
+    """Publish the secret of a lease that has ended."""
+
+    claim: LeaseClaim
+
+
+Action = Start | End | SetDeadline | Skip | Finish | PutOff | Release
+
+
+class RunQueue:
+    """Runs the scripts that the node orders, one after the other."""
+
+    def __init__(self) -> None:
+        self.leases = GuardLeases()
+        """The script leases, and the cleanup that is due after them."""
+        self.closed = False
+        """No further order is accepted. The guard exits once nothing runs or waits."""
+        self.active: RunOrder | None = None
+        """The run whose script runs, or has left processes."""
+        self.waiting: RunOrder | None = None
+        """The newest `run` order that is not started yet."""
+        self._notification_until: float | None = None
+        """When to end the active notification script, because another run waits."""
+        self._owed: RunOrder | None = None
+        """The order of a cleanup script to retry until it starts, after a transient error such as lack of memory."""
+        self._owed_at = 0.0
+        """When to retry the cleanup script that could not start."""
+        self._interruptions = 0
+        """How many attempts at the present cleanup were interrupted."""
+        self._actions: list[Action] = []
+
+    def take_actions(self) -> list[Action]:
+        """Return what the caller must do now, in order; nothing is returned twice."""
+        actions, self._actions = self._actions, []
+        return actions
+
+    @property
+    def idle(self) -> bool:
+        """Whether no run is active, waiting or due."""
+        return not (self.active or self.waiting or self._owed or self.leases.cleanup_is_due or self._own_retry)
+
+    @property
+    def stopping_term(self) -> int | None:
+        """The term for which the peers get signs of life, because this guard is still stopping a service; else None.
+
+        It is 0 for the last cleanup of a node without a lease, since an earlier process may have started the service.
+        A guard that has nothing left to try gives none, so that the host of a node that hangs is powered off.
+        """
+        if self.idle:
+            return None
+        needs_clean_stop = self.active is not None and self.active.get("needs_clean_stop", False)
+        is_last_cleanup = self.closed and self._active_event in CLEANERS and needs_clean_stop
+        return self.leases.stopping_term or (0 if is_last_cleanup else None)
+
+    @property
+    def _own_retry(self) -> FailedCleanup | None:
+        """The failed cleanup that the guard repeats next, because its node orders no more runs."""
+        return self.leases.failed_cleanup if self.closed and not (self.active or self._owed) else None
+
+    @property
+    def _active_event(self) -> str | None:
+        return None if self.active is None else self.active["event"]
+
+    def due_ms(self) -> float | None:
+        """Return when to call `tick` and `start_next`. The deadline for `expire` is that of `leases`."""
+        moments = [
+            None if self.leases.failed_cleanup is None else self.leases.failed_cleanup.until_ms,
+            None if self._own_retry is None else self._own_retry.retry_at,
+            None if self._owed is None or self.active is not None else self._owed_at,
+            self._notification_until,
+        ]
+        return min((moment for moment in moments if moment is not None), default=None)
+
+    # Orders of the node
+
+    def take(self, order: RunOrder, now_ms: float) -> None:
+        """Handle a `run` order. Call `start_next` before the next order, so that this one is not skipped for it."""
+        if self.leases.has_cleaned_up(order["follows"]):
+            self._skip(order, "done")
+            return
+        if self.leases.is_closed(order):
+            self._skip(order, "deadline")
+            return
+        is_role_event = order["event"] in _ROLE_EVENTS
+        if is_role_event:
+            self.leases.close()
+        if order["event"] == "leader":
+            self.leases.begin(order)
+        if self.closed:
+            self.leases.close()
+            self._skip(order, "stop")
+            return
+        self.leases.cancel_afterwards(order["follows"])
+        if self.waiting is not None:
+            self._skip(self.waiting, "newer")
+        self.waiting = order
+        self._owed = None if order["event"] in CLEANERS else self._owed  # One cleanup is enough.
+        if is_role_event and self._active_event == "leader":
+            self._end("replaced")
+        elif is_role_event and self.active is not None and self._notification_until is None:
+            # The handover time does not allow for notification scripts before a cleanup.
+            self._notification_until = now_ms + (NOTIFICATION_MS if order["follows"] is None else 0)
+        self.expire(now_ms)
+
+    def renew(self, seq: int, deadline_ms: int | None) -> GuardLease | None:
+        """Set the deadline of the newest lease, and return the lease."""
+        lease = self.leases.renew(seq, deadline_ms)
+        if lease is not None and lease.open:
+            self._pass_deadline_on(lease)
+        return lease
+
+    def finish(self, seq: int, grace_ms: int | None) -> None:
+        """End a run for a planned stop, and leave its lease open. Without `grace_ms`, cut that stop short."""
+        if self.active is None or self.active["seq"] != seq:
+            return
+        if grace_ms is None:
+            self._end("fault")
+        else:
+            self._actions.append(End(FINISH, grace_ms, 0))
+
+    def end_leader(self, reason: str) -> None:
+        """Close the lease, and end its script."""
+        self.leases.close()
+        if self.waiting is not None and self.waiting["event"] == "leader":
+            self._skip(self.waiting, reason)
+            self.waiting = None
+        if self._active_event == "leader":
+            self._end(reason)
+
+    def stop(self, now_ms: float) -> None:
+        """Accept no further orders, and end notification scripts soon. A second call ends every script."""
+        self.end_leader("stop")
+        if self._active_event not in (None, *_ROLE_EVENTS) and self._notification_until is None:
+            self._notification_until = now_ms + NOTIFICATION_MS
+        if self.closed:
+            self.leases.cancel_cleanup()
+            for order in (self._owed, self.waiting):
+                if order is not None:
+                    self._skip(order, "stop")
+            self._owed = self.waiting = None
+            self._end("stop")
+        self.closed = True
+
+    # The end of the node, or of a guard
+
+    def orphan(self) -> None:
+        """Continue without the node: drop the waiting run, and let the cleanup that is due start.
+
+        The active script is ended, unless it cleans up.
+        """
+        self.closed = True
+        self.waiting = None
+        self.leases.orphan()
+        self._end_unless_cleanup("node_died", ORPHAN_GRACE_MS_MAX)
+
+    def abandon(self) -> RunOrder | None:
+        """Return the order of the cleanup still due after all scripts were killed, if any. Invalidates the queue."""
+        self.leases.orphan()
+        unfinished = self.active if self._active_event in CLEANERS else None
+        return self.leases.take_afterwards() if self.leases.cleanup_is_due else self._owed or unfinished
+
+    def inherit(self, order: RunOrder) -> None:
+        """Queue the cleanup script that a dead guard did not finish."""
+        self._owed = order
+
+    # Time
+
+    def expire(self, now_ms: float) -> None:
+        """Close the lease if its deadline has passed, and end its script or drop its waiting run."""
+        late_ms = self.leases.expired(now_ms)
+        lease = self.leases.current
+        if late_ms is None or lease is None:
+            return
+        self.leases.close("quorum_lost")
+        if self.waiting is not None and self.waiting["seq"] == lease.seq:
+            self._skip(self.waiting, "deadline")
+            self.waiting = None
+        self._end_unless_cleanup("deadline", late_ms=int(late_ms))
+
+    def tick(self, now_ms: float) -> None:
+        """End the waits for a failed cleanup and for a notification script, if their time is over."""
+        self.leases.give_up_retries(now_ms)
+        if self._notification_until is not None and now_ms >= self._notification_until:
+            self._notification_until = None
+            self._end_unless_cleanup("replaced")
+
+    # Scripts. Until the caller has the lock of the node, a script of another guard may run.
+
+    def release(self) -> None:
+        """Release the leases that have ended. The caller must have the lock."""
+        if not self.leases.has_unpublished:
+            return
+        if self.idle:
+            self.leases.expect_no_cleanup()
+        for lease in self.leases.over(self._active_event == "leader"):
+            assert lease.claim is not None, "only runs under a lease are returned"
+            self._actions.append(Release(lease.claim))
+
+    def start_next(self, now_ms: float) -> None:
+        """Start a run if none is active: a cleanup that is due, else the waiting run. The caller must have the lock."""
+        if self.active is not None or (order := self._take_next(now_ms)) is None:
+            return
+        self.active = order
+        self._actions.append(Start(order))
+        self.leases.started(order)
+        if self.leases.current is not None:
+            self._pass_deadline_on(self.leases.current)
+
+    def _take_next(self, now_ms: float) -> RunOrder | None:
+        if self._owed is not None:
+            order, self._owed = (self._owed, None) if now_ms >= self._owed_at else (None, self._owed)
+            return order
+        if self.leases.cleanup_is_due:
+            return self.leases.take_afterwards()
+        if self.waiting is not None:
+            order, self.waiting = self.waiting, None
+            return order
+        retry = self._own_retry
+        return retry.order if retry is not None and now_ms >= retry.retry_at else None
+
+    def ended(self, end: RunEnd, now_ms: float) -> None:
+        """Handle the end of the active run."""
+        order, self.active, self._notification_until = self.active, None, None
+        assert order is not None, "no run is active"
+        self._interruptions += end.was_interrupted
+        undoes_something = order["env"].get("ZRAFT_REASON") != "startup"
+        may_repeat = undoes_something and end.was_interrupted and self._interruptions < INTERRUPTIONS_MAX
+        why = "it was killed, or its keeper has ended" if may_repeat else end.lacked
+        if why is not None and order["event"] in CLEANERS:  # What a `leader` script has done must be undone.
+            self._owed, self._owed_at = order, now_ms + CLEANUP_RETRY_MS * max(1, self._interruptions)
+            self.leases.failed(order["seq"])  # So the node may order it again meanwhile.
+            self._actions.append(PutOff(why))
+            return
+        self._interruptions = 0
+        self._actions.append(Finish())
+        if end.has_escaped and order["event"] == "leader":
+            self.leases.escaped(order)
+        if order["office"] is not None and order["office"]["lasting"] is None and end.has_exited:
+            self.leases.exited(order["seq"])
+        if end.has_failed:
+            self.leases.failed(order["seq"])
+        self.leases.finished(order, end.exit_code, now_ms, by_itself=end.is_done)
+
+    def _pass_deadline_on(self, lease: GuardLease) -> None:
+        if self.active is not None and self.active["seq"] == lease.seq:
+            self._actions.append(SetDeadline(lease.deadline_ms))
+
+    def _end_unless_cleanup(self, reason: str, grace_ms_max: int | None = None, late_ms: int = 0) -> None:
+        if self._active_event not in CLEANERS:
+            self._end(reason, grace_ms_max, late_ms)
+
+    def _end(self, reason: str, grace_ms_max: int | None = None, late_ms: int = 0) -> None:
+        """End the active script, if any. A delay shortens the grace period: the next leader does not wait longer."""
+        if self.active is not None:
+            grace_ms = self.active["grace_ms"] if grace_ms_max is None else min(self.active["grace_ms"], grace_ms_max)
+            self._actions.append(End(reason, max(0, grace_ms - late_ms), late_ms))
+
+    def _skip(self, order: RunOrder, reason: str) -> None:
+        self._actions.append(Skip(order["seq"], reason))

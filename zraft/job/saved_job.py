@@ -1,0 +1,89 @@
+"""The job that a host has saved, as values by key: what ``job show`` prints, and ``job set`` compares."""
+
+import os
+from typing import Any, NamedTuple
+
+from zraft.config import Config, read_env_file
+from zraft.config.job.definition import Check, Hook, Job
+from zraft.config.job.edit import NONE
+from zraft.config.job.job_record import JobRecord
+from zraft.errors import ConfigError
+from zraft.job import compare
+from zraft.job.checking.jobshell import programs_named
+from zraft.job.compare import Values
+from zraft.job.shellwords import simple_commands
+
+
+class Difference(NamedTuple):
+    """A key with two values; None stands for a missing key."""
+
+    key: str
+    old: Any
+    new: Any
+
+    def __str__(self) -> str:
+        return f"{self.key}: {shown(self.old)} -> {shown(self.new)}"
+
+
+def values_of(settings: Config, record: JobRecord) -> Values:
+    """Return the job of a configuration for people and JSON. Of variables, that has only the names."""
+    values: Values = {}
+    job = Job.of(settings.hooks)
+    for key, value in compare.values_of(job).items():
+        event, _, name = key.partition(".")
+        if name == "command":
+            values[key] = str(value)
+            values[f"{event}.cwd"] = os.path.dirname(settings.path)
+        elif name and name != "floating_ips":
+            values[key] = sorted(value) if name == "env" else value
+    if call := job.floating_ips:
+        values["floating_ips"] = [*call.addresses]
+    values["grace_ms"] = settings.hooks.grace_ms
+    if job.stop_grace_ms is not None:
+        values["stop_grace_ms"] = job.stop_grace_ms
+    if job.power_off is not None or job.on_power_off_failure != "wait":
+        values["on_power_off_failure"] = job.on_power_off_failure
+    if record.path is not None and any(each.inherit_env for each in job.scripts.values()):
+        values["path"] = record.path
+        if program := _program(settings, record.path):
+            values["program"] = program
+    return values
+
+
+def differences(old: Values, new: Values) -> list[Difference]:
+    """Return the keys whose values differ. In a script that both have, a missing key counts as its default."""
+    return [Difference(key, _value(old, key), _value(new, key)) for key in compare.differing_keys(new, old)]
+
+
+def shown(value: Any) -> str:
+    """Return a value for people."""
+    if isinstance(value, list):
+        return ", ".join(map(str, value)) or NONE
+    if isinstance(value, bool):
+        return str(value).lower()
+    return NONE if value is None else str(value)
+
+
+def _value(values: Values, key: str) -> Any:
+    event, _, name = key.partition(".")
+    if key in values or f"{event}.command" not in values:
+        return values.get(key)
+    return getattr(Check() if event == "check" else Hook(), name, None)
+
+
+def _program(settings: Config, path: str) -> str | None:
+    """Return where the job's program is on the saved `path`; None if it is not found by that."""
+    job = Job.of(settings.hooks).leader
+    if job is None or not job.inherit_env or not (line := job.line) or _may_set_path(job):
+        return None
+    name = next(iter(next(simple_commands(line)).words), None)
+    if not name or "/" in name:
+        return None
+    return next(iter(programs_named(name, path, job.cwd or os.path.dirname(settings.path))), None)
+
+
+def _may_set_path(job: Hook) -> bool:
+    try:
+        return "PATH" in job.env or (job.env_file is not None and "PATH" in read_env_file(job.env_file, once=False))
+    except ConfigError:  # `job show` and the check of the scripts report the file.
+        return True

@@ -1,0 +1,185 @@
+"""What ``cluster up``, ``init`` and ``join`` say if the job that will run may not be the one that the user means."""
+
+import os
+import shlex
+from collections.abc import Iterator, Mapping
+from pathlib import Path
+
+from zraft.config import Config
+from zraft.config.job.definition import Check, Hook, Job, Mode, mode_of, settings_in
+from zraft.config.job.edit import NONE, JobEdit
+from zraft.config.job.job_record import JobRecord
+from zraft.config.loading import load_file_alone
+from zraft.config.project_record import find_home
+from zraft.config.upoptions import steps_of
+from zraft.job import bundled
+from zraft.job.checking.jobshell import programs_named
+from zraft.job.hook_names import hook_name
+from zraft.job.scriptenv import ScriptEnvironment
+from zraft.job.shellwords import code_files, simple_commands
+from zraft.system.links import is_below
+
+_Script = Hook | Check
+_SYSTEM_LINKS = ("/bin", "/sbin", "/lib", "/lib64", "/etc", "/home", "/opt", "/srv", "/tmp", "/var", "/var/run")  # noqa: S108
+"""Directories that are links on some systems. No deployment switches them."""
+_SYSTEM_TREES = ("/usr/bin", "/usr/sbin", "/usr/lib", "/usr/local/opt", "/opt/homebrew", "/snap", "/run/current-system")
+"""Directories whose links belong to a package manager."""
+
+
+def replacements(file: Path, text: str, after: Config, edit: JobEdit, shell: Mapping[str, str]) -> list[str]:
+    """Return what the flags keep of the job in `text`, and what they change unseen. Call it before they are saved."""
+    if not edit.flags:
+        return []
+    before = load_file_alone(str(file), text)
+    return [*_kept_settings(before, edit), *_moved_program(before, after, edit, shell)]
+
+
+def _kept_settings(before: Config, edit: JobEdit) -> Iterator[str]:
+    saved = Job.of(before.hooks)
+    for event, new in edit.apply(saved).scripts.items():
+        old = saved.scripts.get(event)
+        if old is None or old.argv == new.argv or not bundled.is_own(new):
+            continue
+        kept = [_setting_text(new, name) for name in _kept_fields(event, old, new, edit)]
+        if not kept:
+            continue
+        if event == "leader":
+            advice = "zraft job set gives a new program without the old one's mode and signals"
+        else:
+            flag = "--check" if event == "check" else "--follower-script"
+            advice = f"to start afresh, first run zraft job set {flag} none"
+        yield f"the {hook_name(event)} keeps {', '.join(kept)} from {before.path}; {advice}"
+
+
+def _kept_fields(event: str, old: _Script, new: _Script, edit: JobEdit) -> Iterator[str]:
+    """Yield the fields of a new script that come neither from a flag nor from a default."""
+    default = type(new)()
+    for name in settings_in(new):
+        is_implied = name == "only_leader" or (name == "cwd" and new.line is not None)
+        is_given = is_implied or f"hooks.{event}.{name}" in steps_of(edit) or f"hooks.*.{name}" in steps_of(edit)
+        value = getattr(new, name)
+        if not is_given and value == getattr(old, name) and value != getattr(default, name):
+            yield name
+
+
+def _setting_text(script: _Script, name: str) -> str:
+    if name == "env":  # Its values may be secrets.
+        return f"env: {' '.join(script.env)}"
+    value = getattr(script, name)
+    return f"{name}: {'true' if value is True else value}"
+
+
+def _moved_program(before: Config, after: Config, edit: JobEdit, shell: Mapping[str, str]) -> Iterator[str]:
+    """Yield a note if the PATH that ``-- CMD`` saves leads to another program than the PATH that it replaces."""
+    job = edit.job_line
+    leader = after.hooks.program("leader")
+    if job is None or leader is None:
+        return
+    try:
+        saved_path = JobRecord.of(before).path
+    except ValueError:  # The record is damaged, and this very command replaces it.
+        return
+    name = next(iter(next(simple_commands(job.line)).words), None)
+    if saved_path is None or not name or "/" in name or "PATH" in ScriptEnvironment.of(leader, after).env:
+        return
+    old = programs_named(name, saved_path, job.cwd)
+    new = programs_named(name, shell.get("PATH", os.defpath), job.cwd)
+    # The directories count, since the python of each virtual environment is a link to the same program.
+    if old and new and not os.path.samefile(os.path.dirname(old[0]), os.path.dirname(new[0])):
+        yield (
+            f"the job now runs {new[0]} instead of {old[0]}, since this shell's PATH replaces the saved one; to go"
+            " back, activate that environment, and run zraft job set -- CMD"
+        )
+
+
+def different_directories(settings: Config) -> list[str]:
+    """Return a note if the user's hooks do not share a directory, so that one misses the files of another."""
+    directories = {
+        event: ScriptEnvironment.of(script, settings).cwd or os.path.dirname(settings.path)
+        for event, script in Job.of(settings.hooks).scripts.items()
+        if event != "check" and bundled.is_own(script)
+    }
+    if len({*map(os.path.realpath, directories.values())}) <= 1:
+        return []
+    places = ", ".join(f"the {hook_name(event)} in {directory}" for event, directory in directories.items())
+    return [f"the hooks run in different directories: {places}; if they share files, give them one with --cwd DIR"]
+
+
+def signalled_children(settings: Config, edit: JobEdit) -> list[str]:
+    """Return a note if ``--stop-grace`` is given alone, and the stop signal would also hit a task in a child."""
+    leader = Job.of(settings.hooks).leader
+    gives_stop_grace = edit.stop_grace_s not in (None, NONE)
+    if not gives_stop_grace or edit.signal_to is not None:
+        return []
+    if leader is None or leader.command is None or bundled.is_default(leader) or leader.sigterm == "main":
+        return []
+    return ["the job's child processes get the stop signal too. If they must finish their tasks, add --signal-to main"]
+
+
+def scripts_behind_link(settings: Config) -> list[str]:
+    """Return a warning if a script of a pair is behind a link, such as ``current``, and would follow its switch.
+
+    Only the links of the working directory keep a cleanup in the release of its run, and only for its program and for
+    relative paths.
+    """
+    job = Job.of(settings.hooks)
+    cleaners = [each for each in (job.follower, job.stop) if each is not None and bundled.is_own(each)]
+    if job.leader is None or not bundled.is_own(job.leader) or not cleaners:
+        return []
+    if mode_of(job.leader) not in (None, Mode.ONESHOT):
+        return []
+    links = (_link_outside_of_directory(each, settings) for each in (*cleaners, job.leader))
+    harm = "After a switch of that link, the new release's follower hook would have to stop the old service."
+    if link := next(filter(None, links), None):
+        fix = f"To prevent that, add --cwd {shlex.quote(link)}"
+        return [f"a hook is behind the link {link}, but its working directory is not. {harm} {fix}"]
+    if path := next(filter(None, map(_absolute_path_behind_link, cleaners)), None):
+        fix = "To prevent that, write the path relative to --cwd"
+        return [f"a hook's command has the absolute path {path}, which leads through a link. {harm} {fix}"]
+    return []
+
+
+def _absolute_path_behind_link(hook: Hook) -> str | None:
+    """Return the path of a hook's script if it has a link, and is absolute but only an argument or in a shell line."""
+    files = [] if hook.command is None else code_files(hook.command)
+    if not files or not os.path.isabs(files[0]) or files[0] == hook.argv[0]:
+        return None
+    return files[0] if _links_on_way_to(Path(files[0]).parent) else None
+
+
+def _link_outside_of_directory(hook: Hook, settings: Config) -> str | None:
+    """Return the last link on the way to a hook's script that is not on the way to its working directory."""
+    files = [] if hook.command is None else code_files(hook.command)
+    if not files:
+        return None
+    directory = Path(hook.cwd or os.path.dirname(settings.path))
+    followed = {*map(os.path.realpath, _links_on_way_to(directory))}
+    links = _links_on_way_to((directory / files[0]).parent)
+    return next((os.path.normpath(each) for each in links if os.path.realpath(each) not in followed), None)
+
+
+def _links_on_way_to(directory: Path) -> list[Path]:
+    """Return the links in a path, the last one first, without those of the system."""
+    return [
+        each
+        for each in (directory, *directory.parents)
+        if os.path.islink(each) and str(each) not in _SYSTEM_LINKS and not is_below(str(each), _SYSTEM_TREES)
+    ]
+
+
+def old_project(file: Path, settings: Config) -> list[str]:
+    """Return a note if the run directory of `file` has left its project without a link, and the job stays there."""
+    job = Job.of(settings.hooks).leader
+    if job is None or job.command is None or bundled.is_default(job):
+        return []
+    real = Path(os.path.realpath(file.parent))
+    home, record = find_home(real, file.parent if file.parent.is_symlink() else real)
+    if home is None or record is None or Path(os.path.realpath(home)) == real:
+        return []
+    if not Path(job.cwd or job.command.program).is_relative_to(record.project):
+        return []
+    note = (
+        f"the run directory has moved to {real}, but the job still runs the code in {record.project}; to run other"
+        " code, go to its directory, and give the job again with zraft job set"
+    )
+    return [note]

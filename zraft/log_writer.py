@@ -1,0 +1,173 @@
+"""Writes the log lines of nodes and of the supervisor, and never makes the caller wait.
+
+A thread does the writing, because a terminal or a disk that stands still blocks a write although `poll` calls it ready.
+With a full or hung disk, a closed pipe or a stopped reader, lines are lost; a line in their place says how many.
+"""
+
+import os
+import select
+import threading
+from collections import deque
+from collections.abc import Callable
+from pathlib import Path
+
+from zraft import named_files as namedfiles
+
+WAITING_BYTES_MAX = 8 << 20
+"""How much may wait for the thread."""
+RETRY_S = 1.0
+"""How often a file that has failed is tried again while no line arrives."""
+
+
+class RotatingFile:
+    """A log file that is renamed to ``NAME.1`` before it grows beyond `bytes_max`, which replaces the previous one.
+
+    If another program has moved or removed it, as logrotate does, it is opened again. A link stays, and its target is
+    renamed. A stream is never renamed.
+
+    `redirected` are descriptors of this process that shall always refer to the current file.
+    """
+
+    def __init__(self, path: Path, bytes_max: int, redirected: tuple[int, ...] = ()) -> None:
+        self._path = path
+        self._descriptor = namedfiles.descriptor_of(path)
+        self._bytes_max = bytes_max
+        self._redirected = redirected
+        self._fd: int | None = None
+
+    def open(self, room: int = 0) -> int:
+        """Return the descriptor of a file that has room for so many bytes, or is empty."""
+        if self._fd is not None and self._was_moved(self._fd):
+            self.close()
+        if self._fd is None:
+            flags = os.O_WRONLY | os.O_APPEND | os.O_CREAT | os.O_NOCTTY | os.O_NONBLOCK  # It may be a named pipe.
+            self._fd = os.open(self._path, flags, 0o600) if self._descriptor is None else os.dup(self._descriptor)
+            for fd in self._redirected:
+                os.dup2(self._fd, fd)
+        size = os.fstat(self._fd).st_size
+        if room and size and size + room > self._bytes_max and not namedfiles.is_stream(self._path):
+            self.close()
+            file = namedfiles.followed(self._path)
+            file.replace(f"{file}.1")
+            return self.open()
+        return self._fd
+
+    def _was_moved(self, fd: int) -> bool:
+        try:
+            return self._descriptor is None and not os.path.samestat(os.fstat(fd), self._path.stat())
+        except FileNotFoundError:
+            return self._path.parent.is_dir()  # Without its directory, the open file is all there is.
+
+    def close(self) -> None:
+        """Close the file; it may be opened again."""
+        fd, self._fd = self._fd, None
+        if fd is not None:
+            os.close(fd)
+
+
+class LogWriter:
+    """Writes lines to a descriptor or a file. `failed` is called in the thread with the first error of a series."""
+
+    def __init__(self, output: int | RotatingFile, failed: Callable[[OSError], None] = lambda _: None) -> None:
+        self._output = output
+        self._failed = failed
+        self._changed = threading.Condition()
+        self._waiting: deque[tuple[int, bytes]] = deque()
+        """Each line, after the number of lines that were dropped just before it."""
+        self._waiting_bytes = 0
+        """Their size, with that of the lines which are being written."""
+        self._dropped = 0
+        self._is_closed = False
+        self._lost = 0
+        """Lines lost since the last one written. This and the next two belong to the thread."""
+        self._error: OSError | None = None
+        self._is_within_line = False
+        threading.Thread(target=self._run, name="log", daemon=True).start()
+
+    @property
+    def error(self) -> OSError | None:
+        """Why lines cannot be written at present; None if they can."""
+        return self._error
+
+    def write(self, line: bytes) -> None:
+        """Queue a line, which ends with its newline; drop it if too much waits."""
+        with self._changed:
+            if self._waiting_bytes >= WAITING_BYTES_MAX:
+                self._dropped += 1
+                return
+            self._waiting.append((self._dropped, line))
+            self._waiting_bytes += len(line)
+            self._dropped = 0
+            self._changed.notify_all()
+
+    def flush(self, within_s: float) -> None:
+        """Wait until no line waits, but not longer than that."""
+        with self._changed:
+            self._changed.wait_for(lambda: not self._waiting_bytes, within_s)
+
+    def close(self, within_s: float) -> None:
+        """Flush, and let the thread end when no line waits."""
+        with self._changed:
+            self._is_closed = True
+            self._changed.notify_all()
+        self.flush(within_s)
+
+    def _run(self) -> None:
+        while (lines := self._take()) is not None:
+            self._write(lines)
+            with self._changed:
+                self._waiting_bytes -= len(lines)
+                self._changed.notify_all()
+        self._close_file()
+
+    def _take(self) -> bytes | None:
+        """Wait for lines; return as many as a pipe takes in one piece, since other processes may share it.
+
+        Return no bytes when it is time to try a failed file again, and None when the thread shall end.
+        """
+        retries = self._error is not None and isinstance(self._output, RotatingFile)
+        with self._changed:
+            self._changed.wait_for(lambda: self._waiting or self._is_closed, RETRY_S if retries else None)
+            if not self._waiting:
+                return None if self._is_closed else b""
+            dropped, lines = self._waiting.popleft()
+            self._lost += dropped
+            while (
+                self._waiting and not self._waiting[0][0] and len(lines) + len(self._waiting[0][1]) <= select.PIPE_BUF
+            ):
+                lines += self._waiting.popleft()[1]
+            return lines
+
+    def _write(self, lines: bytes) -> None:
+        try:
+            if self._lost:
+                why = self._error.strerror if self._error else "output was not read"
+                notice = ("\n" if self._is_within_line else "") + f"({self._lost} lines lost: {why})\n"
+                rest = notice.encode()
+                while rest:
+                    rest = self._write_some(rest)
+                self._lost, self._error = 0, None
+            while lines:
+                lines = self._write_some(lines)
+        except OSError as error:
+            if self._error is None:
+                self._failed(error)
+            self._lost, self._error = self._lost + lines.count(b"\n"), error
+            self._close_file()  # The next line opens it again: it may have been replaced meanwhile.
+
+    def _write_some(self, data: bytes) -> bytes:
+        """Return what is left to write."""
+        fd = self._output if isinstance(self._output, int) else self._output.open(len(data))
+        try:
+            written = os.write(fd, data)
+        except BlockingIOError:
+            writable = select.poll()
+            writable.register(fd, select.POLLOUT)
+            writable.poll()
+            return data
+        self._is_within_line = not data.endswith(b"\n", 0, written)
+        return data[written:]
+
+    def _close_file(self) -> None:
+        if isinstance(self._output, RotatingFile):
+            self._output.close()

@@ -1,0 +1,191 @@
+"""Finds out what a transaction would cost, without changing anything; from feature level 2 on.
+
+All other requests wait while a node carries out a transaction, and it keeps the answer for a retry. So there are
+limits for all conditions and operations together: the keys that they look at, and the bytes that they read. From
+level 3 on, the growth of the store must fit its quota. Below that, the limits are lower, and there is one for the
+keys that are changed.
+"""
+
+from zraft.errors import TooLarge
+from zraft.machines.feature_level import QUOTA
+from zraft.machines.kv import ranges
+from zraft.machines.kv.commands import (
+    CHANGES_MAX,
+    EXAMINED_MAX,
+    READ_BYTES_MAX,
+    Field,
+    KeyValue,
+    Range,
+    Remove,
+    Write,
+)
+from zraft.machines.kv.keyspace import KeySpace, decode_kept, encoded, size_of_entry
+from zraft.machines.kv.ranges import RangePage, end_of
+from zraft.machines.kv.views import Draft, Slice, View, view_at
+from zraft.machines.quota import Quota
+from zraft.machines.work import Work
+
+KEYS_MAX = 50_000
+"""How many keys a transaction may look at below feature level 3."""
+RETURNED_BYTES_MAX = 17 << 20
+"""How much it may read from level 3 on: twice the largest entry that any configuration allows, and some more."""
+BYTES_PER_KEY = 8_192
+"""So many bytes of an entry count as one more key."""
+CHANGES_PER_KEY = 8
+"""To read a range at an old revision, so many later changes count as one key."""
+
+
+def reads_too_much(bytes_max: int, more: str = "") -> TooLarge:
+    """Return the error for a transaction that reads too much."""
+    return TooLarge(f"a transaction reads at most {bytes_max:,} bytes; read the rest with a range{more}")
+
+
+def check_changed(count: int) -> None:
+    """Refuse to change so many keys below feature level 3, if they are too many."""
+    if count > CHANGES_MAX:
+        raise TooLarge(f"this would change {count:,} keys; {CHANGES_MAX:,} at a time")
+
+
+def kept_by(step: Write, old: bytes | None, deadline_ms: int) -> tuple[bytes, int, int]:
+    """Return the value, the lease and the deadline that a write leaves.
+
+    A write that keeps the lease keeps the deadline too.
+    """
+    if old is None or not (step.keep_value or step.keep_lease):
+        return step.value, step.lease, deadline_ms
+    kept = decode_kept(old)
+    value = ranges.field_of(Field.VALUE)(kept) if step.keep_value else step.value
+    return (value, kept.lease, kept.deadline_ms) if step.keep_lease else (value, step.lease, deadline_ms)
+
+
+class CostEstimate:
+    """Adds up the costs of one transaction. Each method raises an error as soon as a limit is exceeded."""
+
+    def __init__(self, space: KeySpace, level: int, deadline_ms: int = 0) -> None:
+        self._space, self._deadline_ms = space, deadline_ms
+        self._has_quota = level >= QUOTA
+        self._keys_max = EXAMINED_MAX if self._has_quota else KEYS_MAX
+        self._bytes_max = RETURNED_BYTES_MAX if self._has_quota else READ_BYTES_MAX
+        self._draft = Draft(space)
+        """The entries that the operations so far would leave."""
+        self._pages: dict[int, RangePage] = {}
+        """What ranges have read, by their `id`."""
+        self._changed = self._read_bytes = self._growth = 0
+        self.looked_at = self.kept_bytes = 0
+
+    def compare(self, key: bytes, end: bytes | None) -> Work[None]:
+        """Count a condition on a range."""
+        return self._look_at_range(self._draft, Range(key, end))
+
+    def carry_out(self, step: Range | Write | Remove) -> Work[None]:
+        """Count the next operation, which must be valid by itself."""
+        if isinstance(step, Range):
+            yield from self._read(step)
+        elif isinstance(step, Write):
+            self._write(step)
+        else:
+            yield from self._remove(step)
+        if self._read_bytes > self._bytes_max:
+            raise reads_too_much(self._bytes_max)
+        yield
+
+    def check_room(self, quota: Quota) -> Work[None]:
+        """Raise `StoreFull` if the store would grow beyond its quota.
+
+        What is removed is counted only as far as needed.
+        """
+        growth = self._growth
+        for part in (part for start, end in self._draft.removed for part in View(self._space).slices(start, end)):
+            if quota.has_room(growth):
+                return
+            growth -= sum(self._space.size_of_key(key) for key, _ in part)
+            self.looked_at += len(part)
+            yield
+        quota.check(growth)
+
+    def end(self) -> None:
+        """Free the copies of the written entries."""
+        self._draft = Draft(self._space)
+
+    def page_of(self, query: Range) -> RangePage | None:
+        """Return what an operation has read, if it would read the same when it is carried out."""
+        return self._pages.get(id(query))
+
+    def _read(self, query: Range) -> Work[None]:
+        view = self._go_back(query) if query.revision else self._draft
+        if query.count_only:
+            return
+        yield from self._look_at_range(view, query)
+        page_max = (self._bytes_max - self._read_bytes + 1, self._keys_max) if self._has_quota else None
+        page = yield from ranges.read(self._space, query, 0, view, page_max)
+        self._read_bytes += sum(map(len, page.entries)) + (len(page.next or b"") if self._has_quota else 0)
+        if page.more and not 0 < query.limit == len(page.entries):  # A transaction has no second page.
+            more = "" if self._has_quota else f", which may also have more than {ranges.LOOKED_AT_MAX:,} keys"
+            raise reads_too_much(self._bytes_max, more)
+        # Below level 3, a page by key may end sooner here: it also looks at the keys that are to be removed.
+        if self._has_quota or query.order != Field.KEY:
+            self._pages[id(query)] = page
+
+    def _write(self, step: Write) -> None:
+        self._change(1)
+        old, revision = self._draft.entry(step.key), self._space.revision + 1
+        self._read_bytes += len(old) if old and step.previous else 0
+        value, *ends = kept_by(step, old, self._deadline_ms)
+        if self._has_quota and step.keep_value:
+            self.kept_bytes += len(value)
+            self._look_at(len(value) // BYTES_PER_KEY)
+        kept = None if old is None else decode_kept(old)
+        created, version = (revision, 1) if kept is None else (kept.create_revision, kept.version + 1)
+        self._draft.write(step.key, encoded(KeyValue(step.key, value, created, revision, version, *ends)))
+        self._growth += size_of_entry(step.key, len(value), *ends) - self._space.size_of_key(step.key)
+
+    def _remove(self, step: Remove) -> Work[None]:
+        end = end_of(step.key, step.end)
+        count = yield from self._draft.count(step.key, end)
+        self._change(count)
+        # From level 3 on, a key that is removed is free: it has been paid for when it was written.
+        self._look_at(self._space.keys.count(step.key, end) - (count if self._has_quota else 0))
+        if step.previous:
+            self._read_bytes += yield from self._draft.bytes_of(step.key, end)
+        self._draft.remove(step.key, end)
+
+    def _change(self, count: int) -> None:
+        self._changed += count
+        if not self._has_quota:
+            check_changed(self._changed)
+
+    def _go_back(self, query: Range) -> View:
+        history = self._space.history
+        assert history is not None, "called below feature level 1"
+        is_cheap = self._has_quota and query.end is None
+        self._look_at(1 if is_cheap else 1 + (self._changed + history.count_after(query.revision)) // CHANGES_PER_KEY)
+        return view_at(self._space, query.revision)
+
+    def _look_at_range(self, view: View, query: Range) -> Work[None]:
+        stops_early = query.limit and query.order == Field.KEY and query.changed == query.created == (0, 0)
+        wanted = query.limit + 1 if stops_early else self._keys_max + 1
+        left = self._keys_max + 1 if self._has_quota else ranges.LOOKED_AT_MAX
+        for part in view.slices(query.key, end_of(query.key, query.end), descending=query.descending):
+            seen = _up_to(part[:left], wanted)
+            lengths = [len(entry) for _, entry in seen if entry is not None]
+            self._look_at(len(seen) + sum([length // BYTES_PER_KEY for length in lengths]))
+            wanted, left = wanted - len(lengths), left - len(seen)
+            if not wanted or not left:
+                return
+            yield
+
+    def _look_at(self, count: int) -> None:
+        self.looked_at += count
+        if self.looked_at > self._keys_max:
+            raise TooLarge(
+                f"a transaction looks at {self._keys_max:,} keys at most, and at fewer if their values are long or"
+                " their revision is old; use fewer or smaller ranges"
+            )
+
+
+def _up_to(part: Slice, count: int) -> Slice:
+    """Return the beginning of a slice that has so many entries; all of it if it has fewer."""
+    if len(part) < count:
+        return part
+    places = [at for at, (_, entry) in enumerate(part) if entry is not None]
+    return part[: places[count - 1] + 1] if len(places) >= count else part

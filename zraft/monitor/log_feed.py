@@ -1,0 +1,87 @@
+"""Asks the nodes for their log entries while a view shows them, and for no longer."""
+
+import time
+from collections.abc import Sequence
+from contextlib import closing
+from queue import SimpleQueue
+from threading import Thread
+
+import msgspec
+
+from zraft.client.transport.kept_channels import Kept
+from zraft.client.transport.status import ask_nodes, grown, read_status
+from zraft.config import Config
+from zraft.errors import ZraftError
+from zraft.monitor.feed_events import LOGS, LogPart
+from zraft.monitor.logs import AROUND, NEWEST
+from zraft.raft.types import Index, NodeId
+from zraft.wire.events import Event
+from zraft.wire.requests import EntryView, Status, StatusRequest
+
+ASK_EVERY_S = 0.25
+WANTED_S = 2.0
+"""How long the nodes are asked after the last call of `LogFeed.want`."""
+REFUSED_S = 60.0
+"""The pause after a refusal. A node logs each one."""
+HIDDEN = "(hidden: this key may not read data)"
+
+
+class LogFeed:
+    """Reads the ends of the logs. Each node has a thread, so that a silent one delays no other."""
+
+    def __init__(self, config: Config) -> None:
+        self._config = config
+        self._foci: Sequence[Index] = ()
+        self._wanted_until = 0.0
+        self._threads: dict[NodeId, Thread] = {}
+        self._events: SimpleQueue[Event] = SimpleQueue()
+
+    def want(self, foci: Sequence[Index]) -> None:
+        """Go on reading for a moment: the newest entries, and those up to each of `foci`."""
+        self._foci, self._wanted_until = foci, time.monotonic() + WANTED_S
+        for node in self._config.nodes:
+            if node.id not in self._threads or not self._threads[node.id].is_alive():
+                self._threads[node.id] = Thread(target=self._follow, args=(node.id,), name="log feed", daemon=True)
+                self._threads[node.id].start()
+
+    def take(self) -> list[Event]:
+        """Return an event for each answer that differs from the one before."""
+        return [self._events.get() for _ in range(self._events.qsize())]
+
+    def _follow(self, node: NodeId) -> None:
+        before = None
+        with closing(Kept()) as connections:
+            connections.use()
+            while time.monotonic() < self._wanted_until:
+                try:
+                    part = self._read(node)
+                except ZraftError as error:
+                    part = LogPart(refusal=str(error))
+                if part is not None and part != before:
+                    before, data, wall_ms = part, msgspec.to_builtins(part), time.time_ns() // 1_000_000
+                    self._events.put(Event(1, self._config.cluster.name, node, "", 0, wall_ms, 0, None, LOGS, data))
+                # All threads ask at the same moments, so that the rows show the same state of the cluster.
+                time.sleep(REFUSED_S if part and part.refusal else ASK_EVERY_S - time.monotonic() % ASK_EVERY_S)
+
+    def _read(self, node: NodeId) -> LogPart | None:
+        if (status := self._ask(node, NEWEST, 0)) is None:
+            return None
+        self._config = grown(self._config, [status])
+        entries = {entry.index: entry for entry in status.log}
+        for focus in self._foci:
+            is_known = focus in entries and (focus - AROUND + 1 in entries or focus <= status.first_index)
+            if not is_known and status.first_index <= focus <= status.last_index:
+                if (older := self._ask(node, AROUND, focus)) is None:
+                    return None
+                entries = {entry.index: entry for entry in older.log} | entries
+        shown = [entry if status.shows_data else _without_data(entry) for _, entry in sorted(entries.items())]
+        return LogPart(status.last_index, status.term, shown)
+
+    def _ask(self, node: NodeId, count: int, until: Index) -> Status | None:
+        reply = ask_nodes(self._config, lambda id: StatusRequest(id, count, until), nodes=[node])[node]
+        return None if reply is None else read_status(reply.result)
+
+
+def _without_data(entry: EntryView) -> EntryView:
+    """Return an entry without the names of keys, which the role ``monitor`` gets."""
+    return msgspec.structs.replace(entry, text=HIDDEN) if entry.kind == "command" else entry

@@ -1,0 +1,233 @@
+"""What the screen of ``zraft monitor`` says about one node."""
+
+from collections.abc import Collection, Mapping, Sequence
+from typing import NamedTuple
+
+from zraft.client.observe.roles import role_word
+from zraft.client.observe.verdict import ProcessState, brief
+from zraft.discovery.hostnames import hosts_of, with_hosts
+from zraft.job.state.finishing import progress_text
+from zraft.job.state.jobstate import Cause, JobState, Phase, Severity, job_among
+from zraft.job.state.runs import Run, run_of
+from zraft.job.state.standbys import conditions_of, priorities_differ, troubles_of
+from zraft.raft.types import NodeId, Role
+from zraft.text import spoken
+from zraft.wire.requests import Status
+from zraft.wire.scriptlease import RunState
+from zraft.wire.sides import main_side, split_brain
+from zraft.wire.splitbrain import SPLIT_BRAIN
+from zraft.wire.voter_count import OTHER_GENERATION, STAYS_OUT, VoterCount
+from zraft.wording import for_display
+
+_FAILED_FOR_MS = 300_000
+"""How long a failure of the leader script is shown beside a node that no longer leads."""
+_INJECTED = "fault: "
+"""Begins the warning of a node about a link that fault injection has cut."""
+CAUSE_WORDS = {
+    Cause.STOPPED: "job is stopped",
+    Cause.RUN_FAILED: "job failed on {node}",
+    Cause.ADDRESS_CONTESTED: "another host has the floating IP too",
+    Cause.LINK_DOWN: "cannot hold the floating IP",
+    Cause.ADDRESS_MISSING: "the floating IP is missing",
+    Cause.CHECK_FAILS: "health check fails",
+    Cause.CHECK_NOT_RECOVERED: "health check has not passed yet",
+    Cause.SILENT_IN_PAUSE: "hooks are paused; {node} is unreachable",
+    Cause.FAILED_IN_PAUSE: "hooks are paused; job failed on {node}",
+    Cause.ENDED_IN_PAUSE: "hooks are paused; job ended on {node}",
+    Cause.NO_FIT_NODE: "no node can run the job",
+    Cause.CRASH_LOOP: "job is in a crash loop",
+    Cause.CLEANUP_STUCK: "follower hook keeps failing on {node}",
+    Cause.FINISHING: "job is finishing on {node}",
+    Cause.NO_LEADER: "job is not running",
+    Cause.LEADER_LACKS_JOB: "has no job",
+    Cause.LEADER_LACKS_ADDRESS: "lacks a floating IP",
+    Cause.DAEMON_LOOP: "job keeps leaving processes",
+    Cause.SLOW_START: "job is not ready: {why}",
+    Cause.UNBOUNDED_LEASE: "waiting for {waits_for}",
+    Cause.SLOW_HANDOVER: "waiting for {waits_for}",
+    Cause.LOST_PROCESSES: "job lost its processes",
+    Cause.UNWATCHED_DAEMON: "job is in the background",
+    Cause.NO_STANDBY: "job has no standby",
+    Cause.TAKEOVER_BLOCKED: "job is blocked: follower hook failed on {node}",
+    Cause.POWER_OFF_FAILED: "job is blocked: power-off of {node} failed",
+}
+"""What the leader's row says of each fault of the job."""
+
+
+class NodeRow(NamedTuple):
+    """One node on the screen."""
+
+    name: NodeId
+    mark: str
+    """``*`` for the leader, ``?`` for a node that stands for election, ``!`` if something is wrong; else a space."""
+    state: str
+    behind: int | None
+    """How many log entries it lacks; None if that is unknown, and for the leader."""
+    seen_s: float | None
+    """How old the newest event is."""
+    status: Status | None
+    """Its newest status, also from before it went down."""
+    about: str
+    """What a person should know of it."""
+    host: str = ""
+    """The container or pod of a replica; empty for a listed node."""
+    is_up: bool = True
+    """Whether it answers. If not, `status` describes the past."""
+    fitness: str = ""
+    """``drained`` or ``unfit``; empty otherwise."""
+
+
+class Cluster(NamedTuple):
+    """What must be known of the whole cluster to say something about one node."""
+
+    statuses: Mapping[NodeId, Status | None]
+    """What each node says; None if it is down."""
+    processes: Mapping[NodeId, ProcessState]
+    groups: Sequence[Sequence[NodeId]]
+    """The nodes that reach each other, if a test has cut the network; else empty."""
+    members: Collection[NodeId]
+    """Empty if they are not known."""
+    voter_count: VoterCount
+    """The voters, and which of them are up."""
+
+
+class Seen(NamedTuple):
+    """What was last heard of a node."""
+
+    behind: int | None
+    age_s: float | None
+    status: Status | None
+    has_stopped: bool
+    """Whether it has said that it stops."""
+    reached: NodeId = ""
+    """The node that answers at its address; empty if none does."""
+
+
+def node_row(name: NodeId, seen: Seen, cluster: Cluster) -> NodeRow:
+    """Return what to say about a node."""
+    status = cluster.statuses[name]
+    if status is None:
+        state, about = _down(seen, cluster.processes.get(name))
+        mark = "!" if state in ("DOWN", "FAILED") else " "
+    else:
+        mark, state, about = _among_sides(status, cluster) or _up(status, cluster)
+        mark, about = _with_fitness(name, mark, about, cluster)
+        here = " ".join(each.address for each in status.floating_ips or () if each.is_here)
+        about = "; ".join(filter(None, (here and f"has {here}", about)))
+    behind = None if state == "LEADER" else seen.behind
+    hosts = hosts_of([seen.status, *cluster.statuses.values()])
+    about = with_hosts(about, hosts)
+    host = hosts.get(name, "")
+    own = conditions_of(cluster.statuses.values()).get(name)
+    is_unfit = troubles_of(cluster.statuses.values()).get(name)
+    fitness = "" if own is None else "drained" if own.is_drained else "unfit" if is_unfit else ""
+    known = status or seen.status
+    return NodeRow(name, mark, state, behind, seen.age_s, known, about, host, status is not None, fitness)
+
+
+def _with_fitness(name: NodeId, mark: str, about: str, cluster: Cluster) -> tuple[str, str]:
+    """Return mark and explanation with the node's drain, its priority, and its fault unless it has a worse one."""
+    conditions = conditions_of(cluster.statuses.values())
+    if (own := conditions.get(name)) is None:
+        return mark, about
+    if mark != "!" and (fault := troubles_of(cluster.statuses.values(), is_terse=True).get(name)):
+        mark = "!"
+        about = f"unfit: {for_display(fault)}"
+    priority = f"priority {own.priority}" if priorities_differ(conditions) else ""
+    return mark, "; ".join(filter(None, ("drained" if own.is_drained else priority, about)))
+
+
+def _down(seen: Seen, process: ProcessState | None) -> tuple[str, str]:
+    """Return the state of a node that does not answer, and why it does not."""
+    if process is not None and process.state != "running":
+        state = {"backoff": "DOWN", "failed": "FAILED"}.get(process.state, process.state)
+        return state, brief(process.reason)
+    if seen.reached:
+        return "DOWN", f"its address leads to {seen.reached}"
+    if seen.has_stopped:
+        return "stopped", "exited"
+    if process is not None:
+        return ("DOWN", f"{process.reason}; restarting") if process.reason else ("starting", "")
+    return "DOWN", "no contact yet" if seen.age_s is None else "no contact"
+
+
+def _among_sides(status: Status, cluster: Cluster) -> tuple[str, str, str] | None:
+    """Return mark, state and explanation of a node that a recovery has set apart from others; else None."""
+    state = "LEADER" if status.role == Role.LEADER else role_word(status.role)
+    if status.stays_out:
+        return "!", STAYS_OUT, "not serving; see zraft status"
+    if split_brain(cluster.statuses):
+        return "!", state, f"{SPLIT_BRAIN}{f': side of {status.leader}' if status.leader else ''}"
+    is_apart = status.last_index and status not in main_side(cluster.statuses.values())
+    return ("!", state, OTHER_GENERATION) if is_apart else None
+
+
+def _up(status: Status, cluster: Cluster) -> tuple[str, str, str]:
+    """Return mark, state and explanation of a node that answers."""
+    group = next((group for group in cluster.groups if status.node in group), ())
+    leads = [node for node, each in cluster.statuses.items() if each is not None and each.role == Role.LEADER]
+    voters = cluster.voter_count.voters
+    if cluster.members and status.node not in cluster.members and status.last_index > 0:
+        return " ", "removed", "no longer a member; it can be stopped"
+    if group and (not voters.has_majority(group) or (leads and leads[0] not in group)):
+        others = " ".join(node for node in group if node != status.node)
+        reached = f"only {others}" if others else "no other node"
+        return "!", "ISOLATED", f"not serving; reaches {reached}"
+    if status.differences and status.role not in (Role.PRE_CANDIDATE, Role.CANDIDATE):
+        state = "LEADER" if status.role == Role.LEADER else str(status.role)
+        return "!", state, f"DIVERGED in {', '.join(each.machine for each in status.differences)}"
+    if status.role == Role.LEADER:
+        is_bad, about = _leader(status, cluster)
+        return "!" if is_bad else "*", "LEADER", about
+    if status.role in (Role.PRE_CANDIDATE, Role.CANDIDATE):
+        up = [node for node in group or cluster.voter_count.answering if node in cluster.voter_count.answering]
+        can = "" if voters.has_majority(up) else f", can get {len(up)}"
+        return "?", role_word(status.role), f"needs {voters.majority} votes{can}"
+    why = for_display(str(cluster.voter_count.stalled.get(status.node, "")))
+    return " " if status.healthy and not why else "!", str(status.role or "-"), why or _about(status, cluster)
+
+
+def _leader(status: Status, cluster: Cluster) -> tuple[bool, str]:  # noqa: PLR0911 - a return for each state
+    """Return whether to mark the leader's row as bad, and what the job does."""
+    job = job_among(cluster.voter_count)
+    if job.facts.leader is not status:  # It is deposed, and does not know that yet.
+        return False, _about(status, cluster)
+    if status.script and status.script.finishing and job.severity is not Severity.FAILING:
+        return job.is_paused, _about(status, cluster)
+    awaits_lease = job.cause is Cause.SLOW_HANDOVER and job.facts.lease.node not in (None, "", status.node)
+    if job.fault is not None or job.is_paused:
+        return job.is_paused or not awaits_lease, _fault_text(job, job.facts.runs.get(status.node))
+    if job.facts.lease.waits_for:
+        return False, f"waiting for {for_display(job.facts.lease.waits_for)}"
+    if job.run is None:
+        return False, _about(status, cluster)
+    if job.phase is Phase.STARTING:
+        return False, "job is starting"
+    said = {RunState.RUNS: "job is running", RunState.DONE: "leader hook succeeded"}
+    return False, said.get(job.run.state, f"job ended: {for_display(job.run.told.ending)}")
+
+
+def _fault_text(job: JobState, own: Run | None) -> str:
+    if job.fault is None:
+        return "hooks are paused"
+    if job.cause is Cause.RUN_FAILED and own is not None and own.node in job.fault.others:
+        retry_ms = own.told.retry_ms
+        return "job failed" if retry_ms is None else f"job failed; retry in {spoken(retry_ms / 1_000)}"
+    return CAUSE_WORDS[job.fault.cause].format(
+        node=job.fault.node,
+        why="" if job.run is None else for_display(job.run.why_not_ready),
+        waits_for=for_display(job.facts.lease.waits_for or "the job to start"),
+    )
+
+
+def _about(status: Status, cluster: Cluster) -> str:
+    run = run_of(status)
+    if run is not None and run.told.finishing is not None:
+        return f"finishing: {progress_text(run.told.finishing)}"
+    if run is not None and run.state is RunState.FAILED and run.told.ago_ms < _FAILED_FOR_MS:
+        return f"job failed: {for_display(run.told.ending)}"
+    if status.role == Role.LEARNER:
+        return "replicates the log, does not vote"
+    # In a partition, the nodes on both sides warn of the cut links. Only the rows of the isolated ones show it.
+    warnings = (each for each in status.warnings if not (cluster.groups and each.startswith(_INJECTED)))
+    return for_display(next(warnings, ""))

@@ -1,0 +1,138 @@
+"""The clean stop of a node: when its loop ends, and what a leader does before that."""
+
+import math
+import signal
+
+from loguru import logger
+
+from zraft.errors import ZraftError
+from zraft.hooks.running.guard_process import GuardProcess
+from zraft.node.reporting import service_manager as servicemanager
+from zraft.replica.environment import Clock
+from zraft.replica.replica import Replica
+from zraft.signals import CLUSTER_STOPS_MS, SAME_SIGNAL_MS, StopSignals
+from zraft.system.descriptors import is_readable
+from zraft.wire.event_types import StoppingEvent
+from zraft.wire.events import Publisher
+
+MISSES_MAX = 2
+"""How many renewals the guard may leave unanswered before it counts as hung."""
+LOADING_MS_MAX = 10_000
+"""How long the guard may take to start. It needs almost a second on a busy host."""
+EXTEND_EVERY_MS = 500
+"""How often systemd is asked for more time. It forgets a request that arrives while ``ExecStop`` is still running."""
+
+
+def stop_signals(*, is_supervised: bool) -> StopSignals:
+    """Return the signals of a node, which ignores a repetition that is not meant to hurry it.
+
+    At a shutdown of its host, a supervised node gets one signal from the system, and another from its supervisor at any
+    later time. A supervisor that is in a hurry sends SIGKILL instead.
+    """
+    return StopSignals(math.inf if is_supervised else SAME_SIGNAL_MS)
+
+
+class CleanStop:
+    """Stops a node on a signal, or when its guard is gone: transfers leadership first, then lets the loop end.
+
+    Without a guard no leader script may run. `patience_ms` is the timeout of the transfer, and `scripts_ms` the longest
+    time that the hooks may take afterwards. A job with a stop grace finishes before the transfer.
+    """
+
+    def __init__(
+        self,
+        signals: StopSignals,
+        guard: GuardProcess,
+        replica: Replica,
+        *,
+        publisher: Publisher,
+        clock: Clock,
+        patience_ms: float,
+        scripts_ms: float = 0,
+        is_supervised: bool = False,
+    ) -> None:
+        self.signals = signals
+        self._guard = guard
+        self._replica = replica
+        self._publisher = publisher
+        self._clock = clock
+        self._patience_ms = patience_ms
+        self._stopping = False
+        self._scripts_ms = scripts_ms
+        self.is_supervised = is_supervised
+        self._extend_at_ms = -math.inf
+        self._cluster_stops_until_ms: float | None = None
+        self.deadline = math.inf
+        """When to stop even if the leadership transfer has not finished."""
+
+    def finished(self) -> bool:
+        """Return whether the loop must end: a stop was requested, and the transfer is over or has taken too long.
+
+        It is over when this node has sent its vote, which the successor may need. A second signal ends the waiting.
+        """
+        numbers = self.signals.numbers
+        if self.is_supervised and not numbers:
+            self._follow_cluster_stop()
+        if not numbers and self._guard.closed is None:
+            return False
+        if not self._stopping and self._waits_for_job():
+            return False
+        if not self._stopping:
+            self._begin(
+                signal.Signals(numbers[0]).name if numbers else str(self._guard.closed), is_planned=bool(numbers)
+            )
+        raft = self._replica.raft
+        waits = len(numbers) <= 1 and not self.signals.alone and self._clock.now_ms() < self.deadline < math.inf
+        if waits and raft.leader == raft.id:
+            return False
+        self._replica.stop_hooks()
+        writes_vote = raft.leader is None and raft.writing_since < math.inf
+        return not (waits and writes_vote)
+
+    def _follow_cluster_stop(self) -> None:
+        """Start no job for as long as the supervisor keeps saying that the cluster is shutting down."""
+        if self.signals.cluster_stops:
+            self.signals.cluster_stops = False
+            self._cluster_stops_until_ms = self._clock.now_ms() + CLUSTER_STOPS_MS
+            self._replica.placement.expect_cluster_stop()
+        elif self._cluster_stops_until_ms is not None and self._clock.now_ms() >= self._cluster_stops_until_ms:
+            self._cluster_stops_until_ms = None
+            self._replica.placement.forget_cluster_stop()
+
+    def _waits_for_job(self) -> bool:
+        """Let the job finish; return whether it still runs. A second signal leaves it only the short grace period."""
+        if self._guard.closed is not None or not self._replica.placement.finish_before_shutdown():
+            return False
+        if len(self.signals.numbers) > 1:
+            return False
+        now_ms = self._clock.now_ms()
+        if now_ms >= self._extend_at_ms:
+            self._extend_at_ms = now_ms + EXTEND_EVERY_MS
+            servicemanager.extend_stop_timeout(self._patience_ms + self._scripts_ms)
+        return True
+
+    def _begin(self, reason: str, *, is_planned: bool) -> None:
+        self._stopping = True
+        logger.info("stopping on {}", reason)
+        servicemanager.notify(servicemanager.STOPPING)
+        self._guard.watch(0)
+        self._publisher.publish(StoppingEvent(reason=reason, planned=is_planned))
+        if self._replica.transfer_leadership():
+            self.deadline = self._clock.now_ms() + self._patience_ms
+            self._replica.turn()
+
+    def look_after_guard(self, now: float, late_ms_max: float) -> None:
+        """Close a guard that does not answer: it might not end its script in time."""
+        if self._guard.misses(now) < MISSES_MAX:
+            return
+        silent_ms = self._guard.silent_ms(now)
+        if silent_ms <= (late_ms_max if self._guard.obeys else LOADING_MS_MAX):
+            return
+        # If this process was stopped instead, answers of the guard are waiting to be read.
+        if not is_readable(self._guard.fileno(), 0):
+            self._guard.give_up(f"the guard has not answered for {silent_ms:.0f} ms")
+
+    def check_guard(self) -> None:
+        """Raise `ZraftError` if the node stops because its guard is gone."""
+        if self._guard.closed is not None and not self.signals.numbers:
+            raise ZraftError(f"{self._guard.closed}; without it no script may run, so this node has stopped")

@@ -1,0 +1,213 @@
+"""The node's side of its scripts: earlier runs, the guard's reports, the health check and the floating IPs."""
+
+import math
+import os
+from collections.abc import Iterable, Mapping
+from pathlib import Path
+
+import msgspec
+from loguru import logger
+from msgspec.structs import replace
+
+from zraft.config import Config
+from zraft.config.job.definition import Job
+from zraft.errors import StorageError
+from zraft.hooks.cleanup_settings import new_debt
+from zraft.hooks.deciding.health_check import CheckResult
+from zraft.hooks.deciding.previous_runs import (
+    LateReport,
+    PreviousRuns,
+    read_previous_runs,
+    take_orphan_reports,
+)
+from zraft.hooks.deciding.scheduler import HookScheduler
+from zraft.hooks.guard.script_lease import CLEANERS
+from zraft.hooks.programs import HookSettings, hook_settings
+from zraft.hooks.running.guard_reports import Failed, GuardReport, Started
+from zraft.job.checking.jobshell import node_warnings
+from zraft.node import bootstrap
+from zraft.node.reporting import log_sinks as logsinks
+from zraft.node.reporting.event_file import EventFile
+from zraft.raft.types import NodeId
+from zraft.replica import log_text as logtext
+from zraft.replica.replica import Replica
+from zraft.system.links import left_releases
+from zraft.wire.event_types import HookEvent, HookState
+from zraft.wire.events import Publisher
+from zraft.wire.requests import (
+    FloatingIpView,
+)
+from zraft.wire.script_exit import ExitReason
+
+
+def new_scheduler(
+    config: Config, node_id: NodeId, endpoints: Mapping[NodeId, str], past: PreviousRuns
+) -> HookScheduler:
+    """Return the scheduler of the scripts, which continues after the runs of earlier processes."""
+    settings = hook_settings(config, node_id, endpoints)
+    if past.unreadable:
+        logger.warning(
+            "{} records of earlier hook runs cannot be read; assuming that a cleanup is pending", past.unreadable
+        )
+    new = new_debt(settings)
+    debts = []
+    lost = ""
+    for debt in past.debts:
+        is_given_up = debt.is_given_up_for(new)
+        is_repaired = not is_given_up and debt.links and not debt.inherited_by(new).links
+        releases = left_releases(debt.links) if is_repaired else []
+        if debt.is_lasting and debt.cleaner and is_given_up:
+            lost = "the old service may still be up, since the job has changed before its stop script succeeded"
+        elif debt.is_lasting and releases:
+            lost = f"the service may still be up in {releases[0]!r}, since a changed follower script follows the link"
+        # If the links are as they were, the new script is in the run's release, and must stay there from now on.
+        debts.append(replace(debt, cleanup=new.cleanup) if is_repaired and not releases else debt)
+    scheduler = HookScheduler(replace(settings, interrupted=past.interrupted, debts=tuple(debts)))
+    if lost:
+        scheduler.cleanups.lost_service = f"{lost}; stop it yourself. This warning ends when the node restarts"
+        logger.warning("{}", scheduler.cleanups.lost_service)
+    return scheduler
+
+
+def previous_runs(config: Config, node_id: NodeId, event_file: EventFile) -> PreviousRuns:
+    """Return what earlier processes have left."""
+    cleans = any(config.hooks.program(event) for event in CLEANERS)
+    return read_previous_runs(event_file.hooks, config.data_directory(node_id), has_cleanup=cleans)
+
+
+def publish_late(reports: Iterable[LateReport], settings: HookSettings, publisher: Publisher) -> None:
+    """Publish, log and echo what the previous guard did after its node had exited, each with its own time."""
+    bundled = {(event, program.argv[0]) for event, program in settings.programs.items() if program.is_bundled}
+    for report in reports:
+        event = report.event
+        if (event.event, event.hook) in bundled:
+            event = replace(event, is_bundled=True)
+        publisher.publish(event, nulls=report.nulls)
+        level, line = logtext.hook_line(event)
+        logsinks.log_late(level, line, at_ms=event.late_ms, term=event.term, only_file=report.is_said)
+        logsinks.echo_output(event)
+
+
+class HostChecks:
+    """Whether this host is fit for the leader script: by the health check, the preflight check, and its links."""
+
+    _link_state = "", True
+    """Why this host cannot hold its floating IPs, and whether it lacks one, as the replica was last told."""
+    _job_failure = ""
+    """Why this host could not start the leader script, as the replica was last told."""
+
+    def __init__(self, config: Config, node_id: NodeId) -> None:
+        self.job = Job.of(config.hooks)
+        self.checkup = bootstrap.health_check(config, node_id)
+        self.links = bootstrap.link_watch(config)
+        self.preflight = bootstrap.preflight_watch(config)
+        self.job_warnings = node_warnings(config, os.environ)
+        """What the job lacks on this node, as found at the start or when the files were last read."""
+
+    def take_preflight(self) -> bool:
+        """Record the result of `preflight`; return whether it is new."""
+        if self.preflight is None or (failure := self.preflight.failure) == self._job_failure:
+            return False
+        self._job_failure = failure
+        if failure:
+            logger.error("this node cannot start the job: {}", failure)
+        else:
+            logger.info("this node can start the job again")
+        return True
+
+    def warnings(self) -> list[str]:
+        """Return what the job lacks here. The verdict tells that only of a standby."""
+        cannot_start = self._job_failure and f"it cannot start the job: {self._job_failure}"
+        errors = [] if self.preflight is None else self.preflight.file_errors
+        files = [f"{each}. Repair the file before any restart: the node does not start without it" for each in errors]
+        why = "" if self.preflight is None else self.preflight.power_off_failure
+        cannot_power_off = why and f"it cannot run the power-off hook: {why}"
+        return [*filter(None, (cannot_start, cannot_power_off, *files, *self.job_warnings))]
+
+    def take_link_state(self, state: tuple[str, bool]) -> bool:
+        """Record a state of `links`; return whether it is new."""
+        before, self._link_state = self._link_state, state
+        if (failure := state[0]) != before[0]:
+            logger.log("ERROR" if failure else "INFO", "floating IP: {}", failure or "this host can hold it again")
+        return state != before
+
+    def result(self) -> CheckResult:
+        """Return what the health check has found so far."""
+        result = CheckResult() if self.checkup is None else self.checkup.result
+        if self._job_failure:
+            result = result._replace(job_failure=self._job_failure)
+        failure, lacks_address = self._link_state
+        return result if self.links is None else result._replace(link_failure=failure, lacks_address=lacks_address)
+
+    def floating_ips(self) -> list[FloatingIpView]:
+        """Return the floating IPs, for the status."""
+        if self.links is None:
+            return []
+        sight = self.links.sight
+        return [FloatingIpView(each, each in sight.here, each in sight.contested) for each in self.links.addresses]
+
+    def close(self) -> None:
+        """End the checks."""
+        if self.preflight is not None:
+            self.preflight.close()
+        if self.checkup is not None:
+            self.checkup.close()
+
+
+class Scripts(msgspec.Struct):
+    """Tells the replica what its scripts have done. The replica itself sends its orders to the guard."""
+
+    replica: Replica
+    scheduler: HookScheduler
+    checks: HostChecks
+    publisher: Publisher
+    directory: Path
+    deadline: float = 0.0
+    """When to call `take` next."""
+    _previous_guard_may_run: bool = True
+    """Whether the guard of an earlier process of this node may still run scripts, and write reports."""
+    _running: dict[int, HookEvent] = msgspec.field(default_factory=dict)
+    """The first event of each run that has not ended."""
+
+    def take(self, reports: list[GuardReport], now: float) -> None:
+        """Handle the reports of the guard, and run the checks that are due."""
+        for report in reports:
+            self.reported(report)
+        checkup, links = self.checks.checkup, self.checks.links
+        if checkup is not None and checkup.turn(now, self.scheduler.node_condition.check_context):
+            self.replica.placement.fitness_changed()
+        if links is not None and self.checks.take_link_state(links.state):
+            self.replica.placement.fitness_changed()
+        if self.checks.take_preflight():
+            self.replica.placement.fitness_changed()
+        self.deadline = math.inf if checkup is None else checkup.deadline
+
+    def reported(self, report: GuardReport) -> None:
+        """Handle one report of the guard."""
+        if self._previous_guard_may_run and isinstance(report, Started | Failed):  # This guard has the lock.
+            self._previous_guard_may_run = False
+            self._publish_late_reports()
+        if (event := self.replica.guard_reported(report)) is not None:
+            logsinks.echo_output(event)
+            if event.state == HookState.STARTED:
+                self._running[event.seq] = event
+            elif event.is_over:
+                self._running.pop(event.seq, None)
+
+    def guard_died(self, at_ms: int) -> None:
+        """Publish the end of the runs whose guard can no longer report it."""
+        for event in self._running.values():
+            end = replace(event, state=HookState.KILLED, reason=ExitReason.GUARD_DIED, at_ms=at_ms)
+            self.publisher.publish(self.scheduler.stop_progress.with_cause(end))
+
+    def _publish_late_reports(self) -> None:
+        """Publish what the previous guard did after this process had started, such as the end of a slow script."""
+        try:
+            reports = take_orphan_reports(self.directory)
+        except StorageError as error:
+            logger.warning("the history of hooks may lack runs: {}", error)
+            return
+        readable = [report for report in reports if report.is_readable]
+        if len(readable) < len(reports):
+            logger.warning("the history of hooks may lack runs: a report of the previous guard cannot be read")
+        publish_late(readable, self.scheduler.settings, self.publisher)

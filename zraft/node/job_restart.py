@@ -1,0 +1,186 @@
+"""The node's side of ``zraft job restart``: checks the new release, and has the leader script restarted.
+
+The check reads each `env_file` again, and runs the preflight check. Files may be slow, so it runs in a thread.
+A node also reads its files in this way before the run that follows a failed one.
+"""
+
+import os
+import threading
+from collections.abc import Callable
+from math import inf
+from typing import TYPE_CHECKING, NamedTuple
+
+from loguru import logger
+from msgspec import to_builtins
+from msgspec.structs import replace
+
+from zraft.config import Config
+from zraft.config.effective import Report, Setting, settings_of
+from zraft.config.schema import scripts_of
+from zraft.hooks.deciding.scheduler import HookScheduler
+from zraft.job.checking.jobshell import node_warnings
+from zraft.job.scriptenv import ScriptEnvironment
+from zraft.node.hooks import HostChecks
+from zraft.replica.job.placement import Placement
+from zraft.system.descriptors import Bell
+from zraft.wire.requests import HooksRestart, Outcome, Reply
+
+if TYPE_CHECKING:
+    from zraft.hooks.checking.preflight import Needs
+
+CHECK_MS_MAX = 4_000
+"""The command waits a little longer, so it hears of a refusal."""
+REREAD_MS_MAX = 1_000
+"""How long a run waits for the files after a failed run. The job is down meanwhile."""
+_WAITING_MAX = 16
+
+
+class Release(NamedTuple):
+    """What the files of the scripts say now."""
+
+    error: str = ""
+    """Why they cannot be used."""
+    environments: dict[str, ScriptEnvironment] = {}  # noqa: RUF012 - a named tuple's default, never changed
+    job: "Needs | None" = None
+    job_failure: str = ""
+    warnings: tuple[str, ...] = ()
+    settings: dict[str, Setting] = {}  # noqa: RUF012 - as above
+    """They have a checksum of each `env_file`."""
+
+
+def read_release(config: Config) -> Release:
+    """Read the files of all scripts, and run the preflight check. This may block."""
+    from zraft.hooks.checking.preflight import Needs, why_cannot_run  # noqa: PLC0415 - nodes start faster without it
+
+    found, event = {}, "leader"
+    try:
+        for event, script in scripts_of(config.hooks).items():
+            found[event] = ScriptEnvironment.of(script, config)
+        event, leader = "leader", config.hooks.program("leader")
+        job = None if leader is None else Needs.of(config, leader)
+        warnings = tuple(node_warnings(config, os.environ))
+    except ValueError as error:
+        return Release(f"hooks.{event}: {error}")
+    return Release(
+        environments=found,
+        job=job,
+        job_failure="" if job is None else why_cannot_run(job),
+        warnings=warnings,
+        settings=settings_of(replace(config, path="")),
+    )
+
+
+class Releases(NamedTuple):
+    """Brings what the files say into use."""
+
+    placement: Placement
+    scheduler: HookScheduler
+    checks: HostChecks
+    on_use: Callable[[Release], None]
+    """Is called when the scripts get the variables of a release."""
+
+    def answer(self, request: HooksRestart, release: Release) -> Reply:
+        """Carry out the request. If it is refused, the script and its variables stay as they are."""
+        why = release.error
+        if request.term and not why:
+            cannot_start = release.job_failure and f"the job could not start again: {release.job_failure}"
+            why = self.placement.why_no_restart(request.term) or cannot_start
+            if not why and self.scheduler.leader_hook.is_start_script and not request.allows_new_term:
+                why = "restarting a service that hooks start and stop needs the command of zraft 0.19 or later"
+        if why:
+            return Reply(request.id, Outcome.INVALID, message=why)
+        self._accept(release)
+        self.placement.asked_to_lead()
+        return Reply(request.id, Outcome.DONE, to_builtins(self.placement.restart_script()) if request.term else None)
+
+    def start_run(self, release: Release) -> None:
+        """Let the run start that has waited for this release."""
+        if release.error:
+            logger.warning("the job starts with the variables that were read before: {}", release.error)
+        else:
+            self._accept(release)
+        self.scheduler.rereading.ended()
+        self.placement.is_stale = True
+
+    def _accept(self, release: Release) -> None:
+        self.scheduler.change_variables(lambda: self._use(release))
+        if self.checks.preflight is not None and release.job is not None and self.scheduler.settings.has_script:
+            self.checks.preflight.follow(release.job)
+
+    def _use(self, release: Release) -> None:
+        found = release.environments
+        programs = {
+            event: replace(program, env=found[event].env, path_env=found[event].path_env)
+            for event, program in self.scheduler.settings.programs.items()
+        }
+        self.scheduler.settings = replace(self.scheduler.settings, programs=programs)
+        if self.checks.checkup is not None:
+            self.checks.checkup.set_variables(found["check"].env | found["check"].path_env)
+        self.checks.job_warnings = [*release.warnings]
+        self.on_use(release)
+
+
+class _Waiting(NamedTuple):
+    then: Callable[[Release], None]
+    limit_ms: int
+    until_ms: float
+    result: list[Release]
+
+
+class ReleaseChecks:
+    """Reads each `Release` in a thread, and wakes the loop when it is there."""
+
+    def __init__(self, config: Config) -> None:
+        self._config = config
+        self._waiting: list[_Waiting] = []
+        self._threads: list[threading.Thread] = []
+        """They may outlive their requests, if the file system hangs."""
+        self._bell = Bell()
+        self.deadline = inf
+        """When to call `finish` at the latest."""
+
+    def fileno(self) -> int:
+        """Return the descriptor that is readable when `finish` must be called."""
+        return self._bell.fileno()
+
+    def begin(self, then: Callable[[Release], None], now_ms: float, limit_ms: int = CHECK_MS_MAX) -> None:
+        """Begin to read the release; `finish` passes it to `then`."""
+        result: list[Release] = []
+        self._threads = [each for each in self._threads if each.is_alive()]
+        if len(self._threads) < _WAITING_MAX:
+            thread = threading.Thread(target=self._read, args=(result,), daemon=True)
+            try:
+                thread.start()
+            except RuntimeError as error:  # The job may have used up the processes of its user.
+                result.append(Release(f"the job's files could not be read: {error}"))
+                self._bell.ring()
+            self._threads.append(thread)
+        self._waiting.append(_Waiting(then, limit_ms, now_ms + limit_ms, result))
+        self.deadline = min(self.deadline, now_ms + limit_ms)
+
+    def _read(self, result: list[Release]) -> None:
+        result.append(read_release(self._config))
+        self._bell.ring()
+
+    def finish(self, now_ms: float) -> None:
+        """Pass on the releases that have been read, and an error for each that has taken too long."""
+        self._bell.clear()
+        waiting = self._waiting
+        self._waiting = []
+        for each in waiting:
+            if each.result:
+                each.then(each.result[0])
+            elif now_ms >= each.until_ms:
+                limit_s = each.limit_ms // 1_000
+                each.then(Release(f"the job's files could not be read within {limit_s} s; look at their disk"))
+            else:
+                self._waiting.append(each)
+        self.deadline = min((each.until_ms for each in self._waiting), default=inf)
+
+
+def with_current_files(report: Report, release: Release) -> Report:
+    """Return the settings of a node that has just read each `env_file`."""
+    current = release.settings
+    files = [key for key in report.settings if key.endswith(".env_file") and key in current]
+    changed = {key: replace(report.settings[key], checksum=current[key].checksum) for key in files}
+    return replace(report, settings=report.settings | changed)

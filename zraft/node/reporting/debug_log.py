@@ -1,0 +1,195 @@
+"""Additional log lines at level DEBUG: connections, elections, slow writes, orders to the guard, client sessions.
+
+Only at that level, the interfaces to the network, the disk, the guard and the state machines are wrapped in classes
+that log. So at other levels this costs nothing, not even a check of the level.
+"""
+
+import platform
+from collections.abc import Callable, Iterable, Iterator
+
+import msgspec
+from loguru import logger
+
+from zraft import __version__
+from zraft.config import Config
+from zraft.machines.state import Machines, Result
+from zraft.machines.work import Work
+from zraft.node.reporting import log_sinks as logsinks
+from zraft.raft import describe
+from zraft.raft.messages import InstallSnapshot, PreVote, PreVoteResponse, RequestVote, RequestVoteResponse, TimeoutNow
+from zraft.raft.ready import Write
+from zraft.raft.types import Entry, EntryId, EntryKind, NodeId, Snapshot
+from zraft.replica.environment import Environment, Guard, Network
+from zraft.storage.wal import Storage
+from zraft.storage.write_queue import DiskNews, Draft, State, WriteQueue
+from zraft.wire.confidential import Confidential
+from zraft.wire.generations import Generation
+from zraft.wire.requests import Batch, Outcome, Reply
+from zraft.wire.scriptlease import PeerMessage
+
+SLOW_WRITE_MS = 50.0
+"""A write that takes longer than this to be durable is logged."""
+_ELECTION_MESSAGES = PreVote | PreVoteResponse | RequestVote | RequestVoteResponse | TimeoutNow
+
+
+def log_startup(config: Config, node_id: NodeId, storage: Storage) -> None:
+    """Log the versions, the configuration, and what the data directory contains."""
+    import importlib.metadata  # noqa: PLC0415 - without debug log, the node starts faster
+
+    libraries = ", ".join(f"{name} {importlib.metadata.version(name)}" for name in ("pyzmq", "msgspec", "loguru"))
+    logger.debug(
+        "zraft {} on Python {}, {}; {}", __version__, platform.python_version(), libraries, platform.platform()
+    )
+    origins = ", ".join(f"{key} by {origin}" for key, origin in sorted(config.origins.items()))
+    logger.debug("configuration {}{}", config.path, f"; {origins}" if origins else "")
+    found = storage.recovered
+    last = describe.entry_id(found.entries[-1].id) if found.entries else "none"
+    logger.debug(
+        "data directory {}, disk_id {}: term {}, voted for {}, {} entries, last {};"
+        " {} bytes of an incomplete write trimmed",
+        config.data_directory(node_id),
+        storage.disk_id,
+        found.hard_state.term,
+        found.hard_state.voted_for,
+        len(found.entries),
+        last,
+        found.trimmed_bytes,
+    )
+
+
+def logged(environment: Environment) -> Environment:
+    """Return `environment` with a network, disk and guard that log what passes through them."""
+    network, disk = LoggedNetwork(environment.network), LoggedDisk(environment.disk, environment.clock.now_ms)
+    return msgspec.structs.replace(environment, network=network, disk=disk, guard=LoggedGuard(environment.guard))
+
+
+class LoggedNetwork:
+    """Logs connections to peers, messages of elections, and error replies to clients."""
+
+    def __init__(self, network: Network) -> None:
+        self._network = network
+        self._connected: dict[NodeId, bool] = {}
+        """Whether the last message to each peer was sent."""
+
+    def send(self, target: NodeId, message: PeerMessage) -> bool:
+        """Send `message`; see `Network`."""
+        sent = self._network.send(target, message)
+        if sent is not self._connected.get(target):
+            self._connected[target] = sent
+            logger.debug("connected to {}" if sent else "not connected to {}: messages are dropped", target)
+        if isinstance(message, _ELECTION_MESSAGES):
+            logger.debug("to {}: {}{}", target, describe.message(message, -1), "" if sent else " (dropped)")
+        return sent
+
+    def send_to(self, address: str, target: NodeId, message: PeerMessage) -> bool:
+        """Send `message`; see `Network`."""
+        return self._network.send_to(address, target, message)
+
+    def set_generation(self, generation: Generation, *, has_served: bool) -> None:
+        """Mark later messages with this generation; see `Network`."""
+        self._network.set_generation(generation, has_served=has_served)
+
+    def reply(self, client: bytes, reply: Reply) -> None:
+        """Answer a client; see `Network`."""
+        if reply.outcome not in (Outcome.DONE, Outcome.REFUSED):
+            number = client.partition(b" ")[0]  # See `callers`: the rest would help to impersonate the client.
+            line = f"replied {Outcome(reply.outcome).name} to client {number.hex()}"
+            logsinks.log("DEBUG", Confidential(f"{line}: {reply.message}", line))
+        self._network.reply(client, reply)
+
+
+class LoggedDisk:
+    """Logs slow writes and the start of snapshots. The other methods only pass their call on; see `WriteQueue`."""
+
+    def __init__(self, disk: WriteQueue, now_ms: Callable[[], float]) -> None:
+        self._disk = disk
+        self._now_ms = now_ms
+        self._pending: dict[int, tuple[float, Write]] = {}
+        """By id: each write, and when it was submitted."""
+
+    def submit(self, write: Write) -> None:
+        """Submit `write` to the disk, and record when."""
+        self._pending[write.id] = self._now_ms(), write
+        self._disk.submit(write)
+
+    def completed(self) -> list[int]:
+        """Return the ids of durable writes."""
+        durable = self._disk.completed()
+        for id in durable:
+            began, write = self._pending.pop(id)
+            took = self._now_ms() - began
+            if took > SLOW_WRITE_MS:
+                size = sum(len(entry.data) for entry in write.entries)
+                logger.debug("slow write: {} entries, {:,} bytes, {:.0f} ms", len(write.entries), size, took)
+        return durable
+
+    def save(self, draft: Draft, state: State) -> None:
+        """Start a snapshot."""
+        began = self._now_ms()
+        self._disk.save(draft, state)
+        took = self._now_ms() - began
+        logger.debug("started snapshot up to {}: fork took {:.1f} ms", describe.entry_id(draft.last), took)
+
+    def receive(self, piece: InstallSnapshot) -> None:
+        """Store a piece of the leader's snapshot."""
+        self._disk.receive(piece)
+
+    def fetch(self, target: NodeId, wanted: InstallSnapshot) -> None:
+        """Read a piece of a snapshot for a follower."""
+        self._disk.fetch(target, wanted)
+
+    def note_commit(self, committed: EntryId) -> None:
+        """Have a later write store the commit index."""
+        self._disk.note_commit(committed)
+
+    def flush_commit(self) -> None:
+        """Store the commit index."""
+        self._disk.flush_commit()
+
+    def store_generation(self, data: bytes) -> None:
+        """Replace the generation file."""
+        self._disk.store_generation(data)
+
+    def news(self) -> list[DiskNews]:
+        """Return the results of snapshot reads and writes since the last call."""
+        return self._disk.news()
+
+    def pieces(self, snapshot: Snapshot) -> Iterator[bytes]:
+        """Yield the data of a snapshot."""
+        return self._disk.pieces(snapshot)
+
+
+class LoggedGuard:
+    """Logs the orders to the guard."""
+
+    def __init__(self, guard: Guard) -> None:
+        self._guard = guard
+
+    def tell(self, order: dict[str, object]) -> None:
+        """Send an order to the guard, and log it unless it is a ping."""
+        if order["kind"] != "ping":
+            # Without arguments and variables, which may contain secrets.
+            shown = [f"{key}={order[key]}" for key in ("event", "seq", "timeout_ms") if key in order]
+            if isinstance(argv := order.get("argv"), list):
+                shown.append(f"program={argv[0]}")
+            logger.debug("order to the guard: {}", " ".join((str(order["kind"]), *shown)))
+        self._guard.tell(order)
+
+    def renew(self, seq: int, deadline_ms: int | None, order: Iterable[NodeId], now_ms: float) -> None:
+        """Renew the script lease. That happens too often to be logged."""
+        self._guard.renew(seq, deadline_ms, order, now_ms)
+
+
+class LoggedMachines(Machines):
+    """Logs when client sessions begin and end."""
+
+    def applying(self, entry: Entry, *, batch: Batch | None = None) -> Work[Result]:
+        """Apply `entry`; see `Machines`."""
+        before = len(self.sessions)
+        result = yield from super().applying(entry, batch=batch)
+        after = len(self.sessions)
+        if entry.kind == EntryKind.SESSION and result.value is not None:
+            logger.debug("session {} opened; {} open", result.value, after)
+        elif after < before:
+            logger.debug("{} sessions closed or expired; {} open", before - after, after)
+        return result

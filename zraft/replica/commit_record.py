@@ -1,0 +1,47 @@
+"""Keeps the commit index on disk, so that a node that restarts without a quorum still has its state.
+
+Raft does not need that (paper figure 2, "volatile state"): a leader repeats the commit index. But without a leader,
+stale reads and backups would see only the last snapshot.
+"""
+
+from math import inf
+
+from zraft.raft.core import Raft
+from zraft.raft.types import EntryId, Index
+from zraft.storage.write_queue import WriteQueue
+
+FLUSH_MS = 2_000.0
+"""How long a commit index waits to piggyback on a log write before it is flushed. A busy node never syncs for it."""
+
+
+class CommitRecord:
+    """Persists the commit index of one node; `stored` is the index found on disk at startup, or 0."""
+
+    def __init__(self, raft: Raft, disk: WriteQueue, stored: Index) -> None:
+        self._log, self._disk = raft.log, disk
+        self._noted = max(stored, raft.log.commit_index)
+        is_known = stored > 0 or 0 < raft.log.commit_index == raft.log.last_index
+        self._readable_from: float = self._noted if is_known else inf
+        """The index that stale reads wait for. If the disk does not name it, the first leader does."""
+        self.deadline = inf
+        """When to call `turn` next."""
+
+    def turn(self, now: float) -> None:
+        """Pass a new commit index to the disk, and have it flushed once the node is idle."""
+        log = self._log
+        if log.commit_index > self._noted < log.stable_index:
+            index = self._noted = min(log.commit_index, log.stable_index)
+            self._readable_from = min(self._readable_from, index)
+            self._disk.note_commit(EntryId(log.term_at(index) or 0, index))
+            self.deadline = now + FLUSH_MS
+        elif now >= self.deadline:
+            self.deadline = inf
+            self._disk.flush_commit()
+
+    def refusal(self) -> str:
+        """Return why this node cannot answer from its own state yet; empty if it can."""
+        if self._log.last_applied >= self._readable_from:
+            return ""
+        if self._log.commit_index >= self._readable_from:
+            return "is still applying its log"
+        return "has no state to read until it hears a leader"

@@ -1,0 +1,415 @@
+"""The script lease of one node: acquires it when the node becomes leader, renews it, and releases it.
+
+Every hook starts here, also that of a follower. `placement` passes a role change to `role_changed`, and calls `advance`
+later in the turn, which sends the guard the orders for the hooks that are due.
+
+The script lease of a term permits its holder to run the `leader` script. `zraft.hooks.deciding.guarantee` proves that
+two `leader` scripts never run at once, and the comments here name the steps of that proof.
+`zraft.wire.scriptlease` defines what the log says of a lease. Whether a node *should* run the script is the job of
+`placement`.
+
+The next leader normally waits until the old lease has run out. To spare it that wait, the holder draws two secrets, and
+the log gets their hashes. Its guard later reveals one in a *notice*: `released` proves that the script has ended, and
+`died` that the node's process has too.
+"""
+
+from collections.abc import Callable
+from math import inf
+
+from zraft.hooks.deciding.guarantee import free_from
+from zraft.hooks.deciding.lifecycle import NodeRole
+from zraft.hooks.deciding.previous_runs import NO_RUNS, PreviousRuns
+from zraft.hooks.deciding.scheduler import HookScheduler
+from zraft.hooks.guard.protocol import RunOrder, ScriptOrder
+from zraft.hooks.guard.script_lease import CLEANERS
+from zraft.hooks.running.guard_reports import Ended, GuardReport, Released, RunReport, Skipped
+from zraft.raft.types import EntryKind, NodeId, Role, Term
+from zraft.replica.environment import Clock, Guard
+from zraft.replica.job.consensus import AppliedLog, Consensus
+from zraft.replica.job.last_holder import LastHolder
+from zraft.replica.job.lease_notices import LeaseNotices
+from zraft.replica.job.power_off import PowerOff
+from zraft.wire.event_types import HookEvent, HookState
+from zraft.wire.power_off import PowerOffView
+from zraft.wire.script_exit import ExitReason
+from zraft.wire.scriptlease import SECRET_BYTES, Claim, Finishing, Notice, StopCause
+
+RENEWALS_PER_HEARTBEAT = 2
+"""Upper limit of renewals sent to the guard per heartbeat interval; reads confirm far more rounds."""
+
+
+class LeaseHolder:
+    """Acquires, renews and releases the script lease, which lets one node run the `leader` script.
+
+    `draw_secret` returns so many unpredictable bytes. After any input, call `settle` and `advance`.
+    """
+
+    def __init__(
+        self,
+        raft: Consensus,
+        machines: AppliedLog,
+        scheduler: HookScheduler,
+        *,
+        clock: Clock,
+        send: Callable[[NodeId, Notice], object],
+        guard: Guard,
+        draw_secret: Callable[[int], bytes],
+        log: Callable[[str, str], None],
+        past: PreviousRuns = NO_RUNS,
+    ) -> None:
+        self._raft = raft
+        self._machines = machines
+        self._scheduler = scheduler
+        self._clock = clock
+        self._guard = guard
+        self._draw_secret = draw_secret
+        self.notices = LeaseNotices(raft=raft, machines=machines, clock=clock, send=send, log=log)
+        self.last_holder = LastHolder(raft, machines, scheduler, self.notices)
+        self.power_off = PowerOff(raft, scheduler, self.last_holder, log)
+        self._reason = "startup"
+        """ZRAFT_REASON for the current role and term."""
+        self.elected: tuple[Term, float] = (0, inf)
+        """The newest term that this node won, and a time by its clock that is not before the election."""
+        self._claim: Claim | None = None
+        """The newest requested lease; None once the guard has its secrets, or they were published."""
+        self._guard_claim = Claim(0, b"", b"")
+        """The claim whose secrets the guard has. The `leader` script may run again under it."""
+        self._leader_run = 0
+        """Number of the newest run of the `leader` script."""
+        self._guard_deadline = -inf
+        """Deadline of the lease as last sent to the guard."""
+        self._unbounded = past.unbounded
+        """Proof that an unbounded lease of an earlier process has ended; valid once this process has cleaned up."""
+        self._guard_unbounded = False
+        """Whether the guard was told that the lease has no deadline, because scripts are paused."""
+        self._bounded_at = -1
+        """`LeaseState.changes` when this node proposed an entry that gives the lease a deadline again."""
+        self._removed_holder: tuple[Term, float] = (0, inf)
+        """Term of a lease whose holder is no longer a member, and when this node noticed it."""
+        self.has_called_core = False
+        """Whether the core may have a new `Ready` since `settle` began."""
+        self.deadline = inf
+        """When to call `advance` next, if nothing happens before."""
+        if past.released is not None:
+            self.notices.take(raft.id, past.released)
+
+    # -- input ---------------------------------------------------------------------------------------------------------
+
+    def role_changed(self, reason: str) -> None:
+        """Handle a new role or term; scripts get `reason` as ZRAFT_REASON."""
+        raft = self._raft
+        self._reason = reason
+        if raft.leader is not None and raft.leader != raft.id:
+            self.notices.pass_on(raft.leader)
+        if self._leads and self.elected[0] != raft.term:
+            # Read the clock again: the turn began before the votes arrived, and the process may have been suspended
+            # since.
+            self.elected = (raft.term, self._clock.now_ms())
+
+    def reported(self, report: GuardReport) -> HookEvent | None:
+        """Handle a report of the guard; return the event that it describes, if any."""
+        if self._is_end_of_lease(report) and self._scheduler.life.lease_term == self._raft.term:
+            # A leader without the lease steps down, so that the next leader can have both. It never gets the lease of
+            # this term back.
+            self._raft.step_down("quorum_lost", self._clock.now_ms())
+        if isinstance(report, Released):
+            self.notices.spread(Notice(report.term, bytes.fromhex(report.secret)))
+            return None
+        event = self._scheduler.reported(report, self._clock.now_ms())
+        if event and event.event == "power_off":
+            self.power_off.reported(event, self._clock.now_ms())
+        if self.power_off.is_enabled and not self._scheduler.node_condition.is_clean:
+            return event  # Only a cleanup that has succeeded proves anything (step 10).
+        if self._unbounded is not None and event and event.event in CLEANERS and event.is_over:
+            # The cleanup script started when nothing was left of the scripts of earlier guards.
+            self.notices.prove(self._unbounded, is_clean=event.state == HookState.ENDED)
+            self._unbounded = None
+        return event
+
+    def _is_end_of_lease(self, report: GuardReport) -> bool:
+        match report:
+            case Released():
+                return report.term == self._raft.term
+            case Ended() | Skipped() if report.reason == ExitReason.DEADLINE and report.seq == self._leader_run:
+                return True
+        return isinstance(report, RunReport) and report.seq in self._scheduler.runs.automatic_cleanup
+
+    def restart(self) -> None:
+        """Have the guard replace the `leader` script under its lease, if it has that of this term."""
+        for order in self._scheduler.restart(self._node_role(may_start=True)):
+            self._send_order(order)
+
+    def finish(self, cause: StopCause) -> None:
+        """Have the guard send the job its stop signal, while this node keeps renewing the lease (step 9)."""
+        for order in self._scheduler.finish(cause, self._clock.now_ms()):
+            self._send_order(order)
+
+    def cut_stop_short(self) -> None:
+        """Leave a finishing job only the short grace period."""
+        for order in self._scheduler.cut_stop_short(self._clock.now_ms()):
+            self._send_order(order)
+
+    @property
+    def finishing(self) -> Finishing | None:
+        """The progress of the planned stop; None if the job is not finishing."""
+        return self._scheduler.stop_progress.finishing(self._clock.now_ms())
+
+    def end_term(self, now: float) -> None:
+        """Give up this term, and stand for the next. `advance` then ends the lease, as at any handover."""
+        self._raft.begin_next_term(now)
+        self._reason = "transfer"
+        self.has_called_core = True
+
+    def stop(self) -> None:
+        """Order the scripts of a clean stop."""
+        for order in self._scheduler.stop(self._node_role(may_start=False)._replace(reason="shutdown")):
+            self._send_order(order)
+        self._release_unused_claim()
+
+    # -- one turn ------------------------------------------------------------------------------------------------------
+
+    def settle(self) -> None:
+        """Judge the notices that have arrived, and give up a requested lease that this node can no longer use."""
+        self.notices.look()
+        self.has_called_core = self.notices.has_news
+        self.notices.has_news = False
+        self._release_unused_claim()
+
+    def advance(self, now: float, *, may_start: bool, may_restart: bool = True) -> None:
+        """Acquire, renew or lose the lease, and order the scripts that are due.
+
+        An unfit node has no `may_start`. Without `may_restart`, a service that exits with 0 is not started again.
+        `deadline` is then when to call this again, which is at the latest when the guard would end the script.
+        """
+        self.deadline = inf
+        if self._machines.lease_state.is_stopped:
+            may_start = False
+            may_restart = False
+        if self.must_end_term and not self._scheduler.life.is_finishing:
+            self.end_term(now)
+        if self._leads and self._guard_has_lease:
+            self._keep_lease(now)
+        role = self._node_role(may_start=may_start)._replace(may_restart=may_restart)
+        for order in self._scheduler.observe(role, now):
+            self._send_order(order)
+        # The orders may have ended a lease, so the role is taken anew.
+        wants_lease = self._scheduler.wants_lease(self._node_role(may_start=may_start), now)
+        if wants_lease:
+            self._request_lease(now)
+        if self.power_off.is_enabled:
+            self._deal_with_holder(role, now, wants_lease=wants_lease and self._claim is None)
+        self._follow_pause()
+        self._restore_deadline(now)
+        self.deadline = min(self.deadline, self._scheduler.deadline)
+        if self._leads and self._guard_has_lease:
+            self.deadline = min(self.deadline, self._guard_deadline)
+
+    def _deal_with_holder(self, role: NodeRole, now: float, *, wants_lease: bool) -> None:
+        """Start or kill the power-off hook (step 10)."""
+        self.last_holder.follow_stop()
+        for order in self.power_off.advance(role, self.elected[1], now, wants_lease=wants_lease):
+            self._send_order(order)
+        if wants_lease and self.last_holder.awaited is not None:  # Each answer to a heartbeat may change the decision.
+            self.deadline = min(self.deadline, now + self._raft.settings.heartbeat_interval_ms)
+
+    def _keep_lease(self, now: float) -> None:
+        if now >= self._script_deadline() and not self._machines.lease_state.paused:
+            self._raft.step_down("quorum_lost", now)
+            self.has_called_core = True
+        elif self._script_deadline() > self._guard_deadline:
+            self._renew(self._script_deadline())
+
+    def _node_role(self, *, may_start: bool) -> NodeRole:
+        raft = self._raft
+        lease_state = self._machines.lease_state
+        term = self._scheduler.life.lease_term
+        is_ousted = raft.is_removed and term > 0  # A removed node never learns that the pause has ended.
+        # The lease ended before the pause.
+        is_over = term == self._guard_claim.term > 0 and not lease_state.keeps_script_running(term)
+        return NodeRole(
+            role=raft.role_name,
+            term=raft.term,
+            leader=raft.confirmed_leader,
+            established=raft.is_established,
+            commit_index=raft.commit_index,
+            reason="removed" if is_ousted else self._reason,
+            holds_lease=raft.is_established and self.holds_lease,  # Step 4: only a committed lease counts.
+            paused=lease_state.paused and not (is_ousted or is_over),
+            may_start=may_start,
+            is_leader_unproven=raft.is_leader_unproven,
+        )
+
+    @property
+    def _leads(self) -> bool:
+        return self._raft.role_name is Role.LEADER
+
+    @property
+    def _guard_has_lease(self) -> bool:
+        """Whether the guard holds a lease of the current term for this node."""
+        return self._scheduler.life.lease_term == self._guard_claim.term == self._raft.term
+
+    @property
+    def holds_lease(self) -> bool:
+        """Whether this node holds the script lease of the current term, according to the log."""
+        return self._machines.lease_state.is_held_by(self._raft.id, self._raft.term)
+
+    @property
+    def unbounded_holder(self) -> NodeId | None:
+        """The member whose script may still run without a deadline. Only an operator may remove it (step 7)."""
+        held = self._machines.lease_state.held
+        return (
+            held.lease.node if held is not None and held.unbounded and held.lease.term != self.notices.shown else None
+        )
+
+    # -- acquiring the lease -------------------------------------------------------------------------------------------
+
+    def free_from(self) -> float:
+        """Return the time from which this leader may acquire the lease (steps 3, 6 and 10 of the proof)."""
+        if self.last_holder.is_down:
+            return self.elected[1]
+        return inf if self.power_off.blocks(self._clock.now_ms()) else self._expires_at()
+
+    def power_off_view(self, now: float) -> PowerOffView | None:
+        """Return what this node knows of the last holder, if it leads and has a power-off hook."""
+        if not (self.power_off.is_enabled and self._raft.is_established):
+            return None
+        return self.power_off.view(self.elected[1], self._expires_at(), now)
+
+    def _expires_at(self) -> float:
+        """Return from when no `leader` script of the last lease runs, by its notice or by time."""
+        held = self._machines.lease_state.held
+        since = self.elected[1]
+        shown = held is not None and held.lease.term == self.notices.shown
+        others = self._raft.peers
+        if held is not None and held.unbounded and held.lease.node not in (*others, self._raft.id):
+            # Step 7: the removed node has learned of its removal, or the operator has said that its host is off.
+            if self._removed_holder[0] != held.lease.term:
+                self._removed_holder = held.lease.term, self._clock.now_ms()
+            since = max(since, self._removed_holder[1])
+        else:
+            self._removed_holder = 0, inf
+        return free_from(
+            held=held, since_ms=since, shown=shown, others=others, drift=self._scheduler.settings.clock_drift_max
+        )
+
+    def _request_lease(self, now: float) -> None:
+        free_from = self.free_from()
+        if self._claim is not None:
+            return
+        if now < free_from:
+            self.deadline = min(self.deadline, free_from)
+            return
+        term = self._raft.term
+        node = self._raft.id
+        claim = Claim(term, self._draw_secret(SECRET_BYTES), self._draw_secret(SECRET_BYTES))
+        entry = claim.entry(node, self._scheduler.settings.handover_ms)
+        if self._raft.propose(EntryKind.SCRIPT_LEASE, entry, now) is None:
+            # The core takes no proposals at the moment.
+            self.deadline = min(self.deadline, now + self._raft.settings.heartbeat_interval_ms)
+            return
+        self._claim = claim
+        self.power_off.lease_requested(now)
+        self.has_called_core = True
+
+    def _release_unused_claim(self) -> None:
+        """Publish the secret of a requested lease that this node can no longer use: no script has run under it."""
+        claim = self._claim
+        if claim is None or self._raft.term == claim.term and self._leads:
+            return
+        self._claim = None
+        self.notices.spread(Notice(claim.term, claim.released))
+
+    # -- the stop of the job (step 8 of the proof) ---------------------------------------------------------------------
+
+    @property
+    def must_end_term(self) -> bool:
+        """Whether the job is stopped, and this leader has the lease of its term, or has requested it."""
+        return self._machines.lease_state.is_stopped and self._leads and (self.holds_lease or self._claim is not None)
+
+    def stopped_from(self) -> float:
+        """Return from when this node knows that no `leader` script runs until a start; infinite if time cannot tell."""
+        held = self._machines.lease_state.held
+        if not self._machines.lease_state.is_stopped or not self._raft.is_established:
+            return inf
+        if held is not None and held.lease.term >= self._raft.term:
+            return inf
+        if held is not None and held.unbounded and held.lease.term != self.notices.shown:
+            return inf
+        return self._expires_at()
+
+    # -- the guard -----------------------------------------------------------------------------------------------------
+
+    def _script_deadline(self) -> float:
+        """Return when the guard must end the script (steps 1 and 2 of the proof)."""
+        return self._raft.confirmed_at + self._scheduler.settings.yield_after_ms
+
+    def _send_order(self, order: ScriptOrder) -> None:
+        if order["kind"] == "run" and order["event"] == "leader":
+            self._add_lease(order)
+        self._guard.tell(order)
+
+    def _add_lease(self, order: RunOrder) -> None:
+        """Add the secrets of the lease and its deadline to the order of a `leader` run.
+
+        From now on only the guard has the secrets.
+        """
+        if self._claim is not None:
+            self._guard_claim = self._claim
+            self._claim = None
+        current = self._guard_claim
+        self._leader_run = order["seq"]
+        if self._machines.lease_state.keeps_script_running(current.term):
+            # An automatic restart in a pause, when this node may no longer lead. The new run has the lease as the old
+            # one had it. If that has ended meanwhile, the guard skips the run.
+            order["deadline_ms"] = None if self._guard_deadline == inf else int(self._guard_deadline)
+        else:
+            assert self._leads, "leader script ordered on a node that does not lead"
+            assert current.term == self._raft.term, f"secrets of term {current.term} in term {self._raft.term}"
+            self._guard_deadline = self._script_deadline()
+            order["deadline_ms"] = int(self._guard_deadline)
+        order["office"] = {  # The protocol's name for the script lease.
+            "term": current.term,
+            "released": current.released.hex(),
+            "died": current.died.hex(),
+            "lasting": self._scheduler.settings.lasting,
+        }
+
+    def renew_if_due(self) -> None:
+        """Pass on the lease's deadline to the guard, if heartbeats have moved it far enough. This is cheap."""
+        if self._guard_claim.term != self._raft.term or self._guard_unbounded or not self._leads:
+            return
+        until = self._script_deadline()
+        if until >= self._guard_deadline + self._raft.settings.heartbeat_interval_ms / RENEWALS_PER_HEARTBEAT:
+            self._renew(until)
+
+    def _renew(self, until: float | None) -> None:
+        self._guard_deadline = inf if until is None else until
+        deadline_ms = None if until is None else int(until)
+        self._guard.renew(self._leader_run, deadline_ms, self._raft.election_order(), self._clock.now_ms())
+
+    def _follow_pause(self) -> None:
+        """Remove the deadline of the lease while scripts are paused, and set it again afterwards."""
+        paused = self._machines.lease_state.keeps_script_running(self._guard_claim.term)
+        if paused == self._guard_unbounded or not self._guard_claim.term:
+            return
+        self._guard_unbounded = paused
+        if paused:
+            self._renew(None)
+        elif self._leads and self._guard_claim.term == self._raft.term:
+            self._renew(self._script_deadline())
+
+    def _restore_deadline(self, now: float) -> None:
+        """Propose an entry that gives an unbounded lease a deadline again, once scripts are no longer paused."""
+        lease_state = self._machines.lease_state
+        claim = self._guard_claim
+        held = lease_state.held
+        if held is None or not held.unbounded or lease_state.paused or self._bounded_at == lease_state.changes:
+            return
+        if not (self._guard_has_lease and self.holds_lease and self._leads):
+            return
+        entry = claim.entry(self._raft.id, held.lease.handover_ms)
+        if self._raft.propose(EntryKind.SCRIPT_LEASE, entry, now) is None:
+            self.deadline = min(self.deadline, now + self._raft.settings.heartbeat_interval_ms)
+            return
+        self._bounded_at = lease_state.changes
+        self.has_called_core = True

@@ -1,0 +1,449 @@
+"""Decides whether this node should run the `leader` script, and tells the core its rank.
+
+`zraft.wire.fitness` has the rule. The safety of the script does not depend on this module, only on `lease_holder`.
+"""
+
+from collections.abc import Callable, Sequence
+from math import inf
+
+from msgspec.structs import replace
+
+from zraft.hooks.deciding.guarantee import waits_ms
+from zraft.hooks.deciding.last_cleanup import LastCleanup
+from zraft.hooks.deciding.run_history import RunHistory
+from zraft.hooks.deciding.scheduler import HookScheduler
+from zraft.hooks.deciding.start_stop import StartStopWatch
+from zraft.hooks.running.guard_reports import GuardReport
+from zraft.machines.state import Machines
+from zraft.raft.core import Raft
+from zraft.raft.leader import Leader
+from zraft.raft.policy import Rank
+from zraft.raft.ready import Note
+from zraft.raft.types import NodeId, Report, Term
+from zraft.replica.environment import Environment
+from zraft.replica.job.lease_holder import LeaseHolder
+from zraft.replica.job.paused_check import PausedCheck
+from zraft.replica.job.planned_stop import PlannedStop
+from zraft.replica.job.stop_proof import StopProof
+from zraft.wire.event_types import HookEvent, HookState, JobChange, JobEvent, TransferEvent
+from zraft.wire.fitness import BY_COMMAND, Condition, condition_in, rank_of, why_not_fit, with_condition
+from zraft.wire.power_off import HolderState
+from zraft.wire.readiness import START_WITHIN_MS, Outage, RunSummary
+from zraft.wire.scriptlease import PairRestart
+
+REASONS = {"disk_stalled": "check_failed", "membership": "election"}
+"""Maps reasons of the core to values of ZRAFT_REASON, where they differ."""
+ROUNDING_MS = 1.0
+"""Durations of runs are rounded down by up to this time."""
+FAST_WRITE_SHARE = 0.25
+"""A write is fast if it takes less than this share of the limit for a stalled disk."""
+
+
+class Placement:
+    """Drives the `LeaseHolder` of a node, and moves leadership away while the node cannot serve.
+
+    `past` has the `hook` events of earlier processes.
+    """
+
+    _is_reluctant = False
+    """Whether other nodes should lead, because the script has failed here or the node stops."""
+    _published: tuple[object, ...] = ()
+    """The progress of the leader script when `publish_status` was last called."""
+    _heard: object = None
+    """The last `RunSummary` that another node has sent, still encoded."""
+    _idle_peer_since = inf
+    """Since when a successor without a cleanup has been there, while this leader's own cleanup runs."""
+    _was_stopped = False
+    """Whether the job was stopped at the last update."""
+    _is_restarting_pair = False
+    """Whether the cleanup that is due or running belongs to a restart, which keeps the job on this node."""
+    is_cluster_stopping = False
+    """Whether all nodes are about to shut down, so that none should start the job."""
+    cleanup_until = inf
+    """When the running `follower` script reaches its time limit."""
+
+    def __init__(
+        self,
+        raft: Raft,
+        machines: Machines,
+        scheduler: HookScheduler,
+        lease: LeaseHolder,
+        environment: Environment,
+        *,
+        past: Sequence[HookEvent],
+        differs: bool,
+    ) -> None:
+        self._raft, self._machines, self._scheduler, self._lease = raft, machines, scheduler, lease
+        self._clock, self._check, self._log = environment.clock, environment.host.check_result, environment.log
+        self.differs = differs
+        """Whether this node's state differs from the majority's. Other nodes should lead then."""
+        self.start_stop = StartStopWatch(scheduler.settings, past)
+        self.last_cleanup = LastCleanup(scheduler.settings, past)
+        self._publisher = environment.publisher
+        self.stop_proof = StopProof(raft, machines, lease, environment.clock)
+        self.planned_stop = PlannedStop(raft, machines, scheduler, lease, environment.log)
+        self._history = RunHistory(raft.id, has_script=scheduler.settings.has_script)
+        self._paused_check = PausedCheck()
+        self._handover: tuple[Term, str] = (0, "")
+        """The term that the newest transfer from this node begins, and the reason that its scripts get for that."""
+        self.may_start = False
+        """Whether this node leads, and may start the `leader` script by its fitness."""
+        self._cleanup_since = inf
+        """Start of a cleanup script at this node; infinite if none runs."""
+        self.is_stale = True
+        """Whether the next `turn` must re-evaluate the lease, after a role change, a report or a health change."""
+        self._last_seen: tuple[object, ...] = ()
+        """State of core and log at the last update."""
+        self.deadline = inf
+        """When to call `turn` next, if nothing happens before."""
+        self.condition = Condition(priority=raft.settings.priority)
+        """What decides whether this node may run the `leader` script."""
+        raft.set_policy(replace(raft.policy, is_interim=True))
+        self._report_condition()
+
+    # -- input ---------------------------------------------------------------------------------------------------------
+
+    def role_changed(self, reason: str) -> None:
+        """Handle a new role or term."""
+        raft, self.is_stale = self._raft, True
+        if reason == "disk_stalled":
+            self._scheduler.node_condition.probation.disk_stalled()
+        if reason == "higher_term" and raft.term == self._handover[0]:
+            reason = self._handover[1]
+        raft.set_policy(replace(raft.policy, is_interim=True))  # Until `turn` has judged the new role.
+        self._lease.role_changed(REASONS.get(reason, reason))
+
+    def noted(self, note: Note) -> None:
+        """Handle a note of the core: a transfer explains the higher term that follows."""
+        next_term = self._lease.elected[0] + 1
+        if note.kind == "disk_stalled":
+            self._handover, self.is_stale = (next_term, note.kind), True
+            self._scheduler.node_condition.probation.disk_stalled()
+        elif note.kind == "told_to_stand" and note.data["why"] == BY_COMMAND:
+            self.asked_to_lead()
+        elif note.kind == "transfer" and not note.data["done"]:
+            self._handover = 0, ""
+        elif note.kind == "transfer" and self._handover[0] != next_term:
+            own = self.condition
+            has_failed = (own.check_failure or own.link_failure) and not own.is_drained
+            self._handover = next_term, "check_failed" if has_failed else "transfer"
+
+    def with_failed_check(self, event: TransferEvent) -> TransferEvent:
+        """Return `ConditionTracker.with_failed_check` for the term that this node has led last."""
+        return self._scheduler.node_condition.with_failed_check(event, self._lease.elected[0])
+
+    def heard(self, report: Report | None, term: Term) -> None:
+        """Learn of runs from a heartbeat or its answer. An older leader has no report: its run counts as ready."""
+        if report is None:
+            self.is_stale |= self._history.heard(RunSummary((term, 0), is_ready=True))
+        elif (runs := report.get("runs")) != self._heard:
+            self._heard = runs
+            self.is_stale |= self._history.heard(condition_in(report).runs or RunSummary())
+
+    def heard_from(self, node: NodeId, term: Term) -> None:
+        """Note a sign of life of a node that has reached `term`, for the power-off hook."""
+        # The clock is read again, since this process may have been suspended during its turn.
+        self.is_stale |= self._lease.power_off.heard(node, term, self._clock.now_ms())
+
+    def heard_condition(self, node: NodeId, term: Term, report: Report) -> None:
+        """Note what a node has reported in `term`, for the power-off hook."""
+        holder = self._lease.last_holder
+        before = holder.awaited
+        holder.reported(node, term, report)
+        self.is_stale |= holder.awaited is not before
+
+    def outage(self, now: float) -> Outage:
+        """Return how long the cluster has lacked a ready run."""
+        return Outage(int(max(0, now - self._history.unready_since)), START_WITHIN_MS + self._check().round_ms)
+
+    def asked_to_lead(self) -> None:
+        """Handle an operator's transfer to this node, or restart, which ends the backoff of a failed script."""
+        self._scheduler.life.end_backoff()
+        self.is_stale = True
+
+    def why_no_restart(self, term: Term) -> str:  # noqa: PLR0911 - a return for each reason
+        """Return why the `leader` script cannot be restarted here; empty if it can. A backoff is no obstacle."""
+        raft, scheduler, role = self._raft, self._scheduler, self._raft.role
+        if self._machines.lease_state.is_stopped:
+            return "the job is stopped; to start it with today's code: zraft job start"
+        if not isinstance(role, Leader) or raft.term != term or role.transfer.current or scheduler.is_stopping:
+            return "leadership is moving; try again"
+        if (cause := self.planned_stop.cause) is not None:
+            return f"the job is finishing before a {cause}; try again afterwards"
+        if not scheduler.settings.has_script:
+            return "it has no leader script of yours"
+        is_down = scheduler.leader_hook.last.has_crashed or scheduler.leader_hook.has_lost_processes
+        if scheduler.leader_hook.is_start_script and not (scheduler.cleanups.has_hook or is_down):
+            return (
+                "the leader hook only starts the service, and no follower hook stops it; add one with --follower-script"
+            )
+        if self._machines.lease_state.paused:
+            return "scripts are paused, so none is started or ended; first run: zraft hooks resume"
+        own = replace(self.condition, declines=False, is_drained=raft.id in (self._machines.lease_state.drained or ()))
+        return "" if rank_of(own) > Rank.BARRED else f"it may not start the script: {why_not_fit(own)}"
+
+    def restart_script(self) -> int | PairRestart:
+        """Restart the job, unless its start is still to come.
+
+        For a restart under the same lease, return the lowest number that the new run can have.
+        """
+        seq = self._scheduler.runs.next_seq
+        self.is_stale = True
+        self._log("INFO", "restarting the leader script by command")
+        self._report_condition()  # So that a run which has just failed still counts.
+        if self._scheduler.leader_hook.is_start_script and self._scheduler.cleanups.has_hook:
+            return self._restart_pair()
+        if self.planned_stop.must_wait:
+            self.planned_stop.finish()
+        else:
+            self._lease.restart()
+        return seq
+
+    def _restart_pair(self) -> PairRestart:
+        """End the term, so that the follower hook stops the service, and the leader hook runs under a new lease."""
+        scheduler = self._scheduler
+        settings = scheduler.settings
+        term = self._raft.term
+        stop_ms = waits_ms(settings) + (settings.programs["follower"].timeout_ms or 0)
+        start_ms = (settings.programs["leader"].timeout_ms or 0) + settings.start_period_ms
+        if scheduler.life.lease_term != term:
+            return PairRestart(first_term=term, ended_term=0, had_failed=False, limit_ms=stop_ms + start_ms)
+        had_failed = scheduler.leader_hook.last.has_crashed and scheduler.leader_hook.last.course.term == term
+        self._publisher.publish(JobEvent(what=JobChange.RESTARTED))
+        self._is_restarting_pair = True
+        self._lease.end_term(self._clock.now_ms())
+        return PairRestart(first_term=term + 1, ended_term=term, had_failed=had_failed, limit_ms=stop_ms + start_ms)
+
+    def written(self) -> None:
+        """Handle a completed write, which may show that a stalled disk has recovered."""
+        if self.condition.probation == "disk":
+            is_fast = FAST_WRITE_SHARE * self._raft.settings.disk_stall_ms > self._raft.write_ms
+            self._scheduler.node_condition.probation.wrote(is_fast=is_fast)
+            self.is_stale = True
+
+    def fitness_changed(self) -> None:
+        """Handle a change in the health check, which no report or message announces."""
+        self._scheduler.node_condition.check_changed(self._check())
+        self.is_stale = True
+
+    def set_differs(self, *, differs: bool) -> None:
+        """Record whether this node's state differs from the majority's."""
+        self.differs = differs
+        self._report_condition()
+        self.is_stale |= self._scheduler.life.is_finishing
+
+    def reported(self, report: GuardReport) -> HookEvent | None:
+        """Handle a report of the guard; return the event that it describes, if any."""
+        self.is_stale = True
+        event = self._lease.reported(report)
+        if event:
+            self.last_cleanup.observe(event)
+        if event and (line := self.start_stop.observe(event, self._clock.now_ms(), leads=self._lease.holds_lease)):
+            self._log("WARNING", line)
+        if event and event.event == "follower" and event.state != HookState.OUTPUT:
+            has_started = event.state == HookState.STARTED
+            limit_ms = self._scheduler.settings.programs["follower"].timeout_ms if has_started else None
+            self.cleanup_until = self._clock.now_ms() + (limit_ms or inf)
+        return self._with_power_off(event) if event and self._lease.power_off.is_enabled else event
+
+    def _with_power_off(self, event: HookEvent) -> HookEvent:
+        """Return an event with what the histories need to tell how a power-off has ended."""
+        now = self._clock.now_ms()
+        if event.target and event.is_over:
+            # The hook starts only after at least this much silence, so any later sign of life came during the run.
+            silent_since = now - (event.duration_ms or 0) - self._scheduler.settings.yield_after_ms
+            return replace(event, target_answered=self._lease.last_holder.contact(event.target).heard_at > silent_since)
+        if event.event == "leader" and event.state == HookState.STARTED:
+            holder = self._lease.power_off_view(now)
+            if holder is not None and holder.state == HolderState.UNCONFIRMED:
+                return replace(event, not_powered_off=holder.node)
+        return event
+
+    def finish_before_shutdown(self) -> bool:
+        """Let the job finish, because the node will shut down; return whether the node must still wait for that."""
+        if self.planned_stop.must_wait and not self.planned_stop.is_shutting_down:
+            self.planned_stop.is_shutting_down = True
+            self.planned_stop.finish()
+            self.is_stale = True
+        return self.planned_stop.must_wait
+
+    def expect_cluster_stop(self) -> None:
+        """Start no job from now on. With a stop grace, the standbys outlast the job's node, which needs a quorum."""
+        if not self.is_cluster_stopping:
+            self._log("INFO", "the cluster is shutting down, so this node no longer starts the job")
+            self.is_cluster_stopping = True
+            self.is_stale = True
+
+    def forget_cluster_stop(self) -> None:
+        """Undo `expect_cluster_stop`."""
+        self._log("INFO", "the cluster has not shut down, so this node may start the job again")
+        self.is_cluster_stopping = False
+        self.is_stale = True
+
+    def expect_stop(self) -> None:
+        """Note that the node stops once it no longer leads."""
+        self._scheduler.is_stopping = self.is_stale = True
+
+    # -- one turn ------------------------------------------------------------------------------------------------------
+
+    def turn(self, now: float, publish_status: Callable[[], None]) -> bool:
+        """Judge this node and let its lease follow, late in a turn; return whether the core was called.
+
+        `publish_status` is called when a leader with a script of the user gets closer to the lease, or its run changes.
+        """
+        raft, lease, lease_state = self._raft, self._lease, self._machines.lease_state
+        changes = (lease_state.changes, raft.memberships.changed_at)
+        seen = (raft.is_established, *changes, raft.is_removed, lease_state.drained, self.planned_stop.transfer)
+        if self.is_stale or lease.notices.has_news or seen != self._last_seen or now >= self.deadline:
+            self.is_stale, self._last_seen = False, seen
+            has_called_core = self._update(now)
+            self._publish_progress(publish_status)
+            return has_called_core
+        lease.renew_if_due()
+        return False
+
+    def _update(self, now: float) -> bool:
+        raft, scheduler, lease = self._raft, self._scheduler, self._lease
+        lease.settle()
+        self._follow_start()
+        slow_from = self._cleanup_slow_from(now)
+        self.deadline = inf if now >= slow_from else slow_from
+        self._is_reluctant = scheduler.life.is_reluctant(now) or scheduler.is_stopping
+        self._report_condition()
+        self._judge_fitness(now)
+        is_interim = not (self.may_start or (raft.is_established and scheduler.life.lease_term == raft.term))
+        raft.set_policy(replace(raft.policy, is_busy=now >= slow_from, is_interim=is_interim))
+        is_leaving = isinstance(raft.role, Leader) and self._leave_if_unable(raft.role, now)
+        self.planned_stop.advance()
+        lease.advance(now, may_start=self.may_start, may_restart=self._may_restart())
+        self._report_condition()
+        has_proposed = self.stop_proof.record(now)
+        if (
+            scheduler.life.awaits_restart or self.stop_proof.is_sought
+        ):  # No event tells of a failed transfer, or a report.
+            self.deadline = min(self.deadline, now + raft.settings.heartbeat_interval_ms)
+        self.deadline = min(self.deadline, lease.deadline, self._run_changes_at(now), self._paused_check.deadline)
+        is_paused = self._machines.lease_state.paused
+        self._history.observe(raft.term, now, has_leader=raft.leader is not None, is_paused=is_paused)
+        return is_leaving or has_proposed or lease.has_called_core
+
+    def _follow_start(self) -> None:
+        """After a stop, forget the backoff, give the job the time of an ordinary start, and tell the health check."""
+        is_stopped = self._machines.lease_state.is_stopped
+        if self._was_stopped and not is_stopped:
+            self._scheduler.life.end_backoff()
+            self._history.unready_since = inf
+            tracker = self._scheduler.node_condition
+            tracker.tell_check(job_starts=tracker.check_context.job_starts + 1)
+        self._was_stopped = is_stopped
+
+    @property
+    def awaits_check(self) -> bool:
+        """Whether a required check has yet to pass in a run that began after ``zraft job start``.
+
+        The service may have changed during the stop. A job that was still finishing has kept its lease, and only
+        restarts. Its check could not pass, because it would test the job that has just exited.
+        """
+        check = self._check()
+        is_outdated = check.passed_after_start < self._scheduler.node_condition.check_context.job_starts
+        return check.is_required and is_outdated and not self._scheduler.life.lease_term
+
+    def _may_restart(self) -> bool:
+        """Return whether a job that has finished or exited with 0 may start again here. A pause keeps it here."""
+        if self.planned_stop.cause is not None or self.is_cluster_stopping:
+            return False
+        if self._machines.lease_state.paused:
+            return rank_of(self.condition) > Rank.BARRED
+        role = self._raft.role
+        return self.may_start and isinstance(role, Leader) and role.transfer.current is None
+
+    def _run_changes_at(self, now: float) -> float:
+        """Return when time alone makes the run ready, or ends a crash loop."""
+        last = self._scheduler.leader_hook.last
+        crashes = self._history.newest.crashes
+        times = last.changes_at, last.started_at + crashes.outlasted_ms if crashes.is_loop else inf
+        return min((each + ROUNDING_MS for each in times if each + ROUNDING_MS > now), default=inf)
+
+    def _cleanup_slow_from(self, now: float) -> float:
+        """Return from when on another node should lead, because this node's cleanup takes long."""
+        if not (self._scheduler.runs.is_cleaning or self._scheduler.life.lease_term):
+            self._is_restarting_pair = False
+        is_job_waiting = not (self._is_restarting_pair or self._machines.lease_state.is_stopped)
+        counts = self._scheduler.runs.is_cleaning and is_job_waiting
+        self._cleanup_since = since = min(self._cleanup_since, now) if counts else inf
+        if isinstance(self._raft.role, Leader):
+            since = max(since, self._lease.elected[1])
+        return since + self._raft.settings.election_timeout_upper_ms
+
+    def _report_condition(self) -> None:
+        """Tell the core the drains, and the rank that follows from this node's check and scripts."""
+        raft, drained = self._raft, self._machines.lease_state.drained or ()
+        self._scheduler.leader_hook.last.judge(self._check(), self._scheduler.life.lease_term, self._clock.now_ms())
+        self._history.follow(
+            self._scheduler.leader_hook.last.course,
+            has_lost_processes=self._scheduler.leader_hook.has_lost_processes,
+            has_cleanup=self._scheduler.cleanups.has_hook,
+        )
+        found = self._scheduler.node_condition.condition(
+            self._check(), raft.settings.priority, is_drained=raft.id in drained
+        )
+        found = replace(found, runs=self._history.newest if any(self._history.newest.version) else None)
+        is_backing_off = self._is_reluctant and not (self.differs or self._scheduler.is_stopping)
+        condition = replace(found, declines=self._is_reluctant or self.differs, is_backing_off=is_backing_off)
+        for_leadership = self._for_leadership(condition)
+        self.planned_stop.observe(for_leadership)
+        is_unproven = self._scheduler.node_condition.is_unproven(raft.term)
+        policy = replace(raft.policy, is_unproven=is_unproven, must_finish=self.planned_stop.delays_transfer)
+        raft.set_policy(with_condition(policy, for_leadership, drained, differs=self.differs))
+        self.condition = condition
+
+    def _for_leadership(self, condition: Condition) -> Condition:
+        """Return the condition that decides whether this node keeps leadership, which a pause may excuse."""
+        leads_with_job = condition.is_holder and isinstance(self._raft.role, Leader)
+        is_paused = self._machines.lease_state.paused
+        self._paused_check.observe(self._check(), self._clock.now_ms(), is_paused=is_paused)
+        if leads_with_job and self._paused_check.is_excused:
+            return replace(condition, check_failure="")
+        return condition
+
+    def _judge_fitness(self, now: float) -> None:
+        """Decide whether this node may start the `leader` script."""
+        raft, role, self.may_start = self._raft, self._raft.role, False
+        if not isinstance(role, Leader) or not raft.is_established:  # Until then it may not know of its own drain.
+            return
+        if self._machines.lease_state.is_stopped or self.is_cluster_stopping or self.awaits_check:
+            return
+        rank = rank_of(self.condition)
+        if rank > Rank.BARRED and not self._scheduler.runs.is_cleaning:  # The cleanup may still fail.
+            self.may_start = rank is Rank.FIT or role.transfer.is_last_resort()
+        if Rank.BARRED < rank < Rank.FIT:  # The answers to each heartbeat may change the decision.
+            self.deadline = min(self.deadline, now + raft.settings.heartbeat_interval_ms)
+
+    def _leave_if_unable(self, role: Leader, now: float) -> bool:
+        """Transfer leadership if the script has just failed, or the cleanup takes long; return whether that began."""
+        raft, successor = self._raft, None
+        if self._scheduler.life.take_transfer_request() and (better := role.transfer.better_successors()):
+            successor = raft.transfer(better[0], now, f"leader script failed ({self._scheduler.life.failure})")
+        if (idle := self._idle_peer(role, now)) and raft.policy.is_busy and role.transfer.current is None:
+            successor = raft.transfer(idle, now, "cleanup script takes long")
+        return successor is not None
+
+    def _idle_peer(self, role: Leader, now: float) -> NodeId | None:
+        """Return a successor once this leader's cleanup has outlasted that of a peer by an election timeout.
+
+        At a cold start all nodes run the follower script, and end it at about the same time.
+        """
+        settings, idle = self._raft.settings, []
+        if self._raft.is_established and self._scheduler.runs.is_cleaning:
+            able = filter(role.transfer.is_as_good, role.transfer.successors())
+            idle = [peer for peer in able if not condition_in(role.progress[peer].report or {}).is_cleaning]
+            self.deadline = min(self.deadline, now + settings.heartbeat_interval_ms)
+        self._idle_peer_since = min(self._idle_peer_since, now) if idle else inf
+        return idle[0] if now >= self._idle_peer_since + settings.election_timeout_upper_ms else None
+
+    def _publish_progress(self, publish_status: Callable[[], None]) -> None:
+        """Publish the status when the leader's wait changes. Otherwise monitors show the old one for up to a second."""
+        progress = self._raft.term, self._lease.holds_lease, self._history.newest, self._machines.lease_state.stop
+        if self._raft.is_established and self._scheduler.settings.has_script and progress != self._published:
+            self._published = progress
+            publish_status()

@@ -1,0 +1,82 @@
+"""Decides when the job finishes for a planned stop, and when a fault cuts that short.
+
+With ``hooks.stop_grace_ms``, every planned stop takes the same course. The job gets its stop signal, and the node keeps
+leading and renewing the script lease until the job has exited. Only then does it hand over, end its term or shut down.
+If nothing is planned by then, the job starts again on this node, which is all that a restart needs.
+
+Faults that end the lease, such as quorum loss, need no decision here: the guard shortens the stop by itself.
+"""
+
+from collections.abc import Callable
+
+import msgspec
+
+from zraft.hooks.deciding.scheduler import HookScheduler
+from zraft.raft.core import Raft
+from zraft.raft.leader import Leader
+from zraft.raft.transfer import PlannedTransfer
+from zraft.replica.job.consensus import AppliedLog
+from zraft.replica.job.lease_holder import LeaseHolder
+from zraft.wire.fitness import Condition
+from zraft.wire.scriptlease import StopCause
+
+
+class PlannedStop(msgspec.Struct):
+    """Lets the job of one node finish before that node gives it up."""
+
+    raft: Raft
+    machines: AppliedLog
+    scheduler: HookScheduler
+    lease: LeaseHolder
+    log: Callable[[str, str], None]
+    is_shutting_down: bool = False
+    _has_fault: bool = False
+
+    @property
+    def transfer(self) -> PlannedTransfer | None:
+        """The leadership transfer that waits for the job, if any."""
+        role = self.raft.role
+        return role.transfer.planned if isinstance(role, Leader) else None
+
+    @property
+    def cause(self) -> StopCause | None:
+        """Why the job must leave this node; None if it may stay."""
+        if self.is_shutting_down:
+            return StopCause.SHUTDOWN
+        if self.machines.lease_state.is_stopped:
+            return StopCause.STOP
+        if self.transfer is None:
+            return None
+        if self.raft.id in self.raft.policy.excluded:
+            return StopCause.DRAIN
+        return StopCause.TRANSFER if self.transfer.is_requested else StopCause.FAILBACK
+
+    @property
+    def must_wait(self) -> bool:
+        """Whether a job is running that a planned stop must wait for."""
+        return (self.scheduler.can_finish or self.scheduler.life.is_finishing) and not self._has_fault
+
+    @property
+    def delays_transfer(self) -> bool:
+        """Whether a transfer must wait too. During a pause, a transfer leaves the job running."""
+        return self.must_wait and (self.scheduler.life.is_finishing or not self.machines.lease_state.paused)
+
+    def observe(self, condition: Condition) -> None:
+        """Note whether this node has a fault, because of which its job gets only the short grace period."""
+        self._has_fault = bool(condition.check_failure or condition.link_failure or condition.declines)
+
+    def advance(self) -> None:
+        """Let the job finish if a stop is planned, or cut its stop short after a fault."""
+        if self.scheduler.life.is_finishing and self._has_fault:
+            self.lease.cut_stop_short()
+        elif self.must_wait and (self.cause is not None or self.scheduler.life.is_finishing):
+            self.finish()
+
+    def finish(self) -> None:
+        """Send the job its stop signal, unless it has got that already. Without a cause, this is a restart."""
+        is_drained = self.raft.id in self.raft.policy.excluded  # Then no restart follows, even without a successor.
+        cause = self.cause or (StopCause.DRAIN if is_drained else StopCause.RESTART)
+        if self.scheduler.can_finish:
+            limit_s = self.scheduler.settings.stop_grace_ms / 1_000
+            self.log("INFO", f"waiting up to {limit_s:g} s for the job to finish before the {cause}")
+        self.lease.finish(cause)

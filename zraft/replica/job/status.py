@@ -1,0 +1,143 @@
+"""What the status of a node says about its scripts: the lease holder, what a leader waits for, and warnings."""
+
+from math import inf
+
+import msgspec
+from msgspec.structs import replace
+
+from zraft.hooks.deciding.scheduler import HookScheduler
+from zraft.machines.state import Machines
+from zraft.raft.core import Raft
+from zraft.raft.leader import Leader
+from zraft.replica.job.lease_holder import LeaseHolder
+from zraft.replica.job.placement import Placement
+from zraft.wire.confidential import Confidential
+from zraft.wire.fitness import failed_hook_warning, repair_warning, why_not_fit
+from zraft.wire.power_off import HolderState, PowerOffView
+from zraft.wire.scriptlease import LeaseView
+
+
+class ScriptStatus(msgspec.Struct):
+    """Reads the parts that place and run the scripts of a node."""
+
+    raft: Raft
+    machines: Machines
+    scheduler: HookScheduler
+    lease: LeaseHolder
+    placement: Placement
+    _lease_seen: tuple[int, float] = (0, 0.0)
+    """The term of the newest lease, and when this node first saw it."""
+
+    def view(self, now: float) -> LeaseView | None:
+        """Return the lease holder, and what this node waits for if it leads without the lease; None without either.
+
+        A wait is reported only for a script of the user: the bundled one just prints a line.
+        """
+        lease_state, role = self.machines.lease_state, self.raft.role
+        waits_for = self._waits_for(now) if isinstance(role, Leader) and self.scheduler.settings.has_script else ""
+        held, paused = lease_state.held, lease_state.paused
+        stop = self.placement.stop_proof.view()
+        if held is None:
+            return LeaseView(None, 0, 0, False, waits_for, paused, False, stop) if waits_for or paused or stop else None
+        since_ms = max(0, (role.time_ms if isinstance(role, Leader) else self.machines.time_ms) - held.since_ms)
+        if not isinstance(role, Leader):  # Cluster time stands still while nothing is committed, as without a leader.
+            if held.lease.term != self._lease_seen[0]:
+                self._lease_seen = held.lease.term, now if self._lease_seen[0] else now - since_ms
+            since_ms = max(0, int(now - self._lease_seen[1]))
+        holds = role.leader is not None and lease_state.is_held_by(role.leader, self.raft.term)
+        is_unbounded = self.lease.unbounded_holder is not None
+        view = LeaseView(held.lease.node, held.lease.term, since_ms, holds, waits_for, paused, is_unbounded, stop)
+        return replace(view, power_off=self.lease.power_off_view(now))
+
+    def _waits_for(self, now: float) -> str:  # noqa: PLR0911 - a return for each reason
+        if self.placement.is_cluster_stopping and not self.lease.holds_lease:
+            return "its own stop, since the cluster is shutting down"
+        lease_state = self.machines.lease_state
+        trouble = retry_text(self.scheduler, now)
+        held = lease_state.held
+        left_ms = self.lease.free_from() - now
+        is_cleaning = self.scheduler.runs.is_cleaning
+        if self.lease.holds_lease or lease_state.is_stopped:  # Older commands know of a stop only by this text.
+            return "zraft job start, since the job is stopped" if lease_state.is_stopped else trouble
+        if not self.placement.may_start and (unfit := why_not_fit(replace(self.placement.condition, declines=False))):
+            return f"another node that can lead: {unfit}"
+        if lease_state.paused:
+            return "scripts are paused: zraft hooks resume"
+        if self.placement.awaits_check and not is_cleaning:
+            return "its health check, which must pass again after zraft job start"
+        if (holder := self.lease.power_off_view(now)) is not None and holder.is_awaited:
+            return _holder_text(holder)
+        if not self.raft.is_established or is_cleaning or held is None or left_ms <= 0:
+            return trouble or (self._cleanup_text(now) if is_cleaning else "its log entry to be committed")
+        node = held.lease.node
+        whose = f"the script of {node} (term {held.lease.term})"
+        if left_ms == inf:
+            return (
+                f"proof that {whose} has ended; it has no deadline because scripts were paused."
+                f" Run zraft leader --transfer {node}, once it answers: it does not wait for itself;"
+                f" or zraft member remove {node}, if its host is off for good"
+            )
+        cleanup = "" if self.scheduler.settings.lasting is False else ", with its follower script"
+        return f"{whose} to end, {left_ms / 1_000:.1f} s at most{cleanup}"
+
+    def _cleanup_text(self, now: float) -> str:
+        left_ms = max(0.0, self.placement.cleanup_until - now)
+        when = "at its time limit" if left_ms == inf else f"in {left_ms / 1_000:.0f} s"
+        if self.scheduler.leader_hook.leftovers.has_processes:
+            return "the processes that a hook has left to exit"
+        return f"its follower script, which must exit; zraft ends that script {when}"
+
+    def warnings(self, now: float, check_output: str) -> list[str]:
+        """Return the warnings about this node's scripts, such as a failed cleanup."""
+        health, scheduler = self.placement.condition, self.scheduler
+        failures = {"follower": scheduler.role_hooks.cleanup_failure, "leader_changed": health.leader_changed_failure}
+        found = [failed_hook_warning(event, how) for event, how in failures.items() if how]
+        if scheduler.role_hooks.cleanup_failure and health.to_repair:
+            found.append(repair_warning(health.to_repair))
+        found += [
+            f"the service of an earlier release may still be up, until the cleanup in {place} has run: zraft job stop"
+            for place in scheduler.cleanups.uncleaned_releases()
+        ]
+        found += [f"it cannot hold its floating IP: {health.link_failure}"] if health.link_failure else []
+        is_fault = health.is_holder or not health.is_check_only_one
+        found += [f"its health check fails: {health.check_failure}"] if health.check_failure and is_fault else []
+        if is_fault and (line := check_output):
+            found.append(Confidential(f"its health check has printed: {line}", "its health check has printed a line"))
+        found += [
+            scheduler.leader_hook.leftovers.warning,
+            scheduler.role_hooks.following.warning,
+            self.placement.start_stop.warning(now),
+        ]
+        found += [
+            scheduler.leader_hook.last.warning,
+            scheduler.cleanups.lost_service,
+            self.placement.last_cleanup.warning,
+        ]
+        return [each for each in found if each]
+
+
+def _holder_text(holder: PowerOffView) -> str:
+    """Return what the leader waits for, for commands that do not know `LeaseView.power_off`."""
+    failure = holder.failure and f", which has failed ({holder.failure})"
+    if holder.state in (HolderState.STOPPING, HolderState.STOP_FAILED):
+        return f"the follower hook on {holder.node}{failure}"
+    if holder.state == HolderState.SILENT:
+        return f"{holder.node} to answer, or to be powered off"
+    return f"the power-off hook for {holder.node}{failure}"
+
+
+def retry_text(scheduler: HookScheduler, now_ms: float) -> str:
+    """Return what must happen before the `leader` script runs again, as text; empty if nothing must."""
+    life = scheduler.life
+    retry_at = life.retry_at
+    if life.is_finishing:
+        return f"its job to finish before the {scheduler.stop_progress.cause}"
+    if life.awaits_restart and scheduler.runs.leader_run == scheduler.stop_progress.seq:
+        return "the next leader, since its job has finished, and this node may not start it again"
+    if scheduler.node_condition.check_context.is_restarting:
+        return "the end of its last run, for a restart"
+    if life.awaits_restart:
+        return "the next leader, since its job has exited with 0, and this node may not start it again"
+    if retry_at is None or retry_at <= now_ms:
+        return ""
+    return f"the next attempt to run its leader script, which has failed, in {(retry_at - now_ms) / 1_000:.1f} s"

@@ -1,0 +1,238 @@
+"""Raises the feature level, and enables the schemas of users' machines, once all members support them.
+
+See `zraft.machines.feature_level`.
+"""
+
+from math import inf
+
+import msgspec
+from msgspec.structs import replace
+
+from zraft.machines import feature_level as featurelevel
+from zraft.machines.catalog.commands import NOT_A_SIMPLE_NAME
+from zraft.machines.failures import no_machine
+from zraft.machines.kv import commands as kv
+from zraft.machines.machine import NOT_ENABLED, SCHEMA_NOT_ENABLED
+from zraft.machines.registry import DESCRIBERS
+from zraft.machines.schemas import lacks_any
+from zraft.machines.state import OWN_SESSION, Machines, Result
+from zraft.machines.user.versions import THE_MACHINE, lasting, merged
+from zraft.raft.core import Raft
+from zraft.raft.leader import Leader
+from zraft.raft.types import FEATURE_LEVEL, EntryId, EntryKind, Schemas, Term
+from zraft.replica.upgrades.rollout import Rollout
+from zraft.text import one_line
+from zraft.wire.requests import Answer, Batch, Outcome
+
+_encode = msgspec.msgpack.Encoder().encode
+AGREEING = "the nodes have not agreed yet on what they all know"
+_NEEDS = {
+    bytes([Answer.INVALID]) + refusal.encode(): (level, words)
+    for refusal, level, words in (
+        (kv.UNKNOWN_COMMAND, 1, ", or one that needs zraft 0.2"),
+        (kv.UNKNOWN_QUERY, 1, ", or one that needs zraft 0.2"),
+        (NOT_A_SIMPLE_NAME, featurelevel.TOPIC_TEXTS, "; other names need zraft 0.3"),
+    )
+}
+"""Maps each refusal that a higher feature level may lift to that level, and to the explanation to append."""
+_INVALID, _SCHEMA_NOT_ENABLED = bytes([Answer.INVALID]), SCHEMA_NOT_ENABLED.encode()
+_NEEDS_LATER = {_INVALID + kv.UNKNOWN_COMMAND.encode(): (featurelevel.DEADLINES, ", or one that needs zraft 0.11")}
+"""Overrides of `_NEEDS` for a cluster above feature level 0."""
+START_MS = 5_000
+"""How long the first commands of a user's machine wait for members that have not answered: these may be starting."""
+HEARTBEATS_AWAITED = 3
+"""How many heartbeat intervals the commands of an enabled machine wait for silent members, if its class is newer."""
+
+
+class LevelRaiser:
+    """Proposes higher feature levels as leader, and explains what is refused until then."""
+
+    def __init__(self, raft: Raft, machines: Machines) -> None:
+        self._raft = raft
+        self._machines = machines
+        self._proposed: EntryId | None = None
+        """The newest entry that this node has proposed to raise the level or to enable schemas."""
+        self._coming: Schemas = {}
+        """The schemas that the newest proposed entry enables."""
+        self._term: Term = 0
+        """The newest term in which this node led."""
+        self._led_from = 0.0
+        """When this node's newest leadership began."""
+        self._ahead: set[str] = set()
+        """The users' machines whose schema on this node has more than the enabled schema."""
+        self.is_done = False
+        """Whether this node's feature level and schemas are all enabled, so that there is nothing to propose."""
+        raft.set_policy(replace(raft.policy, machines=machines.own.offered, lacks_any=lacks_any))
+        self.applied()
+
+    def is_open(self, now: float) -> bool:
+        """Return whether the level may rise above 0 in a moment: the members have not all said yet what they know.
+
+        Commands should wait for that, or a new cluster would refuse the first ones. But a member that is down must not
+        hold them up for longer than an election timeout.
+        """
+        role = self._raft.role
+        return not self._machines.feature_level and isinstance(role, Leader) and self._awaits_answers(role, 1, now)
+
+    def _awaits_answers(self, role: Leader, level: int, now: float) -> bool:
+        is_old = any(role.progress[peer].is_too_old(level) for peer in self._raft.peers)
+        return self._led_for(now) < self._raft.settings.election_timeout_upper_ms and not is_old
+
+    def _led_for(self, now: float) -> float:
+        """Return how long this node has led; it counts from the first call in a term."""
+        if self._term != self._raft.term:
+            self._term, self._led_from = self._raft.term, now
+        return now - self._led_from
+
+    def propose(self, now: float) -> None:
+        """Propose the highest feature level and the schemas that all members support, if this node leads."""
+        if self.is_done:
+            return
+        raft, rollout = self._raft, self._rollout()
+        self._led_for(now)
+        if rollout is None or not raft.is_established or self._is_in_flight:
+            return
+        enabled, ripe = self._machines.feature_level, rollout.ripe()
+        # A machine that may have data must be enabled with the level, or the next snapshot would leave it out.
+        is_whole = self._machines.own.ungated <= ripe.keys() or enabled >= featurelevel.OWN_MACHINES
+        higher = range(FEATURE_LEVEL if is_whole else featurelevel.OWN_MACHINES - 1, enabled, -1)
+        level = next((each for each in higher if not self._lagging(each)), enabled)
+        self._coming = ripe if level >= featurelevel.OWN_MACHINES else {}
+        if level > enabled or self._coming:
+            data = _encode(Batch(OWN_SESSION, 0, featurelevel.MACHINE, featurelevel.commands(level, self._coming)))
+            self._proposed = raft.propose(EntryKind.COMMAND, data, now)
+
+    @property
+    def _is_in_flight(self) -> bool:
+        """Whether this term's proposal waits to be applied. That of an earlier term may have been overwritten."""
+        id = self._proposed
+        return id is not None and id.term == self._raft.term and id.index > self._raft.log.last_applied
+
+    def applied(self) -> None:
+        """Pass the enabled level and schemas to the core, after an entry or a snapshot may have changed them.
+
+        From then on, nodes that lack them get no entries.
+        """
+        level, own = self._machines.feature_level, self._machines.own
+        self._raft.set_policy(replace(self._raft.policy, required_level=level, required_machines=own.enabled))
+        offered = {name: lasting(each, own.replayed(name)) for name, each in own.offered.items()}
+        self._ahead = {name for name, each in merged(own.enabled, offered).items() if each != own.enabled.get(name)}
+        self.is_done = level >= FEATURE_LEVEL and not self._ahead
+
+    def _rollout(self) -> Rollout | None:
+        role = self._raft.role
+        return Rollout(role, self._machines.own) if isinstance(role, Leader) else None
+
+    # -- refusals ------------------------------------------------------------------------------------------------------
+
+    def refusal(self, machine: str, now: float) -> Result | None:
+        """Return why commands for a machine must not enter the log now; None if they may."""
+        if self.is_done and self._machines.has(machine):
+            return None
+        if machine == kv.MACHINE and self.is_open(now):
+            return Result(Outcome.REFUSED, message=AGREEING)
+        if machine in self._ahead or not self._machines.has(machine):
+            return self._own_refusal(machine, now)
+        if self._machines.has_begun(machine):
+            return None
+        return self.too_early(featurelevel.MACHINES_FROM[machine], "0.8", now)
+
+    def _own_refusal(self, machine: str, now: float) -> Result | None:
+        rollout = self._rollout()
+        if rollout is None:
+            return Result(Outcome.REFUSED, message="this node does not lead")
+        if not rollout.is_known(machine):
+            return Result(Outcome.INVALID, message=no_machine(machine))
+        self.propose(now)
+        if machine in self._coming and self._is_in_flight:
+            return None  # The commands follow the entry that enables the schema.
+        if self._may_come(rollout, machine, now):
+            return Result(Outcome.REFUSED, message=f"{AGREEING}: {rollout.reason(machine, THE_MACHINE)}")
+        if self._machines.has_begun(machine) and (
+            machine in self._machines.own.enabled or not rollout.without(machine)
+        ):
+            return None
+        return Result(Outcome.INVALID, message=self._schema_not_enabled(machine, THE_MACHINE))
+
+    def _may_come(self, rollout: Rollout, machine: str, now: float) -> bool:
+        """Return whether a newer schema of a machine may be enabled in a moment, so that its calls should wait."""
+        if machine not in self._ahead:
+            return False
+        if not self._raft.is_established or self._is_in_flight:
+            return True
+        has_begun, interval_ms = self._machines.has_begun(machine), self._raft.settings.heartbeat_interval_ms
+        if self._led_for(now) < START_MS and machine in rollout.ripe():
+            return True  # The schema is proposed in the next turn.
+        is_early = self._led_for(now) < (HEARTBEATS_AWAITED * interval_ms if has_begun else START_MS)
+        return is_early and bool(rollout.silent) and not rollout.without(machine)
+
+    def _schema_not_enabled(self, machine: str, name: str) -> str:
+        rollout = self._rollout()
+        reason = (
+            "not all members have it; zraft status shows which" if rollout is None else rollout.reason(machine, name)
+        )
+        what = f"the state machine {machine}" if name == THE_MACHINE else f"{name} of the state machine {machine}"
+        return f"{what}{NOT_ENABLED}: {reason}"
+
+    def warnings(self, now: float) -> list[str]:
+        """Return a warning for each schema that is not enabled, naming the members that lack it; leader only."""
+        rollout = self._rollout()
+        if rollout is None:
+            return []
+        waiting = [(machine, name) for machine, name in rollout.waiting() if not self._may_come(rollout, machine, now)]
+        is_used = self._machines.has_begun
+        return [
+            one_line(self._schema_not_enabled(machine, name))
+            for machine, name in waiting
+            if name != THE_MACHINE or rollout.without(machine) or not is_used(machine)
+        ]
+
+    def explained(self, result: Result, machine: str, now: float = inf) -> Result:
+        """Return `result` with an explanation added to each refusal of a feature that is not enabled yet.
+
+        If the feature may be enabled in a moment, a query is refused, so that the client asks again. The explanation
+        cannot be part of the replicated answers: an older node would answer differently.
+        """
+        if not isinstance(result.value, list):
+            return result
+        if machine not in DESCRIBERS:
+            return self._own_explained(result, result.value, machine, now)
+        if self.is_done or not any(answer in _NEEDS for answer in result.value):
+            return result
+        if self.is_open(now):
+            return Result(Outcome.REFUSED, message=AGREEING)
+        needs = _NEEDS | _NEEDS_LATER if self._machines.feature_level else _NEEDS
+        answers = [
+            answer + self._reason(*needs[answer]).encode() if answer in needs else answer for answer in result.value
+        ]
+        return Result(result.outcome, answers, result.message)
+
+    def _own_explained(self, result: Result, answers: list[bytes], machine: str, now: float) -> Result:
+        refusals = {each for each in answers if each.endswith(_SCHEMA_NOT_ENABLED) and each.startswith(_INVALID)}
+        if not refusals:
+            return result
+        if now < inf and (rollout := self._rollout()) is not None and self._may_come(rollout, machine, now):
+            return Result(Outcome.REFUSED, message=AGREEING)
+        names = {each: each[1 : -len(_SCHEMA_NOT_ENABLED)].decode(errors="replace") for each in refusals}
+        texts = {each: _INVALID + self._schema_not_enabled(machine, name).encode() for each, name in names.items()}
+        return Result(result.outcome, [texts.get(each, each) for each in answers], result.message)
+
+    def too_early(self, level: int, version: str, now: float) -> Result:
+        """Return the refusal of commands that need a higher feature level: an older node would stop at their entry."""
+        role = self._raft.role
+        if not isinstance(role, Leader):
+            return Result(Outcome.REFUSED, message="this node does not lead")
+        if not self._raft.is_established or not self._lagging(level) or self._awaits_answers(role, level, now):
+            return Result(Outcome.REFUSED, message=AGREEING)
+        return Result(Outcome.INVALID, message=self._reason(level, f"this needs zraft {version}"))
+
+    def _reason(self, level: int, words: str) -> str:
+        lagging = self._lagging(level) if isinstance(self._raft.role, Leader) else []
+        names = ", ".join(lagging) or "zraft status shows which"
+        return f"{words} or later on all nodes; some run an older version, or do not answer: {names}"
+
+    def _lagging(self, level: int) -> list[str]:
+        """Return the members that do not know a level, as far as this leader has heard."""
+        role = self._raft.role
+        assert isinstance(role, Leader), "only a leader hears of levels"
+        return [peer for peer in self._raft.peers if (role.progress[peer].feature_level or 0) < level]
