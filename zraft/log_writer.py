@@ -11,7 +11,7 @@ from collections import deque
 from collections.abc import Callable
 from pathlib import Path
 
-from zraft import named_files as namedfiles
+from zraft import named_files
 
 WAITING_BYTES_MAX = 8 << 20
 """How much may wait for the thread."""
@@ -30,7 +30,7 @@ class RotatingFile:
 
     def __init__(self, path: Path, bytes_max: int, redirected: tuple[int, ...] = ()) -> None:
         self._path = path
-        self._descriptor = namedfiles.descriptor_of(path)
+        self._descriptor = named_files.descriptor_of(path)
         self._bytes_max = bytes_max
         self._redirected = redirected
         self._fd: int | None = None
@@ -45,9 +45,9 @@ class RotatingFile:
             for fd in self._redirected:
                 os.dup2(self._fd, fd)
         size = os.fstat(self._fd).st_size
-        if room and size and size + room > self._bytes_max and not namedfiles.is_stream(self._path):
+        if room and size and size + room > self._bytes_max and not named_files.is_stream(self._path):
             self.close()
-            file = namedfiles.followed(self._path)
+            file = named_files.followed(self._path)
             file.replace(f"{file}.1")
             return self.open()
         return self._fd

@@ -9,7 +9,7 @@ import zmq
 
 from tests.client.fake_cluster import SERVE, FakeCluster, FakeNode
 from zraft.linux import boot_ms
-from zraft.machines import feature_level as featurelevel
+from zraft.machines import feature_level
 from zraft.machines.kv import changes, commands
 from zraft.machines.machine import Applied
 from zraft.machines.work import finish
@@ -109,5 +109,5 @@ def fake_store() -> Iterator[FakeStore]:
 def fake_store_for_once() -> Iterator[FakeStore]:
     """Yield one whose feature level has the commands that `once` needs."""
     for made in fake_store():
-        made.machines.feature_level = featurelevel.EXACT_DEADLINES
+        made.machines.feature_level = feature_level.EXACT_DEADLINES
         yield made

@@ -13,7 +13,7 @@ from tests.client.fake_cluster import SERVE, SWALLOW, FakeCluster, FakeNode
 from tests.support.awaiting import ANSWER_S, PATIENCE_S
 from zraft.client.client import Client
 from zraft.client.transport import event_loop as wire
-from zraft.client.transport import leader_request as leaderrequest
+from zraft.client.transport import leader_request
 from zraft.client.transport.topology import Topology
 from zraft.config import Node
 from zraft.errors import InvalidRequest, OutcomeUnknown, Unavailable
@@ -136,10 +136,10 @@ def test_retry_in_flight_at_the_deadline_is_awaited(cluster, monkeypatch, last, 
         return last
 
     seen_deadline, cluster.behaviour = threading.Event(), behaviour
-    monkeypatch.setattr(leaderrequest, "monotonic", clock)
-    monkeypatch.setattr(leaderrequest, "PAUSE_S", 0.0)
+    monkeypatch.setattr(leader_request, "monotonic", clock)
+    monkeypatch.setattr(leader_request, "PAUSE_S", 0.0)
     topology = msgspec.structs.replace(Topology.of(cluster.config), endpoints={"n1": cluster.config.node("n1").client})
-    with closing(leaderrequest.LeaderClient(topology, 0.1)) as leader, pytest.raises(error):
+    with closing(leader_request.LeaderClient(topology, 0.1)) as leader, pytest.raises(error):
         leader.ask(lambda id: requests.HooksPause(id, True), 0.2, changes=True)
     assert len(asked) == 2, "nothing is sent after the deadline"
 
@@ -162,10 +162,10 @@ def test_retry_in_flight_at_the_deadline_does_not_hide_why_the_outcome_is_unknow
         return Reply(0, Outcome.UNKNOWN, None, None, "it has lost its quorum")
 
     cluster.behaviour = behaviour
-    monkeypatch.setattr(leaderrequest, "monotonic", clock)
-    monkeypatch.setattr(leaderrequest, "PAUSE_S", 0.0)
+    monkeypatch.setattr(leader_request, "monotonic", clock)
+    monkeypatch.setattr(leader_request, "PAUSE_S", 0.0)
     topology = msgspec.structs.replace(Topology.of(cluster.config), endpoints={"n1": cluster.config.node("n1").client})
-    with closing(leaderrequest.LeaderClient(topology, 0.1)) as leader, pytest.raises(OutcomeUnknown, match="quorum"):
+    with closing(leader_request.LeaderClient(topology, 0.1)) as leader, pytest.raises(OutcomeUnknown, match="quorum"):
         leader.ask(lambda id: requests.HooksPause(id, True), 0.2, changes=True)
 
 
@@ -238,7 +238,7 @@ def test_members_reads_no_connection_that_an_answer_of_the_same_poll_has_replace
     Script(grown, DONE)
     at = {node.id: node.client for node in grown.config.nodes}
     topology = msgspec.structs.replace(Topology.of(grown.config), endpoints={"n1": at["n1"], "n2": at["n3"]})
-    readable = leaderrequest.readable
+    readable = leader_request.readable
 
     def together(sockets, timeout_s):
         if len(sockets) > 2:  # The client has learned of all nodes.
@@ -246,11 +246,11 @@ def test_members_reads_no_connection_that_an_answer_of_the_same_poll_has_replace
         awaited = sockets if client._hello_ids else sockets[:1]
         return awaited if all(readable([socket], 0.01) for socket in awaited) else []
 
-    monkeypatch.setattr(leaderrequest, "readable", together)
-    monkeypatch.setattr(leaderrequest, "read_moved", lambda _, known: {"n2"} if known["n2"] != at["n2"] else set())
-    with closing(leaderrequest.LeaderClient(topology, PATIENCE_S)) as client:
+    monkeypatch.setattr(leader_request, "readable", together)
+    monkeypatch.setattr(leader_request, "read_moved", lambda _, known: {"n2"} if known["n2"] != at["n2"] else set())
+    with closing(leader_request.LeaderClient(topology, PATIENCE_S)) as client:
         reply = client.ask(MembersRequest, time.monotonic() + PATIENCE_S, changes=False)
-    assert leaderrequest.read_result(reply, Members) == KNOWN
+    assert leader_request.read_result(reply, Members) == KNOWN
 
 
 def test_client_learns_new_nodes_before_the_old_ones_leave(grown: FakeCluster, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -9,15 +9,15 @@ import pytest
 
 from tests.client.fake_cluster import WAIT_S, FakeCluster
 from zraft import Client
-from zraft.client.transport import event_loop as eventloop
+from zraft.client.transport import event_loop
 from zraft.wire.requests import Commands, Header, Hello
 
 
 @pytest.fixture
 def silent(monkeypatch):
     """Give a cluster and a put that waits at n1, the leader of term 5. The client's patience never ends."""
-    monkeypatch.setattr(eventloop, "PROBE_AFTER", 0.0001)
-    monkeypatch.setattr(eventloop, "PROBE_EVERY", 0.0)
+    monkeypatch.setattr(event_loop, "PROBE_AFTER", 0.0001)
+    monkeypatch.setattr(event_loop, "PROBE_EVERY", 0.0)
     with closing(FakeCluster(patience_ms=600_000)) as cluster:
         execute = cluster.execute
         cluster.execute = lambda *given: msgspec.structs.replace(execute(*given), header=Header(1, 5))
@@ -51,5 +51,5 @@ def test_probes_ask_the_other_nodes_in_turn():
     loop = Mock(_links=dict.fromkeys(("n1", "n2", "n3")), _asked_for_nodes={}, _probes=0, _patience_s=1.0)
     loop._session.oldest_attempt.return_value = (0.0, "n1")
     for now in (1.0, 2.0):
-        eventloop.EventLoop._probe(loop, now)
+        event_loop.EventLoop._probe(loop, now)
     assert {call.args[0] for call in loop._ask_for_nodes.call_args_list} == {"n2", "n3"}

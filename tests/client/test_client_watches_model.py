@@ -16,8 +16,7 @@ from zraft import Client
 from zraft.client import watches
 from zraft.client.transactions import Delete, Put
 from zraft.client.watches import Watch, widened
-from zraft.client.watching import watch_lanes as watchlanes
-from zraft.client.watching import watcher
+from zraft.client.watching import watch_lanes, watcher
 from zraft.errors import Compacted, Unavailable
 from zraft.machines.kv import changes, commands
 from zraft.machines.kv.commands import Change, KeyValue, News
@@ -122,8 +121,8 @@ LIMITS = {
     "slow readers": [(watches, "BEHIND_MAX", 3), (changes, "PAGE_BYTES_MAX", 30)],
     "long values": [(watches, "BEHIND_BYTES_MAX", 12), (changes, "NEWS_BYTES_MAX", 70)],
     "short queries": [(watches, "QUERY_BYTES_MAX", 8)],
-    "sweeps": [(watchlanes, "NEAR", 1), (changes, "REVISIONS_MAX", 2)],
-    "failed trials": [(watchlanes, "NEAR", 5), (changes, "REVISIONS_MAX", 1), (watches, "BEHIND_MAX", 3)],
+    "sweeps": [(watch_lanes, "NEAR", 1), (changes, "REVISIONS_MAX", 2)],
+    "failed trials": [(watch_lanes, "NEAR", 5), (changes, "REVISIONS_MAX", 1), (watches, "BEHIND_MAX", 3)],
 }
 
 
@@ -191,7 +190,7 @@ def test_watches_from_far_back_do_not_hold_up_a_current_one(
     cluster: FakeStore, connect, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The nodes give no answer to a query that begins in the past, while `held_before` is set."""
-    monkeypatch.setattr(watchlanes, "NEAR", 3)
+    monkeypatch.setattr(watch_lanes, "NEAR", 3)
     kv = connect().kv
     with kv.watch("now") as current:
         first, *_ = [kv.put("old", b"%d" % number) for number in range(10)]

@@ -2,7 +2,7 @@
 
 from pathlib import Path
 
-from zraft.cluster import file_flags as fileflags
+from zraft.cluster import file_flags
 from zraft.config.environment import read_text
 from zraft.config.job.edit import JobEdit
 from zraft.config.machine_list import Choice
@@ -15,6 +15,6 @@ def save_flags(
 ) -> tuple[str, ...]:
     """Return the notes on what the flags have replaced."""
     before = read_text(file, "the configuration")
-    after, notes = fileflags.with_flags(file, before, scripts, machines, {}, http=http)
-    fileflags.save_job(file, after, scripts, None)
+    after, notes = file_flags.with_flags(file, before, scripts, machines, {}, http=http)
+    file_flags.save_job(file, after, scripts, None)
     return notes

@@ -9,7 +9,7 @@ from tests.support.ports import free_ports_in_a_row
 from zraft import config
 from zraft.cli import commands
 from zraft.cluster import joining, moving
-from zraft.config import node_list as nodelist
+from zraft.config import node_list
 from zraft.errors import ConfigError
 
 
@@ -26,7 +26,7 @@ def test_priority_is_saved_and_only_its_flag_changes_it(host, tmp_path, capsys, 
     commands.run([*join, "--leader-script", "/usr/bin/true"])
     assert config.load(file).node("a").priority == 0
     commands.run([*join, "--priority", "7"])
-    moved = nodelist.set_endpoints(config.load(file), moving.read_moves(["a=tcp://127.0.0.2:7100"]), {})
+    moved = node_list.set_endpoints(config.load(file), moving.read_moves(["a=tcp://127.0.0.2:7100"]), {})
     assert moved.node("a").priority == 7
 
 

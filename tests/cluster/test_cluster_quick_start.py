@@ -15,7 +15,7 @@ from zraft.cli.cluster import up
 from zraft.cli.common.nearby import note_unread_checkout
 from zraft.config.places import CHECKOUT
 from zraft.job.state.jobstate import Cause, job_among
-from zraft.monitor import node_row as noderow
+from zraft.monitor import node_row
 from zraft.wire.voter_count import voter_count
 
 FAILOVER = r"a failover takes about (\d+) s"
@@ -61,7 +61,9 @@ def test_leader_that_waits_for_the_lease_is_not_marked_as_broken():
     job = job_among(count)
     assert job.cause is Cause.SLOW_HANDOVER
     leader = job.facts.leader
-    row = noderow.node_row(leader.node, noderow.Seen(0, 0, leader, False), noderow.Cluster(statuses, {}, [], [], count))
+    row = node_row.node_row(
+        leader.node, node_row.Seen(0, 0, leader, False), node_row.Cluster(statuses, {}, [], [], count)
+    )
     assert row.mark == "*"
     assert "waiting for the job to stop on n1" in row.about
 

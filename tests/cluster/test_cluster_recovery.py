@@ -21,7 +21,7 @@ from zraft.node.bootstrap import open_storage, read_mark
 from zraft.raft.membership import Change, enter_joint, target_membership
 from zraft.raft.types import Entry, EntryId, EntryKind, Membership, Snapshot, encode_membership
 from zraft.storage import data_directory as directories
-from zraft.storage import generation_file as generationfile
+from zraft.storage import generation_file
 from zraft.storage import snapshots as snapshotfile
 from zraft.storage.filesystem import File, OsFileSystem
 from zraft.storage.snapshots import DIRECTORY, NewFile, file_name
@@ -590,7 +590,7 @@ def test_incomplete_directory_is_not_put_in_place(stopped: StoppedNodes, monkeyp
 
 
 def mark_of(stopped: StoppedNodes, node: str) -> Mark:
-    return Mark.decode((stopped.data(node) / generationfile.NAME).read_bytes())
+    return Mark.decode((stopped.data(node) / generation_file.NAME).read_bytes())
 
 
 def test_recovery_records_former_members_with_addresses_and_disks(stopped: StoppedNodes) -> None:
@@ -607,7 +607,7 @@ def test_superseded_node_is_recovered_above_its_rival_though_it_has_a_quorum(sto
     with pytest.raises(InvalidRequest, match="the quorum is not lost"):
         planned(stopped)
     first = msgspec.structs.replace(mark_of(stopped, "n2"), **why)
-    (stopped.data("n2") / generationfile.NAME).write_bytes(first.encode())
+    (stopped.data("n2") / generation_file.NAME).write_bytes(first.encode())
     carried_out(stopped)
     second = mark_of(stopped, "n2")
     assert second.generation.time_us >= max(first.generation, first.rival).time_us + 1_000_000
@@ -620,7 +620,7 @@ def test_damaged_generation_file_stops_the_node_and_allows_a_recovery(
 ) -> None:
     stopped.begin("n2", log(9))
     carried_out(stopped)
-    (stopped.data("n2") / generationfile.NAME).write_bytes(content)
+    (stopped.data("n2") / generation_file.NAME).write_bytes(content)
     with pytest.raises(StorageError, match="generation.json: damaged"):
         read_mark(stopped.config, "n2")
     command.recover(stopped.config, node=None, typed=CLUSTER, dry_run=False, as_json=False)

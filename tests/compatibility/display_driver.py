@@ -27,7 +27,7 @@ from zraft.cli import commands
 from zraft.cli.common.event_text import event_as_text
 from zraft.cli.common.recording import Recorder
 from zraft.cli.monitor.layout import Look, frame
-from zraft.client.job import output as joboutput
+from zraft.client.job import output as job_output
 from zraft.client.observe import eventlog
 from zraft.client.transport import status
 from zraft.errors import ZraftError
@@ -88,7 +88,7 @@ def _histories(stream: Stream, file: Path) -> Outputs:
         return {node: Reply(0, Outcome.DONE, msgspec.to_builtins(events)) for node, events in own.items()}
 
     now_ns = (stream.arrivals[-1].wall_ms + 1_000) * 1_000_000
-    with mock.patch("time.time_ns", lambda: now_ns), mock.patch.object(joboutput, "ask_nodes", answers):
+    with mock.patch("time.time_ns", lambda: now_ns), mock.patch.object(job_output, "ask_nodes", answers):
         for command in _HISTORIES:
             for form in (command, f"{command} --json"):
                 yield form, _run([*form.split(), "--config", str(file)])

@@ -26,7 +26,7 @@ from zraft.hooks.running.echo import Form
 from zraft.monitor.feed import Arrival
 from zraft.node.hooks import Scripts
 from zraft.node.network import connections
-from zraft.node.reporting import log_sinks as logsinks
+from zraft.node.reporting import log_sinks
 from zraft.node.reporting.counters import NodeCounters
 from zraft.simulation.plan import draw
 from zraft.simulation.run import run
@@ -185,7 +185,7 @@ def _ended(mode: str, end: _Exit, directory: Path, late: Iterable[Report] = ()) 
     logger.remove()
     logger.add(lambda message: trial.logged.append(f"{message.record['extra']} {message}"), format="{level} {message}")
     with ExitStack() as stack:
-        stack.enter_context(mock.patch.object(logsinks, "_live", SimpleNamespace(echo=echo, echo_form=Form.TYPED)))
+        stack.enter_context(mock.patch.object(log_sinks, "_live", SimpleNamespace(echo=echo, echo_form=Form.TYPED)))
         stack.enter_context(mock.patch.object(virtual_cluster, "Publisher", trial.publisher))
         stack.enter_context(mock.patch.object(Clock, "wall_ms", lambda _: trial.wall_ms()))
         trial.run()

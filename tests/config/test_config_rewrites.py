@@ -17,7 +17,7 @@ import yaml
 from tests.cluster.saved_flags import save_flags
 from tests.support.networktools import needs_root_and
 from zraft import config
-from zraft.config import node_list as nodelist
+from zraft.config import node_list
 from zraft.config.client_file import set_cluster_keys
 from zraft.config.edit import rewrite
 from zraft.config.job.edit import JobEdit
@@ -135,20 +135,20 @@ def http_flag(file: Path, model: dict, random: Random) -> None:
 
 
 def cluster_add(file: Path, model: dict, random: Random) -> None:
-    nodelist.add_node(config.load(file, env={}), "n4", {})
+    node_list.add_node(config.load(file, env={}), "n4", {})
     new = {"id": "n4"} | {end: f"ipc:///run/n4.{end}" for end in ("peer", "client", "events")}
     model["nodes"] = [each | {"join": True} for each in (*model["nodes"], new)]
 
 
 def cluster_remove_and_recover(file: Path, model: dict, random: Random) -> None:
     for name in random.sample(["n1", "n2", "n3"], 2):
-        nodelist.remove_node(config.load(file, env={}), name, {})
+        node_list.remove_node(config.load(file, env={}), name, {})
         model["nodes"] = [each | {"join": True} for each in model["nodes"] if each["id"] != name]
 
 
 def member_move(file: Path, model: dict, random: Random) -> None:
     node, ends = random.choice(model["nodes"]), {"peer": "tcp://h:1", "client": "tcp://h:2", "events": "tcp://h:3"}
-    nodelist.set_endpoints(config.load(file, env={}), {node["id"]: Endpoints(**ends)}, {})
+    node_list.set_endpoints(config.load(file, env={}), {node["id"]: Endpoints(**ends)}, {})
     node |= ends
 
 

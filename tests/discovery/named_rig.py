@@ -152,12 +152,12 @@ class Name:
 def _run_node(node: str, host: str, initial_voters: str) -> int:
     """Run a node that listens at one address, so that several fit on this machine."""
     from zraft.node import server  # noqa: PLC0415 - commands start faster without it
-    from zraft.node.reporting import log_sinks as logsinks  # noqa: PLC0415 - commands start faster without it
+    from zraft.node.reporting import log_sinks  # noqa: PLC0415 - commands start faster without it
 
     loaded = config.load(None)
     nodes = [node_of(loaded, each) for each in initial_voters.split()] or [node_of(loaded, node, join=True)]
     loaded = msgspec.structs.replace(loaded, nodes=tuple(nodes))
-    logsinks.configure(loaded, node, file=None, quiet=False)
+    log_sinks.configure(loaded, node, file=None, quiet=False)
     ends = [f"tcp://{host}:{loaded.discovery.port + offset}" for offset in range(3)]
     return server.run(loaded, node, listening=config.Node(node, *ends))
 

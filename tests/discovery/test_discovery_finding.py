@@ -16,7 +16,7 @@ from zraft import Client, Unavailable, config
 from zraft.cli import commands
 from zraft.client.observe.leader import SILENT_MS, Leadership
 from zraft.client.observe.subscriptions import Subscriptions
-from zraft.client.transport import event_loop as eventloop
+from zraft.client.transport import event_loop
 from zraft.discovery.finding import cluster_in, located
 from zraft.discovery.lookup import Lookup, Sighting
 from zraft.discovery.resolver import Resolver
@@ -158,7 +158,7 @@ def test_a_name_is_one_host_name(text):
 
 
 def test_an_endpoint_with_the_name_gets_past_a_paused_node(name, monkeypatch):
-    monkeypatch.setattr(eventloop, "FIRST_ANSWER_MAX_S", 0.5)
+    monkeypatch.setattr(event_loop, "FIRST_ANSWER_MAX_S", 0.5)
     name.has(1, 2)
     paused = socket.create_server((address(1), name.port + 1))
     with paused, name.greeter(2, "b"), Client(f"tcp://{NAME}:{name.port + 1}", timeout_s=15) as client:

@@ -9,8 +9,7 @@ from tests.etcd.etcd_rig import OF_ETCDCTL, Served, needs_etcdctl
 from tests.support.manual import PAGE_OF, blocks
 from zraft.client import watches
 from zraft.gateway import budget
-from zraft.gateway.etcd import api, http2, maintenance, watch
-from zraft.gateway.etcd import over_grpc as overgrpc
+from zraft.gateway.etcd import api, http2, maintenance, over_grpc, watch
 
 PAGE = " ".join(PAGE_OF["etcd"].read_text().split())
 
@@ -36,7 +35,7 @@ def test_limits_of_the_page_are_those_of_the_code() -> None:
         f"| {api.CALLS_MAX:,}, with {api.CALLS_BYTES_MAX >> 20} MiB",
         f"an election | {api.STREAMS_MAX:,} |",
         f"one connection | {http2.STREAMS_PER_CONNECTION_MAX:,};",
-        f"a message over {overgrpc.MESSAGE_BYTES_MAX >> 20} MiB",
+        f"a message over {over_grpc.MESSAGE_BYTES_MAX >> 20} MiB",
         f"| {budget.ANSWERS_BYTES_MAX >> 20} MiB together",
         f"| watches | {watch.WATCHES_MAX:,} |",
         f"| snapshots at a time | {api.SNAPSHOTS_MAX} |",

@@ -10,7 +10,7 @@ from tests.support.awaiting import eventually
 from tests.support.executables import write_script
 from tests.support.networktools import needs_root_and
 from tests.wire.whole_events import whole
-from zraft import log_writer as logwriter
+from zraft import log_writer
 from zraft.cli.job.history import _about_event_files
 from zraft.client.job.history import _about_holes
 from zraft.client.observe.findings import Level
@@ -55,9 +55,9 @@ def test_history_names_the_newest_hole_of_a_node() -> None:
 
 
 def test_idle_text_log_recovers(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(logwriter, "RETRY_S", 0.01)
+    monkeypatch.setattr(log_writer, "RETRY_S", 0.01)
     path = tmp_path / "logs" / "log"
-    writer = logwriter.LogWriter(logwriter.RotatingFile(path, 1_000))
+    writer = log_writer.LogWriter(log_writer.RotatingFile(path, 1_000))
     writer.write(b"lost\n")
     eventually("the write fails", lambda: writer.error)
     path.parent.mkdir()

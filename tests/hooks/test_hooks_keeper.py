@@ -12,7 +12,7 @@ import pytest
 from tests.hooks.hooks_rig import GRACE_MS, lease, run_order
 from tests.support.awaiting import eventually
 from zraft import linux
-from zraft.hooks.running import guard_process as guardprocess
+from zraft.hooks.running import guard_process
 from zraft.system import procfs
 
 pytestmark = pytest.mark.processes
@@ -100,7 +100,7 @@ def test_hung_guard_killed_by_node_leaves_no_process(guard: Any, gone: Any) -> N
 
 def test_stop_does_not_wait_long_for_a_hung_guard(guard: Any, gone: Any, monkeypatch: pytest.MonkeyPatch) -> None:
     """A cleanup script may take minutes, but a guard that does not answer will never end it."""
-    monkeypatch.setattr(guardprocess, "HANGING_S", 2.0)
+    monkeypatch.setattr(guard_process, "HANGING_S", 2.0)
     guard.shell(1, "follower", ELSEWHERE, timeout_ms=60_000)
     family = [int(line) for line in guard.until_lines(1, 2)]
     os.kill(guard.process.pid, signal.SIGSTOP)
@@ -113,7 +113,7 @@ def test_stop_does_not_wait_long_for_a_hung_guard(guard: Any, gone: Any, monkeyp
 
 
 def test_stop_waits_for_a_silent_script(guard: Any, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(guardprocess, "HANGING_S", 2.0)
+    monkeypatch.setattr(guard_process, "HANGING_S", 2.0)
     guard.shell(1, "follower", "echo up; sleep 3.5; echo done", timeout_ms=60_000)
     guard.until_lines(1, 1)
     guard.process.close(60, guard.take)

@@ -7,7 +7,7 @@ import pytest
 
 from tests.hooks.hooks_rig import NodeUnderTest, await_gone, in_ms, lease, run_order
 from zraft.hooks.guard.watchdog import Watchdog
-from zraft.node.reporting import service_manager as servicemanager
+from zraft.node.reporting import service_manager
 
 
 def hung_at_s(watchdog, times_s):
@@ -43,7 +43,7 @@ def test_only_a_node_that_systemd_runs_is_watched(monkeypatch, variables, is_run
     monkeypatch.delenv("NOTIFY_SOCKET", raising=False)
     for name, value in variables.items():
         monkeypatch.setenv(name, str(os.getpid()) if value == "self" else value)
-    assert servicemanager.runs_this_process() is is_run
+    assert service_manager.runs_this_process() is is_run
 
 
 @pytest.mark.processes

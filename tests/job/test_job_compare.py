@@ -16,7 +16,7 @@ from zraft.config.job.definition import Hook, Mode, ShellLine, settings_in
 from zraft.config.loading import load_file_alone
 from zraft.hooks.deciding.restart_policy import RestartPolicy
 from zraft.job import bundled, compare
-from zraft.node import release_link as releaselink
+from zraft.node import release_link
 from zraft.wire.fitness import Condition
 
 
@@ -102,16 +102,16 @@ def test_release_is_the_target_of_the_link(tmp_path, cwd, line, name):
     (tmp_path / "app/current").symlink_to("releases/r2")
     (tmp_path / "alias").symlink_to("app")
     script = Hook(ShellLine(line), cwd=str(tmp_path / cwd))
-    assert releaselink.release_name(script, str(tmp_path / "app/.zraft/cluster.yaml")) == name
+    assert release_link.release_name(script, str(tmp_path / "app/.zraft/cluster.yaml")) == name
 
 
 def test_status_is_answered_while_the_disk_hangs(tmp_path, monkeypatch):
     disk = threading.Event()
-    monkeypatch.setattr(releaselink, "release_name", lambda *_: disk.wait(60) and "r2")
-    link = releaselink.ReleaseLink(saved(tmp_path))
+    monkeypatch.setattr(release_link, "release_name", lambda *_: disk.wait(60) and "r2")
+    link = release_link.ReleaseLink(saved(tmp_path))
     assert link.hold(b"a", "first", 0)
     assert link.finished(1) == []
-    assert link.finished(releaselink.WAIT_MS_MAX) == [(b"a", "first")]
+    assert link.finished(release_link.WAIT_MS_MAX) == [(b"a", "first")]
     assert link.hold(b"a", "second", 500)
     assert link.finished(500) == [(b"a", "second")]
     disk.set()

@@ -8,7 +8,7 @@ from msgspec.structs import replace
 
 from tests.replica import job_situations as situations
 from zraft.client.job.readywait import default_timeout_s
-from zraft.cluster.job import location as jobplace
+from zraft.cluster.job import location
 from zraft.config import Config, Node
 from zraft.supervisor.output import short_time
 from zraft.wire.scriptlease import ScriptRun
@@ -35,10 +35,10 @@ def test_line_has_its_day_unless_that_is_today(today, shown):
 def test_standby_names_the_node_that_runs_the_job_once(monkeypatch, own, situation, said):
     """As in hashicorp/nomad#277."""
     statuses = {name: each and replace(each, host="db2") for name, each in situation().items()}
-    monkeypatch.setattr(jobplace, "ask_all", lambda settings: (settings, statuses))
-    monkeypatch.setattr(jobplace, "ASK_EVERY_S", 0)
+    monkeypatch.setattr(location, "ask_all", lambda settings: (settings, statuses))
+    monkeypatch.setattr(location, "ASK_EVERY_S", 0)
     notes = []
-    place = jobplace.JobPlace(Config(nodes=(replace(HERE.nodes[0], id=own),)), notes.append)
+    place = location.JobPlace(Config(nodes=(replace(HERE.nodes[0], id=own),)), notes.append)
     place.look()
     place.look()
     assert [note.partition(";")[0] for note in notes] == said

@@ -15,7 +15,7 @@ from zraft.cli.job.status import HOUR_MS, Report, as_keys, as_lines
 from zraft.client.job.history import Ending, JobRun
 from zraft.client.job.output import Output
 from zraft.job.state.jobstate import job_state
-from zraft.node.reporting import log_tail as logtail
+from zraft.node.reporting import log_tail
 from zraft.text import iso
 
 
@@ -33,7 +33,7 @@ def printed(*lines):
 
 def start(log, content):
     log.write_text(content)
-    return logtail.LogTail("a", log, has_output=True)
+    return log_tail.LogTail("a", log, has_output=True)
 
 
 def read(tail):
@@ -88,13 +88,13 @@ def test_tail_of_a_truncated_log_repeats_no_new_line(log):
 
 
 def test_tail_is_bounded(log, monkeypatch):
-    monkeypatch.setattr(logtail, "BYTES_MAX", len(printed("two")) + 9)
+    monkeypatch.setattr(log_tail, "BYTES_MAX", len(printed("two")) + 9)
     assert read(start(log, printed("one", "two"))) == (["two"], False)
 
 
 def test_tail_does_not_read_a_pipe(log):
     os.mkfifo(log)
-    assert read(logtail.LogTail("a", log, has_output=True)) == ([], False)
+    assert read(log_tail.LogTail("a", log, has_output=True)) == ([], False)
 
 
 @pytest.mark.parametrize("cut", [[], ["a"]])

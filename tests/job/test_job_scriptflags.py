@@ -10,7 +10,7 @@ import yaml
 
 from tests.support.executables import write_script
 from zraft import config
-from zraft.cluster.job import hook_notes as scriptnotes
+from zraft.cluster.job import hook_notes
 from zraft.cluster.launch import Launch, UpOptions, prepare
 from zraft.config import HookProgram
 from zraft.config.job.definition import Job
@@ -168,7 +168,7 @@ def test_words_repeat_the_flags_for_another_host(here: Path) -> None:
 def test_variables_that_a_script_lacks_are_named_without_values() -> None:
     def notes(launch: Launch, **more: str) -> list[str]:
         variables = {"COLOUR": "blue", "TZ": "UTC", **more}
-        return [*scriptnotes.missing_variables(launch.settings, variables, Path(".env"))]
+        return [*hook_notes.missing_variables(launch.settings, variables, Path(".env"))]
 
     assert notes(up()) == []
     assert notes(up("true")) == [
@@ -179,10 +179,10 @@ def test_variables_that_a_script_lacks_are_named_without_values() -> None:
 
 
 def test_detached_start_says_where_the_output_is() -> None:
-    assert scriptnotes.output_lines(up().settings, "") == []
-    assert scriptnotes.output_lines(up("true").settings, "--dir d")[0].endswith("zraft job logs --follow --dir d")
+    assert hook_notes.output_lines(up().settings, "") == []
+    assert hook_notes.output_lines(up("true").settings, "--dir d")[0].endswith("zraft job logs --follow --dir d")
     silent = config.load(FILE, env={"ZRAFT_LOG_LEVEL": "warning"})
-    assert "drops the output" in scriptnotes.output_lines(silent, "")[0]
+    assert "drops the output" in hook_notes.output_lines(silent, "")[0]
 
 
 def test_git_ignores_a_new_run_directory() -> None:

@@ -11,7 +11,7 @@ import pytest
 from tests.support.executables import write_script
 from zraft.cli import commands
 from zraft.cli.job.change_words import old_grace_notes, without_repeated_notes
-from zraft.cluster.job import change as jobchange
+from zraft.cluster.job import change as job_change
 from zraft.cluster.launch import UpOptions, prepare
 from zraft.cluster.note import Note
 from zraft.config import load
@@ -200,7 +200,7 @@ def test_layout_that_cannot_be_edited_is_refused(job):
 
 
 def test_second_change_at_the_same_time_is_refused(job):
-    with jobchange.exclusively(RUN), pytest.raises(ConfigError, match="another command"):
+    with job_change.exclusively(RUN), pytest.raises(ConfigError, match="another command"):
         job("set", "--", "./a")
 
 
@@ -339,8 +339,8 @@ def test_unexpanded_path_is_noted_with_its_source(here):
 def test_warning_is_not_repeated_after_the_restart(here):
     (here / "job.env").write_text("PATH=$PATH:/opt/tools\n")
     flags = parse_flags("./a", None, None, "job.env", run_directory=RUN)
-    change = jobchange.draft(FILE, flags, (), {}, {})
-    jobchange.save(FILE, change)
+    change = job_change.draft(FILE, flags, (), {}, {})
+    job_change.save(FILE, change)
     (of_supervisor,) = check_scripts(load(FILE))
     assert "$PATH" in change.warnings[0] and of_supervisor not in change.warnings
     others = ["changed log.level", Note("something new")]
@@ -411,7 +411,7 @@ def test_stop_grace_is_checked_at_a_start_and_in_variables():
 def test_new_stop_grace_does_not_apply_to_the_current_run(stop_grace, count):
     up("./a")
     flags = parse_flags(None, None, None, None, stop_grace=stop_grace)
-    change = jobchange.draft(FILE.absolute(), flags, (), {}, os.environ)
+    change = job_change.draft(FILE.absolute(), flags, (), {}, os.environ)
     assert "".join(old_grace_notes(change, report_of(change.before))).count("old grace of 5 s") == count
     assert not [*old_grace_notes(change, report_of(change.after))]
 

@@ -9,7 +9,7 @@ import zmq
 from tests.keys.keyed_cluster import KeyedCluster, call
 from tests.support.awaiting import eventually
 from zraft.keys import Keyring, new_pair
-from zraft.machines import feature_level as featurelevel
+from zraft.machines import feature_level
 from zraft.machines.catalog import commands as catalog
 from zraft.machines.escort import commands as escort
 from zraft.machines.history import commands as history
@@ -176,7 +176,7 @@ def test_each_key_may_send_what_its_rows_say_and_nothing_else(cluster: KeyedClus
 @pytest.mark.parametrize("who", ["admin", "write/"])
 def test_no_key_raises_the_feature_level_or_speaks_for_the_cluster(cluster: KeyedCluster, who: str) -> None:
     channel = cluster.channel(cluster.keyring(cluster.pair(who.strip("/"), b"in/" * who.endswith("/"))[1]))
-    raising = message(command(set(), 99, featurelevel.MACHINE), session_of(channel))
+    raising = message(command(set(), 99, feature_level.MACHINE), session_of(channel))
     without_session = message(command(set(), kv.Put(b"forged", b"")), 0)
     assert {call(channel, *each).outcome for each in (raising, without_session)} <= {Outcome.INVALID, Outcome.DENIED}
 

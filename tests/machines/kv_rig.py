@@ -6,7 +6,7 @@ from typing import Any
 
 from msgspec.structs import astuple, replace
 
-from zraft.machines import feature_level as featurelevel
+from zraft.machines import feature_level
 from zraft.machines.kv import commands
 from zraft.machines.kv.commands import Change, Field, Grant, KeyValue, Range, Remove, Transaction, Write
 from zraft.machines.kv.store import KeyValueStore
@@ -159,7 +159,7 @@ class Log:
         return results[0].value
 
     def raise_level(self, level: int) -> None:
-        self._apply(EntryKind.COMMAND, Batch(0, 0, featurelevel.MACHINE, [commands.encode(level)]))
+        self._apply(EntryKind.COMMAND, Batch(0, 0, feature_level.MACHINE, [commands.encode(level)]))
 
     def own(self, command: Any) -> bytes:
         """Apply a command of the leader, and return its answer."""

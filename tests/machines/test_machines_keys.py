@@ -6,7 +6,7 @@ from typing import Any
 import pytest
 
 from zraft.keys import as_text
-from zraft.machines import feature_level as featurelevel
+from zraft.machines import feature_level
 from zraft.machines.keys import commands as keys
 from zraft.machines.keys import store as key_store
 from zraft.machines.keys.commands import JOIN, Create, Forget, Key, ListKeys
@@ -29,9 +29,9 @@ def public(number: int) -> str:
 class State:
     """The machines of a node, and a session for each key."""
 
-    def __init__(self, level: int = featurelevel.KEYS) -> None:
+    def __init__(self, level: int = feature_level.KEYS) -> None:
         self.machines = Machines(builtin_machines(key_bytes_max=100, value_bytes_max=100))
-        self.apply(EntryKind.COMMAND, Batch(0, 0, featurelevel.MACHINE, [kv.encode(level)]))
+        self.apply(EntryKind.COMMAND, Batch(0, 0, feature_level.MACHINE, [kv.encode(level)]))
         self.keys: dict[str, Key | None] = {"secret": None}
         self.sessions = {"leader": 0, "secret": self.apply(EntryKind.SESSION, self.machines.session_change()).value}
 

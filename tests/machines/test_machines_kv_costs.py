@@ -11,8 +11,7 @@ import pytest
 from tests.machines.kv_cost_model import BYTES_PER_KEY, CHANGES_PER_KEY, Model, clashes, paths, random_transaction
 from tests.machines.kv_rig import History, inside
 from zraft.errors import InvalidRequest
-from zraft.machines.kv import branches, commands, ranges, transactions
-from zraft.machines.kv import cost_estimate as costestimate
+from zraft.machines.kv import branches, commands, cost_estimate, ranges, transactions
 from zraft.machines.kv.commands import (
     Compact,
     Condition,
@@ -26,9 +25,9 @@ from zraft.machines.kv.commands import (
 
 LIMITS = {
     "operations": ([branches], "OPERATIONS_MAX", "as many operations in a branch"),
-    "changed": ([costestimate], "CHANGES_MAX", "this would change"),
-    "read": ([costestimate, transactions], "READ_BYTES_MAX", "reads at most"),
-    "looked at": ([costestimate], "KEYS_MAX", "looks at"),
+    "changed": ([cost_estimate], "CHANGES_MAX", "this would change"),
+    "read": ([cost_estimate, transactions], "READ_BYTES_MAX", "reads at most"),
+    "looked at": ([cost_estimate], "KEYS_MAX", "looks at"),
     "of a lease or condition": ([transactions], "CHANGES_MAX", "cannot have more|a condition on"),
 }
 """By cost: where its limit is, and how it is refused."""
@@ -61,8 +60,8 @@ def test_transaction_is_refused_just_beyond_each_limit(seed: int, level: int, mo
         for module in modules:
             patch.setattr(module, constant, value)
 
-    monkeypatch.setattr(costestimate, "BYTES_PER_KEY", BYTES_PER_KEY)
-    monkeypatch.setattr(costestimate, "CHANGES_PER_KEY", CHANGES_PER_KEY)
+    monkeypatch.setattr(cost_estimate, "BYTES_PER_KEY", BYTES_PER_KEY)
+    monkeypatch.setattr(cost_estimate, "CHANGES_PER_KEY", CHANGES_PER_KEY)
     random = Random(seed)
     history = History(random, level)
     for _ in range(250):
@@ -129,6 +128,6 @@ def test_invalid_operation_leaves_no_trace_of_the_others(case: str, level: int) 
 
 
 def test_limits_are_those_of_the_documentation() -> None:
-    assert (branches.OPERATIONS_MAX, transactions.CHANGES_MAX, costestimate.CHANGES_MAX) == (128, 10_000, 10_000)
-    assert (costestimate.READ_BYTES_MAX, ranges.LOOKED_AT_MAX, transactions.SORTED_MAX) == (1 << 20, 20_000, 10_000)
-    assert (costestimate.KEYS_MAX, costestimate.BYTES_PER_KEY, costestimate.CHANGES_PER_KEY) == (50_000, 8 << 10, 8)
+    assert (branches.OPERATIONS_MAX, transactions.CHANGES_MAX, cost_estimate.CHANGES_MAX) == (128, 10_000, 10_000)
+    assert (cost_estimate.READ_BYTES_MAX, ranges.LOOKED_AT_MAX, transactions.SORTED_MAX) == (1 << 20, 20_000, 10_000)
+    assert (cost_estimate.KEYS_MAX, cost_estimate.BYTES_PER_KEY, cost_estimate.CHANGES_PER_KEY) == (50_000, 8 << 10, 8)

@@ -9,7 +9,7 @@ from tests.machines.kv_rig import KEYS, History, Log, random_range
 from zraft.machines import state, work
 from zraft.machines.kv import commands as kv
 from zraft.machines.kv import history as kv_history
-from zraft.machines.kv import sorted_keys as sortedkeys
+from zraft.machines.kv import sorted_keys
 from zraft.machines.kv.commands import (
     Compact,
     Condition,
@@ -161,7 +161,7 @@ def test_results_do_not_depend_on_slices_and_blocks(seed: int, monkeypatch: pyte
     """Transactions and reads of any revision that is still known, compared with the plain model."""
     random = Random(seed)
     monkeypatch.setattr(kv_history, "BLOCK_CHANGES", random.choice([2, 3, 7]))
-    monkeypatch.setattr(sortedkeys, "RUN_KEYS", 2)
+    monkeypatch.setattr(sorted_keys, "RUN_KEYS", 2)
     monkeypatch.setattr(work, "SLICE_ITEMS", 2)
     monkeypatch.setattr(work, "_FIRST_SLICE_ITEMS", 1)
     history = History(random, 3)

@@ -4,7 +4,7 @@ import pytest
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, rule
 
-from zraft.machines.kv import sorted_keys as sortedkeys
+from zraft.machines.kv import sorted_keys
 from zraft.machines.kv.sorted_keys import SortedKeys
 
 KEYS = st.binary(min_size=1, max_size=2)
@@ -41,13 +41,13 @@ class AgainstASortedList(RuleBasedStateMachine):
 
     @invariant()
     def no_row_is_long(self) -> None:
-        assert all(len(row) <= 2 * sortedkeys.ROW_KEYS for row in self.keys._rows)
+        assert all(len(row) <= 2 * sorted_keys.ROW_KEYS for row in self.keys._rows)
         assert all(self.keys._rows[1:]), "nor is one empty that could go"
 
 
 @pytest.fixture(autouse=True)
 def _short_rows(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(sortedkeys, "ROW_KEYS", 2)
+    monkeypatch.setattr(sorted_keys, "ROW_KEYS", 2)
 
 
 TestAgainstASortedList = AgainstASortedList.TestCase

@@ -7,7 +7,7 @@ import msgspec
 import pytest
 
 from zraft.errors import InvalidRequest
-from zraft.machines import feature_level as featurelevel
+from zraft.machines import feature_level
 from zraft.machines.state import Machines
 from zraft.machines.user.call_timer import Unwatched
 from zraft.raft.types import Entry, EntryKind
@@ -59,7 +59,7 @@ class Moody:
 
 def answers_to(commands, watch):
     machines = Machines({"moody": Moody()}, watch=watch)
-    machines.feature_level = featurelevel.KEYS
+    machines.feature_level = feature_level.KEYS
     return machines.apply(
         Entry(1, 1, EntryKind.COMMAND, 0, msgspec.msgpack.encode(Batch(0, 0, "moody", commands)))
     ).value

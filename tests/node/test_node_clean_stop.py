@@ -7,7 +7,7 @@ from unittest.mock import Mock
 import pytest
 
 from zraft.node.clean_stop import EXTEND_EVERY_MS, CleanStop
-from zraft.node.reporting import service_manager as servicemanager
+from zraft.node.reporting import service_manager
 from zraft.signals import CLUSTER_STOPS_MS
 
 
@@ -85,7 +85,7 @@ def test_bar_lapses_unless_it_is_repeated():
 
 def test_systemd_is_asked_for_more_time_repeatedly(monkeypatch):
     sent = []
-    monkeypatch.setattr(servicemanager, "notify", sent.append)
+    monkeypatch.setattr(service_manager, "notify", sent.append)
     node = Node()
     assert node.waits() and node.waits(1) and node.waits(EXTEND_EVERY_MS)
     assert sent == ["STOPPING=1\nEXTEND_TIMEOUT_USEC=15000000"] * 2

@@ -41,9 +41,9 @@ def _fdatasync(descriptor):
 os.fdatasync = _fdatasync
 """
 NO_IDLE_FLUSH = """
-from zraft.replica import commit_record as commitrecord
+from zraft.replica import commit_record
 from zraft.storage import segments
-commitrecord.FLUSH_MS = 1e9
+commit_record.FLUSH_MS = 1e9
 segments.SETTLE_MS = 0  # The slot for a write is stored before that write commits.
 """
 SLOW_SYNC = """

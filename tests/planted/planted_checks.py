@@ -95,25 +95,25 @@ CHECKS = {
     "scenarios": Check(_pytest("tests/raft", "tests/project/test_paper.py", f"--ignore={_HISTORIES}"), _failed_test),
     "service": Check(
         _pytest(
-            "tests/hooks/test_hooks_runqueue.py",
+            "tests/hooks/test_hooks_run_queue.py",
             "tests/hooks/test_hooks_executor.py",
             "tests/hooks/test_hooks_scheduler.py",
-            "tests/replica/scripts/test_replica_service.py",
+            "tests/replica/job/test_replica_service.py",
         ),
         _failed_test,
     ),
     "readiness": Check(
         _pytest(
             "tests/wire/test_wire_readiness.py",
-            "tests/replica/scripts/test_replica_readiness.py",
+            "tests/replica/job/test_replica_readiness.py",
             "tests/simulation/test_simulation_jobs.py",
         ),
         _failed_test,
     ),
-    "job": Check(_pytest("tests/job/test_job_flags.py", "tests/replica/scripts/test_replica_restart.py"), _failed_test),
+    "job": Check(_pytest("tests/job/test_job_flags.py", "tests/replica/job/test_replica_restart.py"), _failed_test),
     "pair-restart": Check(
         _pytest(
-            "tests/replica/scripts/test_replica_pair_restart.py",
+            "tests/replica/job/test_replica_pair_restart.py",
             *(f"tests/hooks/test_hooks_{each}.py" for each in ("daemons", "last_cleanup")),
             "-m",
             "not processes",
@@ -124,7 +124,7 @@ CHECKS = {
     "signal-main": Check(_pytest("tests/hooks/test_hooks_signal_main.py"), _failed_test),
     "finishing": Check(_pytest("tests/job/test_job_finishing.py"), _failed_test),
     "events": Check(
-        _pytest("tests/monitor/test_monitor_exits.py", "tests/hooks/test_hooks_previousruns.py"), _failed_test
+        _pytest("tests/monitor/test_monitor_exits.py", "tests/hooks/test_hooks_previous_runs.py"), _failed_test
     ),
     "screens": Check(
         _pytest(*(f"tests/screens/test_screens_{each}.py" for each in ("wording", "status", "cluster_up"))),
@@ -144,16 +144,16 @@ CHECKS = {
     "moves": Check(_pytest("tests/cluster/test_cluster_moved_projects.py", "-m", "not processes"), _failed_test),
     "setup": Check(_pytest("tests/project/test_setup.py"), _failed_test),
     "sockets": Check(_pytest("tests/system/test_system_socketpaths.py"), _failed_test),
-    "search": Check(_pytest("tests/job/test_job_processsearch.py"), _failed_test),
+    "search": Check(_pytest("tests/job/test_job_process_search.py"), _failed_test),
     "laptops": Check(_pytest("tests/system/test_system_laptops.py", "-m", "quick"), _failed_test),
-    "node": Check(_pytest("tests/hooks/test_hooks_previousruns.py", "tests/node/test_node_guard.py"), _failed_test),
+    "node": Check(_pytest("tests/hooks/test_hooks_previous_runs.py", "tests/node/test_node_guard.py"), _failed_test),
     "recycling": Check(
         _pytest("tests/hooks/test_hooks_recycling.py", "tests/simulation/test_simulation_recycling.py", "-m", "quick"),
         _failed_test,
     ),
     "restarts": Check(
         _pytest(
-            "tests/hooks/test_hooks_restartpolicy.py",
+            "tests/hooks/test_hooks_restart_policy.py",
             "tests/hooks/test_hooks_lifecycle.py",
             "tests/simulation/test_simulation_jobs.py",
             "-k",
@@ -165,29 +165,27 @@ CHECKS = {
         _pytest(
             *(f"tests/hooks/test_hooks_{each}.py" for each in ("preflight", "probes", "watchdog", "rereading")),
             "tests/job/test_job_shell.py",
-            "tests/replica/scripts/test_replica_restart.py",
+            "tests/replica/job/test_replica_restart.py",
         ),
         _failed_test,
     ),
     "snapshots": Check(_pytest("tests/storage/test_storage_snapshots.py"), _failed_test),
     "quiet": Check(_pytest("tests/replica/test_replica_quiet.py", "-k", "not forgotten"), _failed_test),
     "service-end": Check(_pytest("tests/hooks/test_hooks_serviceend.py"), _failed_test),
-    "process-tree": Check(_pytest("tests/hooks/test_hooks_processtree.py"), _failed_test),
+    "process-tree": Check(_pytest("tests/hooks/test_hooks_process_tree.py"), _failed_test),
     "holder-finish": Check(_pytest("tests/hooks/test_hooks_holder_finish.py"), _failed_test),
     "holder-reports": Check(_pytest("tests/hooks/test_hooks_holderreports.py"), _failed_test),
     "script-end": Check(_pytest("tests/hooks/test_hooks_guard.py", "-k", "sigterm or sigkill"), _failed_test),
     "rest": Check(
-        _pytest("tests/hooks/test_hooks_recoveries.py", "tests/replica/scripts/test_replica_rest.py"), _failed_test
+        _pytest("tests/hooks/test_hooks_recoveries.py", "tests/replica/job/test_replica_rest.py"), _failed_test
     ),
     "script-lease": Check(
-        _pytest(
-            *(f"tests/replica/scripts/test_replica_{each}.py" for each in ("scriptlease", "scriptlease_histories"))
-        ),
+        _pytest(*(f"tests/replica/job/test_replica_{each}.py" for each in ("lease_holder", "lease_holder_histories"))),
         _failed_test,
     ),
     "floating-ip": Check(
         _pytest(
-            "tests/cluster/test_cluster_floatingip.py",
+            "tests/cluster/test_cluster_floating_ip.py",
             "tests/replica/membership/test_replica_addresses.py",
             "tests/promises/test_promises_floating_ip.py",
             "-k",
@@ -241,11 +239,11 @@ CHECKS = {
     "subscription": Check(_pytest("tests/client/test_client_subscriptions.py"), _failed_test),
     "other-programs": Check(_pytest("tests/wire/test_wire_other_programs.py"), _failed_test),
     "names": Check(
-        _pytest("tests/discovery/test_discovery_answers.py", "tests/node/network/test_node_namewatch.py"), _failed_test
+        _pytest("tests/discovery/test_discovery_answers.py", "tests/node/network/test_node_name_watch.py"), _failed_test
     ),
     "comparison": Check(_pytest("tests/replica/divergence/test_replica_comparison.py"), _failed_test),
     "diagnosis": Check(
-        _pytest("tests/client/test_client_verdict.py", "tests/node/reporting/test_node_slowhost.py"), _failed_test
+        _pytest("tests/client/test_client_verdict.py", "tests/node/reporting/test_node_slow_host.py"), _failed_test
     ),
     "verdict": Check(_pytest("tests/replica/test_replica_verdict.py"), _failed_test),
     "classes": Check(
@@ -264,13 +262,13 @@ CHECKS = {
     "disasters": Check(
         _pytest(
             "tests/simulation/test_simulation_disasters.py",
-            "tests/replica/test_replica_commitrecord.py",
+            "tests/replica/test_replica_commit_record.py",
             "tests/machines/test_machines_leap.py",
             "tests/cluster/test_cluster_moving.py",
         ),
         _failed_test,
     ),
-    "files": Check(_pytest("tests/project/test_logwriter.py", "tests/cli/test_cli_snapshot.py"), _failed_test),
+    "files": Check(_pytest("tests/project/test_log_writer.py", "tests/cli/test_cli_snapshot.py"), _failed_test),
     "gateway": Check(
         _pytest(
             *(f"tests/etcd/test_etcd_{each}.py" for each in ("http2", "snapshot")),
@@ -280,7 +278,7 @@ CHECKS = {
         _failed_test,
     ),
     "hosts": Check(
-        _pytest("tests/deployment/test_deployment_hosts.py", "tests/client/test_client_keptchannels.py"), _failed_test
+        _pytest("tests/deployment/test_deployment_hosts.py", "tests/client/test_client_kept_channels.py"), _failed_test
     ),
     "deadlines": Check(_pytest("tests/machines/test_machines_kv_deadlines.py"), _failed_test),
     "patterns": Check(
@@ -289,23 +287,23 @@ CHECKS = {
     "blocks": Check(_pytest("tests/client/test_client_blocks.py"), _failed_test),
     "singleton-tasks": Check(_pytest("tests/client/test_client_singleton_tasks.py"), _failed_test),
     "watch-start": Check(_pytest("tests/client/test_client_watch_start.py"), _failed_test),
-    "planned-stop": Check(_pytest("tests/replica/scripts/test_replica_planned_stop.py"), _failed_test),
+    "planned-stop": Check(_pytest("tests/replica/job/test_replica_planned_stop.py"), _failed_test),
     "finish-order": Check(_pytest("tests/hooks/test_hooks_finish.py"), _failed_test),
     "dictlocks": Check(_pytest("tests/client/test_client_distdict_locks.py"), _failed_test),
     "dictbulk": Check(_pytest("tests/client/test_client_distdict_bulk.py"), _failed_test),
     "programs": Check(_pytest("tests/patterns/test_patterns_programs.py"), _failed_test),
     "handover": Check(_pytest("tests/patterns/test_patterns_handover.py"), _failed_test),
     "parts": Check(
-        _pytest("tests/replica/test_replica_parts.py", "tests/replica/membership/test_replica_generationrule.py"),
+        _pytest("tests/replica/test_replica_parts.py", "tests/replica/membership/test_replica_generation_rule.py"),
         _failed_test,
     ),
     "proof": Check(_pytest("tests/patterns/test_patterns_proof.py"), _failed_test),
     "jobstate": Check(_pytest("tests/job/test_job_state.py"), _failed_test),
-    "paused-check": Check(_pytest("tests/replica/scripts/test_replica_pause.py"), _failed_test),
+    "paused-check": Check(_pytest("tests/replica/job/test_replica_pause.py"), _failed_test),
     "page-secrets": Check(_pytest("tests/gateway/test_gateway_secrets.py", "-m", "not processes"), _failed_test),
-    "notices": Check(_pytest("tests/replica/scripts/test_replica_notices.py"), _failed_test),
+    "notices": Check(_pytest("tests/replica/job/test_replica_notices.py"), _failed_test),
     "failover": Check(_pytest("tests/client/test_client_probes.py"), _failed_test),
-    "jobstores": Check(_pytest("tests/patterns/test_patterns_jobstores.py"), _failed_test),
+    "job-stores": Check(_pytest("tests/patterns/test_patterns_job_stores.py"), _failed_test),
     "schedulers": Check(_pytest("tests/patterns/test_patterns_schedulers.py"), _failed_test),
     "callers": Check(
         _pytest(*(f"tests/patterns/test_patterns_{each}.py" for each in ("lifecycle", "model"))), _failed_test
@@ -323,13 +321,13 @@ CHECKS = {
     "display": Check(
         _pytest(
             *(f"tests/monitor/test_monitor_{each}.py" for each in ("timeline", "past", "app")),
-            "tests/gateway/test_gateway_dataview.py",
+            "tests/gateway/test_gateway_data_view.py",
         ),
         _failed_test,
     ),
     "first-job": Check(
         _pytest(
-            "tests/cli/test_cli_historytable.py",
+            "tests/cli/test_cli_history_table.py",
             "tests/job/test_job_scriptflags.py",
             "tests/supervisor/test_supervisor_gateway_restarts.py",
             "tests/job/test_job_shellcheck.py",
@@ -340,16 +338,16 @@ CHECKS = {
     ),
     "settings": Check(
         _pytest(
-            "tests/supervisor/test_supervisor_nodestate.py",
+            "tests/supervisor/test_supervisor_node_state.py",
             "tests/monitor/test_monitor_timeline.py",
-            "tests/hooks/test_hooks_startstop.py",
-            "tests/cluster/test_cluster_rundirectory.py",
+            "tests/hooks/test_hooks_start_stop.py",
+            "tests/cluster/test_cluster_run_directory.py",
             "tests/config/test_config_rewrites.py",
         ),
         _failed_test,
     ),
     "generations": Check(
-        _pytest("tests/replica/membership/test_replica_generations.py", "tests/replica/test_replica_commitrecord.py"),
+        _pytest("tests/replica/membership/test_replica_generations.py", "tests/replica/test_replica_commit_record.py"),
         _failed_test,
     ),
     "rivals": Check(_pytest("tests/cluster/test_cluster_recovery.py", "-k", "rival"), _failed_test),
@@ -359,9 +357,9 @@ CHECKS = {
     "stop-order": Check(_pytest("tests/cluster/test_cluster_stop_order.py"), _failed_test),
     "samples": Check(_pytest("tests/compatibility/test_compatibility_samples.py", "-m", "not processes"), _failed_test),
     "reload": Check(_pytest("tests/supervisor/test_supervisor_reload.py"), _failed_test),
-    "cleanup": Check(_pytest("tests/hooks/test_hooks_scriptlease.py"), _failed_test),
+    "cleanup": Check(_pytest("tests/hooks/test_hooks_script_lease.py"), _failed_test),
     "stop": Check(_pytest("tests/node/test_node_run.py", "-k", "clean_stop"), _failed_test),
-    "syntax": Check(_pytest("tests/config/test_config_envfile.py", "tests/cli/test_cli_nodeline.py"), _failed_test),
+    "syntax": Check(_pytest("tests/config/test_config_env_file.py", "tests/cli/test_cli_node_line.py"), _failed_test),
     "job-past": Check(
         _pytest("tests/job/test_job_past.py", "tests/job/test_job_history.py", "-m", "not processes"), _failed_test
     ),
@@ -370,7 +368,7 @@ CHECKS = {
         _pytest(
             "tests/hooks/test_hooks_failed_follower.py",
             "tests/screens/test_screens_failed_follower.py",
-            "tests/replica/scripts/test_replica_service.py",
+            "tests/replica/job/test_replica_service.py",
         ),
         _failed_test,
     ),
@@ -378,7 +376,7 @@ CHECKS = {
         _pytest(
             "tests/hooks/test_hooks_debts.py",
             "tests/job/test_job_stop_rules.py",
-            "tests/job/test_job_oldservices.py",
+            "tests/job/test_job_old_services.py",
             "tests/cluster/test_cluster_pending_cleanups.py",
         ),
         _failed_test,
@@ -387,11 +385,11 @@ CHECKS = {
     "forks": Check(_pytest("tests/replica/membership/test_replica_forks.py"), _failed_test),
     "job-type": Check(_pytest("tests/job/test_job_definition.py", "tests/job/test_job_set_rules.py"), _failed_test),
     "unit": Check(_pytest("tests/deployment/test_deployment_systemd.py", "-m", "not processes"), _failed_test),
-    "restartcheck": Check(_pytest("tests/job/test_job_restartcheck.py"), _failed_test),
+    "restart-check": Check(_pytest("tests/job/test_job_restart_check.py"), _failed_test),
     "paused-job": Check(_pytest("tests/job/test_job_paused.py"), _failed_test),
     "finding": Check(
         _pytest(
-            "tests/cli/test_cli_manualsearch.py",
+            "tests/cli/test_cli_manual_search.py",
             "tests/config/test_config_prefix.py",
             "tests/gateway/test_gateway_documentation.py",
             "-m",
@@ -401,17 +399,17 @@ CHECKS = {
     ),
     "guesses": Check(_pytest("tests/cli/test_cli_guesses.py"), _failed_test),
     "edited-file": Check(_pytest("tests/cluster/test_cluster_edited_file.py"), _failed_test),
-    "edit": Check(_pytest("tests/job/test_job_hooklist.py"), _failed_test),
+    "edit": Check(_pytest("tests/job/test_job_hook_list.py"), _failed_test),
     "keys": Check(_pytest("tests/replica/requests/test_replica_access.py"), _failed_test),
-    "eventfile": Check(_pytest("tests/node/reporting/test_node_eventfile.py"), _failed_test),
-    "export": Check(_pytest("tests/node/disk/test_node_exportchild.py"), _failed_test),
+    "event-file": Check(_pytest("tests/node/reporting/test_node_event_file.py"), _failed_test),
+    "export": Check(_pytest("tests/node/disk/test_node_export_child.py"), _failed_test),
     "lockguard": Check(_pytest(_LOCK_GUARD), _failed_test),
     "disk": Check(
         _pytest(
             "tests/storage/test_storage_filesystem.py",
-            "tests/node/disk/test_node_diskthread.py",
-            "tests/node/disk/test_node_diskthread_snapshots.py",
-            "tests/node/disk/test_node_snapshotchild.py",
+            "tests/node/disk/test_node_disk_thread.py",
+            "tests/node/disk/test_node_disk_thread_snapshots.py",
+            "tests/node/disk/test_node_snapshot_child.py",
         ),
         _failed_test,
     ),
@@ -460,12 +458,12 @@ CHECKS = {
         _pytest(
             "tests/hooks/test_hooks_failed_start.py",
             "tests/hooks/test_hooks_exec.py",
-            "tests/replica/scripts/test_replica_daemon_restart.py",
+            "tests/replica/job/test_replica_daemon_restart.py",
         ),
         _failed_test,
     ),
     "stop-signals": Check(_pytest("tests/node/test_node_stop_signals.py"), _failed_test),
-    "stop-proof": Check(_pytest("tests/replica/scripts/test_replica_jobstop.py"), _failed_test),
+    "stop-proof": Check(_pytest("tests/replica/job/test_replica_job_stop.py"), _failed_test),
     "power-off-words": Check(
         _pytest(
             "tests/cli/test_cli_predicted_failover.py",
@@ -478,7 +476,7 @@ CHECKS = {
         _failed_test,
     ),
     "power-off-rules": Check(
-        _pytest("tests/hooks/test_hooks_clean_stop.py", "tests/replica/scripts/test_replica_power_off.py"), _failed_test
+        _pytest("tests/hooks/test_hooks_clean_stop.py", "tests/replica/job/test_replica_power_off.py"), _failed_test
     ),
     "simulated-stops": Check(_pytest("tests/simulation/test_simulation_stops.py"), _failed_test),
     "simulated-long-stops": Check(_pytest("tests/simulation/test_simulation_long_stops.py"), _failed_test),

@@ -13,7 +13,7 @@ from tests.replica.virtual_cluster import VirtualCluster
 from tests.replicated.changing import Changing
 from zraft.cli.common.status_text import block
 from zraft.errors import InvalidRequest, UnfitMachine
-from zraft.machines import feature_level as featurelevel
+from zraft.machines import feature_level
 from zraft.machines.machine import Applied, ScheduledCommand
 from zraft.machines.replicated.adapter import Adapter
 from zraft.machines.replicated.interface import interface_of
@@ -367,7 +367,7 @@ def test_node_that_joins_with_an_old_class_says_so_and_never_votes() -> None:
 
 def test_machine_with_data_of_an_older_zraft_is_not_left_behind(monkeypatch: pytest.MonkeyPatch) -> None:
     """The level must not rise while a member lacks it: the next snapshot would be without it."""
-    monkeypatch.setattr(follower, "FEATURE_LEVEL", featurelevel.OWN_MACHINES - 1)
+    monkeypatch.setattr(follower, "FEATURE_LEVEL", feature_level.OWN_MACHINES - 1)
     cluster = Changing(Plain, Plain, Plain)
     cluster.lead("n1")
     cluster["n3"].kill()
@@ -378,7 +378,7 @@ def test_machine_with_data_of_an_older_zraft_is_not_left_behind(monkeypatch: pyt
     progress = cluster["n1"].replica.raft.role.progress["n3"]
     progress.feature_level, progress.machines = FEATURE_LEVEL, {}  # As it says before it comes to that entry.
     cluster.run(400)
-    assert cluster["n1"].machines.feature_level == featurelevel.OWN_MACHINES - 1
+    assert cluster["n1"].machines.feature_level == feature_level.OWN_MACHINES - 1
     with pytest.raises(InvalidRequest, match="it is missing on n3"):
         cluster.raw(b"")
     cluster.heal()
@@ -389,7 +389,7 @@ def test_machine_with_data_of_an_older_zraft_is_not_left_behind(monkeypatch: pyt
 
 def test_entry_for_a_machine_that_is_not_in_force_stops_no_node() -> None:
     batches = [
-        Batch(0, 0, featurelevel.MACHINE, featurelevel.commands(FEATURE_LEVEL, {})),
+        Batch(0, 0, feature_level.MACHINE, feature_level.commands(FEATURE_LEVEL, {})),
         Batch(0, 0, "own", [b"", b""]),
     ]
     entries = [Entry(1, n, EntryKind.COMMAND, 0, msgspec.msgpack.encode(each)) for n, each in enumerate(batches, 1)]
@@ -467,7 +467,7 @@ def test_proposal_that_was_overwritten_is_made_again() -> None:
     cluster.run(10)
     leader.replica.raft.role.progress["n3"].machines = leader.machines.own.offered
     cluster.run(200)
-    assert featurelevel.MACHINE.encode() in leader.replica.raft.log.entry(leader.replica.raft.log.last_index).data
+    assert feature_level.MACHINE.encode() in leader.replica.raft.log.entry(leader.replica.raft.log.last_index).data
     cluster.led(other_than="n1")
     cluster.heal()
     cluster.agree()

@@ -13,14 +13,14 @@ from zraft.machines.keys.store import Keys
 from zraft.machines.kv.commands import Get, Put
 from zraft.machines.user.chunks import RestoreFailed
 from zraft.raft.types import Role
-from zraft.replica import log_limit as loglimit
+from zraft.replica import log_limit
 from zraft.replica.requests.access import sees_private_status
 from zraft.wire.requests import Answer, Commands, Outcome
 
 pytestmark = pytest.mark.medium
 
 PERIOD, VALUE = 20_000, bytes(5_000)
-LIMIT, ROOM = loglimit.PERIODS * PERIOD, 12_000
+LIMIT, ROOM = log_limit.PERIODS * PERIOD, 12_000
 
 
 class Story:
@@ -56,8 +56,8 @@ class Story:
 
 @pytest.fixture
 def story(monkeypatch):
-    monkeypatch.setattr(loglimit, "BYTES_MIN", 0)
-    monkeypatch.setattr(loglimit, "ROOM_BYTES", ROOM)
+    monkeypatch.setattr(log_limit, "BYTES_MIN", 0)
+    monkeypatch.setattr(log_limit, "ROOM_BYTES", ROOM)
     return Story()
 
 

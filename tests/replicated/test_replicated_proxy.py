@@ -23,7 +23,7 @@ from tests.replicated.proxied import Job, Queue, Taken, running
 from tests.support.awaiting import PATIENCE_S, eventually
 from zraft import AsyncClient, Client, InvalidRequest, Unavailable, config
 from zraft.client import querywatch
-from zraft.client.transport import watched_queries as watchedqueries
+from zraft.client.transport import watched_queries
 from zraft.errors import TooLarge, WrongArgument
 from zraft.wire.link import Channel
 from zraft.wire.requests import QUERY_WATCHES, Queries
@@ -251,7 +251,7 @@ def test_watch_beyond_the_limit_fails_alone(
     eventually("it waits", lambda: watched(sent))
     with pytest.raises(TooLarge, match="1,048,576 bytes in all"):
         jobs.has.watch("b" * (1 << 20)).until(bool)
-    monkeypatch.setattr(watchedqueries, "WATCHED_MAX", 1)
+    monkeypatch.setattr(watched_queries, "WATCHED_MAX", 1)
     with pytest.raises(TooLarge, match="watch 1 queries"):
         jobs.has.watch("b").until(bool)
     jobs.add("a")

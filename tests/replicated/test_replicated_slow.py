@@ -14,17 +14,17 @@ from zraft.machines.registry import describer
 from zraft.machines.replicated.adapter import Adapter
 from zraft.machines.state import Machines
 from zraft.machines.user.call_timer import COMMAND, QUERY
-from zraft.node.reporting import slow_calls as slowcalls
+from zraft.node.reporting import slow_calls
 from zraft.node.reporting.slow_queries import PAUSE_MS_MIN, SlowQueries
-from zraft.system import call_record as callrecord
+from zraft.system import call_record
 from zraft.system.call_record import CallState
 from zraft.wire.requests import Answer
 
 
 @pytest.fixture
 def record(monkeypatch):
-    fd = callrecord.create()
-    monkeypatch.setenv(callrecord.VARIABLE, str(os.dup(fd)))
+    fd = call_record.create()
+    monkeypatch.setenv(call_record.VARIABLE, str(os.dup(fd)))
     yield fd
     os.close(fd)
 
@@ -37,8 +37,8 @@ def peers():
 @pytest.fixture
 def watched(peers, monkeypatch, record):
     """Yield the watch and the machines of a node for which 50 ms are long, and 500 ms too long for a query."""
-    monkeypatch.setattr(slowcalls, "QUERY_MS_MIN", 0)
-    monkeypatch.setattr(slowcalls, "LOOK_EVERY_S", 0.02)
+    monkeypatch.setattr(slow_calls, "QUERY_MS_MIN", 0)
+    monkeypatch.setattr(slow_calls, "LOOK_EVERY_S", 0.02)
     mounted = {"tags": Tags(), "counts": Adapter(Counts)}
     config = Config(
         nodes=(Node("n1", "p", "c", "e"),),
@@ -47,12 +47,12 @@ def watched(peers, monkeypatch, record):
         supervisor=Supervisor(hung_after_ms=500),
     )
     handlers = {number: signal.getsignal(number) for number in (signal.SIGURG, signal.SIGCONT)}
-    watch = slowcalls.SlowCalls(
+    watch = slow_calls.SlowCalls(
         config,
         mounted,
         {name: describer(each) for name, each in mounted.items()},
         lambda: bool(peers),
-        callrecord.inherited_descriptor(),
+        call_record.inherited_descriptor(),
     )
     machines = Machines(mounted, watch=watch)
     machines.own.replace(machines.own.offered)
@@ -65,7 +65,7 @@ def watched(peers, monkeypatch, record):
 @pytest.fixture
 def now(monkeypatch):
     clock = [1_000.0]
-    monkeypatch.setattr(slowcalls, "boot_ms", lambda: clock[0])
+    monkeypatch.setattr(slow_calls, "boot_ms", lambda: clock[0])
     return clock
 
 
@@ -90,19 +90,19 @@ def test_only_node_goes_on_answering_a_slow_query(watched):
 def test_long_command_is_recorded_and_named_for_a_while(now, watched, record):
     watch, _ = watched
     watch.begin("tags", COMMAND, b"red")
-    assert callrecord.read(record) == CallState(1_000, inf, 0, "tags")
+    assert call_record.read(record) == CallState(1_000, inf, 0, "tags")
     now[0] += 2_500
     watch.end()
     watch.begin("tags", QUERY, b"")
-    assert callrecord.read(record) == CallState(3_500, 4_500, 3_500, "tags")
+    assert call_record.read(record) == CallState(3_500, 4_500, 3_500, "tags")
     now[0] += 49
     watch.end()
     watch.begin("catalog", COMMAND, b"")
-    assert callrecord.read(record) == CallState(ended_ms=3_500)
+    assert call_record.read(record) == CallState(ended_ms=3_500)
     assert [each.partition(";")[0] for each in watch.warnings()] == [
         "the state machine tags took 2.5 s for the command tag red"
     ]
-    now[0] += slowcalls.SHOWN_MS
+    now[0] += slow_calls.SHOWN_MS
     assert not watch.warnings()
 
 
@@ -110,7 +110,7 @@ def test_commands_follow_at_once_for_a_moment_and_the_long_one_is_named(now, wat
     watch, _ = watched
     watch.begin("tags", COMMAND, b"short")
     assert watch.goes_on(b"long")
-    now[0] += slowcalls.RUN_MS
+    now[0] += slow_calls.RUN_MS
     assert not watch.goes_on(b"later")
     now[0] += 1_000
     watch.end()
@@ -155,5 +155,5 @@ def test_long_restore_is_recorded(now, watched, record, monkeypatch):
     watch, machines = watched
     monkeypatch.setattr(Tags, "restore", restore)
     machines.restore(machines.snapshot())
-    assert callrecord.read(record).ended_ms == 91_000
+    assert call_record.read(record).ended_ms == 91_000
     assert watch.warnings()[0].startswith("the state machine tags took 90.0 s for a restore")

@@ -9,12 +9,12 @@ from tests.replica.virtual_cluster import VirtualCluster, VirtualNode
 from tests.replica.virtual_state import levels
 from tests.replicated.plain_machine import Board
 from zraft.keys import as_text
-from zraft.machines import feature_level as featurelevel
+from zraft.machines import feature_level
 from zraft.machines.keys import commands as keys
 from zraft.machines.keys.store import Keys
 from zraft.machines.kv.commands import Put
 from zraft.replica.budget import BUDGET_MS
-from zraft.replica.requests import query_watches as querywatches
+from zraft.replica.requests import query_watches
 from zraft.wire.query_watch import Watched, answer_digest
 from zraft.wire.requests import (
     QUERY_WATCHES,
@@ -38,7 +38,7 @@ class Watching(VirtualCluster):
     def __init__(self) -> None:
         self.boards: list[Board] = []
         super().__init__(mount=self._mount)
-        self.start().until(lambda: min(levels(self)) >= featurelevel.KEYS, "all nodes know keys")
+        self.start().until(lambda: min(levels(self)) >= feature_level.KEYS, "all nodes know keys")
         self.run(1_000)
         self.leader = self.settled()
         self.session = self.open_session(self.leader)
@@ -191,7 +191,7 @@ def test_keys_need_the_right_to_query_and_lose_it_with_their_revocation(cluster:
 def test_client_beyond_a_limit_is_refused_until_there_is_room(
     cluster: Watching, monkeypatch: pytest.MonkeyPatch, limit: str, value: int
 ) -> None:
-    monkeypatch.setattr(querywatches, limit, value)
+    monkeypatch.setattr(query_watches, limit, value)
     cluster.watch("x=")
     cluster.watch("y=", client="b")
     assert cluster.soon(cluster.watch("y=", client="b")) is None

@@ -24,7 +24,7 @@ from zraft.machines.history.commands import Leadership
 from zraft.monitor.logs import Box
 from zraft.monitor.model import MonitorModel
 from zraft.monitor.timeline import happenings
-from zraft.replica import log_text as logtext
+from zraft.replica import log_text
 from zraft.simulation.campaign import Summary
 from zraft.wire.jobstop import Start, Stop, StopProved
 from zraft.wire.requests import EntryView
@@ -77,7 +77,7 @@ def test_json_of_the_log_keeps_its_spelling(capsys):
 
 @pytest.mark.parametrize("kind", [Stop, StopProved, Start])
 def test_entry_about_a_stop_is_translated_as_nodes_write_it(kind):
-    sent = logtext._lease_text(kind(*[None] * len(kind.__struct_fields__)))
+    sent = log_text._lease_text(kind(*[None] * len(kind.__struct_fields__)))
     assert entry_for_display("office", sent)[1] != sent
 
 

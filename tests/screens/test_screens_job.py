@@ -205,7 +205,7 @@ def job_set(place, monkeypatch, capsys):
     names = [f"n{number}" for number in range(1, 6)]
 
     def restart(file, change, settings, on_restart):
-        editor.jobchange.save(file, change)
+        editor.job_change.save(file, change)
         for name in names:
             on_restart(name)
         return []
@@ -213,8 +213,8 @@ def job_set(place, monkeypatch, capsys):
     monkeypatch.setattr(streams, "wraps_messages", False)
     monkeypatch.setattr(editor, "listens", lambda endpoint: not endpoint.endswith("client"))
     monkeypatch.setattr(editor.Editor, "_look_first", lambda *_: dict.fromkeys(names, "running"))
-    monkeypatch.setattr(editor.jobchange, "save_and_restart", restart)
-    monkeypatch.setattr(editor.jobchange, "old_services", lambda *_: [])
+    monkeypatch.setattr(editor.job_change, "save_and_restart", restart)
+    monkeypatch.setattr(editor.job_change, "old_services", lambda *_: [])
 
     def run(command, statuses):
         monkeypatch.setattr(editor, "await_run", lambda *_: (awaited_run(statuses, 60_000), statuses))

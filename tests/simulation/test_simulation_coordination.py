@@ -15,8 +15,7 @@ from zraft.client.locks import Place
 from zraft.client.transactions import Nested, Put
 from zraft.machines.kv import changes, commands
 from zraft.machines.kv.commands import Found, WatchRest
-from zraft.simulation import clients
-from zraft.simulation import lock_client as lockclient
+from zraft.simulation import clients, lock_client
 from zraft.simulation.plan import draw
 from zraft.simulation.run import run
 
@@ -38,12 +37,12 @@ def violation(seeds: int = SEEDS_MAX, **faults: float) -> str:
 def test_lease_not_lost_during_a_keep_alive(monkeypatch: Patch) -> None:
     wakes_at = Renewals.wakes_at
     monkeypatch.setattr(Renewals, "wakes_at", lambda self: None if self._asked else wakes_at(self))
-    monkeypatch.setattr(lockclient, "FAULT_SHARE", 0.8)
+    monkeypatch.setattr(lock_client, "FAULT_SHARE", 0.8)
     assert violation(client_side=20_000.0).startswith("C5")
 
 
 def test_proclaim_without_the_lease(monkeypatch: Patch) -> None:
-    monkeypatch.setattr(lockclient, "proclaim_transaction", lambda turn, value: Nested(then=[Put(turn.key, value)]))
+    monkeypatch.setattr(lock_client, "proclaim_transaction", lambda turn, value: Nested(then=[Put(turn.key, value)]))
     assert "stays in the queue" in violation(client_crash=0.01)
 
 
@@ -60,8 +59,8 @@ def test_new_key_taken_for_the_own_one(monkeypatch: Patch) -> None:
             self.lease.lose()
 
     monkeypatch.setattr(Place, "_found_own_key", found_own_key)
-    monkeypatch.setattr(lockclient, "FAULT_SHARE", 0.8)
-    monkeypatch.setattr(lockclient, "EVICTION_SHARE", 0.8)
+    monkeypatch.setattr(lock_client, "FAULT_SHARE", 0.8)
+    monkeypatch.setattr(lock_client, "EVICTION_SHARE", 0.8)
     assert "its key went" in violation(pause=20_000.0)
 
 

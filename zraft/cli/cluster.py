@@ -35,7 +35,7 @@ from zraft.cli.common.target import find_path, is_answering, load_file
 from zraft.cli.common.usage import JobCommand, job_of
 from zraft.client.observe.roles import resolve_role, resolve_roles, role_word
 from zraft.cluster import faults, launch
-from zraft.cluster.job import hook_notes as scriptnotes
+from zraft.cluster.job import hook_notes
 from zraft.cluster.job.location import JobPlace
 from zraft.cluster.run_directory import FILE, RunDirectory, with_recorded_control
 from zraft.cluster.stop_request import ask_to_start, ask_to_stop
@@ -197,7 +197,7 @@ def up(
     if env_file is not None:
         _note_env_file(env_file, prepared.settings)
     is_job_new = bool(edit.flags) or not launch.has_data(prepared.settings)
-    notes = scriptnotes.hook_notes(prepared.settings, is_job_new=is_job_new, is_supervised=True)
+    notes = hook_notes.hook_notes(prepared.settings, is_job_new=is_job_new, is_supervised=True)
     with suppress(OSError):  # An output that cannot be written does not stop the cluster.
         if place is not None and log is None:
             note_unread_checkout(place / FILE)
@@ -218,7 +218,7 @@ def up(
         say(line)
     began = monotonic()
     ready = launch.detach(prepared, timeout_s=timeout, process_start_ms=began_ms, progress=say if steps else None)
-    print(ready, *scriptnotes.output_lines(prepared.settings, where), *steps, sep="\n", flush=True)
+    print(ready, *hook_notes.output_lines(prepared.settings, where), *steps, sep="\n", flush=True)
     if not wait:
         for note in launch.stop_notes(prepared.settings, where):
             print_note(note)
@@ -243,7 +243,7 @@ def _note_env_file(env_file: Path, settings: Config) -> None:
     variables = config.read_env_file(env_file)
     if given := variables.keys() & settings.origins.values():
         print_note(f"{', '.join(sorted(given))} of {env_file}: for this start only, and not for zraft service unit")
-    for note in scriptnotes.missing_variables(settings, variables, env_file):
+    for note in hook_notes.missing_variables(settings, variables, env_file):
         print_note(note)
 
 
@@ -374,7 +374,7 @@ def logs(
     files = [kind(name, Path(settings.log.directory) / f"{name}.log") for name in shown]
     colour = wants_colour(sys.stdout.fileno(), os.environ)
     prefixer = output.Prefixer(names, colour=colour)
-    if scripts and not scriptnotes.logs_output(settings):
+    if scripts and not hook_notes.logs_output(settings):
         print_note(f"log.level {settings.log.level} drops the output of the job and the hooks; INFO keeps it")
 
     def text_of(line: output.LogLine) -> str:

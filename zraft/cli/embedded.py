@@ -16,9 +16,9 @@ from zraft.cli.common.requirements import check_file_limit, check_libzmq, check_
 from zraft.cluster import embedded
 from zraft.cluster.embedded import MAIN, Order, Report
 from zraft.errors import ZraftError
-from zraft.machines.user import import_path as importpath
+from zraft.machines.user import import_path
 from zraft.node import server
-from zraft.node.reporting import log_sinks as logsinks
+from zraft.node.reporting import log_sinks
 from zraft.system.parent import die_with_process
 
 
@@ -34,7 +34,7 @@ def main(fields: dict[str, Any]) -> None:
         public = next(each for each in type(error).__mro__ if each.__module__ == ZraftError.__module__)
         _report(order, Report(public.__name__, str(error)))
         code = error.exit_code
-    logsinks.flush()
+    log_sinks.flush()
     os._exit(code)  # Threads and exit handlers of the user's main file belong to the parent.
 
 
@@ -54,10 +54,10 @@ def _run(order: Order) -> int:
 def _as_in_parent(order: Order) -> dict[str, str]:
     """Make the modules of the machines importable from where the parent has them; return the machines."""
     machines = order.config.machines
-    importpath.look_in(order.path, [each for each in machines.values() if not each.startswith(f"{MAIN}:")])
+    import_path.look_in(order.path, [each for each in machines.values() if not each.startswith(f"{MAIN}:")])
     for name, place in order.modules.items():
         if name != MAIN:
-            importpath.pin(_spec(name, place))
+            import_path.pin(_spec(name, place))
     if MAIN not in order.modules:
         return machines
     main = order.main_module or _pin_main_file(Path(str(order.modules[MAIN])))
@@ -69,7 +69,7 @@ def _pin_main_file(file: Path) -> str:
     name = file.stem
     if file.suffix != ".py" or not name.isidentifier() or name in (*sys.modules, *sys.stdlib_module_names):
         name = "__zraft_main__"
-    importpath.pin(_spec(name, str(file)))
+    import_path.pin(_spec(name, str(file)))
     return name
 
 

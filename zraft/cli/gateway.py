@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Annotated
 import typer
 from msgspec.structs import replace
 
-from zraft import named_files as namedfiles
+from zraft import named_files
 from zraft.cli.common.awaited import awaited, awaited_file, has_ended_within, say_waiting
 from zraft.cli.common.gateway_options import (
     Advertise,
@@ -32,7 +32,7 @@ from zraft.config import Config
 from zraft.config.members import with_members
 from zraft.errors import ClusterReplaced, ConfigError, KeyRefused
 from zraft.named_files import standard_input
-from zraft.supervisor import passed_config as passedconfig
+from zraft.supervisor import passed_config
 from zraft.supervisor.gateways import SERVING, how_to_install
 from zraft.system.parent import die_with_parent
 
@@ -114,7 +114,7 @@ def gateway(
 
 def _own_config(config_file: Path | None) -> Config:
     """Return the settings of the supervisor that has started this gateway, or else those of the file."""
-    passed = passedconfig.take()
+    passed = passed_config.take()
     if passed is None:
         return client_config(config_file)
     config = with_members(passed)
@@ -135,11 +135,11 @@ def _awaited_at(listener: socket.socket, settings: "Settings", config_file: Path
             room.reason = reason
             say_waiting(reason)
 
-        while config_file is None or namedfiles.is_special(config_file) or awaited_file(config_file, say):
+        while config_file is None or named_files.is_special(config_file) or awaited_file(config_file, say):
             try:
                 return awaited(client_config(config_file), say)
             except (KeyRefused, ClusterReplaced) as error:  # Its file may be renewed, as after a restore.
-                if config_file is None or namedfiles.is_special(config_file):
+                if config_file is None or named_files.is_special(config_file):
                     raise
                 if str(error) != room.reason:
                     say(str(error))

@@ -10,8 +10,7 @@ from typing import Annotated, NamedTuple
 import typer
 
 from zraft.cli import commands
-from zraft.cli.common import aliases
-from zraft.cli.common import manual_search as manualsearch
+from zraft.cli.common import aliases, manual_search
 from zraft.config.environment import nearest
 from zraft.errors import ConfigError
 from zraft.text import wants_colour
@@ -78,10 +77,10 @@ def show(
 
 
 def _show_matches(query: str) -> None:
-    manual = [section for topic in TOPICS for section in manualsearch.sections(topic, _markdown(topic))]
-    found = manualsearch.search(query.split(), manual)
+    manual = [section for topic in TOPICS for section in manual_search.sections(topic, _markdown(topic))]
+    found = manual_search.search(query.split(), manual)
     if not found:
-        similar = nearest(query.lower(), {*TOPICS, *manualsearch.heading_words(manual)})
+        similar = nearest(query.lower(), {*TOPICS, *manual_search.heading_words(manual)})
         advice = "zraft help lists the pages, and zraft --help the commands"
         raise ConfigError(f"the manual has nothing on {query!r}{similar}; {advice}")
     width = max(len(section.topic) for section in found)
@@ -105,11 +104,10 @@ def _show_page(topic: str) -> None:
     if not sys.stdout.isatty():
         print(_text(topic), end="")
         return
-    from zraft.cli.common import manual_page as manualpage  # noqa: PLC0415 - rich is slow to load
-    from zraft.cli.common import pager  # noqa: PLC0415
+    from zraft.cli.common import manual_page, pager  # noqa: PLC0415 - rich is slow to load
 
     colour = wants_colour(sys.stdout.fileno(), os.environ)
-    pager.page(manualpage.render(_markdown(topic), shutil.get_terminal_size().columns, colour=colour))
+    pager.page(manual_page.render(_markdown(topic), shutil.get_terminal_size().columns, colour=colour))
 
 
 def _markdown(topic: str) -> str:

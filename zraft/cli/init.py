@@ -12,9 +12,9 @@ from zraft.cli.common.requirements import check_file_limit, check_system
 from zraft.cli.common.streams import print_note
 from zraft.cli.common.token_text import invitation, token_keys
 from zraft.cli.common.usage import JobCommand, job_of
-from zraft.cluster import first_node as firstnode
+from zraft.cluster import first_node
 from zraft.cluster.host import Machine
-from zraft.cluster.job import hook_notes as scriptnotes
+from zraft.cluster.job import hook_notes
 from zraft.config.endpoints import is_private
 from zraft.config.machine_list import Choice
 from zraft.config.places import run_directory
@@ -68,7 +68,7 @@ def init(
     )
     if not machine.directory.file.exists():
         machine.check_free((), print_note if no_start else None)
-    settings, token = firstnode.create(machine._replace(warn=print_note), name)
+    settings, token = first_node.create(machine._replace(warn=print_note), name)
     options.note_scripts(settings, edit)
     where = options.where(settings, directory)
     try:
@@ -85,6 +85,6 @@ def init(
         return
     options.note_unsaved(settings)
     again = "".join(f" --floating-ip {each}" for each in machine.floating_ips) + as_words(machine.edit)
-    output = [] if no_start else scriptnotes.output_lines(settings, where.strip())
+    output = [] if no_start else hook_notes.output_lines(settings, where.strip())
     created = f"created the cluster {name} in {machine.directory.path}"
     print(created, state, *options.start_lines(settings), *output, invitation(token, again), sep="\n")

@@ -18,7 +18,7 @@ from zraft.cli.common.usage import JobCommand, after_dashes, job_of
 from zraft.client.admin.tokens import Token, looks_like_token, read_token
 from zraft.cluster import joining, resize
 from zraft.cluster.host import Machine
-from zraft.cluster.job import hook_notes as scriptnotes
+from zraft.cluster.job import hook_notes
 from zraft.config import Config
 from zraft.config.machine_list import Choice
 from zraft.config.places import run_directory
@@ -93,7 +93,7 @@ def join(
         lines = [_joined(settings, known), resize.failures_allowed(known)]
     if not as_json:
         options.note_unsaved(settings)
-        output = [] if no_start else scriptnotes.output_lines(settings, options.where(settings, directory).strip())
+        output = [] if no_start else hook_notes.output_lines(settings, options.where(settings, directory).strip())
         print(*lines, *options.start_lines(settings), *output, sep="\n")
         return
     keys = options.node_keys(settings, started=not no_start)

@@ -9,7 +9,7 @@ from typing import Annotated, Any
 
 import typer
 
-from zraft import named_files as namedfiles
+from zraft import named_files
 from zraft.cli.common.options import AsJson, ConfigFile, Timeout
 from zraft.cli.common.streams import print_note
 from zraft.cli.common.target import client_config
@@ -66,9 +66,9 @@ def create(
     if prefix == "":
         raise ConfigError("--prefix is empty, which would allow the whole store; leave it out if that is meant")
     path = output or Path(f"{name}.yaml")
-    shown, report = one_line(namedfiles.output_name(path)), namedfiles.report_stream(path)
+    shown, report = one_line(named_files.output_name(path)), named_files.report_stream(path)
     config, start, text = client_config(config_file), os.fsencode(prefix or ""), None
-    if not namedfiles.is_stream(path):
+    if not named_files.is_stream(path):
         key, is_new = create_key_file(
             config, path, name, role.value, prefix=start, keep=keep, replace=replace, timeout_s=timeout
         )

@@ -85,15 +85,15 @@ def _guarded(arguments: list[str], output: WholeOutput) -> int:
 
 def _run_command(arguments: list[str]) -> int:
     """Import the command and run it. Ctrl-C during an import prints no traceback here."""
-    from zraft.cli import node_line as nodeline  # noqa: PLC0415
+    from zraft.cli import node_line  # noqa: PLC0415
     from zraft.cli.common import requirements  # noqa: PLC0415
 
     requirements.check_python()
-    if (options := nodeline.options_of(arguments)) is not None:
-        from zraft.cli import node_process as nodeprocess  # noqa: PLC0415
+    if (options := node_line.options_of(arguments)) is not None:
+        from zraft.cli import node_process  # noqa: PLC0415
 
         requirements.check_libzmq()
-        return nodeprocess.run(**options)
+        return node_process.run(**options)
     from zraft.cli import commands  # noqa: PLC0415
 
     return commands.run(arguments)

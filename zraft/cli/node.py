@@ -5,7 +5,7 @@ from typing import Annotated
 
 import typer
 
-from zraft.cli import node_process as nodeprocess
+from zraft.cli import node_process
 from zraft.cli.common import durations
 from zraft.cli.common.options import ConfigFile
 from zraft.cli.node_line import STATUS_EVERY_MIN_S
@@ -58,7 +58,7 @@ def run(
     A leader transfers leadership before it stops. With discovery.dns, the node finds the others by that name, and
     needs no id.
     """
-    code = nodeprocess.run(
+    code = node_process.run(
         node=node,
         config_file=config_file,
         join=join,

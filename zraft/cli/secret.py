@@ -7,7 +7,7 @@ from typing import Annotated
 
 import typer
 
-from zraft import named_files as namedfiles
+from zraft import named_files
 from zraft.cli.common.options import ConfigFile
 from zraft.cli.common.streams import print_note
 from zraft.cli.common.target import find_config, load_config
@@ -50,7 +50,7 @@ def create(
 
     An existing file is never replaced. - is standard output.
     """
-    if namedfiles.is_stream(file):
+    if named_files.is_stream(file):
         _send(file, keep=keep)
     elif create_secret(file):
         if warning := exposure(file):
@@ -69,14 +69,14 @@ def create(
 
 def _send(stream: Path, *, keep: bool) -> None:
     """Write a new secret to a stream."""
-    name, pair = namedfiles.output_name(stream), new_pair()
+    name, pair = named_files.output_name(stream), new_pair()
     if keep:
         raise ConfigError(f"--keep: {name} is no file that could have a secret already; name one, or leave --keep out")
     with private_stream(stream) as write:
         write(secret_text([pair]))
     print(
         f"{name}: secret {fingerprint(pair.public)}; give it to all nodes as security.secret_file",
-        file=namedfiles.report_stream(stream),
+        file=named_files.report_stream(stream),
     )
 
 

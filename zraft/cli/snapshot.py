@@ -14,7 +14,7 @@ from typing import Annotated, Any
 import msgspec
 import typer
 
-from zraft import named_files as namedfiles
+from zraft import named_files
 from zraft.cli.common import durations
 from zraft.cli.common.options import AsJson, ConfigFile, Machines
 from zraft.cli.common.streams import print_note
@@ -35,8 +35,7 @@ from zraft.machines.kv.store import count_keys
 from zraft.machines.registry import DESCRIBERS
 from zraft.machines.snapshot_format import Contents, contents
 from zraft.raft.types import Snapshot
-from zraft.storage import failures
-from zraft.storage import generation_file as generationfile
+from zraft.storage import failures, generation_file
 from zraft.storage.backup_file import opened, temporary_file
 from zraft.storage.filesystem import FileSystem, OsFileSystem
 from zraft.storage.snapshots import NewFile
@@ -81,7 +80,7 @@ def save(
     With --stale, the file has what one node knows to be committed: --node, else the node of this host, else the node
     with the most. On a host whose node stays out or is in a split brain, that node sends the state.
     """
-    config, path = find_config(config_file), namedfiles.path_of(file)
+    config, path = find_config(config_file), named_files.path_of(file)
     fetch = partial(
         fetch_state,
         config,
@@ -89,12 +88,12 @@ def save(
         timeout_s=timeout,
         is_stale=stale,
     )
-    report = namedfiles.report_stream(path)
-    with failures.as_storage_error("write", namedfiles.output_name(path)), suggesting_stale("saves", is_stale=stale):
-        if namedfiles.is_stream(path):
+    report = named_files.report_stream(path)
+    with failures.as_storage_error("write", named_files.output_name(path)), suggesting_stale("saves", is_stale=stale):
+        if named_files.is_stream(path):
             last = _send(path, config.cluster_id, fetch)
         else:
-            last = fetch(partial(_write, *_place(namedfiles.followed(path)), config.cluster_id))
+            last = fetch(partial(_write, *_place(named_files.followed(path)), config.cluster_id))
     if last.warning:
         print_note(last.warning)
     if path.suffix == ".gz":
@@ -119,7 +118,7 @@ def inspect(file: SavedFile, as_json: AsJson = False) -> None:
 
     Exit code 5: the file is damaged.
     """
-    with opened(namedfiles.path_of(file)) as saved:
+    with opened(named_files.path_of(file)) as saved:
         cluster_id, snapshot, found = (
             saved.cluster_id,
             saved.snapshot,
@@ -181,7 +180,7 @@ def restore(
 
     The new cluster is not started.
     """
-    with opened(namedfiles.path_of(file)) as saved, ExitStack() as stack:
+    with opened(named_files.path_of(file)) as saved, ExitStack() as stack:
         if config_file is not None or os.environ.get("ZRAFT_DISCOVERY_DNS"):
             config = load_config(config_file)
             if nodes is not None:
@@ -251,7 +250,7 @@ def _sender(config: Config, *, is_stale: bool) -> str | None:
         if not able:
             raise unanswered(config)
     else:
-        marked = [node for node in here if os.path.exists(config.data_directory(node) / generationfile.NAME)]
+        marked = [node for node in here if os.path.exists(config.data_directory(node) / generation_file.NAME)]
         own = main_side(ask_statuses(config, marked).values()) if marked else []
         able = own if all(each.stays_out or each.rivals for each in own) else []
     return max(able, key=lambda each: (not each.stays_out, each.commit_index)).node if able else None
@@ -290,9 +289,9 @@ def _print_restored(config: Config, snapshot: Snapshot, place: Path) -> None:
 
 def _send(path: Path, cluster_id: int, fetch: _Fetch) -> BackupPiece:
     """Write a backup to a stream once it is complete, since a lost one starts again; return its last piece."""
-    with namedfiles.open_stream(path) as stream, ExitStack() as stack:
+    with named_files.open_stream(path) as stream, ExitStack() as stack:
         if stream.isatty():
-            raise ConfigError(f"{namedfiles.output_name(path)}: is a terminal; name a file, or use a pipe")
+            raise ConfigError(f"{named_files.output_name(path)}: is a terminal; name a file, or use a pipe")
         with temporary_file() as file:
             last = fetch(partial(write_pieces, file, cluster_id))
             whole = stack.enter_context(open(os.dup(file.fileno()), "rb"))  # A full stream is no full TMPDIR.

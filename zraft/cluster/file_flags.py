@@ -12,7 +12,7 @@ from pathlib import Path
 from zraft.cluster.run_directory import RunDirectory
 from zraft.config.edit import rewrite
 from zraft.config.environment import read_text
-from zraft.config.job import job_record as jobrecord
+from zraft.config.job import job_record
 from zraft.config.job.edit import JobEdit
 from zraft.config.job.job_record import JobRecord
 from zraft.config.loading import load_file_alone
@@ -73,7 +73,7 @@ def save_job(file: Path, text: str, edit: JobEdit, record: JobRecord | None) -> 
 def undone_after(refusal: type[Exception], file: Path) -> Iterator[None]:
     """Put a configuration and the record of its job back as they are now, if the block raises `refusal`."""
     text = read_text(file, "the configuration")
-    record_file = file.with_name(jobrecord.JOB_RECORD)
+    record_file = file.with_name(job_record.JOB_RECORD)
     record = _text_if_any(record_file)
     try:
         yield
@@ -81,7 +81,7 @@ def undone_after(refusal: type[Exception], file: Path) -> Iterator[None]:
         _replace(file, text)
         if _text_if_any(record_file) != record:
             if record is None:
-                jobrecord.forget(file)
+                job_record.forget(file)
             else:
                 replace_text(record_file, record, 0o600)
         raise
@@ -100,8 +100,8 @@ def _replace(file: Path, text: str) -> None:
 def _save_record(file: Path, edit: JobEdit, record: JobRecord | None) -> None:
     """Save the record of a new job, or remove that of a job that is gone."""
     if record is not None and edit.job_line is not None:
-        jobrecord.save(file, record, edit.job_line.cwd)
+        job_record.save(file, record, edit.job_line.cwd)
     elif edit.leader is not None:
         saved = scripts_of(load_file_alone(str(file)).hooks)
         if not any(each.inherit_env for each in saved.values()):
-            jobrecord.forget(file)
+            job_record.forget(file)

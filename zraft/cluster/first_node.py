@@ -20,7 +20,7 @@ from zraft.config.effective import shared_sections
 from zraft.config.validation import is_name
 from zraft.errors import ConfigError
 from zraft.keys import new_pair
-from zraft.machines import feature_level as featurelevel
+from zraft.machines import feature_level
 from zraft.machines.keys import commands as keys
 from zraft.machines.state import OWN_SESSION
 from zraft.raft.types import FEATURE_LEVEL, Endpoints, Entry, EntryKind, Membership, encode_membership
@@ -69,7 +69,7 @@ def _write_log(settings: Config, endpoints: Endpoints, first_token: keys.Create)
     membership = Membership((node,), disk_ids={node: disk_id}, endpoints={node: endpoints})
     contents = (
         (EntryKind.MEMBERSHIP, encode_membership(membership)),
-        (EntryKind.COMMAND, _own(featurelevel.MACHINE, featurelevel.encode(FEATURE_LEVEL))),
+        (EntryKind.COMMAND, _own(feature_level.MACHINE, feature_level.encode(FEATURE_LEVEL))),
         (EntryKind.COMMAND, _own(keys.MACHINE, keys.encode(first_token))),
     )
     create_from_entries(

@@ -16,9 +16,7 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 from zraft import config
-from zraft.cluster import file_flags as fileflags
-from zraft.cluster import floating_ip as floatingip
-from zraft.cluster import launch
+from zraft.cluster import file_flags, floating_ip, launch
 from zraft.cluster.own_machines import check_machines
 from zraft.cluster.run_directory import MEMBERS, SECRET, RunDirectory, places_and_scripts
 from zraft.config import Config, endpoints
@@ -107,7 +105,7 @@ class Machine(NamedTuple):
             environment={**os.environ},
             choice=choice,
             priority=priority,
-            floating_ips=floatingip.checked(floating_ips) if floating_ips else (),
+            floating_ips=floating_ip.checked(floating_ips) if floating_ips else (),
             drops_floating_ips=NONE in floating_ips,
         )
 
@@ -142,11 +140,11 @@ class Machine(NamedTuple):
         if not (self.floating_ips or self.drops_floating_ips):
             return text
         settings = config.load(self.directory.file, text=text, env=self.environment)
-        return floatingip.with_hooks(text, settings, self.floating_ips, edit)
+        return floating_ip.with_hooks(text, settings, self.floating_ips, edit)
 
     def check_free(self, of_cluster: Iterable[str] | None, note: Callable[[str], None] | None = None) -> None:
         """Raise `ConfigError` if a host has a floating IP that is not `of_cluster`; or, with `note`, only say so."""
-        error = floatingip.obstacle(self.floating_ips, of_cluster) if self.floating_ips else None
+        error = floating_ip.obstacle(self.floating_ips, of_cluster) if self.floating_ips else None
         if error is None:
             return
         if note is None:
@@ -198,7 +196,7 @@ class Machine(NamedTuple):
             write_members(settings, members)
         except OSError as error:
             raise ConfigError(f"{error.filename}: cannot be written: {why_unwritable(error)}") from error
-        fileflags.save_job(self.directory.file, text, self.edit, record_of(self.environment, self.edit))
+        file_flags.save_job(self.directory.file, text, self.edit, record_of(self.environment, self.edit))
 
     def start(self, timeout_s: float, process_start_ms: float) -> str:
         """Start the node as `zraft cluster up --detach` does; return the line that says how it is."""

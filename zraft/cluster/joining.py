@@ -11,21 +11,17 @@ from zraft import config
 from zraft.client.admin.tokens import Token, ask_to_join
 from zraft.client.client import Client
 from zraft.client.transport.status import ask_all, ask_statuses
-from zraft.cluster import file_flags as fileflags
-from zraft.cluster import launch, resize
-from zraft.cluster import own_machines as ownmachines
+from zraft.cluster import file_flags, launch, own_machines, resize
 from zraft.cluster.host import Machine
 from zraft.cluster.run_directory import RUNNING, SECRET
-from zraft.config import Config
-from zraft.config import node_list as nodelist
+from zraft.config import Config, node_list
 from zraft.config.environment import read_text
 from zraft.config.job.definition import Job
 from zraft.config.job.edit import JobEdit
 from zraft.config.schema import SHARED_SECTIONS
 from zraft.config.secret import read_secret
 from zraft.errors import ConfigError, InvalidRequest, Unavailable, ZraftError
-from zraft.job import saving
-from zraft.job import start_notes as startnotes
+from zraft.job import saving, start_notes
 from zraft.job.checking.jobshell import record_of
 from zraft.job.state import addresses
 from zraft.keys import pair_of
@@ -110,14 +106,14 @@ def _keep_flags(machine: Machine, settings: Config, note: Callable[[str], None])
     machine.check_free({*Job.of(settings.hooks).ips}.union(*others.values()) if others else None)
     text = machine.with_floating_ips(before, JobEdit())
     if priority != own.priority:
-        text = nodelist.with_priority(text, settings, own.id, priority, machine.environment)
-    text, replaced = fileflags.with_flags(file, text, machine.edit, choice, machine.environment)
+        text = node_list.with_priority(text, settings, own.id, priority, machine.environment)
+    text, replaced = file_flags.with_flags(file, text, machine.edit, choice, machine.environment)
     checked = launch.check_text(file, machine.environment, machine.edit, text)
-    ownmachines.check_machines(checked, choice, machine.environment)
-    if saving.unkept(file, text, machine.edit, {}) or ownmachines.pass_on(file, text, choice, {}):
+    own_machines.check_machines(checked, choice, machine.environment)
+    if saving.unkept(file, text, machine.edit, {}) or own_machines.pass_on(file, text, choice, {}):
         raise ConfigError(f"{file}: cannot be changed automatically in this format; add hooks and machines by hand")
-    surprises = startnotes.replacements(file, before, checked, machine.edit, machine.environment)
-    fileflags.save_job(file, text, machine.edit, record_of(machine.environment, machine.edit))
+    surprises = start_notes.replacements(file, before, checked, machine.edit, machine.environment)
+    file_flags.save_job(file, text, machine.edit, record_of(machine.environment, machine.edit))
     for line in (*replaced, *surprises):
         note(line)
     if text != before and ask_statuses(settings, [own.id])[own.id] is not None:

@@ -14,9 +14,7 @@ from typing import NamedTuple, NoReturn
 
 from zraft import config
 from zraft.client.transport.status import Elected, ask_all
-from zraft.cluster import existing_data
-from zraft.cluster import file_flags as fileflags
-from zraft.cluster import fresh_losses as freshlosses
+from zraft.cluster import existing_data, file_flags, fresh_losses
 from zraft.cluster.job.hook_notes import has_failover_note, logs_output, unread_variables
 from zraft.cluster.own_machines import check_machines, describe_forgotten, pass_on
 from zraft.cluster.run_directory import (
@@ -42,10 +40,9 @@ from zraft.config.socket_place import mode_warnings, with_usable_sockets
 from zraft.config.upoptions import Additions, steps_of
 from zraft.errors import ConfigError, StorageError, Unavailable, ZraftError
 from zraft.files import Lock, LockWatch, Release, never_recreate
-from zraft.hooks.checking import host_loss as hostloss
+from zraft.hooks.checking import host_loss
 from zraft.hooks.running import echo
-from zraft.job import bundled, saving
-from zraft.job import start_notes as startnotes
+from zraft.job import bundled, saving, start_notes
 from zraft.job.checking import jobshell, summary
 from zraft.job.checking.jobshell import record_of
 from zraft.job.checking.process_search import search_warnings
@@ -182,14 +179,14 @@ def _prepare_directory(
         if is_reused:
             if options.edit.flags or draft.text != text:
                 _refuse_running_nodes(draft.settings)
-            surprises = startnotes.replacements(directory.file, text, draft.settings, options.edit, environment)
-            surprises += startnotes.old_project(directory.file, draft.settings)
+            surprises = start_notes.replacements(directory.file, text, draft.settings, options.edit, environment)
+            surprises += start_notes.old_project(directory.file, draft.settings)
             notes += (*(f"note: {each}" for each in surprises), _reuse_note(directory, draft.settings))
         elif directory.file.exists():
             notes += _clear(directory, draft.text, options, confirm)
         is_for_this_start = "hooks.leader" in Additions.of(environment).flags
         saved = JobEdit() if is_for_this_start else options.edit
-        fileflags.save_job(directory.file, draft.text, saved, record_of(environment, saved))
+        file_flags.save_job(directory.file, draft.text, saved, record_of(environment, saved))
     return Launch(
         settings=draft.settings,
         environment=environment,
@@ -209,7 +206,7 @@ class _Draft(NamedTuple):
 
 def _checked_draft(file: Path, text: str, options: UpOptions, environment: dict[str, str]) -> _Draft:
     """Return the configuration that the flags make of `text`; raise `ConfigError` if it could not be started."""
-    text, replaced = fileflags.with_flags(
+    text, replaced = file_flags.with_flags(
         file=file,
         text=text,
         edit=options.edit,
@@ -513,7 +510,7 @@ def _clear(
     directory: RunDirectory, new_text: str, options: UpOptions, confirm: Callable[[str], bool]
 ) -> tuple[str, ...]:
     """Delete the cluster, for ``--fresh``; return notes on the settings that the new one lacks."""
-    lost = freshlosses.losses(directory.file, new_text)
+    lost = fresh_losses.losses(directory.file, new_text)
     besides = f", and drop {', '.join(lost)}" if lost else ""
     if not confirm(f"Delete the cluster in {directory.path} with all its data{besides}?"):
         raise ConfigError(f"{directory.path}: nothing was deleted; without --fresh the existing data is used")
@@ -531,15 +528,15 @@ def _notes(settings: Config, options: UpOptions, environment: dict[str, str], wa
     found = [] if options.is_quiet else list(settings.warnings)
     found += [*warnings, *unread_variables(settings, options.edit.flags_with_lines, os.environ)]
     found += jobshell.start_warnings(settings, environment)
-    found += startnotes.different_directories(settings)
-    found += startnotes.scripts_behind_link(settings)
-    found += startnotes.signalled_children(settings, options.edit)
+    found += start_notes.different_directories(settings)
+    found += start_notes.scripts_behind_link(settings)
+    found += start_notes.signalled_children(settings, options.edit)
     found += search_warnings(settings, options.own_line)
     if options.http is not None:
         found += [
             f"--http leaves {each.http} of {each.id} as it is" for each in settings.nodes if has_own_gateway(each)
         ]
-    failover = [] if has_failover_note(settings) else hostloss.start_lines(settings)
+    failover = [] if has_failover_note(settings) else host_loss.start_lines(settings)
     return (*(f"note: {each}" for each in found), *describe_unsupervised(settings), *failover)
 
 

@@ -9,8 +9,7 @@ from collections.abc import Iterator, Mapping, Sequence
 
 from zraft.client.transport.status import TIMEOUT_S, ask, read_status
 from zraft.cluster.host import endpoints_at
-from zraft.config import Config
-from zraft.config import node_list as nodelist
+from zraft.config import Config, node_list
 from zraft.config.members import read_members, read_orders, write_orders
 from zraft.config.secret import keyring_of
 from zraft.errors import ConfigError, InvalidRequest
@@ -49,7 +48,7 @@ def order(config: Config, moves: Mapping[NodeId, Endpoints], environment: Mappin
     _check(moves, present)
     _refuse_if_answering(config, {node: logged[node] for node, to in moves.items() if to != logged[node]}, moves)
     if any(node in listed and listed[node] != to for node, to in moves.items()):
-        nodelist.set_endpoints(config, moves, environment)
+        node_list.set_endpoints(config, moves, environment)
     try:
         write_orders(
             config, orders | {node: Order(None if node in listed else logged[node], to) for node, to in moves.items()}

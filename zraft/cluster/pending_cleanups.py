@@ -18,7 +18,7 @@ from zraft.client.job.readywait import POLL_S, is_involved
 from zraft.client.observe import drift
 from zraft.client.transport.status import ask_statuses
 from zraft.cluster.faults import rows_of
-from zraft.cluster.job import old_services as oldservices
+from zraft.cluster.job import old_services
 from zraft.cluster.job.old_services import Fate, OldService
 from zraft.config import Config
 from zraft.config.effective import Report, settings_of
@@ -140,7 +140,7 @@ def _of_debts(node: NodeId, report: Report, debts: Collection[Debt], term: Term)
             node=node,
             progress=Progress.FAILED if debt.has_failed else Progress.UNFINISHED,
             hook=cleanup_hook(report),
-            advice=oldservices.stop_advice(node, report, debt.links, term),
+            advice=old_services.stop_advice(node, report, debt.links, term),
         )
         for debt in debts
     ]
@@ -179,7 +179,7 @@ def of_restarted_node(node: NodeId, before: Report, status: Status | None) -> li
     if not debts:
         return []
     after = convert(status.settings, Report)
-    left = oldservices.left_behind({node: before}, {node: after}, after, status.term)
+    left = old_services.left_behind({node: before}, {node: after}, after, status.term)
     if given_up := [each for each in left if each.fate is not Fate.RETRIED]:
         return [*given_up]
     if pending := of_running_node(node, before, status):

@@ -34,8 +34,7 @@ from pathlib import Path
 
 import msgspec
 
-from zraft.config import Config
-from zraft.config import node_list as nodelist
+from zraft.config import Config, node_list
 from zraft.config.edit import keep_copy
 from zraft.config.members import with_members
 from zraft.errors import ConfigError, InvalidRequest, NotFound, StorageError
@@ -53,9 +52,7 @@ from zraft.raft.types import (
     Term,
     decode_membership,
 )
-from zraft.storage import data_directory as datadirectory
-from zraft.storage import failures, snapshots
-from zraft.storage import generation_file as generationfile
+from zraft.storage import data_directory, failures, generation_file, snapshots
 from zraft.storage.data_directory import RECOVERING, RESTORING, create_from_snapshot, describe_snapshot
 from zraft.storage.filesystem import FileSystem, OsFileSystem
 from zraft.storage.recovery import Recovery
@@ -165,7 +162,7 @@ def _read(
         survivor.damage = f"{directory}: the log was created but never written to"
         return survivor
     try:
-        survivor.mark = generationfile.read(fs, Mark.decode) or UNMARKED
+        survivor.mark = generation_file.read(fs, Mark.decode) or UNMARKED
     except StorageError:
         survivor.is_mark_damaged = True  # `losses` says so. The term still tells how new the generation was.
     replay = found.replay
@@ -372,7 +369,7 @@ def losses(plan: Plan) -> list[str]:
         served = " ".join(chosen.mark.stays_out_for) or "another side"
         lines.append(f"lost: all that was written to {served} since the sides parted; save a backup there first")
     if chosen.is_mark_damaged:
-        lines.append(f"lost: the members before earlier recoveries; {generationfile.NAME} of {chosen.node} is damaged")
+        lines.append(f"lost: the members before earlier recoveries; {generation_file.NAME} of {chosen.node} is damaged")
     if plan.missing:
         lines.append(
             f"lost: entries after {index} of term {term} that only {', '.join(plan.missing)} had, even if they were"
@@ -432,7 +429,7 @@ def recover(config: Config, plan: Plan, environment: dict[str, str]) -> Recovere
     own = config.node(chosen.node)
     endpoints = {own.id: Endpoints(own.peer, own.client, own.events)} if own.id in plan.membership.endpoints else {}
     snapshot, pieces = new_cluster_snapshot(machines, {chosen.node: disk_id}, endpoints, target, keeps_sessions=True)
-    with datadirectory.beside(chosen.directory, RECOVERING) as fs:
+    with data_directory.beside(chosen.directory, RECOVERING) as fs:
         create_from_snapshot(
             fs,
             snapshot,
@@ -444,9 +441,9 @@ def recover(config: Config, plan: Plan, environment: dict[str, str]) -> Recovere
             generation=mark.encode(),
         )
         old_file = _remove_others(config, chosen.node, environment)
-    aside = {other.node: str(datadirectory.set_aside(other.directory)) for other in plan.others}
-    aside[chosen.node] = str(datadirectory.set_aside(chosen.directory))
-    datadirectory.rename_into_place(chosen.directory, RECOVERING)
+    aside = {other.node: str(data_directory.set_aside(other.directory)) for other in plan.others}
+    aside[chosen.node] = str(data_directory.set_aside(chosen.directory))
+    data_directory.rename_into_place(chosen.directory, RECOVERING)
     return Recovered(snapshot, aside, old_file)
 
 
@@ -461,7 +458,7 @@ def _remove_others(config: Config, survivor: NodeId, environment: dict[str, str]
     copy = keep_copy(file)
     try:
         for other in others:
-            config = nodelist.remove_node(config, other, environment)
+            config = node_list.remove_node(config, other, environment)
     finally:
         if copy.read_bytes() == file.read_bytes():
             copy.unlink()
@@ -485,7 +482,7 @@ def finish(config: Config, nodes: Iterable[NodeId]) -> None:
         place = config.data_directory(node)
         if place.is_dir() and os.listdir(place):
             _set_blank_aside(node, place)
-        datadirectory.rename_into_place(place, RECOVERING)
+        data_directory.rename_into_place(place, RECOVERING)
 
 
 def _set_blank_aside(node: NodeId, directory: Path) -> None:
@@ -494,14 +491,14 @@ def _set_blank_aside(node: NodeId, directory: Path) -> None:
     try:
         if not fs.lock(LOCK_NAME):
             raise ConfigError(f"{node} is running with the data in {directory}; stop it first: zraft cluster down")
-        datadirectory.set_aside(directory)
+        data_directory.set_aside(directory)
     finally:
         fs.close()
 
 
 def _is_blank(directory: Path) -> bool:
     """Return whether the data directory is missing, empty, or has a log without entries."""
-    if not datadirectory.has_log(directory):
+    if not data_directory.has_log(directory):
         return not os.path.lexists(directory) or (directory.is_dir() and not os.listdir(directory))
     found = verify(OsFileSystem(directory, writable=False))
     return not found.damage and not found.last.index
@@ -509,7 +506,7 @@ def _is_blank(directory: Path) -> bool:
 
 def _is_complete(directory: Path) -> bool:
     """Return whether a recovery has written its whole new directory next to `directory`; it writes to the log last."""
-    draft = datadirectory.unfinished_path(directory, RECOVERING)
+    draft = data_directory.unfinished_path(directory, RECOVERING)
     if not draft.is_dir():
         return False
     try:
@@ -546,7 +543,7 @@ def restore(saved: SavedFile, config: Config, directory: Path) -> Snapshot:
     places = {node.id: directory / node.id for node in config.nodes}
     written = _interrupted_restore(places)
     for place in () if written else places.values():
-        datadirectory.refuse_if_used(place)
+        data_directory.refuse_if_used(place)
     machines = Machines(mount(config)[0])
     machines.restore(saved.pieces())
     disk_ids = {node: str(verify(OsFileSystem(at, writable=False)).disk_id) for node, at in written.items()}
@@ -560,7 +557,7 @@ def restore(saved: SavedFile, config: Config, directory: Path) -> Snapshot:
     with ExitStack() as stack:
         for node, place in places.items():
             create_from_snapshot(
-                stack.enter_context(datadirectory.beside(place, RESTORING)),
+                stack.enter_context(data_directory.beside(place, RESTORING)),
                 snapshot,
                 pieces,
                 cluster_id=config.cluster_id,
@@ -569,18 +566,18 @@ def restore(saved: SavedFile, config: Config, directory: Path) -> Snapshot:
                 segment_bytes=config.storage.segment_bytes,
             )
     for place in places.values():
-        datadirectory.rename_into_place(place, RESTORING)
+        data_directory.rename_into_place(place, RESTORING)
     return snapshot
 
 
 def _interrupted_restore(places: dict[NodeId, Path]) -> dict[NodeId, Path]:
     """Return the directories of an interrupted attempt, if it had put one in place; all of them are complete then."""
     written = {
-        node: place if datadirectory.has_log(place) else datadirectory.unfinished_path(place, RESTORING)
+        node: place if data_directory.has_log(place) else data_directory.unfinished_path(place, RESTORING)
         for node, place in places.items()
     }
     was_interrupted = any(written[node] == place for node, place in places.items()) and written != places
-    return written if was_interrupted and all(map(datadirectory.has_log, written.values())) else {}
+    return written if was_interrupted and all(map(data_directory.has_log, written.values())) else {}
 
 
 def _earlier_target(config: Config, places: dict[NodeId, Path], written: dict[NodeId, Path]) -> int:
@@ -602,7 +599,7 @@ def _finish_restore(
                 " that command with its file and configuration, or move away the directories that it has created"
             )
     for node in waiting:
-        datadirectory.rename_into_place(places[node], RESTORING)
+        data_directory.rename_into_place(places[node], RESTORING)
 
 
 # -- used by both ------------------------------------------------------------------------------------------------------

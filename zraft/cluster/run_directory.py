@@ -22,7 +22,7 @@ from zraft.config import Config, Hooks
 from zraft.config.edit import in_one_line
 from zraft.config.endpoints import endpoint
 from zraft.config.environment import read_text
-from zraft.config.job import job_record as jobrecord
+from zraft.config.job import job_record
 from zraft.config.job.definition import Job
 from zraft.config.job.edit import JobEdit
 from zraft.config.job.hook_list import as_written
@@ -175,7 +175,7 @@ class RunDirectory:
 
     def clear(self) -> None:
         """Delete its cluster, but no file that zraft has not created."""
-        jobrecord.forget(self.file)
+        job_record.forget(self.file)
         try:
             for path in self._own_files():
                 if path.is_dir() and not path.is_symlink():

@@ -14,8 +14,8 @@ from collections.abc import Iterable, Iterator, Mapping
 from pathlib import Path
 from typing import NamedTuple
 
-from zraft import named_files as namedfiles
-from zraft.config import env_file as envfile
+from zraft import named_files
+from zraft.config import env_file
 from zraft.config.schema import OPTIONS, PRIORITY_MAX
 from zraft.errors import ConfigError
 
@@ -167,7 +167,7 @@ def read_env_file(path: str | Path, *, once: bool = True) -> dict[str, str]:
     ConfigError
         The file cannot be read, or some lines are not assignments; the error lists each one.
     """
-    return envfile.variables(read_text(Path(path), "the environment file", once=once), str(path))
+    return env_file.variables(read_text(Path(path), "the environment file", once=once), str(path))
 
 
 def read_text(path: Path, what: str, *, once: bool = False) -> str:
@@ -179,23 +179,23 @@ def read_text(path: Path, what: str, *, once: bool = False) -> str:
     key = Path(os.path.realpath(path.parent), path.name)  # As `Config.path` has it.
     if key in _taken:
         return _taken[key]
-    if not namedfiles.is_special(path):
+    if not named_files.is_special(path):
         return _text_of(path, what)
     if not once:
         raise ConfigError(
-            f"{namedfiles.input_name(path)}: {what} is not a regular file; name a file, since it is needed again later"
+            f"{named_files.input_name(path)}: {what} is not a regular file; name a file, since it is needed again later"
         )
     _taken[key] = _text_of(path, what)
-    if path == namedfiles.STANDARD or os.path.samestat(path.stat(), os.fstat(0)):
-        namedfiles.use_up_standard_input()
+    if path == named_files.STANDARD or os.path.samestat(path.stat(), os.fstat(0)):
+        named_files.use_up_standard_input()
     return _taken[key]
 
 
 def _text_of(path: Path, what: str) -> str:
     try:
-        if path != namedfiles.STANDARD and path.is_dir():
+        if path != named_files.STANDARD and path.is_dir():
             raise ConfigError(f"{path}: {what} is not a regular file; name a file")
-        with namedfiles.reading(path) as file:
+        with named_files.reading(path) as file:
             raw = file.read(FILE_BYTES_MAX + 1)
     except FileNotFoundError:
         raise ConfigError(f"{path}: {what} does not exist; check the path") from None

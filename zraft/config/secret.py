@@ -12,7 +12,7 @@ from contextlib import contextmanager, suppress
 from functools import partial
 from pathlib import Path
 
-from zraft import named_files as namedfiles
+from zraft import named_files
 from zraft.config.environment import read_text
 from zraft.config.loading import load_again
 from zraft.config.schema import Config
@@ -99,7 +99,7 @@ def secret_text(pairs: Sequence[KeyPair], new: KeyPair | None = None) -> str:
 def private_file(path: Path) -> Path:
     """Return the file that a path leads to; raise `ConfigError` if its links cannot be followed."""
     try:
-        return namedfiles.followed(path)
+        return named_files.followed(path)
     except OSError as error:
         raise ConfigError(f"{path}: cannot be written: {error.strerror}; name another file") from error
 
@@ -109,7 +109,7 @@ def private_stream(path: Path) -> Iterator[Callable[[str], None]]:
     """Open a stream for the block, and yield a function that writes a text to it; both raise `ConfigError`."""
 
     def unwritable(error: OSError) -> ConfigError:
-        return ConfigError(f"{namedfiles.output_name(path)}: cannot be written: {error.strerror}; name another file")
+        return ConfigError(f"{named_files.output_name(path)}: cannot be written: {error.strerror}; name another file")
 
     def write(text: str) -> None:
         try:
@@ -119,7 +119,7 @@ def private_stream(path: Path) -> Iterator[Callable[[str], None]]:
             raise unwritable(error) from error
 
     try:
-        stream = namedfiles.open_stream(path)
+        stream = named_files.open_stream(path)
     except OSError as error:
         raise unwritable(error) from error
     with stream:

@@ -13,8 +13,7 @@ from zraft.gateway.limits import require_body_within_limits
 from zraft.gateway.problems import http_code
 from zraft.gateway.rest import catalog, escort, kv, raft
 from zraft.gateway.settings import Settings
-from zraft.gateway.ui import data_view as dataview
-from zraft.gateway.ui import faults, live, page
+from zraft.gateway.ui import data_view, faults, live, page
 
 _INTRODUCTION = (
     "This is the HTTP API of a zraft cluster: read and write keys, check its health, and scrape its metrics. "
@@ -50,7 +49,7 @@ def create_app(settings: Settings, backend: Backend, credentials: Credentials) -
     app.add_exception_handler(ZraftError, answer_error)
     app.include_router(page.create_router(variables.documentation_path))
     app.include_router(live.router)
-    app.include_router(dataview.router)
+    app.include_router(data_view.router)
     app.include_router(kv.router)
     app.include_router(faults.router)
     app.include_router(probes.routes(backend, settings.timeout_s))

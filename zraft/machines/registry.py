@@ -13,8 +13,7 @@ import msgspec
 
 from zraft.config import Config
 from zraft.errors import ConfigError, UnfitMachine
-from zraft.machines import feature_level as featurelevel
-from zraft.machines import migration, reset
+from zraft.machines import feature_level, migration, reset
 from zraft.machines.catalog import commands as catalog
 from zraft.machines.catalog.store import Catalog
 from zraft.machines.classes import is_adapter
@@ -28,7 +27,7 @@ from zraft.machines.keys.store import Keys
 from zraft.machines.kv import commands as kv
 from zraft.machines.kv.store import KeyValueStore
 from zraft.machines.machine import StateMachine
-from zraft.machines.user import load_check as loadcheck
+from zraft.machines.user import load_check
 from zraft.machines.user.import_path import look_as_configured
 from zraft.machines.user.load_check import Unfit
 from zraft.machines.user.tracebacks import locate_error
@@ -40,7 +39,7 @@ DESCRIBERS: Mapping[str, Callable[[bytes], str]] = {
     escort.MACHINE: escort.describe,
     history.MACHINE: history.describe,
     keys.MACHINE: keys.describe,
-    featurelevel.MACHINE: featurelevel.describe,
+    feature_level.MACHINE: feature_level.describe,
     migration.MACHINE: migration.describe,
 }
 """The functions that describe a command on one line, by machine; they never raise.
@@ -116,10 +115,10 @@ def configured_machines(
             if name in taken:
                 raise Unfit("zraft has a state machine of that name itself; choose another")
             machines[name] = _create(path)
-            loadcheck.check_constraints(name, machines[name], warn)
-            loadcheck.check_defaults(name, machines[name], warn)
-            if (spare := loadcheck.spare_of(machines[name])) is not None:
-                loadcheck.try_snapshot(name, spare, warn)
+            load_check.check_constraints(name, machines[name], warn)
+            load_check.check_defaults(name, machines[name], warn)
+            if (spare := load_check.spare_of(machines[name])) is not None:
+                load_check.try_snapshot(name, spare, warn)
         except Unfit as why:
             mistakes.append(f"{config.origins.get('machines', config.path)}: machines.{name}: {why}")
     if mistakes:
@@ -198,7 +197,7 @@ def _create(path: str) -> StateMachine:
         raise Unfit(
             f"{path}() cannot be created: {locate_error(error)}; a state machine is created without arguments"
         ) from error
-    loadcheck.check_methods(path, machine)
+    load_check.check_methods(path, machine)
     return machine
 
 

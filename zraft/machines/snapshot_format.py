@@ -19,7 +19,7 @@ from typing import Annotated
 import msgspec
 
 from zraft.errors import StorageError
-from zraft.machines import feature_level as featurelevel
+from zraft.machines import feature_level
 from zraft.machines.machine import StateMachine
 from zraft.machines.registry import DESCRIBERS
 from zraft.machines.session_table import Session
@@ -110,8 +110,8 @@ def read_snapshot(
         restored = set()
         while name := records.next().decode():
             section = records.section()
-            if name == featurelevel.MACHINE:
-                level, schemas = featurelevel.read_all(section)
+            if name == feature_level.MACHINE:
+                level, schemas = feature_level.read_all(section)
                 own.replace(schemas)
                 continue
             if name not in machines:
@@ -125,7 +125,7 @@ def read_snapshot(
     except (msgspec.MsgspecError, UnicodeDecodeError) as error:
         raise StorageError(f"the snapshot is damaged: {error}; restore it from another node") from error
     records.expect_end()
-    unused = own.offered.keys() - own.enabled.keys() if level >= featurelevel.OWN_MACHINES else set()
+    unused = own.offered.keys() - own.enabled.keys() if level >= feature_level.OWN_MACHINES else set()
     if unused:
         own.forget_observations()
     for name in sorted(set(machines) - restored - unused):

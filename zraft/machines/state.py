@@ -25,8 +25,7 @@ from random import Random
 import msgspec
 
 from zraft.errors import AccessDenied, AnswerTooLong, InvalidRequest, StoreFull, UnfitMachine, ZraftError
-from zraft.machines import failures, migration
-from zraft.machines import feature_level as featurelevel
+from zraft.machines import failures, feature_level, migration
 from zraft.machines.catalog.store import Catalog
 from zraft.machines.classes import SHELL_MARK, is_adapter
 from zraft.machines.digest import digest_of
@@ -275,11 +274,11 @@ class Machines:
         return result
 
     def _apply_batch(self, batch: Batch, entry: Entry) -> Work[Result]:
-        if batch.machine == featurelevel.MACHINE:
-            return self._raise_level(*featurelevel.read_all(batch.commands), entry)
+        if batch.machine == feature_level.MACHINE:
+            return self._raise_level(*feature_level.read_all(batch.commands), entry)
         if batch.machine == migration.MACHINE and batch.session == OWN_SESSION:
             return (yield from self._migrate(migration.decode(batch.commands[0])))
-        if batch.machine not in self._machines and self.feature_level < featurelevel.OWN_MACHINES:
+        if batch.machine not in self._machines and self.feature_level < feature_level.OWN_MACHINES:
             raise not_mounted(batch.machine, f"entry {entry.index} of the log is for")
         if self.own.waits(batch.machine, self.feature_level):
             return Result(Outcome.DONE, [WAITS] * len(batch.commands))
@@ -365,7 +364,7 @@ class Machines:
                     return _DONE + self._apply_watched(batch, at, answers)
                 return _DONE + (yield from store.applying(batch.commands[len(answers.given)], at))
             except (InvalidRequest, StoreFull, AccessDenied) as refusal:
-                return failures.refusal_answer(refusal, with_code=at.feature_level >= featurelevel.CODES)
+                return failures.refusal_answer(refusal, with_code=at.feature_level >= feature_level.CODES)
         except MemoryError as error:
             raise _no_memory(at, batch.machine, f"command {len(answers.given) + 1} of {len(batch.commands)}") from error
         except failures.MissingZone as error:
@@ -382,7 +381,7 @@ class Machines:
         self._watch.begin(batch.machine, COMMAND, batch.commands[len(answers.given)])
         try:
             result = _apply_whole(self._machines[batch.machine], batch.commands, at, answers, self._watch.goes_on)
-            return failures.as_bytes(result) if at.feature_level >= featurelevel.OWN_MACHINES else result
+            return failures.as_bytes(result) if at.feature_level >= feature_level.OWN_MACHINES else result
         finally:
             self._watch.end()
 
@@ -456,7 +455,7 @@ class Machines:
 
     def has_begun(self, name: str) -> bool:
         """Return whether all nodes know a machine of that name, if this one does."""
-        return self.feature_level >= featurelevel.MACHINES_FROM.get(name, 0) and not self.own.waits(
+        return self.feature_level >= feature_level.MACHINES_FROM.get(name, 0) and not self.own.waits(
             name, self.feature_level
         )
 
@@ -533,10 +532,10 @@ class Machines:
         head = SnapshotHead(self.index, self.term, self.time_ms, *replicated)
         parts = [(name, snapshot_of(name, machine)) for name, machine in self._machines.items() if self.has_begun(name)]
         if self.feature_level:
-            parts.append((featurelevel.MACHINE, iter(featurelevel.commands(self.feature_level, self.own.enabled))))
+            parts.append((feature_level.MACHINE, iter(feature_level.commands(self.feature_level, self.own.enabled))))
         parts.sort(key=itemgetter(0))
-        if self.feature_level >= featurelevel.OWN_MACHINES:  # A class that is too old must not get to read its part.
-            parts.sort(key=lambda part: part[0] != featurelevel.MACHINE)
+        if self.feature_level >= feature_level.OWN_MACHINES:  # A class that is too old must not get to read its part.
+            parts.sort(key=lambda part: part[0] != feature_level.MACHINE)
         return write_snapshot(head, self.sessions.copy(), parts)
 
     def digests(self, names: Container[str] = ()) -> Digests:
@@ -605,7 +604,7 @@ class _Answers:
     """The answers to one batch so far, under the rules of a feature level."""
 
     def __init__(self, level: int) -> None:
-        self.may_defer = level >= featurelevel.DEFERRING
+        self.may_defer = level >= feature_level.DEFERRING
         self.given: list[bytes] = []
         self.size = 0
 

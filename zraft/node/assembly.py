@@ -12,7 +12,7 @@ from loguru import logger
 from zraft.config import Config
 from zraft.config import Node as NodeConfig
 from zraft.config.effective import Report
-from zraft.hooks.checking import host_loss as hostloss
+from zraft.hooks.checking import host_loss as host_losses
 from zraft.hooks.deciding.previous_runs import LOCK
 from zraft.hooks.running.foreign_processes import ForeignProcessWatch
 from zraft.hooks.running.guard_process import GuardProcess
@@ -22,7 +22,7 @@ from zraft.machines.registry import mount, size_describers
 from zraft.node import bootstrap
 from zraft.node.actor import Actor
 from zraft.node.clean_stop import CleanStop, stop_signals
-from zraft.node.disk import digest_file as digestfile
+from zraft.node.disk import digest_file
 from zraft.node.disk.digest_child import ForkedDigester
 from zraft.node.disk.disk_thread import DiskThread
 from zraft.node.disk.export_child import ForkedExport
@@ -30,9 +30,7 @@ from zraft.node.health import Health
 from zraft.node.hooks import HostChecks, Scripts, new_scheduler, previous_runs, publish_late
 from zraft.node.housekeeping import Housekeeping
 from zraft.node.network.connections import Connections
-from zraft.node.reporting import debug_log as debuglog
-from zraft.node.reporting import log_sinks as logsinks
-from zraft.node.reporting import service_manager as servicemanager
+from zraft.node.reporting import debug_log, log_sinks, service_manager
 from zraft.node.reporting.event_file import EventFile
 from zraft.node.reporting.failure_log import FailureLog
 from zraft.node.reporting.slow_calls import SlowCalls
@@ -46,7 +44,7 @@ from zraft.replica.inputs import Options, Stored
 from zraft.replica.log_text import Describer
 from zraft.replica.replica import Replica
 from zraft.storage.wal import Storage
-from zraft.system import call_record as callrecord
+from zraft.system import call_record
 from zraft.system.clock import CLOCK
 from zraft.system.run_queue import RunQueue
 from zraft.wire.authenticator import CLIENT
@@ -111,10 +109,10 @@ def build(
     # The outside: data directory, guard and sockets.
     storage = bootstrap.open_storage(config, node)
     mark = bootstrap.read_mark(config, node)
-    calls = callrecord.inherited_descriptor()  # A supervisor gives one, and restarts a node that hangs.
-    guard_watches = calls is None and servicemanager.runs_this_process()
+    calls = call_record.inherited_descriptor()  # A supervisor gives one, and restarts a node that hangs.
+    guard_watches = calls is None and service_manager.runs_this_process()
     if guard_watches:
-        calls = callrecord.create()
+        calls = call_record.create()
     guard = GuardProcess(config.hooks.grace_ms, directory / LOCK, calls if guard_watches else None)
     if secret:
         guard.secret([pair.secret for pair in secret])
@@ -139,7 +137,7 @@ def build(
     past = previous_runs(config, node, event_file)
     scheduler = new_scheduler(config, node, peers.clients, past)
     publish_late(past.late, scheduler.settings, publisher)
-    host_loss = hostloss.host_loss(scheduler.settings, election.timeout_upper_ms)
+    host_loss = host_losses.host_loss(scheduler.settings, election.timeout_upper_ms)
     health = Health(
         config=config,
         connections=connections,
@@ -166,7 +164,7 @@ def build(
         recovered=recovered,
         mark=mark,
         differences=event_file.differences,
-        digests=digestfile.read(directory),
+        digests=digest_file.read(directory),
         runs=past,
     )
     replica = Replica(options, stored, _environment(clock, health, digester, replay_digester), scheduler)
@@ -262,12 +260,12 @@ def _environment(
         secrets=secrets.SystemRandom(),
         publisher=connections.publisher,
         host=health,
-        log=logsinks.log if connections.resolver is None else health.log,
-        log_at=logsinks.log_at,
+        log=log_sinks.log if connections.resolver is None else health.log,
+        log_at=log_sinks.log_at,
         digester=digester,
         export=ForkedExport,
         replay_digester=replay_digester,
         on_refusal=partial(connections.rejected, CLIENT),
         drop_subscribers=connections.transport.drop_subscribers,
     )
-    return debuglog.logged(environment) if logsinks.shows("DEBUG") else environment
+    return debug_log.logged(environment) if log_sinks.shows("DEBUG") else environment

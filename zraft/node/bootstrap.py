@@ -20,7 +20,7 @@ from zraft.config.secret import exposure, node_secret
 from zraft.discovery.lookup import Lookup
 from zraft.discovery.members import endpoints_of
 from zraft.errors import ConfigError, StorageError, Unavailable
-from zraft.hooks.checking import host_loss as hostloss
+from zraft.hooks.checking import host_loss
 from zraft.hooks.deciding.health_check import CheckSettings, HealthCheck
 from zraft.job import bundled
 from zraft.job.checking import jobshell, summary
@@ -30,8 +30,7 @@ from zraft.keys import KeyPair
 from zraft.machines.machine import StateMachine
 from zraft.machines.state import Machines
 from zraft.machines.user.call_timer import Watch
-from zraft.node.reporting import debug_log as debuglog
-from zraft.node.reporting import log_sinks as logsinks
+from zraft.node.reporting import debug_log, log_sinks
 from zraft.node.reporting.event_file import EventFile
 from zraft.raft.core import Raft
 from zraft.raft.moves import others_can_decide
@@ -40,7 +39,7 @@ from zraft.raft.types import Endpoints, NodeId, Recovered
 from zraft.replica.environment import Clock
 from zraft.replica.membership.addresses import Addresses
 from zraft.replica.membership.autopilot import Discovery
-from zraft.storage import generation_file as generationfile
+from zraft.storage import generation_file
 from zraft.storage.data_directory import refuse_if_unfinished, start_from
 from zraft.storage.filesystem import OsFileSystem
 from zraft.storage.wal import Storage
@@ -72,7 +71,7 @@ def open_storage(config: Config, node_id: NodeId) -> Storage:
 
 def read_mark(config: Config, node_id: NodeId) -> Mark:
     """Return what the node's data directory records about generations; raises like `generation_file.read`."""
-    return generationfile.read(OsFileSystem(config.data_directory(node_id)), Mark.decode) or UNMARKED
+    return generation_file.read(OsFileSystem(config.data_directory(node_id)), Mark.decode) or UNMARKED
 
 
 def discovery(config: Config, lookup: Callable[[], Lookup | None]) -> Discovery | None:
@@ -116,7 +115,7 @@ def health_check(config: Config, node_id: NodeId) -> HealthCheck | None:
         inherits_env=check.inherit_env,
         is_only_leader=check.only_leader,
     )
-    return HealthCheck(settings, config.data_directory(node_id) / "check.lock", logsinks.log)
+    return HealthCheck(settings, config.data_directory(node_id) / "check.lock", log_sinks.log)
 
 
 def link_watch(config: Config) -> "LinkWatch | None":
@@ -161,7 +160,7 @@ def event_file(config: Config, node_id: NodeId) -> EventFile:
     """Open the node's event file. Problems with it are logged, and do not stop the node."""
     # A deleted data directory must not come back: with only events in it, it would look as if it had lost its log.
     fs = OsFileSystem(config.data_directory(node_id) / "events", creates_parents=False)
-    return EventFile(fs, lambda line: logger.warning("{}", line), logsinks.earlier_output)
+    return EventFile(fs, lambda line: logger.warning("{}", line), log_sinks.earlier_output)
 
 
 def python_version() -> str:
@@ -199,9 +198,9 @@ def recover(
 ) -> tuple[Machines, Recovered]:
     """Restore the newest snapshot; return state machines and the start state of the core. Raises like `start_from`."""
     kind: type[Machines] = Machines
-    if logsinks.shows("DEBUG"):
-        debuglog.log_startup(config, storage.node, storage)
-        kind = debuglog.LoggedMachines
+    if log_sinks.shows("DEBUG"):
+        debug_log.log_startup(config, storage.node, storage)
+        kind = debug_log.LoggedMachines
     machines = kind(
         mounted,
         ttl_ms=config.sessions.ttl_ms,
@@ -222,7 +221,7 @@ def check_scripts(config: Config) -> None:
     if upoptions.VARIABLE not in os.environ:  # `zraft cluster up` says this once for all its nodes.
         for warning in jobshell.start_warnings(config, os.environ):
             logger.warning("{}", warning)
-    for line in (*summary.start_lines(config, is_for_log=True), *hostloss.start_lines(config)):
+    for line in (*summary.start_lines(config, is_for_log=True), *host_loss.start_lines(config)):
         logger.info("{}", line)
 
 

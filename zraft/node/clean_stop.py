@@ -7,7 +7,7 @@ from loguru import logger
 
 from zraft.errors import ZraftError
 from zraft.hooks.running.guard_process import GuardProcess
-from zraft.node.reporting import service_manager as servicemanager
+from zraft.node.reporting import service_manager
 from zraft.replica.environment import Clock
 from zraft.replica.replica import Replica
 from zraft.signals import CLUSTER_STOPS_MS, SAME_SIGNAL_MS, StopSignals
@@ -108,13 +108,13 @@ class CleanStop:
         now_ms = self._clock.now_ms()
         if now_ms >= self._extend_at_ms:
             self._extend_at_ms = now_ms + EXTEND_EVERY_MS
-            servicemanager.extend_stop_timeout(self._patience_ms + self._scripts_ms)
+            service_manager.extend_stop_timeout(self._patience_ms + self._scripts_ms)
         return True
 
     def _begin(self, reason: str, *, is_planned: bool) -> None:
         self._stopping = True
         logger.info("stopping on {}", reason)
-        servicemanager.notify(servicemanager.STOPPING)
+        service_manager.notify(service_manager.STOPPING)
         self._guard.watch(0)
         self._publisher.publish(StoppingEvent(reason=reason, planned=is_planned))
         if self._replica.transfer_leadership():

@@ -18,7 +18,7 @@ from zraft.node import bootstrap
 from zraft.node.disk.disk_thread import DiskThread
 from zraft.node.hooks import HostChecks
 from zraft.node.network.connections import Connections
-from zraft.node.reporting import log_sinks as logsinks
+from zraft.node.reporting import log_sinks
 from zraft.node.reporting.event_file import EventFile
 from zraft.node.reporting.turn_times import TurnTimes
 from zraft.raft.types import FEATURE_LEVEL
@@ -75,7 +75,7 @@ class Health(msgspec.Struct, frozen=True):
         return found + self.checks.warnings() + self._unrecorded()
 
     def _unrecorded(self) -> list[str]:
-        return [cause for cause in (self.event_file.failure, logsinks.failure()) if cause]
+        return [cause for cause in (self.event_file.failure, log_sinks.failure()) if cause]
 
     def check_result(self) -> CheckResult:
         """Return what the health check has found so far."""
@@ -121,4 +121,4 @@ class Health(msgspec.Struct, frozen=True):
     def log(self, level: str, line: str) -> None:
         """Log a line of the replica. A warning names the hosts of the replicas that it is about."""
         is_advice = level == "WARNING" and not isinstance(line, Confidential)
-        logsinks.log(level, with_hosts(line, self.connections.hosts()) if is_advice else line)
+        log_sinks.log(level, with_hosts(line, self.connections.hosts()) if is_advice else line)

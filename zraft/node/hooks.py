@@ -26,10 +26,10 @@ from zraft.hooks.programs import HookSettings, hook_settings
 from zraft.hooks.running.guard_reports import Failed, GuardReport, Started
 from zraft.job.checking.jobshell import node_warnings
 from zraft.node import bootstrap
-from zraft.node.reporting import log_sinks as logsinks
+from zraft.node.reporting import log_sinks
 from zraft.node.reporting.event_file import EventFile
 from zraft.raft.types import NodeId
-from zraft.replica import log_text as logtext
+from zraft.replica import log_text
 from zraft.replica.replica import Replica
 from zraft.system.links import left_releases
 from zraft.wire.event_types import HookEvent, HookState
@@ -83,9 +83,9 @@ def publish_late(reports: Iterable[LateReport], settings: HookSettings, publishe
         if (event.event, event.hook) in bundled:
             event = replace(event, is_bundled=True)
         publisher.publish(event, nulls=report.nulls)
-        level, line = logtext.hook_line(event)
-        logsinks.log_late(level, line, at_ms=event.late_ms, term=event.term, only_file=report.is_said)
-        logsinks.echo_output(event)
+        level, line = log_text.hook_line(event)
+        log_sinks.log_late(level, line, at_ms=event.late_ms, term=event.term, only_file=report.is_said)
+        log_sinks.echo_output(event)
 
 
 class HostChecks:
@@ -188,7 +188,7 @@ class Scripts(msgspec.Struct):
             self._previous_guard_may_run = False
             self._publish_late_reports()
         if (event := self.replica.guard_reported(report)) is not None:
-            logsinks.echo_output(event)
+            log_sinks.echo_output(event)
             if event.state == HookState.STARTED:
                 self._running[event.seq] = event
             elif event.is_over:

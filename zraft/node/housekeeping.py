@@ -12,11 +12,10 @@ from zraft.machines.state import Machines
 from zraft.node.clean_stop import CleanStop
 from zraft.node.health import STATUS_EVERY_MS
 from zraft.node.network.connections import Connections
-from zraft.node.reporting import log_sinks as logsinks
-from zraft.node.reporting import memory
+from zraft.node.reporting import log_sinks, memory
 from zraft.node.reporting.failure_log import FailureLog
 from zraft.node.reporting.turn_times import TurnTimes
-from zraft.replica import log_text as logtext
+from zraft.replica import log_text
 from zraft.replica.reminders import Reminders
 from zraft.replica.replica import Replica
 
@@ -56,7 +55,7 @@ class Housekeeping(msgspec.Struct):
             return
         if self.line_every_s and now >= self._line_at:
             self._line_at = now + self.line_every_s * 1_000
-            logger.info("status {}", logtext.status_line(self.replica.status()))
+            logger.info("status {}", log_text.status_line(self.replica.status()))
         if now >= self._status_at:
             self._status_at = max(now - STATUS_SLACK_MS, self._status_at) + STATUS_EVERY_MS
             self._look_at_members(now)
@@ -85,4 +84,4 @@ class Housekeeping(msgspec.Struct):
         self.failure_log.log_rest()
         self.guard.ping(now)
         self.foreign_processes.look_if_due(now)
-        logsinks.publish_pending()
+        log_sinks.publish_pending()

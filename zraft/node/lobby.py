@@ -15,7 +15,7 @@ from zraft.discovery.resolver import resolver_of
 from zraft.errors import ProtocolError
 from zraft.node.network.connection_limit import ConnectionLimit, RareWarning
 from zraft.node.network.transport import CLIENTS, Rejections
-from zraft.node.reporting import service_manager as servicemanager
+from zraft.node.reporting import service_manager
 from zraft.node.volume import ReplicaDirectory
 from zraft.signals import StopSignals
 from zraft.system.clock import boot_ms
@@ -39,13 +39,13 @@ def wait_for_cluster(config: Config, terms: Terms, directory: ReplicaDirectory, 
         signals.catch(() if signal.getsignal(signal.SIGHUP) is signal.SIG_IGN else (signal.SIGHUP,))
         lobby = _Lobby(config, terms, directory, endpoint, ending)
         lobby.poller.register(signals)
-        servicemanager.notify(servicemanager.READY)
+        service_manager.notify(service_manager.READY)
         while not signals.numbers and directory.identity.cluster is None:
             lobby.turn()
     if not signals.numbers:
         return None
     logger.info("stopping on {}", signal.Signals(signals.numbers[0]).name)
-    servicemanager.notify(servicemanager.STOPPING)
+    service_manager.notify(service_manager.STOPPING)
     return 128 + signal.SIGINT if signal.SIGINT in signals.numbers else 0
 
 

@@ -11,7 +11,7 @@ from zraft.config.effective import Report, settings_of
 from zraft.discovery.twins import Process
 from zraft.job.scriptenv import env_files
 from zraft.machines.keys import rights
-from zraft.node import job_restart as scriptrestart
+from zraft.node import job_restart
 from zraft.node.hooks import Scripts
 from zraft.node.network.admission import Admission
 from zraft.node.network.connections import Connections
@@ -56,8 +56,8 @@ class ClientRequests:
         self._storage, self._event_file, self._clock, self._report = storage, event_file, clock, report
         self._replica, self._transport, self._budget = scripts.replica, connections.transport, by_clock(clock.now_ms)
         self._admission = Admission(self._replica.pending.access, self._transport, clock.now_ms)
-        self.restarts = scriptrestart.ReleaseChecks(config)
-        self._releases = scriptrestart.Releases(
+        self.restarts = job_restart.ReleaseChecks(config)
+        self._releases = job_restart.Releases(
             self._replica.placement, scripts.scheduler, scripts.checks, self._report_files
         )
         if env_files(config):
@@ -101,15 +101,15 @@ class ClientRequests:
                 case _:
                     self._replica.request(client, request, batch, key)
 
-    def _restart_script(self, client: bytes, request: HooksRestart, release: scriptrestart.Release) -> None:
+    def _restart_script(self, client: bytes, request: HooksRestart, release: job_restart.Release) -> None:
         self._transport.reply(client, self._releases.answer(request, release))
 
     def _reread(self) -> None:
-        self.restarts.begin(self._releases.start_run, self._clock.now_ms(), scriptrestart.REREAD_MS_MAX)
+        self.restarts.begin(self._releases.start_run, self._clock.now_ms(), job_restart.REREAD_MS_MAX)
 
-    def _report_files(self, release: scriptrestart.Release) -> None:
+    def _report_files(self, release: job_restart.Release) -> None:
         if self._report is not None:
-            self._report = scriptrestart.with_current_files(self._report, release)
+            self._report = job_restart.with_current_files(self._report, release)
 
     def _status_with_settings(self, request: StatusRequest) -> Reply:
         replica = self._replica

@@ -19,10 +19,8 @@ from zraft.files import LockWatch
 from zraft.machines.user.chunks import RestoreFailed
 from zraft.node import bootstrap
 from zraft.node.assembly import Node, build
-from zraft.node.disk import digest_file as digestfile
-from zraft.node.reporting import log_sinks as logsinks
-from zraft.node.reporting import memory
-from zraft.node.reporting import service_manager as servicemanager
+from zraft.node.disk import digest_file
+from zraft.node.reporting import log_sinks, memory, service_manager
 from zraft.node.volume import ReplicaDirectory
 from zraft.raft.types import NodeId
 from zraft.storage.segments import LOCK_NAME
@@ -37,11 +35,11 @@ def node_process(
     config: Config, node_id: NodeId, *, quiet: bool, log_file: Path | None = None, warns: bool = True
 ) -> Iterator[None]:
     """Set up this process for the node that the block runs: open its log, and log the error that ends the node."""
-    logsinks.configure(config, node_id, file=log_file, quiet=quiet)
+    log_sinks.configure(config, node_id, file=log_file, quiet=quiet)
     if warns:
-        logsinks.say_warnings(config)
+        log_sinks.say_warnings(config)
     gc.disable()  # Until the event loop runs: the recovered state stays, and scanning it as it grows takes time.
-    with logsinks.saying_end():
+    with log_sinks.saying_end():
         yield
 
 
@@ -88,7 +86,7 @@ def run(
     on_voting = None if directory is None else directory.note_voting
     node = build(config, listening, resets=resets, report=report, status_every_s=status_every_s, on_voting=on_voting)
     publisher = node.connections.publisher
-    logsinks.attach(
+    log_sinks.attach(
         lambda: (publisher.role, publisher.term),
         lambda level, message: publisher.publish(LogEvent(level=level, message=message)),
     )
@@ -142,9 +140,9 @@ def _start(node: Node) -> None:
     publisher.publish(StartedEvent(version=__version__, pid=os.getpid(), entries=count))
     actor.peers.connect_new(actor.replica.raft)
     actor.replica.turn()
-    servicemanager.notify(servicemanager.READY)
+    service_manager.notify(service_manager.READY)
     if node.guard_watches:
-        actor.guard.watch(max(servicemanager.HUNG_AFTER_MS, node.config.supervisor.hung_after_ms))
+        actor.guard.watch(max(service_manager.HUNG_AFTER_MS, node.config.supervisor.hung_after_ms))
 
 
 def _finish(node: Node) -> int:
@@ -154,10 +152,10 @@ def _finish(node: Node) -> int:
     actor.transport.leave_clients()
     actor.guard.close(node.config.hooks.short_stopping_ms / 1_000, actor.scripts.reported, signals)
     actor.disk.flush_commit()
-    until = now_ms() + digestfile.STOP_MS_MAX
+    until = now_ms() + digest_file.STOP_MS_MAX
     digests = actor.replica.digests_to_keep(lambda: node.replay_digester.wait((until - now_ms()) / 1_000))
     if digests is not None:
-        digestfile.write(node.config.data_directory(actor.replica.raft.id), digests)
+        digest_file.write(node.config.data_directory(actor.replica.raft.id), digests)
     return 128 + signal.SIGINT if signal.SIGINT in signals.numbers else 0
 
 
@@ -175,7 +173,7 @@ def _failed(node: Node, error: BaseException) -> None:
 
 def _close(node: Node) -> None:
     """Close everything; raise if the disk fails now. Every acknowledged write is durable already."""
-    logsinks.detach()
+    log_sinks.detach()
     node.actor.times.slow_calls.close()
     node.actor.times.slow_host.close()
     node.digester.cancel()

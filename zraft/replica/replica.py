@@ -32,7 +32,7 @@ from zraft.raft.messages import (
 )
 from zraft.raft.ready import Note, Ready, RoleChange, Write
 from zraft.raft.types import STOPPING, Endpoints, Entry, EntryKind, Index, NodeId, Schemas, Term
-from zraft.replica import log_text as logtext
+from zraft.replica import log_text
 from zraft.replica.assembly import assemble, schedules
 from zraft.replica.budget import IsLate, Job, Worker, by_clock
 from zraft.replica.environment import Environment
@@ -301,7 +301,7 @@ class Replica:
         event = self.placement.reported(report)
         if event is not None:
             self._publisher.publish(event)
-            level, line = logtext.hook_line(event)
+            level, line = log_text.hook_line(event)
             if self._environment.log_at is not None and event.at_ms is not None:
                 self._environment.log_at(level, line, event.at_ms)
             else:
@@ -483,16 +483,16 @@ class Replica:
             self._parts.migrations.completed(done, is_replayed=entry.index < self._first_new_index)
             self._parts.verifier.compare_soon([done.machine])  # That ends a divergence which was found earlier.
         if len(entry.data) > ENTRY_KEPT_BYTES_MAX and self._machines.last_batch is not None:
-            entry = logtext.abridged(entry, self._machines.last_batch)
+            entry = log_text.abridged(entry, self._machines.last_batch)
         if len(entry.data) > ENTRY_KEPT_BYTES_MAX:
             self._publisher.publish(self._entry_event(entry))
         else:
             self._publisher.publish_made(EntryEvent, lambda: self._entry_event(entry))
         if entry.kind == EntryKind.MEMBERSHIP and entry.index >= self._first_new_index:
-            self._publisher.publish(logtext.membership_event(entry))
+            self._publisher.publish(log_text.membership_event(entry))
 
     def _entry_event(self, entry: Entry) -> EntryEvent:
-        text = logtext.entry_text(entry, self._options.describers_for(with_values=self._options.events_have_values))
+        text = log_text.entry_text(entry, self._options.describers_for(with_values=self._options.events_have_values))
         return EntryEvent(index=entry.index, term=entry.term, kind=EntryKind(entry.kind).name.lower(), text=text)
 
     def _change_role(self, change: RoleChange) -> None:
@@ -533,7 +533,7 @@ class Replica:
         if note.kind == "round_lost" and self._turn.now < self._rounds_lost[1] + ROUNDS_LOST_EVERY_MS:
             self._rounds_lost = self._rounds_lost[0] + 1, self._rounds_lost[1]
             return
-        level, text = logtext.line(note)
+        level, text = log_text.line(note)
         if note.kind == "round_lost":
             count = self._rounds_lost[0]
             self._rounds_lost = (0, self._turn.now)
@@ -542,7 +542,7 @@ class Replica:
             text += f"; this node {slowness}"
         if not self._parts.leaderless.replaces(note, self._turn.now):
             self._log(level, text)
-        event = logtext.event(note)
+        event = log_text.event(note)
         if note.kind == "transfer" and isinstance(event, TransferEvent):
             event = self.placement.with_failed_check(event)
         if event is not None:

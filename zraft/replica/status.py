@@ -8,7 +8,7 @@ from zraft.machines.state import Machines
 from zraft.raft.core import Raft
 from zraft.raft.leader import Leader
 from zraft.raft.types import Index, NodeId
-from zraft.replica import log_text as logtext
+from zraft.replica import log_text
 from zraft.replica.compaction import Compaction
 from zraft.replica.divergence.node import Differences
 from zraft.replica.divergence.replay_check import ReplayCheck
@@ -88,7 +88,7 @@ class StatusReporter(msgspec.Struct):
             election_timeout_ms=int(role.timeout_ms),
             warnings=[shown(each, with_values=with_values) for each in warnings],
             first_index=raft.log.first_index,
-            log=logtext.recent_entries(raft.log, log, until, self.options.describers_for(with_values=with_values)),
+            log=log_text.recent_entries(raft.log, log, until, self.options.describers_for(with_values=with_values)),
             members=self.options.addresses.shown(raft.memberships.current),
             former=self.options.addresses.former(raft.memberships.current),
             office=self.scripts.view(clock.now_ms()),
@@ -138,7 +138,7 @@ class StatusReporter(msgspec.Struct):
         lost = [lost_data_warning(node) for node in sorted(role.reconfiguration.lost)]
         pythons = {node: each.python for node, each in role.progress.items() if each.python}
         waiting = [*self.stalls.warnings(), *map(confidential, self.levels.warnings(now))]
-        return own + lost + waiting + logtext.different_pythons(self.raft.id, self.raft.settings.python, pythons)
+        return own + lost + waiting + log_text.different_pythons(self.raft.id, self.raft.settings.python, pythons)
 
     def _election_timer_ms(self) -> int:
         role = self.raft.role

@@ -32,7 +32,7 @@ from zraft.simulation.plan import (
 )
 from zraft.simulation.timeline import chance
 from zraft.simulation.violation import Violation
-from zraft.storage import generation_file as generationfile
+from zraft.storage import generation_file
 from zraft.storage.data_directory import create_from_snapshot, describe_snapshot, start_from
 from zraft.storage.wal import Storage
 from zraft.storage.write_queue import Draft
@@ -113,7 +113,7 @@ class Disasters:
         for entry in found.entries:
             if entry.index == machines.index + 1 and entry.term >= machines.term:
                 machines.apply(entry)
-        old, mark = machines.membership, generationfile.read(node.disk, Mark.decode) or UNMARKED
+        old, mark = machines.membership, generation_file.read(node.disk, Mark.decode) or UNMARKED
         assert old is not None, "only a node whose log has the members is recovered"
         clock_us = EPOCH_US + int(context.now * 1_000) + random.randrange(SKEW_US)
         target = leap_target(max(machines.highest_number, found.hard_state.term, mark.rival.time_us), clock_us, random)

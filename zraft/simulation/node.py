@@ -45,7 +45,7 @@ from zraft.simulation.plan import check_settings, hook_settings
 from zraft.simulation.script_checker import ScriptChecker
 from zraft.simulation.timeline import STALE, HostClock, chance, log_uniform
 from zraft.simulation.violation import Violation
-from zraft.storage import generation_file as generationfile
+from zraft.storage import generation_file
 from zraft.storage.data_directory import start_from
 from zraft.storage.wal import Storage
 from zraft.storage.write_queue import DiskNews, Saved
@@ -470,7 +470,7 @@ class Process:
             log=self._log,
             budget=self._begin_budget,
         )
-        stored = Stored(self.machines, recovered, generationfile.read(self.node.disk, Mark.decode) or UNMARKED)
+        stored = Stored(self.machines, recovered, generation_file.read(self.node.disk, Mark.decode) or UNMARKED)
         return Replica(options, stored, environment, self._scheduler)
 
     def _begin_budget(self) -> IsLate:

@@ -11,7 +11,7 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import IO
 
-from zraft import named_files as namedfiles
+from zraft import named_files
 from zraft.errors import ConfigError, NotFound, StorageError
 from zraft.named_files import GZIP
 from zraft.storage import failures
@@ -39,11 +39,11 @@ def opened(path: Path) -> Iterator[SavedFile]:
     StorageError
         It is damaged, or cannot be read; also if that happens within the block.
     """
-    name = namedfiles.input_name(path)
+    name = named_files.input_name(path)
     with failures.as_storage_error("read", name):
-        if not (namedfiles.is_special(path) or path.is_file()):
+        if not (named_files.is_special(path) or path.is_file()):
             raise NotFound(f"{path}: no such file; zraft snapshot save writes one")
-        with namedfiles.reading(path) as source:
+        with named_files.reading(path) as source:
             file = _unpacked(name, source)
         try:
             _refuse_other_formats(name, file.pread(SECTOR_BYTES, 0))

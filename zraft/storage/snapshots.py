@@ -23,8 +23,7 @@ import msgspec
 from zraft.errors import StorageError
 from zraft.raft.messages import CHUNK_BYTES_MAX, InstallSnapshot
 from zraft.raft.types import EntryId, Index, Membership, NodeId, Snapshot, Term, decode_membership, encode_membership
-from zraft.storage import failures
-from zraft.storage import write_queue as writequeue
+from zraft.storage import failures, write_queue
 from zraft.storage.filesystem import File, FileSystem
 from zraft.storage.segments import SECTOR_BYTES
 from zraft.storage.write_queue import Damaged, DiskNews, Draft, Fetched, Stored, Unsaved
@@ -358,7 +357,7 @@ class SnapshotFiles:
             self._fs.sync_directory()  # The process may have created `DIRECTORY`, and exited before that was durable.
             self._news.append(failure)
             return
-        self._news.append(writequeue.Saved(self._keep(SAVING, self._read_written(draft))))
+        self._news.append(write_queue.Saved(self._keep(SAVING, self._read_written(draft))))
 
     def save(self, draft: Draft, pieces: Iterable[bytes]) -> None:
         """Begin to write a snapshot of the node's own; `step` continues it, and `take_news` returns the result."""
@@ -378,7 +377,7 @@ class SnapshotFiles:
             file.write(piece)
             return True
         self._saving = None
-        self._news.append(writequeue.Saved(self._keep(SAVING, file.seal())))
+        self._news.append(write_queue.Saved(self._keep(SAVING, file.seal())))
         return False
 
     def receive(self, piece: InstallSnapshot) -> None:

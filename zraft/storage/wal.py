@@ -14,8 +14,7 @@ from zraft.errors import StorageError
 from zraft.raft.messages import InstallSnapshot
 from zraft.raft.ready import Write
 from zraft.raft.types import Entry, EntryId, HardState, Index, NodeId, Snapshot, Term, encode_membership
-from zraft.storage import failures
-from zraft.storage import generation_file as generationfile
+from zraft.storage import failures, generation_file
 from zraft.storage.filesystem import File, FileSystem
 from zraft.storage.records import SnapshotMark, Truncate, Value, encode_batch
 from zraft.storage.recovery import FirstBatch, Found, Recovered, Recovery, current_state, first_batch
@@ -206,7 +205,7 @@ class Storage:
         """Replace the generation file, durably; raises like `settle`."""
         self._raise_failure()
         try:
-            generationfile.write(self._fs, data)
+            generation_file.write(self._fs, data)
         except OSError as error:
             raise self._fail("write", error) from error
 

@@ -9,8 +9,7 @@ from typing import Any, NamedTuple, Protocol
 
 from zraft.client.observe.roles import ROLES, by_role
 from zraft.client.transport.status import Elected
-from zraft.config import Config
-from zraft.config import node_list as nodelist
+from zraft.config import Config, node_list
 from zraft.errors import InvalidRequest, NotFound, Unavailable, ZraftError
 from zraft.raft.types import NodeId, Role
 from zraft.supervisor.control import BAR_JOB, ReceivedRequest, Request
@@ -321,12 +320,12 @@ def _add(cluster: SupervisedCluster, request: Request) -> Steps:
     """Add a node to the configuration and start it; the client then makes it a member."""
     if cluster.config.spans_hosts:
         raise InvalidRequest("nodes join this cluster with a token: zraft token create, then zraft join on their host")
-    name = request.node or nodelist.next_name(cluster.config)
+    name = request.node or node_list.next_name(cluster.config)
     if name not in cluster.nodes:
         data = cluster.config.data_directory(name)
         if data.exists():
             raise InvalidRequest(f"{data}: holds the data of a removed node; move it away, or choose another name")
-        cluster.set_config(nodelist.add_node(cluster.config, name, cluster.environment))
+        cluster.set_config(node_list.add_node(cluster.config, name, cluster.environment))
     node = cluster.nodes[name]
     if node.state is State.PAUSED:
         raise NotFound(f"{name} is paused; resume it with: zraft cluster resume {name}")
@@ -359,7 +358,7 @@ def _forget(cluster: SupervisedCluster, request: Request) -> Steps:
     if cluster.stopping or name not in cluster.nodes:
         raise Unavailable(f"the whole cluster stopped while {name} was removed; its configuration still names {name}")
     data = cluster.config.data_directory(name)
-    cluster.set_config(nodelist.remove_node(cluster.config, name, cluster.environment))
+    cluster.set_config(node_list.remove_node(cluster.config, name, cluster.environment))
     return Answer(f"{name} stopped and removed from the configuration; its data remains in {data}")
 
 

@@ -15,7 +15,7 @@ from datetime import date
 from pathlib import Path
 from typing import BinaryIO, NamedTuple
 
-from zraft import named_files as namedfiles
+from zraft import named_files
 from zraft.hooks.running import echo
 from zraft.log_writer import LogWriter, RotatingFile
 from zraft.raft.types import NodeId
@@ -223,7 +223,7 @@ class LogFile:
     def before(self) -> list[LogLine]:
         """Return the lines of the previous file, ``NAME.1``; call this before `read`, if at all."""
         try:
-            data = Path(f"{namedfiles.followed(self._path)}.1").read_bytes()
+            data = Path(f"{named_files.followed(self._path)}.1").read_bytes()
         except (FileNotFoundError, NotADirectoryError):
             return []
         return self._lines(data)

@@ -16,8 +16,7 @@ from pathlib import Path
 from zraft.config import Config
 from zraft.job.scriptenv import SAFE_PATH
 from zraft.raft.types import NodeId
-from zraft.system import call_record as callrecord
-from zraft.system import family, resources
+from zraft.system import call_record, family, resources
 
 PIPE_BYTES = 1 << 20
 """Capacity of each pipe: what a node can print while the supervisor is suspended at the terminal."""
@@ -52,7 +51,7 @@ class NodeProcess:
         self._record: int | None = None
         """The descriptor of its `call_record`, while it runs."""
         with suppress(OSError):  # Without one, a node in a long call counts as hung.
-            self._record = callrecord.create()
+            self._record = call_record.create()
         try:
             self._popen = _start(command, environment, self._record, passed)
         except OSError:
@@ -93,9 +92,9 @@ class NodeProcess:
         """Return whether SIGSTOP has suspended all its threads."""
         return self._is_suspended
 
-    def call_state(self) -> callrecord.CallState:
+    def call_state(self) -> call_record.CallState:
         """Return what it has recorded of the calls of users' machines."""
-        return callrecord.CallState() if self._record is None else callrecord.read(self._record)
+        return call_record.CallState() if self._record is None else call_record.read(self._record)
 
     def changed(self, status: int) -> None:
         """Take in what `changed_children` has said of it: it has exited, or was suspended or continued."""
@@ -120,7 +119,7 @@ def _start(
 ) -> subprocess.Popen[bytes]:
     return subprocess.Popen(  # noqa: S603
         command,
-        env=environment if record is None else {**environment, callrecord.VARIABLE: str(record)},
+        env=environment if record is None else {**environment, call_record.VARIABLE: str(record)},
         pass_fds=passed if record is None else (*passed, record),
         stdin=subprocess.DEVNULL,
         stdout=subprocess.PIPE,

@@ -24,8 +24,7 @@ from zraft.hooks.running.foreign_processes import describe_process
 from zraft.job.state.jobstate import Cause, job_state
 from zraft.raft.types import NodeId
 from zraft.signals import SAME_SIGNAL_MS, Wakeup
-from zraft.supervisor import passed_config as passedconfig
-from zraft.supervisor import status, unlisted_members
+from zraft.supervisor import passed_config, status, unlisted_members
 from zraft.supervisor.commands import Task, steps
 from zraft.supervisor.control import BAR_JOB, QUESTIONS, ControlServer, ReceivedRequest
 from zraft.supervisor.finishing_job import POLL_MS, FinishingLines, JobFirst
@@ -502,8 +501,8 @@ class Supervisor:
 
         leave_deleted_directory(self.config)
         passed = () if listener is None else (listener,)
-        with passedconfig.offered(self.config) as settings:
-            variables = {passedconfig.VARIABLE: str(settings)}
+        with passed_config.offered(self.config) as settings:
+            variables = {passed_config.VARIABLE: str(settings)}
             return self._run(gateway_command(self.config, node_id, listener), deliver, (*passed, settings), variables)
 
     def _run(

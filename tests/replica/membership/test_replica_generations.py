@@ -12,7 +12,7 @@ from zraft.raft.state import Settings
 from zraft.raft.types import Entry, EntryId, EntryKind, HardState, Membership, Recovered
 from zraft.replica.membership.generations import Generations
 from zraft.simulation.plan import POWER_FAULTS
-from zraft.storage import generation_file as generationfile
+from zraft.storage import generation_file
 from zraft.wire.generations import Generation, Mark
 
 
@@ -40,5 +40,5 @@ def test_node_that_abstains_gives_no_vote() -> None:
 def test_generation_file_survives_a_power_loss(kind: str) -> None:
     fs = CrashFS()
     for content in (b"first", b"second"):
-        generationfile.write(fs, content)
-        assert generationfile.read(fs.after_power_loss(kind), bytes) == content
+        generation_file.write(fs, content)
+        assert generation_file.read(fs.after_power_loss(kind), bytes) == content

@@ -9,7 +9,7 @@ import pytest
 from tests.replica.replies import journal
 from tests.replica.virtual_cluster import VirtualCluster, VirtualNode
 from zraft.errors import StorageError
-from zraft.machines import snapshot_format as snapshotformat
+from zraft.machines import snapshot_format
 from zraft.machines.kv.commands import Get
 from zraft.machines.kv.store import KeyValueStore
 from zraft.machines.state import Machines
@@ -25,7 +25,7 @@ pytestmark = pytest.mark.medium
 
 @pytest.fixture(autouse=True)
 def _small_pieces(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(snapshotformat, "PIECE_BYTES_MAX", 100)
+    monkeypatch.setattr(snapshot_format, "PIECE_BYTES_MAX", 100)
 
 
 def piece_of(reply: Reply) -> BackupPiece:

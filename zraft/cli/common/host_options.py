@@ -17,8 +17,8 @@ from zraft.config.job.edit import JobEdit
 from zraft.config.loading import load_file_alone
 from zraft.config.schema import PRIORITY_MAX
 from zraft.config.socket_place import mode_warnings
-from zraft.hooks.checking import host_loss as hostloss
-from zraft.job import start_notes as startnotes
+from zraft.hooks.checking import host_loss
+from zraft.job import start_notes
 from zraft.job.checking import summary
 from zraft.supervisor.reload import check_scripts
 
@@ -71,15 +71,15 @@ def note_scripts(settings: Config, edit: JobEdit) -> None:
     unread = unread_variables(settings, edit.flags_with_lines, os.environ)
     for line in (*misspelt(os.environ), *mode_warnings(settings), *check_scripts(settings), *unread):
         print_note(line)
-    for line in (*startnotes.different_directories(settings), *startnotes.old_project(Path(settings.path), settings)):
+    for line in (*start_notes.different_directories(settings), *start_notes.old_project(Path(settings.path), settings)):
         print_note(line)
-    for line in startnotes.signalled_children(settings, edit):
+    for line in start_notes.signalled_children(settings, edit):
         print_note(line)
 
 
 def start_lines(settings: Config) -> list[str]:
     """Return what runs, and how long that pauses after the loss of its host."""
-    return [*summary.start_lines(settings), *hostloss.start_lines(settings)]
+    return [*summary.start_lines(settings), *host_loss.start_lines(settings)]
 
 
 def _unsaved(settings: Config) -> list[str]:

@@ -16,7 +16,7 @@ from typing import Any, Self
 import msgspec
 import zmq
 
-from zraft import named_files as namedfiles
+from zraft import named_files
 from zraft.errors import ConfigError
 from zraft.monitor.feed import Arrival
 from zraft.raft.types import Index, NodeId
@@ -59,12 +59,12 @@ class Recorder:
 
     def __init__(self, path: Path, cluster: str, nodes: Sequence[NodeId]) -> None:
         try:
-            self._file = namedfiles.open_new(path)
+            self._file = named_files.open_new(path)
         except FileExistsError:
             raise ConfigError(f"{path}: exists already; choose another name for the recording") from None
         except OSError as error:
             raise ConfigError(f"{path}: cannot be written: {error.strerror}") from error
-        self._name = namedfiles.output_name(path)
+        self._name = named_files.output_name(path)
         self._write([_encode(_Head(FORMAT, cluster, list(nodes)))])
 
     def __enter__(self) -> Self:
@@ -91,9 +91,9 @@ def read(path: Path) -> tuple[str, list[NodeId], list[Arrival]]:
 
     A last line that is cut, because the monitor was killed, is left out.
     """
-    name = namedfiles.input_name(path)
+    name = named_files.input_name(path)
     try:
-        with namedfiles.reading(path) as file:
+        with named_files.reading(path) as file:
             lines = file.read().split(b"\n")
     except OSError as error:
         raise ConfigError(f"{name}: cannot be read: {error.strerror}") from error

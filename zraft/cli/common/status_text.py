@@ -17,7 +17,7 @@ from zraft.client.transport.status import (
 from zraft.config import Config
 from zraft.config.job.definition import Script
 from zraft.discovery.hostnames import hosts_of, with_hosts
-from zraft.hooks.checking import host_loss_line as hostlossline
+from zraft.hooks.checking import host_loss_line
 from zraft.job.state import addresses
 from zraft.job.state.command_words import command_text
 from zraft.job.state.finishing import cause_text, progress_text
@@ -115,8 +115,8 @@ def table(
     with_script = [each for each in answers.values() if each is not None and each.host_loss is not None]
     likely_holder = max(with_script, key=lambda each: each.role == "leader", default=None)
     loss = predicted_host_loss(likely_holder, all_answers or answers)
-    if loss is not None and hostlossline.is_worth_a_line(config):
-        scripts.append(hostlossline.describe(loss))
+    if loss is not None and host_loss_line.is_worth_a_line(config):
+        scripts.append(host_loss_line.describe(loss))
     left_out = (*(() if wide else _WIDE), *(("HOST",) if not hosts else () if wide else ("APPLIED",)))
     places = [place for place, header in enumerate(_HEADERS) if header not in left_out]
     shown = [Line(tuple(row.cells[place] for place in places), row.style) for row in rows]

@@ -3,14 +3,14 @@
 import math
 import re
 
-from zraft.cluster import floating_ip as floatingip
+from zraft.cluster import floating_ip
 from zraft.config import Config
 from zraft.config.job.definition import Job
 from zraft.job import bundled
 from zraft.system.procfs import control_groups
 
 _STOP_MARGIN_S = 10
-_CAPABILITIES = f"\n# For the floating IP.\nAmbientCapabilities={' '.join(floatingip.CAPABILITIES)}\n"
+_CAPABILITIES = f"\n# For the floating IP.\nAmbientCapabilities={' '.join(floating_ip.CAPABILITIES)}\n"
 # Debian says supervisor.service, and Red Hat supervisord.service. dbus-broker has the alias dbus.service.
 _STOP_ORDER = """
 # At a reboot, systemd stops zraft before these units, so that the follower or stop hook can still use them. This starts

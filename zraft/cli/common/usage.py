@@ -7,8 +7,7 @@ from typing import Any
 import typer
 from typer.core import TyperCommand, TyperGroup
 
-from zraft.cli.common import durations
-from zraft.cli.common import option_groups as optiongroups
+from zraft.cli.common import durations, option_groups
 from zraft.cli.common.mistakes import JOB_USAGE, NOT_NAN
 from zraft.cli.common.options import NUMBER_MAX
 from zraft.errors import ConfigError
@@ -43,7 +42,7 @@ class Command(TyperCommand):
         shown = [each for each in parameters if not each.hidden]
         options = [each for each in shown if each.param_type_name == "option"]
         sections = {"Arguments": [_argument_row(each) for each in shown if each.param_type_name == "argument"]}
-        for heading, group in optiongroups.grouped(ctx.command_path.removeprefix("zraft "), options).items():
+        for heading, group in option_groups.grouped(ctx.command_path.removeprefix("zraft "), options).items():
             sections[heading] = [_option_row(each, ctx) for each in group]
         for heading, rows in sections.items():
             if rows:

@@ -14,17 +14,15 @@ from zraft.cli.common.host_options import where
 from zraft.cli.common.nearby import is_named, note_which, other_cluster
 from zraft.cli.common.streams import print_note, print_wrapped
 from zraft.cli.common.units import job_fields, unit_of
-from zraft.cli.job import change_words as changewords
+from zraft.cli.job import change_words
 from zraft.cli.job.place import own_file_refusal
 from zraft.cli.job.progress import Restarts
 from zraft.client.job.readywait import Awaited, await_run
 from zraft.client.job.start import StartWait, await_start
 from zraft.client.observe import drift
 from zraft.cluster.faults import rows_of
-from zraft.cluster.job import change as jobchange
-from zraft.cluster.job import hook_notes as scriptnotes
-from zraft.cluster.job import newer_settings
-from zraft.cluster.job import restart_check as restartcheck
+from zraft.cluster.job import change as job_change
+from zraft.cluster.job import hook_notes, newer_settings, restart_check
 from zraft.cluster.job.change import Change
 from zraft.cluster.job.old_services import Fate, OldService, replaces_pair
 from zraft.cluster.note import Note
@@ -108,7 +106,7 @@ class Editor:
 
     def change(self, edit: JobEdit, floating_ips: Sequence[str]) -> Outcome:
         """Print, save and apply what the flags change."""
-        with jobchange.exclusively(self._file.parent):
+        with job_change.exclusively(self._file.parent):
             outcome = self._plan(edit, floating_ips)
             restarts = outcome.is_changed and self._is_supervised
             states = self._look_first(outcome) if restarts else {}
@@ -118,17 +116,17 @@ class Editor:
             elif restarts:
                 return self._apply(outcome, states)
             else:
-                jobchange.save(self._file, outcome.change)
+                job_change.save(self._file, outcome.change)
                 self._say_next_steps(outcome)
         return outcome
 
-    def _look_first(self, outcome: Outcome) -> restartcheck.States:
+    def _look_first(self, outcome: Outcome) -> restart_check.States:
         """Return the states of this host's nodes; raise `ConfigError` if their restarts would hang or do harm."""
         states = {name: row["state"] for name, row in rows_of(self._settings).items()}
         nodes = voter_count(outcome.answers)
-        why = restartcheck.why_stuck(nodes, states, self._where)
+        why = restart_check.why_stuck(nodes, states, self._where)
         if not (why or self._force):
-            why = restartcheck.why_needed(nodes, states)
+            why = restart_check.why_needed(nodes, states)
         versions = [status.version for name in outcome.reports if (status := outcome.answers.get(name))]
         if unknown := newer_settings.unknown_to_nodes(Job.of(outcome.change.after.hooks), versions):
             why = newer_settings.upgrade_advice("the nodes of this host", unknown, self._where)
@@ -146,15 +144,15 @@ class Editor:
             texts = drift.by_text({name: [", ".join(keys)] for name, keys in outcome.outdated.items()})
             lines = [f"what runs on {names} differs from the saved job in {keys}" for keys, names in texts.items()]
         else:
-            lines = [*changewords.all_lines(change)] if self._dry_run else changewords.short_lines(change)
+            lines = [*change_words.all_lines(change)] if self._dry_run else change_words.short_lines(change)
         for line in () if self._as_json else lines:
             self.say(line)
-        notes = changewords.notes(change) if outcome.is_changed else ()
+        notes = change_words.notes(change) if outcome.is_changed else ()
         for note in (*change.warnings, *notes, *self._hook_notes(outcome)):
             print_note(note)
         job_node = job_state(outcome.answers).node
         if job_node is not None and job_node in outcome.outdated:
-            for note in changewords.old_grace_notes(change, outcome.reports[job_node]):
+            for note in change_words.old_grace_notes(change, outcome.reports[job_node]):
                 print_note(note)
 
     def _hook_notes(self, outcome: Outcome) -> list[str]:
@@ -164,22 +162,22 @@ class Editor:
         has_samples = all(report.is_supervised for report in outcome.reports.values())
         variables = Additions({}, packaged_scripts() if has_samples else {}).added_to({})
         settings = config.load(self._file, text=outcome.change.text, env=variables)
-        return scriptnotes.hook_notes(settings, is_supervised=self._is_supervised)
+        return hook_notes.hook_notes(settings, is_supervised=self._is_supervised)
 
-    def _restart(self, outcome: Outcome, states: restartcheck.States) -> None:
-        if stopped := restartcheck.stopped_nodes(states):
+    def _restart(self, outcome: Outcome, states: restart_check.States) -> None:
+        if stopped := restart_check.stopped_nodes(states):
             self.say(f"Starting stopped nodes: {', '.join(stopped)}")
         restarts = Restarts(len(states), stopped, is_live=sys.stdout.isatty() and not self._as_json)
         lines: list[str | Note] = []
         try:
-            lines.extend(jobchange.save_and_restart(self._file, outcome.change, self._settings, restarts.add))
+            lines.extend(job_change.save_and_restart(self._file, outcome.change, self._settings, restarts.add))
         finally:
             if restarted := restarts.finish():
                 self.say(restarted)
-            for line in changewords.without_repeated_notes(lines, outcome.change):
+            for line in change_words.without_repeated_notes(lines, outcome.change):
                 self.say(line)
 
-    def _apply(self, outcome: Outcome, states: restartcheck.States) -> Outcome:
+    def _apply(self, outcome: Outcome, states: restart_check.States) -> Outcome:
         try:
             self._restart(outcome, states)
         except OutdatedSupervisor as error:
@@ -195,7 +193,7 @@ class Editor:
     def _old_services(self, outcome: Outcome) -> list[OldService]:
         saved_before = report_of(outcome.change.before)
         before = {each.id: outcome.reports.get(each.id, saved_before) for each in self._settings.nodes}
-        return jobchange.old_services(self._settings, before, report_of(outcome.change.after))
+        return job_change.old_services(self._settings, before, report_of(outcome.change.after))
 
     def _plan(self, edit: JobEdit, floating_ips: Sequence[str]) -> Outcome:
         settings = self._settings
@@ -203,14 +201,14 @@ class Editor:
             not is_private(each.client) or listens(each.client) for each in settings.nodes
         )
         answers = drift.running(settings) if may_run else {}
-        change = jobchange.draft(self._file, edit, floating_ips, answers, os.environ)
+        change = job_change.draft(self._file, edit, floating_ips, answers, os.environ)
         own = [each.id for each in settings.nodes]
         members = [*(each.id for each in with_members(settings).nodes), *answers]
         reports = drift.local_reports(settings, answers)
         others = {name: answers.get(name) for name in members if name not in own}
-        outcome = Outcome(change, jobchange.outdated(change, reports), answers, others, reports)
+        outcome = Outcome(change, job_change.outdated(change, reports), answers, others, reports)
         if outcome.is_changed:
-            jobchange.refuse_in_pause(answers)
+            job_change.refuse_in_pause(answers)
         if any(answers.values()) and (stop := job_state(answers).stop):
             print_note(f"the job is stopped {since_text(stop)}, and no job runs until: zraft job start")
         if self._is_supervised or (reports and not outcome.is_changed):
@@ -277,7 +275,7 @@ class Editor:
         keys = {
             "changed": outcome.is_changed,
             "differences": [each._asdict() for each in outcome.change.differences],
-            "kept": changewords.kept(outcome.change),
+            "kept": change_words.kept(outcome.change),
             "outdated_nodes": [*outcome.outdated],
             "restarted": outcome.is_restarted,
             "next_command": outcome.next_command,

@@ -25,7 +25,7 @@ from zraft.config import Config
 from zraft.errors import AccessDenied, ZraftError
 from zraft.job import compare
 from zraft.job.hook_names import name_in
-from zraft.job.state import holder_words as holderwords
+from zraft.job.state import holder_words
 from zraft.job.state.command_words import command_text
 from zraft.job.state.jobstate import Cause, JobState, Phase, job_state
 from zraft.job.state.jobwords import explain, failed_followers
@@ -249,7 +249,7 @@ def _power_off_fields(report: Report) -> Iterator[Field]:
     """Yield how the power-off before the newest run has ended. `_problem` tells of one that the job waits for."""
     holder = report.job.facts.lease.power_off
     if holder is not None:
-        lines = [*holderwords.outcome(holder)]
+        lines = [*holder_words.outcome(holder)]
     else:
         lines = [run.power_off.text for run in report.runs[-2:-1] if run.power_off is not None]
     for at, line in enumerate(lines):
@@ -295,7 +295,7 @@ def _message(report: Report, *, with_details: bool = True, worded: Callable[[str
         return "; ".join(report.edits) or f"no node has a job; {how_to_give(report.file)}"
     if job.phase is Phase.UNKNOWN:
         return "the job is not running on any reachable node. Run: zraft status"
-    if job.facts.leader and (power_off := holderwords.wait_text(job.facts.leader.node, job.facts.lease.power_off)):
+    if job.facts.leader and (power_off := holder_words.wait_text(job.facts.leader.node, job.facts.lease.power_off)):
         return power_off
     return f"it waits for {worded(job.facts.lease.waits_for) or 'its start'}"
 

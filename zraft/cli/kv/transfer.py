@@ -9,7 +9,7 @@ from typing import NamedTuple
 
 import msgspec
 
-from zraft import named_files as namedfiles
+from zraft import named_files
 from zraft.cli.common import streams
 from zraft.cli.kv import formats
 from zraft.cli.kv.formats import Contents, Format
@@ -117,9 +117,9 @@ def import_file(client: Client, path: str, named: Format | None, *, with_leased:
 
 
 def _read(argument: str, limits: Limits, named: Format | None) -> Contents:
-    path = namedfiles.path_of(argument)
+    path = named_files.path_of(argument)
     try:
-        with namedfiles.reading(path) as file:
+        with named_files.reading(path) as file:
             return formats.read(file, limits, named)
     except OSError as error:
         why = f"it cannot be read: {error.strerror}"
@@ -127,7 +127,7 @@ def _read(argument: str, limits: Limits, named: Format | None) -> Contents:
         why = "it does not fit into memory; export it in parts, by prefix"
     except ConfigError as error:
         why = str(error)
-    raise ConfigError(f"{namedfiles.input_name(path)}: nothing was imported: {why}")
+    raise ConfigError(f"{named_files.input_name(path)}: nothing was imported: {why}")
 
 
 def _write(client: Client, puts: list[Put]) -> None:

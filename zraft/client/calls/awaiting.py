@@ -9,7 +9,7 @@ from concurrent.futures import Future
 from types import BuiltinFunctionType
 from typing import Any, Concatenate, cast
 
-from zraft.client.calls import on_behalf as onbehalf
+from zraft.client.calls import on_behalf
 from zraft.client.calls.call import Call
 from zraft.client.calls.caller import Caller
 from zraft.client.calls.future import QuickFuture, Wakeup
@@ -19,8 +19,8 @@ from zraft.machines.kv.commands import User
 
 
 def _submitted(caller: Caller, call: Call[Result]) -> "asyncio.Future[Result]":
-    if (user := onbehalf.USER.get()) is not None:
-        onbehalf.name_user(call, user)
+    if (user := on_behalf.USER.get()) is not None:
+        on_behalf.name_user(call, user)
     return Mailbox.here().awaitable(caller.submit(call))
 
 
@@ -31,7 +31,7 @@ def start_before_writes(caller: Caller, program: Program[Result]) -> Future[Resu
     """
     outcome: Future[Result] = QuickFuture()
     outcome.set_running_or_notify_cancel()
-    _advance(caller, program, onbehalf.USER.get(), outcome, None)
+    _advance(caller, program, on_behalf.USER.get(), outcome, None)
     return outcome
 
 
@@ -45,7 +45,7 @@ def _advance(
             query = program.send(None if answered is None else answered.result())
         assert isinstance(query, Call), "a program in the background cannot wait"
         if user is not None:
-            onbehalf.name_user(query, user)
+            on_behalf.name_user(query, user)
         if answered is None:
             caller.connection.submit_before_writes(query)
         else:

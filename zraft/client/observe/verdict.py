@@ -12,8 +12,7 @@ from zraft.client.observe.causes import about_links, about_slow_nodes, connected
 from zraft.client.observe.findings import Finding, Kind, Level, Verdict, verdict_of
 from zraft.client.transport.status import differences, elected, is_removed
 from zraft.discovery.hostnames import hosts_of, telling, with_hosts
-from zraft.job.state import addresses
-from zraft.job.state import holder_words as holderwords
+from zraft.job.state import addresses, holder_words
 from zraft.job.state.finishing import finishing_text
 from zraft.job.state.jobstate import JobState, Phase, Severity, job_among
 from zraft.job.state.jobwords import explain, handover
@@ -108,7 +107,7 @@ def _with_leader(job: JobState, processes: Processes, leader: Status, before: No
         yield from _job_fault(job)
         if job.fault is None:
             yield Finding(Kind.JOB_STATE, Level.OK, advice=_about_job(job))
-        if power_off := holderwords.outcome(job.facts.lease.power_off):
+        if power_off := holder_words.outcome(job.facts.lease.power_off):
             yield Finding(Kind.JOB_STATE, Level.OK, advice=power_off)
         yield Finding(Kind.NOTE, Level.OK, advice=_notes(job, leader))
 

@@ -11,16 +11,14 @@ from msgspec.structs import replace
 
 from zraft.client.job.readywait import POLL_S
 from zraft.client.observe import drift
-from zraft.cluster import file_flags as fileflags
-from zraft.cluster import floating_ip as floatingip
-from zraft.cluster import launch
+from zraft.cluster import file_flags, floating_ip, launch
 from zraft.cluster.job.old_services import Fate, OldService, left_behind
 from zraft.cluster.note import Note
 from zraft.cluster.restart import NothingRestarted, OutdatedSupervisor, restart
 from zraft.config import Config, effective
 from zraft.config.edit import UnusualLayout
 from zraft.config.environment import read_text
-from zraft.config.job import job_record as jobrecord
+from zraft.config.job import job_record
 from zraft.config.job.definition import Job
 from zraft.config.job.edit import NONE, JobEdit, Rules
 from zraft.config.job.hook_list import with_scripts
@@ -31,8 +29,7 @@ from zraft.config.schema import PROGRAMS
 from zraft.config.upoptions import Additions, steps_of
 from zraft.errors import ConfigError, ZraftError
 from zraft.hooks.checking import preflight
-from zraft.job import saved_job as savedjob
-from zraft.job import start_notes as startnotes
+from zraft.job import saved_job, start_notes
 from zraft.job.checking.jobshell import record_of, unset_variables
 from zraft.job.compare import Values, differing_keys, reported_values
 from zraft.job.saved_job import Difference
@@ -64,7 +61,7 @@ class Change(NamedTuple):
     @property
     def differences(self) -> list[Difference]:
         """How the job differs from the saved one."""
-        return savedjob.differences(self.old, self.new)
+        return saved_job.differences(self.old, self.new)
 
     @property
     def parts(self) -> set[str]:
@@ -117,14 +114,14 @@ def draft(
         warnings.append(
             f"a failover still allows for the longer timeout of the stop hook; set its timeout_ms in {file}"
         )
-    warnings += startnotes.scripts_behind_link(after)
-    warnings += startnotes.signalled_children(after, edit)
+    warnings += start_notes.scripts_behind_link(after)
+    warnings += start_notes.signalled_children(after, edit)
     old_record = _saved_record(before)
     new_record = old_record
     if (record := record_of(shell, edit)) is not None:
         _refuse_certain_failure(flagged)
         record = record._replace(variables=())
-        new_record = jobrecord.as_saved(file, record, directory)
+        new_record = job_record.as_saved(file, record, directory)
         warnings += _forgotten_variables(flagged, old_record)
         warnings += _program_outside_of_release(new_record, directory)
     return Change(
@@ -133,8 +130,8 @@ def draft(
         record=None if new_record == old_record else record,
         before=before,
         after=after,
-        old=savedjob.values_of(before, old_record),
-        new=savedjob.values_of(after, new_record),
+        old=saved_job.values_of(before, old_record),
+        new=saved_job.values_of(after, new_record),
         warnings=warnings,
     )
 
@@ -178,12 +175,12 @@ def _with_addresses(file: Path, text: str, edit: JobEdit, texts: Sequence[str], 
     settings = load_file_alone(str(file), text)
     if not settings.spans_hosts:
         raise ConfigError("--floating-ip: is for a cluster on several hosts; see zraft help floating-ip")
-    wanted = floatingip.checked(texts)
+    wanted = floating_ip.checked(texts)
     others = addresses.configured(answers.values())
     of_cluster = {*Job.of(settings.hooks).ips}.union(*others.values()) if others else None
-    if (error := floatingip.obstacle(wanted, of_cluster)) is not None:
+    if (error := floating_ip.obstacle(wanted, of_cluster)) is not None:
         raise error
-    return floatingip.with_hooks(
+    return floating_ip.with_hooks(
         text, settings, wanted, JobEdit(grace_s=edit.grace_s, follower_timeout_s=edit.follower_timeout_s)
     )
 
@@ -210,7 +207,7 @@ def outdated(change: Change, reports: Mapping[NodeId, effective.Report]) -> dict
             if part in overrides and part in change.parts:
                 raise _beaten(name, part, overrides[part], report)
         keys = [key for key in keys if _part(key) not in overrides]
-        if "path" in change.new and report.path_checksum not in (None, jobrecord.checksum(change.new["path"])):
+        if "path" in change.new and report.path_checksum not in (None, job_record.checksum(change.new["path"])):
             keys.append("path")
         if keys:
             found[name] = keys
@@ -235,14 +232,14 @@ def refuse_in_pause(answers: drift.Answers) -> None:
 
 def save(file: Path, change: Change) -> None:
     """Write the change."""
-    fileflags.save_job(file, change.text, change.edit, change.record)
+    file_flags.save_job(file, change.text, change.edit, change.record)
 
 
 def save_and_restart(
     file: Path, change: Change, settings: Config, progress: Callable[[NodeId], None]
 ) -> Iterator[str | Note]:
     """Write the change, have the supervisor of `settings` apply it, and yield the lines to print."""
-    with fileflags.undone_after(NothingRestarted, file):
+    with file_flags.undone_after(NothingRestarted, file):
         save(file, change)
         try:
             yield from restart(settings, None, launch.patience_s(settings), progress=progress)

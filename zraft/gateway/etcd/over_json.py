@@ -18,7 +18,7 @@ from zraft.gateway.accepted import Accepted
 from zraft.gateway.access import ETCD_PREFIXES, path_of
 from zraft.gateway.answers import SLICE_BYTES, send_sliced
 from zraft.gateway.budget import UNCOUNTED_BYTES, Room
-from zraft.gateway.etcd import json_text as jsontext
+from zraft.gateway.etcd import json_text
 from zraft.gateway.etcd.api import METHODS, Api, within_deadline
 from zraft.gateway.etcd.failures import Code, Failure, failure_of, refusal
 from zraft.gateway.etcd.framing import timeout_of
@@ -82,7 +82,7 @@ class EtcdJson:
         except Failure as failure:
             error = {"error": failure.message, "code": int(failure.code), "message": failure.message}
             document = error if stream is None else {"error": {"grpc_code": error["code"], **error}}
-            body = f"{jsontext.encode(document)}\n".encode()
+            body = f"{json_text.encode(document)}\n".encode()
             if stream is not None and stream.has_begun:
                 await stream.end(body)
             else:
@@ -183,10 +183,10 @@ async def _while_connected(work: Awaitable[Any], receive: Receive) -> Any:
 async def _send_parts(send: Send, kind: type[Message], parts: list[bytes], connection: Accepted) -> None:
     """Send the answer of a call. A long one is converted as the client takes it."""
     if len(parts) == 1 and len(parts[0]) <= UNCOUNTED_BYTES:
-        await _answer(send, 200, f"{jsontext.text_of(kind.FromString(parts[0]))}\n".encode())
+        await _answer(send, 200, f"{json_text.text_of(kind.FromString(parts[0]))}\n".encode())
         return
     await send({"type": "http.response.start", "status": 200, "headers": [_JSON]})
-    async for piece in _in_slices(jsontext.pieces_of_parts(kind, parts)):
+    async for piece in _in_slices(json_text.pieces_of_parts(kind, parts)):
         if connection.is_closing():
             return
         await send_sliced(send, piece)
@@ -223,7 +223,7 @@ class _Stream:
 
     async def send(self, answer: Message) -> None:
         await self._room.wait_for(answer.ByteSize())
-        slices = [each async for each in _in_slices(jsontext.pieces_of(answer))]
+        slices = [each async for each in _in_slices(json_text.pieces_of(answer))]
         await self._write(b"".join([b'{"result":', *slices, b"}\n"]), has_more=True)
         if self._room.size:
             slices.clear()

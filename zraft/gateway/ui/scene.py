@@ -17,8 +17,7 @@ from zraft.cluster import faults
 from zraft.config import Config
 from zraft.config.job.definition import Arguments, Script
 from zraft.gateway.ui.job_card import OUTPUT_MAX, Line, NewestRun, NodeJob
-from zraft.job.state import holder_words as holderwords
-from zraft.job.state import jobstate
+from zraft.job.state import holder_words, jobstate
 from zraft.job.state.command_words import arguments_text, program_text
 from zraft.job.state.jobstate import JobState, Phase, job_state
 from zraft.job.state.jobwords import explain, handover
@@ -298,7 +297,7 @@ def script_state(nodes: Sequence[NodeRow]) -> tuple[NodeId, str, bool, str]:
     is_blocked = job.cause in (jobstate.Cause.TAKEOVER_BLOCKED, jobstate.Cause.POWER_OFF_FAILED)
     has_advice = job.phase in (Phase.STARTING, Phase.STOPPED) or is_finishing or is_stranded or is_blocked
     sentences = [] if job.phase is Phase.STOPPED or is_stranded or is_blocked else [_phase_text(job)]
-    sentences += holderwords.outcome(job.facts.lease.power_off)
+    sentences += holder_words.outcome(job.facts.lease.power_off)
     if (words := explain(job)) is not None:
         text = words.line if has_advice else words.text.removesuffix(".")
         full_stop = "" if "Run: " in text else "."  # A command is there to be copied.
@@ -315,7 +314,7 @@ def _phase_text(job: JobState) -> str:  # noqa: PLR0911 - a return for each stat
         is_starting = job.phase is Phase.STARTING and job.fault is None
         text = _present_run_text(job.run)
         return f"{text} The job is not ready yet." if is_starting else text
-    if facts.leader is not None and (power_off := holderwords.wait_text(facts.leader.node, facts.lease.power_off)):
+    if facts.leader is not None and (power_off := holder_words.wait_text(facts.leader.node, facts.lease.power_off)):
         return power_off
     if facts.last_node in facts.nodes.down:
         ends = (

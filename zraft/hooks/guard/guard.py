@@ -57,8 +57,7 @@ from zraft.hooks.guard.protocol import ORDERS, Decoder, LeaseClaim, RunOrder, Wr
 from zraft.hooks.guard.reports import Reporter
 from zraft.hooks.guard.run_queue import RunQueue
 from zraft.hooks.guard.watchdog import LOOK_EVERY_MS, Watchdog
-from zraft.system import call_record as callrecord
-from zraft.system import family, procfs, resources
+from zraft.system import call_record, family, procfs, resources
 from zraft.system.clock import boot_ms
 from zraft.system.parent import signal_at_parent_exit
 from zraft.system.process_tree import kill_all_descendants
@@ -315,7 +314,7 @@ class Guard:
         if self._calls is None or self._node is None:
             return False
         is_stopped = procfs.status_fields(self._node).get("State", "").startswith("T")
-        call = callrecord.read(self._calls)
+        call = call_record.read(self._calls)
         return not is_stopped and (now_ms < call.until_ms or now_ms - call.ended_ms < LOOK_EVERY_MS)
 
     def _kill_node(self, silent_ms: float) -> None:
@@ -365,7 +364,7 @@ def main(arguments: list[str]) -> int:
         print("the guard is started by a node; run: zraft node run", file=sys.stderr)
         return 2
     inherited = json.load(sys.stdin) if arguments[1:] else None
-    calls = callrecord.inherited_descriptor()
+    calls = call_record.inherited_descriptor()
     orders, reports = children.claim_pipes() if calls is None else children.claim_pipes(calls)
     children.ignore_signals()
     family.become_subreaper()

@@ -25,8 +25,7 @@ from zraft.hooks.running.guard_reports import (
     Waiting,
     decode,
 )
-from zraft.system import call_record as callrecord
-from zraft.system import family, resources
+from zraft.system import call_record, family, resources
 from zraft.system.clock import boot_ms
 from zraft.system.links import SNAPSHOT
 
@@ -371,7 +370,7 @@ def _start(lock: Path, *more: str, stdout: int = subprocess.PIPE, calls: int | N
         bufsize=0,
         close_fds=True,
         pass_fds=() if calls is None else (calls,),
-        env=None if calls is None else {**os.environ, callrecord.VARIABLE: str(calls)},
+        env=None if calls is None else {**os.environ, call_record.VARIABLE: str(calls)},
         start_new_session=True,
     )
     resources.restore_file_limit(process.pid)  # Its scripts inherit the limit.

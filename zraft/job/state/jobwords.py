@@ -4,8 +4,7 @@ import math
 import re
 from typing import NamedTuple, assert_never
 
-from zraft.job.state import addresses
-from zraft.job.state import holder_words as holderwords
+from zraft.job.state import addresses, holder_words
 from zraft.job.state.finishing import finishing_text
 from zraft.job.state.jobstate import Cause, Facts, Fault, JobState, Severity, has_fit_node
 from zraft.job.state.runs import check_cannot_start
@@ -74,7 +73,7 @@ def handover(facts: Facts) -> Words:
     """Return the words for a job that waits for its start on the leader."""
     waits_for = facts.lease.waits_for
     leader = "The leader" if facts.leader is None else facts.leader.node
-    if power_off := holderwords.wait_text(leader, facts.lease.power_off):
+    if power_off := holder_words.wait_text(leader, facts.lease.power_off):
         return Words("the job may be down", (power_off,))
     if earlier := _EARLIER_RUN.match(waits_for):
         within = spoken(math.ceil(float(earlier[2])))
@@ -158,10 +157,10 @@ def _blocked_takeover(fault: Fault, facts: Facts) -> Words:
     holder = facts.lease.power_off
     assert holder is not None and facts.leader is not None, "only a leader that awaits the holder has this fault"
     if fault.cause is Cause.POWER_OFF_FAILED:
-        return Words("the job is not running", holderwords.failed_power_off_advice(facts.leader.node, holder))
+        return Words("the job is not running", holder_words.failed_power_off_advice(facts.leader.node, holder))
     own = facts.conditions.get(holder.node)
     text = f"the job cannot start, since the follower hook failed on {holder.node}: {for_display(holder.failure)}"
-    may_run, *ways_out = holderwords.failed_stop_advice(facts.leader.node, holder, own.to_repair if own else "")
+    may_run, *ways_out = holder_words.failed_stop_advice(facts.leader.node, holder, own.to_repair if own else "")
     return Words(text, (may_run, _follower_output(holder.node, facts), *ways_out))
 
 

@@ -10,8 +10,7 @@ from typing import TYPE_CHECKING, Any
 import msgspec
 
 from zraft.errors import UnfitMachine
-from zraft.machines import feature_level as featurelevel
-from zraft.machines import reset
+from zraft.machines import feature_level, reset
 from zraft.machines.classes import is_adapter
 from zraft.machines.failures import refusal_answer
 from zraft.machines.machine import Observer, StateMachine, schema_not_enabled
@@ -148,7 +147,7 @@ class OwnMachines:
         """Return whether `name` is a user's machine that is not enabled at `level`, or is unknown on this node."""
         if name in self.enabled or (name in self._mounted and name not in self.offered):
             return False
-        return level >= featurelevel.OWN_MACHINES or name not in self.ungated
+        return level >= feature_level.OWN_MACHINES or name not in self.ungated
 
     def views(self) -> dict[str, MachineView]:
         """Return the machines for the status of the node."""
@@ -161,7 +160,7 @@ class OwnMachines:
     def add(self, schemas: Schemas, before: int, level: int) -> None:
         """Enable more schemas, at an entry that raises the feature level from `before`; raises as `require` does."""
         self.replace(merged(self.enabled, schemas))
-        if before < featurelevel.OWN_MACHINES <= level:
+        if before < feature_level.OWN_MACHINES <= level:
             self.forget_observations()
 
     def replace(self, schemas: Schemas) -> None:
@@ -205,11 +204,11 @@ class OwnMachines:
         known = self.enabled
         for entry in entries:
             name = _machine_of(entry)
-            if name == featurelevel.MACHINE:
-                raised, schemas = featurelevel.read_all(_decode_batch(entry.data).commands)
+            if name == feature_level.MACHINE:
+                raised, schemas = feature_level.read_all(_decode_batch(entry.data).commands)
                 before, known, level = known, merged(known, schemas), max(level, raised)
                 self.require(known, before)
-            elif name and name not in self._mounted and level < featurelevel.OWN_MACHINES:
+            elif name and name not in self._mounted and level < feature_level.OWN_MACHINES:
                 raise not_mounted(name, f"entry {entry.index} of the log is for")
         for name, machine in self.classes.items():  # A field that was enabled earlier is not judged again.
             check_additions(name, machine, known.get(name, Schema()))

@@ -15,7 +15,7 @@ from zraft.keys import KeyPair, Keyring
 from zraft.node.network.name_watch import NameWatch
 from zraft.node.network.peers import PeerMembership
 from zraft.node.network.transport import FaultyLinks, Rejections, Transport
-from zraft.node.reporting import log_sinks as logsinks
+from zraft.node.reporting import log_sinks
 from zraft.node.reporting.counters import NodeCounters
 from zraft.node.reporting.event_file import EventFile
 from zraft.raft.core import Raft
@@ -77,7 +77,7 @@ class Connections:
             if body is not None:
                 counters.record(body)
             if isinstance(body, RoleEvent):
-                logsinks.echo_leader(body)
+                log_sinks.echo_leader(body)
 
         self.publisher = self.rejected.publisher = Publisher(
             config.cluster.name,

@@ -14,7 +14,7 @@ from zraft import __version__
 from zraft.config import Config
 from zraft.machines.state import Machines, Result
 from zraft.machines.work import Work
-from zraft.node.reporting import log_sinks as logsinks
+from zraft.node.reporting import log_sinks
 from zraft.raft import describe
 from zraft.raft.messages import InstallSnapshot, PreVote, PreVoteResponse, RequestVote, RequestVoteResponse, TimeoutNow
 from zraft.raft.ready import Write
@@ -94,7 +94,7 @@ class LoggedNetwork:
         if reply.outcome not in (Outcome.DONE, Outcome.REFUSED):
             number = client.partition(b" ")[0]  # See `callers`: the rest would help to impersonate the client.
             line = f"replied {Outcome(reply.outcome).name} to client {number.hex()}"
-            logsinks.log("DEBUG", Confidential(f"{line}: {reply.message}", line))
+            log_sinks.log("DEBUG", Confidential(f"{line}: {reply.message}", line))
         self._network.reply(client, reply)
 
 

@@ -7,7 +7,7 @@ from loguru import logger
 from zraft.machines.classes import is_adapter
 from zraft.machines.machine import StateMachine
 from zraft.machines.user.tracebacks import locate_error, place_of, traceback_text, with_place
-from zraft.node.reporting import log_sinks as logsinks
+from zraft.node.reporting import log_sinks
 from zraft.wire.confidential import Confidential
 
 AGAIN_MS = 10_000
@@ -44,9 +44,9 @@ class FailureLog:
             head = f"the state machine {machine} failed: "
             public = head + with_place(*kind[1:])
             if machine in self._with_secrets:
-                logsinks.log("ERROR", public, traceback_text(error, _without_text))
+                log_sinks.log("ERROR", public, traceback_text(error, _without_text))
             else:
-                logsinks.log("ERROR", Confidential(head + locate_error(error), public), traceback_text(error))
+                log_sinks.log("ERROR", Confidential(head + locate_error(error), public), traceback_text(error))
 
     def log_rest(self) -> None:
         """Log and reset the counts of suppressed exceptions, once their interval is over."""

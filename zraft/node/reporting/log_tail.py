@@ -12,7 +12,7 @@ from pathlib import Path
 
 import msgspec
 
-from zraft import named_files as namedfiles
+from zraft import named_files
 from zraft.config.schema import HOOK_EVENTS
 from zraft.raft.types import NodeId
 from zraft.wire.events import RECENT_MAX, EarlierLine, EarlierOutput
@@ -55,7 +55,7 @@ class LogTail:
         if self._end is None:
             return b"", False
         size = self._end.st_size
-        rotated = Path(f"{namedfiles.followed(self._path)}.1")
+        rotated = Path(f"{named_files.followed(self._path)}.1")
         if self._is_noted_file(rotated):
             return _before(rotated, size, BYTES_MAX), False
         if not self._is_noted_file(self._path):

@@ -25,9 +25,9 @@ from zraft.machines.machine import StateMachine
 from zraft.machines.registry import size_describers
 from zraft.machines.user.call_timer import COMMAND, QUERY
 from zraft.machines.user.tracebacks import place_in, with_place
-from zraft.node.reporting import log_sinks as logsinks
+from zraft.node.reporting import log_sinks
 from zraft.node.reporting.slow_queries import SlowQueries
-from zraft.system import call_record as callrecord
+from zraft.system import call_record
 from zraft.system.clock import boot_ms
 from zraft.system.threads import current_frames
 from zraft.text import one_line
@@ -76,7 +76,7 @@ class SlowCalls:
         self._size_describers = size_describers(machines)
         self._long_ms = config.election.timeout_lower_ms / 2
         self._query_ms_max = max(QUERY_MS_MIN, config.supervisor.hung_after_ms)
-        self._record = callrecord.mapped(record)
+        self._record = call_record.mapped(record)
         self._call: Call | None = None
         self._began_ms = self._ended_ms = 0.0
         """When the present call began, and when the last long one ended."""
@@ -104,7 +104,7 @@ class SlowCalls:
             self._slow_queries.check(machine, data, now)
             until_ms = now + 2 * self._query_ms_max  # Then it could not be interrupted, and a restart does help.
         self._began_ms, self._call = now, (machine, kind, data)
-        callrecord.write(self._record, 0, now, until_ms, self._ended_ms, name)
+        call_record.write(self._record, 0, now, until_ms, self._ended_ms, name)
 
     def goes_on(self, command: bytes) -> bool:
         """Count the next command as part of the present call, unless that has lasted `RUN_MS`."""
@@ -123,7 +123,7 @@ class SlowCalls:
         is_long = now - self._began_ms >= self._long_ms
         if is_long:
             self._ended_ms = now
-        callrecord.write(self._record, 0, 0.0, 0.0, self._ended_ms, b"")
+        call_record.write(self._record, 0, 0.0, 0.0, self._ended_ms, b"")
         if is_long:
             self._report(call, now - self._began_ms)
             if isinstance(error := sys.exception(), _Interrupted):
@@ -151,7 +151,7 @@ class SlowCalls:
         logged_ms, longest_ms = self._logged.get(machine, (-inf, 0.0))
         if now >= logged_ms + LOGGED_EVERY_MS or took_ms >= 2 * longest_ms:
             self._logged[machine] = now, took_ms
-            logsinks.log("WARNING", text)
+            log_sinks.log("WARNING", text)
 
     def _describe(self, call: Call) -> str:
         machine, kind, data = call

@@ -2,7 +2,7 @@
 
 import msgspec
 
-from zraft.machines import feature_level as featurelevel
+from zraft.machines import feature_level
 from zraft.machines.state import Machines, Result
 from zraft.raft.core import Raft
 from zraft.raft.leader import Leader
@@ -46,8 +46,8 @@ class JobStops:
         state = self._machines.lease_state
         if not isinstance(leader, Leader) or not self._raft.is_established:
             return Result(Outcome.REFUSED, message=_NOT_LEADER)
-        if self._machines.feature_level < featurelevel.STOPS:
-            return self._levels.too_early(featurelevel.STOPS, "0.17", now)
+        if self._machines.feature_level < feature_level.STOPS:
+            return self._levels.too_early(feature_level.STOPS, "0.17", now)
         is_ending_term = self._proof.lease.must_end_term and self._proof.lease.finishing is None
         if self._raft.log.has_unapplied(EntryKind.SCRIPT_LEASE) or is_ending_term:
             return Result(Outcome.REFUSED, message=_BUSY)

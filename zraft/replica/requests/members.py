@@ -11,7 +11,7 @@ from collections.abc import Callable, Mapping
 import msgspec
 
 from zraft.config.endpoints import is_canonical, url
-from zraft.machines import feature_level as featurelevel
+from zraft.machines import feature_level
 from zraft.raft.core import Raft
 from zraft.raft.leader import Leader
 from zraft.raft.membership import Change, NotYet, Refused
@@ -137,7 +137,7 @@ class MembershipRequests:
         )
 
     def _may_bar(self, leader: Leader) -> bool:
-        return self._bars_removed and not any(each.is_too_old(featurelevel.KEYS) for each in leader.progress.values())
+        return self._bars_removed and not any(each.is_too_old(feature_level.KEYS) for each in leader.progress.values())
 
     def _has_joined(self, joining: Joining) -> bool:
         """Return whether a node has joined already, in the requested way."""

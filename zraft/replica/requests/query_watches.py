@@ -11,8 +11,7 @@ from math import inf
 
 import msgspec
 
-from zraft.machines import feature_level as featurelevel
-from zraft.machines import migration
+from zraft.machines import feature_level, migration
 from zraft.machines.keys import commands as keys
 from zraft.machines.keys import rights
 from zraft.machines.keys.commands import Key
@@ -30,7 +29,7 @@ from zraft.wire.requests import QUERY_WATCH_S, REVOKED, Answer, Outcome, Queries
 WATCHED_MAX, WATCHED_BYTES_MAX = 100_000, 64 << 20
 """Limits of the watched queries of all clients: their number and their bytes."""
 _DIFFERS, _SAME = bytes([Answer.DONE]), bytes([Answer.DEFERRED])
-_FOR_ALL = (featurelevel.MACHINE, migration.MACHINE)
+_FOR_ALL = (feature_level.MACHINE, migration.MACHINE)
 _NO_ANSWER = b"none"
 """The digest of a query that fails. The client learns why when it asks itself."""
 _decode = msgspec.msgpack.Decoder(Watched).decode

@@ -2,7 +2,7 @@
 
 from msgspec.structs import replace
 
-from zraft.machines import feature_level as featurelevel
+from zraft.machines import feature_level
 from zraft.machines.state import Machines, Result
 from zraft.raft.core import Raft
 from zraft.raft.leader import Leader
@@ -52,8 +52,8 @@ def drain_refusal(
     leader, node, lease_state = raft.role, request.node, machines.lease_state
     if not isinstance(leader, Leader) or not raft.is_established:
         return Result(Outcome.REFUSED, message="this node does not lead")
-    if machines.feature_level < featurelevel.DRAINS:
-        return levels.too_early(featurelevel.DRAINS, "0.13", now)
+    if machines.feature_level < feature_level.DRAINS:
+        return levels.too_early(feature_level.DRAINS, "0.13", now)
     if raft.log.has_unapplied(EntryKind.SCRIPT_LEASE):
         return _BUSY
     members, why = raft.memberships.current.members, ""

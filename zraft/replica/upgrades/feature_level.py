@@ -8,7 +8,7 @@ from math import inf
 import msgspec
 from msgspec.structs import replace
 
-from zraft.machines import feature_level as featurelevel
+from zraft.machines import feature_level
 from zraft.machines.catalog.commands import NOT_A_SIMPLE_NAME
 from zraft.machines.failures import no_machine
 from zraft.machines.kv import commands as kv
@@ -31,12 +31,12 @@ _NEEDS = {
     for refusal, level, words in (
         (kv.UNKNOWN_COMMAND, 1, ", or one that needs zraft 0.2"),
         (kv.UNKNOWN_QUERY, 1, ", or one that needs zraft 0.2"),
-        (NOT_A_SIMPLE_NAME, featurelevel.TOPIC_TEXTS, "; other names need zraft 0.3"),
+        (NOT_A_SIMPLE_NAME, feature_level.TOPIC_TEXTS, "; other names need zraft 0.3"),
     )
 }
 """Maps each refusal that a higher feature level may lift to that level, and to the explanation to append."""
 _INVALID, _SCHEMA_NOT_ENABLED = bytes([Answer.INVALID]), SCHEMA_NOT_ENABLED.encode()
-_NEEDS_LATER = {_INVALID + kv.UNKNOWN_COMMAND.encode(): (featurelevel.DEADLINES, ", or one that needs zraft 0.11")}
+_NEEDS_LATER = {_INVALID + kv.UNKNOWN_COMMAND.encode(): (feature_level.DEADLINES, ", or one that needs zraft 0.11")}
 """Overrides of `_NEEDS` for a cluster above feature level 0."""
 START_MS = 5_000
 """How long the first commands of a user's machine wait for members that have not answered: these may be starting."""
@@ -94,12 +94,12 @@ class LevelRaiser:
             return
         enabled, ripe = self._machines.feature_level, rollout.ripe()
         # A machine that may have data must be enabled with the level, or the next snapshot would leave it out.
-        is_whole = self._machines.own.ungated <= ripe.keys() or enabled >= featurelevel.OWN_MACHINES
-        higher = range(FEATURE_LEVEL if is_whole else featurelevel.OWN_MACHINES - 1, enabled, -1)
+        is_whole = self._machines.own.ungated <= ripe.keys() or enabled >= feature_level.OWN_MACHINES
+        higher = range(FEATURE_LEVEL if is_whole else feature_level.OWN_MACHINES - 1, enabled, -1)
         level = next((each for each in higher if not self._lagging(each)), enabled)
-        self._coming = ripe if level >= featurelevel.OWN_MACHINES else {}
+        self._coming = ripe if level >= feature_level.OWN_MACHINES else {}
         if level > enabled or self._coming:
-            data = _encode(Batch(OWN_SESSION, 0, featurelevel.MACHINE, featurelevel.commands(level, self._coming)))
+            data = _encode(Batch(OWN_SESSION, 0, feature_level.MACHINE, feature_level.commands(level, self._coming)))
             self._proposed = raft.propose(EntryKind.COMMAND, data, now)
 
     @property
@@ -135,7 +135,7 @@ class LevelRaiser:
             return self._own_refusal(machine, now)
         if self._machines.has_begun(machine):
             return None
-        return self.too_early(featurelevel.MACHINES_FROM[machine], "0.8", now)
+        return self.too_early(feature_level.MACHINES_FROM[machine], "0.8", now)
 
     def _own_refusal(self, machine: str, now: float) -> Result | None:
         rollout = self._rollout()

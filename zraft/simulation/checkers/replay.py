@@ -22,8 +22,7 @@ from typing import Any
 import msgspec
 
 from zraft.errors import InvalidRequest, StoreFull
-from zraft.machines import failures
-from zraft.machines import feature_level as featurelevel
+from zraft.machines import failures, feature_level
 from zraft.machines.kv import commands as kv
 from zraft.machines.kv.store import KeyValueStore
 from zraft.machines.machine import NOT_ENABLED, SCHEMA_NOT_ENABLED, Applied, Observer, StateMachine
@@ -297,8 +296,8 @@ class Replay:
         if not own and not self._sessions.admit(batch.session, batch.sequence, entry.time_ms):
             return None
         at = self._applied(entry, batch.session, batch.machine)
-        if batch.machine == featurelevel.MACHINE:
-            level, schemas = featurelevel.read_all(batch.commands)
+        if batch.machine == feature_level.MACHINE:
+            level, schemas = feature_level.read_all(batch.commands)
             self._own.add(schemas, self._level, level)
             self._level = max(self._level, level)
             self.store.raise_level(self._level, at)
@@ -323,11 +322,11 @@ class Replay:
 
 def answer_to(name: str, call: Callable[[], bytes], level: int = FEATURE_LEVEL, *, is_command: bool = False) -> bytes:
     """Return the answer that a client gets for a call of the machine `name` at `level`: a result or an error."""
-    is_strict = is_command and level < featurelevel.OWN_MACHINES
+    is_strict = is_command and level < feature_level.OWN_MACHINES
     try:
         return bytes([Answer.DONE]) + (call() if is_strict else failures.as_bytes(call()))
     except (InvalidRequest, StoreFull) as error:
-        return failures.refusal_answer(error, with_code=not is_command or level >= featurelevel.CODES)
+        return failures.refusal_answer(error, with_code=not is_command or level >= feature_level.CODES)
     except (KeyboardInterrupt, MemoryError):
         raise
     except BaseException as error:  # noqa: BLE001 - any exception of a machine becomes the answer

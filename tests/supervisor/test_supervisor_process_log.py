@@ -10,7 +10,7 @@ from zraft import config
 from zraft.client.observe.eventlog import Past, completed
 from zraft.cluster.local_records import LocalRecords
 from zraft.config import Config
-from zraft.supervisor import process_log as processlog
+from zraft.supervisor import process_log
 from zraft.supervisor.process_log import LOST, ProcessLog, ProcessLogReader
 from zraft.wire.events import Event, as_json
 
@@ -50,7 +50,7 @@ def test_end_with_the_supervisor_is_recorded_by_the_next_one(settings: Config) -
     for node, what in (("n1", "started"), ("n2", "started"), ("n2", "stopped")):
         log.add(node, what)
     log.close()
-    path = processlog.path_of(settings)
+    path = process_log.path_of(settings)
     last_ms = int(path.stat().st_mtime * 1_000) + 60_000
     os.utime(path, (last_ms / 1_000, last_ms / 1_000))  # The last sign of life, before the power failed.
     ProcessLog(settings, pytest.fail).close()
@@ -86,9 +86,9 @@ def test_unwritable_record_does_not_stop_the_supervisor(settings: Config) -> Non
 
 
 def test_signs_of_life_go_on(settings: Config, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(processlog, "MARK_EVERY_S", 0.01)
+    monkeypatch.setattr(process_log, "MARK_EVERY_S", 0.01)
     log = ProcessLog(settings, pytest.fail)
-    path = processlog.path_of(settings)
+    path = process_log.path_of(settings)
     os.utime(path, (1, 1))
     eventually("a new time of the file", lambda: path.stat().st_mtime > 1_000)
     log.close()

@@ -15,7 +15,7 @@ import zmq
 
 from tests.support.awaiting import eventually
 from zraft.linux import open_descriptors, raise_file_limit
-from zraft.node.network import connection_limit as connectionlimit
+from zraft.node.network import connection_limit
 from zraft.node.network.connection_limit import ConnectionLimit, RareWarning
 
 BURST = 250
@@ -49,7 +49,7 @@ def is_open(connection: socket.socket) -> bool:
 
 
 def test_newest_connections_are_closed(router: zmq.Socket[bytes], place: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(connectionlimit, "CLOSE_AFTER_S", 0.0)
+    monkeypatch.setattr(connection_limit, "CLOSE_AFTER_S", 0.0)
     free = len(open_descriptors()) + 60  # Half of them for the connections below, whose other end is here too.
     said: list[str] = []
     limit = ConnectionLimit(router, 2 * free, RareWarning(said.append))

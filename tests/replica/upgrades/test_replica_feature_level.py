@@ -6,7 +6,7 @@ from tests.replica.virtual_cluster import VirtualCluster
 from tests.replica.virtual_members import at, found, listed, pretend_older
 from tests.replica.virtual_state import levels
 from zraft.errors import ConfigError, StorageError
-from zraft.machines import feature_level as featurelevel
+from zraft.machines import feature_level
 from zraft.machines.kv.commands import (
     UNKNOWN_COMMAND,
     Range,
@@ -88,9 +88,9 @@ def test_level_is_in_snapshots_only_once_it_was_raised() -> None:
 def test_newer_level_stops_a_node_with_its_cure(monkeypatch: pytest.MonkeyPatch) -> None:
     """In the log and in a snapshot: its state would differ from that of the others."""
     raised = Machines({})
-    data = encode(Batch(0, 0, featurelevel.MACHINE, [featurelevel.encode(1)]))
+    data = encode(Batch(0, 0, feature_level.MACHINE, [feature_level.encode(1)]))
     assert raised.apply(Entry(1, 1, EntryKind.COMMAND, 0, data)).outcome == Outcome.DONE
-    monkeypatch.setattr(featurelevel, "FEATURE_LEVEL", 0)
+    monkeypatch.setattr(feature_level, "FEATURE_LEVEL", 0)
     for act in (
         lambda: Machines({}).apply(Entry(1, 1, EntryKind.COMMAND, 0, data)),
         lambda: Machines({}).restore(raised.snapshot()),
@@ -98,7 +98,7 @@ def test_newer_level_stops_a_node_with_its_cure(monkeypatch: pytest.MonkeyPatch)
         with pytest.raises(ConfigError, match="install the version that the other nodes run"):
             act()
     with pytest.raises(StorageError, match="not a feature level"):
-        featurelevel.read(b"\xa1x")
+        feature_level.read(b"\xa1x")
 
 
 def test_level_rises_as_far_as_all_members_know() -> None:

@@ -7,7 +7,7 @@ from threading import Event
 import pytest
 
 from tests.client.fake_cluster import FakeNode
-from zraft.client.transport import kept_channels as keptchannels
+from zraft.client.transport import kept_channels
 from zraft.client.transport.kept_channels import Kept
 from zraft.client.transport.status import ask_nodes
 from zraft.wire.requests import Hello
@@ -33,7 +33,7 @@ def test_questions_share_one_connection_to_each_node(cluster, ask, monkeypatch):
 
 @pytest.mark.long
 def test_slow_node_is_awaited_and_a_silent_one_only_once(cluster, ask, monkeypatch):
-    monkeypatch.setattr(keptchannels, "PATIENCE_S", 2.4)
+    monkeypatch.setattr(kept_channels, "PATIENCE_S", 2.4)
     take = FakeNode.take
     with monkeypatch.context() as slow:
         slow.setattr(FakeNode, "take", lambda node, *given: Event().wait(1.0) or take(node, *given))

@@ -5,7 +5,7 @@ from types import SimpleNamespace
 import pytest
 
 from zraft.client.watches import revision_call
-from zraft.client.watching import watch_check as watchcheck
+from zraft.client.watching import watch_check
 from zraft.client.watching.watch_check import ClusterCheck
 from zraft.errors import Unavailable
 from zraft.wire.requests import Header, Outcome, Reply
@@ -16,7 +16,7 @@ from zraft.wire.requests import Header, Outcome, Reply
     [(Header(7, 3), False), (Header(9, 4), False), (None, False), (Header(6, 3), True), (Header(9, 2), True)],
 )
 def test_only_a_linearizable_read_that_goes_back_ends_watches(monkeypatch, header: Header | None, ends: bool) -> None:
-    monkeypatch.setattr(watchcheck, "AGAIN_S", 0.0)
+    monkeypatch.setattr(watch_check, "AGAIN_S", 0.0)
     calls, reasons = [], []
     connection = SimpleNamespace(header=None, topology=None, submit=lambda call: calls.append(call) or call)
     check = ClusterCheck(connection, revision_call, reasons.append)

@@ -12,7 +12,7 @@ from tests.cluster.saved_flags import save_flags
 from tests.support.manual import PAGE_OF
 from zraft import config
 from zraft.cli.service import unit_text
-from zraft.cluster import floating_ip as floatingip
+from zraft.cluster import floating_ip
 from zraft.config.job.definition import Mode
 from zraft.config.job.edit import JobEdit
 from zraft.config.schema import scripts_of
@@ -78,7 +78,7 @@ def test_unusable_address_is_refused(text, why):
 
 def written(tmp_path, more="", addresses=("10.0.0.100/24",), **variables):
     settings = config.load(tmp_path / "cluster.yaml", text=NODES + more, env=variables)
-    return floatingip.with_hooks(NODES + more, settings, parse_all(addresses), JobEdit())
+    return floating_ip.with_hooks(NODES + more, settings, parse_all(addresses), JobEdit())
 
 
 def test_flag_writes_what_the_manual_shows(tmp_path):
@@ -134,7 +134,7 @@ def test_none_removes_the_addresses_and_their_short_limits(tmp_path, hooks):
         return config.load(tmp_path / "cluster.yaml", text=text, env={})
 
     text = written(tmp_path, hooks)
-    after = load(floatingip.with_hooks(text, load(text), floatingip.checked(["none"]), JobEdit())).hooks
+    after = load(floating_ip.with_hooks(text, load(text), floating_ip.checked(["none"]), JobEdit())).hooks
     assert scripts_of(after) == scripts_of(load(NODES + hooks).hooks)
     assert (after.grace_ms, after.yield_after_ms) == (5_000, None)
 

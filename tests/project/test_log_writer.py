@@ -11,7 +11,7 @@ import pytest
 
 from tests.support.awaiting import PATIENCE_S, eventually
 from tests.support.linux_only import needs_proc
-from zraft import log_writer as logwriter
+from zraft import log_writer
 from zraft.log_writer import LogWriter, RotatingFile
 
 
@@ -37,7 +37,7 @@ def ends(request):
 
 
 def test_stopped_reader_learns_where_and_how_many_lines_are_lost(ends, monkeypatch):
-    monkeypatch.setattr(logwriter, "WAITING_BYTES_MAX", 1 << 16)
+    monkeypatch.setattr(log_writer, "WAITING_BYTES_MAX", 1 << 16)
     writer = LogWriter(ends[1])
     for number in range(20_000):  # Far more than pipe and queue hold; a call that blocked would hang the test.
         writer.write(b"%050d\n" % number)
@@ -58,7 +58,7 @@ def test_stopped_reader_learns_where_and_how_many_lines_are_lost(ends, monkeypat
 
 
 def test_line_longer_than_pipe_and_queue_arrives_whole(ends, monkeypatch):
-    monkeypatch.setattr(logwriter, "WAITING_BYTES_MAX", 1 << 16)
+    monkeypatch.setattr(log_writer, "WAITING_BYTES_MAX", 1 << 16)
     writer = LogWriter(ends[1])
     writer.write(b"y" * 200_000 + b"\n")
     assert len(read_until(ends[0], b"\n")) == 200_001

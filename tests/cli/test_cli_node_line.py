@@ -8,17 +8,16 @@ import pytest
 import typer.main
 
 from tests.cli.whole_command import python
-from zraft.cli import commands
-from zraft.cli import node_process as nodeprocess
+from zraft.cli import commands, node_process
 from zraft.cli.node_line import options_of
 
 RUN = ["node", "run"]
 
 
 def test_each_option_is_read_as_typer_reads_it(monkeypatch: pytest.MonkeyPatch) -> None:
-    defaults = {name: each.default for name, each in inspect.signature(nodeprocess.run).parameters.items()}
+    defaults = {name: each.default for name, each in inspect.signature(node_process.run).parameters.items()}
     calls = []
-    monkeypatch.setattr(nodeprocess, "run", lambda **options: calls.append(options) or 0)
+    monkeypatch.setattr(node_process, "run", lambda **options: calls.append(options) or 0)
     command = typer.main.get_command(commands.app).get_command(None, "node").commands["run"]
     parts = [[]]
     for option in command.params:

@@ -17,10 +17,7 @@ from zraft import AsyncClient
 from zraft.client.lockholders import Contender
 from zraft.client.transactions import Delete
 from zraft.errors import AccessDenied, Unavailable
-from zraft.gateway.ui import data_view as dataview
-from zraft.gateway.ui import key_list as keylist
-from zraft.gateway.ui import lock_list as locklist
-from zraft.gateway.ui import write_rate as writerate
+from zraft.gateway.ui import data_view, key_list, lock_list, write_rate
 from zraft.gateway.ui.key_list import ROWS, TEXT_BYTES, KeyList, beginning, typed
 from zraft.gateway.ui.write_rate import Sample, WriteRate, spans
 from zraft.machines.kv.commands import printable
@@ -153,7 +150,7 @@ def test_long_values_are_read_once_and_few_at_a_time(site: Site, monkeypatch: py
             await store.kv.put("a", b"short")
             await store.kv.put("d", b"short")
             assert (await known(), sum(sizes) < 1_000) == ("abcd", True)
-            monkeypatch.setattr(keylist, "KEPT_MAX", 2)
+            monkeypatch.setattr(key_list, "KEPT_MAX", 2)
             assert [await known(), await known()] == ["abcd", "abcd"]
             assert sum(sizes) > MIB, "a and b were forgotten"
             for prefix, reads in ((b"c", 0), (b"b", 1), (b"c", 0), (b"d", 1)):  # What is looked at stays.
@@ -186,7 +183,7 @@ def test_locks_tell_of_strangers_elections_and_keys_in_the_way(site: Site) -> No
 
 def test_many_locks_are_cut_and_read_less_often(monkeypatch: pytest.MonkeyPatch) -> None:
     clock, reads = SimpleNamespace(now=100.0), []
-    monkeypatch.setattr(locklist, "time", SimpleNamespace(monotonic=lambda: clock.now))
+    monkeypatch.setattr(lock_list, "time", SimpleNamespace(monotonic=lambda: clock.now))
     found = [
         Contender(b"%03d" % name, b"x" if at else None, "h", 1, at, at, 1, b"")
         for name in range(125)
@@ -201,10 +198,10 @@ def test_many_locks_are_cut_and_read_less_often(monkeypatch: pytest.MonkeyPatch)
         return found
 
     async def look() -> None:
-        lister = locklist.LockList(SimpleNamespace(locks=locks, leases=SimpleNamespace(numbers=numbers)))
+        lister = lock_list.LockList(SimpleNamespace(locks=locks, leases=SimpleNamespace(numbers=numbers)))
         one, other = await asyncio.gather(lister.answer(), lister.answer())
-        assert (one == other, one["count"], len(one["locks"])) == (True, 125, locklist.LOCKS_MAX)
-        assert (one["locks"][0]["count"], len(one["locks"][0]["places"])) == (12, locklist.PLACES_MAX)
+        assert (one == other, one["count"], len(one["locks"])) == (True, 125, lock_list.LOCKS_MAX)
+        assert (one["locks"][0]["count"], len(one["locks"][0]["places"])) == (12, lock_list.PLACES_MAX)
         clock.now = 109.0
         assert (await lister.answer())["age_s"] == 9
         clock.now = 110.0  # 500 leases and 1,500 programs take 5,000 queries.
@@ -231,7 +228,7 @@ def test_rate_goes_on_after_errors_and_waits_after_a_refusal(monkeypatch: pytest
 
     async def look() -> None:
         rate = WriteRate(SimpleNamespace(kv=SimpleNamespace(revision=revision)))
-        monkeypatch.setattr(writerate, "EVERY_S", 0)
+        monkeypatch.setattr(write_rate, "EVERY_S", 0)
         following = asyncio.create_task(rate.follow())
         for _ in range(20):
             await asyncio.sleep(0)  # One turn of the loop.
@@ -250,7 +247,7 @@ def test_rate_goes_on_after_errors_and_waits_after_a_refusal(monkeypatch: pytest
 @pytest.mark.processes
 def test_trail_has_the_last_moves_of_the_escort(site: Site) -> None:
     assert site.gateway.get("/data/escort").json["trail"] == []
-    steps = dataview.TRAIL_STEPS + 5
+    steps = data_view.TRAIL_STEPS + 5
     for future in [site.client.escort.submit_move(1, -0.5) for _ in range(steps)]:
         future.result()
     found = eventually("all moves", lambda: (seen := site.gateway.get("/data/escort").json)["step"] == steps and seen)

@@ -13,7 +13,7 @@ from loguru import logger
 from tests.node.node_rig import NodeRig
 from tests.support.awaiting import eventually
 from zraft.machines.kv.store import KeyValueStore
-from zraft.node.reporting import debug_log as debuglog
+from zraft.node.reporting import debug_log
 from zraft.node.reporting.debug_log import LoggedMachines
 from zraft.raft import describe
 from zraft.raft.messages import Heartbeat, InstallSnapshot, Message, PreVote
@@ -85,7 +85,7 @@ def fake() -> FakeWorld:
 
 @pytest.fixture
 def environment(fake: FakeWorld) -> Environment:
-    return debuglog.logged(Environment(fake, random.Random(0), fake, fake, fake, random.Random(1), fake, fake, print))
+    return debug_log.logged(Environment(fake, random.Random(0), fake, fake, fake, random.Random(1), fake, fake, print))
 
 
 @pytest.fixture
@@ -134,7 +134,7 @@ def test_slow_write_is_logged(environment: Environment, fake: FakeWorld, lines: 
     entries = [Entry(1, index, EntryKind.COMMAND, 0, bytes(600)) for index in (1, 2)]
     for id in (1, 2, 3):
         environment.disk.submit(Write(id, 1, entries=entries))
-    fake.now, fake.durable = debuglog.SLOW_WRITE_MS, [1]
+    fake.now, fake.durable = debug_log.SLOW_WRITE_MS, [1]
     assert environment.disk.completed() == [1]
     assert lines == []
     fake.now, fake.durable = 70.4, [2, 3]

@@ -8,7 +8,7 @@ import pytest
 
 from zraft.hooks.programs import HookSettings
 from zraft.raft.types import Entry, EntryKind, NodeId, Term
-from zraft.replica.job import lease_notices as leasenotices
+from zraft.replica.job import lease_notices
 from zraft.simulation import guard
 from zraft.simulation import node as simulated_node
 from zraft.simulation.clients import Workload
@@ -243,7 +243,7 @@ def test_forged_and_repeated_notices_have_no_effect() -> None:
 
 
 def test_accepting_forged_notices_is_a_violation(monkeypatch: Patch) -> None:
-    monkeypatch.setattr(leasenotices, "shows", lambda notice, lease: "released" if notice.term == lease.term else "")
+    monkeypatch.setattr(lease_notices, "shows", lambda notice, lease: "released" if notice.term == lease.term else "")
     # About half of the seeds show it, and each change of timing changes which. The search ends at the first.
     assert any(run(plan(seed, faults=FALSE_NOTICES)).broken == "I23" for seed in range(30))
 

@@ -18,7 +18,7 @@ import pytest
 from tests.support.awaiting import alive, eventually
 from tests.support.linux_only import needs_prctl, needs_proc
 from zraft.errors import StorageError
-from zraft.node.disk import snapshot_child as snapshotchild
+from zraft.node.disk import snapshot_child
 from zraft.node.disk.snapshot_child import SnapshotChild
 from zraft.storage.write_queue import Unsaved
 
@@ -26,7 +26,7 @@ PR_GET_PDEATHSIG = 2
 ROOT = Path(__file__).parents[3]
 
 
-def ended(child: SnapshotChild) -> snapshotchild.Outcome:
+def ended(child: SnapshotChild) -> snapshot_child.Outcome:
     """Wait for the exit of the child, close it, and return the result."""
     eventually("the child ends", child.has_ended)
     outcome = child.outcome()

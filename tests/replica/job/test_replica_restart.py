@@ -16,7 +16,7 @@ from zraft.errors import ZraftError
 from zraft.hooks.deciding.health_check import CheckSettings, CheckState
 from zraft.hooks.deciding.lifecycle import NodeRole
 from zraft.hooks.programs import Program
-from zraft.node import job_restart as scriptrestart
+from zraft.node import job_restart
 from zraft.node.job_restart import Releases, read_release
 from zraft.raft.types import Role
 from zraft.system.descriptors import is_readable
@@ -152,11 +152,11 @@ def test_start_script_without_a_process_has_nothing_to_restart(left, is_refused)
 
 def test_file_system_that_hangs_refuses_the_restart_and_blocks_nothing(monkeypatch):
     answers = threading.Event()
-    monkeypatch.setattr(scriptrestart, "read_release", lambda config: answers.wait() and scriptrestart.Release())
-    checks = scriptrestart.ReleaseChecks(None)
+    monkeypatch.setattr(job_restart, "read_release", lambda config: answers.wait() and job_restart.Release())
+    checks = job_restart.ReleaseChecks(None)
     found = []
     checks.begin(found.append, 0)
-    checks.begin(found.append, 0, scriptrestart.REREAD_MS_MAX)
+    checks.begin(found.append, 0, job_restart.REREAD_MS_MAX)
     checks.finish(999)
     assert not found and checks.deadline == 1_000
     checks.finish(1_000)
@@ -168,4 +168,4 @@ def test_file_system_that_hangs_refuses_the_restart_and_blocks_nothing(monkeypat
     while not found:
         assert is_readable(checks.fileno(), 60), "the loop is woken"
         checks.finish(5_000)
-    assert (found, checks.deadline) == ([scriptrestart.Release()], float("inf"))
+    assert (found, checks.deadline) == ([job_restart.Release()], float("inf"))

@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 from zraft.errors import StorageError, TemporaryStorageError
-from zraft.node.disk import disk_thread as diskthread
+from zraft.node.disk import disk_thread as disk_thread_module
 from zraft.node.disk.disk_thread import DiskThread
 from zraft.raft.messages import HeartbeatResponse, InstallSnapshot
 from zraft.raft.ready import Write
@@ -342,7 +342,7 @@ def test_close_finishes_submitted_writes() -> None:
 
 
 def test_small_write_to_fast_disk_is_awaited(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(diskthread, "AWAIT_MS", 1_000.0 * PATIENCE_S)  # So that a busy machine proves nothing.
+    monkeypatch.setattr(disk_thread_module, "AWAIT_MS", 1_000.0 * PATIENCE_S)  # So that a busy machine proves nothing.
     with disk_thread(lambda writes: None, None, lambda: 0.0) as thread:
         thread.submit(write(1))  # Nothing is known of the disk yet.
         assert wait_for(thread, 1) == [1]
@@ -352,7 +352,7 @@ def test_small_write_to_fast_disk_is_awaited(monkeypatch: pytest.MonkeyPatch) ->
 
 
 def test_slow_disk_and_large_write_are_not_awaited(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(diskthread, "AWAIT_MS", 1_000.0 * PATIENCE_S)
+    monkeypatch.setattr(disk_thread_module, "AWAIT_MS", 1_000.0 * PATIENCE_S)
     clock = iter(range(0, 10**9, 2 * 1_000 * PATIENCE_S))
     gated = GatedDisk()
     with disk_thread(gated.write, None, lambda: float(next(clock))) as thread:
@@ -365,7 +365,7 @@ def test_slow_disk_and_large_write_are_not_awaited(monkeypatch: pytest.MonkeyPat
         thread.submit(write(1))
         gated.gate.release()
         assert wait_for(thread, 1) == [1]
-        data = bytes(diskthread.SMALL_BYTES_MAX + 1)
+        data = bytes(disk_thread_module.SMALL_BYTES_MAX + 1)
         thread.submit(Write(2, 1, entries=[Entry(1, 1, EntryKind.COMMAND, 0, data)]))
         assert thread.completed() == [], "it must not wait for the gate"
         gated.gate.release()
@@ -488,7 +488,9 @@ def test_failure_at_the_moment_of_waking_is_raised(monkeypatch: pytest.MonkeyPat
 
 def test_busy_loop_waits_only_for_a_write_that_is_late(monkeypatch: pytest.MonkeyPatch) -> None:
     disk, now, waits = GatedDisk(), [0.0], []
-    monkeypatch.setattr(diskthread, "is_readable", lambda _descriptor, timeout_s: waits.append((now[0], timeout_s)))
+    monkeypatch.setattr(
+        disk_thread_module, "is_readable", lambda _descriptor, timeout_s: waits.append((now[0], timeout_s))
+    )
     with disk_thread(disk.write, now_ms=lambda: now[0]) as thread:
         thread.submit(write(1))
         for at in (19.0, 21.0):
