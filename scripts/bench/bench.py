@@ -30,8 +30,8 @@ from pathlib import Path
 from typing import NamedTuple
 
 import failover_etcd
-from benchclusters import etcd, run
-from processortime import processor_s
+from bench_clusters import etcd, run
+from processor_time import processor_s
 
 from zraft import Client
 from zraft.client.admin import load

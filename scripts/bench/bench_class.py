@@ -35,8 +35,8 @@ from multiprocessing.connection import Connection, wait
 from pathlib import Path
 from typing import NamedTuple
 
+from bench_clusters import free_ports, run
 from bench_snapshots import STATES, snapshot_ms
-from benchclusters import free_ports, run
 
 import zraft
 from zraft.client.load import Speed, median  # The released path: --against runs this file with older commits.

@@ -29,8 +29,8 @@ from http.client import HTTPConnection, HTTPException
 from pathlib import Path
 from typing import TypeVar
 
-from benchclusters import etcd, newest_etcd, run
-from processortime import family_of
+from bench_clusters import etcd, newest_etcd, run
+from processor_time import family_of
 
 from zraft import Client
 from zraft.config.schema import Election

@@ -18,7 +18,7 @@ from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, contextmanager
 from typing import NamedTuple
 
-from benchhosts import RECORD, Starts, joined_hosts
+from bench_hosts import RECORD, Starts, joined_hosts
 
 from tests.promises.promises_bridge import Machine
 from tests.support.executables import write_script

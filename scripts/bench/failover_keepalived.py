@@ -17,7 +17,7 @@ import time
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 
-from benchhosts import joined_hosts
+from bench_hosts import joined_hosts
 
 from tests.promises.promises_bridge import Bridge, Machine
 from tests.support.awaiting import SOON_S, eventually

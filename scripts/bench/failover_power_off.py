@@ -22,7 +22,7 @@ from contextlib import ExitStack, contextmanager
 from pathlib import Path
 from typing import NamedTuple
 
-from benchhosts import PATIENCE_S, RECORD, Starts, joined_hosts
+from bench_hosts import PATIENCE_S, RECORD, Starts, joined_hosts
 
 from tests.promises.promises_bridge import Bridge, Machine
 from tests.support.awaiting import eventually

@@ -26,7 +26,7 @@ from itertools import pairwise
 from pathlib import Path
 from typing import NamedTuple
 
-from benchclusters import run
+from bench_clusters import run
 
 from tests.support.awaiting import eventually
 

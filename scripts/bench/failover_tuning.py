@@ -12,7 +12,7 @@ import time
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 
-from benchhosts import PATIENCE_S, RECORD, Starts, joined_hosts
+from bench_hosts import PATIENCE_S, RECORD, Starts, joined_hosts
 
 from tests.promises.promises_bridge import Bridge, Machine
 from zraft import config

@@ -21,7 +21,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from checkouts import ROOT, unpack
-from processortime import family_of, processor_s
+from processor_time import family_of, processor_s
 
 AFTER_S = 20
 

@@ -6,7 +6,7 @@ import re
 
 import pytest
 
-from scripts import pythonreference
+from scripts.manual import python_reference
 from tests.support.manual import ROOT
 from zraft import Client, client, errors
 from zraft.client.asynchronous import AsyncKeyValueClient
@@ -33,7 +33,7 @@ def test_every_method_is_on_the_page(noun: str) -> None:
 
 
 def test_page_is_not_stale() -> None:
-    assert pythonreference.page() == PAGE, "run scripts/pythonreference.py"
+    assert python_reference.page() == PAGE, "run scripts/manual/python_reference.py"
 
 
 def test_page_has_no_markup_of_docstrings_and_no_internal_names() -> None:
@@ -57,7 +57,7 @@ def test_results_have_public_types() -> None:
 @pytest.mark.parametrize("name", ["missing", "__init__"])
 def test_member_that_is_gone_or_has_no_docstring_is_an_error(name: str) -> None:
     with pytest.raises((AttributeError, ValueError), match=name):
-        pythonreference.expand(f"::: members zraft.Client client {name}")
+        python_reference.expand(f"::: members zraft.Client client {name}")
 
 
 @pytest.mark.parametrize("package", ["zraft", "zraft.client", "zraft.testing", "zraft.contrib"])

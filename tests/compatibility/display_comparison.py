@@ -64,7 +64,7 @@ def _print_counts(outputs: Outputs, differing: list[tuple[str, str]]) -> None:
 
 
 def main(arguments: list[str]) -> int:
-    parser = argparse.ArgumentParser(prog="scripts/displays", description=__doc__)
+    parser = argparse.ArgumentParser(prog="scripts/compare/displays", description=__doc__)
     parser.add_argument("--against", required=True, metavar="COMMIT", help="or the directory of a working tree")
     parser.add_argument("--at", default=str(ROOT), metavar="COMMIT", help="the same; default: this working tree")
     parser.add_argument("--streams", default="*", metavar="PATTERN", help="only these, such as 'service/*'")

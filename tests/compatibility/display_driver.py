@@ -1,4 +1,4 @@
-"""Shows the streams of `scripts/displays` in each display of whichever zraft is on the PYTHONPATH, all in this process.
+"""Shows the streams of `scripts/compare/displays` in each display of whichever zraft is on the PYTHONPATH, all in this process.
 
 The commands read the files of a stopped cluster. Stand-ins spare them the wait for its nodes, and stop the clock.
 A line of JSON goes to standard output for each stream and display. An exception in a display ends the program.
@@ -24,10 +24,8 @@ import typer.main
 from tests.compatibility.display_streams import Stream, streams
 from zraft import config
 from zraft.cli import commands
-from zraft.cli.common.event_text import event_as_text
 from zraft.cli.common.recording import Recorder
 from zraft.cli.monitor.layout import Look, frame
-from zraft.client.job import output as job_output
 from zraft.client.observe import eventlog
 from zraft.client.transport import status
 from zraft.errors import ZraftError
@@ -37,6 +35,14 @@ from zraft.monitor.feed import Arrival
 from zraft.monitor.model import MonitorModel
 from zraft.wire.events import Event, as_json
 from zraft.wire.requests import Outcome, RecentEvents, Reply
+
+try:
+    from zraft.cli.common.event_text import event_as_text
+    from zraft.client.job import output as job_output
+except ImportError:  # Up to version 0.20.
+    from zraft.cli.common.eventtext import event_as_text
+
+    from zraft.client.job import joboutput as job_output
 
 Outputs = Iterator[tuple[str, list[str]]]
 """The name of each display, and its lines."""

@@ -1,4 +1,4 @@
-"""The event streams of `scripts/displays`: those of releases, rare events, simulations, and each exit in each mode.
+"""The event streams of `scripts/compare/displays`: those of releases, rare events, simulations, and each exit in each mode.
 
 The last two come from the version under test, so they also show what its nodes publish, log, echo and count.
 """
@@ -20,18 +20,25 @@ from loguru import logger
 from tests.replica import virtual_cluster
 from tests.replica.virtual_environment import Clock
 from zraft.config.job.definition import Mode
-from zraft.hooks.deciding.previous_runs import ORPHAN
 from zraft.hooks.programs import Program
 from zraft.hooks.running.echo import Form
 from zraft.monitor.feed import Arrival
-from zraft.node.hooks import Scripts
 from zraft.node.network import connections
-from zraft.node.reporting import log_sinks
 from zraft.node.reporting.counters import NodeCounters
 from zraft.simulation.plan import draw
 from zraft.simulation.run import run
 from zraft.wire.events import RECORDED, Event, Publisher, as_json, read_json
 from zraft.wire.requests import JobStopRequest
+
+try:
+    from zraft.hooks.deciding.previous_runs import ORPHAN
+    from zraft.node.hooks import Scripts
+    from zraft.node.reporting import log_sinks
+except ImportError:  # Up to version 0.20.
+    from zraft.hooks.deciding.previousruns import ORPHAN
+    from zraft.node.scripts import Scripts
+
+    from zraft.node.reporting import logsinks as log_sinks
 
 try:
     from tests.hooks.hooks_rig import as_message

@@ -1,4 +1,4 @@
-"""Runs the sequences of `scripts/jobsequences` with whichever zraft is on the PYTHONPATH, all in this process.
+"""Runs the sequences of `scripts/compare/job-commands` with whichever zraft is on the PYTHONPATH, all in this process.
 
 No node runs. There are stand-ins for the supervisor, for the exchange of a join, for questions to nodes, which get no
 answer, and for the question whether a floating IP is free. So this does not show what a command does to running nodes.

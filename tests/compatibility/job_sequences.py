@@ -112,7 +112,7 @@ def _print_counts(sequences: list[list[Step]], observed: list[Observed]) -> None
 
 
 def main(arguments: list[str]) -> int:
-    parser = argparse.ArgumentParser(prog="scripts/jobsequences", description=__doc__)
+    parser = argparse.ArgumentParser(prog="scripts/compare/job-commands", description=__doc__)
     parser.add_argument("old", metavar="OLD", help="a commit, or the directory of a working tree")
     parser.add_argument("new", metavar="NEW", help="the same")
     parser.add_argument("--sequences", type=int, default=500, metavar="N", help="default: 500")

@@ -1,4 +1,4 @@
-"""Draws the sequences of `scripts/jobsequences`: commands that define a job, and edits by hand between them."""
+"""Draws the sequences of `scripts/compare/job-commands`: commands that define a job, and edits by hand between them."""
 
 from random import Random
 from typing import Any, NamedTuple

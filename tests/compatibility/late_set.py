@@ -37,14 +37,17 @@ def file_of(root: Path, module: str) -> Path | None:
 
 
 def late_set(root: Path, loaded: Collection[str], unreached: Collection[str] = ()) -> set[str]:
-    """Return the late set of a process that has `loaded` these modules, and never calls the functions `unreached`."""
+    """Return the late set of a process that has `loaded` these modules.
+
+    `unreached` names functions that it no longer calls, and modules that it no longer imports.
+    """
     waiting = [
         each.module
         for module in loaded
         for each in imports_of(root, module)
         if each.function and f"{module}.{each.function}" not in unreached
     ]
-    waiting = [module for module in waiting if module not in loaded]
+    waiting = [module for module in waiting if module not in loaded and module not in unreached]
     found = set()
     while waiting:
         module = waiting.pop()

@@ -1,4 +1,4 @@
-"""`scripts/displays` tells versions apart by what their displays make of events."""
+"""`scripts/compare/displays` tells versions apart by what their displays make of events."""
 
 from pathlib import Path
 

@@ -27,8 +27,8 @@ hooks: {kill_margin_ms: 2000}
 """
 JOB = ("--grace", "1.5", "--script-env-file", "job.env", "--leader-check", "true", "--", "./job.sh", "a b")
 UNREACHED = (
-    *(f"zraft.cli.cluster.{command}:" for command in ("recover", "restart", "add", "remove")),
-    "zraft.cli.main._run_command: from zraft.cli import nodeprocess",
+    *(f"zraft.cli.cluster.{command}:" for command in ("down", "stop", "recover", "restart", "add", "remove")),
+    "zraft.cli.main._run_command:",
     "zraft.cluster.launch.await_script:",
 )
 """Functions of other commands, which these processes load but never call.

@@ -1,4 +1,4 @@
-"""`scripts/jobsequences` tells versions apart by what they make of a job."""
+"""`scripts/compare/job-commands` tells versions apart by what they make of a job."""
 
 from pathlib import Path
 

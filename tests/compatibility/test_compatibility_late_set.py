@@ -20,10 +20,10 @@ from tests.support.sandbox import ROOT, children, proc_file
 UNREACHED = (
     *(f"zraft.cli.cluster.{command}" for command in ("down", "stop", "restart", "add", "remove", "recover")),
     "zraft.cli.main._run_command",
-    "zraft.cli.node_process.run",
+    "zraft.node.identical",
     "zraft.cluster.launch.await_script",
 )
-"""Functions of other commands, and those that import only while a process starts."""
+"""Functions of other commands, and what is imported only while a process starts."""
 JOB = (
     *("--cwd", ".", "--leader-mode", "oneshot", "--grace", "1", "--check", "true"),
     *("--leader-script", "touch $ZRAFT_NODE.up", "--follower-script", "rm -f $ZRAFT_NODE.up"),

@@ -1,11 +1,11 @@
 """Plants known bugs, one at a time, in a copy of the project, and shows which check finds each.
 
-    scripts/planted                              all bugs
-    scripts/planted no_noop vote_given_twice     only these bugs
-    scripts/planted --sample 6                   six bugs, chosen by the commit; first those in the files that it changes
-    scripts/planted --changed-since COMMIT       the bugs in the files that have changed since a commit
-    scripts/planted --expected                   run only the checks that are expected to find a bug
-    scripts/planted --check simulator            run only this check
+    scripts/faults/planted-bugs                              all bugs
+    scripts/faults/planted-bugs no_noop vote_given_twice     only these bugs
+    scripts/faults/planted-bugs --sample 6                   six bugs, chosen by the commit; first those in the files that it changes
+    scripts/faults/planted-bugs --changed-since COMMIT       the bugs in the files that have changed since a commit
+    scripts/faults/planted-bugs --expected                   run only the checks that are expected to find a bug
+    scripts/faults/planted-bugs --check simulator            run only this check
 
 Checks run until one fails, the expected ones first. For each bug the output has its name, the check that found it, the
 seeds or seconds that this took, and a command that reproduces the failure in a copy with the bug. The exit code is 1 if

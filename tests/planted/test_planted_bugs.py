@@ -1,4 +1,4 @@
-"""Each planted bug fits the code and is small. ``scripts/planted`` tests whether the checks find them."""
+"""Each planted bug fits the code and is small. ``scripts/faults/planted-bugs`` tests whether the checks find them."""
 
 import difflib
 import re

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from scripts import commandreference
+from scripts.manual import command_reference
 from tests.support.distributions import build
 from tests.support.manual import INDEX, PAGE_OF, PAGES, ROOT, TEXT
 from tests.support.reader import fits, reading
@@ -154,7 +154,7 @@ def test_each_variable_of_scripts_and_commands_is_in_a_table() -> None:
 
 
 def test_command_reference_is_not_stale() -> None:
-    assert commandreference.PAGE.read_text() == commandreference.page(), "run scripts/commandreference.py"
+    assert command_reference.PAGE.read_text() == command_reference.page(), "run scripts/manual/command_reference.py"
 
 
 def test_help_lists_and_prints_every_page(capfd: pytest.CaptureFixture[str]) -> None:

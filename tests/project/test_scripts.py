@@ -8,16 +8,16 @@ import pytest
 from tests.support.sandbox import ROOT, clean_environment
 
 SCRIPTS = ROOT / "scripts"
-FOLDERS = [SCRIPTS, SCRIPTS / "bench"]
-LINKS = [SCRIPTS / "bench.py", SCRIPTS / "failover.py"]
+FOLDERS = [SCRIPTS, *(SCRIPTS / name for name in ("bench", "compare", "faults", "manual"))]
 
 
 @pytest.mark.medium
-@pytest.mark.parametrize("folder", FOLDERS, ids=lambda folder: folder.name)
-def test_each_python_script_can_be_imported(folder):
-    names = sorted(path.stem for path in folder.glob("[a-z]*.py") if path not in LINKS)
-    command = [sys.executable, "-c", f"import {', '.join(names)}"]
-    subprocess.run(command, cwd=folder, env=clean_environment(), check=True)
+@pytest.mark.parametrize("names", [["bench"], ["compare", "manual"]], ids=["bench", "tools"])
+def test_each_python_script_can_be_imported(names):
+    for folder in (SCRIPTS / name for name in names):
+        modules = sorted(path.stem for path in folder.glob("[a-z]*.py"))
+        command = [sys.executable, "-c", f"import {', '.join(modules)}"]
+        subprocess.run(command, cwd=folder, env=clean_environment(), check=True)
 
 
 @pytest.mark.medium

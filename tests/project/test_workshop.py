@@ -21,7 +21,7 @@ from tests.support.shares import CORE_FILES, SHARES, share_of
 from zraft import __version__
 
 CALLED = """
-    scripts/check scripts/setup .ci/newcomer scripts/injections scripts/planted .ci/versions .ci/i386 .ci/conda
+    scripts/check scripts/setup .ci/newcomer scripts/faults/system-calls scripts/faults/planted-bugs .ci/versions .ci/i386 .ci/conda
     .venv-ci/bin/python .venv-ci/bin/zraft .venv-ci/compose/bin/docker-compose bin/micromamba bin/apt-get
     bin/nginx bin/ip bin/nft bin/dnsmasq bin/unshare bin/strace bin/tcpdump bin/chromium bin/promtool bin/openssl bin/zsh
     bin/fish bin/etcd bin/etcdctl bin/systemd-analyze bin/redis-server bin/dhcpcd bin/curl bin/bindfs bin/gcc bin/rq

@@ -1,8 +1,8 @@
 """Plays random drills on a real cluster, and asks ``zraft leaders`` afterwards why each leader lost its office.
 
-    scripts/drills                 50 drills
-    scripts/drills --count 10      fewer
-    scripts/drills --seed 7        the same ones again
+    scripts/faults/leader-faults                 50 drills
+    scripts/faults/leader-faults --count 10      fewer
+    scripts/faults/leader-faults --seed 7        the same ones again
 
 The drills are the reference: each ends the present leadership in a known way. Exit code 1 if an answer was wrong.
 """
@@ -86,7 +86,7 @@ def check(asked: list[Asked], leaders: list[dict[str, Any]]) -> tuple[int, list[
 def main(arguments: list[str]) -> int:
     """Run as a command; return the exit code."""
     parser = argparse.ArgumentParser(
-        prog="scripts/drills", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
+        prog="scripts/faults/leader-faults", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
     )
     parser.add_argument("--count", type=int, default=50)
     parser.add_argument("--seed", type=int, default=int(time.time()))

@@ -1,8 +1,8 @@
 """Lets system calls of a node, its guard, its keepers and its scripts fail, and then kills the node.
 
-    scripts/injections                          every call, error and place
-    scripts/injections --seconds 180            as many as fit, in an order that the seed decides
-    scripts/injections --only openat:ENFILE:13  this one
+    scripts/faults/system-calls                          every call, error and place
+    scripts/faults/system-calls --seconds 180            as many as fit, in an order that the seed decides
+    scripts/faults/system-calls --only openat:ENFILE:13  this one
 
 strace counts the calls of each process apart, so "openat:ENFILE:13" lets the 13th `openat` of each process fail. The node leads a cluster of
 one, and its leader script holds a lock. After the failure the node is killed and started again. There must never be two leader scripts,
@@ -211,7 +211,7 @@ def campaign(injections: list[Injection], seconds: float, jobs: int) -> Iterator
 def main(arguments: list[str]) -> int:
     """Run as a command; return the exit code."""
     parser = argparse.ArgumentParser(
-        prog="scripts/injections", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
+        prog="scripts/faults/system-calls", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
     )
     parser.add_argument("--seconds", type=float, default=float("inf"))
     parser.add_argument("--seed", type=int, default=int(time.time()))

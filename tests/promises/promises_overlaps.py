@@ -1,11 +1,11 @@
 """Counts how often two leader scripts run at once while their nodes are killed, stopped, isolated and suspended.
 
-    scripts/overlaps                           300 trials
-    scripts/overlaps --trials 20 --seed 7      with other modes of the scripts
-    scripts/overlaps --job                     as `--on-success restart -- CMD`, with a worker that recycles itself
-    scripts/overlaps --long-stops              as `--stop-grace 300 -- CMD`, with faults while the job is finishing
-    scripts/overlaps --signal-to main          with that flag for the job; it goes with any of the above
-    scripts/overlaps --dir DIR                 in this directory (with a short path), which is kept
+    scripts/faults/overlaps                           300 trials
+    scripts/faults/overlaps --trials 20 --seed 7      with other modes of the scripts
+    scripts/faults/overlaps --job                     as `--on-success restart -- CMD`, with a worker that recycles itself
+    scripts/faults/overlaps --long-stops              as `--stop-grace 300 -- CMD`, with faults while the job is finishing
+    scripts/faults/overlaps --signal-to main          with that flag for the job; it goes with any of the above
+    scripts/faults/overlaps --dir DIR                 in this directory (with a short path), which is kept
 
 All leader scripts take the same lock without waiting. Their children inherit it, so it is free when no process of the
 script is left. A script that does not get the lock has found an overlap. Each trial gives the node whose script is
@@ -213,7 +213,7 @@ def _figures(kind: str, seconds: list[float]) -> str:
 
 def main(arguments: list[str]) -> int:
     """Run as a command; return the exit code."""
-    parser = argparse.ArgumentParser(prog="scripts/overlaps", description=__doc__.splitlines()[0])
+    parser = argparse.ArgumentParser(prog="scripts/faults/overlaps", description=__doc__.splitlines()[0])
     parser.add_argument("--trials", type=int, default=300)
     parser.add_argument("--seed", type=int, default=1)
     parser.add_argument("--nodes", type=int, choices=(3, 5), default=len(NODES))

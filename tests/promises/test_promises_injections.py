@@ -1,4 +1,4 @@
-"""Whatever system call fails, there is one leader script at a time; `scripts/injections` tries single failures."""
+"""Whatever system call fails, there is one leader script at a time; `scripts/faults/system-calls` tries single failures."""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""Two leader scripts never run at once, also with faults of their nodes; `scripts/overlaps` runs more trials."""
+"""Two leader scripts never run at once, also with faults of their nodes; `scripts/faults/overlaps` runs more trials."""
 
 import os
 import signal

@@ -9,7 +9,7 @@ from zraft.simulation.explorer.search import LONG, SHORT, Bounds, explore
 
 
 def main() -> int:
-    parser = argparse.ArgumentParser(prog="scripts/explore", description=__doc__)
+    parser = argparse.ArgumentParser(prog="scripts/faults/explore", description=__doc__)
     parser.add_argument("--long", action="store_true", help="the long form; it takes minutes, and some GiB")
     parser.add_argument("--mode", type=Mode, help="one search with this mode of the leader script, and these bounds:")
     for name, default in (("ticks", 2), ("faults", 0), ("terms", 3), ("yield-ticks", 1), ("stops", 0)):

@@ -16,7 +16,7 @@ the hook for a whole lease wait (`Bounds.interruptions`).
 
 There is no second model: `host` runs the product's `LeaseHolder`, `LeaseNotices`, `HookScheduler`, `Lifecycle`,
 `RunQueue` and `LeaseState`. `search` goes through the states breadth first, so the trace of an overlap is a shortest
-one. ``scripts/explore`` runs it.
+one. ``scripts/faults/explore`` runs it.
 
 **Bounds.** Two hosts can hold the lease; other voters make up the majorities. `search.Bounds` limits the terms, the
 time and the number of faults; `search.SHORT` and `search.LONG` have the values. Time passes in ticks of a second.
@@ -38,7 +38,7 @@ loses power and may boot, or freezes and may resume.
 - Raft is an oracle that keeps its promises: one leader per term, each with all committed entries, and no quorum for a
   leader once the next has won. The simulator checks the real core against these.
 - Clocks have the same rate, and a guard is late only if its whole host is frozen. The simulator varies these.
-- There is no keeper. ``scripts/overlaps --long-stops`` checks that it ends the job of a frozen guard.
+- There is no keeper. ``scripts/faults/overlaps --long-stops`` checks that it ends the job of a frozen guard.
 - An order reaches the guard at once, and a killed process is gone at once.
 - Each node may always start the script. Fitness only withholds starts, so `Placement` does not run.
 - Without a power-off hook, a ``oneshot`` script is in effect until a `follower` script has ended, with whatever result.

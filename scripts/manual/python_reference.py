@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Writes the manual's Python reference from signatures and docstrings. Run it after a change of either.
 
-`pythonreference.md` is the outline of the page. It lists each name by hand, because a name on the page is public for
+`python_reference.md` is the outline of the page. It lists each name by hand, because a name on the page is public for
 good. These lines of it are replaced:
 
 * ``::: call PATH``: the signature and docstring of a function or a constructor.
@@ -25,7 +25,7 @@ from collections.abc import Iterable
 from pathlib import Path
 from typing import Any, TypeVar
 
-PAGE = Path(__file__).parents[1] / "zraft" / "docs" / "reference" / "python-api.md"
+PAGE = Path(__file__).parents[2] / "zraft" / "docs" / "reference" / "python-api.md"
 OUTLINE = Path(__file__).with_suffix(".md")
 WIDTH = 80
 SECTIONS = {"", "Parameters", "Returns", "Raises", "Attributes", "Notes"}

@@ -1,10 +1,10 @@
 #!/usr/bin/env python3
 """Measures the CPU time of some kinds of work, against an earlier commit, a tenth of the size, or plain text.
 
-    scripts/costs.py --against 235df60            # all kinds
-    scripts/costs.py --against 235df60 put idle
-    scripts/costs.py --growth                     # beside ten times as many keys, watches, leases or waiters
-    scripts/costs.py --encrypted                  # a put over CURVE, against plain tcp
+    scripts/compare/costs.py --against 235df60            # all kinds
+    scripts/compare/costs.py --against 235df60 put idle
+    scripts/compare/costs.py --growth                     # beside ten times as many keys, watches, leases or waiters
+    scripts/compare/costs.py --encrypted                  # a put over CURVE, against plain tcp
 
 Both sides run a cluster of their own, and take turns in each round. A figure is the mean of the rounds, since a median
 would leave out the rare snapshots. It needs Linux.
@@ -27,13 +27,13 @@ from contextlib import ExitStack, contextmanager
 from pathlib import Path
 from typing import NamedTuple
 
-from bench.checkouts import unpack
-from bench.processortime import family_of, processor_s
-
 from zraft import AsyncClient, Client
 from zraft.machines.kv.commands import Grant, Range, encode
 
-ROOT = Path(__file__).parent.parent
+sys.path.insert(0, str(Path(__file__).resolve().parents[1]))  # An earlier commit on the PYTHONPATH has its own scripts.
+from bench.checkouts import ROOT, unpack
+from bench.processor_time import family_of, processor_s
+
 VALUE = b"v" * 256
 IN_FLIGHT = 256
 FIRST_PORT = 31_100

@@ -10,11 +10,11 @@ import typer
 
 from zraft.cli import commands
 
-PAGE = Path(__file__).parents[1] / "zraft" / "docs" / "reference" / "command-reference.md"
+PAGE = Path(__file__).parents[2] / "zraft" / "docs" / "reference" / "command-reference.md"
 HEAD = """# Command reference
 
-Every command, with its options. `zraft COMMAND -h` prints the same text, and `scripts/commandreference.py` generates
-this page from it. [Commands](commands.md) has the exit codes, and says how a command finds its cluster.
+Every command, with its options. `zraft COMMAND -h` prints the same text, and `scripts/manual/command_reference.py`
+generates this page from it. [Commands](commands.md) has the exit codes, and says how a command finds its cluster.
 """
 
 

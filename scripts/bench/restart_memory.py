@@ -1,6 +1,6 @@
 """Measures the memory of a node and its guard beside a worker that exits every second, with --on-success restart.
 
-    .venv/bin/python -m scripts.bench.restartmemory [--restarts N] [--every N] [--lines N]
+    .venv/bin/python -m scripts.bench.restart_memory [--restarts N] [--every N] [--lines N]
 
 The job has a follower script. The node keeps its newest 1,000 events, so it grows until it has that many.
 With --lines 50, each run prints 50 lines, and that takes only 20 restarts.

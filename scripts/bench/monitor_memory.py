@@ -1,6 +1,6 @@
 """Measures the memory of the monitor's screen beside a job that prints steadily, on five nodes.
 
-    .venv/bin/python -m scripts.bench.monitormemory [--events N] [--every N]
+    .venv/bin/python -m scripts.bench.monitor_memory [--events N] [--every N]
 
 Each line of the job makes two events: one of output, and one of the log. The job numbers its lines, and the count is
 read from the monitor's pane. It prints a little less than the 200 lines a second that a guard passes on.

@@ -1,4 +1,4 @@
-"""Takes the pictures of the manual from a real cluster:  .venv/bin/python -m scripts.pictures [DIRECTORY].
+"""Takes the pictures of the manual from a real cluster:  .venv/bin/python -m scripts.manual.pictures [DIRECTORY].
 
 It needs Chromium. With a directory, it writes the whole page there instead: light and dark, narrow and wide.
 """
