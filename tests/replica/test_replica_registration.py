@@ -54,6 +54,14 @@ def test_status_tolerates_no_failure_while_a_voter_is_unregistered(cluster):
     cluster.until(lambda: "tolerates 1 failure" in judge(statuses(cluster)).text)
 
 
+def test_first_leader_reports_no_voter_at_the_moment_of_its_election():
+    """The monitor would show that status as a warning, at every first start."""
+    made = VirtualCluster(3).start()
+    made["n3"].disk.stalled = True
+    leader = made.until(lambda: next((node for node in made.running if node.role == "leader"), None))
+    assert (made.status(leader).commit_index, made.status(leader).hindered) == (0, {})
+
+
 def test_start_does_not_wait_for_a_voter_that_was_restarted(cluster):
     nodes = managed(cluster)
     nodes["n3"].restarts = 1

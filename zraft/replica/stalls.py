@@ -117,11 +117,13 @@ class StallDetector:
         """Return why a follower's answers are missing or ignored.
 
         A new leader first waits one election timeout, but not for an unregistered voter, which would refuse its vote.
+        Before its first commit, a cluster promises nothing, so that voter is no cause for a warning yet.
         """
         members = leader.reconfiguration
         is_registered = node in members.current.disk_ids
         is_new = self._raft.now < leader.timer_from + leader.timeout_ms
-        is_excused = is_new and (is_registered or node in members.current.learners)
+        is_missing_vote = not is_registered and node not in members.current.learners and self._raft.log.commit_index > 0
+        is_excused = is_new and not is_missing_vote
         if node in members.lost:
             return StallReason.LOST_DATA
         if is_registered and not members.counts(node):
