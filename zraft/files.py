@@ -148,7 +148,8 @@ def keep_owner(new: int | Path, old: Path) -> bool:
     """Give a new file the owner and group of the file that it replaces, if any; return False if this user may not."""
     if not old.exists():
         return True
-    wanted, found = old.stat(), os.stat(new)
+    wanted = old.stat()
+    found = os.stat(new)
     try:
         if (wanted.st_uid, wanted.st_gid) != (found.st_uid, found.st_gid):
             os.chown(new, wanted.st_uid, wanted.st_gid, follow_symlinks=isinstance(new, int))

@@ -60,7 +60,8 @@ class RotatingFile:
 
     def close(self) -> None:
         """Close the file; it may be opened again."""
-        fd, self._fd = self._fd, None
+        fd = self._fd
+        self._fd = None
         if fd is not None:
             os.close(fd)
 
@@ -146,13 +147,15 @@ class LogWriter:
                 rest = notice.encode()
                 while rest:
                     rest = self._write_some(rest)
-                self._lost, self._error = 0, None
+                self._lost = 0
+                self._error = None
             while lines:
                 lines = self._write_some(lines)
         except OSError as error:
             if self._error is None:
                 self._failed(error)
-            self._lost, self._error = self._lost + lines.count(b"\n"), error
+            self._lost = self._lost + lines.count(b"\n")
+            self._error = error
             self._close_file()  # The next line opens it again: it may have been replaced meanwhile.
 
     def _write_some(self, data: bytes) -> bytes:

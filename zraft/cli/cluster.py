@@ -362,7 +362,8 @@ def logs(
     """
     settings = _load(directory, config_file)
     settings = _supervised(settings, is_named(directory, config_file)) or settings
-    names, node = [member.id for member in settings.nodes], node and resolve_role(settings, node)
+    names = [member.id for member in settings.nodes]
+    node = node and resolve_role(settings, node)
     look_for_job = JobPlace(settings, print_note).look if scripts and settings.spans_hosts else lambda: None
     look_for_job()
     if node is not None and node not in (*names, "supervisor"):

@@ -75,7 +75,8 @@ def _keys(node: NodeId, report: Report) -> dict[str, object]:
 def _lines(reports: Mapping[NodeId, Report]) -> Iterator[str]:
     """Yield a line for each key and value. It names its nodes, unless all agree."""
     keys = sorted({key for each in reports.values() for key in each.settings})
-    width, everyone = max(map(len, keys)), " ".join(reports)
+    width = max(map(len, keys))
+    everyone = " ".join(reports)
     yield f"settings of {everyone}"
     for key in keys:
         settings = {name: each.settings[key] for name, each in reports.items() if key in each.settings}

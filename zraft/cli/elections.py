@@ -47,7 +47,8 @@ def elections(
 
     Exit code 1: --term names a term without a known election.
     """
-    config, begin_ms = find_config(config_file), since_ms(since)
+    config = find_config(config_file)
+    begin_ms = since_ms(since)
     with Client(config, timeout_s=timeout) as client:
         client.history.records = LocalRecords(config)
         found = client.history.elections(term, note=print_note, unconfirmed=True)

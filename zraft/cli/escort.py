@@ -232,7 +232,8 @@ _DOTS_EVERY = 10
 """Units between two dots of the background, which make movement visible."""
 _LEADER = "leader"
 _MARKS = {_LEADER: "@", "follower": "o", "learner": "+"}
-_GOAL, _DOT = "x", "."
+_GOAL = "x"
+_DOT = "."
 
 
 def leader_position(positions: Sequence[Position]) -> Point | None:
@@ -285,18 +286,21 @@ class _Canvas:
     """Characters that show the part of the plane around `centre`."""
 
     def __init__(self, centre: Point, columns: int, rows: int) -> None:
-        self._left, self._top = centre[0] - PLACE_UNITS_MAX, centre[1] + PLACE_UNITS_MAX
+        self._left = centre[0] - PLACE_UNITS_MAX
+        self._top = centre[1] + PLACE_UNITS_MAX
         self._cells = [[" "] * columns for _ in range(rows)]
 
     def draw_dots(self) -> None:
-        first_x, first_y = -(-self._left // _DOTS_EVERY), self._top // _DOTS_EVERY
+        first_x = -(-self._left // _DOTS_EVERY)
+        first_y = self._top // _DOTS_EVERY
         for x in range(int(first_x), int(first_x) + _SIDE // _DOTS_EVERY + 1):
             for y in range(int(first_y), int(first_y) - _SIDE // _DOTS_EVERY - 1, -1):
                 self.put((x * _DOTS_EVERY, y * _DOTS_EVERY), _DOT)
 
     def put(self, where: Point, mark: str, name: str = "") -> None:
         """Draw a mark and a name next to it; do nothing outside the canvas."""
-        across, down = (where[0] - self._left) / _SIDE, (self._top - where[1]) / _SIDE
+        across = (where[0] - self._left) / _SIDE
+        down = (self._top - where[1]) / _SIDE
         if not (0 <= across <= 1 and 0 <= down <= 1):
             return
         line = self._cells[round(down * (len(self._cells) - 1))]

@@ -58,7 +58,8 @@ def events(
     if (located := awaited(config) if follows else refreshed(config)) is None:
         return
     config = located
-    records, wanted = LocalRecords(config), resolve_roles(config, node or [])
+    records = LocalRecords(config)
+    wanted = resolve_roles(config, node or [])
     removed = records.former(wanted)
     others = [name for name in wanted if name not in removed]
     present = chosen(config, others) if others or not wanted else []

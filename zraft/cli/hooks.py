@@ -203,7 +203,8 @@ def run(
     if event not in HOOK_EVENTS:
         raise ConfigError(f"EVENT: must be one of {', '.join(HOOK_EVENTS)}, not {event!r}")
     found = with_bundled(refreshed(config_to_check(config_file)))
-    names, node = [each.id for each in found.nodes], node and resolve_role(found, node)
+    names = [each.id for each in found.nodes]
+    node = node and resolve_role(found, node)
     if node is not None and node not in names:
         raise ConfigError(f"{found.source}: there is no node {node!r} in it; its nodes are {', '.join(names)}")
     leader = _current_leader(found)

@@ -66,8 +66,11 @@ def create(
     if prefix == "":
         raise ConfigError("--prefix is empty, which would allow the whole store; leave it out if that is meant")
     path = output or Path(f"{name}.yaml")
-    shown, report = one_line(named_files.output_name(path)), named_files.report_stream(path)
-    config, start, text = client_config(config_file), os.fsencode(prefix or ""), None
+    shown = one_line(named_files.output_name(path))
+    report = named_files.report_stream(path)
+    config = client_config(config_file)
+    start = os.fsencode(prefix or "")
+    text = None
     if not named_files.is_stream(path):
         key, is_new = create_key_file(
             config, path, name, role.value, prefix=start, keep=keep, replace=replace, timeout_s=timeout

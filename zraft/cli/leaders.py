@@ -81,7 +81,8 @@ class _Row(NamedTuple):
 
 
 def _as_keys(row: _Row) -> dict[str, Any]:
-    period, log = row.period, row.period.confirmed
+    period = row.period
+    log = row.period.confirmed
     return {
         "term": period.term,
         "node": period.node,
@@ -96,7 +97,8 @@ def _as_keys(row: _Row) -> dict[str, Any]:
 
 def _lines(row: _Row) -> list[Line]:
     """Return the line of a leader, and one for the time without a leader after it."""
-    period, to_ms = row.period, row.to_ms
+    period = row.period
+    to_ms = row.to_ms
     begin = (str(period.term), period.node, iso(period.from_ms))
     if to_ms is None:
         return [Line((*begin, "-", "-", "-"), "leader")]

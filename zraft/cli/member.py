@@ -382,7 +382,8 @@ def as_keys(known: Members) -> dict[str, Any]:
     """Return the object that ``zraft member list --json`` prints."""
     keys: dict[str, Any] = msgspec.to_builtins(known)
     for each in keys["members"]:
-        endpoints, http = each.pop("endpoints"), each.pop("http")
+        endpoints = each.pop("endpoints")
+        http = each.pop("http")
         if endpoints is not None:
             endpoints = dict(zip(("peer", "client", "events"), endpoints, strict=True))
             endpoints |= {"http": http} if http else {}

@@ -69,7 +69,8 @@ def create(
 
 def _send(stream: Path, *, keep: bool) -> None:
     """Write a new secret to a stream."""
-    name, pair = named_files.output_name(stream), new_pair()
+    name = named_files.output_name(stream)
+    pair = new_pair()
     if keep:
         raise ConfigError(f"--keep: {name} is no file that could have a secret already; name one, or leave --keep out")
     with private_stream(stream) as write:

@@ -103,7 +103,8 @@ def simulate(
     else:
         finished = campaign(recipes, jobs=processes, budget_s=float("inf") if budget_s is None else budget_s)
     with redirect_stdout(report_stream(record)):
-        summary, cut_short = Summary(), False
+        summary = Summary()
+        cut_short = False
         try:
             _run(finished, len(numbers), summary, as_json=as_json)
         except KeyboardInterrupt:

@@ -80,7 +80,8 @@ def save(
     With --stale, the file has what one node knows to be committed: --node, else the node of this host, else the node
     with the most. On a host whose node stays out or is in a split brain, that node sends the state.
     """
-    config, path = find_config(config_file), named_files.path_of(file)
+    config = find_config(config_file)
+    path = named_files.path_of(file)
     fetch = partial(
         fetch_state,
         config,

@@ -214,7 +214,9 @@ def as_json(
     A node that does not answer is listed as not healthy, with null for unknown values. If `answers` has only some
     nodes, `all_answers` has the standbys too, on which the predicted failover depends.
     """
-    nodes, hosts, conditions = [], hosts_of(answers.values()), conditions_of(answers.values())
+    nodes = []
+    hosts = hosts_of(answers.values())
+    conditions = conditions_of(answers.values())
     for name, answer in answers.items():
         known: dict[str, Any] = msgspec.to_builtins(answer) if answer is not None else {}
         shown = {key: known.get(key) for key in _KEYS}

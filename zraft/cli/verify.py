@@ -74,7 +74,8 @@ def lines(found: Verification) -> list[str]:
 
 
 def _agreement(found: Verification) -> str:
-    count, compared = len(found.nodes), len(found.nodes) - len(found.not_compared)
+    count = len(found.nodes)
+    compared = len(found.nodes) - len(found.not_compared)
     if found.not_compared:
         return f"no divergence found at entry {found.index}, but only {compared} of {count} nodes could be compared"
     if count == 1:

@@ -448,7 +448,8 @@ class AsyncLease:
     """A lease that is kept alive until `revoke`; `Lease` describes its attributes."""
 
     def __init__(self, client: Client, ttl_s: float) -> None:
-        self._caller, self._grant = client._caller, functools.partial(call, client.leases.grant, ttl_s)
+        self._caller = client._caller
+        self._grant = functools.partial(call, client.leases.grant, ttl_s)
         self._granting = asyncio.Lock()
         self._lease: Lease | None = None
         self._is_revoked = False
@@ -456,7 +457,8 @@ class AsyncLease:
     async def _begin(self) -> Self:
         async with self._granting:
             if self._lease is None or self._is_revoked:
-                self._lease, self._is_revoked = await self._grant(), False
+                self._lease = await self._grant()
+                self._is_revoked = False
         return self
 
     def __await__(self) -> Generator[Any, None, Self]:

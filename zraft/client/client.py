@@ -101,7 +101,8 @@ class Client:
         if config is None and endpoints is None:
             config = _of_variables()
         elif isinstance(config, str) and config.startswith(("tcp://", "ipc://")) and endpoints is None:
-            endpoints, config = [config], None
+            endpoints = [config]
+            config = None
         if (config is None) == (endpoints is None):
             raise ConfigError(
                 "a client needs either config= or endpoints=; "
@@ -113,7 +114,9 @@ class Client:
             raise ConfigError("node= must be the name of a node, and not a key")
         if timeout_s <= 0:
             raise ConfigError(f"timeout_s is {timeout_s:g}; it must be above 0")
-        topology, patience_s, seeds = None, _PATIENCE_UNKNOWN_S, []
+        topology = None
+        patience_s = _PATIENCE_UNKNOWN_S
+        seeds = []
         if config is not None:
             config = config if isinstance(config, Config) else configuration.load(file_of(config))
             topology = Topology.of(config) if node is None else Topology.of_one(config, node)

@@ -127,7 +127,8 @@ class DistDict(MutableMapping[str, Any]):
         return self._encoding.value_of(entry)
 
     def __setitem__(self, key: str, value: Any) -> None:
-        name, data = self._full_key(key), self._encoding.encode(value)
+        name = self._full_key(key)
+        data = self._encoding.encode(value)
         self._note(name, data, self._kv.put(name, data))
 
     def __delitem__(self, key: str) -> None:
@@ -173,7 +174,8 @@ class DistDict(MutableMapping[str, Any]):
             entry = self._entry(key)
             if entry is not None:
                 return self._encoding.value_of(entry)
-            name, value = self._full_key(key), self._encoding.encode(default)
+            name = self._full_key(key)
+            value = self._encoding.encode(default)
             revision = self._swap(name, None, value)
             if revision is not None:
                 return self._encoding.value_of(
@@ -199,7 +201,8 @@ class DistDict(MutableMapping[str, Any]):
             first = self._first_item()
             if first is None:
                 break
-            key, value = self._key(first), self._encoding.value_of(first)
+            key = self._key(first)
+            value = self._encoding.value_of(first)
             if self._swap(first.key, first.mod_revision, None):
                 return key, value
         raise KeyError("the dict is empty")
@@ -419,7 +422,8 @@ class DictWatch:
     ) -> None:
         self._changes = changes
         self._shows = shows
-        self._key, self._value = key, value
+        self._key = key
+        self._value = value
 
     def __iter__(self) -> Iterator[tuple[str, Any]]:
         return self

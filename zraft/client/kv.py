@@ -402,7 +402,8 @@ class _Listing:
     """
 
     def __init__(self, prefix: bytes, limit: int) -> None:
-        self._prefix, self._limit = prefix, limit
+        self._prefix = prefix
+        self._limit = limit
         self._entries: Entries = []
         self._read_rest: Callable[[bytes], Found | NextQuery] | None = None
         self._has_history = True

@@ -50,7 +50,9 @@ _QUEUE_KEY = re.compile(rb".+/[0-9a-f]+", re.DOTALL)
 _NOTE_START = b'{"host":'
 _IN_FLIGHT = 256
 _KIND_SHOWN_MAX = 20
-SINGLETON, SEMAPHORE, ONCE = "singleton", "semaphore", "once"
+SINGLETON = "singleton"
+SEMAPHORE = "semaphore"
+ONCE = "once"
 
 
 class Contender(NamedTuple):
@@ -218,7 +220,8 @@ def _contender(entry: KeyValue, behind: bytes | None, value: bytes, second: byte
     host, pid = (None, None) if note is None else (note.host, note.pid)
     if note is not None and not second:
         value = b""
-    name, left_s = _name_of(entry.key, entry.lease), max(0, left_ms) / 1_000
+    name = _name_of(entry.key, entry.lease)
+    left_s = max(0, left_ms) / 1_000
     more = ("", None, None) if note is None else (note.kind, note.since_ms, note.slot)
     return Contender(name, behind, host, pid, entry.create_revision, entry.lease, left_s, value, *more)
 
@@ -237,7 +240,8 @@ def _query(machine: str, query: Any, read: Callable[[bytes], Result]) -> Call[Re
 
 def _all(caller: Caller, calls: Iterable[Call[Result]]) -> Program[list[Result]]:
     """Run many calls, up to `_IN_FLIGHT` at a time, and return their results in order."""
-    results, rest = [], iter(calls)
+    results = []
+    rest = iter(calls)
     while futures := [caller.submit(call) for call in islice(rest, _IN_FLIGHT)]:
         for future in futures:
             results.append((yield Wait(future)))

@@ -149,13 +149,15 @@ class QueueEntry(ABC):
                 if self._may_acquire(changes):
                     wake()
 
-        changes.on_change, self.lease.on_news = look, look_at_lease
+        changes.on_change = look
+        self.lease.on_news = look_at_lease
         try:
             look()  # Changes may have arrived before the callback was set.
             look_at_lease()
             yield
         finally:
-            changes.on_change = self.lease.on_news = None
+            changes.on_change = None
+            self.lease.on_news = None
             changes.close()
 
     def _watch_ahead(self, revision: int) -> Watch:
@@ -298,7 +300,8 @@ class Waiter(QueueEntry):
 
     def __init__(self, caller: Caller, name: str | bytes, lease: Lease) -> None:
         super().__init__(name, lease)
-        self._caller, self._kv = caller, KeyValueClient(caller)
+        self._caller = caller
+        self._kv = KeyValueClient(caller)
         self._foreign_key = b""
         """The last unrelated key that blocked the queue, remembered to warn of it only once."""
         self.log = lock_log
@@ -396,7 +399,9 @@ class _Candidate:
     def __init__(self, caller: Caller, name: str | bytes, ttl_s: float, *, kind: str = "") -> None:
         if not raw(name):
             raise InvalidRequest("the name is empty")
-        self._caller, self._name, self._ttl_s = caller, name, ttl_s
+        self._caller = caller
+        self._name = name
+        self._ttl_s = ttl_s
         self._kind = kind
         self._kv = KeyValueClient(caller)
         self._by_process: dict[int, tuple[deque[Attempt], dict[Waiter, Attempt]]] = {}
@@ -463,7 +468,8 @@ class _Candidate:
     @operation
     def wait_lost(self, timeout_s: float | None = None) -> Program[bool]:
         """Wait until the lock or the leadership is lost or released; return False on timeout."""
-        lost, woken = self.lost, Wakeup()
+        lost = self.lost
+        woken = Wakeup()
         lost.waiting.add(woken)
         try:
             if not lost.is_set():
@@ -513,7 +519,8 @@ class _Candidate:
     def _wait_for_earlier_attempts(self, attempt: Attempt) -> Program[bool]:
         """Wait until all earlier attempts on this object have ended; return False on timeout or `give_up`."""
         while True:
-            may_wait, first = attempt.prepare_sleep(), self._attempts[0]
+            may_wait = attempt.prepare_sleep()
+            first = self._attempts[0]
             if first is attempt:
                 return True
             if self._holders and self.lost.is_set() and not first.in_block:
@@ -544,7 +551,8 @@ class _Candidate:
                     noted = yield from self._transact(proclaim_transaction(waiter, waiter.note(self._kind, holds=True)))
                     waiter.check_lease(boot_ms(), has_key=noted.succeeded)
                 waiter.lease.report_loss_to(self.lost)
-                self.token, self._holders[waiter] = waiter.token, attempt
+                self.token = waiter.token
+                self._holders[waiter] = attempt
                 return waiter
         except BaseException:
             waiter.leave()

@@ -50,7 +50,8 @@ def _is_path_of(kind: type, path: str) -> bool:
     if getattr(sys.modules.get(module), name, None) is kind:
         return True
     home = sys.modules.get(kind.__module__)  # As a script, it has another name than on the nodes.
-    spec, file = getattr(home, "__spec__", None), getattr(home, "__file__", None) or ""
+    spec = getattr(home, "__spec__", None)
+    file = getattr(home, "__file__", None) or ""
     return name == kind.__qualname__ and (spec.name == module if spec else Path(file).stem == module.rpartition(".")[2])
 
 
@@ -65,10 +66,15 @@ class RemoteMethod:
 
     def __init__(self, target: Target, name: str) -> None:
         method = interface_of(target.kind).methods[name]
-        self._target, self._caller, self._machine = target, target.caller, target.name
-        self._encode, self._read = method.encode, method.read
+        self._target = target
+        self._caller = target.caller
+        self._machine = target.name
+        self._encode = method.encode
+        self._read = method.read
         self._source = None if method.is_command else From.LEADER
-        self.__name__, self.__qualname__, self.__doc__ = name, method.function.__qualname__, method.function.__doc__
+        self.__name__ = name
+        self.__qualname__ = method.function.__qualname__
+        self.__doc__ = method.function.__doc__
         self.__signature__ = inspect.signature(method.function.__get__(self))
 
     def __repr__(self) -> str:

@@ -33,7 +33,10 @@ class Following(Generic[Result]):
     def __init__(
         self, caller: Caller, machine: str, query: bytes, read: Callable[[bytes], Result], repeated: bytes = b""
     ) -> None:
-        self._caller, self._machine, self._query, self._read = caller, machine, query, read
+        self._caller = caller
+        self._machine = machine
+        self._query = query
+        self._read = read
         self._repeated = repeated or query
         """The query to send after the first answer. For a `Replicated` class, it does not advance cluster time."""
 

@@ -89,7 +89,8 @@ class Backlog:
     def __init__(self) -> None:
         self.changed = threading.Condition()
         self.is_full = False
-        self._count = self._bytes = 0
+        self._count = 0
+        self._bytes = 0
 
     def add(self, changes: list[Change], *, may_pause: bool = True) -> None:
         """Count changes that have arrived."""
@@ -132,8 +133,12 @@ class Watch:
         caller: object = None,
         backlog: Backlog | None = None,
     ) -> None:
-        self._watcher, self._caller, self._process = watcher, caller, this_process()
-        self.start, self.end, self.previous = start, end, previous
+        self._watcher = watcher
+        self._caller = caller
+        self._process = this_process()
+        self.start = start
+        self.end = end
+        self.previous = previous
         self._shows = {False: puts, True: deletes}
         """By `Change.removed`: whether such changes are wanted."""
         self._next = first
@@ -246,7 +251,8 @@ class Watch:
         self._check_process()
         changes: list[Change] = []
         with self._changed:
-            waiting, size = self._waiting, 0
+            waiting = self._waiting
+            size = 0
             if not waiting and self.is_closed:
                 raise self._failure or Unavailable("this watch is closed")
             reached = self.next - 1 if until is None else min(until, self.next - 1)
@@ -307,7 +313,8 @@ class Watch:
         """End the iteration once everything is read, with an error if there is one."""
         with self._changed:
             if not self.is_closed:
-                self._failure, self.is_closed = failure, True
+                self._failure = failure
+                self.is_closed = True
                 self.join(None)
                 self._tell()
 
@@ -463,7 +470,8 @@ class WatchQueries:
         if news.part or (self._parts and not news.changes and not news.compacted):  # A busy node may have no news.
             self._parts += news.part
             return self._request((news.next, group.ranges, group.previous, len(self._parts)), group)
-        parts, self._parts = self._parts, []
+        parts = self._parts
+        self._parts = []
         self._pass_on(msgspec.structs.replace(news, changes=parts + news.changes), group)
         return None
 
@@ -474,11 +482,13 @@ class WatchQueries:
             if prefix is None or not commands.lies_under(prefix, watch.start, watch.end):
                 self._driver.remove(watch)
                 watch.end_with(denial(reply))
-        self._parts, self.is_outdated = [], True
+        self._parts = []
+        self.is_outdated = True
 
     def disconnected(self) -> None:
         """Discard the pending queries and any partial revision, after the connection to the node was dropped."""
-        self._asked, self._parts = {}, []
+        self._asked = {}
+        self._parts = []
 
     def _request(self, query: tuple[object, ...], group: _Group) -> Queries:
         """Return the request for the fields of a `commands.Watch` or `WatchRest`."""

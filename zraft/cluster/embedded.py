@@ -128,7 +128,8 @@ class ChildNode:
         """The configuration; a `Client` takes it too."""
         self.id = node
         """The id of the node."""
-        self._timeout_s, self._resets = timeout_s, resets
+        self._timeout_s = timeout_s
+        self._resets = resets
         self._child: _Child | None = None
 
     @property
@@ -261,7 +262,8 @@ class _Child:
 
     def raise_failure(self) -> None:
         """Raise the error with which it has ended, once."""
-        failure, self._failure = self._failure, None
+        failure = self._failure
+        self._failure = None
         if failure is not None:
             raise failure
 

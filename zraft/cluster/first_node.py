@@ -36,7 +36,8 @@ def create(machine: Machine, cluster: str) -> tuple[Config, Token]:
     ConfigError
         The directory is in use, or the node could not start. Nothing was written.
     """
-    directory, node = machine.directory, machine.names[0]
+    directory = machine.directory
+    node = machine.names[0]
     if not is_name(cluster):
         raise ConfigError(f"--name: must be 1 to 64 of A-Z a-z 0-9 . _ -, not {cluster!r}")
     if directory.file.exists():
@@ -48,7 +49,9 @@ def create(machine: Machine, cluster: str) -> tuple[Config, Token]:
     given = config.load(directory.file, text=machine.text(node, cluster, cluster_id, {}), env=machine.environment)
     text = machine.text(node, cluster, cluster_id, shared_sections(given))  # What a join will copy.
     settings = machine.checked(text)
-    secret, pair, now_ms = new_pair(), new_pair(), time.time_ns() // 1_000_000
+    secret = new_pair()
+    pair = new_pair()
+    now_ms = time.time_ns() // 1_000_000
     first_token = keys.Create(name_of(pair.public), pair.public, keys.JOIN, lasts_ms=LASTS_S * 1_000, now_ms=now_ms)
     with machine.locked():
         if os.path.lexists(directory.path / SECRET):
@@ -65,7 +68,8 @@ def create(machine: Machine, cluster: str) -> tuple[Config, Token]:
 
 
 def _write_log(settings: Config, endpoints: Endpoints, first_token: keys.Create) -> None:
-    node, disk_id = settings.nodes[0].id, secrets.token_hex(16)
+    node = settings.nodes[0].id
+    disk_id = secrets.token_hex(16)
     membership = Membership((node,), disk_ids={node: disk_id}, endpoints={node: endpoints})
     contents = (
         (EntryKind.MEMBERSHIP, encode_membership(membership)),

@@ -168,7 +168,8 @@ class Machine(NamedTuple):
     @contextmanager
     def locked(self) -> Iterator[None]:
         """Hold the lock of the directory, which must have no node yet. If nothing is written, it is left as it was."""
-        directory, existed = self.directory, self.directory.path.exists()
+        directory = self.directory
+        existed = self.directory.path.exists()
         lock = directory.open(_FILES)
         try:
             if directory.file.exists():

@@ -75,7 +75,8 @@ def _compare_addresses(
 
 def _entered(machine: Machine, token: Token) -> Config:
     """Return the configuration that an earlier join has written; raise `ConfigError` if it is of another node."""
-    settings, path = config.load(machine.directory.file, env=machine.environment), machine.directory.path
+    settings = config.load(machine.directory.file, env=machine.environment)
+    path = machine.directory.path
     if settings.cluster_id != token.cluster_id or not settings.spans_hosts:
         raise ConfigError(
             f"{path}: holds another cluster ({settings.cluster.name}, {settings.cluster_id:016x}),"
@@ -92,7 +93,9 @@ def _entered(machine: Machine, token: Token) -> Config:
 
 def _keep_flags(machine: Machine, settings: Config, note: Callable[[str], None]) -> Config:
     """Write the new flags of a repeated join into the file; raise `ConfigError` for those that it cannot keep."""
-    file, own, choice = machine.directory.file, settings.nodes[0], machine.choice
+    file = machine.directory.file
+    own = settings.nodes[0]
+    choice = machine.choice
     if machine.bind not in (None, own.listen):
         raise ConfigError(
             f'--bind: {own.id} has joined without it; set listen: "{machine.bind}" for it in {file}, and restart it'

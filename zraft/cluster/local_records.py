@@ -19,7 +19,8 @@ class LocalRecords:
 
     def former(self, nodes: Iterable[NodeId]) -> list[NodeId]:
         """Return the removed nodes that have run here: those in `nodes`, or all if `nodes` names all current nodes."""
-        present, wanted = {node.id for node in self._config.nodes}, {*nodes}
+        present = {node.id for node in self._config.nodes}
+        wanted = {*nodes}
         removed = {event.node for event in ProcessLogReader(self._config).past()} - present
         return sorted(removed if present <= wanted else removed & wanted)
 

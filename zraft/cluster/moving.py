@@ -43,7 +43,8 @@ def order(config: Config, moves: Mapping[NodeId, Endpoints], environment: Mappin
     """
     _check_kind(config)
     listed = {each.id: Endpoints(each.peer, each.client, each.events) for each in config.nodes}
-    logged, orders = listed | read_members(config), read_orders(config)
+    logged = listed | read_members(config)
+    orders = read_orders(config)
     present = logged | {node: each.to for node, each in orders.items() if each.old == logged.get(node)} | listed
     _check(moves, present)
     _refuse_if_answering(config, {node: logged[node] for node, to in moves.items() if to != logged[node]}, moves)

@@ -452,7 +452,8 @@ def _remove_others(config: Config, survivor: NodeId, environment: dict[str, str]
 
     Returns a copy of the old file, if that had other nodes.
     """
-    others, file = [node.id for node in config.nodes if node.id != survivor], Path(config.path)
+    others = [node.id for node in config.nodes if node.id != survivor]
+    file = Path(config.path)
     if not others:
         return None
     copy = keep_copy(file)

@@ -183,7 +183,8 @@ def may_fail(known: Members) -> int:
 
 def failures_allowed(known: Members) -> str:
     """Return how many nodes may fail, such as ``3 voters (a, b, c): tolerates 1 failure``."""
-    voters, spare = [each for each in known.members if each.role == "voter"], may_fail(known)
+    voters = [each for each in known.members if each.role == "voter"]
+    spare = may_fail(known)
     silent = [each.node for each in voters if not each.answers or each.lost_data]
     names = ", ".join(each.node for each in voters) + (f"; down: {', '.join(silent)}" if silent else "")
     text = f"{len(voters)} voter{'s' * (len(voters) > 1)} ({names}): {_tolerance(spare)}"

@@ -41,7 +41,8 @@ from zraft.supervisor.control import listens
 from zraft.system.modes import lacks_modes
 from zraft.system.socketpaths import describe_unseen
 
-NODES_DEFAULT, NODES_MAX = 3, 9
+NODES_DEFAULT = 3
+NODES_MAX = 9
 FILE = "cluster.yaml"
 MEMBERS, SECRET = "members.json", "secret"
 """What `zraft init` and `zraft join` add."""

@@ -129,16 +129,19 @@ class _Source:
         return self._replace(self._key.end_mark.index, self._end(node), f": {in_one_line(value)}")
 
     def remove(self) -> str:
-        begin, end = (self._key or self._node).start_mark.index, self._end(self._node)
+        begin = (self._key or self._node).start_mark.index
+        end = self._end(self._node)
         if not self._parent.flow_style:
             begin = begin if self._key else self._syntax.rindex("-", 0, begin)
         elif self._syntax[:begin].rstrip().endswith(","):
             begin = self._syntax.rindex(",", 0, begin)
         elif self._syntax[end:].lstrip().startswith(","):
             end = self._syntax.index(",", end) + 1
-        first, last = self._line_start(begin), self._line_end(end)
+        first = self._line_start(begin)
+        last = self._line_end(end)
         if not (self._text[first:begin] + self._text[end:last]).strip():
-            begin, end = first, self._text.find("\n", last) + 1 or last
+            begin = first
+            end = self._text.find("\n", last) + 1 or last
         return self._replace(begin, end, "")
 
     def _add(self, entry: Any) -> str:
@@ -166,7 +169,8 @@ class _Source:
 
     def _replace(self, begin: int, end: int, new: str) -> str:
         """Replace a part of the text. The comments in that part move to lines of their own above it."""
-        text, first = self._text, self._line_start(begin)
+        text = self._text
+        first = self._line_start(begin)
         indent = " " * (len(text[first:]) - len(text[first:].lstrip(" ")))
         comments = "".join(indent + each + self._newline for each in _COMMENT.findall(self._masked, begin, end))
         return text[:first] + comments + text[first:begin] + new + text[end:]
@@ -174,7 +178,8 @@ class _Source:
     def _mask(self, root: yaml.Node | None) -> str:
         characters = list(self._text)
         for scalar in _scalars(root):
-            begin, end = scalar.start_mark.index, self._end(scalar)
+            begin = scalar.start_mark.index
+            end = self._end(scalar)
             begin = min(end, self._line_end(begin) + 1) if scalar.style in ("|", ">") else begin
             characters[begin:end] = "x" * (end - begin)
         return "".join(characters)

@@ -14,7 +14,8 @@ from zraft.config.yaml_reader import Place, read
 from zraft.errors import ConfigError
 from zraft.raft.types import NodeId
 
-DEFAULT, HIDDEN = "default", "(hidden)"
+DEFAULT = "default"
+HIDDEN = "(hidden)"
 SHARED_KEYS = tuple(key for key in OPTIONS if key.partition(".")[0] in SHARED_SECTIONS and key != "membership.file")
 """The options that ``zraft init`` saves and ``zraft join`` copies."""
 MUST_AGREE = (*SHARED_KEYS, "cluster.name", "discovery.expect", "discovery.remove_after_ms")
@@ -81,7 +82,8 @@ def settings_of(config: Config, node: NodeId | None = None) -> dict[str, Setting
 
     With `node`, the entries of other nodes are left out.
     """
-    lines, found = _lines(config), {}
+    lines = _lines(config)
+    found = {}
     for key, place, value in _values(config, node):
         written = f"{config.path}:{lines[place]}" if place in lines else DEFAULT
         shown, checksum = _shown(key, value)
@@ -97,7 +99,8 @@ def report_of(config: Config) -> Report:
 def differences(before: Mapping[str, Setting], after: Mapping[str, Setting]) -> Iterator[tuple[str, Setting, Setting]]:
     """Yield each key whose values differ, with both. A key that only one side has counts unless it is a default."""
     for key in {**before, **after}:
-        old, new = before.get(key, Setting()), after.get(key, Setting())
+        old = before.get(key, Setting())
+        new = after.get(key, Setting())
         if not old.equals(new) and (key in before and key in after or {old.origin, new.origin} != {DEFAULT}):
             yield key, old, new
 

@@ -26,7 +26,9 @@ _ESCAPES = {"n": "\n", "t": "\t", "r": "\r", "\n": "", '"': '"', "\\": "\\", "$"
 def variables(text: str, file: str) -> dict[str, str]:
     """Return the variables in the text of a file; raise `ConfigError` with each line that is no assignment."""
     text = re.sub(r"\r\n?", "\n", text.removeprefix("\ufeff"))  # Some editors write this mark.
-    values, mistakes, line = {}, [], 1
+    values = {}
+    mistakes = []
+    line = 1
     for statement in _STATEMENT.finditer(text + "\n"):
         if statement["mistake"]:
             advice = _COMMENT_ADVICE if re.match(r"[^=]*=\s+#", statement["mistake"]) else _ADVICE

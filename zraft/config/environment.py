@@ -23,8 +23,10 @@ PREFIX = "ZRAFT_"
 FILE_BYTES_MAX = 1 << 20
 _taken: dict[Path, str] = {}
 """The texts that were read from pipes."""
-NODES, MACHINES = "ZRAFT_NODES", "ZRAFT_MACHINES"
-CONTAINER_PORT, PRIORITY = "ZRAFT_CONTAINER_PORT", "ZRAFT_PRIORITY"
+NODES = "ZRAFT_NODES"
+MACHINES = "ZRAFT_MACHINES"
+CONTAINER_PORT = "ZRAFT_CONTAINER_PORT"
+PRIORITY = "ZRAFT_PRIORITY"
 _OWN = {PREFIX + key.replace(".", "_").upper(): key for key in OPTIONS} | {
     NODES: "nodes",
     MACHINES: "machines",

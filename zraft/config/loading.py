@@ -65,7 +65,8 @@ def load(
     if text is None:
         text = "{}" if path is None else read_text(Path(path), "the configuration")
     document = read(text)
-    settings, additions = _of_document(document, shown, base, env), Additions.of(env)
+    settings = _of_document(document, shown, base, env)
+    additions = Additions.of(env)
     warnings = _put_environment(settings, env)
     _put_overrides(settings, overrides or {})
     additions.put_flags(settings)

@@ -93,7 +93,8 @@ class FileBase(Base):
         """
         from zraft.files import replace_text, why_unwritable  # noqa: PLC0415 - clients start faster without it
 
-        home, before = self._home, ProjectRecord.read(self.directory)
+        home = self._home
+        before = ProjectRecord.read(self.directory)
         if not is_run_directory(self.directory) or (home is None and _levels_up(text)):
             return
         record = None
@@ -134,7 +135,8 @@ def typed_directory(run_directory: Path | None) -> str:
 
     Links above a project that contains its run directory are resolved: such a project moves as a whole.
     """
-    real, named = os.getcwd(), os.environ.get("PWD", "")
+    real = os.getcwd()
+    named = os.environ.get("PWD", "")
     if named != os.path.abspath(named) or os.path.realpath(named) != real:
         return real
     holds_cluster = run_directory is not None and Path(os.path.realpath(run_directory)).is_relative_to(real)

@@ -214,7 +214,8 @@ class Settings:
 
     def _check_program(self, key: str, value: Any, layer: Layer) -> Any:
         """Return a program. A path replaces only `run` of an earlier layer; a map or null replaces all fields."""
-        found, before = read_program(key, value, layer), self.values.get(key)
+        found = read_program(key, value, layer)
+        before = self.values.get(key)
         self.mistakes.extend(found.mistakes)
         self.ignorable.update(found.ignorable)
         if found.value is INVALID:

@@ -125,4 +125,5 @@ class Additions(NamedTuple):
         """Set the options that still have no value."""
         for key, value in self.defaults.items():
             if settings.values[key] is None:
-                settings.values[key], settings.origins[key] = value, DEFAULT_OF_UP
+                settings.values[key] = value
+                settings.origins[key] = DEFAULT_OF_UP

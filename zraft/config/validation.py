@@ -16,7 +16,8 @@ _NODE_ID = re.compile(r"[A-Za-z0-9._-]{1,64}")
 _CLUSTER_ID = re.compile(r"[0-9A-Fa-f]{16}")
 _CLUSTER_NAME = re.compile(r"[A-Za-z0-9._-]{1,64}")
 _ENDPOINTS = ("peer", "client", "events")
-_HEARTBEAT, _LOWER = "heartbeat.interval_ms", "election.timeout_lower_ms"
+_HEARTBEAT = "heartbeat.interval_ms"
+_LOWER = "election.timeout_lower_ms"
 _CONTROL = "supervisor.control"
 _YIELD = "hooks.yield_after_ms"
 _GRACE = "hooks.grace_ms"
@@ -27,7 +28,8 @@ _STOP_GRACE = "hooks.stop_grace_ms"
 
 def mistakes(settings: Settings) -> Iterator[str]:
     """Yield a line for each mistake; expects values of the right type."""
-    value, at = settings.values, settings.sources
+    value = settings.values
+    at = settings.sources
     yield from _cluster(value, at)
     yield from conflicts(settings)
     yield from _keys(value, at)
@@ -51,9 +53,11 @@ def conflicts(settings: Settings) -> Iterator[str]:
 
 def warnings(settings: Settings) -> Iterator[tuple[str, str]]:
     """Yield the place and a text for each setting that works but is probably unintended."""
-    value, at = settings.values, settings.sources
+    value = settings.values
+    at = settings.sources
     nodes = settings.nodes or []
-    heartbeat, lower = value[_HEARTBEAT], value[_LOWER]
+    heartbeat = value[_HEARTBEAT]
+    lower = value[_LOWER]
     if lower < RATIO_MIN * heartbeat:
         key = _HEARTBEAT if _HEARTBEAT in settings.origins and _LOWER not in settings.origins else _LOWER
         text = (
@@ -83,7 +87,8 @@ def _plain_text(settings: Settings) -> Iterator[tuple[str, str]]:
         for name in _ENDPOINTS
         if not endpoints.is_private(node[name])
     ]
-    key, name = ("nodes" if exposed else "discovery.dns"), settings.values["discovery.dns"]
+    key = "nodes" if exposed else "discovery.dns"
+    name = settings.values["discovery.dns"]
     if exposed or name:
         more = f" and {len(exposed) - 1} more" if len(exposed) > 1 else ""
         text = (
@@ -121,7 +126,8 @@ def endpoints_used_twice(
         for name in _ENDPOINTS:
             if name not in node:
                 continue
-            key, endpoint = f"nodes[{number}].{name}", node[name]
+            key = f"nodes[{number}].{name}"
+            endpoint = node[name]
             owner = taken.setdefault(endpoint, key)
             if owner == _CONTROL and _CONTROL in origins and "nodes" not in origins:
                 yield f"{origins[_CONTROL]}: {_CONTROL}: {endpoint} is {key} already; give each its own"
@@ -141,7 +147,9 @@ def _cluster(value: dict[str, Any], at: dict[str, str]) -> Iterator[str]:
 
 
 def _timing(settings: Settings) -> Iterator[str]:
-    value, at, origins = settings.values, settings.sources, settings.origins
+    value = settings.values
+    at = settings.sources
+    origins = settings.origins
     for low, high in (
         ("election.timeout_lower_ms", "election.timeout_upper_ms"),
         ("supervisor.backoff_lower_ms", "supervisor.backoff_upper_ms"),
@@ -152,7 +160,8 @@ def _timing(settings: Settings) -> Iterator[str]:
             yield f"{at[high]}: {high}: {value[high]} is below {low}, {value[low]}; raise this one or lower the other"
         else:
             yield f"{at[low]}: {low}: {value[low]} is above {high}, {value[high]}; lower this one or raise the other"
-    heartbeat, lower = value[_HEARTBEAT], value[_LOWER]
+    heartbeat = value[_HEARTBEAT]
+    lower = value[_LOWER]
     if lower > heartbeat:
         return
     if _HEARTBEAT in origins and _LOWER not in origins:
@@ -168,8 +177,10 @@ def _timing(settings: Settings) -> Iterator[str]:
 
 
 def _hooks(settings: Settings) -> Iterator[str]:
-    value, at = settings.values, settings.sources
-    leader, check = value["hooks.leader"], value["hooks.check"]
+    value = settings.values
+    at = settings.sources
+    leader = value["hooks.leader"]
+    check = value["hooks.check"]
     if isinstance(leader, HookProgram) and leader.on_success == "restart" and leader.mode not in (None, "service"):
         yield (
             f"{at['hooks.leader']}: hooks.leader: on_success: restart is for a service, and the mode is {leader.mode};"
@@ -182,7 +193,8 @@ def _hooks(settings: Settings) -> Iterator[str]:
             f" below hooks.check.interval_ms, {check.interval_ms}, or two runs would overlap; lower it or raise the"
             " other"
         )
-    yield_after, heartbeat = value[_YIELD], value[_HEARTBEAT]
+    yield_after = value[_YIELD]
+    heartbeat = value[_HEARTBEAT]
     if yield_after is not None and yield_after <= 2 * heartbeat:
         yield (
             f"{at[_YIELD]}: {_YIELD}: {yield_after} must be above two heartbeats of {heartbeat} ms, or one that is late"
@@ -234,8 +246,10 @@ def _power_off(settings: Settings) -> Iterator[str]:
 
 
 def _hook_warnings(settings: Settings) -> Iterator[tuple[str, str]]:
-    value, at = settings.values, settings.sources
-    yield_after, lower = value[_YIELD], value[_LOWER]
+    value = settings.values
+    at = settings.sources
+    yield_after = value[_YIELD]
+    lower = value[_LOWER]
     if yield_after is not None and yield_after < lower:
         text = (
             f"{_YIELD}: {yield_after} ms is less than {_LOWER}, {lower} ms; a leader would stop its"
@@ -259,7 +273,8 @@ def _nodes(nodes: list[dict[str, Any]], at: dict[str, str]) -> Iterator[str]:
         yield f"{at['nodes']}: nodes: empty; list at least one node with id, {', '.join(_ENDPOINTS)}"
     first: dict[str, int] = {}
     for number, node in enumerate(nodes):
-        key, name = f"nodes[{number}].id", node.get("id")
+        key = f"nodes[{number}].id"
+        name = node.get("id")
         if node.get("listen") and not all(str(node.get(end, "tcp:")).startswith("tcp:") for end in _ENDPOINTS):
             where = f"nodes[{number}].listen"
             yield f"{at[where]}: {where}: is for tcp endpoints, and this node has others; remove it"

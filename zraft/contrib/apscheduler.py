@@ -80,7 +80,11 @@ class _Absent(AsyncSingleton):
     """The singleton of a process that takes no part. `part` is never started."""
 
     def __init__(self, part: Singleton) -> None:
-        self._part, self._run, self.loop, self.on_start, self.on_stop = part, None, None, None, None
+        self._part = part
+        self._run = None
+        self.loop = None
+        self.on_start = None
+        self.on_stop = None
 
     def _begin(self, loop: asyncio.AbstractEventLoop) -> None:
         self.loop = loop
@@ -104,8 +108,12 @@ class _SharedScheduler:
     _job: Singleton | AsyncSingleton
 
     def __init__(self, client: Client, name: str, scheduler: Any) -> None:
-        self._scheduler, self._records, self._delay = scheduler, Records(client, name, scheduler.get_jobs()), Delay()
-        self._created_at, self.attached, self._grace_s = datetime.now(UTC), threading.Event(), 0.0
+        self._scheduler = scheduler
+        self._records = Records(client, name, scheduler.get_jobs())
+        self._delay = Delay()
+        self._created_at = datetime.now(UTC)
+        self.attached = threading.Event()
+        self._grace_s = 0.0
         scheduler.add_listener(lambda event: self._wrap(event.alias), events.EVENT_JOBSTORE_ADDED)
         for alias in scheduler._jobstores:
             self._wrap(alias)

@@ -77,7 +77,9 @@ class Scheduler(beat.Scheduler):  # type: ignore[misc]
         """The fencing token under which the run times were read."""
         self._revisions: dict[str, int | None] = {}
         self._lock_name = key_for(self._client, "", self._name, spare_bytes=_SUFFIX_BYTES).decode()
-        self._standby_ticks = self._mismatches = self._announced = 0
+        self._standby_ticks = 0
+        self._mismatches = 0
+        self._announced = 0
         self._rounds = Rounds("beat")
         self._job = self._client.singleton(self._lock_name, self._started.set, self._started.clear, fast_handover=True)
         self._job._obstacle = self._rounds.obstacle

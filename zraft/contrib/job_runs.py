@@ -40,8 +40,10 @@ class Records:
     """Names jobs alike in all processes, and reads and writes their records."""
 
     def __init__(self, client: Client, name: str, first_jobs: list[Any]) -> None:
-        self._client, self._prefix = client, f"{name}.runs/"
-        now, dated = datetime.now(UTC), [job for job in first_jobs if isinstance(job.trigger, DateTrigger)]
+        self._client = client
+        self._prefix = f"{name}.runs/"
+        now = datetime.now(UTC)
+        dated = [job for job in first_jobs if isinstance(job.trigger, DateTrigger)]
         self._at_start = {
             job.id for job in dated if job.trigger.run_date.microsecond and abs(job.trigger.run_date - now) < _AT_START
         }
@@ -85,7 +87,8 @@ class Records:
 
     def load(self) -> dict[bytes, KeyValue]:
         """Return all entries, and give a TTL to those that version 0.12 has left without one."""
-        kv, ttl_s = self._client.kv, UNLIMITED_GRACE_S + KEPT_S
+        kv = self._client.kv
+        ttl_s = UNLIMITED_GRACE_S + KEPT_S
         entries = kv.list(self._prefix)
         lasting = [each for each in entries if not each.deadline_ms]
         for write in [kv.submit_compare_and_set(each.key, each.value, each.value, ttl_s=ttl_s) for each in lasting]:

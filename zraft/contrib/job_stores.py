@@ -38,7 +38,9 @@ class Delay:
     """The time for which zraft has held up the scheduler, in this round of due jobs and in the previous one."""
 
     def __init__(self) -> None:
-        self._began = self._current_s = self._previous_s = 0.0
+        self._began = 0.0
+        self._current_s = 0.0
+        self._previous_s = 0.0
 
     def measure(self, began: float) -> float:
         """Note that the round that began at this Unix time has lasted until now; return the delay in seconds."""
@@ -60,8 +62,13 @@ class GuardedStore(ABC):
         token: Callable[[], int | None],
         in_loop: bool = False,
     ) -> None:
-        self.store, self._alias, self._records, self._delay, self._token = store, alias, records, delay, token
-        self.rounds, self._in_loop = Rounds(f"the job store {alias}"), in_loop
+        self.store = store
+        self._alias = alias
+        self._records = records
+        self._delay = delay
+        self._token = token
+        self.rounds = Rounds(f"the job store {alias}")
+        self._in_loop = in_loop
         self._reads: dict[tuple[int, bytes], Future[KeyValue | None]] = {}
         """The reads that a round has left for the next, by token and key."""
         self._is_waiting = self._was_waiting = False
@@ -76,7 +83,8 @@ class GuardedStore(ABC):
         """Yield the jobs to run. The scheduler submits each, and updates or removes it, before it takes the next."""
         token = self._token()
         # What an earlier holding has waited for excuses no misfire.
-        self._was_waiting, self._is_waiting = self._is_waiting and token in (None, self.rounds.token), False
+        self._was_waiting = self._is_waiting and token in (None, self.rounds.token)
+        self._is_waiting = False
         self.rounds.begin(token or 0)
         self._began = self._began if self._was_waiting else now.timestamp()
         with self._logging_errors():
@@ -102,7 +110,8 @@ class GuardedStore(ABC):
 
     def _with_entries(self, jobs: list[Any], token: int) -> Iterator[tuple[Any, bytes, KeyValue | None]]:
         """Yield each job whose record has been read, with its key and entry. All reads are in flight at once."""
-        keys, earlier = [self._key(job) for job in jobs], self._reads
+        keys = [self._key(job) for job in jobs]
+        earlier = self._reads
         reads = {key: earlier.get((token, key)) or self._records.read(key) for key in keys}
         self._await(reads.values())
         self._reads = {(token, key): read for key, read in reads.items() if not read.done()}
@@ -116,7 +125,8 @@ class GuardedStore(ABC):
     def _find_due(self, now: datetime, token: int) -> list[DueJob]:
         found = []
         for job, key, entry in self._with_entries(self._due_in_store(now), token):
-            last, due = self._last_run(job, entry), job._get_run_times(now)
+            last = self._last_run(job, entry)
+            due = job._get_run_times(now)
             if times := [each for each in due if last is None or each.astimezone(UTC) > last.at]:
                 trigger = self._records.trigger(job, is_local=isinstance(self, LocalStore))
                 record = LastRun(times[-1].astimezone(UTC), trigger, token, self._alias, arguments_checksum(job))
@@ -373,7 +383,8 @@ def _next_run_s(job: Any) -> float:
 
 def _names_next_run(job: Any) -> bool:
     """Return whether a new job was given a `next_run_time`, or an interval was given a `start_date` from ``now()``."""
-    trigger, now = job.trigger, datetime.now(UTC)
+    trigger = job.trigger
+    now = datetime.now(UTC)
     if job.next_run_time is None or (usual := trigger.get_next_fire_time(None, now)) is None:
         return True
     if isinstance(trigger, IntervalTrigger) and trigger.start_date.microsecond:

@@ -38,7 +38,8 @@ class ZraftStorage(Storage):
         super().__init__(uri, wrap_exceptions=wrap_exceptions)
         parts = urlsplit(uri)
         given = dict(parse_qsl(parts.query, keep_blank_values=True)) | options
-        self._prefix, timeout_s = str(given.pop("prefix", "limits/")), float(given.pop("timeout_s", 5.0))
+        self._prefix = str(given.pop("prefix", "limits/"))
+        timeout_s = float(given.pop("timeout_s", 5.0))
         path = unquote(parts.path) if parts.path != "/" else ""
         if given or not self._prefix or (path and parts.netloc):
             raise ConfigurationError(

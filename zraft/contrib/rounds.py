@@ -24,7 +24,9 @@ class Rounds:
     def __init__(self, subject: str) -> None:
         self.has_failed = self._had_failed = False
         """Whether this round has had an error, and the previous one."""
-        self._subject, self.token, self._cause = subject, 0, ""
+        self._subject = subject
+        self.token = 0
+        self._cause = ""
         self._began = self._gives_way_at = self._hangs_at = inf
 
     def begin(self, token: int) -> None:
@@ -38,7 +40,8 @@ class Rounds:
 
         An outage of the cluster does not count: the lease decides on that.
         """
-        is_first, self.has_failed = not (self.has_failed or self._had_failed), True
+        is_first = not (self.has_failed or self._had_failed)
+        self.has_failed = True
         if not isinstance(error, Unavailable | OutcomeUnknown):
             self._cause = f"{self._subject} fails: {cause(error)}"
             self._gives_way_at = min(self._gives_way_at, self._began + FAILING_S)

@@ -36,7 +36,8 @@ class RecentAnswers:
 
     def __init__(self) -> None:
         self.newest: tuple[str, ...] = ()
-        self._changes = self._returns = 0
+        self._changes = 0
+        self._returns = 0
         self._changed_at = -inf
         self._shown_at: dict[str, int] = {}
         """For each recent address, the number of the last change after which the answer had it."""
@@ -53,12 +54,14 @@ class RecentAnswers:
 
     def add(self, answer: tuple[str, ...], now_s: float) -> None:
         """Record the answer to a successful DNS query."""
-        before, self.newest = self.newest, answer
+        before = self.newest
+        self.newest = answer
         if now_s >= self._changed_at + STEADY_S:
             self._returns, self._shown_at = 0, dict.fromkeys(before, self._changes)
         if {*answer} == {*before}:
             return
-        self._changes, self._changed_at = self._changes + 1, now_s
+        self._changes = self._changes + 1
+        self._changed_at = now_s
         if is_exchange(before, answer) and ({*answer} - {*before}) & self._shown_at.keys():
             self._returns += 1
         self._shown_at |= dict.fromkeys(answer, self._changes)

@@ -113,7 +113,8 @@ class Bootstrap:
 
     def hello(self) -> dict[str, Any]:
         """Return this node's answer to a `Hello` request, with its id and its bootstrap state."""
-        me, terms = self.identity, self._terms
+        me = self.identity
+        terms = self._terms
         standing = msgspec.to_builtins(Standing(terms.expect, me.pledge, me.given_up))
         return {
             "node": me.node,
@@ -179,7 +180,8 @@ class Bootstrap:
 
     def _shortage(self, standings: dict[NodeId, Standing]) -> str:
         """Return why these empty nodes are not enough; empty if they are."""
-        dns, expect = self._terms.dns, self._terms.expect
+        dns = self._terms.dns
+        expect = self._terms.expect
         if others := [f"{node} has {each.expect}" for node, each in standings.items() if each.expect != expect]:
             return f"until all nodes have the same discovery.expect: this one has {expect}, {_some(others)}"
         if self.identity.node not in standings:

@@ -110,7 +110,8 @@ def _described(sightings: Collection[Sighting]) -> Found:
 
 
 def _absence(lookup: Lookup, resolver: Resolver) -> str:
-    name, empty = resolver.name, [each for each in lookup.answers.values() if each is not None]
+    name = resolver.name
+    empty = [each for each in lookup.answers.values() if each is not None]
     if empty:
         return (
             f"the nodes at the name {name} have no cluster yet"
@@ -176,7 +177,8 @@ class LookupReader:
     """Polls a resolver's lookups for a cluster without blocking; `cluster_id` is as for `cluster_in`."""
 
     def __init__(self, resolver: Resolver, cluster_id: int) -> None:
-        self.resolver, self.cluster_id = resolver, cluster_id
+        self.resolver = resolver
+        self.cluster_id = cluster_id
         self.trouble: Unavailable | KeyRefused | None = None
         """Why the cluster was not found in the last lookup that was read."""
         self._read: Lookup | None = None
@@ -190,7 +192,8 @@ class LookupReader:
         """Return the cluster in the newest lookup; None if no lookup is new, or on an error, kept in `trouble`."""
         if not self.has_news or (lookup := self.resolver.newest) is None:
             return None
-        self._read, self.trouble = lookup, None
+        self._read = lookup
+        self.trouble = None
         try:
             return cluster_in(lookup, self.resolver, self.cluster_id)
         except (Unavailable, KeyRefused) as error:

@@ -49,7 +49,9 @@ class Resolver:
     """Polls a DNS name and its nodes in the background. All threads share it; get it from `resolver_at`."""
 
     def __init__(self, name: str, port: int, keyring: Keyring | None) -> None:
-        self.name, self.port, self.keyring = name, port, keyring
+        self.name = name
+        self.port = port
+        self.keyring = keyring
         self.newest: Lookup | None = None
         self._made_at = self._wanted_until = -inf
         self._dns = _DnsQueries(name)
@@ -80,7 +82,8 @@ class Resolver:
 
     def wait(self, after: Lookup | None, timeout_s: float) -> Lookup | None:
         """Wait for a newer lookup than `after`; return the newest lookup, also after a timeout."""
-        until, made = monotonic() + timeout_s, threading.Event()
+        until = monotonic() + timeout_s
+        made = threading.Event()
         self.add_listener(made.set)
         try:
             while self.look() is after and (left_s := until - monotonic()) > 0:
@@ -289,7 +292,8 @@ class _Contact(Channel):
         for reply in self.replies():
             hello = reply.result
             if reply.outcome == Outcome.DONE and isinstance(hello, dict) and is_node_id(hello.get("node")):
-                self.answer, self.silent_since = Sighting(hello["node"], self.cluster_id, hello, self.boot_id), None
+                self.answer = Sighting(hello["node"], self.cluster_id, hello, self.boot_id)
+                self.silent_since = None
 
 
 class _Questions:

@@ -63,7 +63,8 @@ class FloatingIp(NamedTuple):
             raise AddressError(problem, advice) from None
         if "/" not in written or "%" in written or (at and not _NAME.fullmatch(interface)):
             raise AddressError(problem, advice)
-        ip, network = address.ip, address.network
+        ip = address.ip
+        network = address.network
         has_ends = network.prefixlen < network.max_prefixlen - 1  # RFC 3021: a /31 has two usable addresses.
         ends = (network[0], network[-1]) if isinstance(address, IPv4Interface) else (network[0],)
         if ip.is_multicast or ip.is_loopback or ip.is_unspecified or (has_ends and ip in ends):
@@ -158,7 +159,9 @@ class FloatingIp(NamedTuple):
 
     def additions(self, interface: Interface, *, expires: bool, has_prefix: bool = False) -> list[str]:
         """Return the commands of ``ip`` that add the address, or renew its lifetime."""
-        lifetime, at, has_subnet = LIFETIME_S if expires else "forever", interface.name, self.is_in_subnet(interface)
+        lifetime = LIFETIME_S if expires else "forever"
+        at = interface.name
+        has_subnet = self.is_in_subnet(interface)
         form = self.address if has_prefix else self.assigned
         add = f"address replace {form} dev {at} valid_lft {lifetime} preferred_lft"
         # Connections of the host must not take this address as their source, or a failover would break them. So it gets
@@ -246,7 +249,8 @@ def _ip(*commands: str) -> tuple[str, str]:
     program = shutil.which("ip", path=os.environ.get("PATH", "/usr/sbin:/usr/bin:/sbin:/bin"))
     if program is None:
         raise AddressError("there is no program ip on PATH", "install iproute2, or add its directory to PATH")
-    words, lines = [program, "-json", "-force", "-batch", "-"], "".join(f"{each}\n" for each in commands)
+    words = [program, "-json", "-force", "-batch", "-"]
+    lines = "".join(f"{each}\n" for each in commands)
     done = subprocess.run(words, input=lines, capture_output=True, text=True, errors="replace", check=False)  # noqa: S603
     if "BusyBox" in done.stderr:
         raise AddressError("the ip of BusyBox lacks options", "install iproute2")

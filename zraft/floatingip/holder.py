@@ -26,14 +26,17 @@ class Holder:
     def __init__(
         self, addresses: Sequence[FloatingIp], say: Callable[[str], None], warn: Callable[[str], None], *, expires: bool
     ) -> None:
-        self._say, self._warn, self._expires = say, warn, expires
+        self._say = say
+        self._warn = warn
+        self._expires = expires
         interfaces = read_interfaces()
         self._own_macs = own_macs(interfaces)
         chosen = {each: each.usable_interface(interfaces, expires=expires) for each in addresses}
         self._places = {each.fitted_to(interface): interface for each, interface in chosen.items()}
         """The interface of each address, as it was at the start or at its last change that matters."""
         self._prefixed = {each for each, at in self._places.items() if expires and self._takes_prefix(each, at)}
-        self._renewals, self._usable_at = 0, time.monotonic()
+        self._renewals = 0
+        self._usable_at = time.monotonic()
 
     def _takes_prefix(self, floating: FloatingIp, interface: Interface) -> bool:
         """Return whether an address gets its prefix. Its end must not take along one that DHCP has added since."""
@@ -96,7 +99,8 @@ class Holder:
         self._usable_at = time.monotonic()
         for each, before in self._places.items():
             if (now := seen[before.name]).mac != before.mac:
-                self._places[each], self._renewals = before._replace(mac=now.mac), 0
+                self._places[each] = before._replace(mac=now.mac)
+                self._renewals = 0
             if each in self._prefixed and not each.needs_prefix(now):  # The host's new address must be the primary.
                 self._prefixed.remove(each)
                 self._places[each] = now

@@ -129,7 +129,9 @@ def _hold(holder: Holder, signals: SignalQueue) -> int:
 def _hold_for(service: Service, holder: Holder, signals: SignalQueue) -> int:
     """Run the command, and hold the addresses until none of its processes is left."""
     service.start()
-    code, trouble, renew_at = None, "", time.monotonic() + RENEW_EVERY_S
+    code = None
+    trouble = ""
+    renew_at = time.monotonic() + RENEW_EVERY_S
     if _is_stopped(signals, 0):  # The command may have started too late for that signal.
         service.end()
     while code is None or service.has_processes:
@@ -140,7 +142,8 @@ def _hold_for(service: Service, holder: Holder, signals: SignalQueue) -> int:
         elif received is not None and received.number == signal.SIGURG and service.is_from_keeper(received.sender):
             service.cut_short()
         if time.monotonic() >= renew_at:
-            renew_at, found = time.monotonic() + RENEW_EVERY_S, holder.renew()
+            renew_at = time.monotonic() + RENEW_EVERY_S
+            found = holder.renew()
             if found and not trouble:
                 trouble = found
                 service.lose_address()

@@ -51,7 +51,8 @@ class Service:
     _is_terminated = False
 
     def __init__(self, command: Sequence[str], addresses: Sequence[str]) -> None:
-        self._command, self._addresses = command, addresses
+        self._command = command
+        self._addresses = addresses
         self._reports = Sender()
         self._setting = json.loads(setting_text(os.environ) or "{}")
         stop = self._setting or stop_setting()
@@ -104,7 +105,8 @@ class Service:
 
     def become(self, parent: int) -> NoReturn:
         """Replace this process by the command, which dies with `parent`."""
-        code, why = NOT_RUNNABLE, ""
+        code = NOT_RUNNABLE
+        why = ""
         try:
             if user := self._setting.get("user"):
                 become_user(**user)

@@ -61,7 +61,8 @@ class LinkJudge:
 
     def _check_home(self, floating: FloatingIp, chosen: Interface) -> None:
         """Raise `ZraftError` if only a wider subnet on another interface is left, where the clients are not."""
-        found, wanted = floating.prefix_on(chosen), floating.address.network.prefixlen
+        found = floating.prefix_on(chosen)
+        wanted = floating.address.network.prefixlen
         if found == wanted:
             self._homes[floating] = chosen.name
         elif found < wanted and self._homes.get(floating, chosen.name) != chosen.name:
@@ -79,7 +80,8 @@ class LinkWatch:
 
     def __init__(self, call: Call) -> None:
         self.addresses = call.ips
-        self._judge, self._probe_at = LinkJudge(call), 0.0
+        self._judge = LinkJudge(call)
+        self._probe_at = 0.0
         self.sight = Sight()
         try:
             changes = socket.socket(_AF_NETLINK, socket.SOCK_RAW)
@@ -111,7 +113,8 @@ class LinkWatch:
         except (ZraftError, OSError) as error:
             self.sight = self.sight._replace(failure=self._judge.failed(error, time.monotonic()))
             return
-        failure, held = self._judge.look(interfaces, time.monotonic()), self._judge.held
+        failure = self._judge.look(interfaces, time.monotonic())
+        held = self._judge.held
         self.sight = Sight(failure, tuple(held), tuple(each for each in self.sight.contested if each in held))
         if held and time.monotonic() >= self._probe_at:
             self._probe_at = time.monotonic() + PROBE_EVERY_S

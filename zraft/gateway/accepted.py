@@ -74,7 +74,8 @@ class Accepted(asyncio.Protocol, asyncio.Transport):
     """
 
     def __init__(self, connections: Connections, speak: Callable[[], asyncio.Protocol]) -> None:
-        self._connections, self._speak = connections, speak
+        self._connections = connections
+        self._speak = speak
         self._protocol: asyncio.Protocol | None = None
         self.unread_s = UNREAD_S
         self.on_look: Callable[[float], None] | None = None
@@ -119,7 +120,9 @@ class Accepted(asyncio.Protocol, asyncio.Transport):
     def connection_lost(self, exc: Exception | None) -> None:
         """Tell the protocol, and let go of it."""
         self._connections.forget(self)
-        protocol, self._protocol, self.on_look = self._protocol, None, None
+        protocol = self._protocol
+        self._protocol = None
+        self.on_look = None
         if protocol is not None:
             protocol.connection_lost(exc)
 
@@ -127,7 +130,8 @@ class Accepted(asyncio.Protocol, asyncio.Transport):
         """Check the time limits."""
         unsent = self._socket.get_write_buffer_size()
         if not unsent or unsent != self._unsent:
-            self._unsent, self._moved_at = unsent, now
+            self._unsent = unsent
+            self._moved_at = now
         if now >= self._moved_at + self.unread_s:
             self.abort()
         elif self.on_look is not None:

@@ -125,7 +125,8 @@ class AccessControl:
 
     def _foreign(self, method: str, path: str, headers: Headers) -> str:
         """Return why a request is refused that a page of another site may have sent; empty if it is not."""
-        host, origin = headers.get("host", ""), headers.get("origin")
+        host = headers.get("host", "")
+        origin = headers.get("origin")
         is_of_etcd_client = (
             origin is None and method == "POST" and path.startswith(ETCD_PREFIXES)
         )  # A browser names one.

@@ -16,7 +16,8 @@ class Budgeted:
     """
 
     def __init__(self, app: ASGIApp, budget: Budget) -> None:
-        self._app, self._budget = app, budget
+        self._app = app
+        self._budget = budget
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         """Carry out one request."""
@@ -31,7 +32,9 @@ class Budgeted:
             if message["type"] == "http.response.start":
                 start = message
                 return
-            body, head, start = message.get("body", b""), start, None
+            body = message.get("body", b"")
+            head = start
+            start = None
             is_whole = head is not None and not message.get("more_body", False)
             if is_whole and len(body) > UNCOUNTED_BYTES and (refusal := _refusal(scope, room, len(body))) is not None:
                 await refusal(scope, receive, send)

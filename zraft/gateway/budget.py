@@ -21,7 +21,9 @@ STALLED_S = 5.0
 WAIT_S = 30.0
 """How long a call without a deadline waits for room."""
 LOOK_S = 0.5
-_SHARE, _SHARE_OF_FINAL, _SHARE_FOR_OUTSIDE = 4, 2, 8
+_SHARE = 4
+_SHARE_OF_FINAL = 2
+_SHARE_FOR_OUTSIDE = 8
 
 
 class Outlet(Protocol):
@@ -55,7 +57,8 @@ class Room:
     __slots__ = ("_budget", "is_final", "outlet", "size")
 
     def __init__(self, budget: "Budget", outlet: Outlet) -> None:
-        self._budget, self.outlet = budget, outlet
+        self._budget = budget
+        self.outlet = outlet
         self.size = 0
         self.is_final = False
 
@@ -92,7 +95,8 @@ class Budget:
         self._holders: set[Room] = set()
         self._outside: Room | None = None
         self._waiting: dict[Room, tuple[int, asyncio.Event]] = {}
-        self._is_serving_due = self._is_look_due = False
+        self._is_serving_due = False
+        self._is_look_due = False
 
     def grant(self, room: Room, size: int) -> bool:
         """Let a room grow to this size if it fits; return whether it has."""

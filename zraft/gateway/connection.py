@@ -73,7 +73,8 @@ class Connection(HttpToolsProtocol):
                 self._http2.take_over(cast(Accepted, self.transport), data)
             if PREFACE.startswith(data[: len(PREFACE)]):
                 return
-            self._http2, self._first = None, b""
+            self._http2 = None
+            self._first = b""
         is_between = self.cycle is None or self.cycle.response_complete
         if is_between and self._timer is None:
             self._wait_for_headers()
@@ -121,7 +122,8 @@ class Connection(HttpToolsProtocol):
             return
         self._stop_waiting()
         super().on_headers_complete()
-        self._pending_bytes, self._is_in_body = 0, True
+        self._pending_bytes = 0
+        self._is_in_body = True
 
     def on_body(self, body: bytes) -> None:
         """Pass a part of the body on."""
@@ -133,7 +135,8 @@ class Connection(HttpToolsProtocol):
         """Tell the application that the body is complete, unless its trailers are too large."""
         self._check_size()
         if self._is_in_body and not self.transport.is_closing():
-            self._pending_bytes, self._is_in_body = 0, False
+            self._pending_bytes = 0
+            self._is_in_body = False
             super().on_message_complete()
 
     def _check_size(self) -> None:

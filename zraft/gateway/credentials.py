@@ -62,13 +62,16 @@ class _Files:
     """
 
     def __init__(self, what: str, paths: Sequence[Path], load: Callable[[], None]) -> None:
-        self._what, self._paths, self._load = what, paths, load
+        self._what = what
+        self._paths = paths
+        self._load = load
         self._has_stream = any(map(is_special, paths))
         self._read = self._seen = [*map(_state, paths)]
 
     def look(self) -> None:
         """Read them if they have changed, and were the same at the last look."""
-        before, self._seen = self._seen, [*map(_state, self._paths)]
+        before = self._seen
+        self._seen = [*map(_state, self._paths)]
         if self._read != self._seen == before and not self._has_stream:
             self.read()
 

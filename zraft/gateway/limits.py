@@ -50,7 +50,8 @@ class Limits:
 
         async def take() -> Message:
             nonlocal whole
-            first, whole = whole, None
+            first = whole
+            whole = None
             if isinstance(first, HTTPException):
                 raise first  # In the application, which answers it as its other errors.
             return await receive() if first is None else first  # The second waits for the end of the connection.

@@ -29,7 +29,8 @@ class Logins:
     """
 
     def __init__(self, users: Mapping[str, User], secret: bytes = b"") -> None:
-        self._users, self._secret = users, secret
+        self._users = users
+        self._secret = secret
         self.passwords = Passwords(users)
         self.on_change: list[Callable[[], None]] = []
         """Called after the users have been replaced."""

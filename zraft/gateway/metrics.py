@@ -252,7 +252,8 @@ def _sizes(status: Status, counters: Counters | None) -> Iterator[Metric]:
 
     The alerts of etcd compare the two, so its "database" is what the quota counts.
     """
-    used, name = status.store_bytes, "etcd_mvcc_db_total_size_in_bytes"
+    used = status.store_bytes
+    name = "etcd_mvcc_db_total_size_in_bytes"
     if used is None and counters is not None:  # A node without a quota.
         yield GaugeMetricFamily(
             name, "Size of the log and the snapshots on disk.", counters.log_bytes + counters.snapshot_bytes

@@ -44,7 +44,8 @@ ENDING_S = 2
 """How long requests in flight may take after the signal that ends the gateway."""
 CALLS_SHARE, STUCK_SHARE = 0.5, 0.75
 """The shares of `ENDING_S` after which etcd calls get an error, and clients that delay the shutdown are cut off."""
-_TIME, _LOG_LINE = "{time:YYYY-MM-DDTHH:mm:ss.SSS!UTC}Z ", "{level:<7} {message}"
+_TIME = "{time:YYYY-MM-DDTHH:mm:ss.SSS!UTC}Z "
+_LOG_LINE = "{level:<7} {message}"
 
 
 class _Server(uvicorn.Server):
@@ -66,8 +67,12 @@ class _Server(uvicorn.Server):
         end_pages: Callable[[], None],
     ) -> None:
         super().__init__(config)
-        self._api, self._http2, self._connections, self._credentials = api, http2, connections, credentials
-        self._ready, self._end_pages = ready, end_pages
+        self._api = api
+        self._http2 = http2
+        self._connections = connections
+        self._credentials = credentials
+        self._ready = ready
+        self._end_pages = end_pages
 
     async def startup(self, sockets: list[socket.socket] | None = None) -> None:
         await super().startup(sockets)
@@ -146,10 +151,14 @@ def run(config: Config, settings: Settings, ready: Callable[[str], None], listen
     listener = listener or listen(settings)
     _set_up_log()
     raise_file_limit()
-    backend, logins, budget = Backend(config, settings.node, settings.timeout_s), credentials.logins, Budget()
+    backend = Backend(config, settings.node, settings.timeout_s)
+    logins = credentials.logins
+    budget = Budget()
     app, api = create_app(settings, backend, credentials), Api(backend, settings, logins, budget)
-    connections, http2 = Connections(), GrpcServer(api).http2
-    names, own = own_names(config, settings), own_url(config, settings)
+    connections = Connections()
+    http2 = GrpcServer(api).http2
+    names = own_names(config, settings)
+    own = own_url(config, settings)
     options = uvicorn.Config(
         Lingering(AccessControl(Limits(Budgeted(EtcdJson(app, api), budget)), settings, names, own, logins)),
         loop="uvloop",

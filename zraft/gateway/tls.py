@@ -29,7 +29,10 @@ _MEANINGS = {
     "SSLV3_ALERT_CERTIFICATE_EXPIRED": "the client says that --cert has expired",
 }
 """By the reason that OpenSSL gives."""
-_BEFORE_VALIDITY, _LONG_FORM, _EXPLICIT_VERSION, _UTC_TIME = 3, 0x80, 0xA0, 0x17
+_BEFORE_VALIDITY = 3
+_LONG_FORM = 0x80
+_EXPLICIT_VERSION = 0xA0
+_UTC_TIME = 0x17
 
 
 class Tls:
@@ -73,7 +76,8 @@ class Tls:
 
     def refused(self, peer: str, why: ssl.SSLError | str) -> None:
         """Log a failed handshake, unless one was logged for the same reason just before."""
-        reason, now = why if isinstance(why, str) else _reason_of(why), time.monotonic()
+        reason = why if isinstance(why, str) else _reason_of(why)
+        now = time.monotonic()
         logged_at, count = self._refusals.get(reason, (-inf, 0))
         if now < logged_at + LOG_AGAIN_S:
             self._refusals[reason] = logged_at, count + 1
@@ -128,8 +132,10 @@ def _shown_by(context: ssl.SSLContext) -> bytes:
     """Return the certificate that clients get, by a handshake in memory. The `ssl` module has no other way to it."""
     trusting = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     trusting.check_hostname, trusting.verify_mode = False, ssl.CERT_NONE
-    there, back = ssl.MemoryBIO(), ssl.MemoryBIO()
-    client, server = trusting.wrap_bio(back, there), context.wrap_bio(there, back, server_side=True)
+    there = ssl.MemoryBIO()
+    back = ssl.MemoryBIO()
+    client = trusting.wrap_bio(back, there)
+    server = context.wrap_bio(there, back, server_side=True)
     for end in (client, server) * 3:
         with suppress(ssl.SSLWantReadError):
             end.do_handshake()
@@ -151,7 +157,9 @@ def _items(content: bytes) -> list[tuple[int, bytes]]:
     """Return tag and content of each value in DER."""
     found = []
     while content:
-        tag, length, start = content[0], content[1], 2
+        tag = content[0]
+        length = content[1]
+        start = 2
         if length >= _LONG_FORM:
             start += length - _LONG_FORM
             length = int.from_bytes(content[2:start])

@@ -27,10 +27,12 @@ class TlsConnection(Accepted):
         super().__init__(connections, speak)
         self._tls = tls
         self._accepted_at = time.monotonic()
-        self._incoming, self._outgoing = ssl.MemoryBIO(), ssl.MemoryBIO()
+        self._incoming = ssl.MemoryBIO()
+        self._outgoing = ssl.MemoryBIO()
         self._session: ssl.SSLObject | None = None
         """Made with the first bytes, so that a silent connection costs next to nothing."""
-        self._is_open = self._has_failed = False
+        self._is_open = False
+        self._has_failed = False
 
     def _begin(self) -> None:
         self._connections.in_handshake[self] = None
@@ -112,7 +114,8 @@ class TlsConnection(Accepted):
     def write(self, data: bytes | bytearray | memoryview) -> None:
         """Encrypt and send bytes, unless the connection has ended."""
         assert self._session is not None, "a protocol begins after the handshake"
-        rest, encrypted = memoryview(data), []
+        rest = memoryview(data)
+        encrypted = []
         while rest and not self.is_closing():
             rest = rest[self._session.write(rest[:_SLICE_BYTES]) :]
             encrypted.append(self._outgoing.read())

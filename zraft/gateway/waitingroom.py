@@ -36,7 +36,9 @@ class WaitingRoom(ThreadingHTTPServer):
     def __init__(self, listener: socket.socket, settings: Settings) -> None:
         super().__init__(("", 0), _Handler, bind_and_activate=False)
         self.socket.close()
-        self.socket, self.reason, self.has_users = listener, _TO_STRANGERS, settings.users is not None
+        self.socket = listener
+        self.reason = _TO_STRANGERS
+        self.has_users = settings.users is not None
         self.tls = None if settings.certificate is None else Tls(settings).context
 
     def __enter__(self) -> Self:
@@ -64,9 +66,13 @@ class _Handler(BaseHTTPRequestHandler):
     def do_GET(self) -> None:
         reason = _TO_STRANGERS if self.server.has_users else self.server.reason
         if self.command in ("GET", "HEAD") and self.path == "/":
-            code, kind, body = 200, "text/html; charset=utf-8", _PAGE.format(html.escape(reason))
+            code = 200
+            kind = "text/html; charset=utf-8"
+            body = _PAGE.format(html.escape(reason))
         else:
-            code, kind, body = 200 if self.path == "/livez" else 503, "application/json", json.dumps({"error": reason})
+            code = 200 if self.path == "/livez" else 503
+            kind = "application/json"
+            body = json.dumps({"error": reason})
         self.send_response(code)
         self.send_header("Content-Type", kind)
         self.send_header("Content-Length", str(len(encoded := body.encode(errors="replace"))))

@@ -367,7 +367,8 @@ def run_order(
     if program.addresses is None:
         return order
     may_exit = event == "leader" and program.mode is not Mode.SERVICE
-    of_node, may_fail = base_environment(settings.base_env), may_exit and program.may_fail_behind_addresses
+    of_node = base_environment(settings.base_env)
+    may_fail = may_exit and program.may_fail_behind_addresses
     return for_addresses(
         order, program.addresses, of_node, may_exit=may_exit, may_fail=may_fail, stop_grace_ms=settings.stop_grace_ms
     )

@@ -66,7 +66,8 @@ def digest_of(snapshot: Iterable[bytes]) -> bytes:
 
 def digest_of_pickles(data: bytes) -> bytes:
     """Return the digest of the values of one pickle or several in a row; of the bytes if they are something else."""
-    file, values = BytesIO(data), []
+    file = BytesIO(data)
+    values = []
     try:
         while file.tell() < len(data):
             values.append(_read(file))
@@ -77,7 +78,8 @@ def digest_of_pickles(data: bytes) -> bytes:
 
 def _decompressed(data: bytes) -> bytes:
     """Return the content of one stream of gzip or zlib, or of several in a row; `data` if it is something else."""
-    file, content = BytesIO(data), []
+    file = BytesIO(data)
+    content = []
     while file.tell() < len(data):
         stream = zlib.decompressobj(_EITHER_HEADER)
         try:
@@ -98,7 +100,8 @@ def _read(file: BytesIO) -> _Value:
     stacks: list[list[_Value]] = [[]]  # A mark begins a new one.
     memo: dict[object, _Value] = {}
     for operation, argument, _ in genops(file):
-        name, taken = operation.name, operation.stack_before
+        name = operation.name
+        taken = operation.stack_before
         if name == "MARK":
             stacks.append([])
         elif name == "MEMOIZE" or name.endswith("PUT"):

@@ -59,10 +59,12 @@ def refusal_answer(refusal: ZraftError, *, with_code: bool = True) -> bytes:
 
 def failure_answer(machine: str, error: BaseException, level: int, *, is_command: bool) -> bytes:
     """Return the answer for a bug in a machine: only the exception's type, as its text may contain memory addresses."""
-    code, text = Answer.INVALID, f"the machine {machine} failed: {type(error).__name__}"
+    code = Answer.INVALID
+    text = f"the machine {machine} failed: {type(error).__name__}"
     if level >= OWN_MACHINES:
         effect = "part of the command's change may stay; " if is_command else ""
-        code, text = Answer.FAILED, f"{text}; {effect}the log of the node has the traceback"
+        code = Answer.FAILED
+        text = f"{text}; {effect}the log of the node has the traceback"
     return bytes([code]) + text.encode(errors="backslashreplace")
 
 

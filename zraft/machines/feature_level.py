@@ -45,11 +45,16 @@ from zraft.text import one_line
 
 MACHINE = "requires-zraft-0.2"
 """The name under which the command is in the log, and the level in a snapshot."""
-WHOLE_TRANSACTIONS = TOPIC_TEXTS = 2
-QUOTA = DEFERRING = CODES = 3
+WHOLE_TRANSACTIONS = 2
+TOPIC_TEXTS = 2
+QUOTA = 3
+DEFERRING = 3
+CODES = 3
 KEYS = 4
 OWN_MACHINES = 5
-MOVES = USERS = DEADLINES = 6
+MOVES = 6
+USERS = 6
+DEADLINES = 6
 EXACT_DEADLINES = 7
 DRAINS = 8
 STOPS = 9

@@ -62,7 +62,8 @@ class SessionTable:
         """Set the time to live and the maximum number of sessions, and remove the sessions that exceed them."""
         assert ttl_ms > 0, f"the time to live of sessions must be positive: {ttl_ms} ms"
         assert count_max > 0, f"at least one session must be allowed: {count_max}"
-        self.ttl_ms, self.count_max = ttl_ms, count_max
+        self.ttl_ms = ttl_ms
+        self.count_max = count_max
         self.expire(now_ms)
         while len(self._sessions) > count_max:
             self.end(next(iter(self._sessions)))
@@ -117,7 +118,8 @@ class SessionTable:
     def keep_answers(self, session: Session, sequence: int, answers: bytes) -> None:
         """Keep the answers to the newest batch of `session`, which must be the most recently used session."""
         self._answers_bytes += len(answers) - len(session.answers)
-        session.sequence, session.answers = sequence, answers
+        session.sequence = sequence
+        session.answers = answers
         while self._answers_bytes > self._answers_bytes_max and len(self._sessions) > 1:
             self.end(next(iter(self._sessions)))
 
@@ -127,6 +129,7 @@ class SessionTable:
 
     def restore(self, sessions: Iterable[Session], ttl_ms: int, count_max: int) -> None:
         """Replace the limits, and all sessions by `sessions`, in the order in which `copy` returned them."""
-        self.ttl_ms, self.count_max = ttl_ms, count_max
+        self.ttl_ms = ttl_ms
+        self.count_max = count_max
         self._sessions = OrderedDict((session.number, session) for session in sessions)
         self._answers_bytes = sum(len(session.answers) for session in self._sessions.values())

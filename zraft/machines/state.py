@@ -142,7 +142,8 @@ class Machines:
         self.keys = next((each for each in machines.values() if isinstance(each, Keys)), Keys())
         """The keys of clients."""
         self.sessions = SessionTable(answers_bytes_max)
-        self._ttl_ms, self._count_max = ttl_ms, count_max
+        self._ttl_ms = ttl_ms
+        self._count_max = count_max
         self._on_failure = on_failure
         self._watch = watch or Unwatched()
         self.index: Index = 0
@@ -200,7 +201,9 @@ class Machines:
         assert entry.index == self.index + 1, f"entry {entry.index} applied right after {self.index}"
         assert entry.time_ms >= self.time_ms, f"time fell from {self.time_ms} to {entry.time_ms} at {entry.index}"
         self.sessions.expire(entry.time_ms)
-        self.last_batch = self.last_key = self.last_migration = None
+        self.last_batch = None
+        self.last_key = None
+        self.last_migration = None
         is_command = entry.kind == EntryKind.COMMAND
         result = (yield from self._apply_command(entry, batch)) if is_command else self._apply_other(entry)
         self.index, self.term, self.time_ms = entry.index, entry.term, entry.time_ms
@@ -212,7 +215,8 @@ class Machines:
             return self._apply_session_change(entry)
         if entry.kind == EntryKind.NOOP:
             ballot = _decode_ballot(entry.data)
-            self.leader, self.migration = ballot.leader, None
+            self.leader = ballot.leader
+            self.migration = None
             for name, observer in self._observers:
                 observer.leader_elected(ballot, self._at(entry, 0, name))
         elif entry.kind == EntryKind.MEMBERSHIP:
@@ -292,7 +296,8 @@ class Machines:
 
     def _migrate(self, command: migration.Command) -> Work[Result]:
         """Apply one step of a migration."""
-        attempt, machine = self.migration, self.own.classes[command.machine]
+        attempt = self.migration
+        machine = self.own.classes[command.machine]
         if command.step is migration.Step.BEGIN:
             self.migration = migration.Attempt(command.machine, [], []) if machine.awaits_migration else None
         elif attempt is None or command.step is migration.Step.ABORT:
@@ -504,7 +509,8 @@ class Machines:
 
     def answering(self, machine: str, query: bytes, key: Key | None = None) -> Work[bytes]:
         """Answer one query of a key from the current state; the answer begins with its `zraft.wire.requests.Answer`."""
-        target, store = self._machines.get(machine), self._pausing.get(machine)
+        target = self._machines.get(machine)
+        store = self._pausing.get(machine)
         if target is None:
             return _INVALID + failures.no_machine(machine).encode()
         if store is None and self.own.waits(machine, self.feature_level):
@@ -540,7 +546,8 @@ class Machines:
 
     def digests(self, names: Container[str] = ()) -> Digests:
         """Return the digest of the snapshot of each of these machines, or of all; that takes as long as a snapshot."""
-        found, failed = {}, []
+        found = {}
+        failed = []
         for name, machine in sorted(self._machines.items()):
             if (names and name not in names) or not self.has_begun(name):
                 continue
@@ -588,9 +595,12 @@ class Machines:
         `last` must be after the last applied entry, and in a later term.
         """
         assert last.index > self.index and last.term > self.term, f"no leap: {last} after {self.index}@{self.term}"
-        revisions, by = self._revisions(), last.term - self.term
+        revisions = self._revisions()
+        by = last.term - self.term
         self.index, self.term = last.index, last.term
-        self.leader, self.membership, self.migration = None, membership, None
+        self.leader = None
+        self.membership = membership
+        self.migration = None
         if not keeps_sessions:
             self.sessions.restore((), self.sessions.ttl_ms, self.sessions.count_max)
         for name, observer in self._observers:
@@ -639,8 +649,10 @@ def _apply_whole(
     As long as `goes_on` allows it, a plain result is added to `answers` instead, and the next command follows at once.
     For a short command, that saves more time than it takes itself.
     """
-    given, last = answers.given, len(commands) - 1
-    limit, room = sys.getrecursionlimit(), failures.stack_depth() + failures.FRAMES_MAX - 1
+    given = answers.given
+    last = len(commands) - 1
+    limit = sys.getrecursionlimit()
+    room = failures.stack_depth() + failures.FRAMES_MAX - 1
     try:
         while True:
             sys.setrecursionlimit(room)

@@ -27,7 +27,8 @@ def finish(work: Work[Item]) -> Item:
 
 def sliced(items: Iterable[Item]) -> Iterator[list[Item]]:
     """Yield the items in short lists. The first lists are shorter still, since many readers stop early."""
-    remaining, length = iter(items), _FIRST_SLICE_ITEMS
+    remaining = iter(items)
+    length = _FIRST_SLICE_ITEMS
     while part := list(islice(remaining, length)):
         yield part
         length = min(4 * length, SLICE_ITEMS)

@@ -145,7 +145,8 @@ class Chronicle:
 
     def _update(self, now_ms: float) -> None:
         self._is_stale = False
-        before, self._known = self._known, {}
+        before = self._known
+        self._known = {}
         for key, line in self._lines():
             # An election, or a script that exits at once, makes these needless.
             may_vanish = line.kind in ("leaderless", "runs")

@@ -83,11 +83,13 @@ class ClusterView:
     def _update_leader(self, node: NodeId, known: "_NodeView") -> None:
         leader = node if known.role == Role.LEADER else known.leader
         if leader is not None and known.term > self._leader_term:
-            self._leader_term, self._leader = known.term, leader
+            self._leader_term = known.term
+            self._leader = leader
 
     def _forget_leader(self) -> None:
         # The term of a cluster never falls. If it fell on most nodes, this is a new cluster with the same node names.
-        self._leader_term, self._leader = 0, None
+        self._leader_term = 0
+        self._leader = None
         for name in self._emptied:
             self._update_leader(name, self._nodes[name])
         self._emptied.clear()
@@ -128,8 +130,10 @@ class _NodeView:
             if self.boot_id is not None:
                 self.former_boots.add(self.boot_id)
             self.boot_id = boot_id
-            self.role = self.leader = None
-            self.has_reported = self.stopped = False
+            self.role = None
+            self.leader = None
+            self.has_reported = False
+            self.stopped = False
         return True
 
     def update(self, report: RoleEvent | Status) -> None:

@@ -8,7 +8,8 @@ from zraft.monitor.node_row import NodeRow
 from zraft.raft.types import NodeId
 
 Verb = Literal["kill", "stop", "start", "pause", "resume", "isolate", "reconnect"]
-WRITE_EVERY_S, TTL_S = 0.3, 60
+WRITE_EVERY_S = 0.3
+TTL_S = 60
 _numbers = itertools.count(1)
 
 

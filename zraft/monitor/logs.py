@@ -131,7 +131,8 @@ class LogTable:
     def grid(self, nodes: Sequence[NodeRow], now_ms: float) -> LogGrid:
         """Return the logs of these nodes."""
         logs = [self._logs.get(node.name) or _Log() for node in nodes]
-        rows, marked = [], []
+        rows = []
+        marked = []
         for node, log in zip(nodes, logs, strict=True):
             replaced = {index: term for index, (term, at_ms) in log.replaced.items() if now_ms < at_ms + MARKED_MS}
             boxes = {entry.index: Box(entry, replaced.get(entry.index, 0)) for entry in log.part.entries}
@@ -144,7 +145,8 @@ class LogTable:
 
 
 def _about(lost: Mapping[Index, Term], now: Mapping[Index, EntryView]) -> str:
-    first, more = min(lost), f", with {len(lost) - 1} after it" if len(lost) > 1 else ""
+    first = min(lost)
+    more = f", with {len(lost) - 1} after it" if len(lost) > 1 else ""
     return (
         f"REPLACED entry {first} of term {lost[first]}{more}: never committed, and term {now[first].term} has its place"
     )

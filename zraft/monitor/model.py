@@ -304,7 +304,8 @@ class MonitorModel:
 
     def _status(self, name: NodeId, row: Row, now_ms: float) -> Status | None:
         """Return the status of a node as of now; None if it is down."""
-        status, process = self._statuses.get(name), self._processes.get(name)
+        status = self._statuses.get(name)
+        process = self._processes.get(name)
         is_silent = row.state == "stopped" or (self._counts_silence and row.state != "up") or name in self._gone
         if status is None or is_silent or (process is not None and process.state != "running"):
             return None
@@ -346,7 +347,8 @@ class MonitorModel:
 
     def _behind(self, name: NodeId) -> int | None:
         """Return how many entries a node lacked for certain when it told the length of its log."""
-        status, told_at = self._statuses.get(name), self._told_at.get(name, 0.0)
+        status = self._statuses.get(name)
+        told_at = self._told_at.get(name, 0.0)
         earlier = [index for at_ms, index in self._last_indexes if at_ms <= told_at]
         if status is None or not earlier or self._has_generations:
             return None

@@ -76,7 +76,8 @@ def read_mark(config: Config, node_id: NodeId) -> Mark:
 
 def discovery(config: Config, lookup: Callable[[], Lookup | None]) -> Discovery | None:
     """Return the settings for DNS discovery; None if the configuration lists the nodes."""
-    settings, is_manual = config.discovery, config.membership.promote == "manual"
+    settings = config.discovery
+    is_manual = config.membership.promote == "manual"
     if settings.dns is None:
         return None
     return Discovery(
@@ -170,7 +171,8 @@ def python_version() -> str:
 
 def core_settings(config: Config, node_id: NodeId, disk_id: str, clock: Clock) -> Settings:
     """Return the settings of the Raft core."""
-    own, failback = config.node(node_id), config.election.failback_after_ms
+    own = config.node(node_id)
+    failback = config.election.failback_after_ms
     return Settings(
         id=node_id,
         disk_id=disk_id,
@@ -288,7 +290,8 @@ def check_repairable(raft: Raft, storage: Storage) -> None:
 
 def check_movable(raft: Raft, addresses: Addresses) -> None:
     """Raise `ConfigError` if this node has a new address, and the other voters are no quorum to commit the move."""
-    current, own = raft.memberships.current, raft.settings.endpoints
+    current = raft.memberships.current
+    own = raft.settings.endpoints
     if own is None or not raft.waits_for_move or addresses.ordered(raft.id, current) == own:
         return
     if not others_can_decide(current, raft.id):

@@ -126,7 +126,8 @@ class HostChecks:
 
     def take_link_state(self, state: tuple[str, bool]) -> bool:
         """Record a state of `links`; return whether it is new."""
-        before, self._link_state = self._link_state, state
+        before = self._link_state
+        self._link_state = state
         if (failure := state[0]) != before[0]:
             logger.log("ERROR" if failure else "INFO", "floating IP: {}", failure or "this host can hold it again")
         return state != before
@@ -173,7 +174,8 @@ class Scripts(msgspec.Struct):
         """Handle the reports of the guard, and run the checks that are due."""
         for report in reports:
             self.reported(report)
-        checkup, links = self.checks.checkup, self.checks.links
+        checkup = self.checks.checkup
+        links = self.checks.links
         if checkup is not None and checkup.turn(now, self.scheduler.node_condition.check_context):
             self.replica.placement.fitness_changed()
         if links is not None and self.checks.take_link_state(links.state):

@@ -65,7 +65,8 @@ class Housekeeping(msgspec.Struct):
         self.deadline = min(status_by, self._line_at) if self.line_every_s else status_by
 
     def _look_at_members(self, now: float) -> None:
-        connections, raft = self.connections, self.replica.raft
+        connections = self.connections
+        raft = self.replica.raft
         connections.look(raft, now)
         self._reminders.log(connections.conflicts() + connections.address_warnings(), now)
         connections.peers.renew_addresses()

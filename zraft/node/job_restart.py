@@ -52,7 +52,8 @@ def read_release(config: Config) -> Release:
     """Read the files of all scripts, and run the preflight check. This may block."""
     from zraft.hooks.checking.preflight import Needs, why_cannot_run  # noqa: PLC0415 - nodes start faster without it
 
-    found, event = {}, "leader"
+    found = {}
+    event = "leader"
     try:
         for event, script in scripts_of(config.hooks).items():
             found[event] = ScriptEnvironment.of(script, config)

@@ -20,7 +20,8 @@ def main() -> None:
     """Try to load the configured state machines, print any error, and exit."""
     fields = json.load(sys.stdin.buffer)  # Unlike msgspec, json takes paths that are not UTF-8.
     config = msgspec.convert(fields, Config)
-    code, warnings = 0, list[str]()
+    code = 0
+    warnings = list[str]()
     with open(os.dup(1), "w", encoding="utf-8", errors="backslashreplace") as report:
         os.dup2(2, 1)  # What a module prints is no part of the report.
         try:

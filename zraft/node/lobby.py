@@ -59,7 +59,8 @@ class _Lobby:
         self._bootstrap = Bootstrap(directory.identity, terms, secrets.randbits)
         self._codec = codec.Codec(0, directory.identity.node, codec.new_boot_id())
         self._rejected = Rejections(boot_ms)
-        self._said, self._remind_at = self._bootstrap.waiting, boot_ms() + _FIRST_LOOKUP_MS
+        self._said = self._bootstrap.waiting
+        self._remind_at = boot_ms() + _FIRST_LOOKUP_MS
         self.poller = Poller()
         factory = ending.enter_context(closing(sockets.SocketFactory(node_keyring(config))))
         self._authenticator = None if factory.keyring is None else Authenticator(factory, self._rejected)
@@ -109,7 +110,8 @@ class _Lobby:
                 sockets.send(self._socket, [client, *self._codec.encode(reply)])
 
     def _say_waiting(self) -> None:
-        now, waiting = boot_ms(), self._bootstrap.waiting
+        now = boot_ms()
+        waiting = self._bootstrap.waiting
         if self._directory.identity.cluster is None and (waiting != self._said or now >= self._remind_at):
             self._said, self._remind_at = waiting, now + REMIND_EVERY_MS
             logger.info("{}", waiting)

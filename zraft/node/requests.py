@@ -52,9 +52,16 @@ class ClientRequests:
         clock: Clock,
         report: Report | None,
     ) -> None:
-        self._config, self._connections, self._scripts = config, connections, scripts
-        self._storage, self._event_file, self._clock, self._report = storage, event_file, clock, report
-        self._replica, self._transport, self._budget = scripts.replica, connections.transport, by_clock(clock.now_ms)
+        self._config = config
+        self._connections = connections
+        self._scripts = scripts
+        self._storage = storage
+        self._event_file = event_file
+        self._clock = clock
+        self._report = report
+        self._replica = scripts.replica
+        self._transport = connections.transport
+        self._budget = by_clock(clock.now_ms)
         self._admission = Admission(self._replica.pending.access, self._transport, clock.now_ms)
         self.restarts = job_restart.ReleaseChecks(config)
         self._releases = job_restart.Releases(

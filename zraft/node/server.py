@@ -121,7 +121,9 @@ def _lock_lost(watch: LockWatch) -> StorageError:
 
 def _start(node: Node) -> None:
     """Prepare the process for the event loop, and announce the node."""
-    actor, signals, entries = node.actor, node.actor.stop.signals, node.storage.recovered.entries
+    actor = node.actor
+    signals = node.actor.stop.signals
+    entries = node.storage.recovered.entries
     publisher = node.connections.publisher
     # A terminal that closes sends SIGHUP; nohup makes its programs ignore it, and that stays so.
     signals.catch(() if signal.getsignal(signal.SIGHUP) is signal.SIG_IGN else (signal.SIGHUP,))
@@ -147,7 +149,9 @@ def _start(node: Node) -> None:
 
 def _finish(node: Node) -> int:
     """Complete a clean stop: wait for the scripts, and store what the next start can use. Return the exit code."""
-    actor, signals, now_ms = node.actor, node.actor.stop.signals, node.actor.clock.now_ms
+    actor = node.actor
+    signals = node.actor.stop.signals
+    now_ms = node.actor.clock.now_ms
     actor.stop.check_guard()
     actor.transport.leave_clients()
     actor.guard.close(node.config.hooks.short_stopping_ms / 1_000, actor.scripts.reported, signals)

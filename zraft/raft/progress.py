@@ -138,7 +138,8 @@ class Progress:
         self.state = ProgressState.PROBE
         self.snapshot = None
         self.inflight.clear()
-        self.probe_sent = self.has_long_probe = False
+        self.probe_sent = False
+        self.has_long_probe = False
         self.next_index = self.match_index + 1
 
     def begin_snapshot(self, snapshot: Snapshot) -> None:

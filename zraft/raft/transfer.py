@@ -122,7 +122,8 @@ class LeadershipTransfer:
         transfer = self.current
         if transfer is None or transfer.target != peer or transfer.told or not self._has_all(peer):
             return
-        transfer.told = self._reconfiguration.is_frozen = True
+        transfer.told = True
+        self._reconfiguration.is_frozen = True
         self._state.note("transfer", target=peer, done=True, why=transfer.why)
         self._state.send(peer, TimeoutNow(self._state.term, transfer.why))
 
@@ -209,7 +210,8 @@ class LeadershipTransfer:
         if self.current is None:
             self._disk.probe_if_late()
         if state.now < self._disk.stalled_at:
-            self._for_disk = self._stays_with_disk = False
+            self._for_disk = False
+            self._stays_with_disk = False
         elif self.current is None and not self._leave_stalled_disk():
             return False
         planned = self.planned

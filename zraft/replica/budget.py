@@ -48,7 +48,8 @@ class Worker:
 
     def run(self, is_late: IsLate) -> bool:
         """Run jobs until none is ready or the time budget is spent; return whether work may be left."""
-        work, self._rounds = self._rounds, None
+        work = self._rounds
+        self._rounds = None
         if work is None:
             if (first := self._next_ready(0)) is None:
                 return False

@@ -32,7 +32,8 @@ class CommitPoll:
         raft = self._raft
         seen = raft.log.commit_index, raft.log.stable_index
         if not is_watched or raft.log.stable_index <= raft.log.commit_index or raft.leader == raft.id:
-            self._seen, self.deadline = None, inf
+            self._seen = None
+            self.deadline = inf
         elif seen != self._seen:
             self._seen, self._wait_ms, self.deadline = seen, FIRST_WAIT_MS, now + FIRST_WAIT_MS
         elif now >= self.deadline:

@@ -18,7 +18,8 @@ class CommitRecord:
     """Persists the commit index of one node; `stored` is the index found on disk at startup, or 0."""
 
     def __init__(self, raft: Raft, disk: WriteQueue, stored: Index) -> None:
-        self._log, self._disk = raft.log, disk
+        self._log = raft.log
+        self._disk = disk
         self._noted = max(stored, raft.log.commit_index)
         is_known = stored > 0 or 0 < raft.log.commit_index == raft.log.last_index
         self._readable_from: float = self._noted if is_known else inf

@@ -96,7 +96,8 @@ class Compaction:
 
     def is_due(self) -> bool:
         """Return whether to start a snapshot now. Called between two entries, in every turn that gets there."""
-        after_heartbeat, self.after_heartbeat = self.after_heartbeat, False
+        after_heartbeat = self.after_heartbeat
+        self.after_heartbeat = False
         if self._machines.migration is not None:  # Snapshots do not store a migration, so they wait for its end.
             if self.deadline < math.inf:
                 self.deadline = self._clock.now_ms() + HEARTBEAT_MS
@@ -201,7 +202,8 @@ class Compaction:
 
     def _report_failure(self, reason: str) -> None:
         """Log a failed snapshot. Try again soon if followers may need one."""
-        newest, base = self._raft.snapshots.newest, self._raft.log.base
+        newest = self._raft.snapshots.newest
+        base = self._raft.log.base
         then = "the next one is taken when due"
         if base.index and (newest is None or newest.last.index < base.index):
             self.deadline = self._clock.now_ms() + RETRY_MS

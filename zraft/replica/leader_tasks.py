@@ -108,9 +108,12 @@ class LeaderTasks:
             return None
         if self._term != raft.term:
             self._term = raft.term
-            self._scheduled, self._in_flight, self._asked_at = {}, {}, 0
+            self._scheduled = {}
+            self._in_flight = {}
+            self._asked_at = 0
             self._due_ms = None
-            self._round_asked = self._held_back = False
+            self._round_asked = False
+            self._held_back = False
         assert isinstance(raft.role, Leader), "only a leader is established"
         return raft.role
 

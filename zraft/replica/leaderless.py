@@ -51,7 +51,8 @@ class Leaderless:
     def replaces(self, note: Note, now: float) -> bool:
         """Warn of a missing majority if that is due; return whether to suppress the log line of `note`."""
         if note.kind == "pre_vote_requested" and isinstance(self._raft.role, PreCandidate):
-            before, self._attempt = self._attempt, self._raft.role
+            before = self._attempt
+            self._attempt = self._raft.role
             self._since = min(self._since, now)
             patience_ms = WARN_AFTER_TIMEOUTS * self._raft.settings.election_timeout_upper_ms
             if before is not None and now >= max(self._since + patience_ms, self._warned_at + WARN_EVERY_MS):

@@ -38,7 +38,9 @@ class LogLimit:
 
     def saved(self, log_bytes: int) -> None:
         """Note that there is a snapshot of the state with this `Machines.log_bytes`."""
-        self._saved_at, self.failure, self.may_be_fixed = log_bytes, None, False
+        self._saved_at = log_bytes
+        self.failure = None
+        self.may_be_fixed = False
         self._beyond.clear()
 
     def failed(self, failure: Unsaved, period: int) -> None:

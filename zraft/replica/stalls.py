@@ -48,17 +48,20 @@ class StallDetector:
 
     def look(self, now: float) -> None:
         """Record each member's replication progress. No deadline is needed: a leader wakes for every heartbeat."""
-        leader, interval_ms = self._raft.role, self._raft.settings.heartbeat_interval_ms
+        leader = self._raft.role
+        interval_ms = self._raft.settings.heartbeat_interval_ms
         if not isinstance(leader, Leader) or now < self._looked_at + interval_ms / 2:
             return
         passed_ms = min(now - self._looked_at, 2 * interval_ms)  # A pause of the leader is not the fault of a member.
         before = self._marks if self._term == self._raft.term else {}
-        self._term, self._looked_at = self._raft.term, now
+        self._term = self._raft.term
+        self._looked_at = now
         if before and _have_all(before, leader, self._raft.log.last_index):
             return
         self._marks = {}
         for node in self._raft.memberships.current.members:
-            progress, mark = leader.progress.get(node), before.get(node)
+            progress = leader.progress.get(node)
+            mark = before.get(node)
             if mark is None or mark.progress is not progress:
                 mark = _Mark(progress, is_refilled=mark is not None)
             self._marks[node] = mark
@@ -93,16 +96,20 @@ class StallDetector:
         return progress is None or (leader.reconfiguration.answers(node) and not self._why_unfit(progress))
 
     def _update(self, node: NodeId, mark: _Mark, passed_ms: float) -> None:
-        progress, log = mark.progress, self._raft.log
+        progress = mark.progress
+        log = self._raft.log
         index = log.stable_index if progress is None else progress.match_index
         offset = 0 if progress is None or progress.snapshot is None else progress.offset
         if index > mark.index or offset > mark.offset or index >= log.last_index:
             if mark.is_stuck:
                 self._log("INFO", f"{node} gets further again")
-            mark.waited_ms, mark.is_refilled, mark.is_stuck = 0.0, False, False
+            mark.waited_ms = 0.0
+            mark.is_refilled = False
+            mark.is_stuck = False
         else:
             mark.waited_ms += passed_ms
-        mark.index, mark.offset = index, offset
+        mark.index = index
+        mark.offset = offset
         if mark.waited_ms and not mark.is_stuck and mark.waited_ms >= self._patience_ms(progress):
             mark.is_stuck = True
             self._log("WARNING", _stuck_line(node, mark))

@@ -64,8 +64,12 @@ class StatusReporter(msgspec.Struct):
         Without values, its entries and warnings show no data of the machines. Without the private parts, the status
         has no `Confidential` warning and no output of a script.
         """
-        raft, role, scheduler = self.raft, self.raft.role, self.scripts.scheduler
-        now, host, clock = self.turn.now, self.environment.host, self.environment.clock
+        raft = self.raft
+        role = self.raft.role
+        scheduler = self.scripts.scheduler
+        now = self.turn.now
+        host = self.environment.host
+        clock = self.environment.clock
         conflicts = self.generations.forks.conflicts(now) + self.moves.conflicts(now) + host.conflicts()
         warnings = self.generations.warnings() + conflicts + self._warnings(now)
         warnings += self.scripts.warnings(clock.now_ms(), host.check_result().output) + host.warnings()

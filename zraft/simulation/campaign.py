@@ -188,7 +188,8 @@ class Shrinker:
         report = self._attempt(smaller.plan())
         if report.broken != self.report.broken:
             return False
-        self.recipe, self.report = smaller, report
+        self.recipe = smaller
+        self.report = report
         return True
 
     def _may_continue(self) -> bool:

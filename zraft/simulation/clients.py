@@ -299,7 +299,8 @@ class Client:
             self.continue_later()
 
     def _close_session(self) -> None:
-        session, self._session = self._session, 0
+        session = self._session
+        self._session = 0
         operation = self._invoke(Kind.CLOSE)
         operation.session = session
         self._writing = self._send(CloseSession(0, session), [operation])
@@ -372,7 +373,8 @@ class Request:
         client = self._client
         id = client.new_id(self)
         self._attempts[id] = target
-        self._current, self._target = id, target
+        self._current = id
+        self._target = target
         self._tried.add(target)
         frames = client.codec.encode(msgspec.structs.replace(self.message, id=id), self._batch)
         client.context.request(client.name, target, frames)
@@ -473,9 +475,11 @@ class RequestGenerator:
             return Kind.WRITE, (USER_MACHINE, self._own_calls.commands(self._random))
         count = self._random.randint(1, COMMANDS_MAX) if chance(self._random, 0.3) else 1
         if chance(self._random, self._lists_share):
-            create, machine = self._measure if reads else self._append, LISTS_MACHINE
+            create = self._measure if reads else self._append
+            machine = LISTS_MACHINE
         else:
-            create, machine = self._get if reads else self._change, kv.MACHINE
+            create = self._get if reads else self._change
+            machine = kv.MACHINE
             if self._newer.is_wanted():
                 create = self._newer.query if reads else self._newer.command
         return Kind.READ if reads else Kind.WRITE, (machine, [create() for _ in range(count)])
@@ -524,7 +528,8 @@ class RequestGenerator:
         return kv.encode(kv.Get(self._key()))
 
     def _change(self) -> bytes:
-        key, kind = self._key(), self._random.random()
+        key = self._key()
+        kind = self._random.random()
         if kind < 0.55:  # noqa: PLR2004 - share of puts
             return kv.encode(kv.Put(key, self._value()))
         if kind < 0.7:  # noqa: PLR2004 - up to here, deletes

@@ -65,7 +65,8 @@ class Context:
         """The commands that the user's machine was given, in order, by their entry and their place in it."""
         self.clients: list[bytes] = []
         self.healed = False
-        self.sync_delay_ms = self.cpu_wait_ms = 0.0
+        self.sync_delay_ms = 0.0
+        self.cpu_wait_ms = 0.0
 
     @property
     def now(self) -> float:

@@ -40,18 +40,17 @@ class Copies:
     def __init__(
         self, simulation: Simulation, random: Random, undo_later: Callable[[Callable[[], object], int], bool]
     ) -> None:
-        self._simulation, self._context, self._random, self._undo_later = (
-            simulation,
-            simulation.context,
-            random,
-            undo_later,
-        )
+        self._simulation = simulation
+        self._context = simulation.context
+        self._random = random
+        self._undo_later = undo_later
         self._taken: dict[NodeId, Copy] = {}
         self._step_ms = self._context.plan.heartbeat_ms / LOOKS_PER_HEARTBEAT
 
     def _older_copy(self, node: SimulatedNode) -> Copy | None:
         """Return the last copy of a node's present data directory, and take the next one."""
-        before, now = self._taken.pop(node.id, None), copy_of(node)
+        before = self._taken.pop(node.id, None)
+        now = copy_of(node)
         if now is not None:
             self._taken[node.id] = now
         return before if before and node.durable and before.durable.disk_id == node.durable.disk_id else None
@@ -63,7 +62,8 @@ class Copies:
 
         The clone stays at its address. While one of the two is down, the other may move the member.
         """
-        simulation, random = self._simulation, self._random
+        simulation = self._simulation
+        random = self._random
         if simulation.clones and chance(random, 0.7):
             id = random.choice(list(simulation.clones))
             is_moved = self._context.network.followed.get(id, id) != id
@@ -121,10 +121,12 @@ class Copies:
         return self._context.now + WAIT_TIMEOUTS * self._context.plan.election_upper_ms
 
     def _roll_back_soon(self, node: SimulatedNode, copy: Copy, until: float) -> None:
-        simulation, context = self._simulation, self._context
+        simulation = self._simulation
+        context = self._context
         if context.healed or context.now > until or node.id in simulation.clones or simulation.restoring is not None:
             return
-        leader, present = self._leader_of(node), copy_of(node)
+        leader = self._leader_of(node)
+        present = copy_of(node)
         if leader is None or present is None or present.durable.disk_id != copy.durable.disk_id:
             context.timeline.after(self._step_ms, lambda: self._roll_back_soon(node, copy, until))
         elif copy.durable.last < present.durable.last:
@@ -135,7 +137,8 @@ class Copies:
         """Return the leader of a follower, if it knows that the follower has acknowledged an entry of its term last."""
         follower = node.process
         for process in self._simulation.leaders() if follower is not None and node.has_all_entries else ():
-            role, log = process.raft.role, follower.raft.log if follower else None
+            role = process.raft.role
+            log = follower.raft.log if follower else None
             progress = role.progress.get(node.id) if isinstance(role, Leader) else None
             if (
                 progress
@@ -177,7 +180,10 @@ class _Rollback:
     def __init__(
         self, simulation: Simulation, node: SimulatedNode, leader: Process, present: Copy, until: float
     ) -> None:
-        self._simulation, self._node, self._present, self._until = simulation, node, present, until
+        self._simulation = simulation
+        self._node = node
+        self._present = present
+        self._until = until
         assert isinstance(leader.raft.role, Leader), "it leads"
         self._leader = leader
         self._after: tuple[Term, int] = leader.raft.term, leader.raft.role.rounds.sent
@@ -198,9 +204,11 @@ class _Rollback:
         return True
 
     def _look(self) -> None:
-        node, context = self._node, self._simulation.context
+        node = self._node
+        context = self._simulation.context
         if self._told is not None and self._told is node.process and copy_of(node) is not None:
-            known, last = max(self._told.raft.log.last, self._told.raft.acknowledged), self._present.durable.last
+            known = max(self._told.raft.log.last, self._told.raft.acknowledged)
+            last = self._present.durable.last
             if known != last:
                 raise Violation("I17", f"{node.id} was rolled back, and keeps its promises up to {known}, not {last}")
             context.hits["rolled_back"] += 1
@@ -211,4 +219,5 @@ class _Rollback:
         else:
             context.timeline.after(context.plan.heartbeat_ms / LOOKS_PER_HEARTBEAT, self._look)
             return
-        node.hears, self._simulation.restoring = None, None
+        node.hears = None
+        self._simulation.restoring = None

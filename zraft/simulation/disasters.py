@@ -102,9 +102,12 @@ class Disasters:
 
     def recover(self, id: NodeId) -> None:
         """Do what ``zraft cluster recover`` does, on a stopped host that reaches no other."""
-        node, context, random = self.simulation.nodes[id], self.context, self._random
+        node = self.simulation.nodes[id]
+        context = self.context
+        random = self._random
         node.disk.end_faults()
-        segment_bytes, disk_id = context.plan.segment_bytes, f"{random.getrandbits(128):032x}"
+        segment_bytes = context.plan.segment_bytes
+        disk_id = f"{random.getrandbits(128):032x}"
         storage = Storage.open(
             node.disk, cluster_id=context.cluster_id, node=id, segment_bytes=segment_bytes, new_disk_id=str
         )
@@ -113,7 +116,8 @@ class Disasters:
         for entry in found.entries:
             if entry.index == machines.index + 1 and entry.term >= machines.term:
                 machines.apply(entry)
-        old, mark = machines.membership, generation_file.read(node.disk, Mark.decode) or UNMARKED
+        old = machines.membership
+        mark = generation_file.read(node.disk, Mark.decode) or UNMARKED
         assert old is not None, "only a node whose log has the members is recovered"
         clock_us = EPOCH_US + int(context.now * 1_000) + random.randrange(SKEW_US)
         target = leap_target(max(machines.highest_number, found.hard_state.term, mark.rival.time_us), clock_us, random)
@@ -121,7 +125,9 @@ class Disasters:
         last = EntryId(target, target)
         alone = Membership((id,), disk_ids={id: disk_id}, endpoints={id: endpoints_at(id)})
         machines.leap(last, alone, keeps_sessions=True)
-        pieces, disk, durable = list(machines.snapshot()), Disk(id, context.hits), Durable(disk_id)
+        pieces = list(machines.snapshot())
+        disk = Disk(id, context.hits)
+        durable = Durable(disk_id)
         create_from_snapshot(
             disk,
             describe_snapshot(Draft(last, machines.time_ms, alone), pieces),
@@ -154,7 +160,8 @@ class Disasters:
 
     def run(self) -> None:
         """Cause one or two disasters, and end all faults; raise `Violation` if an invariant does not hold."""
-        nemesis, random = Nemesis(self.simulation), self._random
+        nemesis = Nemesis(self.simulation)
+        random = self._random
         nemesis.start()
         self._write()
         kinds = [kind for kind in DISASTER_FAULTS if kind in self.context.plan.faults]
@@ -184,14 +191,16 @@ class Disasters:
         """Return the voters of the newest side that has served, once all have stored its membership."""
         if (leader := self._newest_leader()) is None or (current := leader.raft.memberships.current).outgoing:
             return []
-        nodes, since = [self.simulation.nodes[id] for id in current.voters], leader.raft.memberships.changed_at
+        nodes = [self.simulation.nodes[id] for id in current.voters]
+        since = leader.raft.memberships.changed_at
         is_stored = all(
             each.is_registered_in(current) and each.durable and each.durable.last_index >= since for each in nodes
         )
         return list(current.voters) if is_stored else []
 
     def _cause(self, kind: str, voters: list[NodeId]) -> None:
-        random, ids = self._random, self.context.ids
+        random = self._random
+        ids = self.context.ids
         is_mistake = kind == "recover_by_mistake"
         if is_mistake and len(voters) < 3:  # noqa: PLR2004 - otherwise the others are no majority
             return
@@ -230,7 +239,8 @@ class Disasters:
 
     def _check_end(self) -> None:
         self.checker.checked["L6"] += 1
-        simulation, until = self.simulation, self.context.now + SETTLE_TIMEOUTS * self._timeout_ms
+        simulation = self.simulation
+        until = self.context.now + SETTLE_TIMEOUTS * self._timeout_ms
         steady = 0
         while steady < STEADY_TIMEOUTS:
             simulation.run_for(self._timeout_ms)
@@ -243,7 +253,8 @@ class Disasters:
         """Return what is wrong with the present state as the end; empty if nothing is."""
         leaders = self.leaders()
         for process in self.simulation.running():
-            side, current = self.checker.side_of(process.raft.term), process.raft.memberships.current
+            side = self.checker.side_of(process.raft.term)
+            current = process.raft.memberships.current
             nodes = [self.simulation.nodes[id] for id in current.voters]
             led = sum(each.process in self.checker.led and each.is_registered_in(current) for each in nodes)
             if 2 * led > len(nodes) and not current.outgoing and side not in leaders:

@@ -54,7 +54,9 @@ class DiskFile:
     """An open file; implements `storage.filesystem.File`."""
 
     def __init__(self, disk: "Disk", inode: Inode, path: str) -> None:
-        self._disk, self._inode, self._path = disk, inode, path
+        self._disk = disk
+        self._inode = inode
+        self._path = path
 
     def pread(self, size: int, offset: int) -> bytes:
         """Read the visible content."""
@@ -64,12 +66,14 @@ class DiskFile:
     def pwritev(self, buffers: Sequence[bytes | bytearray | memoryview], offset: int) -> None:
         """Write. The data is durable after the next `datasync`."""
         data = b"".join(buffers)
-        disk, inode = self._disk, self._inode
+        disk = self._disk
+        inode = self._inode
         disk.begin("pwritev", self._path)
         if disk.full and offset + len(data) > len(inode.visible):
             raise disk.error(errno.ENOSPC, self._path, "full")
         if 0 < disk.short_by < len(data):
-            data, disk.short_by = data[: -disk.short_by], 0
+            data = data[: -disk.short_by]
+            disk.short_by = 0
             inode.write(offset, data)
             raise disk.error(errno.EIO, self._path, "short_write")
         inode.write(offset, data)
@@ -226,8 +230,10 @@ class Disk:
     def end_faults(self) -> None:
         """End all faults. Lost data stays lost."""
         self.failing.clear()
-        self.full = self.read_only = False
-        self.short_by, self.end_at = 0, -1
+        self.full = False
+        self.read_only = False
+        self.short_by = 0
+        self.end_at = -1
 
     def flip_bit(self, random: Random, end: tuple[str, int]) -> str:
         """Flip a written bit of the log or a snapshot, and return the name of the file.
@@ -349,7 +355,8 @@ def remaining(durable: bytes | bytearray, size: int, changes: Changes, kind: str
             apply_change(content, *sector)
         if sectors and sectors[kept][1] is not None:
             offset, data = sectors[kept]
-            start, end = offset - offset % SECTOR, offset + len(data or b"")
+            start = offset - offset % SECTOR
+            end = offset + len(data or b"")
             end = max(end, min(start + SECTOR, len(content)))  # What else the sector holds is garbage too.
             apply_change(content, start, random.randbytes(end - start))
         return bytes(content)

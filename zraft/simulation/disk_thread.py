@@ -60,7 +60,9 @@ class DiskThread:
         self.slowness_ms = 0.0
         self.steady_delay_ms = 0.0
         """Added to the time of each write; unlike `slowness_ms`, without variation."""
-        self._storage, self._disk, self._durable = storage, disk, durable
+        self._storage = storage
+        self._disk = disk
+        self._durable = durable
         self._timeline = timeline
         self._plan = plan
         self._random = random
@@ -122,7 +124,8 @@ class DiskThread:
         """Return the ids of newly durable writes; after the first failure, always raise `StorageError`."""
         if self.failure is not None:
             raise self.failure
-        done, self._done = self._done, []
+        done = self._done
+        self._done = []
         return done
 
     def save(self, draft: Draft, state: State) -> None:
@@ -152,7 +155,8 @@ class DiskThread:
 
     def news(self) -> list[DiskNews]:
         """Return the results of snapshot work since the last call."""
-        news, self._news = self._news, []
+        news = self._news
+        self._news = []
         return news
 
     def pieces(self, snapshot: Snapshot) -> Iterator[bytes]:
@@ -190,7 +194,8 @@ class DiskThread:
         Returns the writes of that work. On the disk they are complete or missing.
         """
         self._ended = True
-        batch, self._batch = self._batch, []
+        batch = self._batch
+        self._batch = []
         if not self._busy or self.failure is not None or self._random.random() < NOT_STARTED_SHARE:
             return batch
         self._disk.end_at = self._random.choice((0, 1, 1, 2, 2, 3, 5, 8))
@@ -250,7 +255,8 @@ class DiskThread:
 
     def _write(self) -> bool:
         """Carry out the current batch and the jobs behind it. Return whether preparation is left to do."""
-        self._busy = more = False
+        self._busy = False
+        more = False
         try:
             if self._batch:
                 self._storage.write(self._batch)

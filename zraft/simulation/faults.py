@@ -160,7 +160,8 @@ class Nemesis:
 
     def _misdirect(self, kind: str) -> bool:
         """Let addresses lead to other nodes, for nodes, their guards and clients."""
-        context, random = self._context, self._random
+        context = self._context
+        random = self._random
         if len(context.ids) == 1:
             return False
         senders: list[Name] = [*context.ids, *context.clients]
@@ -198,7 +199,8 @@ class Nemesis:
 
     def _swizzle(self) -> bool:
         """Clog the links of one node after another, and free them in another order."""
-        context, random = self._context, self._random
+        context = self._context
+        random = self._random
         ids = list(context.ids)
         random.shuffle(ids)
         span = self._random_span_ms()
@@ -245,7 +247,8 @@ class Nemesis:
         return self._undo_later(lambda: setattr(node.disk, kind, False))
 
     def _change_clock_rate(self) -> bool:
-        node, drift = self._random_node(), self._context.plan.clock_drift
+        node = self._random_node()
+        drift = self._context.plan.clock_drift
         node.clock.run_at(1 + self._random.uniform(-drift, drift))
         if node.process is not None:
             node.process.wake()  # Its timers were planned with the old rate.
@@ -347,7 +350,8 @@ class Nemesis:
     def _drain(self) -> bool:
         """Ask each leader to drain a node, often itself, or to end the drain of that node."""
         context = self._context
-        leaders, drained = list(self._simulation.leaders()), drained_by(context.committed)
+        leaders = list(self._simulation.leaders())
+        drained = drained_by(context.committed)
         for process in leaders:
             node = self._service_random.choice((process.id, *context.ids))
             context.request(OPERATOR, process.id, self._codec.encode(DrainRequest(2, node, node not in drained)))

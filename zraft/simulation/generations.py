@@ -57,7 +57,8 @@ class GenerationChecker(InvariantChecker):
 
     def check_commit(self, process: Observed) -> None:
         """Check that the commit index does not fall."""
-        before, process.notes.commit_index = process.notes.commit_index, process.raft.log.commit_index
+        before = process.notes.commit_index
+        process.notes.commit_index = process.raft.log.commit_index
         if process.notes.commit_index < before:
             raise Violation("I8", f"the commit index of {process.id} falls from {before}")
 

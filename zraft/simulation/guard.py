@@ -57,9 +57,14 @@ class SimulatedGuard:
         broken: Container[str],
         checker: ScriptChecker,
     ) -> None:
-        self._node, self._clock, self._codec, self._context = node, clock, codec, context
+        self._node = node
+        self._clock = clock
+        self._codec = codec
+        self._context = context
         self._scripts = context.checker.scripts
-        self._random, self._broken, self._checker = random, broken, checker
+        self._random = random
+        self._broken = broken
+        self._checker = checker
         self._deliver_report = report
         self._predecessor = predecessor
         self._when_idle: list[Action] = []
@@ -77,7 +82,8 @@ class SimulatedGuard:
         """Preferred next leaders if the node exits."""
         self._has_given_sign = False
         """Whether a sign of life was sent too recently for another."""
-        self._orphaned = self._killed = False
+        self._orphaned = False
+        self._killed = False
         self._asleep = False
         """Whether the host is suspended."""
         self._missed: list[Action] = []
@@ -127,7 +133,8 @@ class SimulatedGuard:
     def wake(self) -> None:
         """Resume the guard. Timers that expired in the meantime fire now."""
         self._asleep = False
-        missed, self._missed = self._missed, []
+        missed = self._missed
+        self._missed = []
         for action in missed:
             action()
 
@@ -136,7 +143,8 @@ class SimulatedGuard:
     def _take(self, order: dict[str, Any]) -> object:
         if self._killed or self._orphaned:
             return STALE
-        queue, now_ms = self._queue, self._clock.now_ms()
+        queue = self._queue
+        now_ms = self._clock.now_ms()
         queue.expire(now_ms)  # First, so that no late order renews an expired lease.
         match order["kind"]:
             case "renew":
@@ -157,7 +165,8 @@ class SimulatedGuard:
         """Continue after any event: release the leases that have ended, and start the next script."""
         if self._killed:
             return STALE
-        queue, now_ms = self._queue, self._clock.now_ms()
+        queue = self._queue
+        now_ms = self._clock.now_ms()
         queue.expire(now_ms)
         queue.tick(now_ms)
         if self._has_lock():
@@ -309,7 +318,8 @@ class SimulatedGuard:
     def _ended(self, order: RunOrder, why: str, exit_code: int | None) -> object:
         if self._killed or self._queue.active is not order:
             return STALE
-        now_ms, by_itself = self._clock.now_ms(), why == "exit"
+        now_ms = self._clock.now_ms()
+        by_itself = why == "exit"
         self._scripts.ended(self, order["event"])
         self._checker.ended(order["event"], exit_code, now_ms)
         result = {"exit_code": exit_code, "signal": None if by_itself else 15, "duration_ms": self._lasted_ms}
@@ -329,7 +339,8 @@ class SimulatedGuard:
     def _notify_next_guard(self) -> None:
         """Let the next guard start its script if this one has finished."""
         if not self.is_busy:
-            waiting, self._when_idle = self._when_idle, []
+            waiting = self._when_idle
+            self._when_idle = []
             for action in waiting:
                 action()
 

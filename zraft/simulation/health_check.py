@@ -15,8 +15,11 @@ class SimulatedCheck:
     ) -> None:
         self._state = CheckState(settings)
         self._timeout_ms = settings.timeout_ms
-        self._random, self._fails, self._passed = random, fails, passed
-        self._seq, self._role = 0, ""
+        self._random = random
+        self._fails = fails
+        self._passed = passed
+        self._seq = 0
+        self._role = ""
         self._ends_at: float | None = None
         """When the current run ends, by the host's clock."""
         self.result = self._state.result
@@ -37,5 +40,6 @@ class SimulatedCheck:
         if (order := self._state.tick(now_ms)) is not None:
             self._seq, self._ends_at = order["seq"], now_ms + self._random.uniform(0, self._timeout_ms)
             self._role = order["env"]["ZRAFT_ROLE"]
-        before, self.result = self.result, self._state.result
+        before = self.result
+        self.result = self._state.result
         return self.result != before

@@ -124,7 +124,9 @@ class History:
 
     def succeed(self, operation: Operation, answer: bytes, term: int, index: int) -> None:
         """Record the answer to an operation, with term and index of the last entry that the node had applied."""
-        operation.answer, operation.term, operation.index = answer, term, index
+        operation.answer = answer
+        operation.term = term
+        operation.index = index
         self._end(operation, Ending.OK)
 
     def fail(self, operation: Operation) -> None:

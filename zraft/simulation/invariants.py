@@ -184,7 +184,8 @@ class InvariantChecker:
         if not write.entries:
             return
         self.checked["I2"] += len(write.entries)
-        log, entries = process.raft.log, self._entries
+        log = process.raft.log
+        entries = self._entries
         first = write.entries[0].index
         before = EntryId(log.term_at(first - 1) or 0, first - 1)
         for entry in write.entries:
@@ -324,8 +325,10 @@ class InvariantChecker:
 
     def check_commit(self, process: Observed) -> None:
         """Check the newly committed entries of a node. This must be called right after the step that committed them."""
-        raft, notes = process.raft, process.notes
-        log, upto = raft.log, raft.log.commit_index
+        raft = process.raft
+        notes = process.notes
+        log = raft.log
+        upto = raft.log.commit_index
         first = max(notes.commit_index, log.base.index) + 1
         if upto < notes.commit_index:
             raise Violation("I8", f"the commit index of {process.id} falls from {notes.commit_index} to {upto}")
@@ -361,7 +364,8 @@ class InvariantChecker:
         current = process.raft.memberships.current
         # Voters, and the entries that a majority of them must have.
         majorities = [(current.voters, entries), (current.outgoing, entries)]
-        disk_ids, role = dict(current.disk_ids), process.raft.role
+        disk_ids = dict(current.disk_ids)
+        role = process.raft.role
         # Nodes that lost their data do not count, as soon as the leader knows it.
         lost = role.reconfiguration.lost if isinstance(role, Leader) else ()
         for position, entry in enumerate(entries, start=1):
@@ -406,8 +410,11 @@ class InvariantChecker:
 
     def check_turn(self, process: Observed) -> None:
         """Check a node after a turn of its event loop."""
-        raft, notes = process.raft, process.notes
-        log, previous, role = raft.log, notes.previous, raft.role
+        raft = process.raft
+        notes = process.notes
+        log = raft.log
+        previous = notes.previous
+        role = raft.role
         if log.commit_index != notes.commit_index:
             self.check_commit(process)
         self.checked["I8"] += 1
@@ -436,8 +443,10 @@ class InvariantChecker:
 
     def _check_stable(self, process: Observed) -> None:
         """Check that what a node considers durable is on its disk."""
-        raft, durable = process.raft, process.durable
-        stable, newest = raft.log.stable_index, raft.snapshots.newest
+        raft = process.raft
+        durable = process.durable
+        stable = raft.log.stable_index
+        newest = raft.snapshots.newest
         covered = max(durable.base.index, newest.last.index if newest else 0)  # Snapshots are stored outside the log.
         if stable > covered and durable.id_at(stable) != (raft.log.term_at(stable), stable):
             raise Violation("I9", f"{process.id} considers {stable} durable; its disk has {durable.id_at(stable)}")
@@ -445,7 +454,8 @@ class InvariantChecker:
             raise Violation("I9", f"{process.id} considers {raft.durable} durable; its disk has {durable.hard_state}")
 
     def _check_leader(self, process: Observed, role: Leader) -> None:
-        raft, previous = process.raft, process.notes.previous
+        raft = process.raft
+        previous = process.notes.previous
         log = raft.log
         if previous.role is not Role.LEADER or previous.term != raft.term:
             self.checked["I1"] += 1
@@ -469,7 +479,8 @@ class InvariantChecker:
                     f"{raft.id} still transfers leadership to {transfer.target} at {raft.now}; "
                     f"the deadline was {transfer.deadline}",
                 )
-        matches, disk_ids = process.notes.matches, raft.memberships.current.disk_ids
+        matches = process.notes.matches
+        disk_ids = raft.memberships.current.disk_ids
         for peer, progress in role.progress.items():
             known = matches.get(peer)
             if (known is None or known[0] is not progress or known[1] != progress.match_index) and peer in disk_ids:
@@ -478,7 +489,8 @@ class InvariantChecker:
     def _check_match(self, process: Observed, peer: NodeId, disk_id: str, progress: Progress) -> None:
         self.checked["I9"] += 1
         matches = process.notes.matches
-        known, index = matches.get(peer), progress.match_index
+        known = matches.get(peer)
+        index = progress.match_index
         held = max((each.acknowledged_index for each in self.durables.get((peer, disk_id), ())), default=0)
         matches[peer] = progress, index
         if held < index:
@@ -489,8 +501,10 @@ class InvariantChecker:
     def _check_completeness(self, process: Observed) -> None:
         self.checked["I3"] += 1
         # Only entries committed in earlier terms count. A delayed vote can elect a leader whose term is already over.
-        log, term = process.raft.log, process.raft.term
-        upto, base = bisect_left(self._committed_in, term), log.base.index
+        log = process.raft.log
+        term = process.raft.term
+        upto = bisect_left(self._committed_in, term)
+        base = log.base.index
         if log.last_index < upto or log.slice(base + 1, max(base, upto), ALL_BYTES) != self.committed[base:upto]:
             raise Violation("I3", f"{process.id} leads term {term} with a log up to {log.last}; {upto} were committed")
 

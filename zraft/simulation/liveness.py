@@ -124,7 +124,8 @@ class Liveness:
         for leader in list(self._simulation.leaders()):
             leader.node.kill()
         self._expect_slow_commit()
-        context.sync_delay_ms = context.cpu_wait_ms = 0.0
+        context.sync_delay_ms = 0.0
+        context.cpu_wait_ms = 0.0
 
     def _expect_slow_commit(self) -> None:
         context, committed = self._context, len(self._context.committed)
@@ -170,7 +171,8 @@ class Liveness:
 
     def _check_majority(self, majority: list[NodeId]) -> None:
         """Connect only `majority` completely, and check that it makes progress."""
-        simulation, context = self._simulation, self._context
+        simulation = self._simulation
+        context = self._context
         context.checker.checked["L2"] += 1
         rest = [id for id in context.ids if id not in majority]
         if not self._can_lead(majority):
@@ -263,7 +265,8 @@ class Liveness:
     def _start(self, ids: list[NodeId]) -> None:
         """Start nodes and end the faults of their disks and processes."""
         for node in [each for each in self._simulation.hosts if each.id in ids]:
-            node.stays_down, node.recovery_fault = False, ""
+            node.stays_down = False
+            node.recovery_fault = ""
             node.disk.end_faults()
             if node.process is None:
                 node.start_now()
@@ -291,7 +294,8 @@ class Liveness:
 
     def _are_equal(self) -> bool:
         """Return whether all members have applied all committed entries, and have no others."""
-        members, upto = self._members(), len(self._context.committed)
+        members = self._members()
+        upto = len(self._context.committed)
         if not members or self._simulation.restoring is not None:
             return False
         return all(process.raft.log.last_applied == process.raft.log.last_index == upto for process in members)
@@ -364,7 +368,8 @@ class Liveness:
 
     def check_service(self, connected: Sequence[NodeId]) -> None:
         """Check that the leader script comes to stay on a fit node, if the `connected` nodes have one."""
-        context, plan = self._context, self._context.plan
+        context = self._context
+        plan = self._context.plan
         backoff_ms = retry_delay_ms(RETRY_DOUBLINGS_MAX + 1) + OTHER_BACKOFF_MAX_MS * self._scripts_fail
         within = SETTLE_TIMEOUTS * self._timeout_ms + backoff_ms / (1 - plan.clock_drift) + self._stop_grace_ms
         until = context.now + within
@@ -396,7 +401,8 @@ class Liveness:
         return [process for process in self._simulation.running() if process.id in able and self._is_fit(process)]
 
     def _is_fit(self, process: Process) -> bool:
-        plan, broken = self._context.plan, self._context.broken[process.id]
+        plan = self._context.plan
+        broken = self._context.broken[process.id]
         if not self._context.priority_of(process.id) or "check" in broken:
             return False
         if process.scripts.serving_term:  # Role scripts are not repeated there, so their failures do not count.

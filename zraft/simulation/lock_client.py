@@ -72,7 +72,8 @@ class SimulatedWaiter(QueueEntry):
 
     def __init__(self, client: SessionClient, watcher: SimulatedWatcher, lease: Lease) -> None:
         super().__init__(LOCK, lease)
-        self._client, self._watcher = client, watcher
+        self._client = client
+        self._watcher = watcher
 
     @property
     def revision(self) -> int:
@@ -120,7 +121,8 @@ class LockClient(SessionClient):
         self._watcher = SimulatedWatcher(self.context, self.process, f"{self.name.decode()}.watches")
         self._program: Program | None = None
         self._alarm = Timer(self.process, partial(self._continue, None))
-        self._is_asleep = self._is_woken = False
+        self._is_asleep = False
+        self._is_woken = False
 
     def continue_later(self) -> None:
         """Compete for the lock again after a random time."""
@@ -162,7 +164,8 @@ class LockClient(SessionClient):
             if self.is_finished:
                 return
             self._leases += 1
-            number, sent_ms = (self._number << 40) + self._leases, self.context.now
+            number = (self._number << 40) + self._leases
+            sent_ms = self.context.now
             granted = yield Kind.WRITE, kv.MACHINE, kv.encode(kv.Grant(number, self._random.randint(2, 4)))
             if granted is None:
                 continue

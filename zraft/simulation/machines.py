@@ -34,7 +34,8 @@ USER_MACHINE = "own"
 """Name of the user's machine."""
 EMPTY_DIGEST = bytes(8)
 """The digest of an empty list."""
-_COMMANDS_MAX, _BYTES_MAX = 4, 40
+_COMMANDS_MAX = 4
+_BYTES_MAX = 40
 HISTORY_BYTES_MAX = 60_000
 """So little that the store forgets changes in most simulations."""
 Requests = Callable[[Random], list[bytes]]
@@ -180,7 +181,8 @@ class AppendOnlyLists:
     def restore(self, chunks: Iterable[bytes]) -> None:
         """Replace all lists."""
         found = [_decode_list(chunk) for chunk in chunks]
-        self.lists, self._ends = {}, {}
+        self.lists = {}
+        self._ends = {}
         for key, tokens in found:
             for token in tokens:
                 self._append(key, token)

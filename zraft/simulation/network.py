@@ -54,7 +54,10 @@ class Packet:
 
     def __init__(self, network: "Network", link: Link, addressee: Name, frames: list[bytes], damaged: bool) -> None:
         self.addressee = addressee
-        self.network, self.link, self.frames, self.damaged = network, link, frames, damaged
+        self.network = network
+        self.link = link
+        self.frames = frames
+        self.damaged = damaged
         self.done = False
         """The message was delivered or dropped."""
 
@@ -62,7 +65,8 @@ class Packet:
         """Deliver the message, unless it is lost."""
         if self.done:
             return STALE
-        network, link = self.network, self.link
+        network = self.network
+        link = self.link
         timeline = network.timeline
         if link.clogged_until > timeline.now:
             timeline.at(link.clogged_until, self)
@@ -222,7 +226,9 @@ class Network:
         self.filtered = frozenset()
         self.misdirected = {}
         for link in self._links.values():
-            link.cuts, link.clogged_until, link.slowness = 0, 0.0, 1.0
+            link.cuts = 0
+            link.clogged_until = 0.0
+            link.slowness = 1.0
 
 
 def _damaged(frames: list[bytes], random: Random) -> list[bytes]:

@@ -50,7 +50,8 @@ class NewerRequests:
     def _range(self, revision: int) -> kv.Range:
         start, end = sorted(self._random.choices(KEYS, k=2))
         order = self._random.choice([kv.Field.KEY, kv.Field.KEY, kv.Field.CHANGED])
-        limit, descending = self._random.randrange(4), chance(self._random, 0.3)
+        limit = self._random.randrange(4)
+        descending = chance(self._random, 0.3)
         return kv.Range(start, end + b"\0", max(0, revision), limit, order, descending)
 
     def _condition(self) -> kv.Condition:

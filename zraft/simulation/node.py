@@ -105,7 +105,9 @@ class SimulatedNode:
     """
 
     def __init__(self, context: Context, id: NodeId, address: str = "") -> None:
-        self.context, self.id, self.address = context, id, address or id
+        self.context = context
+        self.id = id
+        self.address = address or id
         context.addresses += [address] if address else []
         self.hears: Callable[[PeerMessage], bool] | None = None
         self.on_power_loss: Callable[[], None] = lambda: None
@@ -173,7 +175,8 @@ class SimulatedNode:
 
     def _recover(self) -> "Process":
         """Recover the log and create a process, unless the planned fault prevents it."""
-        fault, self.recovery_fault = self.recovery_fault, ""
+        fault = self.recovery_fault
+        self.recovery_fault = ""
         if fault == "kill_in_recovery":
             self.disk.end_at = self.random.choice((0, 1, 2, 3, 5, 8, 13))
         elif fault == "read_error":
@@ -191,7 +194,8 @@ class SimulatedNode:
             self.disk.failing.clear()
 
     def _open_storage(self) -> Storage:
-        plan, new_id = self.context.plan, f"{self.random.getrandbits(128):032x}"
+        plan = self.context.plan
+        new_id = f"{self.random.getrandbits(128):032x}"
         return Storage.open(
             self.disk,
             cluster_id=self.context.cluster_id,
@@ -263,7 +267,9 @@ class SimulatedNode:
         """End the process and delete its data directory."""
         if self.process is not None:
             self._end()
-        self.disk, self.durable, self._interrupted = Disk(self.id, self.context.hits), None, []
+        self.disk = Disk(self.id, self.context.hits)
+        self.durable = None
+        self._interrupted = []
         self.damaged_file = ""
         # The only voter would bootstrap a new cluster, as it needs no other vote for that.
         self.joins = self.joins or len(self.context.voters) == 1
@@ -274,13 +280,16 @@ class SimulatedNode:
         if self.process is not None:
             self._end()
         assert self.durable is not None, "the copy is one of this disk"
-        self.disk, self._interrupted = disk, []
+        self.disk = disk
+        self._interrupted = []
         self.durable.put_back(durable, has_lost=has_lost)
 
     def put_new_disk(self, disk: Disk, durable: Durable) -> None:
         """Give a stopped node another data directory."""
         assert self.process is None, "the node runs"
-        self.disk, self.durable, self._interrupted = disk, durable, []
+        self.disk = disk
+        self.durable = durable
+        self._interrupted = []
 
     def flip_bit(self) -> bool:
         """Kill the process and flip a bit on its disk. Return False if none runs or its last write is too new.
@@ -296,7 +305,8 @@ class SimulatedNode:
         return True
 
     def _end(self, *, cleanly: bool = False) -> None:
-        process, self.process = self.process, None
+        process = self.process
+        self.process = None
         assert process is not None, "only a running process can end"
         del self.context.checker.running[self.address]
         process.ended = True
@@ -340,8 +350,11 @@ class Process:
     guard_type = SimulatedGuard
 
     def __init__(self, node: SimulatedNode, storage: Storage) -> None:
-        self.node, self.id, self.context = node, node.id, node.context
-        context, self.address = self.context, node.address
+        self.node = node
+        self.id = node.id
+        self.context = node.context
+        context = self.context
+        self.address = node.address
         self.checker = context.checker
         self._addresses = self._configured_addresses()
         self._links: dict[NodeId, str] = {}
@@ -415,7 +428,8 @@ class Process:
         return hook_settings(self.id, self.context.plan)
 
     def _create_check(self) -> SimulatedCheck:
-        settings, random = check_settings(self.id, self.context.plan), self.context.random.of(f"check/{self.address}")
+        settings = check_settings(self.id, self.context.plan)
+        random = self.context.random.of(f"check/{self.address}")
         broken = self.context.broken[self.id]
         return SimulatedCheck(settings, random, lambda role: CHECK in broken, self.scripts.check_passed)
 
@@ -423,7 +437,8 @@ class Process:
         return SimulatedHost(self.id, self.context, self._addressee, self.disk_thread, self._check)
 
     def _configured_addresses(self) -> Addresses:
-        is_joined, own = self.context.plan.has_joined_hosts, {self.id: endpoints_at(self.address)}
+        is_joined = self.context.plan.has_joined_hosts
+        own = {self.id: endpoints_at(self.address)}
         first = {id: endpoints_at(id) for id in self.context.voters}
         return Addresses(own, own, recorded=first) if is_joined else Addresses(first | own)
 
@@ -435,8 +450,10 @@ class Process:
         return self._links.get(node)
 
     def _create_replica(self, random: Random) -> Replica:
-        context, id = self.context, self.id
-        plan, voters = context.plan, context.voters
+        context = self.context
+        id = self.id
+        plan = context.plan
+        voters = context.voters
         settings = Settings(
             id=id,
             disk_id=self.storage.disk_id,
@@ -491,7 +508,8 @@ class Process:
         self.replica.publish_status()
 
     def _create_publisher(self) -> Publisher:
-        observer, timeline = self.context.observer, self.context.timeline
+        observer = self.context.observer
+        timeline = self.context.timeline
         if observer is None or self.address != self.id:
             return Publisher(CLUSTER, self.id, self.node.boots, self.clock.wall_ms, _unexpected, has_audience=_no)
         return Publisher(
@@ -717,8 +735,12 @@ class CheckedWriteQueue:
         self._process = process
         self._thread = thread
         self.completed = thread.completed
-        self.save, self.receive, self.fetch, self.pieces = thread.save, thread.receive, thread.fetch, thread.pieces
-        self.note_commit, self.flush_commit = thread.note_commit, thread.flush_commit
+        self.save = thread.save
+        self.receive = thread.receive
+        self.fetch = thread.fetch
+        self.pieces = thread.pieces
+        self.note_commit = thread.note_commit
+        self.flush_commit = thread.flush_commit
         self.store_generation = thread.store_generation
 
     def submit(self, write: Write) -> None:

@@ -62,7 +62,9 @@ class Observer:
     """Records the events of the nodes, a status of each every second, and what the faults do to their processes."""
 
     def __init__(self, nodes: Mapping[NodeId, WatchedNode], timeline: WatchedTimeline, record: Record) -> None:
-        self._nodes, self._timeline, self._record = nodes, timeline, record
+        self._nodes = nodes
+        self._timeline = timeline
+        self._record = record
         self._states: dict[NodeId, str] = {}
         """Of each process: absent, started or paused."""
         self._count = 0

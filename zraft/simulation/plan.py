@@ -257,12 +257,14 @@ def draw(seed: int, *, nodes: int | None = None, faults: Iterable[str] | None = 
     """
     allowed = _allowed(faults)
     seeded = SeededRandom(seed)
-    random, service = seeded.of("plan"), seeded.of("plan/service")
+    random = seeded.of("plan")
+    service = seeded.of("plan/service")
     lower = log_uniform(random, 100, 1_000)
     upper = lower * log_uniform(random, 1.1, 6)
     drawn = random.choice((1, 2, 3, 3, 3, 3, 3, 3, 4, 5, 5, 7))
     clients = random.choice((1, 2, 3, 5, 8, 13, 20))
-    count, spare = nodes or drawn, random.choice((0, 1, 1, 2))
+    count = nodes or drawn
+    spare = random.choice((0, 1, 1, 2))
     return Plan(
         seed=seed,
         nodes=count,

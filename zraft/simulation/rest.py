@@ -20,7 +20,9 @@ class Rest:
     """Causes a steady fault. `fit` are two or more voters that could serve, and one of them does."""
 
     def __init__(self, simulation: Simulation, fit: list[Process]) -> None:
-        self._simulation, self._context, self._fit = simulation, simulation.context, fit
+        self._simulation = simulation
+        self._context = simulation.context
+        self._fit = fit
         self._preferred = max(fit, key=lambda each: (self._context.priority_of(each.id), each.scripts.serving_term))
 
     def checks(self) -> list[Callable[[], None]]:
@@ -68,7 +70,8 @@ class Rest:
         return any(each.scripts.serving_term for each in self._fit if each is not victim)
 
     def _watch(self, victim: Process, event: str, fault: str) -> None:
-        context, watched = self._context, self._fit if event == "leader" else [victim]
+        context = self._context
+        watched = self._fit if event == "leader" else [victim]
         before = _starts(watched, event)
         until = context.now + self._watched_ms
         while context.now < until:

@@ -103,7 +103,9 @@ def _run_cluster(simulation: Simulation) -> Report:
     count = 1 + plan.clients // SESSION_CLIENTS_EVERY
     workload = Workload(context, session_clients=count, coordinates=True)
     judgement: Judgement | None = None
-    violation = broken = where = ""
+    violation = ""
+    broken = ""
+    where = ""
     try:
         live(simulation, workload)
         judgement = _judge(simulation, workload)
@@ -122,7 +124,8 @@ def _run_cluster(simulation: Simulation) -> Report:
     except Violation as error:
         violation, broken = str(error), error.id
     except Broken as error:
-        violation, broken = str(error), "core"
+        violation = str(error)
+        broken = "core"
     except Exception as error:  # noqa: BLE001 - an exception in the simulated code is a finding
         violation, broken, where = f"{type(error).__name__}: {error}", type(error).__name__, _place(error)
     if context.observer is not None and violation:
@@ -153,7 +156,8 @@ def live(simulation: Simulation, workload: Workload, nemesis_type: type[Nemesis]
     Exception
         The simulated code raised an exception that it must not raise.
     """
-    plan, timeline = simulation.context.plan, simulation.context.timeline
+    plan = simulation.context.plan
+    timeline = simulation.context.timeline
     for node in simulation.nodes.values():
         node.start_after(node.random.uniform(0, plan.election_upper_ms))
     workload.start()
@@ -199,7 +203,8 @@ def _judge(simulation: Simulation, workload: Workload) -> Judgement:
 
 def _judge_coordination(simulation: Simulation, workload: Workload, judgement: Judgement) -> None:
     """Check watches, leases and locks."""
-    context, store = simulation.context, judgement.store
+    context = simulation.context
+    store = judgement.store
     promises = [each for client in workload.lock_clients for each in client.promises]
     holds = [hold for client in workload.lock_clients for hold in client.holds]
     drift = context.plan.clock_drift

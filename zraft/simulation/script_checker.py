@@ -19,7 +19,9 @@ class ScriptChecker:
     """Follows the scripts of one process. `applied` returns its applied index. Times are by the host's clock."""
 
     def __init__(self, context: Context, node: NodeId, applied: Callable[[], Index]) -> None:
-        self._context, self._node, self._applied = context, node, applied
+        self._context = context
+        self._node = node
+        self._applied = applied
         self.serving_term: Term = 0
         """The term of the `leader` script that runs, or has succeeded and is not undone; 0 if there is none."""
         self.has_failed_to_follow = False
@@ -28,7 +30,8 @@ class ScriptChecker:
         """How often the script of each event has started."""
         self.on_end: Callable[[str], None] = lambda event: None
         """Called with the event of each script that ends."""
-        self._has_passed = self._leader_runs = False
+        self._has_passed = False
+        self._leader_runs = False
         self._release_from = -inf
         """When a lease may be released; infinite while it must wait for a cleanup."""
 
@@ -38,7 +41,8 @@ class ScriptChecker:
 
     def leader_ordered(self) -> None:
         """Check that the node may start the `leader` script. A drain counts once the node has applied it."""
-        context, node = self._context, self._node
+        context = self._context
+        node = self._node
         context.checker.checked["I32"] += 1
         if not context.priority_of(node):
             raise Violation("I32", f"{node} has priority 0")
@@ -56,7 +60,8 @@ class ScriptChecker:
         self.starts[order["event"]] += 1
         self._leader_runs = order["event"] == "leader"
         if self._leader_runs:
-            self.serving_term, self.has_failed_to_follow = int(order["env"]["ZRAFT_TERM"]), False
+            self.serving_term = int(order["env"]["ZRAFT_TERM"])
+            self.has_failed_to_follow = False
             # A clone reports under the name of the holder, and knows nothing of the holder's cleanup.
             needs_cleanup = bool(order.get("afterwards")) and "clone" not in self._context.plan.faults
             self._context.stops.leader_started(self._node, needs_cleanup=needs_cleanup)
@@ -65,7 +70,8 @@ class ScriptChecker:
 
     def ended(self, event: str, exit_code: int | None, now_ms: float) -> None:
         """Record the end of a script; `exit_code` is None if it was killed."""
-        plan, self._leader_runs = self._context.plan, False
+        plan = self._context.plan
+        self._leader_runs = False
         self.on_end(event)
         if event == "leader":
             if exit_code != 0 or plan.leader_mode == "service":

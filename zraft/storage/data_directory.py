@@ -143,7 +143,8 @@ def create_from_entries(
 
 def describe_snapshot(draft: Draft, pieces: Iterable[bytes]) -> Snapshot:
     """Return the snapshot with the data `pieces`: reads them once for size and SHA-256."""
-    digest, size = hashlib.sha256(), 0
+    digest = hashlib.sha256()
+    size = 0
     for piece in pieces:
         digest.update(piece)
         size += len(piece)

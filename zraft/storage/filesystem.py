@@ -125,7 +125,8 @@ class OsFile:
 
     def close(self) -> None:
         """Release the descriptor; do nothing the second time."""
-        fd, self._fd = self._fd, -1
+        fd = self._fd
+        self._fd = -1
         if fd >= 0:
             os.close(fd)
 

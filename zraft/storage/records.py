@@ -109,7 +109,8 @@ def encode_batch(serial: int, offset: int, values: Sequence[Value]) -> bytes:
                 _ENTRY.size + len(data), 1, flags, 0, value.term, value.index, value.time_ms, value.kind
             )
         else:
-            payload, data = _payload(value), b""
+            payload = _payload(value)
+            data = b""
             head = _REST.pack(len(payload), _KINDS[type(value)], flags, 0) + payload
         crc = zlib.crc32(data, zlib.crc32(head, (seed + offset) & _U32))
         parts += (_CRC.pack(crc), head, data)

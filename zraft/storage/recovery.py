@@ -184,7 +184,8 @@ class SlotReader:
             if slot is None and (sector.strip(b"\0") or len(sector) < SECTOR_BYTES):
                 broken.append(offset)
             if slot is not None and (self.newest is None or _recency(slot) >= _recency(self.newest)):
-                self.newest, self._place = slot, serial
+                self.newest = slot
+                self._place = serial
         self._complete[serial] = not broken and any(block[SLOT_OFFSETS[0] : SLOTS_END])
         return broken
 
@@ -481,7 +482,8 @@ def first_batch(found: Found) -> FirstBatch:
     That batch is the only one that may be in memory but not on disk. The new segment repeats it after the state before
     it; from now on, the old segment ends before it.
     """
-    last, batch = found.last, found.last_batch
+    last = found.last
+    batch = found.last_batch
     if last is None or batch is None:
         return FirstBatch(0, 0, 1, [HardState()])
     values = [record.value for record in batch.records]

@@ -229,7 +229,8 @@ def older_slot(block: bytes, serial: int) -> int:
 def with_first_slot(block: bytes, slot: Slot, serial: int) -> bytes:
     """Return the first block `block`, as `encode_header` returns it, with `slot` in the first of the two slots."""
     assert len(block) == BLOCK_BYTES, f"a block of {len(block)} bytes"
-    start, end = SLOT_OFFSETS[0], SLOT_OFFSETS[1]
+    start = SLOT_OFFSETS[0]
+    end = SLOT_OFFSETS[1]
     return block[:start] + encode_slot(slot, serial, start) + block[end:]
 
 
@@ -332,7 +333,8 @@ class NextSegment:
         while not self._named:
             self.step(fills_all=True)  # A start or a write waits, and on a slow disk each sync takes seconds.
         assert self._file is not None, "a segment with a name and without a file"
-        file, self._file = self._file, None
+        file = self._file
+        self._file = None
         return file
 
     def close(self) -> None:

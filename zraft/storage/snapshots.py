@@ -151,8 +151,10 @@ class SnapshotWriter:
     def __init__(self, fs: FileSystem, path: str, cluster_id: int, draft: Draft) -> None:
         self.size = 0
         """Bytes of data so far."""
-        self._fs, self._path = fs, path
-        self._cluster_id, self._draft = cluster_id, draft
+        self._fs = fs
+        self._path = path
+        self._cluster_id = cluster_id
+        self._draft = draft
         self._start = data_offset(draft.membership)
         self._digest = hashlib.sha256()
         self._unsynced = 0
@@ -302,7 +304,8 @@ class SnapshotFiles:
         """
         while self.kept and (damage := self._damage(self.kept[-1])):
             self._damaged[file_name(self.kept.pop().last)] = damage
-        damaged, self._damaged = self._damaged, {}
+        damaged = self._damaged
+        self._damaged = {}
         if damaged and (not base or (self.kept and self.kept[-1].last.index >= base)):
             for name in damaged:
                 self._fs.rename(f"{DIRECTORY}/{name}", f"{DIRECTORY}/{name}.damaged")
@@ -333,7 +336,8 @@ class SnapshotFiles:
 
     def take_news(self) -> list[DiskNews]:
         """Return the results since the last call."""
-        news, self._news = self._news, []
+        news = self._news
+        self._news = []
         return news
 
     def write(self, draft: Draft, pieces: Iterable[bytes]) -> None:
@@ -415,7 +419,8 @@ class SnapshotFiles:
         for file in (self._saving and self._saving[0], self._arriving and self._arriving[1]):
             if file is not None:
                 file.close()
-        self._saving = self._arriving = None
+        self._saving = None
+        self._arriving = None
 
     def _names(self) -> list[str]:
         return self._fs.list(DIRECTORY) if self._fs.exists(DIRECTORY) else []

@@ -187,7 +187,8 @@ class _Reading:
         for number, segment in enumerate(chain):
             following = chain[number + 1] if number + 1 < len(chain) else None
             self._check_segment(segment, following, first=number == 0)
-        found, checker = self._found, self._checker
+        found = self._found
+        checker = self._checker
         found.hard_state, found.base, found.last = checker.hard_state, checker.base, checker.last
         if chain:
             self._check_beginning(chain[0])
@@ -277,7 +278,8 @@ class _Reading:
 
     def _check_segment(self, segment: _Segment, following: _Segment | None, *, first: bool) -> None:
         """Check all batches of a segment of the log."""
-        found, checker = self._found, self._checker
+        found = self._found
+        checker = self._checker
         data = self._read(segment.name)
         shown = SegmentFound(segment.name, segment.serial, segment.size, "in use", end=BLOCK_BYTES)
         found.segments.append(shown)
@@ -299,11 +301,13 @@ class _Reading:
 
     def _check_header(self, segment: _Segment, following: _Segment | None, *, first: bool) -> None:
         """Check that the segment begins where the one before it ends."""
-        checker, header = self._checker, segment.header
+        checker = self._checker
+        header = segment.header
         if header is None:
             why = "writes in it are intact" if following is None else f"segment {following.serial} follows"
             self._found.add_damage(segment.name, 0, f"no intact header, though {why}")
-            checker.has_gap, checker.accepts_any_index = True, first
+            checker.has_gap = True
+            checker.accepts_any_index = first
         elif first:
             checker.begin(header.first_index)
         elif header.first_index != checker.next_index:
@@ -330,14 +334,16 @@ class _Reading:
         """Check every complete batch, also those after damage."""
         offset: int | None = BLOCK_BYTES
         while offset is not None:
-            at, is_reported = offset, False
+            at = offset
+            is_reported = False
             try:
                 for batch in read_batches(data, segment.serial, offset):
                     self._check_batch(segment, batch, shown)
                     at = batch.end
             except Damage as damage:
                 self._found.add_damage(segment.name, damage.offset, damage.reason)
-                self._checker.has_gap = is_reported = True
+                self._checker.has_gap = True
+                is_reported = True
                 at = max(at, damage.offset // SECTOR_BYTES * SECTOR_BYTES)
             offset = find_later_batch(data, segment.serial, at)
             if offset is not None:
@@ -361,7 +367,8 @@ class _Reading:
 
     def _check_beginning(self, oldest: _Segment) -> None:
         """Check that no entry is missing between the snapshot and the log."""
-        checker, header = self._checker, oldest.header
+        checker = self._checker
+        header = oldest.header
         if checker.log_start > checker.base.index + 1:
             gone = (
                 segment_name(header.previous_serial) if header is not None and header.previous_serial else oldest.name
@@ -371,11 +378,13 @@ class _Reading:
 
     def _check_end(self, chain: list[_Segment]) -> None:
         """Compare the end of the log with the term, and with what the newest slot says was acknowledged."""
-        found, newest = self._found, chain[-1].name if chain else segment_name(max(self._segments))
+        found = self._found
+        newest = chain[-1].name if chain else segment_name(max(self._segments))
         if found.last.term > found.hard_state.term:
             what = f"an entry of term {found.last.term}, though the hard_state is of {found.hard_state.term}"
             found.add_damage(newest, None, what)
-        slot, reached = found.acknowledged, self._last_at_slot
+        slot = found.acknowledged
+        reached = self._last_at_slot
         if slot is None:
             return
         unreadable = self._slots.find_unreadable() if reached is None else None
@@ -469,7 +478,9 @@ class RecordChecker:
 
     def continue_at(self, index: Index) -> None:
         """Expect entry `index` next, regardless of earlier entries."""
-        self.first_index, self.has_gap, self.accepts_any_index = index, False, False
+        self.first_index = index
+        self.has_gap = False
+        self.accepts_any_index = False
         del self._terms[:], self._times[:]
 
     def check(self, record: Record, report: Report) -> None:
@@ -494,7 +505,8 @@ class RecordChecker:
             if self.accepts_any_index:
                 self.log_start = entry.index
             self.continue_at(entry.index)
-        self.has_gap = self.accepts_any_index = False
+        self.has_gap = False
+        self.accepts_any_index = False
         last_term = self._terms[-1] if self._terms else self.base.term
         if entry.term < last_term:
             report(offset, f"entry {entry.index} of term {entry.term} after one of term {last_term}")

@@ -319,7 +319,8 @@ class Storage:
 
     def _begin_segment(self, first: FirstBatch) -> None:
         """Write the header and the first batch of the next segment, and make it the one in use."""
-        serial, size = self._next.serial, self._next.size
+        serial = self._next.serial
+        size = self._next.size
         header = msgspec.structs.replace(
             self._identity,
             serial=serial,
@@ -332,7 +333,8 @@ class Storage:
         file = self._next.finish()
         if self._file is not None:
             self._file.close()
-        self._file, self._serial = file, serial
+        self._file = file
+        self._serial = serial
         before = self.segments[-1].serial if self.segments else 0
         file.pwritev([self._slots.first_block(encode_header(header), serial, before), batch], 0)
         file.datasync()
@@ -479,7 +481,9 @@ class SlotWriter:
         The block contains the newest slot, also if an old segment has it too: that segment may be removed.
         """
         assert not self._unannounced, "a segment begun, and the one before it is not announced"
-        self._place, self._due, self._unannounced = 0, None, before
+        self._place = 0
+        self._due = None
+        self._unannounced = before
         if self._newest is None:
             return block
         self._place = 1
@@ -536,7 +540,8 @@ def _to_batch(writes: Sequence[Write], next_index: Index, hard_state: HardState,
             next_index = max(next_index, mark.last.index + 1)
             values.append(mark)
         if write.entries:
-            first, last = write.entries[0].index, write.entries[-1].index
+            first = write.entries[0].index
+            last = write.entries[-1].index
             assert first == next_index, f"a gap in the log: {first} where {next_index} is due"
             assert last - first + 1 == len(write.entries), f"a gap within entries {first} to {last}"
             next_index = last + 1

@@ -132,7 +132,8 @@ class ControlServer:
             except ProtocolError:
                 self.rejected += 1
                 continue
-            config, addressee = self._config, addressee_of(last)
+            config = self._config
+            addressee = addressee_of(last)
             if config is None or addressee is None or {*addressee.split()} & {*_name_of(config).split()}:
                 return received
             why = (

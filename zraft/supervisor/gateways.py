@@ -112,7 +112,9 @@ class Gateways:
     def __init__(
         self, spawn: Callable[[NodeId, int | None], NodeProcess], log: Callable[[str], None], random: Random
     ) -> None:
-        self._spawn, self._log, self._random = spawn, log, random
+        self._spawn = spawn
+        self._log = log
+        self._random = random
         self._gateways: dict[NodeId, _Gateway] = {}
         self._is_stopping = False
 
@@ -172,7 +174,8 @@ class Gateways:
 
     def lines(self) -> list[str]:
         """Return where the gateways listen, which are still starting, and which are down."""
-        gateways, is_settled = self._gateways.values(), self.is_settled
+        gateways = self._gateways.values()
+        is_settled = self.is_settled
         opened = [each.node for each in gateways if each.is_open and is_settled]
         closed = [each for each in gateways if each.node not in opened]
         return [
@@ -206,7 +209,9 @@ class Gateways:
     def _start(self, each: _Gateway, now_ms: float) -> None:
         try:
             each.process = self._spawn(each.node.id, None if each.listener is None else each.listener.fileno())
-            each.start_at_ms, each.started_ms, each.is_outdated = None, now_ms, False
+            each.start_at_ms = None
+            each.started_ms = now_ms
+            each.is_outdated = False
         except OSError as error:
             each.is_open = False
             self._wait(each, now_ms, f"cannot be started: {error.strerror}")
@@ -216,7 +221,8 @@ class Gateways:
         """Take in a line that the gateway of a node has printed."""
         each = self._gateways.get(node)
         if each is not None and each.process is not None and line.startswith(SERVING):
-            each.serves = each.is_open = True
+            each.serves = True
+            each.is_open = True
 
     def process_of(self, pid: int) -> NodeProcess | None:
         """Return the running gateway with this process id; None if it is none."""
@@ -226,7 +232,9 @@ class Gateways:
     def handle_exit(self, process: NodeProcess, now_ms: float) -> None:
         """Decide when to start a gateway again whose process has ended and was reaped."""
         each = next(each for each in self._gateways.values() if each.process is process)
-        each.process, each.serves, each.is_open = None, False, False
+        each.process = None
+        each.serves = False
+        each.is_open = False
         if self._is_stopping:
             return
         if each.is_outdated:
@@ -249,7 +257,8 @@ class Gateways:
 
     def _wait(self, each: _Gateway, now_ms: float, reason: str, delay_ms: float | None = None) -> None:
         delay_ms = delay_ms or each.backoff.next_delay_ms()
-        each.start_at_ms, each.failure = now_ms + delay_ms, reason
+        each.start_at_ms = now_ms + delay_ms
+        each.failure = reason
         self._log(f"the gateway of {each.node.id} is down ({reason}); starting it again in {delay_ms / 1_000:.1f} s")
 
     def _end(self, each: _Gateway) -> None:
@@ -275,7 +284,8 @@ class Announcement:
             return []
         self._is_complete = gateways.are_open
         self.deadline_ms = float("inf")
-        before, self._shown = self._shown or [], gateways.lines()
+        before = self._shown or []
+        self._shown = gateways.lines()
         return [line for line in self._shown if line not in before]
 
 

@@ -209,7 +209,8 @@ class ManagedNode:
         """Set the times for the next process."""
         self._stop_grace_ms = stop_grace_ms
         self._backoff.lower_ms, self._backoff.upper_ms = limits.backoff_lower_ms, limits.backoff_upper_ms
-        self._hung_after_ms, self.stop_ms = limits.hung_after_ms, stop_ms
+        self._hung_after_ms = limits.hung_after_ms
+        self.stop_ms = stop_ms
 
     def start(self, now_ms: float, *, is_restart: bool = False) -> None:
         """Start the process now."""
@@ -221,7 +222,8 @@ class ManagedNode:
         except OSError as error:
             self._back_off(now_ms, self._backoff.next_delay_ms(), f"cannot be started: {error.strerror}")
             return
-        self.state, self.reason = State.RUNNING, ""
+        self.state = State.RUNNING
+        self.reason = ""
         self.health = Health(now_ms)
         self._record("started", f"restart {self.restarts}" if is_restart else "")
 
@@ -235,7 +237,9 @@ class ManagedNode:
         if self.process is not None:
             self._end(_Ending.STOP, signal.SIGTERM, now_ms)
             return
-        self.state, self.reason, self._start_at_ms = State.STOPPED, "", None
+        self.state = State.STOPPED
+        self.reason = ""
+        self._start_at_ms = None
 
     def skip_transfer(self) -> None:
         """Tell the node that all nodes are stopping, so that it does not wait for a successor."""
@@ -311,9 +315,13 @@ class ManagedNode:
     def handle_exit(self, now_ms: float) -> None:
         """Choose the next state after the process has exited."""
         assert self.process is not None and self.process.returncode is not None, f"{self.id} is still running"
-        code, error, ending = self.process.returncode, self.process.last_error, self._ending
+        code = self.process.returncode
+        error = self.process.last_error
+        ending = self._ending
         self.exit_code = code
-        self.process = self._ending = self._kill_at_ms = None
+        self.process = None
+        self._ending = None
+        self._kill_at_ms = None
         self._has_served |= self.health.status is not None
         passes = ending is None and self._may_pass(code, error)
         gives_up = ending is None and code in _NO_RETRY and not passes
@@ -325,7 +333,8 @@ class ManagedNode:
         if self.health.steady:
             self._backoff.reset()
         if ending is _Ending.STOP:
-            self.state, self.reason = State.STOPPED, ""
+            self.state = State.STOPPED
+            self.reason = ""
             self._log(f"{self.id} stopped")
         elif ending is _Ending.RESTART:
             self.start(now_ms, is_restart=True)
@@ -346,7 +355,8 @@ class ManagedNode:
         return code == TRY_AGAIN or (code in _NO_RETRY and _FULL_DISK in error)
 
     def _back_off(self, now_ms: float, delay_ms: float, reason: str) -> None:
-        self.state, self.reason = State.BACKOFF, reason
+        self.state = State.BACKOFF
+        self.reason = reason
         self._start_at_ms = now_ms + delay_ms
         self._log(f"{self.id} is down ({reason}); restarting in {delay_ms / 1_000:.1f} s")
 
@@ -405,7 +415,8 @@ class Health:
         if self.answered_ms is None:
             self.reset_timeout(now_ms)  # A slow start, as on a busy host, does not make a node unhealthy.
         interrupted = self.answered_ms is None or now_ms - self.answered_ms > _SILENCE_MS
-        self.status, self.answered_ms = status, now_ms
+        self.status = status
+        self.answered_ms = now_ms
         if not status.healthy:
             self._healthy_since_ms = None
             return

@@ -203,7 +203,8 @@ class LogLine(NamedTuple):
 
 def short_time(line: LogLine, today: date) -> str:
     """Return the time of a line to the second, with its day unless that is `today`. Logs are in UTC."""
-    day, time_of_day = line.time[:10], line.time[11:19]
+    day = line.time[:10]
+    time_of_day = line.time[11:19]
     return time_of_day if day == today.isoformat() else f"{day} {time_of_day}"
 
 

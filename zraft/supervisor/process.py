@@ -210,7 +210,8 @@ class LineSplitter:
 
     def flush(self) -> list[str]:
         """Return the incomplete line, if there is one."""
-        rest, self._rest = self._rest, b""
+        rest = self._rest
+        self._rest = b""
         return [_text(rest)] if rest else []
 
 

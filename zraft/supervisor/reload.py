@@ -57,7 +57,8 @@ class Reload:
     """
 
     def __init__(self, running: Config, environment: Mapping[str, str]) -> None:
-        self._running, self._environment = running, environment
+        self._running = running
+        self._environment = environment
         self._written = written = load_supervised(Path(running.path), environment)
         known = {node.id for node in running.nodes}
         self.config = replace(written, nodes=tuple(node for node in written.nodes if node.id in known))
@@ -71,7 +72,8 @@ class Reload:
 
     def check(self, started: Config) -> list[str]:
         """Run the startup checks; return new warnings, and the edits since `started` that a restart cannot apply."""
-        new, running = self.config, self._running
+        new = self.config
+        running = self._running
         node_keyring(new)
         in_use = {node.http for node in running.nodes}
         moved = replace(new, nodes=tuple(node for node in new.nodes if node.http not in in_use))

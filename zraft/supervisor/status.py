@@ -85,7 +85,8 @@ class StatusPoller:
                 if reply.outcome != Outcome.DONE or (status := read_status(reply.result)) is None:
                     continue  # From another version: counts as no answer.
                 if reply.id == connection.request_id and connection.sent_ms is not None:
-                    connection.answered_ms, connection.sent_ms = connection.sent_ms, None
+                    connection.answered_ms = connection.sent_ms
+                    connection.sent_ms = None
                 yield node_id, status
 
 

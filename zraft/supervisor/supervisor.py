@@ -630,7 +630,8 @@ class Shutdown:
 
     def kill(self, now_ms: float) -> None:
         """Send SIGKILL to all nodes and scripts."""
-        self._leader = self._skip_transfer_at_ms = None
+        self._leader = None
+        self._skip_transfer_at_ms = None
         for node in self._nodes.values():
             node.abort(now_ms)
         self._scripts_ms = 0
@@ -650,7 +651,8 @@ class Shutdown:
             return
         if self._skip_transfer_at_ms is not None and now_ms >= self._skip_transfer_at_ms:
             self._nodes[self._leader].skip_transfer()
-            self._leader = self._skip_transfer_at_ms = None
+            self._leader = None
+            self._skip_transfer_at_ms = None
         elif self._skip_transfer_at_ms is None and (is_alone or now_ms >= self._leader_at_ms):
             self._nodes[self._leader].stop(now_ms)
             self._leader_at_ms = math.inf

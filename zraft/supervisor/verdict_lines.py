@@ -26,7 +26,8 @@ class VerdictLines:
         if verdict.level is self._shown and cause in self._causes:
             self._new = None
         elif verdict.level is not self._new:
-            self._new, self._since_ms = verdict.level, now_ms
+            self._new = verdict.level
+            self._since_ms = now_ms
         elif now_ms - self._since_ms >= LASTING_MS:
             self._causes = {None, cause, *(self._causes if verdict.level is self._shown else ())}
             self._shown = verdict.level

@@ -51,7 +51,9 @@ class Bell:
 
     def close(self) -> None:
         """Release the descriptors. No thread may ring any more."""
-        ends, self._reading, self._writing = (self._reading, self._writing), -1, -1
+        ends = (self._reading, self._writing)
+        self._reading = -1
+        self._writing = -1
         for end in ends:
             if end >= 0:
                 os.close(end)
@@ -78,7 +80,8 @@ def open_descriptors() -> list[int]:
         with suppress(FileNotFoundError, NotADirectoryError, PermissionError):
             return [int(name) for name in os.listdir(directory)]
     found: list[int] = []
-    descriptor, end = 0, _GAP_MAX
+    descriptor = 0
+    end = _GAP_MAX
     while descriptor < end:
         with suppress(OSError):
             os.get_inheritable(descriptor)

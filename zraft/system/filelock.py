@@ -49,7 +49,8 @@ def acquire(path: _Path) -> int:
     OSError
         `BlockingIOError` if another holder has the lock; ENOLCK if locks have no effect on this file system.
     """
-    descriptor, until = open_file(path), time.monotonic() + _OBSERVER_S
+    descriptor = open_file(path)
+    until = time.monotonic() + _OBSERVER_S
     try:
         while not try_lock(descriptor):
             if is_held(path) or time.monotonic() > until:

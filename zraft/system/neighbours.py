@@ -14,10 +14,16 @@ PROBES, PROBE_WAIT_S = 3, 0.03
 """How often to ask for an address, and how long to wait each time. The kernel of its host answers at once."""
 _AF_PACKET = 17
 """The address family of packet(7), which only Linux has."""
-_ARP, _ETHERNET, _IPV4, _REQUEST = 0x0806, 1, 0x0800, 1
-_SOLICITATION, _ADVERTISEMENT = 135, 136
-_ROUTER, _OVERRIDE = 0x80, 0x20
-_SOURCE_MAC, _TARGET_MAC = 1, 2
+_ARP = 0x0806
+_ETHERNET = 1
+_IPV4 = 0x0800
+_REQUEST = 1
+_SOLICITATION = 135
+_ADVERTISEMENT = 136
+_ROUTER = 0x80
+_OVERRIDE = 0x20
+_SOURCE_MAC = 1
+_TARGET_MAC = 2
 
 
 class Interface(Protocol):

@@ -50,7 +50,8 @@ def parent_pidfd() -> int | None:
 
     It is for programs that import it from `zraft.linux`, and raises OSError on a system without such descriptors.
     """
-    parent, pidfd_open = os.getppid(), getattr(os, "pidfd_open", None)
+    parent = os.getppid()
+    pidfd_open = getattr(os, "pidfd_open", None)
     if pidfd_open is None:
         raise OSError(errno.ENOSYS, "this Python lacks pidfd_open")
     try:

@@ -16,7 +16,8 @@ from zraft.system.ownthreads import program_threads
 
 Calls = dict[tuple[str, str], FrameType]
 """The frames of a stack, by module and function."""
-_THREAD_POOL, _PROCESS_POOL = "concurrent.futures.thread", "concurrent.futures.process"
+_THREAD_POOL = "concurrent.futures.thread"
+_PROCESS_POOL = "concurrent.futures.process"
 
 
 def current_frames() -> dict[int, FrameType]:

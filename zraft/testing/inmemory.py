@@ -67,7 +67,8 @@ class _Node:
     """One object of the class, and its place in a log that is not kept."""
 
     def __init__(self, kind: type[Replicated], name: str) -> None:
-        self._name, self._adapter = name, Adapter(kind)
+        self._name = name
+        self._adapter = Adapter(kind)
         self._adapter.refuses_doubts = True
         check_additions(name, self._adapter, Schema())
         for text in self._adapter.offer.warnings:
@@ -160,7 +161,8 @@ class _Method(RemoteMethod):
 
     def submit(self, /, *arguments: Any, **options: Any) -> Future[Any]:
         """Return a future that is done."""
-        request, future = self._encode(arguments, options), Future[Any]()
+        request = self._encode(arguments, options)
+        future = Future[Any]()
         try:
             future.set_result(self._read(self._answer(request)))
         except StateChanged:
@@ -179,7 +181,9 @@ class _Watch:
     """The answers to one query."""
 
     def __init__(self, node: _Node, ask: Callable[[], bytes], read: Callable[[bytes], Any]) -> None:
-        self._node, self._ask, self._read = node, ask, read
+        self._node = node
+        self._ask = ask
+        self._read = read
 
     def __iter__(self) -> Iterator[Any]:
         last = b""

@@ -23,7 +23,8 @@ class TestNode:
     __test__ = False
 
     def __init__(self, config: Config, timeout_s: float) -> None:
-        self._config, self._timeout_s = config, timeout_s
+        self._config = config
+        self._timeout_s = timeout_s
         self.path = Path(config.path)
         self.client = self.new_client()
 

@@ -41,7 +41,8 @@ class Authenticator:
 
     def __init__(self, factory: SocketFactory, refused: Callable[[str, str], None]) -> None:
         assert factory.keyring is not None and factory.keyring.is_secret, "only the secret opens ports"
-        self._factory, self._refused = factory, refused
+        self._factory = factory
+        self._refused = refused
         self._secrets = factory.keyring.servers
         self.keys: Keys | None = None
         """Until this is set, the keys of clients cannot be checked."""

@@ -31,7 +31,8 @@ from zraft.raft import messages
 from zraft.wire import comparison, moves, requests, scriptlease
 from zraft.wire.generations import ORIGINAL, Generation, Presence
 
-VERSION, VERSION_WITH_GENERATION = 1, 2
+VERSION = 1
+VERSION_WITH_GENERATION = 2
 FRAME_BYTES_MAX = 16 << 20
 """Maximum size of a frame, and of a whole message."""
 REPLY_BYTES_MAX = 32 << 20
@@ -149,7 +150,8 @@ class Codec:
     def __init__(self, cluster_id: int, source: str, boot_id: int, generation: Generation = ORIGINAL) -> None:
         name = source.encode()
         assert 1 <= len(name) <= SOURCE_BYTES_MAX, f"a source name has 1 to 64 bytes: {source!r}"
-        self.cluster_id, self.generation = cluster_id, generation
+        self.cluster_id = cluster_id
+        self.generation = generation
         self._source = name
         self._heads = {code: self._head(code, boot_id) for code in _CODES.values()}
         """For each kind: the header before and after its CRC, and the checksum of both."""
@@ -157,11 +159,14 @@ class Codec:
         """Valid headers, without their checksums. A sender always uses the same ones."""
 
     def _head(self, code: int, boot_id: int) -> tuple[bytes, bytes, int]:
-        version, cluster, tail = VERSION, self.cluster_id, self._source
+        version = VERSION
+        cluster = self.cluster_id
+        tail = self._source
         if code in REQUEST_KINDS:
             cluster ^= self.generation.id
         elif self.generation != ORIGINAL and code in PEER_KINDS and PEER_KINDS[code] not in BETWEEN_GENERATIONS:
-            version, tail = VERSION_WITH_GENERATION, _GENERATION.pack(*self.generation) + tail
+            version = VERSION_WITH_GENERATION
+            tail = _GENERATION.pack(*self.generation) + tail
         head = _PREFIX.pack(_MAGIC, version, code, cluster, boot_id)
         return head, tail, zlib.crc32(tail, zlib.crc32(head))
 

@@ -37,7 +37,8 @@ RELUCTANT = "unable to run its scripts"
 """Why a leader that declines transfers leadership. Event files keep this text as a code."""
 NO_JOB = "it has no leader script"
 """Why a leader hands over if only other nodes have the job, as during ``zraft job set``. Also kept as a code."""
-DIFFERS, BY_COMMAND = "its state differs", "transferred by command"
+DIFFERS = "its state differs"
+BY_COMMAND = "transferred by command"
 
 
 class Condition(msgspec.Struct, frozen=True, omit_defaults=True, gc=False):

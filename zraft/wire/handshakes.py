@@ -16,8 +16,10 @@ from zraft.system.clock import monotonic
 from zraft.wire import names, sockets
 from zraft.wire.sockets import Socket
 
-_CLOSED, _MISMATCH = int(zmq.EVENT_HANDSHAKE_FAILED_NO_DETAIL), int(zmq.EVENT_HANDSHAKE_FAILED_PROTOCOL)
-_REFUSED, _SUCCEEDED = int(zmq.EVENT_HANDSHAKE_FAILED_AUTH), int(zmq.EVENT_HANDSHAKE_SUCCEEDED)
+_CLOSED = int(zmq.EVENT_HANDSHAKE_FAILED_NO_DETAIL)
+_MISMATCH = int(zmq.EVENT_HANDSHAKE_FAILED_PROTOCOL)
+_REFUSED = int(zmq.EVENT_HANDSHAKE_FAILED_AUTH)
+_SUCCEEDED = int(zmq.EVENT_HANDSHAKE_SUCCEEDED)
 FAILURES = _CLOSED | _MISMATCH | _REFUSED
 """The events of a socket that `Handshakes.failed` takes."""
 ACCEPTED, UNKNOWN, UNDECIDED = 200, 400, 500
@@ -56,14 +58,17 @@ class Handshakes:
     """The failed handshakes of one connecting socket, whose `keyring` is None in plain text."""
 
     def __init__(self, socket: Socket, endpoint: str, keyring: Keyring | None) -> None:
-        self._socket, self._endpoint, self.keyring = socket, endpoint, keyring
+        self._socket = socket
+        self._endpoint = endpoint
+        self.keyring = keyring
         self._server = keyring.servers[0] if keyring is not None else ""
         """The key of the cluster that is being tried."""
         self._is_right_server = False
         """Whether the other end has that key."""
         self._attempts = self._closed = 0
         """How often this has connected again, and how often the other end has closed without a reason."""
-        self._due_at, self._failed_at = inf, -inf
+        self._due_at = inf
+        self._failed_at = -inf
         self._why, self._confirmed_at = "", -inf
         """The newest reason, and when it was seen last."""
         self._since: dict[str, float] = {}
@@ -115,7 +120,8 @@ class Handshakes:
         self._is_right_server = event == _REFUSED
         if why := self._reason(event, value):
             self._since.setdefault(why, now)
-            self._why, self._confirmed_at = why, now
+            self._why = why
+            self._confirmed_at = now
             if now >= self._since[why] + NOTED_S:
                 troubles[self._endpoint] = why
         self._due_at = min(self._due_at, now + min(RENEW_S * (2**self._attempts - 1) / 2, PAUSE_MAX_S))
@@ -143,7 +149,10 @@ class Handshakes:
 
     def _forget(self) -> None:
         self.close()
-        self._attempts, self._closed, self._why, self._since = 0, 0, "", {}
+        self._attempts = 0
+        self._closed = 0
+        self._why = ""
+        self._since = {}
         troubles.pop(self._endpoint, None)
 
     def _reason(self, event: int, value: int) -> str:

@@ -80,7 +80,8 @@ class ConnectionWatch:
     def take_reports(self) -> bool:
         """Return whether a connection has broken since the last call, which loses the answers to earlier requests."""
         self.read_reports()
-        has_broken, self._has_broken = self._has_broken, False
+        has_broken = self._has_broken
+        self._has_broken = False
         return has_broken
 
     def read_reports(self) -> None:
@@ -109,7 +110,8 @@ class ConnectionWatch:
         return self.failures.renew()
 
     def _connected(self) -> None:
-        self.handshakes, self.absent_since = self.handshakes + 1, None
+        self.handshakes = self.handshakes + 1
+        self.absent_since = None
         self.failures.succeeded()
 
     def _broken(self) -> None:
@@ -125,13 +127,15 @@ class ConnectionWatch:
         """Return whether a long message, sent or received, has advanced since the last call and may be in flight."""
         if self.take_reports():
             return False
-        before, now = self._before, self.traffic()
+        before = self._before
+        now = self.traffic()
         recent_ms = ROUND_TRIP_MAX_S * 1_000
         receives = now.bytes_received - before.bytes_received > _LONG_BYTES and now.since_data_ms < recent_ms
         has_sent = now.bytes_delivered - before.bytes_delivered > _LONG_BYTES
         sends = has_sent and now.packets_in_flight > 0 and now.since_acknowledgement_ms < recent_ms
         has_just_finished = has_sent and self._was_sending  # The node needs its usual time from then on.
-        self._before, self._was_sending = now, sends
+        self._before = now
+        self._was_sending = sends
         return receives or sends or has_just_finished
 
     def delay_replacement(self, delays: bool) -> None:
@@ -301,7 +305,8 @@ class Channel(ConnectionWatch):
 
         The refusal of a wrong node is returned all the same, so that the caller knows that nothing has happened.
         """
-        frames, own = sockets.receive(self.socket), self._connector.codec
+        frames = sockets.receive(self.socket)
+        own = self._connector.codec
         self._unanswered -= 1
         codec = own.of_sender(frames)
         try:
@@ -310,11 +315,13 @@ class Channel(ConnectionWatch):
             self.mistake = error
             return None
         source, self.boot_id, reply = received.source, received.boot_id, received.message
-        self.cluster_id, self.mistake = codec.cluster_id, None
+        self.cluster_id = codec.cluster_id
+        self.mistake = None
         if own.cluster_id not in (0, codec.cluster_id):
             mistake: ProtocolError = OtherCluster(codec.cluster_id)
         elif self._addressee is not None and source != self._addressee:
-            mistake, misled[self._addressee] = Misdirected(source), source
+            mistake = Misdirected(source)
+            misled[self._addressee] = source
         elif not self._connector.accepts(reply):
             mistake = OlderGeneration()
         else:

@@ -70,7 +70,8 @@ class _Host:
         """Whether no look-up has ended yet."""
         self.was_awaited = False
         """Whether `wait_for_most` has waited for it."""
-        self._began_at = self._again_at = 0.0
+        self._began_at = 0.0
+        self._again_at = 0.0
 
     @property
     def complaint(self) -> str:
@@ -79,7 +80,8 @@ class _Host:
 
     def look_up(self, port: str, wait_s: float = 0.0) -> None:
         """Start a look-up, unless one runs or has just ended; wait for its end until `wait_s` after its start."""
-        now, claim = monotonic(), object()
+        now = monotonic()
+        claim = object()
         if now >= self._again_at and _running.setdefault(self, claim) is claim:
             self._began_at = now
             try:
@@ -101,7 +103,8 @@ class _Host:
             self._ended()
 
     def _ended(self) -> None:
-        self._again_at, self.is_new = monotonic() + AGAIN_S, False
+        self._again_at = monotonic() + AGAIN_S
+        self.is_new = False
         _running.pop(self, None)
         for ended in _waiting.copy():
             ended.set()
@@ -135,7 +138,8 @@ def _host(name: str) -> _Host:
 
 def _wait_for(is_true: Callable[[], bool], within_s: float) -> None:
     """Wait until the end of a look-up makes something true."""
-    until, ended = monotonic() + within_s, threading.Event()
+    until = monotonic() + within_s
+    ended = threading.Event()
     _waiting.add(ended)
     try:
         while not is_true() and ended.wait(until - monotonic()):
@@ -425,7 +429,8 @@ def renew(socket: "zmq.Socket[bytes]") -> None:
         _move(socket, socket.get_string(zmq.LAST_ENDPOINT) if connection is None else _first_endpoint(connection))
     if connection is None:
         return
-    host, before = connection.host, connection.endpoint
+    host = connection.host
+    before = connection.endpoint
     if before and host.addresses == connection.addresses and monotonic() < connection.renew_at:
         return
     connection.renew_at, connection.addresses = monotonic() + AGAIN_S, host.addresses

@@ -92,7 +92,8 @@ class Crashes(msgspec.Struct, frozen=True, array_like=True, gc=False):
 
     def after(self, run: Course) -> "Crashes":
         """Return the crashes with the next run, as if that run ended now."""
-        ready_ms, row = run.ready_until_ms, self
+        ready_ms = run.ready_until_ms
+        row = self
         if ready_ms is not None and (run.has_succeeded or (self.is_loop and ready_ms >= self.outlasted_ms)):
             row = Crashes()
         if run.readiness is Readiness.FAILED and run.lasted_ms < LOOP_RUN_MS:

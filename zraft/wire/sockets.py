@@ -334,8 +334,11 @@ def _why(error: zmq.ZMQError, endpoint: str, purpose: str) -> str:
 _NOBLOCK = int(zmq.NOBLOCK)
 _NOBLOCK_MORE = int(zmq.NOBLOCK | zmq.SNDMORE)
 _EVENTS = int(zmq.EVENTS)
-_POLLIN, _POLLOUT = int(zmq.POLLIN), int(zmq.POLLOUT)
-_send, _recv, _get = RawSocket.send, RawSocket.recv, RawSocket.get
+_POLLIN = int(zmq.POLLIN)
+_POLLOUT = int(zmq.POLLOUT)
+_send = RawSocket.send
+_recv = RawSocket.recv
+_get = RawSocket.get
 
 
 def send(socket: zmq.Socket[bytes], frames: Sequence[bytes]) -> None:

@@ -38,7 +38,8 @@ def readable(sources: Iterable[Source], timeout_s: float | None) -> dict[Source,
 
 
 def _wait_in_selector(sources: list[tuple[Source, int]], timeout_s: float | None) -> dict[Source, int]:
-    process, until = this_process(), math.inf if timeout_s is None else monotonic() + timeout_s
+    process = this_process()
+    until = math.inf if timeout_s is None else monotonic() + timeout_s
     time.sleep(0)  # A loop that always has work must let the others run too.
     while True:
         halt_unless(process)

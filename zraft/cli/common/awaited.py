@@ -46,7 +46,9 @@ def awaited(config: Config, say: Callable[[str], None] = say_waiting) -> Config 
     from zraft.discovery.finding import located  # noqa: PLC0415 - most clusters list their nodes
     from zraft.discovery.resolver import resolver_of  # noqa: PLC0415
 
-    resolver, lookup, said = resolver_of(config), None, ""
+    resolver = resolver_of(config)
+    lookup = None
+    said = ""
     with MonitorSignals() as signals:
         while not signals.ended:
             lookup = resolver.wait(lookup, _CHECK_EVERY_S)

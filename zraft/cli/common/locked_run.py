@@ -32,7 +32,8 @@ from zraft.system.process_tree import kill_all_descendants
 from zraft.system.signal_queue import SignalQueue
 from zraft.text import fit, one_line
 
-FAILED, LOST = 125, 124
+FAILED = 125
+LOST = 124
 FORWARDED = {signal.SIGINT, signal.SIGTERM, signal.SIGHUP, signal.SIGQUIT, signal.SIGUSR1, signal.SIGUSR2}
 """Signals that the command gets."""
 QUIET_S = 2.0
@@ -117,7 +118,8 @@ def _not_runnable(program: str) -> int:
 
 def _wait(lock: Lock, wait_s: float | None, signals: SignalQueue, describe: Callable[[], str]) -> bool:
     """Return whether the lock came in time. A thread waits for it, so that a signal can end this program meanwhile."""
-    given_up, main = threading.Event(), threading.get_ident()
+    given_up = threading.Event()
+    main = threading.get_ident()
     with _notices(describe) as notices, ThreadPoolExecutor(1, "zraft-lock") as thread:
         joining = thread.submit(_join, lock, wait_s, given_up)
         joining.add_done_callback(lambda _: signal.pthread_kill(main, signal.SIGCHLD))

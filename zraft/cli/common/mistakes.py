@@ -56,7 +56,8 @@ _WORDINGS = (
 
 def _unknown_command(context: Any, arguments: Sequence[str]) -> ConfigError:
     """Return the error for a command that does not exist in the group of `context`."""
-    path, group = context.command_path, context.command
+    path = context.command_path
+    group = context.command
     word = [each for each in arguments if each != "--"][len(path.split()) - 1]
     known = group.list_commands(context)
     inner = {name: group.get_command(context, name).list_commands(context) for name in _OFTEN_LEFT_OUT if name in known}
@@ -109,7 +110,8 @@ def _is_typo(word: str, name: str) -> bool:
     if word == f"un{name}":  # The user wants the opposite.
         return False
     same = len(common_prefix(word, name))
-    typed, right = word[same:], name[same:]
+    typed = word[same:]
+    right = name[same:]
     is_slip = right in (typed[1:], typed[:2][::-1] + typed[2:]) or right[1:] in (typed, typed[1:])
     return is_slip or difflib.SequenceMatcher(None, word, name).ratio() > _ALIKE_ABOVE
 
@@ -140,7 +142,8 @@ def _message(error: Any) -> str:
     text = str(error.format_message())
     if not hasattr(error.__cause__, "errors"):
         return text
-    found, is_whole = error.__cause__.errors()[0], error.__cause__.title.endswith("int")
+    found = error.__cause__.errors()[0]
+    is_whole = error.__cause__.title.endswith("int")
     match found["type"]:
         case "int_parsing" | "float_parsing" | "string_unicode":
             why = f"{found['input']!r} is not a {'whole number' if is_whole else 'number'}"
@@ -163,7 +166,8 @@ def _moved_option(context: Any, arguments: Sequence[str]) -> str:
     if not hasattr(context.command, "list_commands"):
         return ""
     path = context.command_path.split()[1:]
-    before, rest = arguments[: len(path)], arguments[len(path) :]
+    before = arguments[: len(path)]
+    rest = arguments[len(path) :]
     commands = context.command.list_commands(context)
     commands = [*commands, *(alias.split()[-1] for alias in ALIASES if alias.split()[:-1] == path)]
     at = next((number for number, word in enumerate(rest) if word in commands), None)
@@ -176,7 +180,8 @@ def _moved_option(context: Any, arguments: Sequence[str]) -> str:
 def _as_value(context: Any, option: str, arguments: Sequence[str]) -> str:
     """Return advice for a value that begins with a dash, such as -1; empty if `option` cannot be a value."""
     depth = len(context.command_path.split()) - 1
-    before, words = arguments[:depth], list(arguments[depth:])
+    before = arguments[:depth]
+    words = list(arguments[depth:])
     at = next((number for number, word in enumerate(words) if word.startswith(option) and option[1:2] != "-"), None)
     usage = context.command.collect_usage_pieces(context)
     if at is None or "--" in words or JOB_USAGE in usage or hasattr(context.command, "list_commands"):

@@ -19,7 +19,8 @@ from zraft.raft.types import NodeId
 from zraft.system.clock import monotonic
 from zraft.wire.requests import Members, Status
 
-_ANSWER_S, _LEARNS_WITHIN_S = 5.0, 10.0
+_ANSWER_S = 5.0
+_LEARNS_WITHIN_S = 10.0
 
 
 def confirm(
@@ -55,7 +56,8 @@ def _await_end(config: Config, holder: Status | None) -> None:
     """Wait until a removed holder has ended its script. It may have been cut off at the last moment."""
     if holder is None:
         return
-    node, ends_s = holder.node, holder.host_loss.pause_ms / 1_000 if holder.host_loss else 0
+    node = holder.node
+    ends_s = holder.host_loss.pause_ms / 1_000 if holder.host_loss else 0
     until = monotonic() + _LEARNS_WITHIN_S + ends_s
     while not has_ended_script(ask_statuses(config, [node])[node]):
         if monotonic() >= until:

@@ -14,7 +14,9 @@ from typing import Self
 _ENTER = "\x1b[?1049h\x1b[?25l\x1b[?7l"
 """Switches to the alternate screen, hides the cursor, and turns line wrapping off."""
 _LEAVE = "\x1b[?7h\x1b[?25h\x1b[?1049l"
-_HOME, _CLEAR_LINE, _CLEAR_BELOW = "\x1b[H", "\x1b[K", "\x1b[J"
+_HOME = "\x1b[H"
+_CLEAR_LINE = "\x1b[K"
+_CLEAR_BELOW = "\x1b[J"
 _KEYS_MAX = 1_024
 _KEY_NAMES = {
     "\x1b[A": "up",

@@ -24,7 +24,9 @@ _CODES = {
     **{f"filled {at}": f"\x1b[7;{code}m" for at, code in enumerate(_OF_TERMS)},
 }
 """Colours that can be read on light and on dark terminals."""
-_MINUTE_S, _HOUR_S, _DAY_S = 60, 3_600, 86_400
+_MINUTE_S = 60
+_HOUR_S = 3_600
+_DAY_S = 86_400
 
 
 class Line(NamedTuple):

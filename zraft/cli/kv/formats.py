@@ -114,7 +114,9 @@ def read(file: BinaryIO, limits: Limits, named: Format | None = None) -> Content
     """
     found, entries = _entries(_utf8(file, limits), named)
     values: dict[bytes, bytes] = {}
-    leased, flagged, has_values = set(), 0, False
+    leased = set()
+    flagged = 0
+    has_values = False
     for number, raw in enumerate(entries, 1):
         where = f"entry {number:,}"
         try:
@@ -147,7 +149,8 @@ def _utf8(file: BinaryIO, limits: Limits) -> bytearray:
         what = "it is not a JSON array or object" if chunk.strip() else "it is empty"
         raise ConfigError(f"{what}; give the output of {_WRITERS}")
     encoding = json.detect_encoding(chunk)
-    decoder, text = codecs.getincrementaldecoder(encoding)(), bytearray()
+    decoder = codecs.getincrementaldecoder(encoding)()
+    text = bytearray()
     try:
         while chunk:
             text += decoder.decode(chunk).encode()

@@ -39,7 +39,8 @@ class _Progress:
     """Counts keys, and tells the count on standard error now and then."""
 
     def __init__(self, verb: str, total: int) -> None:
-        self._verb, self._total = verb, total
+        self._verb = verb
+        self._total = total
         self.done = 0
         self._told_s = time.monotonic()
 
@@ -160,6 +161,7 @@ def _batches(puts: list[Put]) -> Iterator[list[Put]]:
         size += len(put.key) + len(put.value)
         if len(batch) == OPERATIONS_MAX or size >= BATCH_BYTES:
             yield batch
-            batch, size = [], 0
+            batch = []
+            size = 0
     if batch:
         yield batch

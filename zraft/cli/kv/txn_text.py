@@ -136,7 +136,8 @@ def condition(line: str) -> Compare:
         raise ConfigError(
             f'{_short(line)}: not a condition; write value("KEY") = "VALUE", or version, create, mod or lease'
         )
-    field, operand = _FIELDS[match[1]], _unquoted(match[4])
+    field = _FIELDS[match[1]]
+    operand = _unquoted(match[4])
     if field == "value":
         return Compare(_unquoted(match[2]), field, match[3], operand)
     try:
@@ -152,7 +153,8 @@ def _unquoted(text: str) -> bytes:
     """Return the bytes that a quoted text stands for, with the escapes of etcdctl."""
     if text.startswith("`"):
         return text[1:-1].encode("utf-8", "surrogateescape")
-    found, at = bytearray(), 0
+    found = bytearray()
+    at = 0
     inner = text[1:-1]
     for escape in _ESCAPE.finditer(inner):
         found += inner[at : escape.start()].encode("utf-8", "surrogateescape") + _character(escape[1])
@@ -224,7 +226,9 @@ def _word(typed: str) -> bytes:
 def _step(words: list[bytes], options: dict[str, str]) -> Step:
     if len(words) not in (2, 3) or words[0] not in _OPTIONS:
         raise ValueError("not an operation")
-    verb, key, second = words[0], words[1], (*words, None)[2]
+    verb = words[0]
+    key = words[1]
+    second = (*words, None)[2]
     if unknown := options.keys() - _OPTIONS[verb]:
         raise ValueError(f"no such option: {min(unknown)}")
     previous = "--prev-kv" in options
@@ -242,8 +246,10 @@ def _step(words: list[bytes], options: dict[str, str]) -> Step:
 
 
 def _range(key: bytes, end: bytes | None, options: dict[str, str]) -> Range:
-    revision, limit = options.get("--rev", "0"), options.get("--limit", "0")
-    field, order = options.get("--sort-by", "KEY").upper(), options.get("--order", "ASCEND").upper()
+    revision = options.get("--rev", "0")
+    limit = options.get("--limit", "0")
+    field = options.get("--sort-by", "KEY").upper()
+    order = options.get("--order", "ASCEND").upper()
     if options.get("--consistency", "l") not in ("l", "s"):
         raise ValueError("--consistency needs l or s")
     if not (revision.removeprefix("-").isdecimal() and limit.removeprefix("-").isdecimal()):

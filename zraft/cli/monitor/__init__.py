@@ -103,7 +103,8 @@ def monitor(
     if once:
         print_once(config, only)
     elif since is not None:
-        arrivals, names = past_of(config, since_ms(since)), [each.id for each in config.nodes]
+        arrivals = past_of(config, since_ms(since))
+        names = [each.id for each in config.nodes]
         player = Player(arrivals, speed=speed, skips_pauses=True)
         play(arrivals, names, player, prints, only=only, counts_silence=False)
     elif brief:
@@ -156,7 +157,8 @@ def _watch_screen(config_file: Path | None, only: Sequence[NodeId], record: Path
         config, _ = _nodes(config_file, only)
         names = [each.id for each in config.nodes]
         recorder = None if record is None else stack.enter_context(Recorder(record, config.cluster.name, names))
-        screen, goes_on = stack.enter_context(Screen()), True
+        screen = stack.enter_context(Screen())
+        goes_on = True
         while goes_on:
             config, _ = _nodes(config_file, only)
             names = [each.id for each in config.nodes]

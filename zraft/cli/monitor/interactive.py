@@ -59,7 +59,10 @@ class MonitorApp:
         recorder: Recorder | None = None,
         controls: Controls | None = None,
     ) -> None:
-        self._feed, self._screen, self._recorder, self._controls = feed, screen, recorder, controls
+        self._feed = feed
+        self._screen = screen
+        self._recorder = recorder
+        self._controls = controls
         self._nodes = list(nodes)
         self._refresh_ms = refresh_ms
         self._colour = colour
@@ -67,7 +70,8 @@ class MonitorApp:
             self._nodes, only=only, counts_silence=counts_silence
         )
         self._model = self._new_model()
-        self._look, self._before_help = Look(), ""
+        self._look = Look()
+        self._before_help = ""
         self._arrivals: deque[Arrival] = deque(maxlen=ARRIVALS_MAX)
         self._frozen_at: int | None = None
         """How many of `_arrivals` the frozen screen shows; None if it is not frozen."""
@@ -210,7 +214,8 @@ class MonitorApp:
 
     def _choose_entry(self, step: int) -> None:
         """Choose the next box to the left or right; at first, the newest one of the chosen node."""
-        look, grid = self._look._replace(chosen=max(0, self._look.chosen)), self._scene().logs
+        look = self._look._replace(chosen=max(0, self._look.chosen))
+        grid = self._scene().logs
         shown = [index for index in shown_columns(grid, self._screen.size.columns) if index is not None]
         if look.entry in shown:
             self._look = look._replace(entry=shown[min(max(shown.index(look.entry) + step, 0), len(shown) - 1)])

@@ -142,7 +142,8 @@ def _verdict(scene: Scene, look: Look, columns: int, style: _Style) -> list[str]
     *statements, closing = [one_line(line).strip() for line in verdict.lines()[1:]] or [""]
     advice = [row for statement in statements for row in _statement_rows(statement, max(room, columns - 5))]
     *before, last = [*advice, *_statement_rows(closing, room)]
-    level, rest = first[: len(verdict.level)], first[len(verdict.level) :]
+    level = first[: len(verdict.level)]
+    rest = first[len(verdict.level) :]
     return [
         style(level, _STYLES[verdict.level]) + fit(rest, max(0, columns - len(level))),
         *(fit(line, columns) for line in more),
@@ -333,7 +334,8 @@ def _lines_of(each: Happening, columns: int) -> list[str]:
     """Return one line, or several if the text is long."""
     head = f"  {clock(each.at_ms)}  {each.node:<3} "
     width = max(20, columns - len(head))
-    lines, rest = [], one_line(timeline_for_display(each.text))
+    lines = []
+    rest = one_line(timeline_for_display(each.text))
     while len(rest) > width and " " in rest[:width]:
         first = rest[:width].rpartition(" ")[0]
         lines.append(first)

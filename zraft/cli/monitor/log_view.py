@@ -7,7 +7,9 @@ from zraft.raft.types import Index
 from zraft.text import fit, one_line
 
 LEGEND = "  [2] committed, term 2   (2) uncommitted   <2> replaced an entry   left/right"
-_STATE_WIDTH, _NOTE_WIDTH, _NAME_WIDTH_MAX = 10, 13, 12
+_STATE_WIDTH = 10
+_NOTE_WIDTH = 13
+_NAME_WIDTH_MAX = 12
 _COLOURS = 5
 
 
@@ -20,7 +22,8 @@ def log_lines(grid: LogGrid, chosen: int, index: Index, columns: int, style: Cal
     """Return a line of indexes, a line for each node, and one about the box of the `chosen` row at `index`."""
     if grid.refusal:
         return [fit(one_line(f"  the log cannot be read: {grid.refusal}"), columns)]
-    indexes, width = shown_columns(grid, columns), _box_width(grid)
+    indexes = shown_columns(grid, columns)
+    width = _box_width(grid)
     lines = [style(fit(_head(" ", "NODE", "INDEX", grid) + _ruler(indexes, width), columns), "header")]
     for place, row in enumerate(grid.rows):
         head = fit(_head(">" if place == chosen else row.node.mark, row.node.name, row.node.state, grid), columns)
@@ -50,7 +53,8 @@ def _ruler(indexes: Sequence[Index | None], width: int) -> str:
 
 
 def _box(row: LogRow, index: Index | None, width: int, style: Callable[[str, str], str], *, is_chosen: bool) -> str:
-    box, mark = row.boxes.get(index or 0), ">" if is_chosen else " "
+    box = row.boxes.get(index or 0)
+    mark = ">" if is_chosen else " "
     if box is None:
         return f"{mark}{' ~' if index is None else '':<{width - 1}}"
     left, right = "<>" if box.replaced else "[]" if box.entry.committed else "()"

@@ -41,7 +41,9 @@ class EventPrinter:
         wants: Callable[[Event], bool],
         notice: Callable[[NodeId, int], str] | None = None,
     ) -> None:
-        self._render, self._wants, self._notice = render, wants, notice
+        self._render = render
+        self._wants = wants
+        self._notice = notice
 
     def show_event(self, event: Event) -> None:
         """Print one line."""

@@ -58,7 +58,8 @@ def create_key_file(
     InvalidRequest
         Name, role or prefix is invalid, or the name is taken.
     """
-    keyring, pair = encrypted(config), new_pair()
+    keyring = encrypted(config)
+    pair = new_pair()
     wanted = Create(name, pair.public, role, prefix)
     check(wanted)
     earlier, held = _earlier_file(path, keep=keep) or (None, None)
@@ -86,7 +87,8 @@ def send_key_file(
     config: Config, stream: Path, name: str, role: str, *, prefix: bytes = b"", timeout_s: float = 5.0
 ) -> tuple[Key, str]:
     """Make a key, and write its file to a stream; return the key and that text. Raises like `create_key_file`."""
-    keyring, pair = encrypted(config), new_pair()
+    keyring = encrypted(config)
+    pair = new_pair()
     wanted = Create(name, pair.public, role, prefix)
     check(wanted)
     fix = f"if zraft key list shows {name}, revoke it; then repeat the command"

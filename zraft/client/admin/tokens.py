@@ -31,7 +31,8 @@ from zraft.wire.requests import JoinRequest, Outcome, Welcome
 
 LASTS_S = 3_600
 """The default lifetime of a join token."""
-_START, _END = "zraft1", "0"
+_START = "zraft1"
+_END = "0"
 _WORD = re.compile(f"{_START}([a-z2-7]+){_END}")
 _FILLING = re.compile(r"[\s\\\0\u00ad\u200b-\u200d\u2060\ufeff]")
 """Matches the whitespace and invisible characters that terminals, shells and chats insert into a long word."""
@@ -111,7 +112,8 @@ def read_token(text: str, source: str) -> Token:
 
 def _decode(letters: str) -> Token:
     data = base64.b32decode(letters.upper() + "=" * (-len(letters) % 8))
-    body, crc = data[:-_CRC_BYTES], data[-_CRC_BYTES:]
+    body = data[:-_CRC_BYTES]
+    crc = data[-_CRC_BYTES:]
     if zlib.crc32(body).to_bytes(_CRC_BYTES) != crc:
         raise ValueError("checksum")
     token = lazy_decoder(Token)(body)

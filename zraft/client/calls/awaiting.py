@@ -106,7 +106,8 @@ async def perform(caller: Caller, work: Work[Result] | Wait) -> Any:
         try:
             go_on, outcome = work.send, await perform(caller, step)
         except BaseException as error:  # noqa: BLE001 - the program cleans up, also if cancelled, and raises again
-            go_on, outcome = work.throw, error
+            go_on = work.throw
+            outcome = error
 
 
 async def call(method: Callable[..., Result], /, *arguments: Any, **options: Any) -> Result:
@@ -122,7 +123,8 @@ def awaited(
 
     @functools.wraps(blocking)
     async def method(self: Any, /, *arguments: Any, **options: Any) -> Any:
-        caller, work = self._part._caller, build(self._part, *arguments, **options)
+        caller = self._part._caller
+        work = build(self._part, *arguments, **options)
         return await (_submitted(caller, work) if isinstance(work, Call) else perform(caller, work))
 
     return method

@@ -143,7 +143,8 @@ class Call(QuickFuture[Result]):
 
     def set_exception(self, exception: BaseException | None) -> None:
         """Set the error, and free the pages that were read. The traceback would keep them until the collector runs."""
-        self.read, self._instead = bytes, None
+        self.read = bytes
+        self._instead = None
         super().set_exception(exception)
 
     def fail_queued(self, error: ZraftError) -> None:

@@ -33,7 +33,9 @@ class _Connected:
     def __init__(self, connection: Connection) -> None:
         warn_of_uwsgi()
         connection.start()
-        self.connection, self.keeper, self.watcher = connection, LeaseKeeper(connection), Watcher(connection)
+        self.connection = connection
+        self.keeper = LeaseKeeper(connection)
+        self.watcher = Watcher(connection)
         self.closing_first: list[Callable[[], None]] = []
         self.unread_errors: dict[object, ZraftError] = {}
 
@@ -65,7 +67,10 @@ class Caller:
         timeout_s: float,
         keyring: Keyring | None = None,
     ) -> None:
-        self._given, self._seeds, self.patience_s, self._keyring = topology, seeds, patience_s, keyring
+        self._given = topology
+        self._seeds = seeds
+        self.patience_s = patience_s
+        self._keyring = keyring
         self._newest = _Connected(Connection(topology, seeds, patience_s, timeout_s, keyring))
         self._by_process = {this_process(): self._newest}
         self._is_open = True
@@ -167,7 +172,8 @@ class Caller:
                         connection.wait(*step) if isinstance(step, Wait) else connection.perform(step),
                     )
                 except BaseException as error:  # noqa: BLE001 - the program cleans up, and raises it again
-                    go_on, outcome = work.throw, error
+                    go_on = work.throw
+                    outcome = error
 
     def close(self) -> None:
         """Release the locks, fail all calls in flight, and free the client's resources in this process."""
@@ -176,7 +182,8 @@ class Caller:
         own = self._by_process.get(this_process())
         for close in () if own is None else own.closing_first.copy():
             close()
-        was_open, self._is_open = self._is_open, False
+        was_open = self._is_open
+        self._is_open = False
         if was_open and own is not None:
             own.close()
 

@@ -20,11 +20,15 @@ from typing import Any, TypeVar
 from zraft.system.ownthreads import own_thread
 
 Result = TypeVar("Result")
-PENDING, RUNNING, FINISHED = "PENDING", "RUNNING", "FINISHED"
+PENDING = "PENDING"
+RUNNING = "RUNNING"
+FINISHED = "FINISHED"
 CANCELLED, CANCELLED_AND_NOTIFIED = "CANCELLED", "CANCELLED_AND_NOTIFIED"
 """The states of a future in the standard library, whose functions read `_state`."""
 _DONE = frozenset((FINISHED, CANCELLED, CANCELLED_AND_NOTIFIED))
-_CONDITION, _LATE_CONDITION, _FATE = "condition", "late condition", "fate"
+_CONDITION = "condition"
+_LATE_CONDITION = "late condition"
+_FATE = "fate"
 _TOO_LATE = object()
 _HELD_S = 0.25
 """The timeout for acquiring a future's condition. A running thread holds it for much less."""
@@ -118,7 +122,8 @@ class QuickFuture(Future[Result]):
     def _finish(self, result: Any, exception: BaseException | None) -> None:
         if self._state in _DONE or self._once.setdefault(_FATE, RUNNING) != RUNNING:
             raise InvalidStateError(f"{self._state}: {self!r}")
-        self._result, self._exception = result, exception
+        self._result = result
+        self._exception = exception
         condition = self._once.setdefault(_CONDITION, _TOO_LATE)
         if condition is _TOO_LATE:
             self._state = FINISHED

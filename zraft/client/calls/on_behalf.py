@@ -35,4 +35,5 @@ def name_user(call: Call[Any], user: User) -> None:
         found = read(result)
         return NextQuery(for_user(user, found.payload)) if isinstance(found, NextQuery) else found
 
-    call.payload, call.read = for_user(user, call.payload), read_for_user
+    call.payload = for_user(user, call.payload)
+    call.read = read_for_user

@@ -39,7 +39,8 @@ class Pages:
 
     def add(self, page: Found) -> list[KeyValue]:
         """Process the answer to the query `next`; return the page's entries that belong to the result."""
-        query, page = self._query, self._as_of_first(page)
+        query = self._query
+        page = self._as_of_first(page)
         if query.order != Field.KEY and page.more and not 0 < query.limit <= len(page.entries):
             changes = {"order": Field.KEY, "descending": False, "limit": 0, "keys_only": False}
             self.next = self._query = msgspec.structs.replace(
@@ -49,7 +50,8 @@ class Pages:
             return []
         first = self._first = self._first or page
         if query.limit and self._count == query.limit:  # This page was read only to see whether there are more.
-            entries, self._more = [], bool(page.entries)
+            entries = []
+            self._more = bool(page.entries)
             is_last = self._more or page.next is None
         else:
             entries, self._more, self._following = page.entries, page.more, page.next

@@ -39,7 +39,8 @@ def restart_script(
     Raises `InvalidRequest` if nothing was restarted. Raises `ZraftError` if the run fails or is not ready in time, or
     if the follower hook fails to stop the old one.
     """
-    began, patience_s = monotonic(), min(timeout_s or _ANSWER_S, _ANSWER_S)
+    began = monotonic()
+    patience_s = min(timeout_s or _ANSWER_S, _ANSWER_S)
     if (found := find_leader(config, patience_s)) is None:
         raise Unavailable("no node leads, so nothing was restarted; see zraft status")
     name = found.node

@@ -39,7 +39,8 @@ def local_reports(config: Config, answers: Answers) -> dict[NodeId, Report]:
     """Return the settings of the nodes started on this host with this file. Other hosts may have the same path."""
     found = {}
     for name, report in reports(answers).items():
-        status, data = answers[name], os.path.join(report.settings["storage.directory"].value, name)
+        status = answers[name]
+        data = os.path.join(report.settings["storage.directory"].value, name)
         is_here = status is not None and status.host == socket.gethostname()
         may_have_data = os.path.isdir(data) or not os.access(os.path.dirname(data), os.X_OK)
         if report.file and os.path.realpath(report.file) == os.path.realpath(config.path) and is_here and may_have_data:
@@ -55,7 +56,8 @@ def file_warnings(
     A variable that only replaces a default is no difference, unless the command shows another value in section `shown`.
     With `is_job_restart`, only those settings of scripts count that a restart of the job does not apply.
     """
-    found, own = {}, settings_of(config) if shown else {}
+    found = {}
+    own = settings_of(config) if shown else {}
     for name, report in local_reports(config, answers).items():
         try:
             written = settings_of(load_file_alone(report.file), name)
@@ -138,7 +140,8 @@ def _has_script(report: Report, event: str) -> bool:
 
 def with_warnings(config: Config, answers: Answers) -> dict[NodeId, Status | None]:
     """Return the nodes' statuses, with warnings about configuration drift added."""
-    own, common = file_warnings(config, answers), list(disagreements(answers))
+    own = file_warnings(config, answers)
+    common = list(disagreements(answers))
     common += filter(None, [addresses.difference(addresses.configured(answers.values())), job_warning(answers)])
     return {
         name: each and msgspec.structs.replace(each, warnings=[*each.warnings, *own.get(name, ()), *common])

@@ -117,7 +117,9 @@ def read_past(
 
 def completed(past: Past, records: Records, nodes: Iterable[NodeId], kinds: Sequence[str], since_ms: int) -> Past:
     """Return `past` with this host's records added: the events of silent and removed nodes, and of the supervisor."""
-    streams, silent, former = list(past.streams), [], records.former(nodes)
+    streams = list(past.streams)
+    silent = []
+    former = records.former(nodes)
     for node in [*past.silent, *former]:
         found = records.of_node(node, kinds, since_ms)
         if found is None and node not in former:
@@ -194,7 +196,8 @@ class Reading:
         self.heartbeats = heartbeats
         self._kinds = tuple(kinds)
         self._since_ms = since_ms
-        self._serial = self._offset = 0
+        self._serial = 0
+        self._offset = 0
         self._newest: dict[str, int] = {}
         """For each process of the node, the sequence number of the newest event read."""
         self.more = True
@@ -211,7 +214,8 @@ class Reading:
         check_allowed(reply)
         if reply.outcome == Outcome.REFUSED:
             return []  # The node is busy. The caller repeats the same question.
-        self.more, self.problem = False, ""
+        self.more = False
+        self.problem = ""
         if reply.outcome != Outcome.DONE:
             self.problem = reply.message
             return []

@@ -84,9 +84,11 @@ class _Probe:
         self._keyring = keyring_of(config)
         self._node = node or ""
         if node is None:
-            self._cluster_id, self._endpoint = 0, f"tcp://127.0.0.1:{config.discovery.port + 1}"
+            self._cluster_id = 0
+            self._endpoint = f"tcp://127.0.0.1:{config.discovery.port + 1}"
         else:
-            self._cluster_id, self._endpoint = config.cluster_id, on_this_host(listening(config, node).client)
+            self._cluster_id = config.cluster_id
+            self._endpoint = on_this_host(listening(config, node).client)
 
     def works(self) -> str:
         if waiting := self._greet():

@@ -255,7 +255,8 @@ class Leadership(Subscriptions):
             self._terms[node] = report.term
             self._forgetful.discard(node)
         if report.leader is not None and report.term > term:
-            self._newest, self._named_at = (report.term, report.leader), now_ms
+            self._newest = (report.term, report.leader)
+            self._named_at = now_ms
 
 
 class _Report(msgspec.Struct):

@@ -294,7 +294,9 @@ def _paused(newest: Mapping[str, _Clue], until: float) -> _Clue | None:
 
     It does not lead again after the pause if it steps down at once: then the others had not heard it for too long.
     """
-    paused, resumed, stepped = newest.get("paused"), newest.get("resumed"), newest.get("stepped down")
+    paused = newest.get("paused")
+    resumed = newest.get("resumed")
+    stepped = newest.get("stepped down")
     if paused is None or resumed is None or not paused.at_ms < resumed.at_ms < until:
         return paused
     return paused if stepped is not None and 0 <= stepped.at_ms - resumed.at_ms < AT_ONCE_MS else None

@@ -116,7 +116,8 @@ class Subscriptions:
 
     def _meet_nodes(self, nodes: Iterable[Node]) -> None:
         for node in nodes:
-            known, has_moved = self.nodes.get(node.id), self._announced.setdefault(node.id, node) != node
+            known = self.nodes.get(node.id)
+            has_moved = self._announced.setdefault(node.id, node) != node
             if known is None or (has_moved and not known.is_connected):
                 self._announced[node.id] = node
                 self._replace(node)
@@ -224,7 +225,8 @@ class Sources(Subscriptions):
         return news
 
     def _deliveries(self, heard: Heard, now_ms: float) -> Iterator[Delivery]:
-        feed, subscription = self._feeds[heard.node], self.nodes[heard.node]
+        feed = self._feeds[heard.node]
+        subscription = self.nodes[heard.node]
         if heard.has_connected and subscription.is_connected:
             feed.connected(now_ms)
         for event in heard.events:
@@ -348,7 +350,8 @@ class Feed:
         if self._boot is not None:
             self._former_boots.add(self._boot)
             self._asked_at = -float("inf")
-        self._boot, self._last = boot_id, 0
+        self._boot = boot_id
+        self._last = 0
         return deliveries
 
     def _release(self, answered: Sequence[int] = ()) -> Delivery:

@@ -265,7 +265,8 @@ def _failed_before(job: JobState, leader: Status) -> str:
 def _without_leader(nodes: VoterCount, processes: Processes, leaderless_s: float | None) -> Finding:
     is_lasting = leaderless_s is not None and leaderless_s >= 1
     writes = f"have been unavailable for {spoken(leaderless_s or 0)}" if is_lasting else "are unavailable"
-    voters, answering = nodes.voters, nodes.answering
+    voters = nodes.voters
+    answering = nodes.answering
     groups = groups_of({name: frozenset({*answering} & {*nodes.known[name].cut_off_from}) for name in answering})
     if not answering:
         text = "No voter answers." if nodes.known else "No node answers."

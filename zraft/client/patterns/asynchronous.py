@@ -68,7 +68,9 @@ class _TaskRun(Run):
         super().__init__(callbacks, name, wake)
         self._grace_s = grace_s
         assert owner.loop is not None, "the singleton has begun"
-        self._owner, self._loop, self._stopped = owner, owner.loop, asyncio.Event()
+        self._owner = owner
+        self._loop = owner.loop
+        self._stopped = asyncio.Event()
         self.tasks: list[asyncio.Task[None]] = []
         """The task of `_serve`, and then that of `_work`."""
         self._is_lock_lost = False
@@ -154,7 +156,8 @@ class _TaskRun(Run):
 
     async def _work(self) -> None:
         self._register_task()
-        run, has_returned = self._callbacks.run, False
+        run = self._callbacks.run
+        has_returned = False
         try:
             work = run if inspect.iscoroutinefunction(run) else self._run_in_thread
             has_returned = await self._call("its task", self._start if run is None else work)
@@ -243,10 +246,13 @@ class AsyncSingleton:
         *,
         fast_handover: bool = False,
     ) -> None:
-        self._callbacks, self.on_start, self.on_stop = callbacks, callbacks.on_start, callbacks.on_stop
+        self._callbacks = callbacks
+        self.on_start = callbacks.on_start
+        self.on_stop = callbacks.on_stop
         self.loop: asyncio.AbstractEventLoop | None = None
         self._make = partial(Singleton, caller, name, ttl_s, times, self._new_run, fast_handover=fast_handover)
-        self._part, self._is_closed = self._make(), False
+        self._part = self._make()
+        self._is_closed = False
         self._run: _TaskRun | None = None
         self._grace_s = times.grace_ms / 1_000
         with suppress(RuntimeError):
@@ -254,8 +260,10 @@ class AsyncSingleton:
 
     def _begin(self, loop: asyncio.AbstractEventLoop) -> None:
         if self.loop is None or self._is_closed:
-            self.loop, self._is_closed = loop, False
-            obstacle, self._part = self._part._obstacle, self._make()
+            self.loop = loop
+            self._is_closed = False
+            obstacle = self._part._obstacle
+            self._part = self._make()
             self._part._obstacle = obstacle
             self._part.start()
 

@@ -25,14 +25,16 @@ class LateHandover:
     """
 
     def __init__(self, caller: Caller, holder: Waiter, *, outlives_client: bool) -> None:
-        self._caller, self._holder = copy(caller) if outlives_client else caller, holder
+        self._caller = copy(caller) if outlives_client else caller
+        self._holder = holder
         self._outlives_client = outlives_client
         self.lease = self._caller.keeper.keep(holder.lease.number, holder.lease.ttl_s, holder.lease.confirmed_ms)
 
     @operation
     def release_at(self, when_ms: float) -> Program[None]:
         """Have the cluster delete the key at `when_ms`, on the clock of `boot_ms`."""
-        key, left_ms = self._holder.key, when_ms - boot_ms()
+        key = self._holder.key
+        left_ms = when_ms - boot_ms()
         if left_ms > 0:
             # A TTL counts from the last heartbeat round. A read begins a round, so the TTL does not end early.
             yield from steps(KeyValueClient(self._caller).get)(key)

@@ -67,7 +67,9 @@ class Lifecycle:
         """The deadline of the current state, at which a timeout may cause a transition."""
         self.keeps_key_until_ms = -inf
         """The end of the grace period, if the singleton closes before that while its work may go on."""
-        self._grace_ms, self._started_ms, self._delay_ms = grace_ms, 0.0, 0
+        self._grace_ms = grace_ms
+        self._started_ms = 0.0
+        self._delay_ms = 0
 
     def advance(self, facts: Facts) -> bool:
         """Make at most one transition; return whether the state has changed."""
@@ -76,7 +78,8 @@ class Lifecycle:
         return self.state is not before
 
     def _next(self, facts: Facts) -> tuple[State, float]:  # noqa: PLR0911 - a return for each transition
-        now, is_due = facts.now_ms, facts.now_ms >= self.due_ms
+        now = facts.now_ms
+        is_due = facts.now_ms >= self.due_ms
         may_run = facts.has_lock and not facts.is_closing and now < facts.may_run_until_ms
         match self.state:
             case State.QUEUED if facts.has_lock:

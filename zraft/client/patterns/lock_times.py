@@ -39,7 +39,8 @@ def checked_times(config: Config, ttl_s: float, grace_s: float, names: tuple[str
     """
     if not all(isinstance(each, int | float) for each in (ttl_s, grace_s)):
         raise ConfigError(f"{' and '.join(names)} must be numbers, not {ttl_s!r} and {grace_s!r}")
-    ttl, grace = f"{names[0]} {ttl_s:g}", f"{names[1]} {grace_s:g}"
+    ttl = f"{names[0]} {ttl_s:g}"
+    grace = f"{names[1]} {grace_s:g}"
     if not ttl_s <= LEASE_S_MAX or not isfinite(grace_s) or grace_s < 0:
         raise ConfigError(f"{ttl} {grace}: give seconds, at most {LEASE_S_MAX:,}")
     times = LockTimes(grace_s * 1_000, config.hooks.kill_margin_ms, config.hooks.clock_drift_max)

@@ -31,7 +31,9 @@ class Mirror:
     """An in-memory cache of the entries under a prefix, updated by a watch. A forked child reloads at first use."""
 
     def __init__(self, caller: Caller, prefix: bytes) -> None:
-        self._caller, self._kv, self._prefix = caller, KeyValueClient(caller), prefix
+        self._caller = caller
+        self._kv = KeyValueClient(caller)
+        self._prefix = prefix
         self._entries: dict[bytes, KeyValue] = {}
         self._skipped: set[bytes] = set()
         """The keys of the entries that are not items."""

@@ -46,7 +46,9 @@ class Once(BlockManager):
     ) -> None:
         self._wait_s = None if blocking else 0.0
         self.lock = Lock(caller, name, ttl_s, kind=ONCE)
-        self._caller, self._name, self._keep_ms = caller, printable(raw(name)), milliseconds(keep_s, "keep_s")
+        self._caller = caller
+        self._name = printable(raw(name))
+        self._keep_ms = milliseconds(keep_s, "keep_s")
         self._key = commands.once_key(raw(name))
         self._blocks: OpenBlocks[Waiter | None] = OpenBlocks(ONCE, self._name)
         self._may_have_failed = False
@@ -145,7 +147,8 @@ class Once(BlockManager):
             raise TypeError("record() needs the waiter that holds the lock")
         value = own_note(ONCE, token=waiter.token)
         holds = Compare(waiter.key, "create_revision", "=", waiter.token)
-        recording, may_be_written = Nested([holds, self._is_missing], [Put(self._key, value)], [Get(self._key)]), False
+        recording = Nested([holds, self._is_missing], [Put(self._key, value)], [Get(self._key)])
+        may_be_written = False
         lost = LockLost(f"the lock of once {self._name} was lost during the work, so another may repeat that")
         while True:
             call = self._transaction(recording)

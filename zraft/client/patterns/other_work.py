@@ -33,7 +33,8 @@ def leaving() -> Iterator[None]:
     if is_in_signal_handler():
         yield
         return
-    loop = task = None
+    loop = None
+    task = None
     if (asyncio := sys.modules.get("asyncio")) is not None:
         with suppress(RuntimeError):  # No loop runs in this thread.
             loop, task = asyncio.get_running_loop(), asyncio.current_task()

@@ -22,7 +22,8 @@ _OWNER: ContextVar[_Owner | None] = ContextVar("owner", default=None)
 
 def own_slots(semaphore: object) -> list[Any]:
     """Register the calling thread or task as a user of `semaphore`; return the mutable list of its slots."""
-    owner, identity = _OWNER.get(), _identity()
+    owner = _OWNER.get()
+    identity = _identity()
     if owner is None or owner.identity != identity:
         inherited = WeakKeyDictionary() if owner is None else owner.inherited | owner.own
         _OWNER.set(owner := _Owner(identity, WeakKeyDictionary(), inherited))

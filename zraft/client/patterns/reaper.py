@@ -40,7 +40,10 @@ class Reaper:
     """
 
     def __init__(self, kv: KeyValueClient, own: Identity, entries: list[KeyValue]) -> None:
-        self._kv, self._process, self._is_closed, self._bell = kv, this_process(), False, Bell()
+        self._kv = kv
+        self._process = this_process()
+        self._is_closed = False
+        self._bell = Bell()
         self._ahead = [
             _Ahead(entry, note.process, note.witness)
             for entry in entries

@@ -32,7 +32,9 @@ class Callbacks:
                 raise WrongArgument(f"{name} is a coroutine function; use AsyncClient.singleton")
         if on_start is not None and run is not None:
             raise WrongArgument("give either on_start, which returns, or run, which blocks until on_stop")
-        self.on_start, self.on_stop, self.run = on_start, on_stop, run
+        self.on_start = on_start
+        self.on_stop = on_stop
+        self.run = run
         self.was_stopped_late = False
         """Whether the previous run's `on_stop` was called after its `run` callback had ended."""
 
@@ -41,7 +43,9 @@ class Run(ABC):
     """One execution of a singleton's callbacks, in a thread or a task. Calls `wake` when the work quits or ends."""
 
     def __init__(self, callbacks: Callbacks, name: str, wake: Callable[[], None]) -> None:
-        self._callbacks, self._name, self._wake = callbacks, name, wake
+        self._callbacks = callbacks
+        self._name = name
+        self._wake = wake
         self.has_quit = False
         """Whether the work has failed, or `run` has returned by itself."""
         self.gives_way = False
@@ -51,7 +55,8 @@ class Run(ABC):
         self.workers: list[object] = []
         """The threads and tasks that call the callbacks. They outlast `has_ended` by a moment."""
         self._began_ms = boot_ms()
-        self._follows_late_stop, callbacks.was_stopped_late = callbacks.was_stopped_late, False
+        self._follows_late_stop = callbacks.was_stopped_late
+        callbacks.was_stopped_late = False
         self._spawned: set[threading.Thread] = set()
         """The threads that `on_start` has started. Unlike tasks, threads inherit no context."""
 
@@ -79,7 +84,8 @@ class Run(ABC):
     def give_way(self, obstacle: str) -> None:
         """Quit, so that a standby gets the lock."""
         log.error("singleton %s gives up its lock, and queues again: %s", self._name, obstacle)
-        self.has_quit = self.gives_way = True
+        self.has_quit = True
+        self.gives_way = True
 
     def _make_current(self) -> None:
         _CURRENT.set(self)
@@ -96,7 +102,8 @@ class Run(ABC):
         if has_returned:
             log.warning("singleton %s: run has returned, so this process gives up its lock", self._name)
         has_had_stop = has_returned and self._follows_late_stop and boot_ms() < self._began_ms + AT_ONCE_MS
-        self._callbacks.was_stopped_late, self.has_quit = blocks and not has_had_stop, True
+        self._callbacks.was_stopped_late = blocks and not has_had_stop
+        self.has_quit = True
         self._wake()
         return not has_had_stop
 
@@ -118,7 +125,8 @@ class ThreadRun(Run):
         self.workers.append(self._thread)
         self._lock = threading.Lock()
         """The mutex that `stop` holds while it calls `on_stop`."""
-        self._is_working, self._is_stopped = True, False
+        self._is_working = True
+        self._is_stopped = False
 
     @property
     def is_caller(self) -> bool:
@@ -162,7 +170,8 @@ class ThreadRun(Run):
     def _block(self) -> None:
         has_returned = self._call("run", self._callbacks.run)
         with self._lock:
-            was_stopped, self._is_stopped = self._is_stopped, True
+            was_stopped = self._is_stopped
+            self._is_stopped = True
         # In this thread, since an `on_stop` may wait for ever for work that has never begun.
         if not was_stopped and self._quit(has_returned=has_returned, blocks=True):
             self._call("on_stop", self._callbacks.on_stop)

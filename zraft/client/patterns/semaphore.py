@@ -39,7 +39,8 @@ class _SlotWaiter(Waiter):
 
     def __init__(self, caller: Caller, name: str | bytes, lease: Lease, slots: int) -> None:
         super().__init__(caller, name, lease)
-        self._slots, self.slot = slots, 0
+        self._slots = slots
+        self.slot = 0
         self._is_next = False
         """Whether all entries ahead of this waiter hold slots, so that it gets the next free slot."""
         self._is_at_front = False
@@ -137,7 +138,10 @@ class Semaphore(BlockManager):
     ) -> None:
         if type(slots) is not int or not 1 <= slots <= SLOTS_MAX:
             raise InvalidRequest(f"slots must be a whole number from 1 to {SLOTS_MAX:,}, not {slots!r}")
-        self._caller, self._name, self._slots, self._ttl_s = caller, name, slots, ttl_s
+        self._caller = caller
+        self._name = name
+        self._slots = slots
+        self._ttl_s = ttl_s
         self._last = Slot(caller, name, slots, ttl_s)
         self._has_warned = False
         self._by_process: dict[int, dict[Slot, None]] = {}
@@ -224,7 +228,8 @@ class Semaphore(BlockManager):
             site.if_interrupted(partial(self._abandon_block, site, slot, attempt))
         if (yield from slot._join(b"", attempt)) is None:
             return None
-        self._held[slot], self._last = None, slot
+        self._held[slot] = None
+        self._last = slot
         own[:] = *(each for each in own if each.holder is not None), slot
         return slot
 

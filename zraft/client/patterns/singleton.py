@@ -84,19 +84,26 @@ class Singleton:
         if (limits := caller.limits) is not None:
             longest = queue_key(raw(name), (1 << 63) - 1)
             check_entry(longest, own_note(SINGLETON), limits.key_bytes_max, limits.value_bytes_max)
-        self._caller, self._name, self._times, self._new_run = caller, printable(raw(name)), times, new_run
-        self.token, self.was_standby = 0, False
+        self._caller = caller
+        self._name = printable(raw(name))
+        self._times = times
+        self._new_run = new_run
+        self.token = 0
+        self.was_standby = False
         self._is_fast = fast_handover
         self._error: ZraftError | None = None
         self._was_error_read = False
         self._life = Lifecycle(times.grace_ms)
         self._process = this_process()
-        self._closing, self._woken, self._closed = threading.Event(), threading.Event(), threading.Event()
+        self._closing = threading.Event()
+        self._woken = threading.Event()
+        self._closed = threading.Event()
         self._ended = threading.Event()
         """Set when the lock is released. That is later than `_closed` only if a callback is overdue."""
         self._active: Lease | None = None
         self._holder: StandbyWaiter | None = None
-        self._is_in_outage = self._has_named_holder = False
+        self._is_in_outage = False
+        self._has_named_holder = False
         self._other_work: OtherWork | None = None
         """Set from the start of a run until the release of its lock."""
         self._run: Run | None = None
@@ -209,7 +216,8 @@ class Singleton:
     def _facts(self) -> Facts:
         if exits.has_program_ended() or not self._caller.is_open:
             self._closing.set()
-        waiter, run = self._holder, self._run
+        waiter = self._holder
+        run = self._run
         if run is not None and self._active and not run.has_quit and (obstacle := self._obstacle(self.token)):
             run.give_way(obstacle)
         has_callbacks = run is not None and not run.has_ended
@@ -247,7 +255,8 @@ class Singleton:
             waiter.on_renewal = self._woken.set
             self._holder = waiter
             self._note_error(None)
-            self._is_in_outage = self._has_named_holder = False
+            self._is_in_outage = False
+            self._has_named_holder = False
 
     def _note_error(self, error: ZraftError | None) -> None:
         if error is not None:
@@ -258,7 +267,8 @@ class Singleton:
 
     def _note_failure(self, error: ZraftError) -> None:
         is_temporary = isinstance(error, Unavailable | OutcomeUnknown | SessionExpired | LeaseNotFound)
-        was_in_outage, self._is_in_outage = self._is_in_outage, is_temporary and type(error) is not ClusterReplaced
+        was_in_outage = self._is_in_outage
+        self._is_in_outage = is_temporary and type(error) is not ClusterReplaced
         if not self._is_in_outage:
             log.error("singleton %s cannot join the lock's queue, and retries: %s", self._name, error)
             self._note_error(error)
@@ -268,7 +278,8 @@ class Singleton:
     def _note_holder(self, first: KeyValue, is_next: bool) -> None:
         self.was_standby |= not (is_next and first.deadline_ms)
         self._is_in_outage = False
-        key, note = f"the key {printable(first.key)}", read_note(first.value)
+        key = f"the key {printable(first.key)}"
+        note = read_note(first.value)
         blocked = InvalidRequest(f"{key} blocks singleton {self._name}; delete it, or choose another name")
         self._note_error(blocked if is_next and not (first.lease or first.deadline_ms) else None)
         if not self._has_named_holder:
@@ -311,7 +322,10 @@ class Singleton:
 
     def _release(self) -> None:
         is_late = self._needs_late_handover()
-        waiter, self._holder, self._active, self._other_work = self._holder, None, None, None
+        waiter = self._holder
+        self._holder = None
+        self._active = None
+        self._other_work = None
         if waiter is not None and self._run is not None:
             identity = deadlocks.identity(self._caller, waiter.prefix[:-1])
             if deadlocks.held.get(identity) == self._run.is_current:

@@ -27,7 +27,8 @@ class StandbyWaiter(Waiter):
 
     def __init__(self, caller: Caller, name: str | bytes, lease: Lease, report: Report, witness: Witness) -> None:
         super().__init__(caller, name, lease)
-        self._report, self.witness = report, witness
+        self._report = report
+        self.witness = witness
         self._reaper: Reaper | None = None
         self._queue: Future[Found] | None = None
         self.on_renewal: Callable[[], None] | None = None
@@ -36,7 +37,8 @@ class StandbyWaiter(Waiter):
 
     def note(self, kind: str, *, holds: bool) -> bytes:
         """Return the encoded `Note` for this waiter's key, with the process's identity if the size limit allows."""
-        note, limits = own_note(kind, process=self.witness.identity, witness=self.witness.name), self._caller.limits
+        note = own_note(kind, process=self.witness.identity, witness=self.witness.name)
+        limits = self._caller.limits
         return note if limits is None or len(note) <= limits.value_bytes_max else own_note(kind)
 
     def wait(self, attempt: Attempt) -> Program[bool]:
@@ -78,7 +80,8 @@ class StandbyWaiter(Waiter):
 
     def _unwatch(self) -> None:
         super()._unwatch()
-        self.lease.on_renewal = self._reaper = None
+        self.lease.on_renewal = None
+        self._reaper = None
         self.witness.close()
 
 
@@ -87,7 +90,8 @@ class StandbyLock(Lock):
 
     def __init__(self, caller: Caller, name: bytes, ttl_s: float, report: Report, *, fast_handover: bool) -> None:
         super().__init__(caller, name, ttl_s, kind=SINGLETON)
-        self._report, self._is_fast = report, fast_handover
+        self._report = report
+        self._is_fast = fast_handover
 
     def _new_waiter(self, lease: Lease) -> Waiter:
         return StandbyWaiter(self._caller, self._name, lease, self._report, Witness(is_wanted=self._is_fast))

@@ -26,7 +26,8 @@ class Witness:
     """
 
     def __init__(self, *, is_wanted: bool) -> None:
-        self.identity, self.name = own_identity() if is_wanted else None, ""
+        self.identity = own_identity() if is_wanted else None
+        self.name = ""
         self._process = this_process()
         if self.identity is None:
             return

@@ -28,7 +28,8 @@ class Lane:
 def take_batch(queue: deque[Call[Any]], calls: list[Call[Any]], count_max: int) -> None:
     """Move the next batch from `queue` to `calls`: for one machine and source, within the limits."""
     size = 0
-    machine, source = queue[0].machine, queue[0].source
+    machine = queue[0].machine
+    source = queue[0].source
     while queue and len(calls) < count_max:
         call = queue[0]
         size += len(call.payload)

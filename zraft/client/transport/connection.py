@@ -158,7 +158,8 @@ class Connection:
         self._check_outside_loop()
         if may_run_handlers() or not self._loop_lock.acquire(blocking=False):
             return self.submit(call).result()
-        loop, runs_here = self._loop, False
+        loop = self._loop
+        runs_here = False
         try:
             is_free = not (self._is_stopping or self._is_broken or self._session.is_busy)
             runs_here = loop is not None and loop.knows_cluster and is_free
@@ -208,14 +209,16 @@ class Connection:
 
     def close(self, last_calls: Iterable[Call[Any]]) -> None:
         """Fail all calls, send the commands `last_calls`, close the session, and wait for the I/O thread to end."""
-        self._last_calls, self._is_stopping = last_calls, True
+        self._last_calls = last_calls
+        self._is_stopping = True
         self._interrupt()
         if not self.is_inside_loop:
             self._io_thread.join()
 
     def abandon(self, last_calls: Iterable[Call[Any]]) -> None:
         """Have the I/O thread send `last_calls` and close once the calls in flight have ended; return at once."""
-        self._last_calls, self._is_abandoned = last_calls, True
+        self._last_calls = last_calls
+        self._is_abandoned = True
         self._interrupt()
 
     def _interrupt(self) -> None:

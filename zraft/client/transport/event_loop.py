@@ -140,7 +140,8 @@ class EventLoop:
         if self._lookups is not None:
             self._follow_lookups(self._lookups, now)
         refused = self._send_hellos(now) if self._topology is None else self._send_due(now)
-        has_missed, self._has_missed = self._has_missed, False
+        has_missed = self._has_missed
+        self._has_missed = False
         for name in self._readable if has_missed else ():  # The link has read its monitor.
             self._take_reports(name, now)
         if refused != self._writable:

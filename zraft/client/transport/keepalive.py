@@ -50,7 +50,8 @@ class _ReportedRenewals(Renewals):
         if lease in self._leases:
             self.lost.add(lease)
             why = "it was not kept alive in time" if lease.valid_until_ms <= boot_ms() else "it was ended elsewhere"
-            name, why = self.names.get(lease), str(lease.cause or why)
+            name = self.names.get(lease)
+            why = str(lease.cause or why)
             _log.warning("%s is lost: %s", f"lock {printable(name)}" if name else f"lease {lease.number:x}", why)
         super()._lose(lease)
 

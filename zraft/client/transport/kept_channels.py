@@ -30,14 +30,16 @@ class Channels:
 
     def __init__(self, cluster_id: int, keyring: Keyring | None, patience_s: float = 0.0) -> None:
         self.purpose = _purpose(cluster_id, keyring)
-        self._connector, self._patience_s = Connector("survey", cluster_id, keyring), patience_s
+        self._connector = Connector("survey", cluster_id, keyring)
+        self._patience_s = patience_s
         self._open: dict[tuple[NodeId, str], Channel] = {}
         self._asked_at: dict[tuple[NodeId, str], float] = {}
         self._silent_since: dict[tuple[NodeId, str], float] = {}
 
     def to(self, node: NodeId, endpoint: str) -> tuple[Channel, float]:
         """Return a connection for a request to `node`, reopened if broken, and the minimum timeout for the answer."""
-        key, now = (node, endpoint), monotonic()
+        key = (node, endpoint)
+        now = monotonic()
         if (channel := self._open.get(key)) is not None:
             channel.read_reports()
             if [*channel.replies()]:  # The node's answer was only late.

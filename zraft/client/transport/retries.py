@@ -67,7 +67,9 @@ class PendingRequest:
         self.attempts[id] = node
         self.unresolved += 1
         self.needs_connection = False
-        self.current, self.silent_at, self.avoid = id, silent_at, node
+        self.current = id
+        self.silent_at = silent_at
+        self.avoid = node
 
     def follow_hint(self, now: float) -> None:
         """Retry at once, because a node has named the leader; after too many such hints in a row, pause first."""
@@ -79,7 +81,8 @@ class PendingRequest:
 
     def retry(self, now: float) -> None:
         """Make the next attempt due now."""
-        self.current, self.retry_at = None, now
+        self.current = None
+        self.retry_at = now
 
     def back_off(self, now: float) -> None:
         """Make the next attempt due after a pause. The pause doubles each time, and is random to spread clients."""

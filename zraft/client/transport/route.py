@@ -76,7 +76,9 @@ class Route:
 
     def served(self, node: NodeId, term: int = 0) -> None:
         """Record that `node` served a request for the leader, and so is the leader."""
-        self.leader, self.absence, self._led_in[node] = node, "", term
+        self.leader = node
+        self.absence = ""
+        self._led_in[node] = term
         self._named.pop(node, None)
         if node != self._served_by:
             _log.info("%s%s leads%s", node, self.of_cluster, f", after {self._served_by}" if self._served_by else "")

@@ -176,7 +176,8 @@ class ClientSession:
     def sent(self, request: PendingRequest, id: int, node: NodeId, now: float) -> None:
         """Record that an attempt was handed to ZeroMQ."""
         request.sent(id, node, now + self._patience_s + (QUERY_WATCH_S if request is self._watching.request else 0))
-        request.sent_at, self._attempts[id] = now, request
+        request.sent_at = now
+        self._attempts[id] = request
         self.route.connected(node)
         self.route.asked(node)
 
@@ -352,7 +353,8 @@ class ClientSession:
             else:
                 self.writes.extendleft(reversed(waiting))
         elif reply.outcome == Outcome.DONE and is_answer_list(reply.result, len(request.calls)):
-            deferred, header = [], reply.header
+            deferred = []
+            header = reply.header
             for call, answer in zip(waiting, reply.result[request.expired :], strict=True):
                 call.header = header
                 if answer == DEFERRED:
@@ -418,7 +420,8 @@ class ClientSession:
         """Make the requests that wait for a connection due."""
         for request in self._pending():
             if request.needs_connection:
-                request.needs_connection, request.retry_at = False, now
+                request.needs_connection = False
+                request.retry_at = now
 
     def disconnected(self, node: NodeId, now: float) -> None:
         """Retry the requests that `node` was asked last: no answer will arrive."""
@@ -436,7 +439,8 @@ class ClientSession:
 
     def shut_out(self, error: ClusterReplaced | KeyRefused) -> None:
         """Fail the refused and the queued calls, because the cluster was replaced or no node accepts the key."""
-        kind, why = type(error), str(error)
+        kind = type(error)
+        why = str(error)
         if type(self.exclusion) is not kind:
             _log.warning("%s", why)
         self.exclusion = kind(why)

@@ -288,7 +288,8 @@ def _answers(
     began = monotonic()
     answers: dict[NodeId, _Answer] = dict.fromkeys(endpoints)
     with channels_for(cluster_id, keyring) as opened:
-        channels, deadlines = {}, {}
+        channels = {}
+        deadlines = {}
         for name, endpoint in endpoints.items():
             channels[name], patience_s = opened.to(name, endpoint)
             deadlines[name] = began + max(timeout_s, patience_s)

@@ -33,7 +33,9 @@ class ClusterCheck:
         read: Callable[[], Call[int]],
         end: Callable[[ClusterReplaced | AccessDenied], None],
     ) -> None:
-        self._connection, self._read, self._end = connection, read, end
+        self._connection = connection
+        self._read = read
+        self._end = end
         self._seen = Header(0, 0)
         """The highest revision and term that the watches know of."""
         self.is_needed = False
@@ -59,7 +61,8 @@ class ClusterCheck:
         if not self.is_needed or monotonic() < self._again_at or not (self._call is None or self._call.done()):
             return
         self.is_needed, self._again_at = False, monotonic() + AGAIN_S
-        call, seen = self._read(), self._seen
+        call = self._read()
+        seen = self._seen
         call.source = From.ANY  # A client may be bound to a follower.
         with suppress(Unavailable):  # The client is being closed.
             self._call = self._connection.submit(call)
@@ -70,7 +73,8 @@ class ClusterCheck:
             self._seen = Header(max(self._seen.revision, header.revision), max(self._seen.term, header.term))
 
     def _judge(self, call: Call[int], seen: Header, _: Future[int]) -> None:
-        error, now = call.exception(), call.header
+        error = call.exception()
+        now = call.header
         if isinstance(error, ClusterReplaced | AccessDenied):
             self._end(error)
         elif isinstance(error, Unavailable):

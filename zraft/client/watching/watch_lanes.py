@@ -23,7 +23,8 @@ class Lanes:
     """Assigns each watch to one of two queries: one for up-to-date watches, and one for those that catch up."""
 
     def __init__(self, current: WatchQueries, behind: WatchQueries) -> None:
-        self.current, self.behind = current, behind
+        self.current = current
+        self.behind = behind
         self._on_trial: WeakKeyDictionary[Watch, int] = WeakKeyDictionary()
         """The watches that may still be moved to the catch-up lane, each with the number of its first query."""
         self._may_try = True
@@ -97,7 +98,8 @@ class Lanes:
             for each in failed:
                 del self._on_trial[each]
             self._catching_up.update(failed)
-            self._may_try, self.current.is_outdated = False, True
+            self._may_try = False
+            self.current.is_outdated = True
 
     def _end_sweep(self) -> None:
         for watch in self.behind.watches():

@@ -181,7 +181,9 @@ class Watcher:
                 link.close()
                 own.queries.disconnected()
                 self._check.is_needed = True
-                link, turn, own.answer_by = None, turn + 1, inf
+                link = None
+                turn = turn + 1
+                own.answer_by = inf
                 if not (turn - first_turn) % len(topology.endpoints):
                     _sleep(bell, AGAIN_S)
         connector.close()
@@ -233,7 +235,8 @@ class Watcher:
         return rest
 
     def _receive(self, own: _Asker, link: WatchLink) -> Reply | None:
-        now, queries = monotonic(), own.queries
+        now = monotonic()
+        queries = own.queries
         own.answer_by = min(own.answer_by, now + ANSWER_S) if queries.awaits_replaced else inf
         may_ask_again = own is self._behind and queries.may_be_replaced and not queries.awaits_replaced
         if may_ask_again and not (len(queries) and link.stirs(self._progress_s)):

@@ -141,7 +141,8 @@ def _entry(directory: str, typed_in: str, base: FileBase) -> PathEntry:
     """
     if not os.path.isabs(directory):
         return PathEntry(directory)
-    release, real = Path(os.path.realpath(typed_in)), Path(os.path.realpath(directory))
+    release = Path(os.path.realpath(typed_in))
+    real = Path(os.path.realpath(directory))
     forms = [real] if ".." in Path(directory).parts else [Path(directory), real]
     inside = [each for each in forms if each.is_relative_to(release) and release.parents]
     if inside:

@@ -24,7 +24,8 @@ def alarms_in(member: Member, statuses: Collection[Status]) -> list[pb.AlarmMemb
 
 async def all_alarms(member: Member) -> list[pb.AlarmMember]:
     """Return the alarms of the cluster; raise `Unavailable` if the member's own node does not answer."""
-    own, others = await member.status(), await member.backend.statuses(is_fresh=True)
+    own = await member.status()
+    others = await member.backend.statuses(is_fresh=True)
     return alarms_in(member, [own, *filter(None, others.values())])
 
 

@@ -43,11 +43,13 @@ class Api:
     """The API of one gateway; `budget` is that of its answers."""
 
     def __init__(self, backend: Backend, settings: Settings, logins: Logins, budget: Budget) -> None:
-        member, snapshots = Member(backend, settings), asyncio.Semaphore(SNAPSHOTS_MAX)
+        member = Member(backend, settings)
+        snapshots = asyncio.Semaphore(SNAPSHOTS_MAX)
         probes = Health(backend, settings.timeout_s)
         self.common = Common(member, logins, LockQueues(backend.store), set(), Backlogs(), snapshots, probes)
         self.budget = budget
-        self._calls, self._streams = _InFlight(CALLS_MAX), _InFlight(STREAMS_MAX)
+        self._calls = _InFlight(CALLS_MAX)
+        self._streams = _InFlight(STREAMS_MAX)
         self._calls_bytes = 0
         self._leadership = Leadership(backend, self._end_leaderless)
         logins.on_change.append(self._end_outdated)
@@ -137,7 +139,8 @@ class Api:
 
 async def _answer(call: Call, request: Message) -> type[Message]:
     """Make the answer of a call. One that changes nothing is made again if it has found no room."""
-    room, method = call.room, call.method
+    room = call.room
+    method = call.method
     room.is_final = method.right > Right.READ
     while True:
         try:

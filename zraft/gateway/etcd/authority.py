@@ -19,7 +19,9 @@ HEADERS_BYTES_MAX = 8 << 10
 _FRAME = Struct(">BHBB4s")
 """The head of a frame: its length in two parts, its type, flags and stream. See RFC 9113, section 4.1."""
 _FRAME_BYTES_MAX = 16 << 10
-_HEADERS, _END_STREAM, _END_HEADERS = 0x1, 0x1, 0x4
+_HEADERS = 0x1
+_END_STREAM = 0x1
+_END_HEADERS = 0x4
 _VALID = re.compile(rb"[A-Za-z0-9.:_\[\]-]+")
 
 
@@ -33,15 +35,18 @@ class AuthorityFilter:
     """
 
     def __init__(self, preface_bytes: int) -> None:
-        self.is_needless = self._is_rewriting = False
+        self.is_needless = False
+        self._is_rewriting = False
         self._held = bytearray()
         self._passing = preface_bytes
         """How many of the next bytes belong to a frame that stays as it is."""
-        self._decoder, self._encoder = hpack.Decoder(HEADERS_BYTES_MAX), hpack.Encoder()
+        self._decoder = hpack.Decoder(HEADERS_BYTES_MAX)
+        self._encoder = hpack.Encoder()
 
     def filtered(self, data: bytes) -> bytes:
         """Return the bytes for the library; raise `ValueError` if the connection cannot go on."""
-        held, passed = self._held, bytearray()
+        held = self._held
+        passed = bytearray()
         held += data
         while held and not self.is_needless:
             if self._passing:

@@ -26,7 +26,8 @@ class StreamBacklog(Backlog):
 
     def __init__(self, backlogs: Backlogs) -> None:
         super().__init__()
-        self._all, self.changed = backlogs, backlogs.changed
+        self._all = backlogs
+        self.changed = backlogs.changed
 
     def add(self, changes: list[Change], *, may_pause: bool = True) -> None:
         """Count changes that have arrived."""

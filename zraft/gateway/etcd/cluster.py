@@ -66,7 +66,8 @@ async def members(member: Member, *, is_linearizable: bool = False) -> list[pb.M
 
     Without a leader the configuration will do, unless `is_linearizable`.
     """
-    backend, known = member.backend, None
+    backend = member.backend
+    known = None
     if is_linearizable:
         known = await backend.run(backend.client.members.list)
     else:

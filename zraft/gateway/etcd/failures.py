@@ -28,7 +28,8 @@ class Failure(Exception):
 
     def __init__(self, code: Code, message: str) -> None:
         super().__init__(message)
-        self.code, self.message = code, message
+        self.code = code
+        self.message = message
 
 
 def refusal(code: Code, text: str) -> Failure:

@@ -34,9 +34,11 @@ _MESSAGE_MAX = 1_000
 def refusal_of(headers: dict[bytes, bytes]) -> Headers | None:
     """Return the answer to a request of HTTP/2 that is no call of gRPC; None for a call."""
     if headers.get(b":method") != b"POST":
-        code, reason = b"405", "zraft: HTTP/2 serves only gRPC, whose method is POST; use HTTP/1.1"
+        code = b"405"
+        reason = "zraft: HTTP/2 serves only gRPC, whose method is POST; use HTTP/1.1"
     elif (kind := headers.get(b"content-type", b"")) != b"application/grpc" and not _TYPE.fullmatch(kind):
-        code, reason = b"415", "zraft: HTTP/2 serves only the content type application/grpc; use HTTP/1.1"
+        code = b"415"
+        reason = "zraft: HTTP/2 serves only the content type application/grpc; use HTTP/1.1"
     else:
         return None
     return (b":status", code), (b"allow", b"POST"), *_status(Failure(Code.INVALID_ARGUMENT, reason))
@@ -63,14 +65,17 @@ class Messages:
     def __init__(self, stream: Stream, encoding: bytes, bytes_max: int) -> None:
         if encoding != b"identity" and encoding not in _WINDOWS:
             raise Failure(Code.UNIMPLEMENTED, "zraft: unknown grpc-encoding; use gzip, deflate or identity")
-        self._stream, self._encoding, self._bytes_max = stream, encoding, bytes_max
+        self._stream = stream
+        self._encoding = encoding
+        self._bytes_max = bytes_max
 
     async def read(self, *, is_owed: bool) -> bytes | None:
         """Return the next message, or None after the last; raise a `Failure` for a bad one.
 
         The wait for its beginning has a timeout only if it `is_owed`.
         """
-        stream, arrived = self._stream, self._stream.arrived
+        stream = self._stream
+        arrived = self._stream.arrived
         if not arrived and not await self._fill(1, SILENCE_S if is_owed else None):
             return None
         if len(arrived) < _PREFIX.size and not await self._fill(_PREFIX.size, SILENCE_S):

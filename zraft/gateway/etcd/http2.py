@@ -65,11 +65,13 @@ class Http2Server:
     """
 
     def __init__(self, serve: Serve, budget: Budget) -> None:
-        self.serve, self.budget = serve, budget
+        self.serve = serve
+        self.budget = budget
         self.connections: set[_Connection] = set()
         self.tasks: set[asyncio.Task[None]] = set()
         """Those that were cancelled with their streams, until they have cleaned up."""
-        self.streams = self.arrived_bytes = 0
+        self.streams = 0
+        self.arrived_bytes = 0
         self.has_shrunk = asyncio.Event()
         """Set when a connection ends."""
 
@@ -101,7 +103,9 @@ class Http2Server:
 
 class _Connection(asyncio.Protocol):
     def __init__(self, server: Http2Server, transport: Accepted) -> None:
-        self.server, self.transport, self.loop = server, transport, asyncio.get_running_loop()
+        self.server = server
+        self.transport = transport
+        self.loop = asyncio.get_running_loop()
         host, port, *_ = transport.get_extra_info("sockname") or ("", 0)
         self.reached_at = f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
         self.certificate = transport.get_extra_info("peercert")
@@ -109,7 +113,10 @@ class _Connection(asyncio.Protocol):
         self.watched: set[Stream] = set()
         """Those for which it matters when their answer has left."""
         self._filter = AuthorityFilter(len(PREFACE))
-        self._is_flush_due = self._is_paused = self._has_greeted = self._has_pinged = False
+        self._is_flush_due = False
+        self._is_paused = False
+        self._has_greeted = False
+        self._has_pinged = False
         self._heard_at = self._busy_at = self._began_at = time.monotonic()
         limits = ngh2.Configuration(
             auto_window_update=False, max_inbound_header_list_size=HEADERS_BYTES_MAX, stream_reset_rate_limit=RESETS
@@ -129,7 +136,8 @@ class _Connection(asyncio.Protocol):
     def data_received(self, data: bytes) -> None:
         if self.transport.is_closing():
             return
-        self._heard_at, self._has_pinged = time.monotonic(), False
+        self._heard_at = time.monotonic()
+        self._has_pinged = False
         try:
             self.h2.receive_data(data if self._filter.is_needless else self._filter.filtered(data))
             begun = self._handle_events()
@@ -259,15 +267,22 @@ class Stream:
     """
 
     def __init__(self, connection: _Connection, number: int, *, has_ended: bool) -> None:
-        self._connection, self._h2, self._number, self._has_ended = connection, connection.h2, number, has_ended
-        self.reached_at, self.certificate = connection.reached_at, connection.certificate
+        self._connection = connection
+        self._h2 = connection.h2
+        self._number = number
+        self._has_ended = has_ended
+        self.reached_at = connection.reached_at
+        self.certificate = connection.certificate
         self.task: asyncio.Task[None] | None = None
         self.room = Room(connection.server.budget, self)
         self.arrived = bytearray()
         self.is_open = True
-        self.has_answered = self.may_be_repeated = False
-        self._is_finished = self._has_overflowed = False
-        self._unacknowledged = self._unsent = 0
+        self.has_answered = False
+        self.may_be_repeated = False
+        self._is_finished = False
+        self._has_overflowed = False
+        self._unacknowledged = 0
+        self._unsent = 0
         self._moved_at = 0.0
         """When `_unsent` last changed."""
         self._more: asyncio.Future[None] | None = None
@@ -353,7 +368,8 @@ class Stream:
         """End the answer: with trailers after a body, and otherwise with its only headers."""
         if not self.is_open:
             return
-        self._is_finished, self.task = True, None
+        self._is_finished = True
+        self.task = None
         if self.arrived:
             self.consume(len(self.arrived))
         if not self._unsent:
@@ -403,7 +419,8 @@ class Stream:
         """Cancel its task, and count it no longer."""
         if not self.is_open:
             return
-        connection, self.is_open = self._connection, False
+        connection = self._connection
+        self.is_open = False
         del connection.streams[self._number]
         connection.watched.discard(self)
         connection.server.streams -= 1
@@ -411,7 +428,8 @@ class Stream:
             self.consume(len(self.arrived))
         self.room.release()
         self.room.outlet = connection.transport  # Without a cycle, both are freed at once.
-        task, self.task = self.task, None
+        task = self.task
+        self.task = None
         if task is not None and task.cancel():
             connection.server.tasks.add(task)
             task.add_done_callback(connection.server.tasks.remove)

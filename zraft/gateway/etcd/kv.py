@@ -57,7 +57,8 @@ _NO_REVISION = (2, 1)
 @service.method("Range", "kv/range", pb.RangeRequest, Right.READ)
 async def read(call: Call, request: pb.RangeRequest) -> pb.RangeResponse:
     """Read a range of keys."""
-    member, query = call.member, _range(request)
+    member = call.member
+    query = _range(request)
     if request.serializable:
         found = await read_range(call, query, functools.partial(read_serializable, member))
     else:
@@ -82,7 +83,8 @@ async def read_serializable(member: Member, query: Range) -> Found:
 @service.method("Put", "kv/put", pb.PutRequest, Right.WRITE)
 async def put(call: Call, request: pb.PutRequest) -> pb.PutResponse:
     """Set a key."""
-    member, step = call.member, _put(request)
+    member = call.member
+    step = _put(request)
     if not (step.lease or step.previous or step.keep_value or step.keep_lease):  # That costs a node less.
         return pb.PutResponse(header=member.header(await member.store.kv.put(step.key, step.value)))
     result = await member.store.kv.transaction(then=[step])
@@ -152,7 +154,8 @@ def _bounds(lowest: int, highest: int) -> tuple[int, int]:
 
 
 def _put(request: pb.PutRequest) -> Put:
-    key, value = key_of(request.key), request.value
+    key = key_of(request.key)
+    value = request.value
     if request.ignore_value and value:
         raise refusal(Code.INVALID_ARGUMENT, "value is provided")
     if request.ignore_lease and request.lease:
@@ -166,10 +169,12 @@ def _delete(request: pb.DeleteRangeRequest) -> Delete:
 
 def _conditions(compare: pb.Compare) -> list[Compare]:
     """Return the condition; none for one that always holds, since no field is negative."""
-    key, end = key_of(compare.key), end_of(compare.range_end)
+    key = key_of(compare.key)
+    end = end_of(compare.range_end)
     if compare.target not in _TARGETS or compare.result not in _RELATIONS:
         raise Failure(Code.INVALID_ARGUMENT, "zraft: a compare has an unknown target or result")
-    field, relation = _TARGETS[compare.target], _RELATIONS[compare.result]
+    field = _TARGETS[compare.target]
+    relation = _RELATIONS[compare.result]
     operand = getattr(compare, field)
     if isinstance(operand, int) and operand < 0:
         return [] if relation in (">", "!=") else [Compare(key, field, "<", 0)]

@@ -32,7 +32,8 @@ class Leadership:
     """Looks for the leader, once for all calls. `on_loss` ends the streams that need one."""
 
     def __init__(self, backend: Backend, on_loss: Callable[[], None]) -> None:
-        self._backend, self._on_loss = backend, on_loss
+        self._backend = backend
+        self._on_loss = on_loss
         self._answers = Shared(self._ask_leader)
         self._for_calls = Shared(lambda: self._is_missing(CALL_TIMEOUTS))
         self._answered_at = -inf
@@ -82,7 +83,8 @@ class Leadership:
         except ZraftError as error:
             if isinstance(error, Unavailable):
                 return False
-        self._answered_at, self._missing_since = time.monotonic(), inf
+        self._answered_at = time.monotonic()
+        self._missing_since = inf
         return True
 
     async def _missing_s(self) -> float:
@@ -94,7 +96,8 @@ class Leadership:
         statuses: list[Status | None] = []
         with suppress(ZraftError):  # Then the read decides.
             statuses = [await backend.own_status()] if backend.node else [*(await backend.statuses()).values()]
-        known, now = [each for each in statuses if each is not None], time.monotonic()
+        known = [each for each in statuses if each is not None]
+        now = time.monotonic()
         if not known or any(each.leader for each in known):
             self._missing_since = inf
             return 0.0

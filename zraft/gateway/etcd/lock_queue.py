@@ -59,7 +59,8 @@ class LockQueues:
         lease = lease_of(lease) or (await grant_lease(self._store, user, LEASE_S))[0]
         key = queue_key(name, lease)
         self._calls[key] += 1
-        joining, has_waited = asyncio.create_task(self._join(key, lease, value)), False
+        joining = asyncio.create_task(self._join(key, lease, value))
+        has_waited = False
         try:
             entry = await asyncio.shield(joining)
             while True:
@@ -82,7 +83,8 @@ class LockQueues:
                 self._told.discard(key)
 
     async def _join(self, key: bytes, lease: int, value: bytes | None) -> QueueEntry:
-        kv, put = self._store.kv, Put(key, value or b"", lease)
+        kv = self._store.kv
+        put = Put(key, value or b"", lease)
         result = await kv.transaction(when=[Compare(key, "create_revision", "=", 0)], then=[put], otherwise=[Get(key)])
         if result.succeeded:
             return QueueEntry(key, lease, result.revision, result.revision, is_new=True)

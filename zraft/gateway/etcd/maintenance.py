@@ -61,7 +61,8 @@ async def status(call: Call, request: pb.Empty) -> pb.StatusResponse:
 @service.method("Alarm", "maintenance/alarm", pb.AlarmRequest, Right.READ)
 async def alarm(call: Call, request: pb.AlarmRequest) -> pb.AlarmResponse:
     """List the alarms. To disarm one only says whether its cause has gone."""
-    member, found = call.member, []
+    member = call.member
+    found = []
     if request.action == pb.AlarmRequest.GET:
         found = [each for each in await all_alarms(member) if request.alarm in (pb.NONE, each.alarm)]
     elif request.action == pb.AlarmRequest.DEACTIVATE:
@@ -92,7 +93,8 @@ async def hash_all(call: Call, request: pb.Empty) -> pb.HashResponse:
 @service.method("HashKV", "maintenance/hashkv", pb.HashKVRequest, Right.ADMINISTER, Kind.WAITING)
 async def hash_keys(call: Call, request: pb.HashKVRequest) -> pb.HashKVResponse:
     """Return a hash of the node's entries at a revision, and say how far the history reaches."""
-    member, compacted = call.member, -1
+    member = call.member
+    compacted = -1
     revision = await member.revision()
     is_apart = any(member.node in each.nodes for each in (await member.status()).differences or ())
     # A node that differs refuses reads. Its digest differs from all other hashes, as it should.
@@ -106,7 +108,8 @@ async def hash_keys(call: Call, request: pb.HashKVRequest) -> pb.HashKVResponse:
 
 async def _hash_at(member: Member, revision: int) -> int:
     """Return the CRC-32 of all entries at a revision. Unlike the digest, it is the same in every term."""
-    pages, number = Pages(Range(b"\0", b"", revision=revision, uncounted=True)), 0
+    pages = Pages(Range(b"\0", b"", revision=revision, uncounted=True))
+    number = 0
     while pages.next is not None:
         for entry in pages.add(await read_serializable(member, pages.next)):
             number = zlib.crc32(encode(entry), number)
@@ -115,7 +118,8 @@ async def _hash_at(member: Member, revision: int) -> int:
 
 async def _hash(member: Member) -> int:
     """Return the first 32 bits of the digest that ``zraft verify`` shows."""
-    backend, node = member.backend, (await member.status()).node
+    backend = member.backend
+    node = (await member.status()).node
     compared = await backend.run(verify, backend.config, VERIFY_S)
     digest = compared.digests.get(MACHINE, {}).get(node)
     if digest is None:
@@ -126,7 +130,8 @@ async def _hash(member: Member) -> int:
 @service.method("MoveLeader", "maintenance/transfer-leadership", pb.MoveLeaderRequest, Right.ADMINISTER)
 async def move_leader(call: Call, request: pb.MoveLeaderRequest) -> pb.Done:
     """Transfer leadership, and answer once the other node leads."""
-    member, backend = call.member, call.member.backend
+    member = call.member
+    backend = call.member.backend
     if (await member.status()).role != Role.LEADER:
         raise refusal(Code.FAILED_PRECONDITION, "not leader")
     voters = {each.ID: each.name for each in await members(member, is_linearizable=True) if not each.isLearner}
@@ -145,7 +150,8 @@ async def snapshot(call: Call, request: pb.Empty, send: Send) -> None:
     """
     if call.common.snapshots.locked():
         raise too_many()
-    backend, timeout_s = call.member.backend, call.member.settings.timeout_s
+    backend = call.member.backend
+    timeout_s = call.member.settings.timeout_s
     try:
         with ExitStack() as held:
             await call.common.snapshots.acquire()

@@ -38,7 +38,9 @@ class Member:
     """
 
     def __init__(self, backend: Backend, settings: Settings) -> None:
-        self.backend, self.settings, self.store = backend, settings, backend.store
+        self.backend = backend
+        self.settings = settings
+        self.store = backend.store
         self.node = backend.node or backend.config.nodes[0].id
         self._cluster_id = backend.config.cluster_id
         self._own = self.store

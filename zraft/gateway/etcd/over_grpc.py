@@ -55,7 +55,8 @@ class GrpcServer:
         token = (headers.get(b"token") or headers.get(b"authorization", b"")).decode("latin-1")
         user = self._api.common.logins.user_of(stream.certificate, token)
         self._api.check_right(method, user.right, has_token=bool(token))
-        needs_leader, timeout_s = headers.get(b"hasleader") == b"true", framing.timeout_of(headers.get(b"grpc-timeout"))
+        needs_leader = headers.get(b"hasleader") == b"true"
+        timeout_s = framing.timeout_of(headers.get(b"grpc-timeout"))
         return Call(self._api.common, method, user, stream.reached_at, needs_leader, timeout_s, stream.room, [])
 
     async def _serve(self, call: Call, stream: Stream, messages: Messages) -> None:
@@ -82,7 +83,8 @@ class GrpcServer:
         encoded = await messages.read(is_owed=True)
         if encoded is None:
             raise Failure(Code.INVALID_ARGUMENT, "zraft: the call has no request")
-        request, size = _decoded(method, encoded), len(encoded)
+        request = _decoded(method, encoded)
+        size = len(encoded)
         del encoded
         if method.kind is Kind.STREAM:
             stream.may_be_repeated = True

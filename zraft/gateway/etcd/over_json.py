@@ -53,7 +53,8 @@ class EtcdJson:
     """Answers the paths of etcd's API, and passes all others on to `app`."""
 
     def __init__(self, app: ASGIApp, api: Api) -> None:
-        self._app, self._api = app, api
+        self._app = app
+        self._api = api
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         """Carry out one request."""
@@ -89,7 +90,8 @@ class EtcdJson:
                 await _answer(send, _HTTP_CODES.get(failure.code, 500), body)
 
     def _call(self, method: Method, scope: Scope) -> Call:
-        headers, user = Headers(scope=scope), scope["state"]["user"]
+        headers = Headers(scope=scope)
+        user = scope["state"]["user"]
         if scope["method"] != "POST":
             raise Failure(Code.UNIMPLEMENTED, "Method Not Allowed")
         self._api.check_right(method, user.right, has_token=bool(headers.get("authorization")))
@@ -117,7 +119,8 @@ async def _body(receive: Receive) -> bytes:
 def _requests(method: Method, body: bytes) -> Iterator[Message]:
     """Yield the message of each JSON object in a body. An empty body is an empty message."""
     try:
-        text, at = body.decode("utf-8-sig").strip() or "{}", 0
+        text = body.decode("utf-8-sig").strip() or "{}"
+        at = 0
         while at < len(text):
             document, end = _decode(text, at)
             _check(document, method.request.DESCRIPTOR)
@@ -139,7 +142,8 @@ def _check(document: object, kind: Any) -> int:
         raise TypeError(f"a {kind.name} is a JSON object")
     longest = 0
     for name, given in document.items():
-        field, length = kind.fields_by_name.get(name) or _by_json_name(kind, name), 0
+        field = kind.fields_by_name.get(name) or _by_json_name(kind, name)
+        length = 0
         for value in () if field is None or given is None else given if isinstance(given, list) else [given]:
             if field.message_type is not None:
                 length += isinstance(given, list) + _check(value, field.message_type)
@@ -167,7 +171,8 @@ async def _in_turn(requests: Iterator[Message]) -> AsyncIterator[Message]:
 
 async def _while_connected(work: Awaitable[Any], receive: Receive) -> Any:
     """Return the result of `work`; cancel it, and return None, if the client goes first."""
-    working, gone = asyncio.ensure_future(work), asyncio.ensure_future(receive())
+    working = asyncio.ensure_future(work)
+    gone = asyncio.ensure_future(receive())
     try:
         await asyncio.wait((working, gone), return_when=asyncio.FIRST_COMPLETED)
     finally:
@@ -202,7 +207,8 @@ async def _in_slices(pieces: Iterator[str]) -> AsyncIterator[bytes]:
         size += len(piece)
         if size >= SLICE_BYTES:
             yield "".join(some).encode()
-            some, size = [], 0
+            some = []
+            size = 0
             await asyncio.sleep(0)
     yield "".join(some).encode()
 
@@ -218,7 +224,8 @@ class _Stream:
     """An answer with a line for each message. Each is a chunk of its own, since some clients parse chunks."""
 
     def __init__(self, send: Send, room: Room) -> None:
-        self._send, self._room = send, room
+        self._send = send
+        self._room = room
         self.has_begun = False
 
     async def send(self, answer: Message) -> None:

@@ -46,7 +46,8 @@ async def read_range(call: Call, query: Range, read_page: ReadPage) -> Found:
 
 
 async def _read_rest(call: Call, pages: Pages, entries: list[KeyValue], read_page: ReadPage) -> Found:
-    size = count = 0
+    size = 0
+    count = 0
     unsorted: list[KeyValue] = []
     while True:
         size += size_of(entries) + (UNSORTED_ENTRY_BYTES * len(entries) if pages.is_unsorted else 0)

@@ -13,10 +13,12 @@ class ReadAhead:
     """The batches of one stream. Run `fill` as a task."""
 
     def __init__(self, requests: Requests) -> None:
-        self._requests, self._bytes = requests, 0
+        self._requests = requests
+        self._bytes = 0
         self._batch: list[Any] = []
         self._error: Exception | None = None
-        self._has_news, self._is_awaited = asyncio.Event(), asyncio.Event()
+        self._has_news = asyncio.Event()
+        self._is_awaited = asyncio.Event()
 
     async def fill(self) -> None:
         """Read requests until the stream ends."""
@@ -40,5 +42,7 @@ class ReadAhead:
             self._has_news.clear()
             self._is_awaited.set()
             await self._has_news.wait()
-        batch, self._batch, self._bytes = self._batch, [], 0
+        batch = self._batch
+        self._batch = []
+        self._bytes = 0
         return batch

@@ -42,7 +42,8 @@ service = Service("etcdserverpb.Watch")
 @service.method("Watch", "watch", pb.WatchRequest, Right.READ, Kind.DIALOGUE)
 async def watch(call: Call, requests: Requests, send: Send) -> None:
     """Send changes until the client goes; also after its last request."""
-    stream, batches = _Stream(call, send), ReadAhead(requests)
+    stream = _Stream(call, send)
+    batches = ReadAhead(requests)
     try:
         async with asyncio.TaskGroup() as tasks:
             tasks.create_task(stream.follow())
@@ -72,7 +73,9 @@ class _Watch:
     """One watch of a stream."""
 
     def __init__(self, number: int, request: pb.WatchCreateRequest, changes: AsyncWatch, created_at: int) -> None:
-        self.number, self.request, self.changes = number, request, changes
+        self.number = number
+        self.request = request
+        self.changes = changes
         self.timer: asyncio.TimerHandle | None = None
         """For ``progress_notify``."""
         self._waits_until = request.start_revision if request.start_revision > created_at + 1 else 0
@@ -86,12 +89,15 @@ class _Stream:
     """The watches of one client."""
 
     def __init__(self, call: Call, send: Send) -> None:
-        self._member, self._all, self._send = call.member, call.common.watches, send
+        self._member = call.member
+        self._all = call.common.watches
+        self._send = send
         self._due: dict[_Watch, bool] = {}
         """Those that have something to send, and whether that may be only their progress."""
         self._has_due = asyncio.Event()
         self._watches: dict[int, _Watch] = {}
-        self._numbers, self._backlog = count(), StreamBacklog(call.common.backlogs)
+        self._numbers = count()
+        self._backlog = StreamBacklog(call.common.backlogs)
         self._room = call.room
         self._turn = asyncio.Lock()
         """Held from taking changes until they are sent, and while a request is answered."""
@@ -299,6 +305,7 @@ def _fragments(changes: list[Change]) -> Iterator[list[Change]]:
         size += (own := _size([change]))
         if part and size > FRAGMENT_BYTES:
             yield part
-            part, size = [], own
+            part = []
+            size = own
         part.append(change)
     yield part

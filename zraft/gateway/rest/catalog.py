@@ -326,7 +326,8 @@ async def _partition(backend: Backend, number: int, topic: str | None) -> Partit
 @_route("POST", "/register_producer/", 400, 404, changes=True)
 async def register_producer(backend: Cluster, producer: ProducerRequest) -> str:
     """Register a producer of a broker; if it exists, it stays as it is."""
-    brokers, producers = backend.client.catalog.broker, backend.client.catalog.producer
+    brokers = backend.client.catalog.broker
+    producers = backend.client.catalog.producer
     broker = await backend.result(brokers.submit_get(producer.brokerId))
     if broker is None:
         raise HTTPException(NOT_FOUND, "Broker Not Recognised")

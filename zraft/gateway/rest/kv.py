@@ -80,7 +80,8 @@ router = APIRouter(route_class=DataRoute, tags=["keys"], default_response_class=
 @router.get(_PATH, **_documented(200, 304, 404))
 async def read_key(backend: Cluster, request: Request) -> Response:
     """Show the value of a key."""
-    key, conditions = key_of(request), Preconditions.of(request.headers)
+    key = key_of(request)
+    conditions = Preconditions.of(request.headers)
     entry = await backend.store.kv.entry(key)
     if entry is None:
         raise _missing(key)
@@ -98,7 +99,8 @@ async def read_key(backend: Cluster, request: Request) -> Response:
 )
 async def put_key(backend: Cluster, request: Request) -> Response:
     """Set a key to the body, whatever its type is."""
-    key, conditions = key_of(request), Preconditions.of(request.headers)
+    key = key_of(request)
+    conditions = Preconditions.of(request.headers)
     before, revision = await _change(backend, conditions, Put(key, await _value_of(request)))
     _check(conditions, before)
     return Response(status_code=204 if before else 201, headers=HEADERS | {"ETag": tag_of(revision)})
@@ -107,7 +109,8 @@ async def put_key(backend: Cluster, request: Request) -> Response:
 @router.delete(_PATH, dependencies=[needs(Right.WRITE)], **_documented(204, 403, 404))
 async def delete_key(backend: Cluster, request: Request) -> Response:
     """Remove a key."""
-    key, conditions = key_of(request), Preconditions.of(request.headers)
+    key = key_of(request)
+    conditions = Preconditions.of(request.headers)
     before, _ = await _change(backend, conditions, Delete(key))
     if not before:
         raise _missing(key)  # This comes before the conditions: RFC 9110, section 13.2.1.
@@ -145,7 +148,8 @@ async def _value_of(request: Request) -> bytes:
 
 async def _change(backend: Backend, conditions: Preconditions, step: Put | Delete) -> tuple[int, int]:
     """Do `step` if the conditions hold; return the key's previous mod revision or 0, and the store's new revision."""
-    key, limits = raw(step.key), backend.store.limits
+    key = raw(step.key)
+    limits = backend.store.limits
     try:
         done = await backend.store.kv.transaction(then=[Range(key, keys_only=True), conditions.guard(key, step)])
     except TooLarge as error:

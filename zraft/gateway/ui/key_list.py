@@ -63,7 +63,8 @@ class KeyList:
         if start and not start.startswith(prefix):
             raise InvalidRequest("start must begin with prefix")
         read = self._store.kv.read
-        low, high = prefix or b"\0", end_of_prefix(prefix)
+        low = prefix or b"\0"
+        high = end_of_prefix(prefix)
         if back:
             earlier = await read(Range(low, start or high, limit=ROWS, descending=True, keys_only=True, uncounted=True))
             start = earlier.entries[-1].key if earlier.more else b""
@@ -123,7 +124,8 @@ def _row(entry: KeyValue, shown: _Shown) -> dict[str, Any]:
 
 def beginning(value: bytes) -> dict[str, Any]:
     """Return the beginning of a value as text, decoded msgpack or hexadecimal, and the value's full size."""
-    head, size = value[:TEXT_BYTES], size_text(len(value))
+    head = value[:TEXT_BYTES]
+    size = size_text(len(value))
     try:
         text = codecs.getincrementaldecoder("utf-8")().decode(head, final=head == value)  # Never half a character.
     except UnicodeDecodeError:

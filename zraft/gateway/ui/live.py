@@ -242,7 +242,8 @@ class Watcher:
     def _follow(self) -> None:
         """Follow one cluster until another takes its place."""
         picture = Picture(self.config)
-        due_ms = sent_ms = 0.0
+        due_ms = 0.0
+        sent_ms = 0.0
         with (
             closing(LiveFeed(self.config, [node.id for node in self.config.nodes], _warn)) as feed,
             ThreadPoolExecutor(1, "job of the page") as executor,
@@ -266,7 +267,8 @@ class Watcher:
                     due_ms = min(due_ms, sent_ms + URGENT_MS)
                 if now_ms < due_ms:
                     continue
-                due_ms, sent_ms = now_ms + REFRESH_MS, now_ms
+                due_ms = now_ms + REFRESH_MS
+                sent_ms = now_ms
                 moves = picture.take_moves()
                 self._is_refused = self._is_refused and not picture.has_status
                 if self._is_refused or not (picture.is_complete or now_ms >= settled_ms):

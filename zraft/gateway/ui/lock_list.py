@@ -29,7 +29,8 @@ class LockList:
         self._store = store
         self._reading = Shared(self._read)
         self._listed: dict[str, Any] = {}
-        self._read_at = self._fresh_s = 0.0
+        self._read_at = 0.0
+        self._fresh_s = 0.0
 
     async def answer(self) -> dict[str, Any]:
         """Return the first locks by name, how many there are, and how old this is."""

@@ -129,7 +129,8 @@ class Picture:
 
     def take_moves(self) -> list[dict[str, Any]]:
         """Return the messages that have travelled since the last call, each kind once for each link."""
-        moves, self._moves = self._moves, {}
+        moves = self._moves
+        self._moves = {}
         return list(moves.values())
 
     def parts(self, now_ms: float, wall_ms: int) -> dict[str, bytes]:
@@ -267,7 +268,8 @@ def logs_part(grid: LogGrid, count: int) -> dict[str, Any]:
 def _box_part(box: Box | None) -> dict[str, Any] | None:
     if box is None:
         return None
-    term, marks = box.entry.term, {"committed": box.entry.committed, "replaced": bool(box.replaced)}
+    term = box.entry.term
+    marks = {"committed": box.entry.committed, "replaced": bool(box.replaced)}
     return {"term": box.short_term, "colour": term, "line": box.line, **marks}
 
 

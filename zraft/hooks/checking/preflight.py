@@ -109,7 +109,8 @@ class _Start(NamedTuple):
         return self._user_error(self.cwd)
 
     def command_error(self, words: Sequence[str | None], *, by_shell: bool) -> str:
-        name, arguments = next(iter(words), None), words[1:]
+        name = next(iter(words), None)
+        arguments = words[1:]
         if not name or name.startswith("-") or (by_shell and name in _OF_THE_SHELL):
             return ""
         if error := self._program_error(name, by_shell=by_shell):

@@ -19,8 +19,10 @@ class Following:
     def observe(self, term: Term, failure: str, *, has_served: bool) -> None:
         """Record what the leader of `term`, another node, says of its script."""
         if term != self._term:
-            self._has_missed, self._doubts = bool(self.blame(failure)), 0
-        self._term, self._has_served = term, has_served
+            self._has_missed = bool(self.blame(failure))
+            self._doubts = 0
+        self._term = term
+        self._has_served = has_served
 
     def caught_up(self) -> None:
         """Record that the script has succeeded."""

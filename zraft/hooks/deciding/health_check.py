@@ -161,7 +161,8 @@ class HealthCheck:
 
     def __init__(self, settings: CheckSettings, lock: Path, log: Callable[[str, str], None]) -> None:
         self._state = CheckState(settings)
-        self._lock, self._log = lock, log
+        self._lock = lock
+        self._log = log
         self._guard: GuardProcess | None = None
         self._run = 0
         """Number of the newest run."""
@@ -192,7 +193,8 @@ class HealthCheck:
             self._guard.flush()
         if news:
             self._log("INFO" if self._state.fit else "ERROR", news)
-        before, self.result = self.result, self._state.result
+        before = self.result
+        self.result = self._state.result
         self.deadline = min(self._state.deadline, now_ms + FIRST_POLL_MS if self.result.is_unchecked else inf)
         return self.result != before
 
@@ -305,7 +307,8 @@ class CheckState:
             self._aftereffect_until = now_ms + AFTEREFFECT_MS
         if now_ms >= self._start_period_until:
             self._start_period_until = -inf
-        self._context, self._now_ms = context, now_ms
+        self._context = context
+        self._now_ms = now_ms
 
     def _start_period_ms(self, context: CheckContext) -> float:
         """Return the configured start period, or else twice the time that was too short for the last run."""
@@ -391,7 +394,9 @@ class CheckState:
             self._probe_at = inf
         if not changes:
             return ""
-        self.fit, self._streak, self._failures_left = good, 0, 0
+        self.fit = good
+        self._streak = 0
+        self._failures_left = 0
         if good:
             return "health check passed: this node is fit to lead"
         output = self._output and f": {self._output}"

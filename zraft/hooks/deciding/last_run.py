@@ -131,8 +131,10 @@ class LastRun:
         self._changed_at = now_ms
         self._is_in_effect = is_held
         self.last_lines = ()
-        self.warning = self._advice = ""
-        self.is_daemon = self._has_left_processes = False
+        self.warning = ""
+        self._advice = ""
+        self.is_daemon = False
+        self._has_left_processes = False
         self._exit_ms = None
         self._idle_since = inf
 
@@ -217,10 +219,12 @@ class LastRun:
 
     def judge(self, check: CheckResult, lease_term: Term, now_ms: float) -> None:
         """Bring `course` up to date. `lease_term` is the term whose script the node has not given up."""
-        run, before = self._run, self.course
+        run = self._run
+        before = self.course
         if run is None or before.readiness is None:
             return
-        has_failed, is_over = run.state == "failed", not self._is_in_effect or run.term != lease_term
+        has_failed = run.state == "failed"
+        is_over = not self._is_in_effect or run.term != lease_term
         self.warning = "" if is_over else self.warning
         self._lasts_from = inf if check.lacks_address else min(self._lasts_from, now_ms)
         check_failure = f"its health check fails: {check.failure}" if check.fails_run and not is_over else ""
@@ -237,7 +241,8 @@ class LastRun:
         )
         if before.readiness is Readiness.FAILED and (is_over or readiness is Readiness.FAILED):
             return
-        state, lasted_ms = None if is_over and not has_failed else readiness, int(now_ms - self.started_at)
+        state = None if is_over and not has_failed else readiness
+        lasted_ms = int(now_ms - self.started_at)
         if state is Readiness.READY and check.has_passed:
             self._daemon_loop.check_passed()
         self._ready_term = run.term if state is Readiness.READY else self._ready_term

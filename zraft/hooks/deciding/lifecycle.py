@@ -175,7 +175,8 @@ class Lifecycle:
             self._wants_transfer = False
         if isinstance(event, RunEnded) and event.outcome not in (Outcome.DONE, Outcome.RESTART):
             self.failure = event.how
-        before, self.state = self.state, self._next(event)
+        before = self.state
+        self.state = self._next(event)
         if isinstance(event, RunEnded) and before is State.SERVING and self.state in (State.RETRYING, State.FAILED):
             self._wants_transfer = self.state is State.FAILED
         return self.state is not before

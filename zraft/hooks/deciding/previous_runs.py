@@ -140,7 +140,8 @@ def read_previous_runs(recorded: Iterable[Event], directory: Path, *, has_cleanu
     if unbounded is not None and released is not None and released.term >= unbounded.term:
         unbounded = None  # It would replace the newer proof.
     elif unbounded is not None and not has_cleanup and _is_idle(directory):
-        released, unbounded = unbounded, None
+        released = unbounded
+        unbounded = None
     return PreviousRuns(
         interrupted=_is_interrupted(runs),
         alone=[event for event in alone if event is not _UNREADABLE],

@@ -43,7 +43,8 @@ class Probation:
         if kind is Recovery.BY_ITSELF:
             self._fault = ""
         elif self._fault and not self._was_doubtful and (self._fault == "check" or kind > Recovery.OTHER_QUESTION):
-            self._fault, self._was_doubtful = "", True
+            self._fault = ""
+            self._was_doubtful = True
 
     def disk_stalled(self) -> None:
         """Record that the node leaves for its disk."""

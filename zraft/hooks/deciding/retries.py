@@ -24,7 +24,8 @@ class Retry:
 
     def ordered(self, *, is_retry: bool) -> None:
         """Record that the script runs again. Its failure stands until that run has succeeded."""
-        self.count, self.due_at = self.count if is_retry else 0, inf
+        self.count = self.count if is_retry else 0
+        self.due_at = inf
 
     def hurry(self) -> None:
         """Repeat a failed script at once, or as soon as its current run has failed too."""

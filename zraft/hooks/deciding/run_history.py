@@ -20,7 +20,8 @@ class RunHistory:
     _run = Course()
 
     def __init__(self, node: NodeId, *, has_script: bool) -> None:
-        self._node, self._has_script = node, has_script
+        self._node = node
+        self._has_script = has_script
 
     def heard(self, summary: RunSummary) -> bool:
         """Take in the summary of another node; return whether it is news."""

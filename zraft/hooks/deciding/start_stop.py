@@ -53,7 +53,8 @@ class StartStopWatch:
         for event in past:
             self._slow = "" if self._needs_cleanup else self._slow
             self.observe(event, inf, leads=False)
-        self._is_logged = self._was_interrupted = False
+        self._is_logged = False
+        self._was_interrupted = False
 
     def observe(self, event: HookEvent, now_ms: float, *, leads: bool) -> str:
         """Handle a `hook` event; return a warning for the log, or an empty text."""
@@ -68,12 +69,14 @@ class StartStopWatch:
         has_left_processes = leads and state == HookState.OUTPUT and event.duration_ms is not None
         if name == "leader" and (state == HookState.ENDED or has_left_processes):
             self._needs_cleanup, self.advice = True, describe_bound(self._settings)
-            was_logged, self._is_logged = self._is_logged, True
+            was_logged = self._is_logged
+            self._is_logged = True
             return "" if was_logged else self.advice
         if name in CLEANERS and self._needs_cleanup and state == HookState.STARTED:
             self._cleanup = name, now_ms
         elif name in CLEANERS and self._needs_cleanup and event.is_over:
-            self._needs_cleanup, self._cleanup = False, ("", inf)
+            self._needs_cleanup = False
+            self._cleanup = ("", inf)
             if (event.duration_ms or 0) > waits_ms(self._settings):
                 self._slow = name
                 return self.warning(now_ms)

@@ -15,7 +15,8 @@ def claim_pipes(*kept: int) -> tuple[int, int]:
             os.set_inheritable(descriptor, False)
         elif descriptor > 2:  # noqa: PLR2004 - standard error stays
             os.closerange(descriptor, descriptor + 1)
-    orders, reports = os.dup(0), os.dup(1)
+    orders = os.dup(0)
+    reports = os.dup(1)
     os.dup2(os.open(os.devnull, os.O_RDWR), 0)
     os.dup2(2, 1)
     for descriptor in (orders, reports):

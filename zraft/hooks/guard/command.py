@@ -78,11 +78,13 @@ class CommandGuard:
 
     def __init__(self, command: list[str], orders: int, reports: int, grace_ms: float) -> None:
         self._command = command
-        self._orders, self._reports = orders, reports
+        self._orders = orders
+        self._reports = reports
         self._grace_ms = grace_ms
         self._ignored = [number for number in _ALL_SIGNALS if signal.getsignal(number) is signal.SIG_IGN]
         """The signals that were ignored at the start. The command ignores them too, as SIGHUP under nohup."""
-        self._timer, self._wakeup = BootTimer(), children.wakeup()
+        self._timer = BootTimer()
+        self._wakeup = children.wakeup()
         self._rest = bytearray()
         """The bytes read from the runner that are not parsed as orders yet."""
         self._forget_run()

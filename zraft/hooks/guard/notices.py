@@ -138,7 +138,8 @@ class Notices:
 
     def _send(self, announcement: _Announcement) -> None:
         for peer, known in list(self._peers.items()):
-            socket, codec = known.watch.socket, known.codec
+            socket = known.watch.socket
+            codec = known.codec
             if was_sent_back(socket) and self._connect(peer, known.endpoint):  # The address may be right by now.
                 known.close()
                 announcement.unreached.add(peer)

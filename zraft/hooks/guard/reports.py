@@ -34,7 +34,8 @@ class Reporter:
         """Boot id of the node process."""
         self._writer = writer
         self._path = journal
-        self._alone, self._has_systemd = False, is_journal(2)
+        self._alone = False
+        self._has_systemd = is_journal(2)
         self._run: dict[str, Any] = {}
         """Facts about the active run that its reports do not contain."""
         self._lines: list[bytes] = []
@@ -144,9 +145,11 @@ class Reporter:
     def write_journal(self) -> None:
         """Write new lines and secrets to disk. This may block, so urgent work must come before."""
         if self._lines:
-            lines, self._lines = b"".join(self._lines), []
+            lines = b"".join(self._lines)
+            self._lines = []
             _write(self._path, lines, os.O_APPEND)
-        secrets, self._secrets = self._secrets, {}
+        secrets = self._secrets
+        self._secrets = {}
         for name, secret in secrets.items():
             _write(os.path.join(os.path.dirname(self._path), name), secret, os.O_TRUNC, is_durable=name == UNBOUNDED)
 

@@ -246,7 +246,8 @@ class Run:
             exit_code = None if int(code) == NOT_NOW else int(code)
             self._writer.put({"kind": "failed", "seq": self.seq, "exit_code": exit_code, "reason": sentence})
         else:
-            reason, result = self.reason or "exit", self._result()
+            reason = self.reason or "exit"
+            result = self._result()
             if reason != "exit" and result["signal"] == self._tree.stop_signal and self._has_killed_leftovers:
                 # A shell dies of SIGTERM at once. Its status would hide that the cleanup of its job was cut short.
                 result["signal"] = signal.SIGKILL.value

@@ -116,7 +116,8 @@ class RunQueue:
 
     def take_actions(self) -> list[Action]:
         """Return what the caller must do now, in order; nothing is returned twice."""
-        actions, self._actions = self._actions, []
+        actions = self._actions
+        self._actions = []
         return actions
 
     @property
@@ -222,7 +223,8 @@ class RunQueue:
             for order in (self._owed, self.waiting):
                 if order is not None:
                     self._skip(order, "stop")
-            self._owed = self.waiting = None
+            self._owed = None
+            self.waiting = None
             self._end("stop")
         self.closed = True
 
@@ -298,14 +300,17 @@ class RunQueue:
         if self.leases.cleanup_is_due:
             return self.leases.take_afterwards()
         if self.waiting is not None:
-            order, self.waiting = self.waiting, None
+            order = self.waiting
+            self.waiting = None
             return order
         retry = self._own_retry
         return retry.order if retry is not None and now_ms >= retry.retry_at else None
 
     def ended(self, end: RunEnd, now_ms: float) -> None:
         """Handle the end of the active run."""
-        order, self.active, self._notification_until = self.active, None, None
+        order = self.active
+        self.active = None
+        self._notification_until = None
         assert order is not None, "no run is active"
         self._interruptions += end.was_interrupted
         undoes_something = order["env"].get("ZRAFT_REASON") != "startup"

@@ -23,7 +23,8 @@ from zraft.hooks.guard.protocol import LeaseClaim, RunOrder
 
 CLEANERS = ("follower", "stop")
 """The events whose script cleans up after `leader`."""
-RETRY_FIRST_MS, RETRY_DOUBLINGS_MAX = 250, 7
+RETRY_FIRST_MS = 250
+RETRY_DOUBLINGS_MAX = 7
 
 
 def retry_delay_ms(failures: int) -> int:
@@ -95,7 +96,8 @@ class GuardLeases:
     def begin(self, order: RunOrder) -> None:
         """Open the lease of a `leader` run. The lease before it must be closed."""
         assert self.current is None or not self.current.open, "the previous lease is still open"
-        self.current, self.failed_cleanup = GuardLease(order), None
+        self.current = GuardLease(order)
+        self.failed_cleanup = None
         if (claim := self.current.claim) is not None:
             self._held = [each for each in self._held if each.claim and each.claim["term"] != claim["term"]]
             self._held.append(self.current)
@@ -248,7 +250,8 @@ class GuardLeases:
         """Return the cleanup order that is due, with its reason. From now on it counts as started."""
         assert self._pending is not None and self._pending.afterwards is not None, "no cleanup is pending"
         assert self._reason is not None, "the cleanup is not due"
-        order, reason = self._pending.afterwards, self._reason
+        order = self._pending.afterwards
+        reason = self._reason
         self._done, self._done_by = self._pending.seq, order["seq"]
         self._set_pending(None)
         return {**order, "env": {**order["env"], "ZRAFT_REASON": reason}}
@@ -279,4 +282,5 @@ class GuardLeases:
         return list(terms.values())
 
     def _set_pending(self, lease: GuardLease | None) -> None:
-        self._pending, self._reason = lease, None
+        self._pending = lease
+        self._reason = None

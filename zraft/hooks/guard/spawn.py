@@ -124,7 +124,8 @@ def _forget_signals() -> None:
 def _become_script(order: dict[str, Any], keeper: int, pipes: dict[str, int]) -> NoReturn:
     """Replace this forked child by the script. All other descriptors close on exec (PEP 446)."""
     failure = pipes["failure"]
-    code, what = NOT_RUNNABLE, "cannot start"
+    code = NOT_RUNNABLE
+    what = "cannot start"
     try:
         os.setsid()
         os.setpriority(os.PRIO_PROCESS, 0, order["nice"])  # The keeper itself may have a higher priority.

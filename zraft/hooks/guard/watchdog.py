@@ -29,7 +29,8 @@ class Watchdog:
 
     def heard(self, now_ms: float) -> None:
         """Record a sign of life."""
-        self._looked_at, self._silent_ms = now_ms, 0.0
+        self._looked_at = now_ms
+        self._silent_ms = 0.0
 
     def is_hung(self, now_ms: float) -> bool:
         """Return whether the node has been silent for too long."""

@@ -51,5 +51,6 @@ def for_addresses(
         order["env"] = of_node | kept | setting_variables(json.dumps(setting))
         if order["event"] == "leader":
             order["env"][HOLDER_CHANNEL] = ""
-        order["user"], order["cwd"] = None, "/"
+        order["user"] = None
+        order["cwd"] = "/"
     return order

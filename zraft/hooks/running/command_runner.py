@@ -62,13 +62,17 @@ class Runner:
     def __init__(
         self, command: Sequence[str], *, grace_ms: float = GRACE_MS, has_input: bool = True, has_terminal: bool = True
     ) -> None:
-        self._grace_ms, self._until_ms = grace_ms, 0.0
-        self._is_running = self._has_own_group = self._has_passed_on = False
+        self._grace_ms = grace_ms
+        self._until_ms = 0.0
+        self._is_running = False
+        self._has_own_group = False
+        self._has_passed_on = False
         self._report = b""
         signal.signal(signal.SIGCHLD, signal.SIG_DFL)  # If it is ignored, nothing tells that the guard has exited.
         its_orders, orders = os.pipe()
         reports, its_reports = os.pipe()
-        self._orders, self._reports = os.fdopen(orders, "wb", 0), os.fdopen(reports, "rb", 0)
+        self._orders = os.fdopen(orders, "wb", 0)
+        self._reports = os.fdopen(reports, "rb", 0)
         # Signals stay blocked in the guard until it handles them.
         self._blocked = signal.pthread_sigmask(signal.SIG_BLOCK, signal.valid_signals())
         try:
@@ -96,12 +100,14 @@ class Runner:
 
     def begin_locked(self, token: int, until_ms: float, *, has_own_group: bool, leftovers: Leftovers) -> None:
         """Start the command under a lock, with its fencing token. It is killed by `until_ms`, a time of `boot_ms`."""
-        self._has_own_group, self._until_ms = has_own_group, until_ms
+        self._has_own_group = has_own_group
+        self._until_ms = until_ms
         self._begin(f"begin {token} {until_ms}{' group' * has_own_group} {leftovers}")
         os.set_blocking(self._orders.fileno(), False)  # The guard reads at once; if not, the lock must not wait for it.
 
     def _begin(self, *orders: str) -> None:
-        self._is_running, self._report = True, b""
+        self._is_running = True
+        self._report = b""
         self._order("\n".join([f"blocked {' '.join(f'{number:d}' for number in self._blocked)}", *orders]))
 
     def extend(self, until_ms: float) -> None:
@@ -135,7 +141,8 @@ class Runner:
         A guard that misses the deadline by half of the margin is killed: it is stopped, or hangs. A stop signal also
         ends the wait for background processes. If that wait lasts, `on_long_wait` is called once.
         """
-        stop, has_told = 0, False
+        stop = 0
+        has_told = False
         while self._guard.poll() is None:
             left_ms = self._until_ms + margin_ms / 2 - boot_ms()
             if left_ms <= 0:

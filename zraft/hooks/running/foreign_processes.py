@@ -35,7 +35,8 @@ class ForeignProcessWatch:
 
     def look(self) -> None:
         """Scan for an unkillable process; warn if two scans in a row find it. A short ``sudo`` does no harm."""
-        before, self._found = self._found, self._search()
+        before = self._found
+        self._found = self._search()
         if self._found is None or self._found != before:
             self.warning = ""
         elif not self.warning:

@@ -41,7 +41,8 @@ class Flaw(NamedTuple):
 def flaws_of(script: str, trusted: Collection[int]) -> Iterator[Flaw]:
     """Yield the unsafe owners and modes along an existing script's path; `trusted` has the permitted owners' ids."""
     for step in steps_to(script):
-        info, user = os.lstat(step), os.geteuid()
+        info = os.lstat(step)
+        user = os.geteuid()
         name = f"directory {step}" if stat.S_ISDIR(info.st_mode) else step
         sudo = "" if user in (0, info.st_uid) else "sudo "
         if info.st_uid not in trusted:

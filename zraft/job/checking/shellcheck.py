@@ -126,7 +126,8 @@ class _Walk:
             return self._change_directory(arguments) and command.end in ("&&", "||", ";", "\n")
         self._check_program(name, line)
         while (inner := wrapped_command(name, arguments)) and inner[0]:
-            name, arguments = inner[0], inner[1:]
+            name = inner[0]
+            arguments = inner[1:]
             self._check_program(name, line)
         if is_interpreter(name):
             self._check_operand(name, arguments)
@@ -166,7 +167,8 @@ class _Walk:
         """Check the file that an interpreter is to run."""
         if not (operand := script_operand(arguments)):
             return
-        path, name = self._whole(operand), os.path.basename(interpreter)
+        path = self._whole(operand)
+        name = os.path.basename(interpreter)
         if os.path.exists(path):
             self.flaws += flaws_of(path, self._trusted)
         elif name == "node" and not os.path.splitext(operand)[1]:

@@ -122,8 +122,11 @@ def _check_environment(
     program: Hook | Check, config: Config, script: _Script, errors: list[str], warnings: list[str]
 ) -> _Script:
     """Check a script's user, directory and variables; return the script with that user as a trusted owner."""
-    option, where = script.option, f" (in {script.config_path})" if script.config_path else ""
-    account, cwd, config_path = None, program.cwd, config.path
+    option = script.option
+    where = f" (in {script.config_path})" if script.config_path else ""
+    account = None
+    cwd = program.cwd
+    config_path = config.path
     try:
         found = ScriptEnvironment.of(program, config)
         account = found.account
@@ -243,7 +246,8 @@ def _command_line_error(script: _Script) -> str | None:
 
 def _directory_of_job(words: list[str], base: str) -> str:
     """Return the directory that has a file of a command: a job is more often beside the Procfile than in ``config``."""
-    here, files = os.getcwd(), [word for word in words if not os.path.isabs(word)]
+    here = os.getcwd()
+    files = [word for word in words if not os.path.isabs(word)]
     found = (at for at in (base, here, os.path.dirname(base)) if any(os.path.isfile(f"{at}/{each}") for each in files))
     return next(found, here if here == os.path.dirname(base) else base)
 

@@ -132,7 +132,8 @@ class Ledger:
             full = len(records) + len(deleted) >= PAGE_RECORDS_MAX or at - first >= _ROWS_READ_MAX
             if full and row.revision != until:
                 return Page(self.revision, until, self.forgotten, records, deleted)
-            known, until = row.known, row.revision
+            known = row.known
+            until = row.revision
             if isinstance(known, Deleted):
                 if wanted(known.record):
                     deleted.append(known)
@@ -156,7 +157,8 @@ class Ledger:
         head = next(remaining, None)
         revision, forgotten = (0, 0) if head is None else _decode_ledger_head(head)
         rows = [row for chunk in remaining for row in _decode_rows(chunk)]
-        self.revision, self.forgotten = revision, forgotten
+        self.revision = revision
+        self.forgotten = forgotten
         self._rows = {row.known.uuid: row for row in rows}
         self._deleted = deque(row.known.uuid for row in rows if isinstance(row.known, Deleted))
         self._changes = deque(row.known.uuid for row in rows if type(row.known) is RegistrationChange)

@@ -265,7 +265,8 @@ class Catalog:
 
     def _refuse_while_referred_to(self, key: Key, record: Record) -> None:
         partitions, producers = self._index.references(record)
-        counts, lists = [], []
+        counts = []
+        lists = []
         if partitions:
             counts.append(f"{partitions:,} partition{'s' if partitions > 1 else ''}")
             flag = (

@@ -75,7 +75,8 @@ class Escort:
     def leader_elected(self, ballot: Ballot, at: Applied) -> None:
         """Make the new leader the head, and give its place to the previous one."""
         state = self._state
-        old, state.head = state.head, ballot.leader
+        old = state.head
+        state.head = ballot.leader
         if old == ballot.leader:
             return
         freed = state.offsets.pop(ballot.leader, None)

@@ -65,7 +65,8 @@ def read(space: KeySpace, query: WatchRest, term: int) -> Work[News]:
 def _wanted(changed: Sequence[Change], revision: int, query: WatchRest) -> Work[tuple[list[_Change], int]]:
     """Return the changes of a revision that the client lacks, and their size; it stops once they are too long."""
     found: list[_Change] = []
-    size, known = 0, query.known if revision == query.first else 0
+    size = 0
+    known = query.known if revision == query.first else 0
     for number, change in enumerate(changed, revision):
         if not number % SLICE_ITEMS:
             yield

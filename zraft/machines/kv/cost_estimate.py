@@ -62,7 +62,8 @@ class CostEstimate:
     """Adds up the costs of one transaction. Each method raises an error as soon as a limit is exceeded."""
 
     def __init__(self, space: KeySpace, level: int, deadline_ms: int = 0) -> None:
-        self._space, self._deadline_ms = space, deadline_ms
+        self._space = space
+        self._deadline_ms = deadline_ms
         self._has_quota = level >= QUOTA
         self._keys_max = EXAMINED_MAX if self._has_quota else KEYS_MAX
         self._bytes_max = RETURNED_BYTES_MAX if self._has_quota else READ_BYTES_MAX
@@ -70,8 +71,11 @@ class CostEstimate:
         """The entries that the operations so far would leave."""
         self._pages: dict[int, RangePage] = {}
         """What ranges have read, by their `id`."""
-        self._changed = self._read_bytes = self._growth = 0
-        self.looked_at = self.kept_bytes = 0
+        self._changed = 0
+        self._read_bytes = 0
+        self._growth = 0
+        self.looked_at = 0
+        self.kept_bytes = 0
 
     def compare(self, key: bytes, end: bytes | None) -> Work[None]:
         """Count a condition on a range."""
@@ -128,7 +132,8 @@ class CostEstimate:
 
     def _write(self, step: Write) -> None:
         self._change(1)
-        old, revision = self._draft.entry(step.key), self._space.revision + 1
+        old = self._draft.entry(step.key)
+        revision = self._space.revision + 1
         self._read_bytes += len(old) if old and step.previous else 0
         value, *ends = kept_by(step, old, self._deadline_ms)
         if self._has_quota and step.keep_value:
@@ -169,7 +174,8 @@ class CostEstimate:
             seen = _up_to(part[:left], wanted)
             lengths = [len(entry) for _, entry in seen if entry is not None]
             self._look_at(len(seen) + sum([length // BYTES_PER_KEY for length in lengths]))
-            wanted, left = wanted - len(lengths), left - len(seen)
+            wanted = wanted - len(lengths)
+            left = left - len(seen)
             if not wanted or not left:
                 return
             yield

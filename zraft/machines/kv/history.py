@@ -33,7 +33,8 @@ Dropping many revisions at once is faster than one by one.
 BLOCK_CHANGES = 1_000
 """A block takes no further revision once it has so many changes. A revision with so many gets a block of its own."""
 _PART_BYTES = 128 << 10
-_FIRST, _BEFORE = attrgetter("first"), itemgetter(1)
+_FIRST = attrgetter("first")
+_BEFORE = itemgetter(1)
 
 Change = tuple[bytes, bytes | None, bytes | None]
 """A key, its encoded entry before, and after; None where there was none."""
@@ -120,8 +121,11 @@ class History:
     def add_puts(self, puts: list[Change]) -> None:
         """Record changes that remove nothing, each as a revision; in less time than `add` and `finish` take."""
         while puts:
-            block, size, count = self._open_block(), self.bytes, 0
-            size_max, note = 0 if self.first < self.compacted else self.bytes_max, block.replaced.setdefault
+            block = self._open_block()
+            size = self.bytes
+            count = 0
+            size_max = 0 if self.first < self.compacted else self.bytes_max
+            note = block.replaced.setdefault
             for key, before, _after in puts:  # Up to the put after which `finish` would sweep.
                 note(key, before)
                 count += 1
@@ -197,7 +201,9 @@ class History:
 
     def sweep(self) -> None:
         """Remove the oldest revisions, a limited number, as long as there is more than needed."""
-        first, size, removed = self.first, self.bytes, 0
+        first = self.first
+        size = self.bytes
+        removed = 0
         size_max = self.bytes_max * SWEEP_TO if size > self.bytes_max else self.bytes_max
         for changes in chain.from_iterable(block.revisions for block in self._blocks):
             if removed >= SWEPT_MAX or (size <= size_max and first >= self.compacted):
@@ -208,7 +214,8 @@ class History:
             size -= len(changes[0][1] or b"") + CHANGE_BYTES if len(changes) == 1 else size_of(changes)
         if first != self.first:
             self._drop_before(first)
-            self.first, self.bytes = first, size
+            self.first = first
+            self.bytes = size
             self.compacted = max(self.compacted, first if self._blocks else first - 1)
 
     def _drop_before(self, first: int) -> None:
@@ -237,7 +244,8 @@ class History:
             key = keys.setdefault(change.key, change.key)
             found.appendleft((key, change.before, after.get(key, self._present.get(key))))
             after[key] = change.before
-        self.first, self._blocks = first, []
+        self.first = first
+        self._blocks = []
         if first == 1:
             self.begin_empty()
         revision = 0
@@ -278,6 +286,7 @@ def _parts(first: int, revisions: list[Sequence[Change]]) -> Iterator[HistoryPar
             size += len(key) + len(before or b"") + 10
             if size > _PART_BYTES:
                 yield HistoryPart(found)
-                found, size = [], 0
+                found = []
+                size = 0
     if found:
         yield HistoryPart(found)

@@ -91,11 +91,13 @@ class KeySpace:
         if old is None:
             self.keys.add(key)
             self.used_bytes += size_of_entry(key, len(value), 0)
-            created, version = revision, 1
+            created = revision
+            version = 1
         else:
             kept = decode_kept(old)
             self.used_bytes += len(value) - value_bytes(kept)
-            created, version = kept.create_revision, kept.version + 1
+            created = kept.create_revision
+            version = kept.version + 1
             if kept.lease:
                 self.leases[kept.lease].keys.discard(key)
                 self.used_bytes -= LEASED_BYTES

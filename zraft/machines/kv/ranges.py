@@ -97,7 +97,8 @@ def read(
 def _by_key(view: View, query: Range, bytes_max: int, keys_max: int) -> Work[tuple[list[msgspec.Raw], bytes | None]]:
     """Return the entries of one page, and the first key that it leaves out."""
     entries: list[msgspec.Raw] = []
-    size = looked_at = 0
+    size = 0
+    looked_at = 0
     for part in view.slices(query.key, end_of(query.key, query.end), descending=query.descending):
         for key, entry in part:
             is_full = size >= bytes_max or looked_at >= keys_max
@@ -136,7 +137,8 @@ def _without_value(kept: Kept) -> Kept:
 
 def _sorted(view: View, query: Range) -> Work[Iterator[Kept]]:
     """Return the wanted entries, sorted by another field than the key. With a small limit, only one more than that."""
-    field, has_bounds = field_of(query.order), query.changed != (0, 0) or query.created != (0, 0)
+    field = field_of(query.order)
+    has_bounds = query.changed != (0, 0) or query.created != (0, 0)
     runs: list[list[tuple[Any, Kept]]] = []
     for part in view.slices(query.key, end_of(query.key, query.end)):
         found = [decode_kept(entry) for _, entry in part if entry is not None]

@@ -71,7 +71,8 @@ class SortedKeys:
 
 def in_order(keys: Iterable[bytes]) -> Work[Iterator[bytes]]:
     """Sort any number of keys. Runs of them are sorted here, and merged while the result is read."""
-    remaining, runs = iter(keys), []
+    remaining = iter(keys)
+    runs = []
     while run := sorted(islice(remaining, RUN_KEYS)):
         runs.append(run)
         yield

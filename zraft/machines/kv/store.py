@@ -222,7 +222,8 @@ class KeyValueStore:
             raise InvalidRequest(commands.UNKNOWN_COMMAND)
         deadline_ms = 0
         if type(decoded) is Expiring:
-            deadline_ms, decoded = _deadline(decoded.ttl_ms, at), decoded.write
+            deadline_ms = _deadline(decoded.ttl_ms, at)
+            decoded = decoded.write
         if at.key is not None or user is not None:
             has_once = at.feature_level >= DEADLINES
             yield from confinement.check(decoded, at.key, user, self.space.leases, has_once=has_once)
@@ -251,7 +252,8 @@ class KeyValueStore:
             return None
         if prefix and not all(put.key.startswith(prefix) for put in puts):
             return None
-        keys, values = [len(put.key) for put in puts], [len(put.value) for put in puts]
+        keys = [len(put.key) for put in puts]
+        values = [len(put.value) for put in puts]
         if not min(keys) or max(keys) > self.limits.key_bytes_max or max(values) > self.limits.value_bytes_max:
             return None
         # While the quota is waived, each put has to ask it: the waiver may end between two of them.
@@ -315,7 +317,8 @@ class KeyValueStore:
         return _encode(Deleted(existed, self.space.revision))
 
     def _compare_and_set(self, command: CompareAndSet, deadline_ms: int) -> bytes:
-        key, value = command.key, command.value
+        key = command.key
+        value = command.value
         if value is None and command.expected is None:
             raise InvalidRequest(commands.EMPTY_CONDITION)
         if value is not None:
@@ -332,7 +335,8 @@ class KeyValueStore:
         return entry
 
     def _increment(self, command: Increment, at: Applied) -> bytes:
-        key, entry = command.key, self._entry(command.key)
+        key = command.key
+        entry = self._entry(command.key)
         if entry is not None and 0 < entry.deadline_ms <= at.time_ms:  # Its `Expire` is still on the way.
             self._delete(key)
             entry = None
@@ -372,7 +376,8 @@ class KeyValueStore:
     def _expire(self, at: Applied) -> Work[bytes]:
         if at.session:
             raise InvalidRequest("only the leader removes keys whose TTL has ended")
-        space, self._expired_ms = self.space, at.time_ms
+        space = self.space
+        self._expired_ms = at.time_ms
         assert space.history is not None, "called below feature level 1"
         due = space.deadlines.due(at.time_ms)
         self.effort += len(due)
@@ -441,7 +446,9 @@ class KeyValueStore:
         return _encode((yield from self._leases(decoded.lease, confinement.bounds_of(key, user))))
 
     def _page(self, query: List, live: LiveView | None) -> Work[_Page]:
-        prefix, after, limit = query.prefix, query.after, query.limit
+        prefix = query.prefix
+        after = query.after
+        limit = query.limit
         entries: list[msgspec.Raw] = []
         size = 0
         for part in sliced(self.space.keys.since(max(prefix, after + b"\0") if after else prefix)):
@@ -495,7 +502,8 @@ class KeyValueStore:
         during a backup. The dict order follows from the commands applied, and `restore` keeps it. So equal histories
         give equal chunks.
         """
-        space, history = self.space, self.space.history
+        space = self.space
+        history = self.space.history
         entries = list(space.entries.values())
         if history is None:
             return _chunks(_Head(space.revision, self.limits, self._compacted), entries, ())
@@ -580,7 +588,8 @@ def _chunks(head: _Head | _LongHead, entries: list[bytes], rest: Iterable[_Lease
     for entry in entries:
         if chunk and size + len(entry) > _CHUNK_BYTES:
             yield _encode(chunk)
-            chunk, size = [], 0
+            chunk = []
+            size = 0
         chunk.append(msgspec.Raw(entry))
         size += len(entry)
     if chunk:

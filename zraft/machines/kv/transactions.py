@@ -85,10 +85,15 @@ class Run:
     """
 
     def __init__(self, space: KeySpace, limits: SetLimits, quota: Quota, at: Applied, deadline_ms: int = 0) -> None:
-        self._space, self._limits, self._quota, self._deadline_ms = space, limits, quota, deadline_ms
-        self._level, self._term = at.feature_level, at.term
+        self._space = space
+        self._limits = limits
+        self._quota = quota
+        self._deadline_ms = deadline_ms
+        self._level = at.feature_level
+        self._term = at.term
         self._cost_estimate = CostEstimate(space, self._level, deadline_ms)
-        self._operations = self._removed = 0
+        self._operations = 0
+        self._removed = 0
 
     @property
     def effort(self) -> int:
@@ -196,7 +201,8 @@ class Run:
         return _Read(msgspec.structs.replace(page, revision=self._space.present_revision, term=self._term))
 
     def _remove(self, step: Remove) -> Work[_Removed]:
-        space, end = self._space, end_of(step.key, step.end)
+        space = self._space
+        end = end_of(step.key, step.end)
         count = 0
         previous: list[msgspec.Raw] = []
         while part := View(space).first_keys(step.key, end):

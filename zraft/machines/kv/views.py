@@ -30,7 +30,8 @@ class View:
 
     def slices(self, start: bytes, end: bytes, *, descending: bool = False) -> Iterator[Slice]:
         """Yield the keys of a range that this view or the store has, in order, and a few at a time."""
-        entry_of, present = self.entry, self._space.entries
+        entry_of = self.entry
+        present = self._space.entries
         for keys in [[start]] if end == start + b"\0" else sliced(self._keys(start, end, descending)):
             yield [(key, entry) for key in keys if (entry := entry_of(key)) is not None or key in present]
 
@@ -106,7 +107,8 @@ class OldView(View):
 
     def __init__(self, space: KeySpace, history: History, revision: int) -> None:
         super().__init__(space)
-        self._history, self._revision = history, revision
+        self._history = history
+        self._revision = revision
         self._replaced = history.replaced_after(revision)
 
     def entry(self, key: bytes) -> bytes | None:

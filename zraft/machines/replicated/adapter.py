@@ -59,11 +59,13 @@ _PLAIN_FORM = int(Form.PLAIN)
 _ZONE = re.compile(r"[\w+-]+(/[\w+-]+)*", re.ASCII)
 """Matches well-formed time zone names. No host has a time zone of another form."""
 _SHORT = reprlib.Repr()
-_SHORT.maxstring = _SHORT.maxother = 60
+_SHORT.maxstring = 60
+_SHORT.maxother = 60
 
 _SHOWN_MAX = 200
 """An argument with more objects than this is shown by its type: the `repr` of a record has no limit."""
-_OF_COMMANDS, _OF_QUERIES = Rules(is_canonical=True), Rules(names_members=True)
+_OF_COMMANDS = Rules(is_canonical=True)
+_OF_QUERIES = Rules(names_members=True)
 _FOR_OLD_CLIENTS = Rules(expanded_max=checked.ANSWER_VALUES_MAX)
 _OF_OLD_ANSWERS = Rules(is_current=False, expanded_max=checked.ANSWER_VALUES_MAX)
 _OF_OLD_SNAPSHOTS = Rules(is_current=False, expanded_max=checked.STATE_VALUES_MAX)
@@ -94,9 +96,11 @@ class Adapter:
         self.interface = interface_of(kind)
         self.offer = Offer(kind)
         self.schema = self.offer.schema
-        self._kind, self._shape = kind, shape_of(kind)
+        self._kind = kind
+        self._shape = shape_of(kind)
         self._legacy = legacy.Snapshots(kind, self.offer.annotated)
-        self.flat_warning, self.doubt_warning = FlatWarning(), FlatWarning(DOUBTED)
+        self.flat_warning = FlatWarning()
+        self.doubt_warning = FlatWarning(DOUBTED)
         self.refuses_doubts = False
         """Whether a snapshot fails, not just warns, for state that a restart recreates; for tests and the simulator."""
         self.has_read_time = False
@@ -113,7 +117,8 @@ class Adapter:
         """Return the state of a new cluster. It shares nothing with the class or its module."""
         if not self.is_exact:
             return self._legacy.restored(self._kind(), self._left_out)
-        name, state = self._kind.__name__, self._kind()
+        name = self._kind.__name__
+        state = self._kind()
         copy_defaults(state)  # The class may have a __post_init__ of its own.
         state = Converter(keeps_ints=True).convert(state, self._shape, name)
         try:
@@ -335,7 +340,8 @@ class Adapter:
         """Replace the state with that of a snapshot. Fields that the snapshot lacks get their defaults."""
         data = b"".join(chunks)
         if not snapshots.is_exact(data):
-            self.state, self.awaits_migration = self._legacy.read(data) if data else self._first_state(), False
+            self.state = self._legacy.read(data) if data else self._first_state()
+            self.awaits_migration = False
             return
         head, table = snapshots.parts_of(data)
         (self.state,) = read(table, [(self._kind.__name__, self._shape)])

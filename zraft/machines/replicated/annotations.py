@@ -182,7 +182,8 @@ def without(value: Any, records: Records, is_left_out: Callable[[type, types.Fie
 
 def reset(whole: Any, records: Records, fields: Container[tuple[type, str]]) -> None:
     """Reset `fields` to their defaults in all records within `whole`, which may be cyclic or violate annotations."""
-    waiting, seen = [whole], set[int]()
+    waiting = [whole]
+    seen = set[int]()
     changes: list[tuple[Any, types.Field]] = []
     hashed: list[tuple[Any, list[Any]]] = []
     while waiting:

@@ -120,7 +120,8 @@ class Errors:
                     continue
                 flattened.update(writer.flattened)
                 return Part(annotation, msgspec.Raw(encode(written)))
-            stand_in, flattened[refusal.path] = _stand_in(value), type(value)
+            stand_in = _stand_in(value)
+            flattened[refusal.path] = type(value)
             if stand_in != _placeholder(value):
                 raised.notes.append(f"{refusal}; it has arrived in plain types")
             return Part(

@@ -43,7 +43,8 @@ def check(kind: Any) -> None:
 
 
 def _mistakes_in_attributes(kind: Any) -> Iterator[str]:
-    attributes, owner = attributes_of(kind), kind.__name__
+    attributes = attributes_of(kind)
+    owner = kind.__name__
     taken = [name for name in _RESERVED if name in kind.__struct_fields__ or name in marked_in(kind)]
     for name in taken:
         own_use = f", or write it without a type annotation: {_RESERVED[name]}" if _RESERVED[name] else ""

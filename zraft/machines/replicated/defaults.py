@@ -138,7 +138,8 @@ def _calls_clock(field: types.Field) -> bool:
 
 
 def _reads_clock(factory: Callable[[], Any]) -> bool:
-    code, names = getattr(factory, "__code__", None), getattr(factory, "__globals__", {})
+    code = getattr(factory, "__code__", None)
+    names = getattr(factory, "__globals__", {})
     called = set(getattr(code, "co_names", ())) or {getattr(factory, "__name__", "")}
     is_time_module = "time" in called and getattr(names.get("time"), "__module__", "time") == "time" and "time" in names
     return is_time_module or not CLOCKS.isdisjoint(called)

@@ -33,7 +33,8 @@ from zraft.machines.replicated.reading import MARK, Mark, declared_in, marked_in
 from zraft.machines.replicated.typeinfo import fits_msgspec, type_info
 from zraft.machines.schemas import EXACT, GRAPHS, URLS
 
-LEGACY_CODEC, EXACT_CODEC = 1, 2
+LEGACY_CODEC = 1
+EXACT_CODEC = 2
 _decode_answer = msgspec.msgpack.Decoder(tuple[str | int, msgspec.Raw]).decode
 _decode_exception = msgspec.msgpack.Decoder(tuple[list[Any], dict[str, Any]]).decode
 _decode_raised = msgspec.msgpack.Decoder(Raised).decode
@@ -88,7 +89,9 @@ class Method:
 
     def __init__(self, name: str, function: Callable[..., Any], errors: Errors, namesakes: Mapping[type, str]) -> None:
         self._namesakes = namesakes
-        self.name, self.function, self._errors = name, function, errors
+        self.name = name
+        self.function = function
+        self._errors = errors
         mark: Mark = getattr(function, MARK)
         self.is_command, self.since = mark
         self.annotations, self.result_annotation = signature_annotations(function)
@@ -197,7 +200,8 @@ class Method:
         """Return the optional schema parts that a call uses, as `Request.uses` and `Request.further_uses`."""
         if not (records or self._has_options):
             return [], []
-        uses, further = {argument_name(self.name, name) for name in values.keys() - self.required}, set()
+        uses = {argument_name(self.name, name) for name in values.keys() - self.required}
+        further = set()
         for record, objects, job in records:
             if record.is_subclass:
                 uses.add(subclass_name(record.kind))
@@ -268,7 +272,8 @@ class Method:
         size = size_of(result)  # The graph has joined equal objects, which the caller may want to change one by one.
         if size.values + _OBJECT_COST * size.objects > _UNSHARED_MAX:
             return result
-        rules, root = Rules(expanded_max=_UNSHARED_MAX), (self.result_place, result, self.result_shape)
+        rules = Rules(expanded_max=_UNSHARED_MAX)
+        root = (self.result_place, result, self.result_shape)
         return read(checked.write([root], is_strict=False, has_links=False, rules=rules)[0], roots)[0]
 
     @property
@@ -289,7 +294,8 @@ class Method:
             return MachineFailed(f"{self._carried_out}, but {_decode_plain(value)}")
         if form == Form.RAISED:
             raised = _decode_raised(value)
-            name, known = raised.classes[0], self._errors.read(raised)
+            name = raised.classes[0]
+            known = self._errors.read(raised)
             lacking = InvalidRequest(f"{self.name} raised {name}, which the class of this program lacks")
             return lacking if known is None else known
         if not isinstance(form, str):

@@ -77,7 +77,9 @@ class Snapshots:
     """Writes and reads the snapshots of one class in the legacy codec."""
 
     def __init__(self, kind: type, records: Records) -> None:
-        self._kind, self._records, self._decoder = kind, records, decoder(kind)
+        self._kind = kind
+        self._records = records
+        self._decoder = decoder(kind)
 
     def _decode(self, data: bytes | msgspec.Raw) -> Any:
         state = self._decoder(data)

@@ -25,7 +25,8 @@ class Sharing:
     """Finds and restores the objects that a state refers to more than once. Ignores the fields in `left_out`."""
 
     def __init__(self, records: Records, left_out: Container[tuple[type, str]] = ()) -> None:
-        self._records, self._left_out = records, left_out
+        self._records = records
+        self._left_out = left_out
         self._fields: dict[type, dict[Step, str]] = {}
         self._keys: dict[int, list[Any]] = {}
         """The keys of the dicts that `restore` has passed, by the id of each."""

@@ -101,7 +101,8 @@ def fields_of(kind: Any, describe: Callable[[Any], types.Type]) -> Iterator[type
 
 def with_default(field: types.Field, info: Any) -> types.Field:
     """Return a field with the default of its `FieldInfo`. A factory that reads other fields is no default here."""
-    default, factory = msgspec.NODEFAULT, info.default_factory or msgspec.NODEFAULT
+    default = msgspec.NODEFAULT
+    factory = info.default_factory or msgspec.NODEFAULT
     if info.is_required() or getattr(info, "default_factory_takes_validated_data", False):
         return types.Field(field.name, field.name, field.type)
     if factory is msgspec.NODEFAULT and type(info.default).__hash__ is not None:
@@ -131,8 +132,10 @@ def _with_validated_default(field: types.Field, kind: Any) -> types.Field:
 
 def _field_validator(kind: Any, name: str) -> Any:
     """Return pydantic's `SchemaValidator` for one field of a model, with the model's validators of that field."""
-    core, schema = sys.modules["pydantic_core"], kind.__pydantic_core_schema__
-    definitions, config = {each["ref"]: each for each in schema.get("definitions", ())}, None
+    core = sys.modules["pydantic_core"]
+    schema = kind.__pydantic_core_schema__
+    definitions = {each["ref"]: each for each in schema.get("definitions", ())}
+    config = None
     while schema["type"] not in ("model-fields", "default") and schema.keys() & {"schema", "schema_ref"}:
         config = schema.get("config", config)
         schema = schema.get("schema") or definitions[schema["schema_ref"]]

@@ -42,7 +42,8 @@ def record_name(title: str) -> str:
 
 def titles_of_namesakes(records: Records) -> dict[type, str]:
     """Return a unique title, without a dot, for each record class that has the same name as another."""
-    names, places = Counter(each.__name__ for each in records), Counter(map(_place_of, records))
+    names = Counter(each.__name__ for each in records)
+    places = Counter(map(_place_of, records))
     titles = {each: f"{each.__name__} of {_place_of(each)}" for each in records if names[each.__name__] > 1}
     # The same function has defined these classes.
     for kind in [each for each in titles if places[_place_of(each)] > 1]:

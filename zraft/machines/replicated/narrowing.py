@@ -125,7 +125,8 @@ def uncovered(enabled: set[Fact], own: set[Fact], classes: Container[str]) -> li
 
 
 def _covers(new: Fact, old: Fact, classes: Container[str]) -> bool:
-    own_steps, old_steps = _STEP.findall(new.place), _STEP.findall(old.place)
+    own_steps = _STEP.findall(new.place)
+    old_steps = _STEP.findall(old.place)
     if len(own_steps) > len(old_steps) or not all(map(_includes, own_steps, old_steps)):
         return False
     if new.kind == ANYTHING:
@@ -137,7 +138,8 @@ def _covers(new: Fact, old: Fact, classes: Container[str]) -> bool:
         return bool(
             ours["class"] == theirs["class"] or (theirs["class"] not in classes and not old.kind.endswith(LATER))
         )
-    step, old_step = ours.get("multiple_of"), theirs.get("multiple_of")
+    step = ours.get("multiple_of")
+    old_step = theirs.get("multiple_of")
     return bool(
         _lowest(ours) <= _lowest(theirs)
         and _highest(ours) >= _highest(theirs)

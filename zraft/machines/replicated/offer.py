@@ -39,7 +39,8 @@ class Offer:
     """A text for each default that varies and may do harm, with the fix."""
 
     def __init__(self, kind: type[Replicated]) -> None:
-        self._kind, self._interface = kind, interface_of(kind)
+        self._kind = kind
+        self._interface = interface_of(kind)
         commands = self._interface.commands
         annotations = self._interface.annotations
         self.annotated = self._interface.records
@@ -73,7 +74,8 @@ class Offer:
             self._unsteady = list(Search(kind, self.records, further).findings())
             self.warnings = [each.warning for each in self._unsteady]
         except Exception as error:  # noqa: BLE001 - a lazy proxy may raise at any look; the class loads all the same
-            self._unsteady, self.warnings = [], [f"was not searched for defaults that vary: {describe_error(error)}"]
+            self._unsteady = []
+            self.warnings = [f"was not searched for defaults that vary: {describe_error(error)}"]
         further.update(each.name + AS_VARYING for each in self._unsteady if each.call)
         extras = tuple(sorted(further - names - details))
         self.schema = Schema(kind.version, *ordered, narrowing.packed(self._facts), extras)
@@ -133,7 +135,8 @@ class Offer:
         return found + inherited
 
     def _new_in(self, record: type, schema: Schema, names: frozenset[str]) -> list[types.Field]:
-        fields, title = self.records[record], self._interface.namesakes.get(record)
+        fields = self.records[record]
+        title = self._interface.namesakes.get(record)
         if title and record_name(title) in names:
             return [each for each in fields if f"{title}.{each.encode_name}" not in names]
         if title and GRAPHS in names and not self._is_elder(record, names):

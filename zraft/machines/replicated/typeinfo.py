@@ -51,7 +51,8 @@ def is_collection(info: types.Type) -> bool:
 
 def plain_annotation(annotation: Any) -> Any:
     """Return the list or dict annotation for one of the `COLLECTIONS`, such as ``list[int]`` for ``deque[int]``."""
-    origin, arguments = get_origin(annotation) or annotation, get_args(annotation)
+    origin = get_origin(annotation) or annotation
+    arguments = get_args(annotation)
     plain: Any = COLLECTIONS[origin]
     return plain[(*arguments, Any) if origin is Counter else arguments] if arguments else plain
 
@@ -114,7 +115,8 @@ class _Translator(types._Translator):
     """The type aliases that enclose the annotation being translated, within its class."""
 
     def translate(self, typ: Any) -> types.Type:
-        around, alias = self._aliases, get_origin(typ) or typ
+        around = self._aliases
+        alias = get_origin(typ) or typ
         try:
             if (meant := models.meant_by(typ)) is not typ or type(alias).__name__ != "TypeAliasType":
                 self.fits_msgspec &= meant is typ

@@ -71,7 +71,8 @@ class Search:
     """The search in one class, given its records and the names of its schema."""
 
     def __init__(self, kind: type[Replicated], records: Records, names: Container[str]) -> None:
-        self._kind, self._interface = kind, interface_of(kind)
+        self._kind = kind
+        self._interface = interface_of(kind)
         self._records = dict(records)
         for annotation in self._interface.annotations:
             self._records = _records_in(type_info(annotation)) | self._records
@@ -102,7 +103,8 @@ class Search:
             if user := self._users.get((record, name)):
                 yield Finding(f"{record.__name__}.{name}", "", user, is_private=True)
         for record, field in optional:
-            call, user = calls.get((record, field.name), ""), self._users.get((record, field.name), "")
+            call = calls.get((record, field.name), "")
+            user = self._users.get((record, field.name), "")
             if call and getattr(getattr(record, "__struct_config__", None), "omit_defaults", False):
                 user = user or "a call, by omit_defaults,"
             if call or (user and (record, field.name) in self._factories):
@@ -155,7 +157,8 @@ class Search:
 
     def _visit(self, node: ast.AST, scope: Scope) -> list[ast.AST]:
         """Note the record that a node of the source makes, or the code that it names; return its parts that may run."""
-        parts, named = list(ast.iter_child_nodes(node)), scope.object_of(node)
+        parts = list(ast.iter_child_nodes(node))
+        named = scope.object_of(node)
         base = scope.object_of(node.value) if isinstance(node, ast.Attribute) else None
         if isinstance(node, ast.Call):
             word = _last_word(node.func)
@@ -292,7 +295,8 @@ def _written_defaults(record: type, name: str) -> list[tuple[Any, Scope]]:
 def _argument_defaults(function: Any) -> Iterator[tuple[str, ast.AST, Scope]]:
     if scope := _body_of(function):
         written = scope.nodes[0].args
-        names, values = written.args + written.kwonlyargs, written.defaults + written.kw_defaults
+        names = written.args + written.kwonlyargs
+        values = written.defaults + written.kw_defaults
         for each, default in zip(reversed(names), reversed(values), strict=False):
             if default is not None:
                 yield each.arg, default, scope._replace(nodes=scope.nodes[1:])
@@ -315,7 +319,8 @@ def _varies(called: Any, call: ast.Call) -> bool:
     """Return whether a call reads a clock, randomness or the identity of the process."""
     if not inspect.isroutine(called) or _body_of(called):
         return False
-    name, owner = getattr(called, "__name__", ""), getattr(called, "__self__", None)
+    name = getattr(called, "__name__", "")
+    owner = getattr(called, "__self__", None)
     if owner is time:
         return name in _VARYING or _READS_CLOCK_WITH.get(name) == len(call.args)
     return isinstance(owner, random.Random) or name in _VARYING - {"time"}

@@ -22,7 +22,8 @@ class SnapshotFailed(StorageError):
 
     def __init__(self, machine: str, why: str) -> None:
         super().__init__(f"the state machine {machine} cannot write its snapshot: {why}")
-        self.machine, self.why = machine, why
+        self.machine = machine
+        self.why = why
 
 
 class RestoreFailed(StorageError):

@@ -67,14 +67,16 @@ def traceback_text(error: BaseException, describe: Callable[[BaseException], str
         cause = error.__cause__ if error.__suppress_context__ else error.__context__
         if cause is None:
             break
-        error, lines = cause, [*_traceback_lines(cause, describe), "That has led to:", *lines]
+        error = cause
+        lines = [*_traceback_lines(cause, describe), "That has led to:", *lines]
     return "".join(f"{line}\n" for line in lines)
 
 
 def _traceback_lines(error: BaseException, describe: Callable[[BaseException], str]) -> list[str]:
     places = ((frame.f_code.co_filename, line, frame.f_code.co_name) for frame, line in walk_tb(error.__traceback__))
     runs = [(place, len(list(same))) for place, same in groupby(places) if not place[0].startswith(_ZRAFT)]
-    half, left_out = FRAMES_SHOWN_MAX // 2, len(runs) - FRAMES_SHOWN_MAX
+    half = FRAMES_SHOWN_MAX // 2
+    left_out = len(runs) - FRAMES_SHOWN_MAX
     if left_out > 0:
         lines = [*_frame_lines(runs[:half]), f"  [{left_out} more frames]", *_frame_lines(runs[-half:])]
     else:

@@ -95,7 +95,8 @@ def _combined(schemas: list[Schema], pick: Callable[[list[int]], int], join: Cal
         return schemas[0]
     from zraft.machines.replicated.narrowing import packed, unpacked  # noqa: PLC0415 - most nodes have no class
 
-    names, all_names = join(*(set(e.names) for e in schemas)), join(*(set(e.all_names) for e in schemas))
+    names = join(*(set(e.names) for e in schemas))
+    all_names = join(*(set(e.all_names) for e in schemas))
     annotations = packed(join(*(unpacked(each.annotations) for each in schemas)))
     older = join(*(set(each.names + each.details) for each in schemas))
     first, details, extras = (tuple(sorted(each)) for each in (names, older - names, all_names - older))
@@ -166,7 +167,8 @@ class OwnMachines:
     def replace(self, schemas: Schemas) -> None:
         """Make `schemas` the only enabled schemas; raises as `require` does."""
         self.require(schemas)
-        before, self.enabled = self.enabled, schemas
+        before = self.enabled
+        self.enabled = schemas
         for name, schema in schemas.items():
             if name in self.classes and schema != before.get(name):
                 self.classes[name].follow(schema, is_first=name not in before)
@@ -182,7 +184,8 @@ class OwnMachines:
         for name, schema in schemas.items():
             if name not in self._machines:
                 raise not_mounted(name, "the cluster uses")
-            machine, own = self._machines[name], self.offered[name]
+            machine = self._machines[name]
+            own = self.offered[name]
             if own.version < schema.version:
                 raise UnfitMachine(
                     f"the class of the state machine {name} is too old: it has version {own.version}, and version "
@@ -206,7 +209,9 @@ class OwnMachines:
             name = _machine_of(entry)
             if name == feature_level.MACHINE:
                 raised, schemas = feature_level.read_all(_decode_batch(entry.data).commands)
-                before, known, level = known, merged(known, schemas), max(level, raised)
+                before = known
+                known = merged(known, schemas)
+                level = max(level, raised)
                 self.require(known, before)
             elif name and name not in self._mounted and level < feature_level.OWN_MACHINES:
                 raise not_mounted(name, f"entry {entry.index} of the log is for")

@@ -267,7 +267,8 @@ class DiskThread:
                 if batch:
                     began = self._now_ms()
                     self._store.write(batch)
-                    self._wrote_ms, self._settle_in_ms = self._now_ms(), SETTLE_MS
+                    self._wrote_ms = self._now_ms()
+                    self._settle_in_ms = SETTLE_MS
                     self._is_fast = self._wrote_ms - began < AWAIT_MS
                     self._report_durable(batch)
                     self._counters.log_writes.add((self._wrote_ms - began) / 1_000)

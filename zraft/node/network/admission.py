@@ -16,7 +16,9 @@ class Admission:
     """Authorizes each connection and each request of a client."""
 
     def __init__(self, access: Access, transport: Transport, now_ms: Callable[[], float]) -> None:
-        self._access, self._transport, self._now_ms = access, transport, now_ms
+        self._access = access
+        self._transport = transport
+        self._now_ms = now_ms
         transport.set_keys(self)
 
     def admission(self, port: str, key: str) -> int:

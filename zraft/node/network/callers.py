@@ -39,7 +39,8 @@ class Callers:
         """Return the name of the sender of a frame; None if it has not been authenticated."""
         if (user := user_of(frame)) is None:
             return None
-        client, known = b"%b\n%b" % (user.encode(), routing_id), self._connections.get(routing_id)
+        client = b"%b\n%b" % (user.encode(), routing_id)
+        known = self._connections.get(routing_id)
         if known is None or known.client != client:
             if len(self._connections) >= self._count_max:
                 self._connections = {id: each for id, each in self._connections.items() if each.is_open}

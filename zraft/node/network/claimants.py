@@ -37,7 +37,8 @@ class _Link:
         if self.watch is not None:
             self.watch.close()
             self.watch.socket.close(0)
-        self.watch, self.failing_rounds = None, 0
+        self.watch = None
+        self.failing_rounds = 0
 
 
 class ClaimantLinks:
@@ -71,7 +72,8 @@ class ClaimantLinks:
             return
         if link.boot_id is not None or (link.watch is not None and not sockets.is_connected(link.watch.socket)):
             link.close()
-        link.boot_id, link.resting_rounds = boot_id, 0
+        link.boot_id = boot_id
+        link.resting_rounds = 0
 
     def _link(self, node: NodeId, endpoint: str) -> _Link | None:
         if (node, endpoint) not in self._links and len(self._links) < LINKS_MAX and is_canonical(endpoint):

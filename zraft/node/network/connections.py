@@ -45,8 +45,11 @@ class Connections:
         event_file: EventFile,
         guard: GuardProcess,
     ) -> None:
-        self.me, self.secret = config.node(listening.id), secret
-        node, boot_id, cluster_id = self.me.id, new_boot_id(), config.cluster_id
+        self.me = config.node(listening.id)
+        self.secret = secret
+        node = self.me.id
+        boot_id = new_boot_id()
+        cluster_id = config.cluster_id
         self.rejected = Rejections(clock.now_ms)
         self.counters = counters = NodeCounters(node, SILENT_INTERVALS * config.heartbeat.interval_ms / 1_000)
         self.addressee = Addressee(node, clock.now_ms, logger.warning)

@@ -29,11 +29,17 @@ class HeartbeatLane:
     """
 
     def __init__(self, second: ConnectionWatch, first: ConnectionWatch, patience_s: float) -> None:
-        self._socket, self._second, self._first, self._patience_s = second.socket, second, first, patience_s
-        self._looked_at = self._advanced_at = 0.0
+        self._socket = second.socket
+        self._second = second
+        self._first = first
+        self._patience_s = patience_s
+        self._looked_at = 0.0
+        self._advanced_at = 0.0
         self._delivered = 0
         self._broken_at = -inf
-        self._is_open = self._has_broken = self._delays_replacement = False
+        self._is_open = False
+        self._has_broken = False
+        self._delays_replacement = False
 
     @property
     def refusal(self) -> str:
@@ -57,7 +63,8 @@ class HeartbeatLane:
 
     def take_break(self) -> bool:
         """Return whether the main connection has broken since the last call, so that messages may be lost."""
-        has_broken, self._has_broken = self._has_broken, False
+        has_broken = self._has_broken
+        self._has_broken = False
         return has_broken
 
     def renew(self) -> None:
@@ -79,7 +86,8 @@ class HeartbeatLane:
         self._first.renew()
         self._second.renew()
         if self._first.take_reports():
-            self._has_broken, self._broken_at = True, now
+            self._has_broken = True
+            self._broken_at = now
         traffic = self._first.traffic()
         if traffic.bytes_delivered != self._delivered or not traffic.is_waiting:
             self._advanced_at = now
@@ -92,7 +100,8 @@ class HeartbeatLane:
 
     def _stalls_again(self, now: float) -> bool:
         """Return whether a replacement of the main connection stalls, although heartbeats have got through since."""
-        stalled_s, patience_s = now - self._advanced_at, self._patience_s
+        stalled_s = now - self._advanced_at
+        patience_s = self._patience_s
         if stalled_s < patience_s / 2 or self._advanced_at > self._broken_at + NEW_PATIENCES * patience_s:
             return False
         return self._second.traffic().since_acknowledgement_ms < 1_000 * stalled_s / 2

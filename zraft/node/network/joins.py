@@ -67,7 +67,8 @@ class Joins:
 
     def _repeating(self, request: JoinRequest, members: dict[NodeId, Endpoints]) -> NodeId | None:
         """Return the learner that an earlier request has added; raise `Refused` if another member has an endpoint."""
-        current, wanted = self._raft.memberships.current, {*msgspec.structs.astuple(request.endpoints)}
+        current = self._raft.memberships.current
+        wanted = {*msgspec.structs.astuple(request.endpoints)}
         for node, at in members.items():
             is_new = node in current.learners and node not in current.disk_ids and node not in current.outgoing
             if is_new and at == request.endpoints and (node in request.names or len(request.names) > 1):

@@ -26,7 +26,10 @@ class NameWatch:
     """Checks the lookups of the cluster's DNS name for duplicate node ids and missing replicas. `inform` logs."""
 
     def __init__(self, resolver: Resolver, me: Process, cluster_id: int, inform: Callable[[str], None]) -> None:
-        self._resolver, self._me, self._cluster_id, self._inform = resolver, me, cluster_id, inform
+        self._resolver = resolver
+        self._me = me
+        self._cluster_id = cluster_id
+        self._inform = inform
         self._twins = Twins()
         self._lookup: Lookup | None = None
         self._now_ms = -inf
@@ -61,7 +64,8 @@ class NameWatch:
             if each is not None and each.cluster_id == self._cluster_id
         }
         heard = [process for process, at in self._heard_at.items() if at >= self._now_ms]
-        self._lookup, self._now_ms = lookup, now_ms
+        self._lookup = lookup
+        self._now_ms = now_ms
         self._heard_at = {process: at for process, at in self._heard_at.items() if now_ms < at + HEARD_MS}
         self._find_twins(dict.fromkeys((self._me, *heard), _ELSEWHERE) | listed)
         self._remember_hosts(lookup)

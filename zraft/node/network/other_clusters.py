@@ -61,7 +61,8 @@ class OtherClusters:
     """Detects other clusters from the messages and failed handshakes at this node's peer port."""
 
     def __init__(self, cluster_id: int, now_ms: Callable[[], float]) -> None:
-        self._cluster_id, self._now_ms = cluster_id, now_ms
+        self._cluster_id = cluster_id
+        self._now_ms = now_ms
         self._callers: dict[int, _Caller] = {}
         """The other clusters that have recently sent messages here, by cluster id."""
         self._port: tuple[Socket, Socket] | None = None
@@ -95,7 +96,8 @@ class OtherClusters:
         if now >= self._failed_at + FAILING_PAUSE_MS:
             self._failing_since = inf
         if self._port is not None and {why for _, why in sockets.reports(self._port[1])} & {*_OF_OTHER_KEYS}:
-            self._failing_since, self._failed_at = min(self._failing_since, now), now
+            self._failing_since = min(self._failing_since, now)
+            self._failed_at = now
 
     def refusers(self, refusals: Mapping[NodeId, Refusal]) -> list[str]:
         """Return a sentence for each peer at whose address another cluster runs, or may run."""

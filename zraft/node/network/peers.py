@@ -198,7 +198,8 @@ class PeerMembership:
 
     def connect_new(self, raft: Raft) -> None:
         """Connect to new members; called in every turn of the event loop."""
-        current, addresses = raft.memberships.current, self.addresses
+        current = raft.memberships.current
+        addresses = self.addresses
         if current is self._seen and addresses.ahead is self._overruled[0] and addresses.orders is self._overruled[1]:
             return
         self._seen, self._overruled = current, (addresses.ahead, addresses.orders)
@@ -207,7 +208,8 @@ class PeerMembership:
         peers = {node: at.peer for node, at in endpoints.items() if node != self._id}
         self._links.connect(peers)
         self._log_moves(peers)
-        self._peers, self._addresses = peers, None
+        self._peers = peers
+        self._addresses = None
         self.renew_addresses()
         self._log_membership(current)
         if current.voters:

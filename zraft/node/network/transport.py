@@ -129,7 +129,8 @@ class Transport:
         self._me = me
         self._moved_to = ""
         self._codec = Codec(cluster_id, me.id, boot_id)
-        self._boot_id, self._advertised = boot_id, advertised or me.peer
+        self._boot_id = boot_id
+        self._advertised = advertised or me.peer
         self._served: Generation | None = None
         """The cluster generation that replies to clients carry, if any."""
         self.split_brain = ""
@@ -140,7 +141,8 @@ class Transport:
         self._rejected = rejected
         self.other_clusters = OtherClusters(cluster_id, boot_ms)
         counters = counters or NodeCounters(me.id)
-        self._peer_counters, self._client_counters = counters.peers, counters.clients
+        self._peer_counters = counters.peers
+        self._client_counters = counters.clients
         self.dropped: Counter[str] = Counter()
         """Messages that a socket refused to send, by target."""
         self.lost_to: frozenset[NodeId] = frozenset()
@@ -200,7 +202,8 @@ class Transport:
     def check_own_address(self) -> None:
         """Log an error, once, if this node's host name no longer resolves to the address at which it listens."""
         bound = self.peers_in.get_string(zmq.LAST_ENDPOINT)
-        before, self._moved_to = self._moved_to, names.moved_to(self._me.peer, bound)
+        before = self._moved_to
+        self._moved_to = names.moved_to(self._me.peer, bound)
         if self._moved_to not in ("", before):
             text = (
                 "{} is {} now, but this node listens at {}; restart it,"
@@ -436,7 +439,8 @@ class Transport:
                 connection, (found, last) = sockets.receive_sender(socket), sockets.receive_described(socket)
             except zmq.Again:
                 return
-            addressee, sender = sockets.addressee_of(last), self._sender(socket, connection, last)
+            addressee = sockets.addressee_of(last)
+            sender = self._sender(socket, connection, last)
             if sender is None:
                 self._rejected(name, "a message on a connection that has shown no key")
                 continue
@@ -515,7 +519,8 @@ class Transport:
             return self._factory.to_peer(endpoint, peer, routing_id(self._me.id, boot_id, purpose), self._patience_s)
 
         with ExitStack() as on_error:
-            socket, lane = dealer(self._advertised), None
+            socket = dealer(self._advertised)
+            lane = None
             on_error.callback(socket.close, 0)
             if sockets.is_tcp(endpoint):
                 second = dealer(HEARTBEATS)
@@ -566,7 +571,8 @@ class Rejections:
         if now - self._logged_at.get(socket, -inf) < REJECTED_EVERY_MS:
             return
         self._logged_at[socket] = now
-        count, reason = self.counts[socket], self._unlogged.pop(socket)
+        count = self.counts[socket]
+        reason = self._unlogged.pop(socket)
         logger.warning("dropped {} messages on the {} socket so far; last reason: {}", count, socket, reason)
         if self.publisher is not None:
             self.publisher.publish(RejectedEvent(socket=socket, count=count, reason=reason))
@@ -599,9 +605,11 @@ class FaultyLinks:
         if not self._enabled:
             why = "faults are not enabled here; start the cluster with cluster.faults: enabled"
             return Reply(request.id, Outcome.INVALID, None, None, why)
-        lost_to, deaf_to = frozenset(request.lost_to), frozenset(request.deaf_to)
+        lost_to = frozenset(request.lost_to)
+        deaf_to = frozenset(request.deaf_to)
         if (lost_to, deaf_to) != (self._links.lost_to, self._links.deaf_to):
-            self._links.lost_to, self._links.deaf_to = lost_to, deaf_to
+            self._links.lost_to = lost_to
+            self._links.deaf_to = deaf_to
             self._log("; ".join(self.warnings) or "fault: all links restored")
             self._publisher.publish(FaultEvent(lost_to=sorted(lost_to), deaf_to=sorted(deaf_to)))
         return Reply(request.id, Outcome.DONE)
@@ -614,7 +622,8 @@ class FaultyLinks:
     @property
     def warnings(self) -> list[str]:
         """A line for each kind of fault that is active."""
-        lost_to, deaf_to = self._links.lost_to, self._links.deaf_to
+        lost_to = self._links.lost_to
+        deaf_to = self._links.deaf_to
         both = lost_to & deaf_to
         kinds = [
             (both, "cut off from {}"),

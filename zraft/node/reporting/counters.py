@@ -236,7 +236,9 @@ class LeaderChanges:
             self.count += 1
             if self._gone_s is not None:
                 self.leaderless.add(now - self._gone_s)
-        self._last, self._known_s, self._gone_s = (leader, term), now, None
+        self._last = (leader, term)
+        self._known_s = now
+        self._gone_s = None
 
 
 class NodeCounters:
@@ -299,7 +301,8 @@ def drops(invalid: Mapping[str, int], unsent: Mapping[str, int], faults: int) ->
     faults
         Messages between nodes that were dropped on purpose.
     """
-    to_clients, events = unsent.get("clients", 0), unsent.get("events", 0)
+    to_clients = unsent.get("clients", 0)
+    events = unsent.get("events", 0)
     return {
         "peer": {
             "invalid": invalid.get("peer", 0),

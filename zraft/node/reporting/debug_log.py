@@ -59,7 +59,8 @@ def log_startup(config: Config, node_id: NodeId, storage: Storage) -> None:
 
 def logged(environment: Environment) -> Environment:
     """Return `environment` with a network, disk and guard that log what passes through them."""
-    network, disk = LoggedNetwork(environment.network), LoggedDisk(environment.disk, environment.clock.now_ms)
+    network = LoggedNetwork(environment.network)
+    disk = LoggedDisk(environment.disk, environment.clock.now_ms)
     return msgspec.structs.replace(environment, network=network, disk=disk, guard=LoggedGuard(environment.guard))
 
 

@@ -128,7 +128,8 @@ class EventFile:
     def _journal(self, ring: str) -> list[Event]:
         """Return all events in a small set of rotating files. Called before the thread starts."""
         lines: list[bytes] = []
-        cursor, more = Cursor(), True
+        cursor = Cursor()
+        more = True
         try:
             while more:
                 found, cursor, more = self._rings[ring].read(cursor, SCAN_BYTES_MAX)
@@ -431,7 +432,8 @@ class Ring:
         self._opened()
         serial, offset = cursor
         if serial not in self._serials or (serial == self._serials[-1] and offset > self._size):
-            serial, offset = next((each for each in self._serials if each > serial), self._serials[0]), 0
+            serial = next((each for each in self._serials if each > serial), self._serials[0])
+            offset = 0
         data = self._read(serial, offset, bytes_max)
         end = data.rfind(b"\n") + 1
         following = [later for earlier, later in pairwise(self._serials) if earlier == serial]
@@ -442,7 +444,8 @@ class Ring:
 
     def close(self) -> None:
         """Close the file; the next use opens it again."""
-        file, self._file = self._file, None
+        file = self._file
+        self._file = None
         if file is not None:
             file.close()
 
@@ -457,7 +460,8 @@ class Ring:
             file.close()
 
     def _fitting(self, lines: list[bytes]) -> int:
-        size, count = self._size, 0
+        size = self._size
+        count = 0
         while count < len(lines) and (count == 0 or size + len(lines[count]) + 1 <= self._file_bytes):
             size += len(lines[count]) + 1
             count += 1
@@ -489,7 +493,8 @@ class Ring:
         serial = self._serials[-1] + 1 if self._serials else 1
         self._file = self._fs.open(self._path(serial), create=True)
         self._serials.append(serial)
-        self._size, self._has_new_name = 0, True
+        self._size = 0
+        self._has_new_name = True
         while len(self._serials) > self._files_max:
             self._fs.unlink(self._path(self._serials[0]))
             del self._serials[0]

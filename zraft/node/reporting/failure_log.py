@@ -59,7 +59,8 @@ class FailureLog:
                 )
         if self._others:
             logger.error("state machines failed {:,} more times, in other ways", self._others)
-        self._repeated, self._others = {}, 0
+        self._repeated = {}
+        self._others = 0
 
 
 def _without_text(error: BaseException) -> str:

@@ -35,7 +35,8 @@ def needed_bytes(config: Config) -> int:
 
 def check(config: Config) -> None:
     """Log a warning if a full store would need more memory than this process may have."""
-    limit, needed = memory_limit(), needed_bytes(config)
+    limit = memory_limit()
+    needed = needed_bytes(config)
     if limit is not None and limit.bytes < needed:
         logger.warning(
             "the quota does not fit the memory: a full store needs {:,} MiB, and {} is {:,} MiB; lower"

@@ -9,7 +9,8 @@ import socket
 from loguru import logger
 
 VARIABLE = "NOTIFY_SOCKET"
-READY, STOPPING = "READY=1", "STOPPING=1"
+READY = "READY=1"
+STOPPING = "STOPPING=1"
 HUNG_AFTER_MS = 60_000
 """After a silence of this length, the guard kills a node that systemd runs."""
 _STOP_MARGIN_MS = 10_000

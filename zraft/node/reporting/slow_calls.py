@@ -99,11 +99,13 @@ class SlowCalls:
         name = self._names.get(machine)
         if name is None:
             return
-        now, until_ms = boot_ms(), inf
+        now = boot_ms()
+        until_ms = inf
         if kind == QUERY:
             self._slow_queries.check(machine, data, now)
             until_ms = now + 2 * self._query_ms_max  # Then it could not be interrupted, and a restart does help.
-        self._began_ms, self._call = now, (machine, kind, data)
+        self._began_ms = now
+        self._call = (machine, kind, data)
         call_record.write(self._record, 0, now, until_ms, self._ended_ms, name)
 
     def goes_on(self, command: bytes) -> bool:
@@ -116,7 +118,8 @@ class SlowCalls:
 
     def end(self) -> None:
         """Note that the call has ended; raise `InvalidRequest` instead of the exception that has interrupted it."""
-        call, self._call = self._call, None
+        call = self._call
+        self._call = None
         if call is None:
             return
         now = boot_ms()
@@ -142,7 +145,8 @@ class SlowCalls:
         self.spent_ms += took_ms
         if kind == QUERY and self._has_peers():
             self._slow_queries.note(machine, data, took_ms, now)
-        head, whole = f"the state machine {machine} took {took_ms / 1_000:.1f} s for ", self._describe(call)
+        head = f"the state machine {machine} took {took_ms / 1_000:.1f} s for "
+        whole = self._describe(call)
         public = f"the {kind} {self._size_describers[machine](data)}" if kind in (COMMAND, QUERY) else whole
         text = Confidential(head + whole, head + public).extended(
             f"; a node does nothing else meanwhile, so keep each call below {self._long_ms:.0f} ms"
@@ -182,13 +186,16 @@ class SlowCalls:
     def _look_on(self) -> None:
         """Run the watchdog thread: log where a long call is, with backoff, and interrupt an overdue query."""
         main = threading.main_thread().ident or 0
-        seen, due_ms = 0.0, 0.0
+        seen = 0.0
+        due_ms = 0.0
         while not self._closed.wait(LOOK_EVERY_S):
-            call, began_ms = self._call, self._began_ms
+            call = self._call
+            began_ms = self._began_ms
             if call is None:
                 continue
             if began_ms != seen:
-                seen, due_ms = began_ms, max(2_000 * LOOK_EVERY_S, self._long_ms)
+                seen = began_ms
+                due_ms = max(2_000 * LOOK_EVERY_S, self._long_ms)
             if (took_ms := boot_ms() - began_ms) >= due_ms:
                 due_ms = took_ms + min(took_ms, REMINDED_MS_MAX)
                 where = with_place(f"a {call[1]}", _place_within_call(current_frames().get(main)))

@@ -19,21 +19,29 @@ class SlowHost:
     """
 
     def __init__(self, run_queue: RunQueue, election_timeout_ms: float, log: Callable[[str, str], None]) -> None:
-        self._run_queue, self._log = run_queue, log
+        self._run_queue = run_queue
+        self._log = log
         self._logged_at: float | None = None
         self._gap_ms = max(GAP_MS_MIN, election_timeout_ms)
-        self._turn_at, self._read_at, self._starved_at = inf, -inf, -inf
-        self._total_ms = self._starved_ms = 0.0
+        self._turn_at = inf
+        self._read_at = -inf
+        self._starved_at = -inf
+        self._total_ms = 0.0
+        self._starved_ms = 0.0
 
     def turn_began(self, now_ms: float) -> None:
         """Record a turn of the event loop."""
-        gap_ms, self._turn_at = now_ms - self._turn_at, now_ms
+        gap_ms = now_ms - self._turn_at
+        self._turn_at = now_ms
         if gap_ms < self._gap_ms and now_ms < self._read_at + READ_EVERY_MS:
             return
-        before_ms, self._total_ms, self._read_at = self._total_ms, self._run_queue.waited_ms(), now_ms
+        before_ms = self._total_ms
+        self._total_ms = self._run_queue.waited_ms()
+        self._read_at = now_ms
         waited_ms = min(gap_ms, self._total_ms - before_ms)
         if gap_ms >= self._gap_ms and waited_ms >= gap_ms / 2:
-            self._starved_at, self._starved_ms = now_ms, waited_ms
+            self._starved_at = now_ms
+            self._starved_ms = waited_ms
 
     def starved_ms(self, now_ms: float) -> int:
         """Return the wait in the newest such gap; 0 if there was none lately."""

@@ -23,7 +23,8 @@ class SyncTimes:
     def ended(self) -> None:
         """Record that the sync has completed."""
         now = self._now_ms()
-        self._last, self._began_at = (now, now - self._began_at), inf
+        self._last = (now, now - self._began_at)
+        self._began_at = inf
         if self._last[1] >= self._slowest[1] or now > self._slowest[0] + REMEMBERED_MS:
             self._slowest = self._last
 

@@ -77,10 +77,12 @@ class Checksums:
 
     def mismatches(self, first: Index, others: bytes) -> Iterator[tuple[Index, str]]:
         """Yield index and machine of each entry whose checksum differs in `others`, which starts at `first`."""
-        begin, end = max(first, self.first), min(first + len(others) // SIZE - 1, self.last)
+        begin = max(first, self.first)
+        end = min(first + len(others) // SIZE - 1, self.last)
         if begin > end:
             return
-        theirs, ours = others[(begin - first) * SIZE : (end + 1 - first) * SIZE], self._between(begin, end)
+        theirs = others[(begin - first) * SIZE : (end + 1 - first) * SIZE]
+        ours = self._between(begin, end)
         if theirs == ours:
             return
         pairs = zip(memoryview(ours).cast("I"), memoryview(theirs).cast("I"), strict=True)

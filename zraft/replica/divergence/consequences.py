@@ -26,7 +26,8 @@ class Consequences(msgspec.Struct):
 
     def __call__(self, difference: Difference) -> None:
         """Handle a change of `differences`."""
-        standing, refusal = self.differences.by_machine, self.differences.refusal
+        standing = self.differences.by_machine
+        refusal = self.differences.refusal
         self.placement.set_differs(differs=bool(refusal()))
         event = DifferenceEvent(
             what="found" if difference.machine in standing else "ended",

@@ -126,7 +126,8 @@ class Referee:
             explained.add(machine)
             compared = min(compared, index - 1)
             if machine not in self._disputes:
-                self._disputes[machine], self._ask_at = _Dispute(index, now + EVERY_MS), now
+                self._disputes[machine] = _Dispute(index, now + EVERY_MS)
+                self._ask_at = now
         return compared
 
     def compare_states(self, order: DigestOrder, now: float) -> str:
@@ -139,7 +140,8 @@ class Referee:
             id = self._raft.propose(EntryKind.TICK, _encode(order), now)
             if id is None:
                 return "accepts no entries at the moment"
-            self._poll, self._ask_at = _Poll(id.index, order, now, replaced=replaced), now
+            self._poll = _Poll(id.index, order, now, replaced=replaced)
+            self._ask_at = now
             self._used.clear()
         return f"waits for the digests of {' '.join(self._awaited(self._poll, now))}"
 
@@ -160,9 +162,11 @@ class Referee:
         """Decide disputes and comparisons, and send due inquiries; return a full comparison that has just ended."""
         for machine, dispute in list(self._disputes.items()):
             self._decide(machine, dispute, now)
-        poll, verification = self._poll, None
+        poll = self._poll
+        verification = None
         if poll is not None and (not self._awaited(poll, now) or now >= poll.began + poll.order.within_ms):
-            self._poll, self._ask_at = None, now
+            self._poll = None
+            self._ask_at = now
             found = self._conclude(poll)
             verification = None if poll.order.machines else found
             self.compare_soon(poll.replaced if self._awaited(poll, now) else ())
@@ -222,7 +226,8 @@ class Referee:
         ]
         finding = Finding(machine, ANSWERS, dispute.at - 1, dispute.at, values, self._majority(values, parted))
         if self._findings.get((machine, ANSWERS)) != finding:
-            self._findings[machine, ANSWERS], self._ask_at = finding, now
+            self._findings[machine, ANSWERS] = finding
+            self._ask_at = now
         is_void = machine not in self._own.differences and now >= dispute.due + EVERY_MS  # As after equal digests.
         if finding.majority or not missing or is_void:
             del self._disputes[machine]
@@ -244,7 +249,8 @@ class Referee:
 
     def _why_never(self, node: NodeId, poll: _Poll) -> str:
         """Return why a member does not get to the entry of a comparison, although it answers; empty if it may."""
-        why, progress = self._stalls.of(node), self.leader.progress.get(node)
+        why = self._stalls.of(node)
+        progress = self.leader.progress.get(node)
         if why in _GETS_NO_ENTRIES and (progress is None or progress.match_index < poll.at):
             return str(why)
         if poll.at <= self._raft.log.commit_index:

@@ -77,7 +77,8 @@ class Comparison:
         self._log = log
         self._on_change = on_change
         self.checksums = Checksums(machines.index)
-        self.differences, self.refusal = known.by_machine, known.refusal
+        self.differences = known.by_machine
+        self.refusal = known.refusal
         self._verified: dict[str, Index] = {}
         self._is_fresh = True
         """Whether this node has not reported since it started or installed a snapshot; see `Report`."""
@@ -119,7 +120,8 @@ class Comparison:
 
     def restored(self) -> None:
         """Note that the state was replaced by a snapshot of the leader."""
-        self.checksums, self._is_fresh = Checksums(self._machines.index), True
+        self.checksums = Checksums(self._machines.index)
+        self._is_fresh = True
 
     @property
     def is_digesting(self) -> bool:
@@ -170,7 +172,9 @@ class Comparison:
 
     def _take(self, finding: Finding) -> None:
         """Record or clear a divergence according to a finding, if it is new and about this node's current state."""
-        key, machine, me = (finding.machine, finding.seen_in), finding.machine, self._raft.id
+        key = (finding.machine, finding.seen_in)
+        machine = finding.machine
+        me = self._raft.id
         if self._taken.get(key) == finding or finding.at <= self._verified.get(machine, 0):
             return
         if not self._own_value(finding) or finding.values.get(me) != self._own_value(finding):

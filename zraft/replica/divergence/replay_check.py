@@ -30,7 +30,10 @@ class ReplayCheck:
     def __init__(
         self, machines: Machines, digester: Digester, before: Digests | None, log: Callable[[str, str], None]
     ) -> None:
-        self._machines, self._digester, self._before, self._log = machines, digester, before or Digests(0), log
+        self._machines = machines
+        self._digester = digester
+        self._before = before or Digests(0)
+        self._log = log
         self.at = self._before.at
         """The entry after which to call `compare`."""
         self.is_comparing = False

@@ -73,8 +73,13 @@ class Placement:
         past: Sequence[HookEvent],
         differs: bool,
     ) -> None:
-        self._raft, self._machines, self._scheduler, self._lease = raft, machines, scheduler, lease
-        self._clock, self._check, self._log = environment.clock, environment.host.check_result, environment.log
+        self._raft = raft
+        self._machines = machines
+        self._scheduler = scheduler
+        self._lease = lease
+        self._clock = environment.clock
+        self._check = environment.host.check_result
+        self._log = environment.log
         self.differs = differs
         """Whether this node's state differs from the majority's. Other nodes should lead then."""
         self.start_stop = StartStopWatch(scheduler.settings, past)
@@ -105,7 +110,8 @@ class Placement:
 
     def role_changed(self, reason: str) -> None:
         """Handle a new role or term."""
-        raft, self.is_stale = self._raft, True
+        raft = self._raft
+        self.is_stale = True
         if reason == "disk_stalled":
             self._scheduler.node_condition.probation.disk_stalled()
         if reason == "higher_term" and raft.term == self._handover[0]:
@@ -117,7 +123,8 @@ class Placement:
         """Handle a note of the core: a transfer explains the higher term that follows."""
         next_term = self._lease.elected[0] + 1
         if note.kind == "disk_stalled":
-            self._handover, self.is_stale = (next_term, note.kind), True
+            self._handover = (next_term, note.kind)
+            self.is_stale = True
             self._scheduler.node_condition.probation.disk_stalled()
         elif note.kind == "told_to_stand" and note.data["why"] == BY_COMMAND:
             self.asked_to_lead()
@@ -163,7 +170,9 @@ class Placement:
 
     def why_no_restart(self, term: Term) -> str:  # noqa: PLR0911 - a return for each reason
         """Return why the `leader` script cannot be restarted here; empty if it can. A backoff is no obstacle."""
-        raft, scheduler, role = self._raft, self._scheduler, self._raft.role
+        raft = self._raft
+        scheduler = self._scheduler
+        role = self._raft.role
         if self._machines.lease_state.is_stopped:
             return "the job is stopped; to start it with today's code: zraft job start"
         if not isinstance(role, Leader) or raft.term != term or role.transfer.current or scheduler.is_stopping:
@@ -282,7 +291,8 @@ class Placement:
 
     def expect_stop(self) -> None:
         """Note that the node stops once it no longer leads."""
-        self._scheduler.is_stopping = self.is_stale = True
+        self._scheduler.is_stopping = True
+        self.is_stale = True
 
     # -- one turn ------------------------------------------------------------------------------------------------------
 
@@ -291,11 +301,14 @@ class Placement:
 
         `publish_status` is called when a leader with a script of the user gets closer to the lease, or its run changes.
         """
-        raft, lease, lease_state = self._raft, self._lease, self._machines.lease_state
+        raft = self._raft
+        lease = self._lease
+        lease_state = self._machines.lease_state
         changes = (lease_state.changes, raft.memberships.changed_at)
         seen = (raft.is_established, *changes, raft.is_removed, lease_state.drained, self.planned_stop.transfer)
         if self.is_stale or lease.notices.has_news or seen != self._last_seen or now >= self.deadline:
-            self.is_stale, self._last_seen = False, seen
+            self.is_stale = False
+            self._last_seen = seen
             has_called_core = self._update(now)
             self._publish_progress(publish_status)
             return has_called_core
@@ -303,7 +316,9 @@ class Placement:
         return False
 
     def _update(self, now: float) -> bool:
-        raft, scheduler, lease = self._raft, self._scheduler, self._lease
+        raft = self._raft
+        scheduler = self._scheduler
+        lease = self._lease
         lease.settle()
         self._follow_start()
         slow_from = self._cleanup_slow_from(now)
@@ -377,7 +392,8 @@ class Placement:
 
     def _report_condition(self) -> None:
         """Tell the core the drains, and the rank that follows from this node's check and scripts."""
-        raft, drained = self._raft, self._machines.lease_state.drained or ()
+        raft = self._raft
+        drained = self._machines.lease_state.drained or ()
         self._scheduler.leader_hook.last.judge(self._check(), self._scheduler.life.lease_term, self._clock.now_ms())
         self._history.follow(
             self._scheduler.leader_hook.last.course,
@@ -408,7 +424,9 @@ class Placement:
 
     def _judge_fitness(self, now: float) -> None:
         """Decide whether this node may start the `leader` script."""
-        raft, role, self.may_start = self._raft, self._raft.role, False
+        raft = self._raft
+        role = self._raft.role
+        self.may_start = False
         if not isinstance(role, Leader) or not raft.is_established:  # Until then it may not know of its own drain.
             return
         if self._machines.lease_state.is_stopped or self.is_cluster_stopping or self.awaits_check:
@@ -421,7 +439,8 @@ class Placement:
 
     def _leave_if_unable(self, role: Leader, now: float) -> bool:
         """Transfer leadership if the script has just failed, or the cleanup takes long; return whether that began."""
-        raft, successor = self._raft, None
+        raft = self._raft
+        successor = None
         if self._scheduler.life.take_transfer_request() and (better := role.transfer.better_successors()):
             successor = raft.transfer(better[0], now, f"leader script failed ({self._scheduler.life.failure})")
         if (idle := self._idle_peer(role, now)) and raft.policy.is_busy and role.transfer.current is None:
@@ -433,7 +452,8 @@ class Placement:
 
         At a cold start all nodes run the follower script, and end it at about the same time.
         """
-        settings, idle = self._raft.settings, []
+        settings = self._raft.settings
+        idle = []
         if self._raft.is_established and self._scheduler.runs.is_cleaning:
             able = filter(role.transfer.is_as_good, role.transfer.successors())
             idle = [peer for peer in able if not condition_in(role.progress[peer].report or {}).is_cleaning]

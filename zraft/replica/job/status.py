@@ -33,9 +33,11 @@ class ScriptStatus(msgspec.Struct):
 
         A wait is reported only for a script of the user: the bundled one just prints a line.
         """
-        lease_state, role = self.machines.lease_state, self.raft.role
+        lease_state = self.machines.lease_state
+        role = self.raft.role
         waits_for = self._waits_for(now) if isinstance(role, Leader) and self.scheduler.settings.has_script else ""
-        held, paused = lease_state.held, lease_state.paused
+        held = lease_state.held
+        paused = lease_state.paused
         stop = self.placement.stop_proof.view()
         if held is None:
             return LeaseView(None, 0, 0, False, waits_for, paused, False, stop) if waits_for or paused or stop else None
@@ -89,7 +91,8 @@ class ScriptStatus(msgspec.Struct):
 
     def warnings(self, now: float, check_output: str) -> list[str]:
         """Return the warnings about this node's scripts, such as a failed cleanup."""
-        health, scheduler = self.placement.condition, self.scheduler
+        health = self.placement.condition
+        scheduler = self.scheduler
         failures = {"follower": scheduler.role_hooks.cleanup_failure, "leader_changed": health.leader_changed_failure}
         found = [failed_hook_warning(event, how) for event, how in failures.items() if how]
         if scheduler.role_hooks.cleanup_failure and health.to_repair:

@@ -46,10 +46,12 @@ class Addressee:
         """
         if addressee is None or addressee == self._me:
             return True
-        now, key = self._forget_old(), (addressee[:_NAME_MAX], is_client)
+        now = self._forget_old()
+        key = (addressee[:_NAME_MAX], is_client)
         if key in self._mistakes or len(self._mistakes) < WARNINGS_MAX:
             mistake = self._mistakes.setdefault(key, _Mistake(sender, now))
-            mistake.sender, mistake.last_at = sender, now
+            mistake.sender = sender
+            mistake.last_at = now
             if now >= mistake.logged_at + LASTING_MS:
                 mistake.logged_at = now
                 self._warn(self._text(*key))

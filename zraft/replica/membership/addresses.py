@@ -69,13 +69,15 @@ class Addresses:
 
     def http_of(self, node: NodeId, membership: Membership) -> str | None:
         """Return where the gateway of a node can be reached, if that is known, and holds for other hosts too."""
-        listed, at = self._http.get(node), self.one(node, membership)
+        listed = self._http.get(node)
+        at = self.one(node, membership)
         url = listed if node in self._joined else (membership.http or {}).get(node, listed)
         return url if at is None else url_for_others(url, at.peer)
 
     def ordered(self, node: NodeId, membership: Membership) -> Endpoints | None:
         """Return where the operator has moved a member, until the log has a move of that member."""
-        order, logged = self.orders.get(node), membership.endpoints.get(node, self._recorded.get(node))
+        order = self.orders.get(node)
+        logged = membership.endpoints.get(node, self._recorded.get(node))
         if order is None or logged == order.to:
             return None
         return order.to if (self.listed.get(node) == order.to if order.old is None else logged == order.old) else None
@@ -84,7 +86,8 @@ class Addresses:
         """Return the endpoints of a node, if they are known."""
         if (told := self.ahead.get(node) or self.ordered(node, membership)) is not None:
             return told
-        listed, move = self.listed.get(node), move_of(membership, node)
+        listed = self.listed.get(node)
+        move = move_of(membership, node)
         if self.is_listed_anew(node, move.former if move else ()):
             return listed
         return membership.endpoints.get(node, listed or self._recorded.get(node))
@@ -107,7 +110,8 @@ class FoundAddresses(Addresses):
         present: Callable[[str], str],
     ) -> None:
         super().__init__(listed)
-        self._endpoints_of, self._present = endpoints_of, present
+        self._endpoints_of = endpoints_of
+        self._present = present
 
     def shown(self, membership: Membership) -> dict[NodeId, Endpoints]:
         """Return the members' endpoints, resolved to their current addresses."""

@@ -81,7 +81,8 @@ class Pilot:
         lookup = self._discovery.lookup()
         if lookup is None or lookup.number == self._number:
             return
-        self._number, self._looked_up_at = lookup.number, now
+        self._number = lookup.number
+        self._looked_up_at = now
         sightings = [each for each in lookup.answers.values() if each is not None]
         self._remember(lookup)
         self._say_if_barred(lookup)
@@ -106,7 +107,8 @@ class Pilot:
 
     def _say_if_barred(self, lookup: Lookup) -> None:
         """Log why this node is not added. Its own log cannot tell: it may have been down when it was removed."""
-        own, leader = self._raft.id, lookup.leader_of(self._discovery.cluster_id)
+        own = self._raft.id
+        leader = lookup.leader_of(self._discovery.cluster_id)
         if leader is None:
             return
         if leader.has_barred(own) and not self._is_barred:
@@ -169,7 +171,8 @@ class Pilot:
         return now > max(progress.heard_at, leader.timer_from) + patience_ms
 
     def _say_who_is_gone(self, gone: list[NodeId]) -> None:
-        voters, expect = self._raft.memberships.current.voters, self._discovery.expect
+        voters = self._raft.memberships.current.voters
+        expect = self._discovery.expect
         for node in self._gone_since:
             if node not in gone and node in self._raft.peers:
                 self._log("INFO", f"{node} no longer counts as gone: it answers, or the name has its address again")

@@ -63,7 +63,10 @@ class Generations:
     def __init__(
         self, raft: Raft, mark: Mark, addresses: Addresses, environment: Environment, log: Callable[[str, str], None]
     ) -> None:
-        self._raft, self._addresses, self._environment, self._log = raft, addresses, environment, log
+        self._raft = raft
+        self._addresses = addresses
+        self._environment = environment
+        self._log = log
         self._network = environment.network
         self.mark = mark
         settings = raft.settings
@@ -140,7 +143,8 @@ class Generations:
 
     def _heard_old_leader(self, leader: NodeId, heartbeat: Heartbeat, now: float) -> None:
         """Let a heartbeat for a former data directory stand for a `Presence`, which version 0.11 does not send."""
-        known, former = self._heard.get((leader, ORIGINAL)), self.mark.former
+        known = self._heard.get((leader, ORIGINAL))
+        former = self.mark.former
         is_related = heartbeat.promised_by and any(heartbeat.promised_by == host.disk_id for host in former)
         if is_related and (known is None or not known.presence.address):
             members = tuple(dict.fromkeys((*(host.node for host in former), leader)))
@@ -165,7 +169,8 @@ class Generations:
 
     def _may_join(self, presence: Presence) -> bool:
         """Return whether this node may adopt the sender's newer generation: it has no data, and is a member there."""
-        raft, side = self._raft, presence.side
+        raft = self._raft
+        side = presence.side
         is_blank = not raft.log.last_index and not raft.snapshots.is_writing and raft.writing_since == inf
         is_newer = side.generation > self.mark.generation and presence.term >= raft.term
         return is_blank and is_newer and raft.id in side.members
@@ -268,7 +273,8 @@ class Generations:
 
     def _tell(self, node: NodeId, address: str, now: float, *, asks: bool) -> bool:
         """Send a `Presence` to a node; return False if there is no connection."""
-        raft, mark = self._raft, self.mark
+        raft = self._raft
+        mark = self.mark
         presence = Presence(
             raft.durable.term,
             self.side(),
@@ -306,7 +312,8 @@ class Generations:
 
     def side(self) -> Side:
         """Return this node's view of its own generation."""
-        raft, leader = self._raft, self._leader
+        raft = self._raft
+        leader = self._leader
         index, at_ms = self._last_write.find(raft.heard_time_ms if leader else 0, self._environment.clock.wall_ms())
         return Side(
             self.mark.generation,
@@ -348,7 +355,8 @@ class Generations:
         """Return why this node has withdrawn in favour of another generation, with the fix; empty if it has not."""
         if not self.mark.stays_out_for:
             return ""
-        node, is_joined = self._raft.id, self._raft.settings.is_joined_host
+        node = self._raft.id
+        is_joined = self._raft.settings.is_joined_host
         return f"{node} {self.refusal()}.  {splitbrain.advice_for_out(node, self.mark, has_joined_hosts=is_joined)}"
 
     def split_brain(self) -> str:

@@ -65,7 +65,10 @@ class Moves:
     def __init__(
         self, raft: Raft, addresses: Addresses, network: Network, random: Random, log: Callable[[str, str], None]
     ) -> None:
-        self._raft, self._addresses, self._network, self._random = raft, addresses, network, random
+        self._raft = raft
+        self._addresses = addresses
+        self._network = network
+        self._random = random
         self._own = raft.settings.endpoints
         self._timeout_ms = raft.settings.election_timeout_upper_ms
         self._began_at = self.led_at = self._claim_at = raft.now
@@ -148,7 +151,8 @@ class Moves:
 
     def _answer(self, node: NodeId, claim: AddressClaim, now: float) -> None:
         self._claimants = {key: each for key, each in self._claimants.items() if self._stands(each.last_at, now)}
-        key, role = (node, claim.endpoints), self._raft.role
+        key = (node, claim.endpoints)
+        role = self._raft.role
         if key not in self._claimants and len(self._claimants) < CLAIMS_MAX:
             self._claimants[key] = _Claimant(1 + self._random.getrandbits(48), now, now)
         if (claimant := self._claimants.get(key)) is None:
@@ -229,7 +233,8 @@ class Moves:
 
     def turn(self, now: float) -> None:
         """Send the due address claims; as leader, propose the moves that the operator has ordered."""
-        raft, own = self._raft, self._own
+        raft = self._raft
+        own = self._own
         if own is None:
             return
         if raft.policy.abstains:
@@ -257,19 +262,23 @@ class Moves:
                 self._begin(node, to, now, is_ordered=True)
 
     def _claim(self, own: Endpoints, now: float) -> None:
-        raft, current = self._raft, self._raft.memberships.current
+        raft = self._raft
+        current = self._raft.memberships.current
         if raft.id in current.members and (peers := [peer for peer in raft.peers if self._needs_claim(peer, now)]):
             move = move_of(current, raft.id)
             is_logged = ((move and move.to) or current.endpoints.get(raft.id)) == own
-            last, former = raft.log.last if is_logged else None, move.former if move else ()
+            last = raft.log.last if is_logged else None
+            former = move.former if move else ()
             claim = AddressClaim(raft.durable.term, own, raft.settings.disk_id, last, former, self._proof)
             for peer in peers:
                 self._network.send(peer, claim)
 
     def _needs_claim(self, peer: NodeId, now: float) -> bool:
-        raft, role = self._raft, self._raft.role
+        raft = self._raft
+        role = self._raft.role
         if isinstance(role, Leader):
-            progress, current = role.progress[peer], raft.memberships.current
+            progress = role.progress[peer]
+            current = raft.memberships.current
             # A silent follower may have been rolled back to before this node's move, whatever it has acknowledged.
             may_have_forgotten = move_of(current, raft.id) is not None and not role.reconfiguration.answers(peer)
             is_behind = progress.match_index < raft.memberships.changed_at or may_have_forgotten

@@ -54,9 +54,12 @@ class Access:
     """Authorizes the connections and requests of clients at one node. Tokens expire by the leader's wall clock."""
 
     def __init__(self, raft: Raft, machines: Machines, environment: Environment) -> None:
-        self._raft, self._machines = raft, machines
-        self._network, self._wall_ms = environment.network, environment.clock.wall_ms
-        self.on_refusal, self.drop_subscribers = environment.on_refusal, environment.drop_subscribers
+        self._raft = raft
+        self._machines = machines
+        self._network = environment.network
+        self._wall_ms = environment.clock.wall_ms
+        self.on_refusal = environment.on_refusal
+        self.drop_subscribers = environment.drop_subscribers
         self._subscribers: set[Key] = set()
         self._recovered: Index = raft.log.last_index
         self._replayed_at: Index | None = None
@@ -133,7 +136,8 @@ class Access:
         if key is None or self._has_expired(key):
             self._deny(client, request.id, REVOKED)
             return None
-        reason, session = rights.REQUESTS.get(type(request), rights.UNLISTED).refusal(key), 0
+        reason = rights.REQUESTS.get(type(request), rights.UNLISTED).refusal(key)
+        session = 0
         if not reason:
             reason, session = _judge(request, batch, key)
         if not reason and session > self._machines.index:  # Any key may have opened the session by then.

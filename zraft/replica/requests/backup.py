@@ -50,7 +50,9 @@ class _Backup:
     """A backup in progress."""
 
     def __init__(self, last: EntryId, time_ms: int, membership: Membership, export: Export, now: float) -> None:
-        self.last, self.time_ms, self.membership = last, time_ms, membership
+        self.last = last
+        self.time_ms = time_ms
+        self.membership = membership
         self.requested_at = now
         """When the client last requested a piece."""
         self.offset, self.piece, self.is_last = 0, b"", False
@@ -91,7 +93,8 @@ class Backups:
     def __init__(
         self, raft: Raft, machines: Machines, network: Network, export: Exporter, split_brain: Callable[[], str] = str
     ) -> None:
-        self._export, self._split_brain = export, split_brain
+        self._export = export
+        self._split_brain = split_brain
         self._raft = raft
         self._machines = machines
         self._network = network
@@ -200,7 +203,9 @@ class Backups:
         self._backups.pop(number).export.close()
 
     def _start(self, waiting: _Waiting, now: float) -> None:
-        machines, client, wanted = self._machines, waiting.client, waiting.wanted
+        machines = self._machines
+        client = waiting.client
+        wanted = waiting.wanted
         if machines.keys.is_revoked(waiting.key):
             self._refuse(client, wanted, Outcome.DENIED, REVOKED)
             return

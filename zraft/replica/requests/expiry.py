@@ -135,7 +135,8 @@ class Expiry:
 
     def _timer_of(self, number: int, now: float) -> _Timer | None:
         """Return a lease's timer, starting it if needed. If the lease has ended, drop the timer and return None."""
-        lease, timer = self._machines.leases.get(number), self._timers.get(number)
+        lease = self._machines.leases.get(number)
+        timer = self._timers.get(number)
         if timer is not None and timer.lease is lease:
             return timer
         if timer is not None:

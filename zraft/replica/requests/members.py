@@ -93,8 +93,10 @@ class MembershipRequests:
 
     def leadership_lost(self) -> None:
         """Refuse all waiting requests. Reads did not happen; changes may still complete under the next leader."""
-        reads, self._reads = self._reads, {}
-        changes, self._changes = self._changes, []
+        reads = self._reads
+        self._reads = {}
+        changes = self._changes
+        self._changes = []
         for caller in reads.values():
             self._refuse(caller, Outcome.REFUSED, "leadership moved")
         for caller in changes:
@@ -141,7 +143,9 @@ class MembershipRequests:
 
     def _has_joined(self, joining: Joining) -> bool:
         """Return whether a node has joined already, in the requested way."""
-        current, node, old = self._raft.memberships.current, joining.node, joining.replaces
+        current = self._raft.memberships.current
+        node = joining.node
+        old = joining.replaces
         if node not in (*current.voters, *current.learners):
             return False
         known = self._addresses.of(current).get(node)
@@ -171,7 +175,8 @@ class MembershipRequests:
 
     def _has_lost_data(self, node: NodeId, leader: Leader) -> bool:
         """Return whether the leader knows that a member has lost its data; raise `NotYet` if it cannot know."""
-        current, progress = self._raft.memberships.current, leader.progress.get(node)
+        current = self._raft.memberships.current
+        progress = leader.progress.get(node)
         if node in leader.reconfiguration.lost or node not in (*current.voters, *current.learners):
             return True  # The core refuses nodes that are not members.
         if node in current.disk_ids and progress is not None and not leader.reconfiguration.answers(node):
@@ -183,7 +188,8 @@ class MembershipRequests:
     # -- answers -------------------------------------------------------------------------------------------------------
 
     def _read(self, caller: _Caller, now: float) -> None:
-        context, self._next_context = self._next_context, self._next_context - 1
+        context = self._next_context
+        self._next_context = self._next_context - 1
         self._reads[context] = caller
         taken = self._raft.read_index(context, now)
         assert taken, "a leader takes every read"
@@ -197,7 +203,8 @@ class MembershipRequests:
         self._network.reply(caller.client, Reply(caller.request, Outcome.DONE, found, self._raft.leader))
 
     def _members(self, leader: Leader) -> Members:
-        raft, current = self._raft, self._raft.memberships.current
+        raft = self._raft
+        current = self._raft.memberships.current
         leaving = [node for node in current.outgoing if node not in (*current.voters, *current.learners)]
         groups = (("voter", current.voters), ("leaving", leaving), ("learner", current.learners))
         endpoints = self._addresses.shown(current)
@@ -212,8 +219,10 @@ class MembershipRequests:
         )
 
     def _member(self, node: NodeId, role: str, leader: Leader, endpoints: Endpoints | None) -> Member:
-        raft, current = self._raft, self._raft.memberships.current
-        own, progress = node == raft.id, leader.progress.get(node)
+        raft = self._raft
+        current = self._raft.memberships.current
+        own = node == raft.id
+        progress = leader.progress.get(node)
         return Member(
             node=node,
             role=role,

@@ -138,7 +138,8 @@ class PendingRequests:
         asked_to_lead: Callable[[], None],
         stop_proof: StopProof,
     ) -> None:
-        network, host = environment.network, environment.host
+        network = environment.network
+        host = environment.host
         self._wall_ms = environment.clock.wall_ms
         self._raft = raft
         self._machines = machines
@@ -226,7 +227,9 @@ class PendingRequests:
         than asking again.
         """
         if self._early and (now >= self.deadline or not isinstance(self._raft.role, Candidate)):
-            early, self._early, self.deadline = self._early, [], inf
+            early = self._early
+            self._early = []
+            self.deadline = inf
             for client, request, batch, key in early:
                 if isinstance(self._raft.role, Candidate):
                     self._refuse(client, request.id, Outcome.REFUSED, "election in progress on this node")
@@ -323,7 +326,9 @@ class PendingRequests:
         """Return whether the applied cluster time is fresh enough for a read. If not, requeue or refuse the read."""
         if not read.led:
             return True
-        leader, log, interval_ms = self._raft.role, self._raft.log, self._raft.settings.heartbeat_interval_ms
+        leader = self._raft.role
+        log = self._raft.log
+        interval_ms = self._raft.settings.heartbeat_interval_ms
         if not isinstance(leader, Leader) or waited_as not in (None, leader):
             self._refuse(read.client, read.request.id, Outcome.REFUSED, "leadership moved")
             return False
@@ -387,15 +392,19 @@ class PendingRequests:
         self._backups.leadership_lost()
         self._stops.leadership_lost()
         self.expiry.follow_term()
-        proposals, self._proposals = self._proposals, {}
-        self._commands_waiting = self._repetitions = 0
+        proposals = self._proposals
+        self._proposals = {}
+        self._commands_waiting = 0
+        self._repetitions = 0
         self._batches_waiting.clear()
         self._newest.clear()
         for client, request in (each for proposal in proposals.values() for each in proposal.requests):
             self._refuse(client, request, Outcome.UNKNOWN, "leadership moved while it was in flight")
         led = [self._reads.pop(context) for context, read in list(self._reads.items()) if read.led]
-        keep_alives, self._keep_alives = self._keep_alives, deque()
-        timed, self._timed = self._timed, deque()
+        keep_alives = self._keep_alives
+        self._keep_alives = deque()
+        timed = self._timed
+        self._timed = deque()
         for read in (*led, *keep_alives, *(read for _, _, read in timed)):
             self._count_queries(read.request, -1)
             self._refuse(read.client, read.request.id, Outcome.REFUSED, "leadership moved")
@@ -487,7 +496,8 @@ class PendingRequests:
         if self._batches_waiting[batch.session] >= SESSION_BATCHES_MAX:
             return f"busy: {SESSION_BATCHES_MAX} batches of session {batch.session} are waiting"
         # A client that gives up batch after batch would otherwise pile up work that nobody waits for.
-        earlier, log = self._newest.get(batch.session), self._raft.log
+        earlier = self._newest.get(batch.session)
+        log = self._raft.log
         if earlier is not None and log.last_applied < log.commit_index and earlier.batch != batch:
             return f"busy: an earlier batch of session {batch.session} waits to be applied"
         return ""

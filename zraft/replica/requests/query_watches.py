@@ -28,7 +28,8 @@ from zraft.wire.requests import QUERY_WATCH_S, REVOKED, Answer, Outcome, Queries
 
 WATCHED_MAX, WATCHED_BYTES_MAX = 100_000, 64 << 20
 """Limits of the watched queries of all clients: their number and their bytes."""
-_DIFFERS, _SAME = bytes([Answer.DONE]), bytes([Answer.DEFERRED])
+_DIFFERS = bytes([Answer.DONE])
+_SAME = bytes([Answer.DEFERRED])
 _FOR_ALL = (feature_level.MACHINE, migration.MACHINE)
 _NO_ANSWER = b"none"
 """The digest of a query that fails. The client learns why when it asks itself."""
@@ -39,7 +40,8 @@ class _Question:
     """A watched query of one state machine, shared by all clients that watch it."""
 
     def __init__(self, machine: str, query: bytes) -> None:
-        self.machine, self.query = machine, query
+        self.machine = machine
+        self.query = query
         self.digest: bytes | None = None
         """The digest of the query's newest answer; None before the first."""
         self.clients: dict[bytes, dict[_Client, None]] = {}
@@ -50,7 +52,10 @@ class _Client:
     """A client's waiting request to watch queries."""
 
     def __init__(self, name: bytes, request: Queries, key: Key | None, until: float) -> None:
-        self.name, self.request, self.key, self.until = name, request.id, key, until
+        self.name = name
+        self.request = request.id
+        self.key = key
+        self.until = until
         self.size = sum(map(len, request.queries))
         self.watched: list[tuple[_Question, bytes]] = []
         """The watched queries in request order, each with the digest of the answer that the client has."""
@@ -66,7 +71,10 @@ class QueryWatches:
         self, raft: Raft, machines: Machines, network: Network, distrust: Callable[[str], str], usage: Usage
     ) -> None:
         self._usage = usage
-        self._raft, self._machines, self._network, self._distrust = raft, machines, network, distrust
+        self._raft = raft
+        self._machines = machines
+        self._network = network
+        self._distrust = distrust
         self._clients: OrderedDict[bytes, _Client] = OrderedDict()
         """The waiting clients by name, in the order of their deadlines."""
         self._questions: dict[str, dict[bytes, _Question]] = {}
@@ -77,7 +85,8 @@ class QueryWatches:
         """The watched queries to run again, in order."""
         self._woken: OrderedDict[_Client, None] = OrderedDict()
         """The clients that have an outdated answer, and no reply yet."""
-        self._count = self._size = 0
+        self._count = 0
+        self._size = 0
 
     # -- requests ------------------------------------------------------------------------------------------------------
 
@@ -157,7 +166,8 @@ class QueryWatches:
 
     def serve(self, is_late: IsLate) -> Work[None]:
         """Rerun the queries that may have changed, and notify the clients whose answer is outdated; a `Job`."""
-        changed, self._changed = self._changed, {}
+        changed = self._changed
+        self._changed = {}
         for machine in changed:
             self._due.update(dict.fromkeys(self._questions.get(machine, {}).values()))
         while self._due:

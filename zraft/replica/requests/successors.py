@@ -17,7 +17,8 @@ _BUSY = Result(Outcome.REFUSED, message="busy: another change of the script leas
 
 def why_not_leader(target: NodeId, leader: Leader) -> str:
     """Return why `target` can't become leader on request; empty if it can."""
-    members, transfer = leader.reconfiguration, leader.transfer
+    members = leader.reconfiguration
+    transfer = leader.transfer
     if target == leader.state.id:
         return f"{target} is already the leader"
     if target not in members.current.voters:
@@ -32,7 +33,8 @@ def why_not_leader(target: NodeId, leader: Leader) -> str:
 
 
 def _why_not_fit(node: NodeId, leader: Leader) -> str:
-    policy, report = leader.state.policy, _report_of(node, leader)
+    policy = leader.state.policy
+    report = _report_of(node, leader)
     declines = leader.transfer.standing_of(node).declines  # A node before version 0.13 has no report.
     return why_not_fit(replace(condition_in(report), is_drained=node in policy.excluded, declines=declines))
 
@@ -49,14 +51,17 @@ def drain_refusal(
     request: DrainRequest, raft: Raft, machines: Machines, levels: LevelRaiser, now: float
 ) -> Result | None:
     """Return why a drain, or its end, must not enter the log now; None if it may."""
-    leader, node, lease_state = raft.role, request.node, machines.lease_state
+    leader = raft.role
+    node = request.node
+    lease_state = machines.lease_state
     if not isinstance(leader, Leader) or not raft.is_established:
         return Result(Outcome.REFUSED, message="this node does not lead")
     if machines.feature_level < feature_level.DRAINS:
         return levels.too_early(feature_level.DRAINS, "0.13", now)
     if raft.log.has_unapplied(EntryKind.SCRIPT_LEASE):
         return _BUSY
-    members, why = raft.memberships.current.members, ""
+    members = raft.memberships.current.members
+    why = ""
     if node not in members:
         why = f"{node} is not a member; the members are {', '.join(members)}"
     elif request.is_drained and node not in raft.policy.excluded:
@@ -88,7 +93,8 @@ def pause_refusal(request: HooksPause, raft: Raft, machines: Machines) -> Result
 
 def _why_last(node: NodeId, raft: Raft, leader: Leader) -> str:
     """Return why no other voter could run the leader script in place of `node`; empty if one could."""
-    connected, drained = leader.transfer.connected(), leader.transfer.standing_of(node)
+    connected = leader.transfer.connected()
+    drained = leader.transfer.standing_of(node)
     others = {each: connected.get(each) for each in raft.memberships.current.voters if each != node}
     if drained.rank is Rank.NEVER or any(each and can_replace(each, drained) for each in others.values()):
         return ""

@@ -102,7 +102,8 @@ class Watches:
 
     def request(self, name: bytes, request: Queries, now: float, key: Key | None = None) -> None:
         """Queue a watch request for `serve`. The client's previous request is answered at once, with its progress."""
-        space, client = self._machines.space, self._clients.get(name) or _Client(name)
+        space = self._machines.space
+        client = self._clients.get(name) or _Client(name)
         try:
             (query,) = map(_decode_query, request.queries)
             encoded = bytes(query.ranges)
@@ -121,7 +122,8 @@ class Watches:
         self._answer_nothing(client)
         client.key = key
         if ranges is not client.query.ranges:
-            client.encoded_ranges, client.is_indexed = encoded, False
+            client.encoded_ranges = encoded
+            client.is_indexed = False
         client.request, client.asked_from = request.id, query.first or space.revision + 1
         client.query = WatchRest(client.asked_from, ranges, query.previous, query.known)
         self._due[client] = None
@@ -167,7 +169,8 @@ class Watches:
         """Queue the watches that match the newest changes. Call it before the next entry, which may compact them."""
         space = self._machines.space
         assert space is not None and space.history is not None, "checked by `request`"
-        first, compacted = self._seen[0] + 1, space.compacted
+        first = self._seen[0] + 1
+        compacted = space.compacted
         # A client that watches from a compacted revision must learn where to resume, or that it is too late.
         if compacted != self._seen[1]:
             self._make_due([each for each in self._idle if each.asked_from < compacted or first < space.history.first])
@@ -194,7 +197,8 @@ class Watches:
             return
         query = client.query
         key = (client.encoded_ranges, query.first, query.previous, query.known)
-        answer, first = self._shared.get(key), query.first
+        answer = self._shared.get(key)
+        first = query.first
         if answer is None:
             news = yield from changes.read(space, query, self._machines.term)
             first, has_more = news.next, news.next <= space.revision  # One answer scans only so many revisions.
@@ -254,7 +258,8 @@ class Watches:
 
     def _lonely_at(self, now: float) -> float:
         """Return when this node will have been without a leader for so long that its watches may miss changes."""
-        raft, patience_ms = self._raft, self._raft.settings.election_timeout_upper_ms
+        raft = self._raft
+        patience_ms = self._raft.settings.election_timeout_upper_ms
         self._leaderless_since = min(self._leaderless_since, now) if raft.leader is None else inf
         if raft.leader is None or isinstance(raft.role, Leader):
             return self._leaderless_since + patience_ms
@@ -286,7 +291,8 @@ class Watches:
 
     def _take_request(self, client: _Client) -> int:
         """Mark the client's waiting query as answered, and return its request id."""
-        request, client.request = client.request, None
+        request = client.request
+        client.request = None
         assert request is not None, "each query gets one answer"
         self._idle.pop(client, None)
         return request

@@ -35,7 +35,8 @@ _NEEDS = {
     )
 }
 """Maps each refusal that a higher feature level may lift to that level, and to the explanation to append."""
-_INVALID, _SCHEMA_NOT_ENABLED = bytes([Answer.INVALID]), SCHEMA_NOT_ENABLED.encode()
+_INVALID = bytes([Answer.INVALID])
+_SCHEMA_NOT_ENABLED = SCHEMA_NOT_ENABLED.encode()
 _NEEDS_LATER = {_INVALID + kv.UNKNOWN_COMMAND.encode(): (feature_level.DEADLINES, ", or one that needs zraft 0.11")}
 """Overrides of `_NEEDS` for a cluster above feature level 0."""
 START_MS = 5_000
@@ -81,18 +82,21 @@ class LevelRaiser:
     def _led_for(self, now: float) -> float:
         """Return how long this node has led; it counts from the first call in a term."""
         if self._term != self._raft.term:
-            self._term, self._led_from = self._raft.term, now
+            self._term = self._raft.term
+            self._led_from = now
         return now - self._led_from
 
     def propose(self, now: float) -> None:
         """Propose the highest feature level and the schemas that all members support, if this node leads."""
         if self.is_done:
             return
-        raft, rollout = self._raft, self._rollout()
+        raft = self._raft
+        rollout = self._rollout()
         self._led_for(now)
         if rollout is None or not raft.is_established or self._is_in_flight:
             return
-        enabled, ripe = self._machines.feature_level, rollout.ripe()
+        enabled = self._machines.feature_level
+        ripe = rollout.ripe()
         # A machine that may have data must be enabled with the level, or the next snapshot would leave it out.
         is_whole = self._machines.own.ungated <= ripe.keys() or enabled >= feature_level.OWN_MACHINES
         higher = range(FEATURE_LEVEL if is_whole else feature_level.OWN_MACHINES - 1, enabled, -1)
@@ -113,7 +117,8 @@ class LevelRaiser:
 
         From then on, nodes that lack them get no entries.
         """
-        level, own = self._machines.feature_level, self._machines.own
+        level = self._machines.feature_level
+        own = self._machines.own
         self._raft.set_policy(replace(self._raft.policy, required_level=level, required_machines=own.enabled))
         offered = {name: lasting(each, own.replayed(name)) for name, each in own.offered.items()}
         self._ahead = {name for name, each in merged(own.enabled, offered).items() if each != own.enabled.get(name)}
@@ -160,7 +165,8 @@ class LevelRaiser:
             return False
         if not self._raft.is_established or self._is_in_flight:
             return True
-        has_begun, interval_ms = self._machines.has_begun(machine), self._raft.settings.heartbeat_interval_ms
+        has_begun = self._machines.has_begun(machine)
+        interval_ms = self._raft.settings.heartbeat_interval_ms
         if self._led_for(now) < START_MS and machine in rollout.ripe():
             return True  # The schema is proposed in the next turn.
         is_early = self._led_for(now) < (HEARTBEATS_AWAITED * interval_ms if has_begun else START_MS)

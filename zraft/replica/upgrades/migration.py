@@ -28,7 +28,10 @@ class Migrations:
     """Copies the leader's state of a class to all nodes through the log, when the class's codec is upgraded."""
 
     def __init__(self, raft: Raft, machines: Machines, export: Exporter, log: Callable[[str, str], None]) -> None:
-        self._raft, self._machines, self._begin_export, self._log = raft, machines, export, log
+        self._raft = raft
+        self._machines = machines
+        self._begin_export = export
+        self._log = log
         self._term: Term = 0
         """The term to which the current attempt and the retry times belong."""
         self._last: EntryId | None = None
@@ -65,7 +68,9 @@ class Migrations:
             return
         if self._term != self._raft.term:
             self.close()
-            self._term, self._last, self._retry_at = self._raft.term, None, {}
+            self._term = self._raft.term
+            self._last = None
+            self._retry_at = {}
         attempt = self._machines.migration
         if attempt is None:
             self.close()
@@ -112,7 +117,8 @@ class Migrations:
 
     def applied(self, entry: EntryId, now: float) -> None:
         """Note an entry that was just applied. If it has begun an attempt of this node, export the state as of now."""
-        machines, name = self._machines, self._machines.last_machine
+        machines = self._machines
+        name = self._machines.last_machine
         if self._retry_at.get(name) == inf:
             self._retry_at[name] = now + RETRY_MS
         attempt = machines.migration
@@ -141,4 +147,5 @@ class Migrations:
         """End the export, if there is one."""
         if self._export is not None:
             self._export.close()
-        self._export = self._next = None
+        self._export = None
+        self._next = None

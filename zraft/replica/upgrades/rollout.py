@@ -20,7 +20,8 @@ class Rollout:
 
     def ripe(self) -> Schemas:
         """Return the schemas that all members support, and that go beyond the enabled schemas."""
-        offers, enabled = self._offers.values(), self._own.enabled
+        offers = self._offers.values()
+        enabled = self._own.enabled
         names = [name for name in self._own.offered if all(name in each for each in offers)]
         shared = {
             name: common((each[name] for each in offers), enabled.get(name), self._own.replayed(name)) for name in names

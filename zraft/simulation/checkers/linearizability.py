@@ -83,7 +83,8 @@ def culprit(calls: Sequence[Call]) -> Call:
     as legal, and then the result is a later operation.
     """
     ended = sorted((call for call in calls if call.returned != NEVER), key=lambda call: call.returned)
-    low, high = 0, len(ended) - 1
+    low = 0
+    high = len(ended) - 1
     while low < high:
         middle = (low + high) // 2
         if judge(_until(calls, ended[middle].returned), steps_max=CULPRIT_STEPS_MAX) is Verdict.ILLEGAL:
@@ -170,11 +171,14 @@ class _Search:
             state = self._call(number).step(here.state)
             if state is None:
                 continue
-            first, ahead, open_ = here.first, here.ahead, here.open
+            first = here.first
+            ahead = here.ahead
+            open_ = here.open
             if number >= 0:
                 ahead |= 1 << number - first
                 while ahead & 1:
-                    first, ahead = first + 1, ahead >> 1
+                    first = first + 1
+                    ahead = ahead >> 1
             else:
                 open_ |= 1 << ~number
             mark: Mark = (first, ahead, open_, state)

@@ -170,7 +170,8 @@ class LogChecker:
         for _, operation, returns in events:
             index = self.places[operation.number][0]
             if returns and index > floor:
-                floor, newest = index, operation
+                floor = index
+                newest = operation
             elif not returns and newest is not None and _is_too_early(operation, index, floor):
                 raise _violation(
                     operation, f"it took effect at {index}, but this had returned before: {describe(newest)}"
@@ -347,7 +348,8 @@ class ExpectedSessions:
     """
 
     def __init__(self) -> None:
-        self._ttl_ms, self._count_max = SESSION_TTL_MS, SESSIONS_MAX
+        self._ttl_ms = SESSION_TTL_MS
+        self._count_max = SESSIONS_MAX
         self._open: dict[int, Session] = {}
         """By number, the most recently used last."""
 

@@ -94,11 +94,13 @@ class Oracle:
     """What one process knows of Raft; implements `Consensus` and `AppliedLog`. The search sets its attributes."""
 
     gone = EndedLeader(0, b"")
-    is_removed = is_leader_unproven = False
+    is_removed = False
+    is_leader_unproven = False
     commit_index = 0
 
     def __init__(self, node: NodeId) -> None:
-        self.id, self.settings = node, Settings(node, "", heartbeat_interval_ms=TICK_MS)
+        self.id = node
+        self.settings = Settings(node, "", heartbeat_interval_ms=TICK_MS)
         self.term: Term = 0
         self.leader: NodeId | None = None
         self.confirmed_at = -inf
@@ -192,14 +194,18 @@ class Host:
 
     def crash(self) -> None:
         """End the node without notice."""
-        self.node, self.is_frozen, self.late_reports, self._reports = None, False, None, []
+        self.node = None
+        self.is_frozen = False
+        self.late_reports = None
+        self._reports = []
         self._queues[-1].orphan()
 
     def crash_guard(self) -> None:
         """End the guard. Its keeper kills the script; the node starts a guard for the cleanup, and exits."""
         if len(self._queues) == 1:
             self._kill_script()
-        cleanup, self._queues[-1] = self._queues[-1].abandon(), RunQueue()
+        cleanup = self._queues[-1].abandon()
+        self._queues[-1] = RunQueue()
         if cleanup is not None:
             self._queues[-1].inherit(cleanup)
         self.crash()
@@ -218,14 +224,17 @@ class Host:
 
     def read_reports(self) -> None:
         """Deliver the late reports."""
-        self._reports, self.late_reports = self.late_reports or [], None
+        self._reports = self.late_reports or []
+        self.late_reports = None
 
     def learn(self, term: Term, leader: NodeId, log: Log) -> None:
         """Let the node win or follow in `term`, and apply the committed entries."""
         assert self.node is not None, "the node is down"
         raft = self.node.raft
         if term > raft.term:
-            raft.term, raft.leader, raft.proposal = term, leader, None
+            raft.term = term
+            raft.leader = leader
+            raft.proposal = None
             raft.confirmed_at = self._now_ms if raft.is_established else -inf
             self.node.lease.role_changed("election")
         was_stopped = raft.lease_state.is_stopped
@@ -279,7 +288,8 @@ class Host:
     def end_script(self, exit_code: int | None) -> None:
         """Let the script exit by itself, or by the signal that it has got. It has lasted long enough to restart."""
         assert self.script is not None, "no script runs"
-        order, reason = self.script.order, self.script.reason or "exit"
+        order = self.script.order
+        reason = self.script.reason or "exit"
         self._kill_script()
         report = Ended(seq=order["seq"], exit_code=exit_code, duration_ms=RESTART_AFTER_MS, reason=reason)
         self._report(self._queues[0], report)
@@ -300,7 +310,8 @@ class Host:
         """Let guards and node react to an event, and to each other."""
         self._run_guards()
         while self.node is not None and not self.is_frozen:
-            reports, self._reports = self._reports, []
+            reports = self._reports
+            self._reports = []
             self.node.turn(reports)
             if not self._reports:
                 break
@@ -397,7 +408,8 @@ class Host:
             self.script = script._replace(reason=kept_reason, kill_at=kill_at)
 
     def _kill_script(self) -> None:
-        script, self.script = self.script, None
+        script = self.script
+        self.script = None
         if script is not None and (script.order["event"] != "leader" or not self._settings.lasting):
             self.is_in_effect = False
 
@@ -414,8 +426,10 @@ class Node:
     """One process of a node."""
 
     def __init__(self, host: Host, settings: HookSettings) -> None:
-        self._host, self._secrets = host, 0
-        self.raft, self.scheduler = Oracle(settings.node), HookScheduler(settings)
+        self._host = host
+        self._secrets = 0
+        self.raft = Oracle(settings.node)
+        self.scheduler = HookScheduler(settings)
         self.is_leaving = False
         """Whether a planned stop keeps the job from starting again."""
         self.lease = LeaseHolder(
@@ -434,7 +448,8 @@ class Node:
         for report in reports:
             self.lease.reported(report)
         self.lease.settle()
-        held, proposal = self.raft.lease_state.held, self.raft.proposal
+        held = self.raft.lease_state.held
+        proposal = self.raft.proposal
         if self.raft.lease_state.is_stopped and self.scheduler.can_finish:
             self.lease.finish(StopCause.STOP)
             self._host.reached |= {Situation.FINISH_FOR_STOP}

@@ -14,7 +14,8 @@ from zraft.simulation.explorer.switched_host import SwitchedHost, settings_with_
 from zraft.wire.jobstop import Start, Stop
 from zraft.wire.scriptlease import LeaseState, Pause, entry_data
 
-_PAUSE, _RESUME = entry_data(Pause(paused=True)), entry_data(Pause(paused=False))
+_PAUSE = entry_data(Pause(paused=True))
+_RESUME = entry_data(Pause(paused=False))
 _STOP = entry_data(Stop())
 _START = entry_data(Start())
 
@@ -176,7 +177,8 @@ class _Search:
     def run(self) -> Result:
         first = self._first_world()
         parents: dict[World, World | None] = {first: None}
-        waiting, serving = deque([first]), set()
+        waiting = deque([first])
+        serving = set()
         while waiting:
             world = waiting.popleft()
             for _, _, after in self._steps(world):
@@ -223,7 +225,8 @@ class _Search:
     def _at(self, world: World, host: int, event: Event) -> World:
         """Return the state after an event at one host."""
         state = self._states[host].after(world.hosts[host], event)
-        view, hosts = self._states[host].views[state], (world.hosts[0], state) if host else (state, world.hosts[1])
+        view = self._states[host].views[state]
+        hosts = (world.hosts[0], state) if host else (state, world.hosts[1])
         is_committed = world.log[-1:] == ((view.term, view.proposal),)
         is_new = view.proposal is not None and view.term == world.term and not is_committed
         after = world._replace(hosts=hosts, proposal=view.proposal if is_new else world.proposal)

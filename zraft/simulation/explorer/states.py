@@ -157,7 +157,8 @@ def _power_view_of(host: Host) -> PowerView:
 
 
 def _view_of(host: Host) -> View:
-    script, node = host.script, host.node
+    script = host.script
+    node = host.node
     view = View(
         is_in_effect=host.is_in_effect,
         script="" if script is None else script.order["event"],

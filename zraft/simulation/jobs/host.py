@@ -24,7 +24,8 @@ ADDRESS = "10.0.0.100"
 HELPER_ENDS_MS = 20.0
 DAEMON_LASTS_MS = 1.3 * ONESHOT_TIMEOUT_MS
 """Past the timeout of its hook, also by a slow clock."""
-_NEVER_IGNORED, _TIMED_OUT = (75, 126, 127), 124
+_NEVER_IGNORED = (75, 126, 127)
+_TIMED_OUT = 124
 
 
 class JobGuard(SimulatedGuard):
@@ -43,7 +44,8 @@ class JobGuard(SimulatedGuard):
         if order["event"] != "leader":
             super()._play(order)
             return
-        setup, version = self.service.setup, self.service.versions[self._node]
+        setup = self.service.setup
+        version = self.service.versions[self._node]
         is_reachable = not setup.has_address or (self.holds_address and version.gets_address)
         continues = order["env"]["ZRAFT_REASON"] == "restart" and self.run is not None and self.run.has_succeeded
         run = self.run = Run(version, self._context.now, is_reachable, continues=continues)
@@ -62,7 +64,8 @@ class JobGuard(SimulatedGuard):
         if not self._runs(order):
             return
         self._stop_service()
-        setup, run.has_crashed = self.service.setup, code != _NEVER_IGNORED[0]
+        setup = self.service.setup
+        run.has_crashed = code != _NEVER_IGNORED[0]
         is_ignored = setup.mode != "service" and setup.on_failure == "ignore" and code not in _NEVER_IGNORED
         if self.holds_address and is_ignored:
             self._say(order, {"kind": "exited", "exit_code": code})
@@ -74,7 +77,8 @@ class JobGuard(SimulatedGuard):
         if not self._runs(order):
             return
         self._stop_service()
-        has_helper, lasted_ms = run.version.leaves_helper, self._lasted_ms
+        has_helper = run.version.leaves_helper
+        lasted_ms = self._lasted_ms
         is_daemon = has_helper and lasted_ms < order.get("daemon_within_ms", inf)
         run.has_succeeded = run.version.recycles(self.service.setup)
         run.has_crashed = not (run.has_succeeded or is_daemon)
@@ -170,7 +174,8 @@ class JobProcess(Process):
 
     def _hook_settings(self) -> HookSettings:
         settings = super()._hook_settings()
-        programs, call = dict(settings.programs), Call((f"{ADDRESS}/24",), ("/job",), program=("/floating-ip",))
+        programs = dict(settings.programs)
+        call = Call((f"{ADDRESS}/24",), ("/job",), program=("/floating-ip",))
         leader = replace(
             programs.pop("leader"),
             on_failure=OnFailure(self._setup.on_failure),
@@ -191,7 +196,8 @@ class JobProcess(Process):
         return SimulatedCheck(settings, random, self._check_fails, self.scripts.check_passed)
 
     def _check_fails(self, role: str) -> bool:
-        run, now = self.guard.run, self.context.now
+        run = self.guard.run
+        now = self.context.now
         if self.id in self._setup.without_script or (role != "leader" and self._setup.check != "only_one"):
             return False
         if run is not None and not run.answers(now):

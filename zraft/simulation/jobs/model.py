@@ -60,7 +60,8 @@ MISSING = Version(inf, crash_ms=1.0, exit_code=127, is_missing=True)
 
 def draw_setup(random: Random, ids: tuple[NodeId, ...]) -> Setup:
     """Draw a configuration. The first node always has the whole job."""
-    check, has_address = random.choice(("", "", "plain", "plain", "required", "only_one")), chance(random, 0.4)
+    check = random.choice(("", "", "plain", "plain", "required", "only_one"))
+    has_address = chance(random, 0.4)
     return Setup(
         mode=random.choice(("service", "service", "oneshot", "oneshot", "any", "service" if has_address else None)),
         on_failure=random.choice(("step_down", "step_down", "retry", "ignore")),
@@ -80,7 +81,8 @@ def draw_good(random: Random, setup: Setup) -> Version:
 
 def draw_bad(random: Random, setup: Setup) -> Version:
     """Draw a faulty version, whose fault zraft can know of."""
-    good, after_ms = draw_good(random, setup), random.choice((log_uniform(random, 5, 900), random.uniform(1e3, 9e3)))
+    good = draw_good(random, setup)
+    after_ms = random.choice((log_uniform(random, 5, 900), random.uniform(1e3, 9e3)))
     code = random.choice((1, 1, 1, 75, 126, 127, 0 if setup.mode == "service" else 2))
     found = [Version(inf if setup.mode == "oneshot" else good.start_ms, after_ms, code)] * 4
     found += [Version(inf), good._replace(hang_ms=good.start_ms + after_ms)] if setup.check else []
@@ -133,7 +135,8 @@ class Service:
     """The job on all hosts."""
 
     def __init__(self, setup: Setup, versions: dict[NodeId, Version]) -> None:
-        self.setup, self.versions = setup, versions
+        self.setup = setup
+        self.versions = versions
         self.runs: list[Run] = []
         self.limits: dict[NodeId, tuple[int, int]] = {}
         """``grace_ms`` and ``yield_after_ms`` of the hosts whose files differ from the plan."""

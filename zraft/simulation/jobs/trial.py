@@ -33,7 +33,8 @@ class JobTrial(JobCluster):
     """Compares the verdicts of `judge` with the service. `setup` is drawn unless given."""
 
     def __init__(self, plan: Plan, setup: Setup | None = None, judge: Judge = judge) -> None:
-        self._random, self._judge = SeededRandom(plan.seed).of("jobs"), judge
+        self._random = SeededRandom(plan.seed).of("jobs")
+        self._judge = judge
         ids = tuple(f"n{number}" for number in range(1, min(plan.nodes, 4) + 1))
         self._exits = SeededRandom(plan.seed).of("jobs/exits")
         if setup is None:
@@ -48,7 +49,9 @@ class JobTrial(JobCluster):
 
     def run(self) -> None:
         """Raise `Violation` if the verdict is ever wrong."""
-        random, ids, setup = self._random, self.context.ids, self.service.setup
+        random = self._random
+        ids = self.context.ids
+        setup = self.service.setup
         self.expect_ok()
         for step in range(STEPS):
             if step % 2 == 0:
@@ -73,7 +76,8 @@ class JobTrial(JobCluster):
 
     def lose_program(self, *ids: NodeId) -> None:
         """Delete the job's program on these hosts, and bring it back. Another host has it all the while."""
-        good, runs = self.service.versions[ids[0]], self.service.runs
+        good = self.service.versions[ids[0]]
+        runs = self.service.runs
         self.deploy(MISSING, *ids)
         running = runs[-1]
         self.watch(STEADY_MS)
@@ -138,7 +142,8 @@ class JobTrial(JobCluster):
 
     def watch(self, span_ms: float) -> list[Verdict]:
         """Let time pass, and check Truth (V1) at each look; return the verdicts."""
-        verdicts, until = [], self.context.now + span_ms
+        verdicts = []
+        until = self.context.now + span_ms
         while self.context.now < until:
             self.simulation.run_for(LOOK_EVERY_MS)
             verdicts.append(self._judge(self.statuses()))
@@ -146,7 +151,8 @@ class JobTrial(JobCluster):
         return verdicts
 
     def _check_truth(self, verdict: Verdict) -> None:
-        now, service = self.context.now, self.service
+        now = self.context.now
+        service = self.service
         self.context.checker.checked["V1"] += 1
         # A run on a host without the address is ready there, so the handover from that host is an ordinary one.
         has_stand_in = service.setup.has_address and any(
@@ -186,9 +192,11 @@ class JobTrial(JobCluster):
         with_job = [id for id in able if id not in setup.without_script]
         level = Level.DEGRADED if len(with_job) == 1 < len(able) else Level.OK
         self.context.checker.checked["V2"] += 1
-        until, well_since = self.context.now + RECOVERY_MS_MAX, inf
+        until = self.context.now + RECOVERY_MS_MAX
+        well_since = inf
         while self.context.now < well_since + STEADY_MS:
-            verdict, now = self.watch(LOOK_EVERY_MS)[-1], self.context.now
+            verdict = self.watch(LOOK_EVERY_MS)[-1]
+            now = self.context.now
             is_up = self.service.has_served(now, now)
             well_since = min(well_since, now) if is_up and verdict.level is level else inf
             if now > until:

@@ -86,7 +86,8 @@ class CommandCounts(msgspec.Struct):
 
     def _count(self, calls: Calls, step: Step, outcome: Outcome) -> None:
         """Count a command, and keep the exception of a command or query."""
-        name, ending = calls.name(step.request, is_command=step.is_command), outcome.ending
+        name = calls.name(step.request, is_command=step.is_command)
+        ending = outcome.ending
         if ending is Ending.RAISED:
             call = calls.text(step.request, is_command=step.is_command)
             example = with_place(f"{call} raises {outcome.error}", outcome.where)

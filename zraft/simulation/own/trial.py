@@ -53,7 +53,8 @@ class Trial:
     """
 
     def __init__(self, path: str, seed: int) -> None:
-        self._path, self._seed = path, seed
+        self._path = path
+        self._seed = seed
         self._machine = create_own_machine(path)
         self._calls = calls_of(self._machine)
         self.counts = CommandCounts()
@@ -118,7 +119,8 @@ class Trial:
                 continue
             before, after = (twin.do(Play(self._steps[:end])).memory for end in (number - 1, number))
             changes = _differences(before, after, "{} goes from {} to {}", FIELD)
-            what, fix = "changes the state", "A query runs on one node only; let it only read, or make it a command"
+            what = "changes the state"
+            fix = "A query runs on one node only; let it only read, or make it a command"
             if step.is_command:
                 what = f"gives {self._answer(step, outcome)}, but changes the state"
                 fix = "A refusal rolls nothing back; check first, then change"
@@ -151,7 +153,8 @@ class Trial:
             if found.trouble and not found.states:
                 return self._trouble(found, start)
             if (number := self._first_difference(found, start)) is not None:
-                before, after = twin.do(Play(self._steps[:start])).memory, twin.do(Play([], snapshot)).memory
+                before = twin.do(Play(self._steps[:start])).memory
+                after = twin.do(Play([], snapshot)).memory
                 lost = _differences(before, after, "{} is {} before that restart, and {} after it")
                 other = f"one that has restarted from its snapshot {self._after(start)}"
                 text = self._difference(found, number, start, other)
@@ -194,11 +197,9 @@ class Trial:
     def _answers_differ(self, found: Done, number: int, start: int) -> bool:
         if number == start:
             return False
-        step, ours, theirs = (
-            self._steps[number - 1],
-            self._expected.outcomes[number - 1],
-            found.outcomes[number - 1 - start],
-        )
+        step = self._steps[number - 1]
+        ours = self._expected.outcomes[number - 1]
+        theirs = found.outcomes[number - 1 - start]
         if (ours.ending, ours.answer) == (theirs.ending, theirs.answer):
             return False
         if step.is_command or not ours.ending is theirs.ending is Ending.ACCEPTED:

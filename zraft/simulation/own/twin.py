@@ -155,7 +155,8 @@ def _carry_out(path: str, job: Draw | Play) -> Done:
 
 def _draw(path: str, job: Draw, done: Done) -> None:
     random = Random(job.seed)  # noqa: S311 - not for cryptography
-    machine, calls = create_own_machine(path), calls_of(create_own_machine(path))
+    machine = create_own_machine(path)
+    calls = calls_of(create_own_machine(path))
     count = random.randint(*STEPS)
     for at in _places(random, schema_of(machine).version):
         steps = [Step(each, at) for each in calls.commands(random)]

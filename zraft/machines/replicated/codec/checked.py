@@ -48,7 +48,8 @@ def write(
         except Unreadable as error:
             path, _, why = str(error).partition(": ")
             raise Refused(path, f"holds a value that cannot be read back: {why}") from error
-        is_flat, is_tree = bool(writer.flattened), not isinstance(written, Graph)
+        is_flat = bool(writer.flattened)
+        is_tree = not isinstance(written, Graph)
         checks_sharing = has_links and not is_flat and (bool(written.links) or not is_tree)
         comparer = Comparer(left_out, takes_flattened=is_flat, checks_sharing=checks_sharing, is_tree=is_tree)
         differing = comparer.compare((name, value, copy) for (name, value, _), copy in zip(roots, copies, strict=True))

@@ -61,7 +61,8 @@ class Node(Place):
     """All values decoded so far; `values` has those of the current slice."""
 
     def __init__(self, parent: "Node | None", shape: Shape, step: str = "") -> None:
-        self.parent, self.step = parent, step
+        self.parent = parent
+        self.step = step
         self.shape: Shape = parent.shape if parent is not None and parent.shape in (SKIPPED, CLASSLESS) else shape
         self.within: list[Node] = []
         self.is_exposed: bool = parent is not None and parent.is_exposed
@@ -75,7 +76,9 @@ class Columns:
     """Decodes the columns of one table bottom-up. The callback `make` builds a node's values from its children's."""
 
     def __init__(self, written: Table, make: Callable[[Node], list[Any]], *, takes_sets: bool) -> None:
-        self._written, self._make, self._takes_sets = written, make, takes_sets
+        self._written = written
+        self._make = make
+        self._takes_sets = takes_sets
         self.nodes: list[Node] = []
         self.present = _NOWHERE
         """The column being decoded, for the path in an error message."""
@@ -84,7 +87,9 @@ class Columns:
 
     def values(self, roots: Sequence[tuple[str, Shape]]) -> list[Any]:
         """Decode the top-level values, given the name and shape of each."""
-        tops, written, number = [Node(None, shape, name) for name, shape in roots], self._written, 0
+        tops = [Node(None, shape, name) for name, shape in roots]
+        written = self._written
+        number = 0
         for top, columns in zip(tops, written.values, strict=True):
             self._open_all(top, columns, number)
             number += len(columns)
@@ -102,7 +107,8 @@ class Columns:
         return [value for top in tops for (value,) in [top.values]]
 
     def _open_all(self, top: Node, columns: list[Column], first: int) -> None:
-        waiting, links = deque([top]), self._written.links
+        waiting = deque([top])
+        links = self._written.links
         for number, column in enumerate(columns, first):
             node = self.present = waiting.popleft()
             node.column = column
@@ -127,7 +133,8 @@ class Columns:
         is_exposed = any(each.is_exposed for each in self.nodes)
         for node in reversed(self.nodes):
             node.refers = node.column.kind == table.REFERENCE or any(each.refers for each in node.within)
-            node.is_exposed, node.made = is_exposed, []
+            node.is_exposed = is_exposed
+            node.made = []
 
     def _follow(self, graph: Graph, tops: list[Node]) -> None:
         for number, count in graph.order:
@@ -159,7 +166,8 @@ class Columns:
 
     def _linked(self, node: Node) -> list[Any]:
         """Decode the current slice of a column, replacing all copies of a shared object by one object."""
-        values, groups = self._make(node), node.groups or []
+        values = self._make(node)
+        groups = node.groups or []
         pairs = zip(values, groups[node.start : node.taken] if node.refers else groups, strict=True)
         linked = [each if group is None else self._shared.setdefault(group, each) for each, group in pairs]
         if set(map(type, linked)) != set(map(type, values)):
@@ -179,7 +187,8 @@ def _counts_within(node: Node) -> Iterable[int]:
 
 def _open(node: Node, column: Column, within_max: int, *, takes_sets: bool) -> None:
     """Decode the metadata of a container's column, and create the nodes of its child columns."""
-    kind, shape = column.kind, node.shape
+    kind = column.kind
+    shape = node.shape
     info = node.info = _INFO[kind].decode(column.info)
     if node.typed_dict is not None and not (kind == table.MIXED and info.keys):
         shape = node.shape = node.typed_dict.common or BUILT_IN
@@ -200,7 +209,8 @@ def _open(node: Node, column: Column, within_max: int, *, takes_sets: bool) -> N
 
 
 def _shapes_within(node: Node, within_max: int) -> Iterable[Shape]:
-    shape, info = node.shape, node.info
+    shape = node.shape
+    info = node.info
     if node.column.kind == table.MIXED:
         keyed = (node.typed_dict or BUILT_IN).keyed or {}
         return [keyed.get(key, shape) for key in info.keys] or repeat(shape, min(info.count, within_max))

@@ -55,7 +55,10 @@ class _Pair(Place):
     __slots__ = ("copies", "kind", "values")
 
     def __init__(self, parent: "_Pair | None", values: list[Any], copies: list[Any], step: str = "") -> None:
-        self.parent, self.step, self.values, self.copies = parent, step, values, copies
+        self.parent = parent
+        self.step = step
+        self.values = values
+        self.copies = copies
         self.kind: type | None = None
         """The type of all values and copies, if that is known already."""
 
@@ -89,7 +92,9 @@ class Comparer:
         self._opaque: list[_Pair] = []
         self.doubts: dict[str, str] = {}
         """The iterators, functions and caches whose equality with their copy cannot be decided, by path."""
-        self._left_out, self._takes_flattened, self._checks_sharing = left_out, takes_flattened, checks_sharing
+        self._left_out = left_out
+        self._takes_flattened = takes_flattened
+        self._checks_sharing = checks_sharing
         self._waiting: deque[_Pair] = deque()
         self._objects: list[_Pair] = []
         """The pairs of objects that can be shared, until `_copy_of` needs them."""
@@ -109,7 +114,8 @@ class Comparer:
                 first = map(self._copy_of.setdefault, map(id, pair.values), pair.copies)
                 if any(list(map(is_not, first, pair.copies))) and self._checks_sharing:
                     raise Refused(pair.path, "holds an object that would not stay one with its other places")
-        self._is_in_fields, differing = False, {}
+        self._is_in_fields = False
+        differing = {}
         for attribute, pair in self._attributes:
             try:
                 self._compared = {}

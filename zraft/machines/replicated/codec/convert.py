@@ -38,7 +38,8 @@ class Misfit(ValueError):
     """A value cannot be converted to its annotated type."""
 
     def __init__(self, why: str) -> None:
-        self.why, self.path = why, ""
+        self.why = why
+        self.path = ""
 
     def __str__(self) -> str:
         return f"{self.why} - at `{self.path}`"
@@ -55,7 +56,8 @@ class Converter:
     """
 
     def __init__(self, *, keeps_ints: bool = False, is_wire: bool = False) -> None:
-        self._keeps_ints, self._is_wire = keeps_ints, is_wire
+        self._keeps_ints = keeps_ints
+        self._is_wire = is_wire
         self.is_simple = True
         """Whether msgspec alone would round-trip all converted values, given their annotations."""
         self.records: list[tuple[Record, Sequence[Any], None]] = []
@@ -126,7 +128,8 @@ class Converter:
                 raise Misfit(f"{error}{conversion_for(kind)}") from None
             is_kept = (kind in shape.scalars or is_time and type(converted) is not str) and not self._is_wire
             if not is_kept and not (self._keeps_ints and kind is int and type(converted) is float):
-                value, is_time = converted, isinstance(converted, (Real.datetime, time))
+                value = converted
+                is_time = isinstance(converted, (Real.datetime, time))
         self.is_simple &= not (is_time and (value.tzinfo is not None or value.fold)) and type(value) is not bytearray
         return value
 
@@ -214,7 +217,8 @@ class Converter:
         return kind(factory, converted) if kind is defaultdict else kind(converted)
 
     def _record(self, value: Any, record: Record) -> Call:
-        layout, result = record.layout, value
+        layout = record.layout
+        result = value
         if self.is_simple:
             self.is_simple = not (
                 record.is_subclass or layout.post_init or layout.has_private_fields or layout.attributes_in([value])
@@ -286,7 +290,8 @@ def _takes(record: Record, value: dict[Any, Any]) -> bool:
         return False
     declared = models.declared(record.kind) if record.validates else {}
     for name, each in given.items():
-        annotation, shape = getattr(declared.get(name), "annotation", None), record.shapes[name]
+        annotation = getattr(declared.get(name), "annotation", None)
+        shape = record.shapes[name]
         if get_origin(annotation) is Literal and not any(
             each in (one, getattr(one, "value", one)) for one in get_args(annotation)
         ):

@@ -31,7 +31,8 @@ def _is_same(value: Any, copy: Any, copy_of: Mapping[int, Any], depth: int) -> b
         return False
     if type(value) in PLAIN or (not callable(value) and type(value).__hash__ is not None and type(value) is not tuple):
         return bool(value == copy)
-    ours, theirs = _parts(value), _parts(copy)
+    ours = _parts(value)
+    theirs = _parts(copy)
     if ours is None or theirs is None or len(ours) != len(theirs):
         return False
     return all(_is_same(each, other, copy_of, depth + 1) for each, other in zip(ours, theirs, strict=True))
@@ -54,7 +55,8 @@ def _parts(value: Any) -> tuple[Any, ...] | None:
 
 def is_frozen(value: Any, depth: int = 0) -> bool:
     """Return whether nothing within a value can change, so that no cache of it can become stale."""
-    kind, layout = type(value), layout_of(type(value))
+    kind = type(value)
+    layout = layout_of(type(value))
     if layout is None and not isinstance(value, tuple):
         return kind.__hash__ is not None
     if layout is not None:

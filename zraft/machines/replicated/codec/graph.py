@@ -106,7 +106,8 @@ class GraphWriter(Writer):
             assert each.pool is not None, "the object is pooled"
             each.position = len(each.pool.values)
             each.pool.values.append(each.value)
-        values, pools = [self._columns(Job(None, [value], shape, name)) for name, value, shape in roots], []
+        values = [self._columns(Job(None, [value], shape, name)) for name, value, shape in roots]
+        pools = []
         for pool, job in self._referred:  # The list grows meanwhile.
             self._with_flattened.update([self._number] * pool.has_flattened)
             pools.append(self._columns(_PoolJob(job, pool.values, job.shape)))
@@ -183,7 +184,8 @@ class GraphWriter(Writer):
         self, found: _Found, parts: Iterable[_Part], place: Place | None, tokens: list[object]
     ) -> Generator[Any, _Found, Any]:
         """Visit an object's children, and add their sizes to `found`; return its size without the pooled children."""
-        own_size, is_canonical = 1, self._rules.is_canonical
+        own_size = 1
+        is_canonical = self._rules.is_canonical
         for value, shape, step in parts:
             if (key := self._key(value, shape))[1] is None:
                 own_size += 1 + (len(value) // TEXT_PER_VALUE if type(value) in (str, bytes) else 0)
@@ -212,7 +214,8 @@ class GraphWriter(Writer):
             for name in self._attributes_of(record):
                 yield record.layout.held([value], name, self._left_out)[0], BUILT_IN, name
         elif type(value) in table.MAPPINGS:
-            keyed, common = shape.keyed, self._common(shape)
+            keyed = shape.keyed
+            common = self._common(shape)
             yield from zip(value, repeat(shape.key), repeat(""))
             for key, each in value.items():
                 yield each, shape.value if keyed is None else common or keyed.get(key, BUILT_IN), ""

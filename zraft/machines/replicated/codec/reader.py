@@ -70,7 +70,8 @@ def _member(shape: Shape, name: str | None, value: Any) -> enum.Enum:
 
 
 def _sequences(node: Node) -> list[Any]:
-    kind, contents = node.column.kind, contents_of(node)
+    kind = node.column.kind
+    contents = contents_of(node)
     if kind == "deque":
         return [deque(each, maxlen) for each, maxlen in zip(contents, traits(node), strict=True)]
     if kind != table.NAMED_TUPLE:
@@ -81,7 +82,8 @@ def _sequences(node: Node) -> list[Any]:
 
 
 def _mappings(node: Node) -> list[Any]:
-    kind, contents = MAPPINGS[node.column.kind], contents_of(node)
+    kind = MAPPINGS[node.column.kind]
+    contents = contents_of(node)
     if kind is defaultdict:
         return [defaultdict(table.FACTORIES[name], each) for each, name in zip(contents, traits(node), strict=True)]
     return list(map(Counter, map(dict, contents)) if kind is Counter else map(kind, contents))
@@ -89,7 +91,8 @@ def _mappings(node: Node) -> list[Any]:
 
 def _records(node: Node) -> list[Any]:
     """Make the records of a column. A field that the column lacks gets its default."""
-    record, count = node.record, len(node.rows)
+    record = node.record
+    count = len(node.rows)
     if not node.start:
         node.defaults = {}
         for name, field in record.fields.items():
@@ -117,7 +120,8 @@ def _records(node: Node) -> list[Any]:
 
 
 def _structs(record: Record, columns: list[list[Any]], count: int) -> list[Any]:
-    kind, names = record.kind, record.kind.__struct_fields__
+    kind = record.kind
+    names = record.kind.__struct_fields__
     if columns and kind.__match_args__ == names and (made := _derive(list, map(kind, *columns))) is not None:
         return made  # type: ignore[no-any-return]
     rows = zip(*columns, strict=True) if columns else repeat((), count)

@@ -142,7 +142,8 @@ def values_of(records: Sequence[Any], name: str) -> list[Any]:
 def flattened(record: Any, left_out: Container[Attribute] = ()) -> dict[str, Any] | list[Any]:
     """Convert a record to its form without an annotation: a dict of its fields, or a list for an array-like Struct."""
     kind = type(record)
-    layout, config = layout_of(kind), getattr(kind, "__struct_config__", None)
+    layout = layout_of(kind)
+    config = getattr(kind, "__struct_config__", None)
     assert layout is not None, "only records are flattened"
     fields = {} if config is None or config.tag is None else {config.tag_field: config.tag}
     for stored, name in layout.fields.items():

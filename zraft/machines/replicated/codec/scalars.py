@@ -139,7 +139,8 @@ def _read_times(data: msgspec.Raw, *, has_dates: bool) -> list[Any]:
 def time_rows(data: msgspec.Raw) -> Iterable[tuple[Any, ...]]:
     """Return time, date, fold and zone of each value in a column of times."""
     column = _decode_times(data)
-    folds, zones = map(set(column.folded).__contains__, count()), map(column.zones.__getitem__, column.zone_numbers)
+    folds = map(set(column.folded).__contains__, count())
+    zones = map(column.zones.__getitem__, column.zone_numbers)
     return zip(column.times, column.dates or repeat(None), folds, zones, strict=False)
 
 

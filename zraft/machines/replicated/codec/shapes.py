@@ -144,7 +144,10 @@ def wire_type(kind: type) -> type:
 
 def _any_shape() -> Shape:
     shape = Shape()
-    shape.is_any, shape.item, shape.key, shape.value = True, shape, shape, shape
+    shape.is_any = True
+    shape.item = shape
+    shape.key = shape
+    shape.value = shape
     return shape
 
 

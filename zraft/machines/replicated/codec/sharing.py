@@ -122,7 +122,8 @@ def long_texts(values: Sequence[Any]) -> list[Any]:
 
 
 def _has_record(value: Any) -> bool:
-    waiting, seen = [value], set[int]()
+    waiting = [value]
+    seen = set[int]()
     while waiting and layout_of(type(waiting[-1])) is None:
         if id(last := waiting.pop()) not in seen:
             seen.add(id(last))

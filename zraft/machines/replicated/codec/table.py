@@ -27,7 +27,11 @@ import msgspec
 
 from zraft.orderedset import OrderedSet
 
-ENUM, RECORD, MIXED, NAMED_TUPLE, REFERENCE = "enum", "record", "mixed", "NamedTuple", "reference"
+ENUM = "enum"
+RECORD = "record"
+MIXED = "mixed"
+NAMED_TUPLE = "NamedTuple"
+REFERENCE = "reference"
 SETS = (set, frozenset)
 SEQUENCES: dict[type, str] = {each: each.__name__ for each in (list, tuple, deque, OrderedSet, *SETS)}
 MAPPINGS: dict[type, str] = {each: each.__name__ for each in (dict, Counter, OrderedDict, defaultdict)}
@@ -143,7 +147,8 @@ class Refused(TypeError):
 
     def __init__(self, path: str, why: str) -> None:
         super().__init__(f"{path} {why}")
-        self.path, self.why = path, why
+        self.path = path
+        self.why = why
 
 
 class Unreadable(ValueError):
@@ -156,12 +161,14 @@ class Place:
     __slots__ = ("parent", "step")
 
     def __init__(self, parent: "Place | None", step: str = "") -> None:
-        self.parent, self.step = parent, step
+        self.parent = parent
+        self.step = step
 
     @property
     def path(self) -> str:
         """The dotted field names from the top-level value down to this location."""
-        steps, place = list[str](), self
+        steps = list[str]()
+        place = self
         while place.parent is not None:
             steps += [place.step] if place.step else []
             place = place.parent

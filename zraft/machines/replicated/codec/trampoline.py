@@ -9,7 +9,8 @@ Call = Generator[Any, Any, Any]
 
 def run(call: Call) -> Any:
     """Run a recursive generator on an explicit stack, and return its result. An exception ends all calls at once."""
-    stack, result = [call], None
+    stack = [call]
+    result = None
     while stack:
         try:
             stack.append(stack[-1].send(result))

@@ -57,7 +57,10 @@ class Job(Place):
     __slots__ = ("keys", "kinds", "kinds_above", "number", "shape", "values")
 
     def __init__(self, parent: "Job | None", values: Sequence[Any], shape: Shape, step: str = "") -> None:
-        self.parent, self.step, self.values, self.shape = parent, step, values, shape
+        self.parent = parent
+        self.step = step
+        self.values = values
+        self.shape = shape
         self.kinds_above: frozenset[type] = frozenset() if parent is None else parent.kinds_above
         """The types of the objects that hold these values."""
         self.keys: list[Any] | None = None
@@ -85,7 +88,8 @@ class Writer:
         rules: Rules = CURRENT,
         may_expand: bool = False,
     ) -> None:
-        self._rules, self._may_expand = rules, may_expand
+        self._rules = rules
+        self._may_expand = may_expand
         self._size_max = (CANONICAL_TREE_MAX if rules.is_canonical else rules.expanded_max or SIZE_MAX) // 2
         self._size = self._repeated = self._number = self._suspects = 0
         """Counters: estimated values so far, duplicates among them, columns written, and signs of a cycle."""
@@ -96,7 +100,10 @@ class Writer:
         self.doubts: dict[str, str] = {}
         """The iterators, functions and caches whose round trip cannot be verified, by path; set by `checked`."""
         self._texts: set[int] = set()
-        self._is_strict, self._takes_sets, self._left_out, self._stored = is_strict, takes_sets, left_out, stored
+        self._is_strict = is_strict
+        self._takes_sets = takes_sets
+        self._left_out = left_out
+        self._stored = stored
         self.flattened: dict[str, type] = {}
         """The classes whose objects were written as dicts for lack of an annotation, by path."""
         self.records: list[tuple[Record, Sequence[Any], Place]] = []
@@ -159,7 +166,8 @@ class Writer:
         """Write URLs and secrets; refuse any other class."""
         if self._rules.is_current and self._rules.has_urls:
             if is_url_or_secret(kind):
-                self.needs_current = self.has_urls = True
+                self.needs_current = True
+                self.has_urls = True
                 return self._scalars(job, kind)
             for record, _, place in self.records:
                 if place is job.parent and models.is_table(record.kind):
@@ -260,7 +268,8 @@ class Writer:
             raise Refused(job.path, f"holds {error}" + ", as in value.astimezone(timezone.utc)" * is_of_zone) from None
 
     def _sequences(self, job: Job, kind: type) -> Column:
-        shape, values = job.shape, job.values
+        shape = job.shape
+        values = job.values
         if kind in table.SETS and not self._takes_sets:
             raise Refused(job.path, f"holds a set, and {NO_SET}{OR_ORDERED_SET * self._rules.is_current}")
         lengths = list(map(len, values))
@@ -272,7 +281,8 @@ class Writer:
             self._note_objects(job, kind, lengths)
         common = None if shape.row is None else self._common(shape)
         if row is None or kind in table.SETS or common is not None:
-            row, within = None, [Job(job, table.joined(values), common or shape.item)]
+            row = None
+            within = [Job(job, table.joined(values), common or shape.item)]
         else:
             within = [Job(job, list(map(itemgetter(position), values)), each) for position, each in enumerate(row)]
         self._waiting += within
@@ -288,7 +298,8 @@ class Writer:
         return Column(table.SEQUENCES.get(kind, table.NAMED_TUPLE), Raw(encode(lengths)), Raw(encode(info)))
 
     def _mappings(self, job: Job, kind: Any) -> Column:
-        shape, values = job.shape, job.values
+        shape = job.shape
+        values = job.values
         lengths = list(map(len, values))
         self._check(job, lengths, fits=shape.mapping is not None or bool(shape.records), is_mapping=True)
         if kind.__dictoffset__ and set(table.joined(values, vars)) - {"__orig_class__"}:  # As of Counter[str]().
@@ -317,7 +328,8 @@ class Writer:
         return _FACTORY_NAMES[id(factory)]
 
     def _records(self, job: Job, record: Record) -> Column:
-        kind, values = record.kind, job.values
+        kind = record.kind
+        values = job.values
         attributes = self._attributes_of(record) if self._stored else record.layout.always_stored
         self._note_objects(job, kind, None, len(record.fields) + len(attributes))
         self.records.append((record, values, job))
@@ -387,7 +399,8 @@ def _misfit(job: Job, why: str) -> Refused:
 
 def _why_not(kind: type, job: Job) -> str:
     """Return the error message for objects of a class that cannot be written in this column."""
-    name, shape = kind.__name__, job.shape
+    name = kind.__name__
+    shape = job.shape
     above: Any = job
     while above is not None and not isinstance(above, _Attribute):
         above = above.parent
